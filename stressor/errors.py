@@ -78,7 +78,7 @@ class Refused(RefusalError):
 
 
 class NoSnapshot(StressorError):
-    """The requested snapshot does not exist."""
+    """An etcd snapshot could not be taken, or failed its verification."""
 
     exit_code = ExitCode.FAILED
 

@@ -25,6 +25,8 @@ class PendingPod:
 
 
 ParamValue = str | int | float | bool
+RUN_ID_PATTERN = "[a-z0-9][a-z0-9-]{0,62}"
+"""Must match `is_run_id` in guard/lib.sh."""
 
 
 class Role(StrEnum):

@@ -8,17 +8,13 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
 
+from stressor.abort import control_client
 from stressor.abort.kill import ClusterKiller, KillProgress, SshKiller
 from stressor.model import Host, Transport
-from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect
 from stressor.ssh.dialer import try_start_thread
 from stressor.state.lifeline import RunEntry
-
-if TYPE_CHECKING:
-    from stressor.abort.control_client import ControlCallback
 
 _BACKENDS: Mapping[Transport, str] = {
     Transport.LOCAL: "stressor.ssh.local",
@@ -28,7 +24,7 @@ _BACKENDS: Mapping[Transport, str] = {
 
 
 def create_ssh_killer() -> SshKiller:
-    return SshKiller(_connect_route)
+    return SshKiller(lambda host, route: connect(host, route=route))
 
 
 def create_cluster_kill(
@@ -42,21 +38,13 @@ def create_cluster_kill(
 def preload_backends(hosts: tuple[Host, ...]) -> None:
     """Import the SSH backends of `hosts` in a background thread."""
     names = sorted({_BACKENDS[host.transport] for host in hosts})
-    try_start_thread(partial(_import_modules, names), "preload")
-
-
-def _import_modules(names: Iterable[str]) -> None:
-    for name in names:
-        importlib.import_module(name)
+    try_start_thread(lambda: [importlib.import_module(name) for name in names], "preload")
 
 
 def build_abort_requests(
     runs: Iterable[RunEntry], reason: str, limit_s: float
-) -> "tuple[Callable[[ControlCallback], None], ...]":
+) -> tuple[Callable[[control_client.ControlCallback], None], ...]:
     """Return one abort request function for each run that has a control socket."""
-    # Imported late so that the first line of output does not wait for it.
-    from stressor.abort import control_client
-
     request = control_client.AbortRequest(get_user_name(os.environ), describe_origin(os.environ), reason)
     return tuple(
         partial(control_client.request_abort, Path(run.control_path), run.run, request, limit_s)
@@ -93,7 +81,3 @@ def start_job_suspension(run: str) -> subprocess.Popen[bytes]:
         stderr=subprocess.DEVNULL,
         start_new_session=True,
     )
-
-
-def _connect_route(host: Host, route: int) -> Remote:
-    return connect(host, route=route)

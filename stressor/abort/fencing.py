@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 from queue import Empty, SimpleQueue
 
+from stressor.abort.console import WIDTH
 from stressor.abort.target import FenceMode
 from stressor.common.concurrency import Deadline
 from stressor.controller.quorum import list_etcd_hosts
@@ -112,11 +113,6 @@ def _is_possibly_down(proof: HostProof | None) -> bool:
     return proof.state is HostState.UNVERIFIED and proof.took_s is None
 
 
-def format_fence_command(host: Host) -> str:
-    """Return the fence command as a shell line, or an empty string if there is none."""
-    return shlex.join(host.fence)
-
-
 def fence_host(host: Host, proof: HostProof, deadline_s: float = FENCE_DEADLINE_S) -> HostProof:
     """Fence `host` if allowed and record the result in its proof. Fencing never makes a host proven."""
     if find_fence_blocker(host, proof) is not None:
@@ -177,7 +173,6 @@ def _tail_output(output: bytes) -> tuple[str, ...]:
     return tuple(line[:MAX_LINE_LENGTH] for line in clean)[-MAX_OUTPUT_LINES:]
 
 
-WIDTH = 64
 PrintLine = Callable[[str], None]
 
 

@@ -33,6 +33,7 @@ KILL_DEADLINE_S = 8.0
 _OVERRUN_S = 2.0
 """A backend that overruns its deadline by more than this is considered stuck."""
 _DECISIVE = PROVEN | {HostState.SURVIVORS}
+"""The states that come from a completed scan on the host."""
 _STATE_PRECEDENCE = (
     HostState.UNREACHABLE,
     HostState.KEY_CHANGED,
@@ -105,13 +106,14 @@ class SshKiller:
         Load that starts late is killed for another `left_s` (None: until the deadline stored on the host). Each route
         has KILL_DEADLINE_S from the time it gets a handshake slot. `unseen` comes from `build_unseen_args`.
         """
-        return self._attempt_kill(host, run, (*build_kill_command(run, reason, left_s), *unseen), 1).proof
+        return self.try_kill(host, run, reason, left_s, unseen=unseen).proof
 
-    def try_kill(self, host: Host, run: str, reason: str, left_s: float | None, attempt: int = 1) -> KillAttempt:
+    def try_kill(
+        self, host: Host, run: str, reason: str, left_s: float | None, attempt: int = 1, unseen: Sequence[str] = ()
+    ) -> KillAttempt:
         """Like `kill`, but also return what a retry needs. `attempt` starts at 1 and rotates the detours."""
-        return self._attempt_kill(host, run, build_kill_command(run, reason, left_s), attempt)
+        argv = (*build_kill_command(run, reason, left_s), *unseen)
 
-    def _attempt_kill(self, host: Host, run: str, argv: tuple[str, ...], attempt: int) -> KillAttempt:
         def get_detours() -> tuple[RouteCandidate, ...]:
             return list_detours(host, self.dialer.route_cache.list_working_routes(), attempt)
 
@@ -157,7 +159,7 @@ class SshKiller:
 
         race = RouteRace[CommandOutcome](
             route_queue.pop_route,
-            lambda candidate, lane: self._run_on_route(candidate, lane, argv),
+            lambda candidate, progress: self._run_on_route(candidate, progress, argv),
             record_and_check,
             lambda candidate: TimedOut(candidate.inventory_host.name, KILL_DEADLINE_S),
         )
@@ -166,14 +168,16 @@ class SshKiller:
             route_cache.record_failure(host)
         return route_queue.outcomes
 
-    def _run_on_route(self, candidate: RouteCandidate, lane: RouteProgress, argv: tuple[str, ...]) -> CommandOutcome:
+    def _run_on_route(
+        self, candidate: RouteCandidate, progress: RouteProgress, argv: tuple[str, ...]
+    ) -> CommandOutcome:
         """Run `argv` over a new connection. Verification gets the same deadline as a real kill."""
         try:
             remote = self.connect(candidate.host, candidate.route)
             if not isinstance(remote, HandshakeLimited):
                 return _run_and_close(remote, argv)
-            remote.handshake_slot = lane.hold_slot
-            with lane.reserve_slot(candidate.host.routes[candidate.route]):
+            remote.handshake_slot = progress.hold_slot
+            with progress.reserve_slot(candidate.host.routes[candidate.route]):
                 return _run_and_close(remote, argv)
         except TimeoutError as error:
             detail = f"timed out waiting for a handshake slot: {error}"
@@ -207,8 +211,8 @@ def summarize_attempt(host: Host, outcomes: RouteOutcomes, run: str | None = Non
         return KillAttempt(HostProof(host.name, HostState.UNREACHABLE, detail="no route"))
     best = max(_STATE_PRECEDENCE.index(proof.state) for _, proof in proofs)
     ranked = [pair for pair in proofs if _STATE_PRECEDENCE.index(pair[1].state) == best]
-    candidate, proof = ranked[-1] if is_conclusive_proof(ranked[-1][1]) else ranked[0]
-    changed = [w for w, p in proofs if p.state is HostState.KEY_CHANGED]
+    candidate, proof = ranked[-1] if ranked[-1][1].state in _DECISIVE else ranked[0]
+    changed = [route for route, result in proofs if result.state is HostState.KEY_CHANGED]
     final = len(changed) == len(proofs)
     return KillAttempt(_annotate_proof(proof, candidate, changed, len(proofs)), _list_failure_reasons(outcomes), final)
 
@@ -221,19 +225,14 @@ def _adjust_for_detour(candidate: RouteCandidate, proof: HostProof) -> HostProof
     return proof
 
 
-def is_conclusive_proof(proof: HostProof) -> bool:
-    """Return whether the proof comes from a completed scan on the host."""
-    return proof.state in _DECISIVE
-
-
 def _annotate_proof(
     proof: HostProof, candidate: RouteCandidate, changed: Sequence[RouteCandidate], route_count: int
 ) -> HostProof:
     """Add any unusual route details to the proof."""
     notes = [proof.detail] if proof.detail else []
-    if is_conclusive_proof(proof):
+    if proof.state in _DECISIVE:
         notes += [candidate.describe_route()] if candidate.describe_route() else []
-        notes += [f"route {w.route + 1} has a changed host key" for w in changed]
+        notes += [f"route {other.route + 1} has a changed host key" for other in changed]
     elif route_count > 1:
         notes.append(f"{route_count} routes tried")
     return replace(proof, detail="; ".join(notes))
@@ -352,9 +351,7 @@ class ClusterKiller:
     def _list_due_attempts(self, waiting: list[_ScheduledAttempt]) -> list[_ScheduledAttempt]:
         """Return the attempts that are due, hosts with the fewest attempts first."""
         now_s = self.now_s()
-        return sorted(
-            (scheduled for scheduled in waiting if scheduled.due_s <= now_s), key=lambda scheduled: scheduled.attempt
-        )
+        return sorted((item for item in waiting if item.due_s <= now_s), key=lambda item: item.attempt)
 
     def _wait_for_result(
         self, results: "queue.SimpleQueue[_AttemptReport]", waiting: list[_ScheduledAttempt], busy: int

@@ -84,7 +84,7 @@ class AbortRace:
         """Kill on all hosts and yield events until every host is done, the budget expires or `interrupt` is called."""
         for request in self.requests:
             # If no thread can be started, the request is skipped. The kill over SSH still runs.
-            try_start_thread(partial(request, self._queue.put), "ask")
+            try_start_thread(partial(request, self._queue.put), "abort-request")
         try:
             yield from self._wait_for_guards(hosts)
             first = [host for host in hosts if host.name not in self.acknowledged]
@@ -138,7 +138,7 @@ class AbortRace:
             yield from self._record_event(item)
 
     def _start_ssh_kill(self, hosts: tuple[Host, ...]) -> None:
-        if not try_start_thread(partial(self._run_ssh_kill, hosts), "sweep"):
+        if not try_start_thread(partial(self._run_ssh_kill, hosts), "cluster-kill"):
             self._run_ssh_kill(hosts)
 
     def _run_ssh_kill(self, hosts: tuple[Host, ...]) -> None:
@@ -222,3 +222,32 @@ def merge_proofs(direct: HostProof | None, relayed: HostProof | None) -> HostPro
 def _is_unanswered(proof: HostProof) -> bool:
     """Return whether the host sent nothing. A changed host key is excluded, because it must be reported."""
     return proof.took_s is None and proof.state is not HostState.KEY_CHANGED
+
+
+@dataclass(slots=True)
+class AfterKillTrigger:
+    """Calls `action` once: when every host has a direct result, or at the first event `limit_s` into the kills."""
+
+    action: Callable[[], None]
+    hosts: frozenset[str]
+    now_s: Callable[[], float]
+    limit_s: float
+    done: bool = field(default=False, init=False)
+    _kill_started_s: float | None = field(default=None, init=False)
+    _reported_hosts: set[str] = field(default_factory=set, init=False)
+
+    def observe_event(self, event: AbortEvent) -> None:
+        if isinstance(event, SshKillStarted):
+            self._kill_started_s = self.now_s()
+        if isinstance(event, KillProgress):
+            self._reported_hosts.add(event.proof.host)
+        if self._kill_started_s is None:
+            return
+        if self._reported_hosts >= self.hosts or self.now_s() - self._kill_started_s > self.limit_s:
+            self.fire_once()
+
+    def fire_once(self) -> None:
+        """Call `action` unless it has been called."""
+        if not self.done:
+            self.done = True
+            self.action()

@@ -9,7 +9,7 @@ import shlex
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from stressor import wire
@@ -21,7 +21,7 @@ from stressor.errors import ExitCode
 from stressor.model import PROVEN, HostProof, HostState, StopReason, Survivor
 from stressor.state.lifeline import Lifeline, RunEntry
 
-_MAX_SURVIVORS_LISTED = 4
+_MAX_LISTED = 4
 INDENT = " " * 20
 
 
@@ -60,7 +60,7 @@ class ProgressPrinter:
         self.last_states[proof.host] = state
         head = f"{progress.at_s:5.1f}s {self._format_host(proof)} {proof.state:<11} "
         self.console.print_wrapped(head, _describe_proof(proof))
-        for survivor in proof.survivors[:_MAX_SURVIVORS_LISTED]:
+        for survivor in proof.survivors[:_MAX_LISTED]:
             self.console.print_line(INDENT + format_survivor(survivor))
         if not progress.last:
             self.console.print_line(f"{INDENT}retrying until the budget expires")
@@ -87,41 +87,9 @@ def format_survivor(survivor: Survivor) -> str:
     return f"{survivor.pid} {survivor.comm} state {survivor.state}{wait_channel}"
 
 
-@dataclass(slots=True)
-class AfterKillTrigger:
-    """Calls `action` once, when every host has a direct result, or at the first event `limit_s` after those kills
-    began."""
-
-    action: Callable[[], None]
-    hosts: frozenset[str]
-    now_s: Callable[[], float]
-    limit_s: float
-    done: bool = field(default=False, init=False)
-    _kill_started_s: float | None = field(default=None, init=False)
-    _reported_hosts: set[str] = field(default_factory=set, init=False)
-
-    def observe_event(self, event: AbortEvent) -> None:
-        """Observe one abort event."""
-        if isinstance(event, SshKillStarted):
-            self._kill_started_s = self.now_s()
-        if isinstance(event, KillProgress):
-            self._reported_hosts.add(event.proof.host)
-        if self._kill_started_s is None:
-            return
-        if self._reported_hosts >= self.hosts or self.now_s() - self._kill_started_s > self.limit_s:
-            self.fire_once()
-
-    def fire_once(self) -> None:
-        """Call `action` unless it has been called."""
-        if not self.done:
-            self.done = True
-            self.action()
-
-
 DEADMAN_SLACK_S = 1.5
 """Heartbeats may continue for HEAD_START_S after the abort begins, and guards check once a second."""
 _RULE = "-" * 62
-_MAX_LISTED = 4
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +145,6 @@ class AbortSummary:
 
 def is_unknown_run(proofs: Iterable[HostProof]) -> bool:
     """Return whether every host reports that the run never had a guard or load there."""
-    proofs = tuple(proofs)
     return all(p.other_runs is not None and not p.stopped and not p.survivors for p in proofs)
 
 
@@ -274,24 +241,21 @@ def explain_host_state(proof: HostProof, summary: AbortSummary) -> Iterator[str]
     """Explain what an unproven host state means for the operator."""
     backstops = summary.backstops.get(proof.host, Backstops(None, None))
     match proof.state:
+        case HostState.CLEAN | HostState.STOPPED:
+            return
         case HostState.SURVIVORS:
             yield from (format_survivor(survivor) for survivor in proof.survivors[:_MAX_LISTED])
             yield from _explain_survivors(proof, backstops, summary.now_unix_s)
+            return
         case HostState.UNVERIFIED if "unseen-load" in proof.detail:
             yield "a pod may be running that scans cannot see: check"
             yield "crictl pods, then rm /run/stressor/RUN/unverified"
-            yield from _format_backstops(backstops, summary.now_unix_s)
         case HostState.UNVERIFIED:
             yield "the host answered without proof: load may be running"
-            yield from _format_backstops(backstops, summary.now_unix_s)
-        case HostState.UNREACHABLE:
-            yield from _format_backstops(backstops, summary.now_unix_s)
         case HostState.KEY_CHANGED:
             yield "host reinstalled or connection intercepted: check the"
             yield "fingerprint on its console; no command was sent"
-            yield from _format_backstops(backstops, summary.now_unix_s)
-        case HostState.CLEAN | HostState.STOPPED:
-            return
+    yield from _format_backstops(backstops, summary.now_unix_s)
 
 
 def _explain_survivors(proof: HostProof, backstops: Backstops, now_unix_s: float) -> Iterator[str]:

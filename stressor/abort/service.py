@@ -11,17 +11,7 @@ from functools import partial
 
 from stressor.abort import factory, fencing, render
 from stressor.abort.console import DRAIN_S, WIDTH, AbortConsole
-from stressor.abort.race import AbortRace
-from stressor.abort.render import (
-    AbortSummary,
-    AfterKillTrigger,
-    Backstops,
-    ProgressPrinter,
-    compute_backstops,
-    format_summary,
-    is_unknown_run,
-    list_guarded_runs,
-)
+from stressor.abort.race import AbortRace, AfterKillTrigger
 from stressor.abort.target import AbortTarget, resolve_target_hosts
 from stressor.model import PROVEN, Host, HostProof
 from stressor.ssh.dialer import try_start_thread
@@ -95,7 +85,7 @@ def _kill_load(console: AbortConsole, target: AbortTarget, suspend_jobs: Callabl
     race = AbortRace(kill_hosts, requests, console.now_s, target.budget_s, trust_relayed=target.entry is not None)
     factory.preload_backends(hosts)
     _install_signal_handlers(race.interrupt)
-    printer, names = ProgressPrinter(console), frozenset(host.name for host in hosts)
+    printer, names = render.ProgressPrinter(console), frozenset(host.name for host in hosts)
     trigger = AfterKillTrigger(suspend_jobs, names, console.now_s, SUSPEND_AFTER_S)
     for event in race.run(hosts):
         printer.print_event(event)
@@ -120,7 +110,7 @@ def _report_and_exit(console: AbortConsole, target: AbortTarget, race: AbortRace
         mark_runs_ended(get_state_dir(os.environ), target.cluster, *stopped_runs)
     console.print_log_error()
     summary = _build_summary(console, target, race, proofs)
-    for head, text in format_summary(summary, console.column):
+    for head, text in render.format_summary(summary, console.column):
         console.print_wrapped(head, text)
     took_s = console.now_s()
     console.print_line(f"exit {int(summary.code)}   {took_s:.1f} s")
@@ -136,27 +126,27 @@ def _report_and_exit(console: AbortConsole, target: AbortTarget, race: AbortRace
 
 def _build_summary(
     console: AbortConsole, target: AbortTarget, race: AbortRace, proofs: dict[str, HostProof]
-) -> AbortSummary:
+) -> render.AbortSummary:
     now_unix_s = time.time()
     began_unix_s = now_unix_s - console.now_s()
     # Heartbeats stop once the run accepts the request or one of its guards finds the tombstone.
     reached = race.accepted or any(proof.state in PROVEN for proof in race.direct_proofs.values())
     silent_unix_s = began_unix_s if reached else None
-    backstops: dict[str, Backstops] = {
-        name: compute_backstops(target.lifeline, target.entry, name, silent_unix_s) for name in proofs
-    }
+    backstops = {name: render.compute_backstops(target.lifeline, target.entry, name, silent_unix_s) for name in proofs}
     late_unix_s = {name: began_unix_s + until_s for name, until_s in race.late_until_s.items()}
     hint = "   where the run started" if target.cluster is None else ""
-    is_unknown = target.entry is None and target.run != "all" and is_unknown_run(proofs.values())
+    is_unknown = target.entry is None and target.run != "all" and render.is_unknown_run(proofs.values())
     retry = (
-        _suggest_other_run(target, list_guarded_runs(proofs.values())) if is_unknown else _format_retry_command(target)
+        _suggest_other_run(target, render.list_guarded_runs(proofs.values()))
+        if is_unknown
+        else _format_retry_command(target)
     )
     commands, fences = (_format_cleanup_command(target) + hint, retry), _format_fence_commands(target, race, proofs)
     name = target.run if is_unknown else None
-    return AbortSummary(proofs, backstops, late_unix_s, now_unix_s, *commands, fences, name)
+    return render.AbortSummary(proofs, backstops, late_unix_s, now_unix_s, *commands, fences, name)
 
 
-def _choose_next_command(target: AbortTarget, summary: AbortSummary) -> str:
+def _choose_next_command(target: AbortTarget, summary: render.AbortSummary) -> str:
     """Return a runnable command for the JSON result."""
     if summary.unproven:
         return render.format_current_command()

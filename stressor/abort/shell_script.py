@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from importlib.resources import files
 from pathlib import Path
 
+from stressor.common.framing import format_host_port
 from stressor.common.fs import write_atomically
 from stressor.errors import ConfigError
 from stressor.guard.script import STATE_DIR, build_kill_command
@@ -19,6 +20,7 @@ from stressor.ssh.base import SshError, UnreachableReason, list_hops, require_ip
 from stressor.ssh.command import wrap_with_sudo
 from stressor.ssh.host_keys import list_fingerprints, require_trusted_keys
 from stressor.ssh.openssh_config import format_known_hosts, format_portable_config
+from stressor.ssh.options import SshOptions, format_command_line
 from stressor.state.lifeline import Lifeline, get_lifeline_path
 
 _KILL_ARGS_TAIL = ("all", "script", "0.00")
@@ -31,8 +33,10 @@ def get_abort_script_path(state: Path, cluster: str) -> Path:
 
 
 def list_hosts_with_changed_keys(state: Path, lifeline: Lifeline) -> tuple[Host, ...]:
-    """The hosts that the existing script can log in to with other host keys than their known_hosts
-    files now have. The script embeds the keys, so rewriting it would change these routes."""
+    """Return the hosts whose keys in the existing script differ from those in known_hosts.
+
+    The script embeds the keys, so rewriting it would change these routes.
+    """
     try:
         script = get_abort_script_path(state, lifeline.cluster).read_text(encoding="utf-8", errors="replace")
     except OSError:
@@ -137,33 +141,29 @@ def list_manual_abort_commands(host: Host) -> Iterator[str]:
         keys = {hop.key_path for hop in chain[:-1]}
         if not all(hop_fingerprints) or len(keys) > 1:
             continue
-        args = ["stressor", "abort", "--host", route.address, "--user", route.user]
-        args += ["--port", str(route.port)] if route.port != 22 else []
-        args += ["--key", route.key_path] if route.key_path else []
-        args += ["--sudo"] if host.become else []
-        for hop in chain[:-1]:
-            args += ["--jump", _format_jump(hop)]
-        for key in keys - {None, route.key_path}:
-            args += ["--jump-key", str(key)]
-        for fingerprint in dict.fromkeys(itertools.chain(*hop_fingerprints)):
-            args += ["--host-key", fingerprint]
-        yield shlex.join(args)
-
-
-def _format_jump(hop: Route) -> str:
-    address = f"[{hop.address}]" if ":" in hop.address else hop.address
-    return f"{hop.user}@{address}:{hop.port}"
+        options = SshOptions(
+            (route.address,),
+            route.user,
+            route.port,
+            route.key_path,
+            host_keys=tuple(dict.fromkeys(itertools.chain(*hop_fingerprints))),
+            sudo=host.become,
+            jumps=tuple(f"{hop.user}@{format_host_port(hop.address, hop.port)}" for hop in chain[:-1]),
+            jump_key=next(iter(keys - {route.key_path}), None),
+        )
+        yield format_command_line(options)
 
 
 def _generate_route_attempt(number: int, route: Route, prefix: str) -> str:
+    """Generate a command that tries the route, or that logs why it is unusable and fails."""
     try:
         return f"way {number} {_format_route(route)} {prefix}"
-    except SshError as fault:
-        return _generate_route_error(number, fault.detail)
+    except SshError as error:
+        return f"{{ echo {shlex.quote(sanitize_ascii(error.detail))} >{_format_work_path(number, 'log')}; false; }}"
 
 
 def _format_route(route: Route) -> str:
-    """The route's ssh_config and known_hosts as two shell words. Raises Fault if it has neither."""
+    """The route's ssh_config and known_hosts as two shell words. Raises SshError if it has neither."""
     chain = list_hops(route)
     require_ip_addresses(hop.address for hop in chain)
     trusts = tuple(require_trusted_keys(hop) for hop in chain)
@@ -171,11 +171,6 @@ def _format_route(route: Route) -> str:
         raise SshError(UnreachableReason.KEY_UNKNOWN, "only a fingerprint of its host key is known")
     config, known_hosts = format_portable_config(chain), format_known_hosts(trusts)
     return f"{shlex.quote(config.rstrip())} {shlex.quote(known_hosts.rstrip())}"
-
-
-def _generate_route_error(number: int, reason: str) -> str:
-    """Generate a command that logs why a route is unusable, and fails."""
-    return f"{{ echo {shlex.quote(sanitize_ascii(reason))} >{_format_work_path(number, 'log')}; false; }}"
 
 
 def _format_work_path(number: int, name: str) -> str:
@@ -198,19 +193,18 @@ _KILL_ALL_SCRIPT = f'set -- {STATE_DIR}/*/kill.sh; exec sh "$1" all'
 
 def format_ssh_commands(host: Host, run: str, left_s: float | None) -> Iterator[str]:
     """Yield a comment and one command per route of `host`. `run` may be `all`."""
-    yield f"# {_replace_unprintable(host.name)}"
+    yield f"# {sanitize_ascii(host.name)}"
+    command = shlex.join(wrap_with_sudo(host, _build_kill_command(run, left_s)))
     if host.transport is Transport.LOCAL:
-        yield shlex.join(wrap_with_sudo(host, _build_kill_command(run, left_s)))
+        yield command
         return
     if not host.routes:
         yield "#   no route is known"
     for route in host.routes:
         try:
-            yield shlex.join(
-                build_ssh_command(route, shlex.join(wrap_with_sudo(host, _build_kill_command(run, left_s))))
-            )
-        except SshError as fault:
-            yield f"#   {route.address}: {_replace_unprintable(fault.detail)}"
+            yield shlex.join(build_ssh_command(route, command))
+        except SshError as error:
+            yield f"#   {route.address}: {sanitize_ascii(error.detail)}"
 
 
 def _build_kill_command(run: str, left_s: float | None) -> tuple[str, ...]:
@@ -254,7 +248,3 @@ def _build_host_key_args(hop: Route) -> tuple[str, ...]:
 def _get_key_algorithms(kind: str) -> str:
     """RSA keys are negotiated under newer algorithm names (RFC 8332)."""
     return "rsa-sha2-512,rsa-sha2-256" if kind == "ssh-rsa" else kind
-
-
-def _replace_unprintable(text: str) -> str:
-    return "".join(c if " " <= c <= "~" else "?" for c in text)

@@ -1,11 +1,17 @@
 """The run and hosts that an abort targets. Imported before the first line of output, so it must stay light."""
 
+import os
+import re
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 
-from stressor.model import PROVEN, Host, HostProof, HostState
-from stressor.state.lifeline import Lifeline, RunEntry
+from stressor.errors import ConfigError
+from stressor.model import PROVEN, RUN_ID_PATTERN, Host, HostProof, HostState
+from stressor.ssh.options import SshOptions, build_hosts_from_options, require_usable_keys
+from stressor.state.lifeline import Lifeline, RunEntry, get_state_dir
+from stressor.state.lookup import LifelineSelection, list_possibly_active_runs, select_lifeline
 
 
 class FenceMode(StrEnum):
@@ -57,6 +63,45 @@ class AbortTarget:
         """Return the known runs whose hosts are all proven clean."""
         clean = {name for name, proof in proofs.items() if proof.state in PROVEN}
         return tuple(e.run for e in self.list_runs() if e.hosts and clean >= set(e.hosts))
+
+
+def load_abort_target(
+    options: SshOptions, cluster: str | None, reason: str, budget_s: float, fence: FenceMode
+) -> tuple[LifelineSelection | None, AbortTarget]:
+    """Build the target from a lifeline file, or from --host without reading one. Raises ConfigError."""
+    run = options.run
+    if run is not None and not re.fullmatch(RUN_ID_PATTERN, run):
+        raise ConfigError((f"`{run}` is not a valid run ID. Use only a-z, 0-9 and `-`.",))
+    if options.hosts:
+        if cluster is not None:
+            raise ConfigError(("--cluster and --host both select hosts. Use only one of them.",))
+        lifeline = Lifeline("--host", 0.0, build_hosts_from_options(options, os.environ))
+        return None, AbortTarget(lifeline, None, run or "all", reason, budget_s, None, fence)
+    if options != SshOptions((), run=run):
+        raise ConfigError(("--user, --port, --key, --host-key, --sudo and --jump require --host",))
+    selection = select_lifeline(get_state_dir(os.environ), cluster, run, time.time())
+    return selection, select_abort_target(selection.lifeline, run, reason, budget_s, fence)
+
+
+def select_abort_target(
+    lifeline: Lifeline, run: str | None, reason: str, budget_s: float, fence: FenceMode
+) -> AbortTarget:
+    """Select the named run, else the only run that may be active, else all runs."""
+    candidates = list_possibly_active_runs(lifeline.open_runs, time.time())
+    if run is not None:
+        candidates = tuple(entry for entry in lifeline.runs if entry.run == run)
+    entry = candidates[0] if len(candidates) == 1 else None
+    run = run or (entry.run if entry is not None else "all")
+    return AbortTarget(lifeline, entry, run, reason, budget_s, lifeline.cluster, fence)
+
+
+def require_usable_hosts(options: SshOptions, target: AbortTarget) -> None:
+    """Raise ConfigError if there is no host to contact, or if a key given with --host is unusable."""
+    if options.hosts:
+        require_usable_keys(options, target.lifeline.hosts)
+    elif not list_target_names(target):
+        # No host was contacted, so nothing is proven (I5). This must not look like "all clean".
+        raise ConfigError(("the lifeline file lists no hosts, so nothing was stopped. Use --host.",))
 
 
 def list_target_names(target: AbortTarget) -> tuple[str, ...]:

@@ -1,3 +1,5 @@
+"""Shell completion of file names."""
+
 import click
 
 FILE_PARAMETERS = frozenset({"file", "inventory", "jump_key", "key", "kubeconfig", "phasefile"})

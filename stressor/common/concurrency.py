@@ -85,9 +85,6 @@ class TimedCall(Generic[T]):
             value = self._work()
         except BaseException as caught:  # noqa: BLE001  re-raised in the waiting thread
             error = caught
-        self._store_result(value, error)
-
-    def _store_result(self, value: T | None, error: BaseException | None) -> None:
         with self._lock:
             self._value, self._error = value, error
             self._done.set()

@@ -12,6 +12,7 @@ import sys
 import threading
 from collections.abc import Iterator, MutableMapping
 from enum import StrEnum
+from functools import partialmethod
 from pathlib import Path
 from typing import Protocol
 
@@ -88,6 +89,8 @@ def open_log(level: LogLevel, file: Path | None = None, stderr: TextStream | Non
     file_sink = None if file is None else _FileSink(_open_log_file(file))
     if file_sink is not None:
         sinks.append((min(_get_level_number(level), _get_level_number(LogLevel.INFO)), file_sink))
+    # Without sinks the level is CRITICAL, which no method logs at.
+    lowest_level = min((number for number, _ in sinks), default=50)
     processors = structlog.processors
     try:
         yield structlog.wrap_logger(
@@ -98,7 +101,7 @@ def open_log(level: LogLevel, file: Path | None = None, stderr: TextStream | Non
                 _sanitize_values,
                 processors.LogfmtRenderer(key_order=_KEY_ORDER, drop_missing=True, bool_as_flag=False),
             ],
-            wrapper_class=structlog.make_filtering_bound_logger(_find_lowest_level(sinks)),
+            wrapper_class=structlog.make_filtering_bound_logger(lowest_level),
             context_class=dict,
         )
     finally:
@@ -108,11 +111,6 @@ def open_log(level: LogLevel, file: Path | None = None, stderr: TextStream | Non
 
 def _get_level_number(level: LogLevel) -> int:
     return 10 * (tuple(LogLevel).index(level) + 1)
-
-
-def _find_lowest_level(sinks: "list[tuple[int, _StreamSink | _FileSink]]") -> int:
-    """Return the lowest level of any sink. Without sinks it is CRITICAL, which no method logs at."""
-    return min((rank for rank, _ in sinks), default=50)
 
 
 def _open_log_file(path: Path) -> int:
@@ -211,19 +209,12 @@ class _Tee:
     def __init__(self, sinks: tuple[tuple[int, _StreamSink | _FileSink], ...]) -> None:
         self._sinks = sinks
 
-    def debug(self, line: str) -> None:
-        self._dispatch_line(LogLevel.DEBUG, line)
-
-    def info(self, line: str) -> None:
-        self._dispatch_line(LogLevel.INFO, line)
-
-    def warning(self, line: str) -> None:
-        self._dispatch_line(LogLevel.WARNING, line)
-
-    def error(self, line: str) -> None:
-        self._dispatch_line(LogLevel.ERROR, line)
-
     def _dispatch_line(self, level: LogLevel, line: str) -> None:
         for min_level, sink in self._sinks:
             if _get_level_number(level) >= min_level:
                 sink.put(line)
+
+    debug = partialmethod(_dispatch_line, LogLevel.DEBUG)
+    info = partialmethod(_dispatch_line, LogLevel.INFO)
+    warning = partialmethod(_dispatch_line, LogLevel.WARNING)
+    error = partialmethod(_dispatch_line, LogLevel.ERROR)

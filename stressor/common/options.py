@@ -81,6 +81,22 @@ def combine_options(
     return apply_options
 
 
+ssh_login_options = combine_options(
+    click.option("--user", default="root", show_default=True, help="SSH user (with --host)."),
+    click.option("--port", default=22, type=click.IntRange(1, 65535), help="SSH port (with --host)."),
+    click.option("--key", help="SSH private key file (with --host). Default: ~/.ssh/id_*."),
+    click.option(
+        "--host-key",
+        "host_keys",
+        multiple=True,
+        metavar="SHA256:...",
+        help="Accepted SSH host key fingerprint (with --host). Repeatable. Default: known_hosts.",
+    ),
+    click.option("--sudo", is_flag=True, help="Run commands with sudo -n (with --host)."),
+)
+"""How the emergency commands log in to the hosts given with `--host`."""
+
+
 def run_argument(help_text: str, *, required: bool = False) -> Callable[[CommandFunction], CommandFunction]:
     """Accept a run as the argument RUN or as `--run RUN`. The command receives it as `run`."""
 

@@ -94,7 +94,7 @@ def parse_plain_number(value: object) -> float:
     """Return a finite number without a unit. Raises ValueError for anything else, including a bool."""
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise ValueError(f"{_quote_value(value)} is not a number without a unit")
-    if value != value or value in (float("inf"), float("-inf")):
+    if isinstance(value, float) and not math.isfinite(value):
         raise ValueError(f"{_quote_value(value)} is not a finite number")
     return float(value)
 

@@ -6,6 +6,7 @@ from stressor.errors import ExitCode
 from stressor.model import LoadResult, StopReason, Verdict
 
 _FAILURE_CODES = frozenset({ExitCode.FAILED, ExitCode.REGRESSION, ExitCode.BREACH})
+_SIGNAL_CODES = {StopReason.OPERATOR: ExitCode.INTERRUPTED, StopReason.TERMINATED: ExitCode.TERMINATED}
 
 
 def merge_verdicts(verdicts: Iterable[Verdict]) -> Verdict:
@@ -41,19 +42,9 @@ def exit_code_to_verdict(code: int | None) -> Verdict:
 
 def get_stop_exit_code(reason: StopReason, *, proven: bool) -> ExitCode:
     """Return the exit code of a stopped run: 98 unless the load is proven dead, whatever the reason."""
-    if not proven:
-        return ExitCode.NOT_PROVEN_DEAD
-    if reason is StopReason.OPERATOR:
-        return ExitCode.INTERRUPTED
-    if reason is StopReason.TERMINATED:
-        return ExitCode.TERMINATED
-    return ExitCode.BREACH
+    return _SIGNAL_CODES.get(reason, ExitCode.BREACH) if proven else ExitCode.NOT_PROVEN_DEAD
 
 
 def get_refusal_exit_code(reason: StopReason) -> ExitCode:
     """Return the exit code of a run that was stopped before any load started."""
-    if reason is StopReason.OPERATOR:
-        return ExitCode.INTERRUPTED
-    if reason is StopReason.TERMINATED:
-        return ExitCode.TERMINATED
-    return ExitCode.REFUSED
+    return _SIGNAL_CODES.get(reason, ExitCode.REFUSED)

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
-from stressor.model import Host
+from stressor.model import RUN_ID_PATTERN, Host
 
 NAME = "leftovers"
 RECOVERY_DIR = "recover"
@@ -37,7 +37,6 @@ for dir in /run/stressor/*/; do
     done
 done
 """
-_RUN_ID_PATTERN = re.compile(r"[a-z0-9][a-z0-9-]{0,62}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -158,6 +157,6 @@ def _report_unproven_runs(host: str, runs: list[str], problem: str, code: str) -
 
 def format_abort_command(run: str) -> str:
     """Return the abort command. The run name comes from the host, so it is validated first."""
-    if _RUN_ID_PATTERN.fullmatch(run):
+    if re.fullmatch(RUN_ID_PATTERN, run):
         return f"stressor abort --run {run}"
     return "inspect /run/stressor as root"

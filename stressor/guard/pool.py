@@ -21,7 +21,6 @@ from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.errors import ChannelClosed
 from stressor.guard import protocol
-from stressor.guard.protocol import format_limit_args
 from stressor.model import Host, HostProof, Survivor, TripLimit
 from stressor.signals import psi
 from stressor.ssh.base import Channel, Remote
@@ -169,7 +168,7 @@ class GuardConnection:
         self.channel.close()
         self.remote.close()
 
-    def record_reply(self, sequence: int, *, succeeded: bool) -> tuple[str, float] | None:
+    def record_reply(self, sequence: int, *, succeeded: bool) -> SentCommand:
         """Return the name and send time of the answered command, or None. Only a success counts as a sign of life."""
         with self.lock:
             request = self.pending.pop(sequence, None)
@@ -217,16 +216,11 @@ class GuardPool:
 
         Results arrive as GuardArmed, which lists the `limits` that the host can enforce, or GuardRefused.
         """
+        args = ("arm", self.run, f"{left_s:.0f}", f"{heartbeat_timeout_s:.0f}", self.holder)
         for host in hosts:
-            command = self._build_arm_command(host, left_s, heartbeat_timeout_s, limits)
+            command = " ".join((*args, *protocol.format_limit_args(limits, host.etcd_metrics_url)))
             if not try_start_thread(partial(self._arm_host, host, command), f"arm-{host.name}"):
                 self.events.put(ev.GuardRefused(self.clock.now_s(), host.name, NO_THREAD))
-
-    def _build_arm_command(
-        self, host: Host, left_s: float, heartbeat_timeout_s: float, limits: tuple[TripLimit, ...]
-    ) -> str:
-        args = ("arm", self.run, f"{left_s:.0f}", f"{heartbeat_timeout_s:.0f}", self.holder)
-        return " ".join((*args, *format_limit_args(limits, host.etcd_metrics_url)))
 
     def send_command(self, command: str, hosts: Iterable[str] | None = None) -> None:
         """Send a command to all guards, or to those on `hosts`, without blocking."""
@@ -262,7 +256,7 @@ class GuardPool:
     def _have_all_quit(self) -> bool:
         # Copy first: the reader thread removes guards as their channels close.
         connections = tuple(self.connections.values())
-        return "quit" not in (name for m in connections for name, _ in tuple(m.pending.values()))
+        return "quit" not in (name for guard in connections for name, _ in tuple(guard.pending.values()))
 
     def close(self) -> None:
         """Close every channel without blocking. Guards that did not receive `quit` kill the load."""
@@ -273,16 +267,13 @@ class GuardPool:
 
     def _list_silent_hosts(self, hosts: tuple[str, ...], sent_s: float) -> tuple[str, ...]:
         connections = {name: self.connections.get(name) for name in hosts}
-        return tuple(n for n, m in connections.items() if m is None or m.answered_s < sent_s)
+        return tuple(name for name, guard in connections.items() if guard is None or guard.answered_s < sent_s)
 
     def _arm_host(self, host: Host, command: str) -> None:
-        error = self._check_abort_route(host) or self._open_guard(host, command)
+        problem = self.verify_route(host)
+        error = self._open_guard(host, command) if problem is None else f"abort route check failed: {problem}"
         if error is not None:
             self.events.put(ev.GuardRefused(self.clock.now_s(), host.name, error))
-
-    def _check_abort_route(self, host: Host) -> str | None:
-        reason = self.verify_route(host)
-        return None if reason is None else f"abort route check failed: {reason}"
 
     def _open_guard(self, host: Host, command: str) -> str | None:
         opener = ChannelOpener(self.connect, self.dialer, self.guard_argv)

@@ -4,13 +4,12 @@ Lines come from an overloaded host, through a login shell that may print anythin
 Noise, which is never evidence (I5). Missing required fields get no defaults.
 """
 
-import math
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from stressor.common.metrics_url import find_url_problem
-from stressor.model import PROVEN, HostProof, HostState, Survivor, Trip, TripLimit
+from stressor.model import PROVEN, RUN_ID_PATTERN, HostProof, HostState, Survivor, Trip, TripLimit
 
 PROOF_STATES = frozenset({HostState.CLEAN, HostState.STOPPED, HostState.SURVIVORS, HostState.UNVERIFIED})
 _ANSWER = re.compile(r"(\d{1,9}) (ok|err) ([a-z-]+)(?: (.*))?")
@@ -20,8 +19,7 @@ _BEFORE = re.compile(r"! before ([\w.:+/@-]+)", re.ASCII)
 _LATE = re.compile(r"! late n=(\d{1,9})")
 _LATE_KILLER = re.compile(r"! late left_s=(\d{1,9}|none)")
 _HELLO = re.compile(r"! hello kill (\S+) boot=\S+")
-_RUN_ID = r"[a-z0-9][a-z0-9-]{0,62}"
-_NEVER_ARMED = re.compile(rf"! never-armed guards=(-|{_RUN_ID}(?:,{_RUN_ID})*)")
+_NEVER_ARMED = re.compile(rf"! never-armed guards=(-|{RUN_ID_PATTERN}(?:,{RUN_ID_PATTERN})*)")
 _MIN_SCANS = 2
 """A proof needs at least this many full scans of the host."""
 _FACT = re.compile(r"([a-z0-9_]+)=(\S+)")
@@ -197,8 +195,7 @@ def parse_never_armed(lines: Iterable[str]) -> tuple[str, ...] | None:
 
 def build_host_proof(host: str, line: ProofLine, survivors: tuple[Survivor, ...]) -> HostProof:
     """Build a HostProof from a proof line and the survivors listed before it."""
-    proof = HostProof(host, line.state, line.stopped, survivors, line.took_s, line.detail)
-    proof = replace(proof, uptime_s=line.uptime_s)
+    proof = HostProof(host, line.state, line.stopped, survivors, line.took_s, line.detail, uptime_s=line.uptime_s)
     return _downgrade_proof(proof, survivors) if survivors else proof
 
 
@@ -270,15 +267,11 @@ def _parse_facts(text: str) -> Mapping[str, str]:
 
 
 def _parse_count(text: str | None) -> int | None:
-    is_valid = text is not None and text.isascii() and text.isdigit() and len(text) <= 18
-    return int(text) if is_valid and text is not None else None
+    return int(text) if text is not None and re.fullmatch(r"[0-9]{1,18}", text) else None
 
 
 def _parse_seconds(text: str | None) -> float | None:
-    if text is None or not re.fullmatch(r"\d{1,12}(\.\d{1,6})?", text, re.ASCII):
-        return None
-    value = float(text)
-    return value if math.isfinite(value) else None
+    return float(text) if text is not None and re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,6})?", text) else None
 
 
 FSYNC_BUCKETS_S = tuple(0.001 * 2**n for n in range(14))

@@ -4,17 +4,25 @@ Every call has a deadline. Failures are returned as values, because an abort mus
 The paramiko, OpenSSH, local and fake backends pass the same suite in tests/contract.
 """
 
+import errno
 import ipaddress
-import socket
-from collections.abc import Callable, Iterable, Sequence
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from stressor.errors import ChannelClosed, RemoteError
 from stressor.model import Host, Route
 
+if TYPE_CHECKING:
+    import socket
+
 LOOPBACK = "127.0.0.1"
+MAX_SESSIONS = 8
+"""Concurrent sessions per connection. sshd's MaxSessions defaults to 10."""
+NO_ROUTE_ERRNOS = frozenset({errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENETDOWN})
 
 
 class UnreachableReason(StrEnum):
@@ -149,6 +157,17 @@ class SshError(RemoteError):
         return Unreachable(host.name, self.reason, self.detail)
 
 
+@contextmanager
+def hold_lock(lock: "threading.Lock | threading.Semaphore", timeout_s: float, detail: str) -> Iterator[None]:
+    """Hold `lock` for the block. Raises SshError (SILENT) with `detail` if it is not free within `timeout_s`."""
+    if not lock.acquire(timeout=timeout_s):
+        raise SshError(UnreachableReason.SILENT, detail)
+    try:
+        yield
+    finally:
+        lock.release()
+
+
 def list_hops(route: Route) -> tuple[Route, ...]:
     """Return the jump hosts and the target, in connection order."""
     return (*(hop for jump in route.jumps for hop in list_hops(jump)), route)
@@ -184,6 +203,18 @@ def require_buffer_space(unsent: int, more: int) -> None:
         raise ChannelClosed(f"send buffer full: {unsent} unread + {more} new bytes (limit {UNSENT_LIMIT_BYTES})")
 
 
+def require_open_channel(is_closed: bool) -> None:
+    if is_closed:
+        raise ChannelClosed("the channel was closed locally")
+
+
+def build_peer_closed_error(stderr: bytes) -> ChannelClosed:
+    """Build the error for a channel that the peer closed, with the last line of its stderr."""
+    return ChannelClosed(
+        ": ".join(["the peer closed the channel", *stderr.decode("utf-8", "replace").strip().splitlines()[-1:]])
+    )
+
+
 class LineBuffer:
     """Assembles complete lines from pieces. Text is UTF-8, with bad bytes replaced."""
 
@@ -201,7 +232,7 @@ class LineBuffer:
 class SocketStream:
     """A Stream over a socket. Raises TimeoutError on timeout and RemoteError on other failures."""
 
-    def __init__(self, raw: socket.socket, release: Callable[[], object]) -> None:
+    def __init__(self, raw: "socket.socket", release: Callable[[], object]) -> None:
         self._raw = raw
         self._release = release
         self._closed = False
@@ -210,20 +241,12 @@ class SocketStream:
         self._raw.settimeout(timeout)
 
     def sendall(self, data: bytes) -> None:
-        try:
+        with self._convert_errors():
             self._raw.sendall(data)
-        except TimeoutError:
-            raise
-        except OSError as error:
-            raise self._convert_error(error) from error
 
     def recv(self, size: int) -> bytes:
-        try:
+        with self._convert_errors():
             return self._raw.recv(size)
-        except TimeoutError:
-            raise
-        except OSError as error:
-            raise self._convert_error(error) from error
 
     def close(self) -> None:
         """Close the socket and release the underlying transport."""
@@ -232,7 +255,13 @@ class SocketStream:
             self._raw.close()
             self._release()
 
-    def _convert_error(self, error: OSError) -> RemoteError:
-        if self._closed:
-            return ChannelClosed("the stream was closed locally")
-        return RemoteError(f"the stream failed: {error.strerror or error}")
+    @contextmanager
+    def _convert_errors(self) -> Iterator[None]:
+        try:
+            yield
+        except TimeoutError:
+            raise
+        except OSError as error:
+            if self._closed:
+                raise ChannelClosed("the stream was closed locally") from error
+            raise RemoteError(f"the stream failed: {error.strerror or error}") from error

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from stressor.model import Host
-from stressor.ssh.base import CommandOutcome, Completed, SshError, UnreachableReason
+from stressor.ssh.base import CommandOutcome, Completed, SshError, TimedOut, UnreachableReason
 
 OUTPUT_LIMIT_BYTES = 8 * 1024 * 1024
 """Limit per output stream. Further output is read and discarded so that the command can finish."""
@@ -33,16 +33,13 @@ chmod -- "$2" "$temp" && mv -f -- "$temp" "$1"
 """
 
 
-def build_put_command(path: str, *, mode: int, size: int) -> tuple[str, ...]:
-    """Build a command that writes stdin to `path` atomically, with `mode`.
+@dataclass(frozen=True, slots=True)
+class ProcessResult:
+    """The output of a child process or an SSH session. `returncode` is None if it ran past the deadline."""
 
-    It checks the size, because a dropped connection looks like a normal end of input.
-    """
-    return ("sh", "-c", _PUT_SCRIPT, "sh", path, format(mode, "o"), str(size))
-
-
-def build_get_command(path: str) -> tuple[str, ...]:
-    return ("cat", "--", path)
+    returncode: int | None
+    stdout: bytes
+    stderr: bytes
 
 
 class FileTransferMixin(ABC):
@@ -53,13 +50,13 @@ class FileTransferMixin(ABC):
         """See Remote.run."""
 
     def put(self, data: bytes, path: str, *, mode: int, deadline_s: float) -> CommandOutcome:
-        """See Remote.put."""
-        argv = build_put_command(path, mode=mode, size=len(data))
+        """See Remote.put. The host checks the size, because a dropped connection looks like a normal end of input."""
+        argv = ("sh", "-c", _PUT_SCRIPT, "sh", path, format(mode, "o"), str(len(data)))
         return self.run(argv, deadline_s=deadline_s, stdin=data)
 
     def get(self, path: str, *, deadline_s: float) -> CommandOutcome:
         """See Remote.get."""
-        return self.run(build_get_command(path), deadline_s=deadline_s)
+        return self.run(("cat", "--", path), deadline_s=deadline_s)
 
 
 def wrap_with_sudo(host: Host, argv: Sequence[str]) -> tuple[str, ...]:
@@ -87,14 +84,16 @@ def extract_command_output(raw: bytes) -> bytes | None:
     return output[:OUTPUT_LIMIT_BYTES] if marker else None
 
 
-def build_outcome(host: Host, returncode: int, out: bytes, err: bytes, took_s: float) -> CommandOutcome:
-    """Build the outcome of a session that exited."""
-    stdout = extract_command_output(out)
+def build_outcome(host: Host, result: ProcessResult, took_s: float) -> CommandOutcome:
+    """Build the outcome of a session that exited or timed out."""
+    stdout = extract_command_output(result.stdout)
+    if result.returncode is None:
+        return TimedOut(host.name, took_s, stdout or b"")
     if stdout is None:
-        return explain_start_failure(host, returncode, err).to_unreachable(host)
-    command_err = extract_command_output(err)
-    stderr = err[:OUTPUT_LIMIT_BYTES] if command_err is None else command_err
-    return Completed(returncode, stdout, stderr, took_s, noise_bytes=out.index(BEGIN))
+        return explain_start_failure(host, result.returncode, result.stderr).to_unreachable(host)
+    command_err = extract_command_output(result.stderr)
+    stderr = result.stderr[:OUTPUT_LIMIT_BYTES] if command_err is None else command_err
+    return Completed(result.returncode, stdout, stderr, took_s, noise_bytes=result.stdout.index(BEGIN))
 
 
 def explain_start_failure(host: Host, returncode: int, err: bytes) -> SshError:
@@ -112,20 +111,9 @@ def get_last_line(text: bytes) -> str:
     return next((line for line in reversed(lines) if line), "")
 
 
-@dataclass(slots=True)
-class OutputBuffer:
+class OutputBuffer(bytearray):
     """A size-limited buffer for one output stream."""
-
-    content: bytearray
-
-    @classmethod
-    def empty(cls) -> "OutputBuffer":
-        return cls(bytearray())
 
     def add(self, data: bytes) -> None:
         """Append as much as fits. Login shell output has a separate allowance."""
-        capacity = OUTPUT_LIMIT_BYTES + _NOISE_LIMIT_BYTES - len(self.content)
-        self.content += data[:capacity]
-
-    def to_bytes(self) -> bytes:
-        return bytes(self.content)
+        self.extend(data[: OUTPUT_LIMIT_BYTES + _NOISE_LIMIT_BYTES - len(self)])

@@ -44,15 +44,11 @@ class FallbackRemote(FileTransferMixin, HandshakeLimited):
     """
 
     def __init__(self, host: Host, first: Remote, second: Callable[[], Remote]) -> None:
-        self._host, self._first, self._second = host, first, second
+        self.host, self._first, self._second = host, first, second
         self.handshake_slot = grant_slot_immediately
         self._selection_lock = threading.Lock()
         self._selected: Remote | None = None
         self._probe_outcome: CommandOutcome | None = None
-
-    @property
-    def host(self) -> Host:
-        return self._host
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         """See Remote.run."""
@@ -93,7 +89,7 @@ class FallbackRemote(FileTransferMixin, HandshakeLimited):
             return self._selected
         if not self._selection_lock.acquire(timeout=deadline.remaining_s()):
             detail = "another call is still logging in"
-            return Unreachable(self._host.name, UnreachableReason.SILENT, detail)
+            return Unreachable(self.host.name, UnreachableReason.SILENT, detail)
         try:
             return self._selected or self._select_backend(deadline)
         finally:
@@ -128,7 +124,6 @@ class FallbackRemote(FileTransferMixin, HandshakeLimited):
 
 
 _ABORT_MODULES = (
-    "stressor.ssh.connect",
     "stressor.ssh.local",
     "stressor.ssh.openssh",
     "stressor.ssh.paramiko_backend",

@@ -16,8 +16,7 @@ from typing import Generic, TypeVar
 
 from stressor.common.concurrency import ConcurrencyLimiter, Deadline
 from stressor.model import Host, Route
-from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable, list_hops
-from stressor.ssh.base import UnreachableReason as Why
+from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable, UnreachableReason, list_hops
 from stressor.ssh.handshake_limit import HandshakeLimited
 from stressor.ssh.routing import RouteCache, RouteCandidate, list_direct_routes
 
@@ -62,14 +61,14 @@ def try_start_thread(work: Callable[[], object], name: str) -> bool:
     return True
 
 
-def compute_retry_delay_s(reasons: Sequence[Why], attempt: int, jitter: float) -> float:
+def compute_retry_delay_s(reasons: Sequence[UnreachableReason], attempt: int, jitter: float) -> float:
     """Return the delay after failed attempt number `attempt` (from 1), given each route's failure reason.
 
     `jitter` is in [0, 1) and spreads out connections that were dropped together.
     """
-    if Why.AUTH in reasons:
-        base_s = AUTH_RETRY_S * max(MIN_AUTH_FAILURES, reasons.count(Why.AUTH))
-    elif Why.LOST in reasons:
+    if UnreachableReason.AUTH in reasons:
+        base_s = AUTH_RETRY_S * max(MIN_AUTH_FAILURES, reasons.count(UnreachableReason.AUTH))
+    elif UnreachableReason.LOST in reasons:
         # MaxStartups or a penalty block: back off exponentially.
         base_s = min(RETRY_S * 2 ** (attempt - 1), MAX_LOST_RETRY_S)
     else:
@@ -77,9 +76,9 @@ def compute_retry_delay_s(reasons: Sequence[Why], attempt: int, jitter: float) -
     return base_s * (1.0 + JITTER * jitter)
 
 
-def can_retry_arming(reasons: Collection[Why], attempt: int) -> bool:
+def can_retry_arming(reasons: Collection[UnreachableReason], attempt: int) -> bool:
     """Return whether arming retries. Only lost connections are retried, not timeouts or refused logins."""
-    return attempt < ARMING_TRIES and bool(reasons) and set(reasons) <= {Why.LOST}
+    return attempt < ARMING_TRIES and bool(reasons) and set(reasons) <= {UnreachableReason.LOST}
 
 
 class HandshakeLimiter:
@@ -188,6 +187,7 @@ class RouteProgress:
         return time.monotonic() - self.since_s >= threshold_s
 
 
+@dataclass
 class RouteRace(Generic[T]):
     """Tries routes in order, starting the next when one stalls or fails, until a result is decisive.
 
@@ -196,22 +196,14 @@ class RouteRace(Generic[T]):
     returns.
     """
 
-    def __init__(
-        self,
-        next_route: Callable[[], RouteCandidate | None],
-        attempt: Callable[[RouteCandidate, RouteProgress], T],
-        is_decisive: Callable[[RouteCandidate, T], bool],
-        on_timeout: Callable[[RouteCandidate], T],
-    ) -> None:
-        self._next_route, self._attempt, self._is_decisive, self._on_timeout = (
-            next_route,
-            attempt,
-            is_decisive,
-            on_timeout,
-        )
-        self._results: queue.SimpleQueue[tuple[int, T]] = queue.SimpleQueue()
-        self._in_flight: dict[int, tuple[RouteCandidate, RouteProgress]] = {}
-        self._started, self._decided = 0, False
+    next_route: Callable[[], RouteCandidate | None]
+    attempt: Callable[[RouteCandidate, RouteProgress], T]
+    is_decisive: Callable[[RouteCandidate, T], bool]
+    on_timeout: Callable[[RouteCandidate], T]
+    _results: "queue.SimpleQueue[tuple[int, T]]" = field(default_factory=queue.SimpleQueue, init=False)
+    _in_flight: dict[int, tuple[RouteCandidate, RouteProgress]] = field(default_factory=dict, init=False)
+    _started: int = field(default=0, init=False)
+    _decided: bool = field(default=False, init=False)
 
     def run(self, handshakes: HandshakeLimiter, stagger_s: float, limit_s: float) -> None:
         """Run until a result is decisive or no route is left. Abandon a route after `limit_s` without progress."""
@@ -229,7 +221,7 @@ class RouteRace(Generic[T]):
                 self._start_next_route(handshakes)
 
     def _start_next_route(self, handshakes: HandshakeLimiter) -> None:
-        candidate = self._next_route()
+        candidate = self.next_route()
         if candidate is None:
             return
         number = self._started = self._started + 1
@@ -237,23 +229,23 @@ class RouteRace(Generic[T]):
         self._in_flight[number] = candidate, progress
 
         def run_attempt() -> None:
-            self._results.put((number, self._attempt(candidate, progress)))
+            self._results.put((number, self.attempt(candidate, progress)))
 
-        if not try_start_thread(run_attempt, f"way-{candidate.inventory_host.name}"):
+        if not try_start_thread(run_attempt, f"route-{candidate.inventory_host.name}"):
             # No thread is available. Run inline: routes are no longer parallel, but the kill is sent.
             run_attempt()
 
     def _handle_result(self, number: int, result: T) -> None:
         entry = self._in_flight.pop(number, None)
         if entry is not None:
-            self._decided = self._is_decisive(entry[0], result)
+            self._decided = self.is_decisive(entry[0], result)
 
     def _abandon_overdue(self, limit_s: float) -> None:
         """Give up on backends that overran their deadline, so that they cannot delay the verdict."""
         now_s = time.monotonic()
         for number, (candidate, progress) in tuple(self._in_flight.items()):
             if not progress.waiting and now_s - progress.since_s > limit_s and not self._decided:
-                self._handle_result(number, self._on_timeout(candidate))
+                self._handle_result(number, self.on_timeout(candidate))
 
 
 # Guard channels are opened only during arming, so routes are tried one at a time. The transport was fixed by the abort
@@ -300,10 +292,8 @@ class ChannelOpener:
 
     def _try_routes(self, host: Host, deadline: Deadline) -> OpenChannel | list[OpenFailure]:
         """Return the channel, or each route's failure."""
-        pending, failures = (
-            deque(list_direct_routes(host, self.dialer.route_cache.get_working_route(host))),
-            list[OpenFailure](),
-        )
+        pending = deque(list_direct_routes(host, self.dialer.route_cache.get_working_route(host)))
+        failures: list[OpenFailure] = []
         while pending and not deadline.is_expired():
             candidate = pending.popleft()
             # Leave half of the remaining time for the later routes.

@@ -1,5 +1,8 @@
-"""Key files follow OpenSSH's PROTOCOL.certkeys and PROTOCOL.key; a private key's public part is never encrypted. An
-unreadable key has unknown validity, not unlimited validity."""
+"""Reads the type and validity period of SSH private keys and certificates.
+
+The formats are OpenSSH's PROTOCOL.key and PROTOCOL.certkeys; a private key's public part is never encrypted. An
+unreadable key has unknown validity, not unlimited validity.
+"""
 
 import base64
 import binascii

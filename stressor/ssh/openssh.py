@@ -15,13 +15,13 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from stressor.common.concurrency import Deadline
 from stressor.common.framing import format_host_port
 from stressor.model import Host, Route
 from stressor.ssh.base import (
     LOOPBACK,
+    MAX_SESSIONS,
     Channel,
     CommandOutcome,
     SocketStream,
@@ -30,15 +30,14 @@ from stressor.ssh.base import (
     TimedOut,
     Unreachable,
     UnreachableReason,
+    hold_lock,
     list_hops,
     require_ip_addresses,
 )
-from stressor.ssh.base import UnreachableReason as Reason
 from stressor.ssh.command import (
     FileTransferMixin,
     build_outcome,
     explain_start_failure,
-    extract_command_output,
     format_remote_command,
 )
 from stressor.ssh.handshake_limit import HandshakeLimited, grant_slot_immediately
@@ -55,31 +54,29 @@ from stressor.ssh.process import (
     ChildProcess,
     ChildStartup,
     PipeChannel,
-    ProcessResult,
     await_begin,
     kill_child,
     run_child,
     start_child,
-    wait_until,
 )
 
 # OpenSSH reports why it failed only in its log, so the log is classified by pattern.
 
-_ERROR_PATTERNS: tuple[tuple[re.Pattern[str], Reason], ...] = tuple(
+_ERROR_PATTERNS: tuple[tuple[re.Pattern[str], UnreachableReason], ...] = tuple(
     (re.compile(pattern), reason)
     for pattern, reason in (
-        (r"HOST IDENTIFICATION HAS CHANGED|REVOKED HOST KEY|marked as revoked", Reason.KEY_CHANGED),
-        (r"No \S+ host key is known for|Host key verification failed", Reason.KEY_UNKNOWN),
-        (r"administratively prohibited|forwarding disabled", Reason.FORBIDDEN),
-        (r"Permission denied|Too many authentication failures|no such identity|Load key", Reason.AUTH),
-        (r"Connection refused", Reason.REFUSED),
-        (r"No route to host|Network is unreachable|Host is down", Reason.NO_ROUTE),
-        (r"timed out|Timeout, server", Reason.SILENT),
-        (r"no matching|Bad configuration|unknown key type|Invalid|protocol", Reason.PROTOCOL),
+        (r"HOST IDENTIFICATION HAS CHANGED|REVOKED HOST KEY|marked as revoked", UnreachableReason.KEY_CHANGED),
+        (r"No \S+ host key is known for|Host key verification failed", UnreachableReason.KEY_UNKNOWN),
+        (r"administratively prohibited|forwarding disabled", UnreachableReason.FORBIDDEN),
+        (r"Permission denied|Too many authentication failures|no such identity|Load key", UnreachableReason.AUTH),
+        (r"Connection refused", UnreachableReason.REFUSED),
+        (r"No route to host|Network is unreachable|Host is down", UnreachableReason.NO_ROUTE),
+        (r"timed out|Timeout, server", UnreachableReason.SILENT),
+        (r"no matching|Bad configuration|unknown key type|Invalid|protocol", UnreachableReason.PROTOCOL),
         (
             r"[Cc]onnection (to \S+ )?(closed|reset)|Broken pipe|closed by|read from master failed"
             r"|send disconnect|kex_exchange_identification|Session open refused",
-            Reason.LOST,
+            UnreachableReason.LOST,
         ),
     )
 )
@@ -105,10 +102,8 @@ def classify_log_error(log: str) -> SshError:
     """Like `find_log_error`, but default to PROTOCOL with the last line."""
     lines = [line.strip() for line in log.splitlines() if not _INFO_LINE.match(line)]
     error_line = next((line for line in reversed(lines) if line), "ssh exited without an error message")
-    return find_log_error(log) or SshError(Reason.PROTOCOL, error_line)
+    return find_log_error(log) or SshError(UnreachableReason.PROTOCOL, error_line)
 
-
-T = TypeVar("T")
 
 _MASTER_SCRIPT = """\
 folder=$1
@@ -124,8 +119,6 @@ _TMPFS = "/dev/shm"
 _SSH_FAILED = 255
 _POLL_S = 0.005
 _SETTLE_S = 0.2
-_MAX_SESSIONS = 8
-"""Concurrent sessions per connection. sshd's MaxSessions defaults to 10."""
 
 
 def find_tmpfs_dir() -> str | None:
@@ -147,10 +140,7 @@ class SshWorkDir:
         self._write("known_hosts", format_known_hosts(self.trusts))
         self._write("known.sh", KNOWN_HOSTS_SCRIPT)
         for index, trust in enumerate(self.trusts):
-            self._write(
-                get_fingerprint_file_name(index),
-                "".join(f"{fingerprint}\n" for fingerprint in trust.pinned_fingerprints),
-            )
+            self._write(get_fingerprint_file_name(index), "".join(f"{pin}\n" for pin in trust.pinned_fingerprints))
 
     def create_log(self) -> Path:
         """Create an empty log file for one ssh process."""
@@ -181,7 +171,7 @@ class ControlMaster:
 
     def wait_until_ready(self, deadline: Deadline) -> None:
         """Wait until the master accepts sessions. Raises SshError."""
-        wait_until(lambda: self.socket.exists() or not self.is_alive(), deadline, _sleep_between_polls)
+        _wait_until(lambda: self.socket.exists() or not self.is_alive(), deadline)
         if not self.is_alive():
             raise _reclassify_unknown_key(classify_log_error(self.log.read_text(errors="replace")))
         if not self.socket.exists():
@@ -199,43 +189,39 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
     """A Remote that runs `ssh`. Thread-safe."""
 
     def __init__(self, host: Host, route: Route) -> None:
-        self._host, self._route = host, route
+        self.host, self._route = host, route
         self.handshake_slot = grant_slot_immediately
         self._lock = threading.Lock()
-        self._sessions = threading.BoundedSemaphore(_MAX_SESSIONS)
+        self._sessions = threading.BoundedSemaphore(MAX_SESSIONS)
         self._work_dir: SshWorkDir | None = None
         self._master: ControlMaster | None = None
-
-    @property
-    def host(self) -> Host:
-        return self._host
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         """See Remote.run. A command killed by a signal gives return code 255, as with ssh."""
         deadline = Deadline.after(deadline_s)
-        command = format_remote_command(self._host, argv)
+        command = format_remote_command(self.host, argv)
         try:
-            with self._hold_session(deadline):
+            with hold_lock(self._sessions, deadline.remaining_s(), f"{MAX_SESSIONS} sessions are still busy"):
                 return self._run_in_session(command, stdin, deadline)
-        except SshError as fault:
-            return fault.to_unreachable(self._host)
+        except SshError as error:
+            return error.to_unreachable(self.host)
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """See Remote.open_channel. Returns once the process has started."""
         deadline = Deadline.after(deadline_s)
-        command = format_remote_command(self._host, argv)
+        command = format_remote_command(self.host, argv)
         try:
             return self._open_channel(command, deadline)
-        except SshError as fault:
-            return fault.to_unreachable(self._host)
+        except SshError as error:
+            return error.to_unreachable(self.host)
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""
         deadline = Deadline.after(deadline_s)
         try:
             return self._open_forward(format_host_port(address, port), self._get_master(deadline), deadline)
-        except SshError as fault:
-            return fault.to_unreachable(self._host)
+        except SshError as error:
+            return error.to_unreachable(self.host)
 
     def close(self) -> None:
         """End the connection and remove the temporary folder."""
@@ -251,28 +237,22 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
         master, work_dir = self._get_master(deadline), self._get_work_dir()
         log = work_dir.create_log()
         try:
-            result = _run_ssh([*_build_ssh_command(work_dir, log, master.socket), command], stdin, deadline)
-            return self._build_outcome(result, master, log.read_text(errors="replace"), deadline)
+            with _convert_start_errors():
+                result = run_child([*_build_ssh_command(work_dir, log, master.socket), command], stdin, deadline)
+            log_text = log.read_text(errors="replace")
         finally:
             log.unlink(missing_ok=True)
-
-    def _build_outcome(
-        self, result: ProcessResult, master: ControlMaster, log: str, deadline: Deadline
-    ) -> CommandOutcome:
-        if result.returncode is None:
-            stdout = extract_command_output(result.stdout) or b""
-            return TimedOut(self._host.name, deadline.elapsed_s(), stdout)
         if result.returncode == _SSH_FAILED:
-            _require_connection(master, log)
-        took_s = deadline.elapsed_s()
-        return build_outcome(self._host, result.returncode, result.stdout, result.stderr, took_s)
+            _require_connection(master, log_text)
+        return build_outcome(self.host, result, deadline.elapsed_s())
 
     def _open_channel(self, command: str, deadline: Deadline) -> Channel | TimedOut:
         work_dir = self._get_work_dir()
         log = work_dir.create_log()
         with contextlib.ExitStack() as stack:
             self._acquire_slot(stack, self._route, deadline)
-            child = _start_ssh([*_build_ssh_command(work_dir, log, None), command])
+            with _convert_start_errors():
+                child = start_child([*_build_ssh_command(work_dir, log, None), command])
             startup = await_begin(child, deadline)
         if startup.begun:
             return PipeChannel(child, kill=True)
@@ -281,22 +261,21 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
         if startup.exited:
             raise self._explain_channel_failure(child, startup, text)
         if is_authenticated(text, self._route.address):
-            return TimedOut(self._host.name, deadline.elapsed_s())
+            return TimedOut(self.host.name, deadline.elapsed_s())
         raise SshError(UnreachableReason.SILENT, "login timed out")
 
     def _explain_channel_failure(self, child: ChildProcess, startup: ChildStartup, log: str) -> SshError:
         if child.returncode != _SSH_FAILED:
-            return explain_start_failure(self._host, child.returncode or 0, startup.stderr)
+            return explain_start_failure(self.host, child.returncode or 0, startup.stderr)
         return _reclassify_unknown_key(classify_log_error(log + startup.stderr.decode("utf-8", "replace")))
 
     def _open_forward(self, target: str, master: ControlMaster, deadline: Deadline) -> Stream:
         work_dir = self._get_work_dir()
         log, before = work_dir.create_log(), master.log.stat().st_size
-        argv = [*_build_ssh_command(work_dir, log, master.socket, "-v", "-W", target)]
-        local_end, child = _spawn_forward(argv)
+        local_end, child = _spawn_forward(_build_ssh_command(work_dir, log, master.socket, "-v", "-W", target))
         stream = SocketStream(local_end, lambda: _release_forward(child, log))
         # The master replies once the host has opened or refused the port. The client logs that only with `-v`.
-        opened = wait_until(lambda: _is_forward_open(log) or child.poll() is not None, deadline, _sleep_between_polls)
+        opened = _wait_until(lambda: _is_forward_open(log) or child.poll() is not None, deadline)
         if _is_forward_open(log):
             return stream
         stream.close()
@@ -305,12 +284,8 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
         raise _explain_forward_failure(target, master.log.read_bytes()[before:])
 
     def _get_master(self, deadline: Deadline) -> ControlMaster:
-        if not self._lock.acquire(timeout=deadline.remaining_s()):
-            raise SshError(UnreachableReason.SILENT, "another call is still logging in")
-        try:
+        with hold_lock(self._lock, deadline.remaining_s(), "another call is still logging in"):
             return self._ensure_master(deadline)
-        finally:
-            self._lock.release()
 
     def _ensure_master(self, deadline: Deadline) -> ControlMaster:
         master = self._master
@@ -333,15 +308,6 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
         if self._work_dir is None:
             self._work_dir = SshWorkDir(self._route)
         return self._work_dir
-
-    @contextlib.contextmanager
-    def _hold_session(self, deadline: Deadline) -> Iterator[None]:
-        if not self._sessions.acquire(timeout=deadline.remaining_s()):
-            raise SshError(UnreachableReason.SILENT, f"{_MAX_SESSIONS} sessions are still busy")
-        try:
-            yield
-        finally:
-            self._sessions.release()
 
 
 def _build_ssh_command(work_dir: SshWorkDir, log: Path, mux: Path | None, *options: str) -> list[str]:
@@ -380,23 +346,14 @@ def _spawn_forward(argv: list[str]) -> tuple[socket.socket, ChildProcess]:
 
 
 def _spawn_ssh(argv: list[str], stdin: int, stdout: int, stderr: int) -> ChildProcess:
-    def start_process() -> ChildProcess:
+    with _convert_start_errors():
         return subprocess.Popen(argv, stdin=stdin, stdout=stdout, stderr=stderr, start_new_session=True, bufsize=0)
 
-    return _convert_start_errors(start_process)
 
-
-def _start_ssh(argv: list[str]) -> ChildProcess:
-    return _convert_start_errors(lambda: start_child(argv))
-
-
-def _run_ssh(argv: list[str], stdin: bytes, deadline: Deadline) -> ProcessResult:
-    return _convert_start_errors(lambda: run_child(argv, stdin, deadline))
-
-
-def _convert_start_errors(work: Callable[[], T]) -> T:
+@contextlib.contextmanager
+def _convert_start_errors() -> Iterator[None]:
     try:
-        return work()
+        yield
     except OSError as error:
         detail = f"cannot start ssh: {error.strerror}"
         raise SshError(UnreachableReason.PROTOCOL, detail) from error
@@ -404,10 +361,10 @@ def _convert_start_errors(work: Callable[[], T]) -> T:
 
 def _require_connection(master: ControlMaster, log: str) -> None:
     """Raise SshError if exit status 255 came from ssh: it logged an error, or its master exits shortly after."""
-    fault = find_log_error(log)
-    if fault is not None:
-        raise _reclassify_unknown_key(fault)
-    if wait_until(lambda: not master.is_alive(), Deadline.after(_SETTLE_S), _sleep_between_polls):
+    error = find_log_error(log)
+    if error is not None:
+        raise _reclassify_unknown_key(error)
+    if _wait_until(lambda: not master.is_alive(), Deadline.after(_SETTLE_S)):
         raise SshError(UnreachableReason.LOST, "the connection was lost while the command ran")
 
 
@@ -421,19 +378,24 @@ def _release_forward(child: ChildProcess, log: Path) -> None:
 
 
 def _explain_forward_failure(target: str, log: bytes) -> SshError:
-    fault = classify_log_error(log.decode("utf-8", "replace"))
-    if fault.reason is UnreachableReason.PROTOCOL and b"connect failed" in log:
-        return SshError(UnreachableReason.REFUSED, fault.detail)
-    return SshError(fault.reason, f"{target}: {fault.detail}")
+    error = classify_log_error(log.decode("utf-8", "replace"))
+    if error.reason is UnreachableReason.PROTOCOL and b"connect failed" in log:
+        return SshError(UnreachableReason.REFUSED, error.detail)
+    return SshError(error.reason, f"{target}: {error.detail}")
 
 
-def _reclassify_unknown_key(fault: SshError) -> SshError:
+def _reclassify_unknown_key(error: SshError) -> SshError:
     # Hosts without a trusted key are refused before ssh starts. So if ssh finds no key of the presented type, the key
     # has changed.
-    if fault.reason is UnreachableReason.KEY_UNKNOWN:
-        return SshError(UnreachableReason.KEY_CHANGED, fault.detail)
-    return fault
+    if error.reason is UnreachableReason.KEY_UNKNOWN:
+        return SshError(UnreachableReason.KEY_CHANGED, error.detail)
+    return error
 
 
-def _sleep_between_polls() -> None:
-    time.sleep(_POLL_S)
+def _wait_until(condition: Callable[[], bool], deadline: Deadline) -> bool:
+    """Poll `condition`. Return False if the deadline passes first."""
+    while not condition():
+        if deadline.is_expired():
+            return False
+        time.sleep(_POLL_S)
+    return True

@@ -98,7 +98,7 @@ def format_known_hosts(trusts: tuple[TrustedKeys, ...]) -> str:
 
 
 KNOWN_HOSTS_SCRIPT = """\
-# Called by ssh (KnownHostsCommand) with the key that a host shows: is it a pinned one?
+# Called by ssh (KnownHostsCommand) with the key that a host presents. Prints it if it is pinned.
 while read -r known; do [ "$known" = "$2" ] && echo "$5 $3 $4" && exit 0; done <"$1"
 exit 0
 """

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from stressor.common import userfile
 from stressor.errors import ConfigError
 from stressor.model import Host, Route
 from stressor.ssh.base import SshError, list_hops
@@ -79,6 +80,8 @@ def _find_key_problem(path: str) -> str | None:
     from stressor.ssh.key_lifetime import parse_private_key_type
 
     try:
+        # Opening a named pipe without a writer would block the abort.
+        userfile.check_regular_file(path)
         with open(path, "rb") as file:
             text = file.read(_MAX_KEY_BYTES).decode("utf-8", "replace")
     except OSError as error:
@@ -105,8 +108,8 @@ def _join_fingerprints(options: SshOptions) -> str | None:
     for text in options.host_keys:
         try:
             pins += parse_pin(text).fingerprints
-        except SshError as fault:
-            raise ConfigError((f"--host-key {text}: {fault.detail}",)) from fault
+        except SshError as error:
+            raise ConfigError((f"--host-key {text}: {error.detail}",)) from error
     return " ".join(pins) or None
 
 
@@ -135,7 +138,7 @@ def _build_route(address: str, user: str, port: int, key: str, pin: str | None, 
         return route
     known_hosts_paths = [Path("/etc/ssh/ssh_known_hosts")]
     known_hosts_paths = [home / "known_hosts", *known_hosts_paths] if home is not None else known_hosts_paths
-    candidates = (Route(address, port, user, key, known_hosts_path=str(path)) for path in known_hosts_paths)
+    candidates = (replace(route, known_hosts_path=str(path)) for path in known_hosts_paths)
     return next((candidate for candidate in candidates if list_fingerprints(candidate)), route)
 
 
@@ -153,7 +156,11 @@ def _require_known_host_keys(options: SshOptions, routes: tuple[Route, ...]) -> 
 
 
 def _format_retry_command(options: SshOptions, *extra: str) -> str:
-    """Format the same command with the `extra` arguments appended."""
+    return "  " + format_command_line(options, *extra)
+
+
+def format_command_line(options: SshOptions, *extra: str) -> str:
+    """Format the command that has these options, with the `extra` arguments appended."""
     args = ["stressor", *options.command.split()]
     args += [arg for host in dict.fromkeys(options.hosts) for arg in ("--host", host)]
     args += ["--user", options.user]
@@ -164,4 +171,4 @@ def _format_retry_command(options: SshOptions, *extra: str) -> str:
     args += [arg for jump in options.jumps for arg in ("--jump", jump)]
     args += ["--jump-key", options.jump_key] if options.jump_key else []
     args += [arg for key in options.host_keys for arg in ("--host-key", key)]
-    return "  " + shlex.join((*args, *extra))
+    return shlex.join((*args, *extra))

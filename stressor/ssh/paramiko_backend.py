@@ -15,6 +15,7 @@ from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
 from stressor.model import Host, Route
 from stressor.ssh.base import (
     LOOPBACK,
+    MAX_SESSIONS,
     Channel,
     CommandOutcome,
     SshError,
@@ -22,6 +23,7 @@ from stressor.ssh.base import (
     TimedOut,
     Unreachable,
     UnreachableReason,
+    hold_lock,
     list_hops,
     require_ip_addresses,
 )
@@ -29,18 +31,21 @@ from stressor.ssh.command import (
     FileTransferMixin,
     build_outcome,
     explain_start_failure,
-    extract_command_output,
     format_remote_command,
 )
 from stressor.ssh.handshake_limit import HandshakeLimited, grant_slot_immediately
 from stressor.ssh.host_keys import TrustedKeys, require_trusted_keys
-from stressor.ssh.paramiko_channel import PARAMIKO_ERRORS, ParamikoChannel, ParamikoSession, ParamikoStream
-from stressor.ssh.paramiko_connection import ConnectionLease, ParamikoConnection, PrivateKeys, connect_route, load_keys
+from stressor.ssh.paramiko_channel import ParamikoChannel, ParamikoSession, ParamikoStream
+from stressor.ssh.paramiko_connection import (
+    PARAMIKO_ERRORS,
+    ConnectionLease,
+    ParamikoConnection,
+    PrivateKeys,
+    connect_route,
+    load_keys,
+)
 
 T = TypeVar("T")
-
-_MAX_SESSIONS = 8
-"""Concurrent sessions per connection. sshd's MaxSessions defaults to 10."""
 
 _RETRYABLE_REASONS = frozenset({UnreachableReason.LOST, UnreachableReason.SILENT})
 
@@ -59,57 +64,42 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
     """A Remote that uses paramiko. Thread-safe."""
 
     def __init__(self, host: Host, route: Route) -> None:
-        self._host, self._route = host, route
+        self.host, self._route = host, route
         self.handshake_slot = grant_slot_immediately
         self._state_lock = threading.Lock()
         self._connect_lock = threading.Lock()
-        self._sessions = threading.BoundedSemaphore(_MAX_SESSIONS)
+        self._sessions = threading.BoundedSemaphore(MAX_SESSIONS)
         self._credentials: _Credentials | None = None
         self._connection: ParamikoConnection | None = None
         self._retired: list[ParamikoConnection] = []
 
-    @property
-    def host(self) -> Host:
-        return self._host
-
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         """See Remote.run. A command killed by a signal gives return code 255, as with ssh."""
-        command, deadline = format_remote_command(self._host, argv), Deadline.after(deadline_s)
+        command, deadline = format_remote_command(self.host, argv), Deadline.after(deadline_s)
         lease = ConnectionLease()
-        attempt = TimedCall(lambda: self._run_in_session(command, stdin, deadline, lease))
-        try:
-            return attempt.wait(deadline)
-        except SshError as fault:
-            return fault.to_unreachable(self._host)
-        except DeadlineExceeded:
-            self._abandon_call(lease)
-            return TimedOut(self._host.name, deadline.elapsed_s())
+        return self._wait_for_call(
+            TimedCall(lambda: self._run_in_session(command, stdin, deadline, lease)), deadline, lease
+        )
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """See Remote.open_channel. Returns once the process has started."""
-        command, deadline = format_remote_command(self._host, argv), Deadline.after(deadline_s)
+        command, deadline = format_remote_command(self.host, argv), Deadline.after(deadline_s)
         connection = ParamikoConnection()
         attempt = TimedCall(lambda: self._open_channel(command, connection, deadline), _close_late_channel)
         try:
             return attempt.wait(deadline)
-        except SshError as fault:
+        except SshError as error:
             connection.close()
-            return fault.to_unreachable(self._host)
+            return error.to_unreachable(self.host)
         except DeadlineExceeded:
             connection.close()
-            return TimedOut(self._host.name, deadline.elapsed_s())
+            return TimedOut(self.host.name, deadline.elapsed_s())
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""
         deadline, lease = Deadline.after(deadline_s), ConnectionLease()
-        attempt = TimedCall(lambda: self._open_forward(address, port, deadline, lease), ParamikoStream.close)
-        try:
-            return attempt.wait(deadline)
-        except SshError as fault:
-            return fault.to_unreachable(self._host)
-        except DeadlineExceeded:
-            self._abandon_call(lease)
-            return TimedOut(self._host.name, deadline.elapsed_s())
+        call = TimedCall(lambda: self._open_forward(address, port, deadline, lease), ParamikoStream.close)
+        return self._wait_for_call(call, deadline, lease)
 
     def close(self) -> None:
         """Close the connection even if it is in use. The next call reconnects."""
@@ -119,37 +109,33 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
             if connection is not None:
                 connection.close()
 
-    def _abandon_call(self, lease: ConnectionLease) -> None:
-        """Retire the connection of a call stuck in paramiko. Closing it, once other calls finish, frees the thread."""
-        connection = lease.connection
-        if connection is not None:
-            self._retire_connection(connection)
-        lease.release()
+    def _wait_for_call(
+        self, call: TimedCall[T], deadline: Deadline, lease: ConnectionLease
+    ) -> T | Unreachable | TimedOut:
+        """Wait for a call on the shared connection."""
+        try:
+            return call.wait(deadline)
+        except SshError as error:
+            return error.to_unreachable(self.host)
+        except DeadlineExceeded:
+            # The call is stuck in paramiko. Closing its connection, once the other calls finish, frees the thread.
+            if (connection := lease.connection) is not None:
+                self._retire_connection(connection)
+            lease.release()
+            return TimedOut(self.host.name, deadline.elapsed_s())
 
     def _run_in_session(self, command: str, stdin: bytes, deadline: Deadline, lease: ConnectionLease) -> CommandOutcome:
-        if not self._sessions.acquire(timeout=deadline.remaining_s()):
-            raise SshError(UnreachableReason.SILENT, f"{_MAX_SESSIONS} sessions are still busy")
-        try:
+        busy = f"{MAX_SESSIONS} sessions are still busy"
+        with hold_lock(self._sessions, deadline.remaining_s(), busy), ExitStack() as stack:
+            stack.callback(lease.release)
             channel = self._open_shared_channel(ParamikoConnection.open_session, deadline, lease)
             try:
-                return self._execute_command(channel, command, stdin, deadline)
+                session = ParamikoSession(channel, deadline)
+                session.start_command(command)
+                return build_outcome(self.host, session.wait_for_exit(stdin), deadline.elapsed_s())
             finally:
                 with contextlib.suppress(*PARAMIKO_ERRORS):
                     channel.close()
-        finally:
-            lease.release()
-            self._sessions.release()
-
-    def _execute_command(
-        self, channel: paramiko.Channel, command: str, stdin: bytes, deadline: Deadline
-    ) -> CommandOutcome:
-        session = ParamikoSession(channel, deadline)
-        session.start_command(command)
-        result = session.wait_for_exit(stdin)
-        took_s = deadline.elapsed_s()
-        if result.returncode is None:
-            return TimedOut(self._host.name, took_s, extract_command_output(result.stdout) or b"")
-        return build_outcome(self._host, result.returncode, result.stdout, result.stderr, took_s)
 
     def _open_channel(
         self, command: str, connection: ParamikoConnection, deadline: Deadline
@@ -159,14 +145,14 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
         session = ParamikoSession(channel, deadline)
         session.start_command(command)
         if session.wait_for_begin():
-            connection.slow_polling()
+            connection.reduce_polling()
             return ParamikoChannel(connection, channel)
         returncode = session.wait_for_status()
         connection.close()
         channel.close()
         if returncode is None:
-            return TimedOut(self._host.name, deadline.elapsed_s())
-        raise explain_start_failure(self._host, returncode, session.err.to_bytes())
+            return TimedOut(self.host.name, deadline.elapsed_s())
+        raise explain_start_failure(self.host, returncode, bytes(session.err))
 
     def _open_forward(self, address: str, port: int, deadline: Deadline, lease: ConnectionLease) -> ParamikoStream:
         def open_direct(connection: ParamikoConnection, timeout_s: float) -> paramiko.Channel:
@@ -179,7 +165,10 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
             raise
 
     def _open_shared_channel(
-        self, open_: Callable[[ParamikoConnection, float], paramiko.Channel], deadline: Deadline, lease: ConnectionLease
+        self,
+        open_channel: Callable[[ParamikoConnection, float], paramiko.Channel],
+        deadline: Deadline,
+        lease: ConnectionLease,
     ) -> paramiko.Channel:
         """Open a channel on the shared connection.
 
@@ -189,27 +178,23 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
         connection, fresh = self._lease_connection(deadline, lease)
         remaining_s = deadline.remaining_s()
         try:
-            return open_(connection, remaining_s if fresh else remaining_s / 2)
-        except SshError as fault:
-            if fault.reason not in _RETRYABLE_REASONS:
+            return open_channel(connection, remaining_s if fresh else remaining_s / 2)
+        except SshError as error:
+            if error.reason not in _RETRYABLE_REASONS:
                 raise
             self._retire_connection(connection)
             if fresh:
                 raise
         connection, _ = self._lease_connection(deadline, lease)
-        return open_(connection, deadline.remaining_s())
+        return open_channel(connection, deadline.remaining_s())
 
     def _lease_connection(self, deadline: Deadline, lease: ConnectionLease) -> tuple[ParamikoConnection, bool]:
-        if not self._connect_lock.acquire(timeout=deadline.remaining_s()):
-            raise SshError(UnreachableReason.SILENT, "another call is still logging in")
-        try:
+        with hold_lock(self._connect_lock, deadline.remaining_s(), "another call is still logging in"):
             connection = self._connection
             if connection is not None and connection.is_alive():
                 lease.acquire(connection)
                 return connection, False
             return self._reconnect(deadline, lease), True
-        finally:
-            self._connect_lock.release()
 
     def _reconnect(self, deadline: Deadline, lease: ConnectionLease) -> ParamikoConnection:
         connection = ParamikoConnection()

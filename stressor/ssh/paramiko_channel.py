@@ -4,15 +4,22 @@ import contextlib
 import socket
 import threading
 from collections.abc import Callable
-from dataclasses import dataclass
 
 import paramiko
 
 from stressor.common.concurrency import Deadline, SelectableEvent
 from stressor.errors import ChannelClosed, RemoteError
-from stressor.ssh.base import LineBuffer, SshError, UnreachableReason, encode_line, require_buffer_space
-from stressor.ssh.command import BEGIN, OutputBuffer
-from stressor.ssh.paramiko_connection import ParamikoConnection
+from stressor.ssh.base import (
+    LineBuffer,
+    SshError,
+    UnreachableReason,
+    build_peer_closed_error,
+    encode_line,
+    require_buffer_space,
+    require_open_channel,
+)
+from stressor.ssh.command import BEGIN, OutputBuffer, ProcessResult
+from stressor.ssh.paramiko_connection import PARAMIKO_ERRORS, ParamikoConnection
 
 # An event replaces the pipe behind paramiko's `Channel.fileno`. Both buffers of a channel share that pipe without a
 # lock (paramiko 5.1, OrPipe), so a wake-up, and with it an acknowledgement, could be lost. The pipe also costs two
@@ -35,24 +42,13 @@ _SETTLE_S = 0.2
 _TAIL_BYTES = 4096
 _NO_STATUS = 255
 
-PARAMIKO_ERRORS = (paramiko.SSHException, EOFError, OSError)
-
-
-@dataclass(frozen=True, slots=True)
-class SessionResult:
-    """The output of a session. `returncode` is None on timeout."""
-
-    returncode: int | None
-    stdout: bytes
-    stderr: bytes
-
 
 class ParamikoSession:
     """Runs one command on a session channel until it exits or the deadline passes."""
 
     def __init__(self, channel: paramiko.Channel, deadline: Deadline) -> None:
         self._channel, self._deadline = channel, deadline
-        self.out, self.err = OutputBuffer.empty(), OutputBuffer.empty()
+        self.out, self.err = OutputBuffer(), OutputBuffer()
         self._data_ready = DataReadyEvent()
         channel.in_buffer.set_event(self._data_ready)
         channel.in_stderr_buffer.set_event(self._data_ready)
@@ -68,14 +64,14 @@ class ParamikoSession:
             cause = error or type(error).__name__
             raise SshError(reason, f"sshd did not start the command: {cause}") from error
 
-    def wait_for_exit(self, stdin: bytes) -> SessionResult:
+    def wait_for_exit(self, stdin: bytes) -> ProcessResult:
         """Write stdin, read both outputs and wait for the exit status. Raises SshError (LOST)."""
         try:
             self._pump_io(memoryview(stdin))
-            returncode = self._read_status()
+            returncode = self.wait_for_status()
         except PARAMIKO_ERRORS as error:
             raise SshError(UnreachableReason.LOST, f"the session failed: {error}") from error
-        return SessionResult(returncode, self.out.to_bytes(), self.err.to_bytes())
+        return ProcessResult(returncode, bytes(self.out), bytes(self.err))
 
     def wait_for_begin(self) -> bool:
         """Read up to BEGIN. Return False if the session ends or times out first.
@@ -88,12 +84,8 @@ class ParamikoSession:
             got_data = self._drain_output(chunk=1)
             if self._has_begun() or (ended and not got_data):
                 break
-            self._wait_for_data(0 if ended else self._deadline.remaining_s())
+            self._data_ready.wait(0 if ended else self._deadline.remaining_s())
         return self._has_begun()
-
-    def wait_for_status(self) -> int | None:
-        """Wait until the deadline for the exit status. Raises SshError (LOST)."""
-        return self._read_status()
 
     def _pump_io(self, unsent: memoryview) -> None:
         self._channel.settimeout(0.0)
@@ -105,7 +97,7 @@ class ParamikoSession:
                 return
             unsent = self._feed_stdin(unsent, first=False)
             wait_s = 0 if ended else self._deadline.remaining_s()
-            self._wait_for_data(min(wait_s, _SENDING_POLL_S) if unsent else wait_s)
+            self._data_ready.wait(min(wait_s, _SENDING_POLL_S) if unsent else wait_s)
 
     def _feed_stdin(self, unsent: memoryview, *, first: bool) -> memoryview:
         if not unsent:
@@ -136,15 +128,13 @@ class ParamikoSession:
         return got_data
 
     def _has_begun(self) -> bool:
-        return self.out.content.endswith(BEGIN)
+        return self.out.endswith(BEGIN)
 
     def _has_ended(self) -> bool:
         return self._channel.closed or bool(self._channel.eof_received)
 
-    def _wait_for_data(self, wait_s: float) -> None:
-        self._data_ready.wait(wait_s)
-
-    def _read_status(self) -> int | None:
+    def wait_for_status(self) -> int | None:
+        """Wait until the deadline for the exit status. Raises SshError (LOST)."""
         # `recv_exit_status` ignores time-outs (paramiko issue #1815).
         if not self._has_ended():
             return None
@@ -188,16 +178,16 @@ class ParamikoChannel:
         """Queue one line without blocking. Raises ChannelClosed."""
         data = encode_line(line)
         with self._send_condition:
-            self._require_open()
+            require_open_channel(self._closed)
             if self._write_error or self._channel.closed or self._channel.eof_received:
-                raise ChannelClosed(f"the peer closed the channel{self._format_stderr_tail()}")
+                raise build_peer_closed_error(self._tail)
             require_buffer_space(len(self._unsent), len(data))
             self._unsent += data
             self._send_condition.notify()
 
     def receive(self) -> tuple[str, ...]:
         """Return the complete lines received so far. Raises ChannelClosed at EOF."""
-        self._require_open()
+        require_open_channel(self._closed)
         try:
             return self._read_lines()
         except PARAMIKO_ERRORS as error:
@@ -224,16 +214,8 @@ class ParamikoChannel:
         while channel.recv_ready():
             pieces.append(channel.recv(_CHUNK_BYTES))
         if ended and not pieces:
-            raise ChannelClosed(f"the peer closed the channel{self._format_stderr_tail()}")
+            raise build_peer_closed_error(self._tail)
         return self._buffer.feed(b"".join(pieces))
-
-    def _require_open(self) -> None:
-        if self._closed:
-            raise ChannelClosed("the channel was closed locally")
-
-    def _format_stderr_tail(self) -> str:
-        lines = self._tail.decode("utf-8", "replace").strip().splitlines()
-        return f": {lines[-1]}" if lines else ""
 
     def _write_loop(self) -> None:
         try:

@@ -5,7 +5,6 @@ abandons such calls and closes the connection.
 """
 
 import contextlib
-import errno
 import logging
 import os
 import socket
@@ -20,7 +19,7 @@ from paramiko.common import cMSG_CHANNEL_CLOSE
 from stressor.common import userfile
 from stressor.common.concurrency import Deadline
 from stressor.model import Route
-from stressor.ssh.base import SshError, UnreachableReason, list_hops
+from stressor.ssh.base import NO_ROUTE_ERRNOS, SshError, UnreachableReason, hold_lock, list_hops
 from stressor.ssh.host_keys import HostKey, TrustedKeys
 
 if TYPE_CHECKING:
@@ -64,8 +63,8 @@ def enforce_message_order(channel: paramiko.Channel) -> paramiko.Channel:
 # Without a handler, paramiko logs tracebacks to stderr. Every failure also arrives as an exception.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
-_NO_ROUTE = frozenset({errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENETDOWN})
-_ADMINISTRATIVELY_PROHIBITED, _CONNECT_FAILED = 1, 2  # RFC 4254, section 5.1
+PARAMIKO_ERRORS = (paramiko.SSHException, EOFError, OSError)
+_CONNECT_FAILED = 2  # RFC 4254, section 5.1
 _ARMED_WINDOW_BYTES = 256 * 1024 * 1024
 _POLL_S = 0.05
 _IDLE_POLL_S = 5.0
@@ -117,8 +116,8 @@ class ParamikoConnection:
         """Close every hop, which wakes any blocked threads."""
         with self._lock:
             self._closed = True
-            hops_ = list(reversed(self._transports))
-        for transport in hops_:
+            transports = list(reversed(self._transports))
+        for transport in transports:
             with contextlib.suppress(Exception):
                 # Wake the transport thread, which may be in a long poll, and notify the peer now.
                 transport.sock.shutdown(socket.SHUT_RDWR)
@@ -134,15 +133,15 @@ class ParamikoConnection:
         if empty:
             self.close()
 
-    def update_lease(self, lease: "ConnectionLease", *, taken: bool) -> None:
+    def update_lease(self, lease: "ConnectionLease", *, is_held: bool) -> None:
         """Add or remove a lease. Idempotent."""
         with self._lock:
-            (self._leases.add if taken else self._leases.discard)(lease)
+            (self._leases.add if is_held else self._leases.discard)(lease)
             should_close = self._retired and not self._leases
         if should_close:
             self.close()
 
-    def slow_polling(self) -> None:
+    def reduce_polling(self) -> None:
         """Poll less often, for a connection that is mostly idle."""
         for transport in self._transports:
             transport.sock.settimeout(_IDLE_POLL_S)
@@ -163,18 +162,15 @@ class ParamikoConnection:
         self, kind: str, destination: tuple[str, int] | None, window: int | None, timeout_s: float
     ) -> paramiko.Channel:
         # paramiko stores the refusal reason on the transport, so concurrent opens would mix them up.
-        if not self._open_lock.acquire(timeout=timeout_s):
-            raise SshError(UnreachableReason.SILENT, "timed out waiting to open a session")
-        try:
+        with hold_lock(self._open_lock, timeout_s, "timed out waiting to open a session"):
             source = ("127.0.0.1", 0) if destination else None
-            channel = self.target_transport.open_channel(
-                kind, dest_addr=destination, src_addr=source, window_size=window, timeout=timeout_s
-            )
+            try:
+                channel = self.target_transport.open_channel(
+                    kind, dest_addr=destination, src_addr=source, window_size=window, timeout=timeout_s
+                )
+            except PARAMIKO_ERRORS as error:
+                raise _classify_open_error(error, kind) from error
             return enforce_message_order(channel)
-        except (paramiko.SSHException, EOFError, OSError) as error:
-            raise _classify_open_error(error, kind) from error
-        finally:
-            self._open_lock.release()
 
 
 class ConnectionLease:
@@ -187,12 +183,12 @@ class ConnectionLease:
         """Lease `connection`, releasing any previous one."""
         self.release()
         self.connection = connection
-        connection.update_lease(self, taken=True)
+        connection.update_lease(self, is_held=True)
 
     def release(self) -> None:
         """Release the lease. Idempotent."""
         if self.connection is not None:
-            self.connection.update_lease(self, taken=False)
+            self.connection.update_lease(self, is_held=False)
 
 
 def connect_route(
@@ -264,7 +260,7 @@ class _Tunnel:
         return self._channel.closed
 
     def close(self) -> None:
-        with contextlib.suppress(paramiko.SSHException, EOFError, OSError):
+        with contextlib.suppress(*PARAMIKO_ERRORS):
             self._channel.close()
 
 
@@ -283,7 +279,7 @@ def _classify_connect_error(hop: Route, error: OSError) -> SshError:
         return SshError(UnreachableReason.SILENT, f"{endpoint} does not answer")
     if isinstance(error, ConnectionRefusedError):
         return SshError(UnreachableReason.REFUSED, f"{endpoint} refused the connection")
-    if error.errno in _NO_ROUTE:
+    if error.errno in NO_ROUTE_ERRNOS:
         return SshError(UnreachableReason.NO_ROUTE, f"{endpoint}: {error.strerror}")
     return SshError(UnreachableReason.LOST, f"{endpoint}: {error.strerror or error}")
 
@@ -296,14 +292,14 @@ def _add_verified_hop(hop: Route, trust: TrustedKeys, connection: ParamikoConnec
         connection.add_hop(_create_transport(hop, connection, deadline))
         try:
             return _run_handshake(connection.target_transport, hop, trust, kind, deadline)
-        except SshError as fault:
+        except SshError as error:
             # A mismatched key is a more useful error than a missing key type.
-            changed = fault if fault.reason is UnreachableReason.KEY_CHANGED else changed
-            can_try_next_type = fault.reason in (UnreachableReason.KEY_CHANGED, UnreachableReason.PROTOCOL)
+            changed = error if error.reason is UnreachableReason.KEY_CHANGED else changed
+            can_try_next_type = error.reason in (UnreachableReason.KEY_CHANGED, UnreachableReason.PROTOCOL)
             if not can_try_next_type:
                 raise
             if kind == kinds[-1]:
-                raise changed or fault from fault
+                raise changed or error from error
             connection.drop_last_hop()
     raise AssertionError("no host key type was tried")
 
@@ -352,7 +348,7 @@ def _log_in(transport: paramiko.Transport, hop: Route, keys: PrivateKeys, deadli
     login = f"{hop.user}@{hop.address}"
     try:
         further_methods = transport.auth_publickey(hop.user, keys[hop.key_path])
-    except (paramiko.SSHException, EOFError, OSError) as error:
+    except PARAMIKO_ERRORS as error:
         raise _classify_auth_error(error, login, transport, deadline) from error
     if further_methods:
         raise SshError(UnreachableReason.AUTH, f"{login}: further authentication is required ({further_methods})")

@@ -6,14 +6,20 @@ import selectors
 import signal
 import subprocess
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import IO
 
 from stressor.common.concurrency import Deadline
 from stressor.errors import ChannelClosed
-from stressor.ssh.base import LineBuffer, encode_line, require_buffer_space
-from stressor.ssh.command import BEGIN, OutputBuffer
+from stressor.ssh.base import (
+    LineBuffer,
+    build_peer_closed_error,
+    encode_line,
+    require_buffer_space,
+    require_open_channel,
+)
+from stressor.ssh.command import BEGIN, OutputBuffer, ProcessResult
 
 # exec can block on a disk. With vfork(2), Python before 3.11.4 (Debian 12 has 3.11.2) then blocks all threads. With
 # fork(2), only the caller blocks.
@@ -24,15 +30,6 @@ ChildProcess = subprocess.Popen[bytes]
 _CHUNK_BYTES = 65536
 _TAIL_BYTES = 4096
 _REAP_S = 0.05
-
-
-@dataclass(frozen=True, slots=True)
-class ProcessResult:
-    """The output of a child. `returncode` is None if it was killed at the deadline."""
-
-    returncode: int | None
-    stdout: bytes
-    stderr: bytes
 
 
 def start_child(argv: Sequence[str]) -> ChildProcess:
@@ -51,7 +48,7 @@ def run_child(argv: Sequence[str], stdin: bytes, deadline: Deadline) -> ProcessR
         pump = _PipePump(child, stdin)
         in_time = pump.run(deadline) and _wait_for_exit(child, deadline)
         returncode = child.returncode if in_time else None
-        return ProcessResult(returncode, pump.out.to_bytes(), pump.err.to_bytes())
+        return ProcessResult(returncode, bytes(pump.out), bytes(pump.err))
     finally:
         kill_child(child)
 
@@ -79,12 +76,6 @@ def _list_pipes(child: ChildProcess) -> tuple[IO[bytes], ...]:
     return tuple(pipe for pipe in (child.stdin, child.stdout, child.stderr) if pipe is not None)
 
 
-def _get_standard_pipes(child: ChildProcess) -> tuple[IO[bytes], IO[bytes], IO[bytes]]:
-    if child.stdin is None or child.stdout is None or child.stderr is None:
-        raise ValueError("the child was not started with three pipes")
-    return child.stdin, child.stdout, child.stderr
-
-
 def _wait_for_exit(child: ChildProcess, deadline: Deadline) -> bool:
     try:
         child.wait(max(_REAP_S, deadline.remaining_s()))
@@ -97,8 +88,8 @@ class _PipePump:
     """Writes stdin and reads both outputs concurrently, so that a full pipe cannot block the child."""
 
     def __init__(self, child: ChildProcess, stdin: bytes) -> None:
-        self.out, self.err = OutputBuffer.empty(), OutputBuffer.empty()
-        self._stdin, stdout, stderr = _get_standard_pipes(child)
+        self.out, self.err = OutputBuffer(), OutputBuffer()
+        self._stdin, stdout, stderr = _list_pipes(child)
         self._unsent = memoryview(stdin)
         self._selector = selectors.DefaultSelector()
         self._selector.register(stdout, selectors.EVENT_READ, self.out)
@@ -153,7 +144,7 @@ class PipeChannel:
 
     def __init__(self, child: ChildProcess, *, kill: bool) -> None:
         self._child, self._kill = child, kill
-        self._stdin, self._stdout, self._stderr = (pipe.fileno() for pipe in _get_standard_pipes(child))
+        self._stdin, self._stdout, self._stderr = (pipe.fileno() for pipe in _list_pipes(child))
         self._buffer, self._unsent, self._tail = LineBuffer(), b"", b""
         self._lock = threading.Lock()
         self._closed = False
@@ -165,7 +156,7 @@ class PipeChannel:
         """Queue one line without blocking. Raises ChannelClosed."""
         data = encode_line(line)
         with self._lock:
-            self._require_open()
+            require_open_channel(self._closed)
             self._flush()
             require_buffer_space(len(self._unsent), len(data))
             self._unsent += data
@@ -174,8 +165,10 @@ class PipeChannel:
     def receive(self) -> tuple[str, ...]:
         """Return the complete lines received so far. Raises ChannelClosed at EOF."""
         with self._lock:
-            self._require_open()
-            self._flush_quietly()
+            require_open_channel(self._closed)
+            # Deliver the peer's remaining output first. The next read reports the closure.
+            with contextlib.suppress(ChannelClosed):
+                self._flush()
             self._drain_stderr()
             return self._read_lines()
 
@@ -198,12 +191,8 @@ class PipeChannel:
             return ()
         if not data:
             self._drain_stderr()
-            raise ChannelClosed("the peer closed the channel" + self._format_stderr_tail())
+            raise build_peer_closed_error(self._tail)
         return self._buffer.feed(data)
-
-    def _require_open(self) -> None:
-        if self._closed:
-            raise ChannelClosed("the channel was closed locally")
 
     def _flush(self) -> None:
         try:
@@ -212,20 +201,11 @@ class PipeChannel:
         except BlockingIOError:
             return
         except OSError as error:
-            raise ChannelClosed("the peer closed the channel" + self._format_stderr_tail()) from error
-
-    def _flush_quietly(self) -> None:
-        # Deliver the peer's remaining output first. The next read reports the closure.
-        with contextlib.suppress(ChannelClosed):
-            self._flush()
+            raise build_peer_closed_error(self._tail) from error
 
     def _drain_stderr(self) -> None:
         while data := read_available(self._stderr):
             self._tail = (self._tail + data)[-_TAIL_BYTES:]
-
-    def _format_stderr_tail(self) -> str:
-        lines = self._tail.decode("utf-8", "replace").strip().splitlines()
-        return f": {lines[-1]}" if lines else ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,15 +219,15 @@ class ChildStartup:
 
 def await_begin(child: ChildProcess, deadline: Deadline) -> ChildStartup:
     """Read until BEGIN, exit or the deadline. Later data stays unread, so that the descriptor remains readable."""
-    _, stdout, stderr = _get_standard_pipes(child)
-    out, err = OutputBuffer.empty(), OutputBuffer.empty()
+    _, stdout, stderr = _list_pipes(child)
+    out, err = OutputBuffer(), OutputBuffer()
     with selectors.DefaultSelector() as selector:
         selector.register(stdout, selectors.EVENT_READ, (out, 1))
         selector.register(stderr, selectors.EVENT_READ, (err, _CHUNK_BYTES))
-        while not out.content.endswith(BEGIN) and selector.get_map() and not deadline.is_expired():
+        while not out.endswith(BEGIN) and selector.get_map() and not deadline.is_expired():
             _read_ready(selector, deadline.remaining_s())
         exited = not selector.get_map() and _wait_for_exit(child, deadline)
-    return ChildStartup(out.content.endswith(BEGIN), err.to_bytes(), exited)
+    return ChildStartup(out.endswith(BEGIN), bytes(err), exited)
 
 
 def _read_ready(selector: selectors.BaseSelector, timeout_s: float) -> None:
@@ -258,12 +238,3 @@ def _read_ready(selector: selectors.BaseSelector, timeout_s: float) -> None:
             output.add(data)
         elif data is not None:
             selector.unregister(key.fileobj)
-
-
-def wait_until(condition: Callable[[], bool], deadline: Deadline, pause: Callable[[], object]) -> bool:
-    """Poll `condition`, calling `pause` in between. Return False if the deadline passes first."""
-    while not condition():
-        if deadline.is_expired():
-            return False
-        pause()
-    return True

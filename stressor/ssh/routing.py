@@ -10,10 +10,18 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from stressor.model import Host, Route, Transport
-from stressor.ssh.base import UnreachableReason as Why
+from stressor.ssh.base import UnreachableReason
 from stressor.ssh.connect import FALLBACK_REASONS
 
-DETOUR_REASONS = frozenset({Why.SILENT, Why.REFUSED, Why.NO_ROUTE, Why.LOST, Why.FORBIDDEN})
+DETOUR_REASONS = frozenset(
+    {
+        UnreachableReason.SILENT,
+        UnreachableReason.REFUSED,
+        UnreachableReason.NO_ROUTE,
+        UnreachableReason.LOST,
+        UnreachableReason.FORBIDDEN,
+    }
+)
 """Failures that may lie on the network path. A refused login would fail on any path and add to sshd's penalties."""
 MAX_DETOURS = 3
 """Detours per attempt. A dead host must cost the others little, and its direct routes are retried only afterwards."""
@@ -63,7 +71,7 @@ def list_direct_routes(host: Host, known_good: RouteCandidate | None = None) -> 
     return (known_good, *(candidate for candidate in configured if candidate.route != known_good.route))
 
 
-def get_openssh_fallback(candidate: RouteCandidate, reason: Why) -> RouteCandidate | None:
+def get_openssh_fallback(candidate: RouteCandidate, reason: UnreachableReason) -> RouteCandidate | None:
     """Return the same route over OpenSSH, if OpenSSH may avoid paramiko's failure."""
     if candidate.via or candidate.host.transport is not Transport.PARAMIKO or reason not in FALLBACK_REASONS:
         return None

@@ -1,16 +1,14 @@
 """Checks for an SSH banner over TCP, which finds dead hosts without the CPU cost of a handshake."""
 
-import errno
 import socket
 import time
 
 from stressor.model import Route
-from stressor.ssh.base import UnreachableReason, list_hops
+from stressor.ssh.base import NO_ROUTE_ERRNOS, UnreachableReason, list_hops
 
 BANNER = b"SSH-"
 _LIMIT_BYTES = 8192
 """sshd may send other lines before the banner (RFC 4253, section 4.2)."""
-_NO_ROUTE = frozenset({errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENETDOWN})
 
 
 def probe_ssh_banner(route: Route, deadline_s: float) -> UnreachableReason | None:
@@ -24,7 +22,7 @@ def probe_ssh_banner(route: Route, deadline_s: float) -> UnreachableReason | Non
     except ConnectionRefusedError:
         return UnreachableReason.REFUSED
     except OSError as error:
-        lost = error.errno not in _NO_ROUTE
+        lost = error.errno not in NO_ROUTE_ERRNOS
         return UnreachableReason.LOST if lost else UnreachableReason.NO_ROUTE
 
 

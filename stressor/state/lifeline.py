@@ -235,8 +235,8 @@ def record_drills(
     An entry without `mechanisms` leaves the last complete drill in place. Earlier results keep their dates, unless they
     were repeated or are listed in `failed`.
     """
-    path, new = get_lifeline_path(state, cluster), {entry.host: entry for entry in entries}
-    with _hold_lock(path):
+    new = {entry.host: entry for entry in entries}
+    with lock_lifeline(state, cluster) as path:
         stored = read_lifeline(path)
         old = {drill.host: drill for drill in stored.drills}
         unchanged = tuple(drill for drill in stored.drills if drill.host not in new)
@@ -256,26 +256,9 @@ def _merge_drill(old: DrillEntry | None, new: DrillEntry, failed: frozenset[str]
 def lock_lifeline(state: Path, cluster: str) -> Iterator[Path]:
     """Hold the writer lock and yield the file's path. Raises ConfigError.
 
-    The only writer in this module that may be called inside is `write_lifeline`.
+    Readers never lock, so that abort never waits. The only writer that may be called inside is `write_lifeline`.
     """
     path = get_lifeline_path(state, cluster)
-    with _hold_lock(path):
-        yield path
-
-
-_Runs = tuple[RunEntry, ...]
-
-
-def _update_runs(state: Path, cluster: str, change: Callable[[_Runs], _Runs]) -> Path:
-    path = get_lifeline_path(state, cluster)
-    with _hold_lock(path):
-        stored = read_lifeline(path)
-        return write_lifeline(state, replace(stored, runs=change(stored.runs)))
-
-
-@contextmanager
-def _hold_lock(path: Path) -> Iterator[None]:
-    """Serialise writers. Readers never lock, so that abort never waits."""
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         fd = os.open(path.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
@@ -283,9 +266,18 @@ def _hold_lock(path: Path) -> Iterator[None]:
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
     try:
         _acquire_lock(fd, path)
-        yield
+        yield path
     finally:
         os.close(fd)
+
+
+_Runs = tuple[RunEntry, ...]
+
+
+def _update_runs(state: Path, cluster: str, change: Callable[[_Runs], _Runs]) -> Path:
+    with lock_lifeline(state, cluster) as path:
+        stored = read_lifeline(path)
+        return write_lifeline(state, replace(stored, runs=change(stored.runs)))
 
 
 def _acquire_lock(fd: int, path: Path) -> None:
@@ -350,6 +342,7 @@ def _parse_lifeline(data: dict[str, object]) -> Lifeline:
 def _parse_host(data: dict[str, object]) -> Host:
     values = _select_known_fields(Host, data, "name")
     etcd_role = {Role.ETCD} if data.get("etcd_role") is True else set()
+    text_lists = ("fence", "fence_check", "ceph_pools", "ceph_secondary_pools")
     host = wire.from_dict(
         Host,
         {
@@ -357,10 +350,7 @@ def _parse_host(data: dict[str, object]) -> Host:
             "routes": tuple(_parse_route(route) for route in _require_list(values["routes"])),
             "roles": frozenset(Role(role) for role in _require_list(values["roles"])) | etcd_role,
             "transport": Transport(values["transport"]),
-            "fence": tuple(str(arg) for arg in _require_list(values.get("fence", []))),
-            "fence_check": tuple(str(arg) for arg in _require_list(values.get("fence_check", []))),
-            "ceph_pools": tuple(str(pool) for pool in _require_list(values.get("ceph_pools", []))),
-            "ceph_secondary_pools": tuple(map(str, _require_list(values.get("ceph_secondary_pools", [])))),
+            **{key: tuple(map(str, _require_list(values.get(key, [])))) for key in text_lists},
         },
     )
     _check_addresses(host.name, host.routes)
@@ -389,7 +379,7 @@ def _parse_drill(data: dict[str, object]) -> DrillEntry:
     return wire.from_dict(DrillEntry, {**values, "ways": tuple(_require_list(values["ways"])), "rehearsed": verified})
 
 
-def _require_list(value: object) -> list:  # type: ignore[type-arg]
+def _require_list(value: object) -> list[Any]:
     if not isinstance(value, list):
         raise TypeError(f"{value!r} is not a list")
     return value

@@ -14,7 +14,6 @@ from stressor.abort.fencing import (
     fence_hosts,
     find_fence_blocker,
     find_quorum_critical_hosts,
-    format_fence_command,
 )
 from stressor.model import PROVEN, Host, HostProof, HostState, Role, Route, Transport
 from tests.support.faulty_disks import hanging_program
@@ -96,7 +95,6 @@ def test_fence_command_does_not_use_a_shell() -> None:
     argv = (sys.executable, "-c", "import sys; print(sys.argv[1])", "$(id) ; 'x")
     fenced = fence_host(make_host(fence=argv), make_proof(HostState.UNREACHABLE), 20.0)
     assert fenced.detail.endswith("$(id) ; 'x")
-    assert format_fence_command(make_host(fence=("cut", "node 1"))) == "cut 'node 1'"
 
 
 def test_missing_fence_program_is_reported() -> None:

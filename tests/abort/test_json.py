@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.abort.render import AbortResult, format_abort_json
+from stressor.abort.render import AbortResult, format_abort_json, format_command_without_run
 from stressor.errors import ExitCode
 from stressor.model import Host, HostProof, HostState, Route, Survivor, Transport
 from stressor.state import lifeline
@@ -125,3 +125,18 @@ def test_proven_abort_reports_pass_and_next_command(tmp_path: Path) -> None:
     assert document["next_command"].startswith("stressor abort --cluster loop")
     assert "UNKNOWN  no host ever had a guard or load for" in misspelt.stderr
     assert "CLEAN  " not in misspelt.stderr.replace("CLEAN       no load found", "")
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ("abort --run r1 --sudo", "abort --sudo"),
+        ("abort --run=r1 --sudo", "abort --sudo"),
+        ("abort r1 --user r1", "abort --user r1"),
+        ("abort --reason r1 --sudo r1", "abort --reason r1 --sudo"),
+        ("abort -o json --user=ops r1", "abort -o json --user=ops"),
+    ],
+)
+def test_next_command_omits_the_unknown_run(monkeypatch: pytest.MonkeyPatch, given: str, expected: str) -> None:
+    monkeypatch.setattr(sys, "argv", ["stressor", *given.split()])
+    assert format_command_without_run("r1") == f"stressor {expected}"

@@ -5,8 +5,8 @@ import pytest
 from stressor.abort.console import AbortConsole
 from stressor.abort.control_client import ControlClosed, KillAcknowledged, RelayedProof, RequestAccepted
 from stressor.abort.kill import KillProgress
-from stressor.abort.race import AbortEvent, SshKillStarted
-from stressor.abort.render import AbortSummary, AfterKillTrigger, Backstops, ProgressPrinter, format_summary
+from stressor.abort.race import AbortEvent, AfterKillTrigger, SshKillStarted
+from stressor.abort.render import AbortSummary, Backstops, ProgressPrinter, format_summary
 from stressor.model import HostProof, HostState, Survivor
 from tests.support.paths import ROOT
 

@@ -7,10 +7,9 @@ from dataclasses import replace
 import pytest
 
 from stressor.abort import factory as abort_factory
-from stressor.abort.cli import select_abort_target
 from stressor.abort.console import AbortConsole
 from stressor.abort.service import MAX_SUSPENDED_RUNS, JobSuspender
-from stressor.abort.target import AbortTarget, FenceMode
+from stressor.abort.target import AbortTarget, FenceMode, select_abort_target
 from stressor.model import Host, HostProof, HostState, Route
 from stressor.state.lifeline import Lifeline, RunEntry
 

@@ -18,7 +18,7 @@ from stressor.errors import KubeError
 from stressor.model import Host, Inventory, Role
 from stressor.preflight import cluster_collector
 from stressor.ssh.base import Completed
-from stressor.ssh.process import ProcessResult
+from stressor.ssh.command import ProcessResult
 from stressor.storage.isolation import Isolation, StorageLocation
 from tests.support.fake_storage_clients import FIXTURES, FSID
 

@@ -128,6 +128,7 @@ def test_ssh_options_require_host(args: tuple[str, ...]) -> None:
     [
         (("--cluster", "lab"), "--cluster and --host"),
         (("--run", "r1;id"), "not a valid run ID"),
+        (("r1;id",), "not a valid run ID"),
         (("--port", "70000"), "1<=x<=65535"),
         (("--key", "/none"), "--key KEY"),
     ],
@@ -136,6 +137,13 @@ def test_invalid_options_exit_2_before_connecting(args: tuple[str, ...], expecte
     done = run_abort_without_env("--host", "127.0.0.1", "--host-key", FINGERPRINT, *args)
     assert done.returncode == 2
     assert expected in done.stderr
+
+
+def test_key_that_is_a_pipe_without_writer_is_refused(tmp_path: Path) -> None:
+    os.mkfifo(tmp_path / "key")
+    done = run_abort_without_env("--host", "127.0.0.1", "--host-key", FINGERPRINT, "--key", str(tmp_path / "key"))
+    assert done.returncode == 2
+    assert "is not a regular file" in done.stderr
 
 
 def test_unreachable_hosts_are_named_in_full(tmp_path: Path) -> None:
