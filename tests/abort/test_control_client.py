@@ -317,7 +317,7 @@ state, seen = start_run(make_plan())[0], []
 sys.addaudithook(lambda event, args: seen.append(event) if event in ("open", "import") else None)
 print("armed", flush=True)
 request = run.events.get(timeout=20)
-watch = run.wrap_observer(lambda *_: None)
+watch = run.observe_event
 watch(state, ev.GuardAcknowledged(0.0, "n", "kill", 0.0), ())
 watch(state, ev.HostProven(0.0, HostProof("n", HostState.CLEAN, 0, (), 0.0)), ())
 taken = list(seen)

@@ -185,5 +185,5 @@ def test_server_on_other_host_address_is_reached(ssh_remote: Remote, address: st
 
 
 def test_invalid_certificate_text_raises() -> None:
-    with pytest.raises(TlsError, match="not a certificate"):
+    with pytest.raises(TlsError, match="invalid certificate or key"):
         create_client_context("nothing")
