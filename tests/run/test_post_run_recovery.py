@@ -237,7 +237,7 @@ def test_real_recover_command_output_is_parsed(tmp_path: Path, monkeypatch: pyte
     assert (fact.exit_code, fact.verdict) == (3, "refused, nothing was done")
     assert fact.members == ("cp: unknown",)
     assert fact.next_command.endswith("stressor diagnose --cluster c")
-    assert "cannot be asked" in harness.screen[-1]
+    assert "cp is unreachable: key_unknown" in harness.screen[-1]
 
 
 @pytest.mark.slow
