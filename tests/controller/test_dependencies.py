@@ -21,52 +21,52 @@ def build_plan(*phases: str, **needs: tuple[str, ...]) -> Plan:
     return make_plan(*steps, needs=needs)
 
 
-def complete_step(story: ControllerScenario, index: int, verdict: Verdict = PASS) -> ControllerScenario:
+def complete_step(scenario: ControllerScenario, index: int, verdict: Verdict = PASS) -> ControllerScenario:
     """Run a step to the end of its cool-down."""
-    story.report_created(index).report_load_seen().report_finished(index=index, verdict=verdict)
-    return story.report_proofs().run_healthy(2.5)
+    scenario.report_created(index).report_load_seen().report_finished(index=index, verdict=verdict)
+    return scenario.report_proofs().run_healthy(2.5)
 
 
-def list_started(story: ControllerScenario) -> list[str]:
-    return [effect.step.phase for effect in story.effects if isinstance(effect, fx.StartLoad)]
+def list_started(scenario: ControllerScenario) -> list[str]:
+    return [effect.step.phase for effect in scenario.effects if isinstance(effect, fx.StartLoad)]
 
 
-def list_skipped(story: ControllerScenario) -> list[str]:
-    return [f"{e.phase}: {e.reason}" for e in story.effects if isinstance(e, fx.SkipPhase)]
+def list_skipped(scenario: ControllerScenario) -> list[str]:
+    return [f"{e.phase}: {e.reason}" for e in scenario.effects if isinstance(e, fx.SkipPhase)]
 
 
 @pytest.mark.parametrize(("verdict", "reason"), [(UNKNOWN, "a was not valid"), (FAIL, "a failed")])
 def test_phase_is_skipped_if_a_dependency_did_not_pass(verdict: Verdict, reason: str) -> None:
-    story = ControllerScenario(build_plan("a", "b", "b", "c", b=("a",))).advance_to_starting()
-    complete_step(story, 0, verdict)
-    assert (list_started(story), list_skipped(story)) == (["a", "c"], [f"b: {reason}"])
-    complete_step(story, 3).report_cleaned()
-    assert story.is_at(Stage.ENDED)
-    assert story.exit_code == (ExitCode.FAILED if verdict is FAIL else ExitCode.INCONCLUSIVE)
+    scenario = ControllerScenario(build_plan("a", "b", "b", "c", b=("a",))).advance_to_starting()
+    complete_step(scenario, 0, verdict)
+    assert (list_started(scenario), list_skipped(scenario)) == (["a", "c"], [f"b: {reason}"])
+    complete_step(scenario, 3).report_cleaned()
+    assert scenario.is_at(Stage.ENDED)
+    assert scenario.exit_code == (ExitCode.FAILED if verdict is FAIL else ExitCode.INCONCLUSIVE)
 
 
 def test_phase_runs_if_its_dependencies_passed() -> None:
-    story = ControllerScenario(build_plan("a", "a", "b", b=("a",))).advance_to_starting()
+    scenario = ControllerScenario(build_plan("a", "a", "b", b=("a",))).advance_to_starting()
     for index in range(3):
-        complete_step(story, index)
-    assert (list_started(story), list_skipped(story)) == (["a", "a", "b"], [])
-    assert story.report_cleaned().exit_code == ExitCode.PASS
+        complete_step(scenario, index)
+    assert (list_started(scenario), list_skipped(scenario)) == (["a", "a", "b"], [])
+    assert scenario.report_cleaned().exit_code == ExitCode.PASS
 
 
 def test_one_bad_step_skips_dependants_transitively() -> None:
-    story = ControllerScenario(build_plan("a", "a", "b", "c", b=("a",), c=("b",))).advance_to_starting()
-    complete_step(complete_step(story, 0, UNKNOWN), 1)
-    assert list_skipped(story) == ["b: a was not valid", "c: b was not valid"]
-    assert list_started(story) == ["a", "a"]
-    assert story.report_cleaned().exit_code == ExitCode.INCONCLUSIVE
+    scenario = ControllerScenario(build_plan("a", "a", "b", "c", b=("a",), c=("b",))).advance_to_starting()
+    complete_step(complete_step(scenario, 0, UNKNOWN), 1)
+    assert list_skipped(scenario) == ["b: a was not valid", "c: b was not valid"]
+    assert list_started(scenario) == ["a", "a"]
+    assert scenario.report_cleaned().exit_code == ExitCode.INCONCLUSIVE
 
 
 def test_cooldown_monitors_gates_of_the_next_unskipped_step() -> None:
     plan = build_plan("a", "b", "c", b=("a",))
     last = replace(plan.steps[2], gates=(*plan.steps[2].gates, LOAD_GATE))
-    story = ControllerScenario(replace(plan, steps=(*plan.steps[:2], last))).advance_to_starting()
-    story.report_created().report_load_seen().report_finished(verdict=UNKNOWN).report_proofs()
-    assert LOAD_GATE in {monitor.gate for monitor in story.state.monitors}
+    scenario = ControllerScenario(replace(plan, steps=(*plan.steps[:2], last))).advance_to_starting()
+    scenario.report_created().report_load_seen().report_finished(verdict=UNKNOWN).report_proofs()
+    assert LOAD_GATE in {monitor.gate for monitor in scenario.state.monitors}
 
 
 def test_deselected_dependency_is_ignored() -> None:

@@ -15,60 +15,60 @@ from stressor.model import HostState, Plan, StopReason, Verdict
 
 
 def test_unconfirmed_start_times_out() -> None:
-    story = ControllerScenario().advance_to_starting()
-    assert story.is_at(Stage.STARTING)
-    story.run_healthy(STARTING_LIMIT_S + 0.5)
-    assert story.is_at(Stage.ABORTING)
-    assert story.state.stop is not None
-    assert story.state.stop.reason is StopReason.START_FAILED
+    scenario = ControllerScenario().advance_to_starting()
+    assert scenario.is_at(Stage.STARTING)
+    scenario.run_healthy(STARTING_LIMIT_S + 0.5)
+    assert scenario.is_at(Stage.ABORTING)
+    assert scenario.state.stop is not None
+    assert scenario.state.stop.reason is StopReason.START_FAILED
 
 
 def test_unconfirmed_start_is_bounded_by_the_step_deadline() -> None:
-    story = ControllerScenario(make_plan(make_step(deadline_s=5.0))).advance_to_starting().run_healthy(5.5)
-    assert story.state.stop is not None
-    assert story.state.stop.reason is StopReason.DEADLINE
+    scenario = ControllerScenario(make_plan(make_step(deadline_s=5.0))).advance_to_starting().run_healthy(5.5)
+    assert scenario.state.stop is not None
+    assert scenario.state.stop.reason is StopReason.DEADLINE
 
 
 def test_unplanned_host_does_not_count_as_armed() -> None:
-    story = ControllerScenario().arm_guards("cp", "stranger").run_healthy(5.0)
-    assert story.is_at(Stage.ARMING)
-    assert story.arm_guards("n1", "n2").is_at(Stage.BASELINE)
+    scenario = ControllerScenario().arm_guards("cp", "stranger").run_healthy(5.0)
+    assert scenario.is_at(Stage.ARMING)
+    assert scenario.arm_guards("n1", "n2").is_at(Stage.BASELINE)
 
 
 def test_result_from_foreign_node_does_not_end_the_step() -> None:
-    story = ControllerScenario().advance_to_loading().report_finished("n1", "stranger")
-    assert story.is_at(Stage.LOADING)
-    assert story.report_finished("n2").is_at(Stage.PROVING)
+    scenario = ControllerScenario().advance_to_loading().report_finished("n1", "stranger")
+    assert scenario.is_at(Stage.LOADING)
+    assert scenario.report_finished("n2").is_at(Stage.PROVING)
 
 
 def test_load_finished_before_creation_event_is_unknown() -> None:
-    story = ControllerScenario().advance_to_starting().report_finished().report_created()
-    assert story.is_at(Stage.PROVING)
-    assert story.state.verdicts == (Verdict.UNKNOWN,)
+    scenario = ControllerScenario().advance_to_starting().report_finished().report_created()
+    assert scenario.is_at(Stage.PROVING)
+    assert scenario.state.verdicts == (Verdict.UNKNOWN,)
 
 
 def test_events_of_another_step_are_ignored() -> None:
-    story = ControllerScenario().advance_to_starting().report_created(index=7)
-    story.send_events(ev.StartDropped(story.at_s, 7, "old", 0))
-    assert story.is_at(Stage.STARTING)
+    scenario = ControllerScenario().advance_to_starting().report_created(index=7)
+    scenario.send_events(ev.StartDropped(scenario.at_s, 7, "old", 0))
+    assert scenario.is_at(Stage.STARTING)
 
 
 def test_abort_proceeds_without_ticks() -> None:
     """The loop sends StopRequested in place of every tick while the journal's disk stalls."""
-    story = ControllerScenario().advance_to_loading().request_stop(StopReason.LATE_JOURNAL)
+    scenario = ControllerScenario().advance_to_loading().request_stop(StopReason.LATE_JOURNAL)
     for _ in range(200):
-        story.at_s += 0.25
-        story.request_stop(StopReason.LATE_JOURNAL)
-    assert story.count_effects(fx.KillOverSsh) >= 3
-    story.at_s += 50.0
-    assert story.request_stop().exit_code == ExitCode.NOT_PROVEN_DEAD
+        scenario.at_s += 0.25
+        scenario.request_stop(StopReason.LATE_JOURNAL)
+    assert scenario.count_effects(fx.KillOverSsh) >= 3
+    scenario.at_s += 50.0
+    assert scenario.request_stop().exit_code == ExitCode.NOT_PROVEN_DEAD
 
 
 def test_a_proof_from_before_the_stop_proves_nothing() -> None:
-    story = ControllerScenario().advance_to_loading().request_stop()
-    story.at_s += 0.1
-    assert story.report_proofs(took_s=4.0).is_at(Stage.ABORTING)
-    assert story.report_proofs(took_s=0.05).is_at(Stage.CLEANING)
+    scenario = ControllerScenario().advance_to_loading().request_stop()
+    scenario.at_s += 0.1
+    assert scenario.report_proofs(took_s=4.0).is_at(Stage.ABORTING)
+    assert scenario.report_proofs(took_s=0.05).is_at(Stage.CLEANING)
 
 
 def test_proof_without_a_duration_proves_nothing() -> None:
@@ -76,84 +76,88 @@ def test_proof_without_a_duration_proves_nothing() -> None:
 
 
 def test_a_proof_from_an_earlier_step_does_not_end_this_one() -> None:
-    story = ControllerScenario().advance_to_loading().run_healthy(5.0).report_finished()
-    story.at_s += 0.1
-    assert story.report_proofs(took_s=3.0).is_at(Stage.PROVING)
-    assert story.report_proofs(took_s=0.05).is_at(Stage.COOLING)
+    scenario = ControllerScenario().advance_to_loading().run_healthy(5.0).report_finished()
+    scenario.at_s += 0.1
+    assert scenario.report_proofs(took_s=3.0).is_at(Stage.PROVING)
+    assert scenario.report_proofs(took_s=0.05).is_at(Stage.COOLING)
 
 
 def test_survivors_that_show_up_after_the_proof_stop_the_run() -> None:
-    story = (
+    scenario = (
         ControllerScenario()
         .advance_to_loading()
         .report_finished()
         .report_proofs()
         .report_proofs("n1", state=HostState.SURVIVORS)
     )
-    assert story.is_at(Stage.ABORTING)
-    assert story.state.stop is not None
-    assert story.state.stop.reason is StopReason.LEFTOVERS
+    assert scenario.is_at(Stage.ABORTING)
+    assert scenario.state.stop is not None
+    assert scenario.state.stop.reason is StopReason.LEFTOVERS
 
 
 def test_survivors_during_cleanup_prevent_a_pass() -> None:
-    story = ControllerScenario().advance_to_loading().report_finished().report_proofs().run_healthy(2.5)
-    assert story.is_at(Stage.CLEANING)
-    story.report_proofs("n2", state=HostState.SURVIVORS).report_cleaned()
-    assert story.exit_code == ExitCode.NOT_PROVEN_DEAD
+    scenario = ControllerScenario().advance_to_loading().report_finished().report_proofs().run_healthy(2.5)
+    assert scenario.is_at(Stage.CLEANING)
+    scenario.report_proofs("n2", state=HostState.SURVIVORS).report_cleaned()
+    assert scenario.exit_code == ExitCode.NOT_PROVEN_DEAD
 
 
 def test_guards_stay_armed_if_death_is_not_proven() -> None:
-    story = ControllerScenario().advance_to_loading().request_stop().run_healthy(ABORT_BUDGET_S + 1.0).report_cleaned()
-    assert story.exit_code == ExitCode.NOT_PROVEN_DEAD
-    assert story.count_effects(fx.Disarm) == 0
+    scenario = (
+        ControllerScenario().advance_to_loading().request_stop().run_healthy(ABORT_BUDGET_S + 1.0).report_cleaned()
+    )
+    assert scenario.exit_code == ExitCode.NOT_PROVEN_DEAD
+    assert scenario.count_effects(fx.Disarm) == 0
 
 
 def test_an_early_stop_waits_for_pods_that_may_still_start() -> None:
     """Clean hosts prove nothing while accepted Jobs may still reach their kubelets."""
-    story = ControllerScenario().advance_to_starting().report_created().request_stop()
-    assert fx.CleanUp(suspend_only=True) in story.last_effects
-    story.report_proofs()
-    assert story.is_at(Stage.ABORTING)
-    story.run_healthy(START_BY_S - 1.0)
-    assert (story.stage, story.count_effects(fx.ProveClean)) == (Stage.ABORTING, 0)
-    story.run_healthy(2.0)
-    assert fx.ProveClean(NODES) in story.effects
-    assert story.report_proofs(*NODES).report_cleaned().exit_code == ExitCode.INTERRUPTED
+    scenario = ControllerScenario().advance_to_starting().report_created().request_stop()
+    assert fx.CleanUp(suspend_only=True) in scenario.last_effects
+    scenario.report_proofs()
+    assert scenario.is_at(Stage.ABORTING)
+    scenario.run_healthy(START_BY_S - 1.0)
+    assert (scenario.stage, scenario.count_effects(fx.ProveClean)) == (Stage.ABORTING, 0)
+    scenario.run_healthy(2.0)
+    assert fx.ProveClean(NODES) in scenario.effects
+    assert scenario.report_proofs(*NODES).report_cleaned().exit_code == ExitCode.INTERRUPTED
 
 
 def test_an_early_stop_without_a_second_proof_is_not_proven() -> None:
-    story = ControllerScenario().advance_to_starting().report_created().request_stop().report_proofs()
-    story.run_healthy(START_BY_S + ABORT_BUDGET_S + 2.0).report_cleaned()
-    assert story.exit_code == ExitCode.NOT_PROVEN_DEAD
+    scenario = ControllerScenario().advance_to_starting().report_created().request_stop().report_proofs()
+    scenario.run_healthy(START_BY_S + ABORT_BUDGET_S + 2.0).report_cleaned()
+    assert scenario.exit_code == ExitCode.NOT_PROVEN_DEAD
 
 
 def test_early_stop_does_not_wait_for_fully_dropped_start() -> None:
-    story = ControllerScenario().advance_to_starting().request_stop().report_proofs()
-    assert story.is_at(Stage.ABORTING)
-    assert story.send_events(ev.StartDropped(story.at_s, 0, "stopped", 0)).is_at(Stage.CLEANING)
+    scenario = ControllerScenario().advance_to_starting().request_stop().report_proofs()
+    assert scenario.is_at(Stage.ABORTING)
+    assert scenario.send_events(ev.StartDropped(scenario.at_s, 0, "stopped", 0)).is_at(Stage.CLEANING)
 
 
 def test_early_stop_waits_for_partly_dropped_start() -> None:
-    story = ControllerScenario().advance_to_starting().request_stop().report_proofs()
-    assert story.send_events(ev.StartDropped(story.at_s, 0, "stopped", 1)).is_at(Stage.ABORTING)
+    scenario = ControllerScenario().advance_to_starting().request_stop().report_proofs()
+    assert scenario.send_events(ev.StartDropped(scenario.at_s, 0, "stopped", 1)).is_at(Stage.ABORTING)
 
 
 def test_nan_is_not_a_valid_sample() -> None:
-    story = ControllerScenario().arm_guards()
+    scenario = ControllerScenario().arm_guards()
     for _ in range(20):
-        story.send_sample(math.nan).send_events(*(_build_heartbeat_ack(story, h) for h in story.plan.guarded)).tick()
-    assert story.exit_code == ExitCode.REFUSED
-    assert story.count_effects(fx.StartLoad) == 0
+        scenario.send_sample(math.nan).send_events(
+            *(_build_heartbeat_ack(scenario, h) for h in scenario.plan.guarded)
+        ).tick()
+    assert scenario.exit_code == ExitCode.REFUSED
+    assert scenario.count_effects(fx.StartLoad) == 0
 
 
 def test_later_step_waits_for_samples_of_its_gates() -> None:
     plan = make_plan(make_step(), make_step(1, gates=(LOAD_GATE,)))
-    story = ControllerScenario(plan).advance_to_loading().report_finished().report_proofs()
-    assert story.is_at(Stage.COOLING)
+    scenario = ControllerScenario(plan).advance_to_loading().report_finished().report_proofs()
+    assert scenario.is_at(Stage.COOLING)
     for _ in range(10):
-        story.send_events(*(_build_heartbeat_ack(story, h) for h in plan.guarded)).send_sample(0.005).tick()
-    assert (story.stage, story.count_effects(fx.StartLoad)) == (Stage.COOLING, 1)
-    assert story.send_sample(1.0, "load_1m", "n1").tick().count_effects(fx.StartLoad) == 2
+        scenario.send_events(*(_build_heartbeat_ack(scenario, h) for h in plan.guarded)).send_sample(0.005).tick()
+    assert (scenario.stage, scenario.count_effects(fx.StartLoad)) == (Stage.COOLING, 1)
+    assert scenario.send_sample(1.0, "load_1m", "n1").tick().count_effects(fx.StartLoad) == 2
 
 
 @pytest.mark.parametrize(
@@ -171,15 +175,15 @@ def test_later_step_waits_for_samples_of_its_gates() -> None:
     ],
 )
 def test_unmonitorable_plan_is_refused_before_arming(plan: Plan, expected_text: str) -> None:
-    story = ControllerScenario(plan)
-    assert (story.exit_code, story.count_effects(fx.ArmGuards)) == (ExitCode.REFUSED, 0)
-    (finish,) = (e for e in story.effects if isinstance(e, fx.Finish))
+    scenario = ControllerScenario(plan)
+    assert (scenario.exit_code, scenario.count_effects(fx.ArmGuards)) == (ExitCode.REFUSED, 0)
+    (finish,) = (e for e in scenario.effects if isinstance(e, fx.Finish))
     assert expected_text in finish.summary
-    assert story.tick().last_effects == ()
+    assert scenario.tick().last_effects == ()
 
 
 def test_a_deadline_counts_from_a_start_at_time_zero() -> None:
-    story = (
+    scenario = (
         ControllerScenario(make_plan(baseline_s=0.0))
         .arm_guards()
         .send_sample(0.005)
@@ -187,46 +191,51 @@ def test_a_deadline_counts_from_a_start_at_time_zero() -> None:
         .report_created()
         .report_load_seen()
     )
-    assert story.state.load_since_s == 0.0
-    story.run_healthy(60.5)
-    assert story.state.stop is not None
-    assert story.state.stop.reason is StopReason.DEADLINE
+    assert scenario.state.load_since_s == 0.0
+    scenario.run_healthy(60.5)
+    assert scenario.state.stop is not None
+    assert scenario.state.stop.reason is StopReason.DEADLINE
 
 
 def test_worst_result_of_a_node_is_kept() -> None:
-    story = (
+    scenario = (
         ControllerScenario()
         .advance_to_loading()
         .report_finished("n1", verdict=Verdict.FAIL)
         .report_finished("n1", "n2")
     )
-    assert story.state.verdicts == (Verdict.FAIL,)
+    assert scenario.state.verdicts == (Verdict.FAIL,)
 
 
 @pytest.mark.parametrize("stage", [Stage.STARTING, Stage.LOADING, Stage.PROVING, Stage.COOLING])
 def test_complaint_07_nothing_starts_after_an_abort(stage: Stage) -> None:
     """Not even the next step, which these events would otherwise trigger."""
-    story = ControllerScenario(make_plan(make_step(), make_step(1))).advance_to_starting()
-    for advance in (story.report_created, story.report_load_seen, story.report_finished, story.report_proofs):
-        if not story.is_at(stage):
+    scenario = ControllerScenario(make_plan(make_step(), make_step(1))).advance_to_starting()
+    for advance in (
+        scenario.report_created,
+        scenario.report_load_seen,
+        scenario.report_finished,
+        scenario.report_proofs,
+    ):
+        if not scenario.is_at(stage):
             advance()
-    assert story.request_stop().is_at(Stage.ABORTING)
-    story.report_created().report_load_seen().report_finished().report_proofs().run_healthy(START_BY_S + 1.0)
-    story.report_proofs().run_healthy(5.0).report_cleaned().run_healthy(5.0)
-    assert (story.stage, story.count_effects(fx.StartLoad)) == (Stage.ENDED, 1)
+    assert scenario.request_stop().is_at(Stage.ABORTING)
+    scenario.report_created().report_load_seen().report_finished().report_proofs().run_healthy(START_BY_S + 1.0)
+    scenario.report_proofs().run_healthy(5.0).report_cleaned().run_healthy(5.0)
+    assert (scenario.stage, scenario.count_effects(fx.StartLoad)) == (Stage.ENDED, 1)
 
 
 def test_complaint_20_finished_job_is_not_proof_of_dead_load() -> None:
-    story = ControllerScenario().advance_to_loading().report_finished().report_proofs("cp", "n2")
-    while story.is_at(Stage.PROVING):
-        story.report_proofs("n1", state=HostState.SURVIVORS).run_healthy(0.25)
-    assert story.state.stop is not None
-    assert (story.state.stop.reason, story.count_effects(fx.StopLoad)) == (StopReason.LEFTOVERS, 1)
-    assert story.run_healthy(ABORT_BUDGET_S + 1.0).report_cleaned().exit_code == ExitCode.NOT_PROVEN_DEAD
+    scenario = ControllerScenario().advance_to_loading().report_finished().report_proofs("cp", "n2")
+    while scenario.is_at(Stage.PROVING):
+        scenario.report_proofs("n1", state=HostState.SURVIVORS).run_healthy(0.25)
+    assert scenario.state.stop is not None
+    assert (scenario.state.stop.reason, scenario.count_effects(fx.StopLoad)) == (StopReason.LEFTOVERS, 1)
+    assert scenario.run_healthy(ABORT_BUDGET_S + 1.0).report_cleaned().exit_code == ExitCode.NOT_PROVEN_DEAD
 
 
-def _build_heartbeat_ack(story: ControllerScenario, host: str) -> ev.Event:
-    return ev.GuardAcknowledged(story.at_s, host, "beat", 0.01)
+def _build_heartbeat_ack(scenario: ControllerScenario, host: str) -> ev.Event:
+    return ev.GuardAcknowledged(scenario.at_s, host, "beat", 0.01)
 
 
 def test_default_story_gate_is_a_stopping_gate() -> None:

@@ -34,10 +34,10 @@ CASES = [
 
 
 def stop_with_reports(*proofs):
-    story = ControllerScenario().advance_to_loading().request_stop().report_proofs("cp", "n2").tick(5.0)
+    scenario = ControllerScenario().advance_to_loading().request_stop().report_proofs("cp", "n2").tick(5.0)
     for proof in proofs:
-        story.tick(1.0).send_events(ev.HostProven(story.at_s, proof))
-    return story.tick(31.0).report_cleaned().tick(41.0).exit_code
+        scenario.tick(1.0).send_events(ev.HostProven(scenario.at_s, proof))
+    return scenario.tick(31.0).report_cleaned().tick(41.0).exit_code
 
 
 def fold_reports(*proofs):

@@ -10,42 +10,42 @@ PLAN = make_plan(make_step(phase="a"), make_step(1, phase="a"), make_step(2, pha
 """Each step: no warm-up, 30 s hold, 2 s cool-down; 2 s of baseline before the first."""
 
 
-def estimate(story: ControllerScenario) -> RemainingTime | None:
-    return estimate_remaining_time(story.state, story.at_s)
+def estimate(scenario: ControllerScenario) -> RemainingTime | None:
+    return estimate_remaining_time(scenario.state, scenario.at_s)
 
 
 def test_remaining_time_decreases_through_the_stages() -> None:
-    story = ControllerScenario(PLAN)
-    assert estimate(story) is None
-    assert estimate(story.arm_guards()) == RemainingTime(66.0, 98.0)
-    assert estimate(story.run_healthy(2.25)) == RemainingTime(64.0, 96.0)
-    assert estimate(story.report_created().report_load_seen().run_healthy(10.0)) == RemainingTime(54.0, 86.0)
-    assert estimate(story.report_finished()) == RemainingTime(34.0, 66.0)
-    assert estimate(story.report_proofs().run_healthy(1.0)) == RemainingTime(33.0, 65.0)
+    scenario = ControllerScenario(PLAN)
+    assert estimate(scenario) is None
+    assert estimate(scenario.arm_guards()) == RemainingTime(66.0, 98.0)
+    assert estimate(scenario.run_healthy(2.25)) == RemainingTime(64.0, 96.0)
+    assert estimate(scenario.report_created().report_load_seen().run_healthy(10.0)) == RemainingTime(54.0, 86.0)
+    assert estimate(scenario.report_finished()) == RemainingTime(34.0, 66.0)
+    assert estimate(scenario.report_proofs().run_healthy(1.0)) == RemainingTime(33.0, 65.0)
 
 
 def test_overrunning_load_does_not_reduce_later_steps() -> None:
-    story = ControllerScenario(PLAN).advance_to_loading().run_healthy(45.0)
-    assert estimate(story) == RemainingTime(34.0, 66.0)
+    scenario = ControllerScenario(PLAN).advance_to_loading().run_healthy(45.0)
+    assert estimate(scenario) == RemainingTime(34.0, 66.0)
 
 
 def test_skipped_steps_take_no_time_and_stopped_run_has_no_estimate() -> None:
     plan = make_plan(*PLAN.steps, needs={"b": ("a",)})
-    story = ControllerScenario(plan).advance_to_starting()
+    scenario = ControllerScenario(plan).advance_to_starting()
     for index in range(2):
-        story.report_created(index).report_load_seen().report_finished(
+        scenario.report_created(index).report_load_seen().report_finished(
             index=index, verdict=Verdict.UNKNOWN
         ).report_proofs()
-        assert estimate(story) == (RemainingTime(34.0, 66.0) if index == 0 else RemainingTime(2.0, 2.0))
-        story.run_healthy(2.25 if index == 0 else 0.0)
+        assert estimate(scenario) == (RemainingTime(34.0, 66.0) if index == 0 else RemainingTime(2.0, 2.0))
+        scenario.run_healthy(2.25 if index == 0 else 0.0)
     assert estimate(ControllerScenario(PLAN).advance_to_loading().request_stop()) is None
 
 
 def test_leader_settling_counts_and_restore_adds_no_load() -> None:
-    story = ControllerScenario(make_plan(make_step(leader="n1"), members=("cp", "n1")))
-    assert estimate(story.arm_guards()) == RemainingTime(34.0 + LEADER_SETTLE_S, 34.0 + LEADER_SETTLE_S)
-    assert estimate(story.run_healthy(2.25)) == RemainingTime(32.0 + LEADER_SETTLE_S, 32.0 + LEADER_SETTLE_S)
-    story.send_events(ev.LeaderMoved(story.at_s, "n1", "cp", "n1")).run_healthy(LEADER_SETTLE_S)
-    assert estimate(story) == RemainingTime(32.0, 32.0)
-    story.report_created().report_load_seen().report_finished().report_proofs().run_healthy(2.25)
-    assert (story.state.leader_state.target, estimate(story)) == ("cp", RemainingTime(0.0, 0.0))
+    scenario = ControllerScenario(make_plan(make_step(leader="n1"), members=("cp", "n1")))
+    assert estimate(scenario.arm_guards()) == RemainingTime(34.0 + LEADER_SETTLE_S, 34.0 + LEADER_SETTLE_S)
+    assert estimate(scenario.run_healthy(2.25)) == RemainingTime(32.0 + LEADER_SETTLE_S, 32.0 + LEADER_SETTLE_S)
+    scenario.send_events(ev.LeaderMoved(scenario.at_s, "n1", "cp", "n1")).run_healthy(LEADER_SETTLE_S)
+    assert estimate(scenario) == RemainingTime(32.0, 32.0)
+    scenario.report_created().report_load_seen().report_finished().report_proofs().run_healthy(2.25)
+    assert (scenario.state.leader_state.target, estimate(scenario)) == ("cp", RemainingTime(0.0, 0.0))

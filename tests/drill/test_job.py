@@ -147,7 +147,7 @@ def test_i4_pod_that_never_runs_is_unknown(cluster: FakeCluster) -> None:
 def test_drill_names_why_its_pod_cannot_start(cluster: FakeCluster) -> None:
     def fail_pulls() -> None:
         state = {"waiting": {"reason": "ErrImagePull", "message": "not found"}}
-        for pod in (thing for thing in cluster.kube.api.objects.values() if thing["kind"] == "Pod"):
+        for pod in (stored for stored in cluster.kube.api.objects.values() if stored["kind"] == "Pod"):
             pod["status"]["containerStatuses"][0]["state"] = state
 
     cluster.starts, cluster.paused = False, fail_pulls

@@ -141,10 +141,10 @@ def test_i3_a_stop_ends_the_wait_for_an_address() -> None:
 
 def test_refused_client_invalidates_its_step_but_not_the_run() -> None:
     """No guard ever sees the client, and the server waits until its idle timeout."""
-    story = ControllerScenario(build_network_plan()).advance_to_starting().report_created().report_load_seen("n1")
-    story.report_finished("n2", verdict=Verdict.UNKNOWN).run_healthy(SERVER_IDLE_TIMEOUT_S + 5.0)
-    assert story.is_at(Stage.APPEARING)
-    assert story.report_finished("n1", verdict=Verdict.UNKNOWN).is_at(Stage.PROVING)
+    scenario = ControllerScenario(build_network_plan()).advance_to_starting().report_created().report_load_seen("n1")
+    scenario.report_finished("n2", verdict=Verdict.UNKNOWN).run_healthy(SERVER_IDLE_TIMEOUT_S + 5.0)
+    assert scenario.is_at(Stage.APPEARING)
+    assert scenario.report_finished("n1", verdict=Verdict.UNKNOWN).is_at(Stage.PROVING)
 
 
 class GuardSilencingKube(FakeKube):

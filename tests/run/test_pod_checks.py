@@ -45,9 +45,9 @@ class Run:
 
     def __init__(self):
         plan = make_plan(make_step(kind="cpu"))
-        self.bench, self.story = WatcherHarness(plan), RecordedStory(plan)
-        self.story.advance_to_starting().report_created(listed=False).report_load_seen("n1")
-        self.bench.clock.advance(self.story.at_s)
+        self.bench, self.scenario = WatcherHarness(plan), RecordedStory(plan)
+        self.scenario.advance_to_starting().report_created(listed=False).report_load_seen("n1")
+        self.bench.clock.advance(self.scenario.at_s)
         self.api = self.bench.kube.api
         self.job = self.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{JOB}"]
         self.pod = self.api.objects[f"/api/v1/namespaces/n/pods/{JOB}-pod"]
@@ -59,38 +59,38 @@ class Run:
         self.job["status"] = job_status
 
     def poll(self, seconds):
-        bench, story = self.bench, self.story
+        bench, scenario = self.bench, self.scenario
         for _ in range(seconds):
             bench.clock.advance(1.0)
-            story.at_s += 0.75
-            story.run_healthy(0.25)
-            bench.watcher.monitor.observe_event(story.state, ev.Tick(0.0, 0.0), ())
+            scenario.at_s += 0.75
+            scenario.run_healthy(0.25)
+            bench.watcher.monitor.observe_event(scenario.state, ev.Tick(0.0, 0.0), ())
             with suppress(KubeError):
                 bench.watcher.poll_pods(bench.loads, bench.startups)
             while not bench.events.empty():
-                story.send_events(bench.events.get())
-            if story.is_at(Stage.ABORTING) or story.is_at(Stage.PROVING):
-                story.report_proofs()
+                scenario.send_events(bench.events.get())
+            if scenario.is_at(Stage.ABORTING) or scenario.is_at(Stage.PROVING):
+                scenario.report_proofs()
         return self
 
     def finish(self):
-        while self.story.exit_code is None:
-            self.poll(1).story.report_cleaned()
-        return self.story.exit_code
+        while self.scenario.exit_code is None:
+            self.poll(1).scenario.report_cleaned()
+        return self.scenario.exit_code
 
     def get_last_kill(self):
-        return [e for e in self.story.effects if isinstance(e, fx.KillOverSsh) and e.host == "n2"][-1]
+        return [e for e in self.scenario.effects if isinstance(e, fx.KillOverSsh) and e.host == "n2"][-1]
 
 
 def test_i11_pod_without_marks_stops_the_run_and_leaves_its_host_unproven():
     run = Run()
     del run.container["env"], run.container["volumeMounts"]
-    assert "admission removed STRESSOR_RUN" in run.poll(1).story.state.stop.detail
+    assert "admission removed STRESSOR_RUN" in run.poll(1).scenario.state.stop.detail
     assert (run.get_last_kill().pod_uids, run.get_last_kill().unverified_s) == ((UID,), 0.0)
     run.delete_pod()
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD
-    assert run.story.count_effects(fx.Disarm) == 0
-    proofs = {proof.host: proof for proof in build_report(build_journal(run.story.records)).proofs}
+    assert run.scenario.count_effects(fx.Disarm) == 0
+    proofs = {proof.host: proof for proof in build_report(build_journal(run.scenario.records)).proofs}
     assert (proofs["n1"].state, proofs["n2"].state) == (HostState.CLEAN, HostState.UNVERIFIED)
     assert f"pod n/{JOB}-pod" in proofs["n2"].detail
 
@@ -99,7 +99,7 @@ def test_i11_a_marked_pod_does_not_vouch_for_an_unmarked_one():
     run = Run()
     run.container["env"].append({"name": "STRESSOR_RUN", "value": "other"})
     run.pod["spec"]["volumes"] = [{"name": "stressor-r1", "hostPath": {"path": "/tmp"}}]
-    run.story.report_load_seen("n2")
+    run.scenario.report_load_seen("n2")
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD
 
 
@@ -107,7 +107,7 @@ def test_i11_a_marked_pod_does_not_vouch_for_an_unmarked_one():
 def test_i11_abort_just_after_the_start_is_proven_if_the_pod_has_a_mark(lost):
     run = Run()
     run.container.pop(lost, None)
-    run.story.request_stop()
+    run.scenario.request_stop()
     run.poll(1).delete_pod()
     assert run.finish() == ExitCode.INTERRUPTED
 
@@ -115,7 +115,7 @@ def test_i11_abort_just_after_the_start_is_proven_if_the_pod_has_a_mark(lost):
 def test_i11_abort_before_any_pod_exists_is_proven():
     run = Run()
     run.delete_pod()
-    run.story.request_stop()
+    run.scenario.request_stop()
     assert run.finish() == ExitCode.INTERRUPTED
 
 
@@ -130,7 +130,7 @@ def test_i11_load_that_only_the_kill_found_was_seen():
     run = Run()
     run.api.inject_fault(ApiFault("GET", "/pods", times=999))
     killed = HostProof("n2", HostState.STOPPED, 4, took_s=0.0)
-    run.story.request_stop().send_events(ev.HostProven(run.story.at_s, killed))
+    run.scenario.request_stop().send_events(ev.HostProven(run.scenario.at_s, killed))
     assert run.finish() == ExitCode.INTERRUPTED
 
 
@@ -143,7 +143,7 @@ def test_i11_missing_list_is_no_evidence_that_no_pod_ran(path, failures):
     run = Run()
     run.delete_pod()
     run.api.inject_fault(ApiFault("GET", path, times=failures))
-    run.story.request_stop()
+    run.scenario.request_stop()
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD
     assert run.get_last_kill().unverified_s > 0
 
@@ -169,14 +169,14 @@ def test_i11_marked_pod_out_of_the_guards_sight_is_not_proven(change, seconds, c
     run.poll(seconds).api.finish_job(JOB, exit_code=0)
     run.api.finish_job(build_job_name("r1", 0, "n1"), exit_code=0)
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD
-    assert cause in run.story.effects[-1].summary
+    assert cause in run.scenario.effects[-1].summary
     assert run.get_last_kill().unverified_s > 0
 
 
 def test_runtime_class_is_accepted_where_the_guard_sees_the_load():
     run = Run()
     run.pod["spec"]["runtimeClassName"] = "nvidia"
-    run.poll(2).story.report_load_seen("n2").request_stop()
+    run.poll(2).scenario.report_load_seen("n2").request_stop()
     assert run.finish() == ExitCode.INTERRUPTED
 
 
@@ -198,7 +198,7 @@ def copy_pod(run, owners):
 def test_i11_pod_that_only_has_the_runs_labels_is_not_killed_by_uid(owners):
     run = Run()
     copy_pod(run, owners)["spec"]["containers"] = [{"name": "shell"}]
-    assert run.poll(1).story.state.stop is None
+    assert run.poll(1).scenario.state.stop is None
     del run.container["env"], run.container["volumeMounts"]
     assert run.poll(1).get_last_kill().pod_uids == (UID,)
 
@@ -207,5 +207,5 @@ def test_i11_marked_copy_is_no_evidence_for_the_jobs_own_pod():
     run = Run()
     copy_pod(run, [])["status"] = {"phase": "Pending"}
     run.delete_pod(active=1)
-    run.story.request_stop()
+    run.scenario.request_stop()
     assert run.finish() == ExitCode.NOT_PROVEN_DEAD

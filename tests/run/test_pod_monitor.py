@@ -35,8 +35,8 @@ class Cluster:
         plan = make_plan(make_step(kind=kind, nodes=nodes, params=params))
         self.bench = WatcherHarness(plan)
         self.api = self.bench.kube.api
-        self.story = ControllerScenario(plan).advance_to_starting().report_created().report_load_seen("n1")
-        self.bench.clock.advance(self.story.at_s)
+        self.scenario = ControllerScenario(plan).advance_to_starting().report_created().report_load_seen("n1")
+        self.bench.clock.advance(self.scenario.at_s)
         self.job = self.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{JOB}"]
         self.pods = {path: pod for path, pod in self.api.objects.items() if f"pods/{JOB}" in path}
         self.api.requests.clear()
@@ -63,11 +63,11 @@ class Cluster:
         bench = self.bench
         for _ in range(seconds):
             bench.clock.advance(1.0)
-            bench.watcher.monitor.observe_event(self.story.run_healthy(1.0).state, ev.Tick(0.0, 0.0), ())
+            bench.watcher.monitor.observe_event(self.scenario.run_healthy(1.0).state, ev.Tick(0.0, 0.0), ())
             bench.watcher.poll_pods(bench.loads, bench.startups)
             while not bench.events.empty():
-                self.story.send_events(bench.events.get())
-        return self.story.state.stop and self.story.state.stop.detail
+                self.scenario.send_events(bench.events.get())
+        return self.scenario.state.stop and self.scenario.state.stop.detail
 
     def count_requests(self, resource):
         return sum(request.path.endswith(resource) for request in self.api.requests)
@@ -177,8 +177,8 @@ def test_eviction_by_a_taint_is_named_after_the_pod_is_gone(polls_before):
 def test_step_whose_only_pod_was_rejected_ends_at_once_with_the_cause():
     cluster = Cluster(nodes=("n2",)).set_status(REJECTED)
     assert cluster.poll(1) is None
-    assert cluster.story.is_at(Stage.PROVING)
-    (problem,) = cluster.story.state.finished[0].problems
+    assert cluster.scenario.is_at(Stage.PROVING)
+    (problem,) = cluster.scenario.state.finished[0].problems
     assert problem.startswith("pod cannot start on n2: OutOfcpu: Pod was rejected. To fix: free")
 
 
@@ -196,7 +196,7 @@ def test_full_node_is_not_blocked_while_an_earlier_step_holds_its_resources():
     pod = {"kind": "Pod", "metadata": {"name": "new", "labels": labels}}
     cluster.api.add_object("/api/v1/namespaces/n/pods", pod | {"status": unschedulable(FULL)})
     plan = make_plan(make_step(kind="cpu"), make_step(1, kind="cpu"))
-    monitor.observe_event(replace(cluster.story.state, plan=plan, step_index=1), ev.Tick(0.0, 0.0), ())
+    monitor.observe_event(replace(cluster.scenario.state, plan=plan, step_index=1), ev.Tick(0.0, 0.0), ())
     monitor.report_pods(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
     assert cluster.bench.events.empty()
     cluster.api.finish_job(JOB, exit_code=0)

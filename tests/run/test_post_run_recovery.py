@@ -73,10 +73,10 @@ class ObservedStory(ControllerScenario):
 
 
 def run_until_breach(plan: Plan = PLAN) -> ObservedStory:
-    story = ObservedStory(plan)
-    story.advance_to_loading()
-    story.send_sample(0.5)
-    return story
+    scenario = ObservedStory(plan)
+    scenario.advance_to_loading()
+    scenario.send_sample(0.5)
+    return scenario
 
 
 @dataclass(slots=True)
@@ -94,28 +94,28 @@ class RecoveryHarness:
         on_line("R2  revive members: n1, n2")
         return self.result
 
-    def check_quorum(self, story: ObservedStory, finish: Finish, **changes: object) -> RecoveryFact | None:
+    def check_quorum(self, scenario: ObservedStory, finish: Finish, **changes: object) -> RecoveryFact | None:
         note = lambda kind, data: self.notes.append((kind, dict(data)))  # noqa: E731
         plain = PostRunRecovery(
-            story.plan,
+            scenario.plan,
             INVENTORY,
-            lambda: story.at_s,
+            lambda: scenario.at_s,
             note,
             self.screen.append,
             self.screen.append,
             run_child=self.run_child,
         )
-        return replace(plain, **changes).check_quorum(finish, story.observer)  # type: ignore[arg-type]
+        return replace(plain, **changes).check_quorum(finish, scenario.observer)  # type: ignore[arg-type]
 
 
 def test_lost_quorum_is_only_diagnosed_by_default() -> None:
-    story, harness = run_until_breach().report_leaders(0.0), RecoveryHarness()
+    scenario, harness = run_until_breach().report_leaders(0.0), RecoveryHarness()
     document = {**RECOVERED, "verdict": "plan for R2, nothing was done", "performed": []}
     document["next_command"] = "stressor recover --cluster c --confirm c"
     harness.result = SubcommandResult(0, json.dumps(document).encode())
-    finish = story.finish_run()
+    finish = scenario.finish_run()
     assert finish.exit_code == 99
-    fact = harness.check_quorum(story.report_leaders(0.0), finish)
+    fact = harness.check_quorum(scenario.report_leaders(0.0), finish)
     assert fact is not None
     assert (fact.quorum, fact.budget_s) == ("lost", None)
     assert fact.next_command == "stressor recover --cluster c --confirm c"
@@ -125,9 +125,9 @@ def test_lost_quorum_is_only_diagnosed_by_default() -> None:
 
 
 def test_allowed_recovery_runs_and_is_journaled() -> None:
-    story, harness = run_until_breach(replace(PLAN, recover_s=600.0)), RecoveryHarness()
-    finish = story.finish_run()
-    fact = harness.check_quorum(story.report_leaders(0.0), finish)
+    scenario, harness = run_until_breach(replace(PLAN, recover_s=600.0)), RecoveryHarness()
+    finish = scenario.finish_run()
+    fact = harness.check_quorum(scenario.report_leaders(0.0), finish)
     assert fact is not None
     assert (fact.verdict, fact.exit_code, fact.levels) == ("recovered", 0, ("R2 n1, n2: done",))
     assert fact.next_command == ""
@@ -139,16 +139,16 @@ def test_allowed_recovery_runs_and_is_journaled() -> None:
 
 
 def test_cluster_without_unattended_recovery_is_only_diagnosed() -> None:
-    story, harness = run_until_breach(replace(PLAN, recover_s=600.0)), RecoveryHarness()
-    finish = story.finish_run()
-    harness.check_quorum(story.report_leaders(0.0), finish, inventory=Inventory("c", MEMBERS))
+    scenario, harness = run_until_breach(replace(PLAN, recover_s=600.0)), RecoveryHarness()
+    finish = scenario.finish_run()
+    harness.check_quorum(scenario.report_leaders(0.0), finish, inventory=Inventory("c", MEMBERS))
     assert "--confirm" not in harness.started[0]
 
 
 def test_i4_unknown_quorum_is_diagnosed() -> None:
-    story, harness = run_until_breach(), RecoveryHarness()
-    finish = story.finish_run()
-    fact = harness.check_quorum(story, finish)
+    scenario, harness = run_until_breach(), RecoveryHarness()
+    finish = scenario.finish_run()
+    fact = harness.check_quorum(scenario, finish)
     assert fact is not None
     assert fact.quorum == "unknown"
     assert harness.started
@@ -156,9 +156,9 @@ def test_i4_unknown_quorum_is_diagnosed() -> None:
 
 
 def test_no_action_with_quorum_or_without_stop() -> None:
-    story, harness = run_until_breach(), RecoveryHarness()
-    finish = story.finish_run()
-    assert harness.check_quorum(story.report_leaders(1.0), finish) is None
+    scenario, harness = run_until_breach(), RecoveryHarness()
+    finish = scenario.finish_run()
+    assert harness.check_quorum(scenario.report_leaders(1.0), finish) is None
     refused = ObservedStory(PLAN)
     assert harness.check_quorum(refused, Finish(3, "nothing was started")) is None
     assert (harness.started, harness.notes) == ([], [])
@@ -167,17 +167,17 @@ def test_no_action_with_quorum_or_without_stop() -> None:
 @pytest.mark.parametrize("reason", ["Ctrl-C", "afterwards", "abort", "disk", "alive"])
 def test_recovery_is_left_to_the_operator(reason: str) -> None:
     """When load may be alive, an operator is present, or the local disk hangs."""
-    story, harness = run_until_breach(replace(PLAN, recover_s=600.0)), RecoveryHarness()
+    scenario, harness = run_until_breach(replace(PLAN, recover_s=600.0)), RecoveryHarness()
     if reason == "Ctrl-C":
-        story = ObservedStory(PLAN)
-        story.advance_to_loading()
-        story.send_events(ev.StopRequested(story.at_s, StopReason.OPERATOR, "Ctrl-C"))
-    finish = story.finish_run(HostState.UNREACHABLE if reason == "alive" else HostState.CLEAN)
+        scenario = ObservedStory(PLAN)
+        scenario.advance_to_loading()
+        scenario.send_events(ev.StopRequested(scenario.at_s, StopReason.OPERATOR, "Ctrl-C"))
+    finish = scenario.finish_run(HostState.UNREACHABLE if reason == "alive" else HostState.CLEAN)
     late = {"afterwards": StopReason.OPERATOR, "abort": StopReason.ABORTED_ELSEWHERE}
     if reason in late:
-        story.observer.record_event(ev.StopRequested(story.at_s, late[reason], ""), ())
+        scenario.observer.record_event(ev.StopRequested(scenario.at_s, late[reason], ""), ())
     assert finish.exit_code == {"Ctrl-C": 130, "alive": 98}.get(reason, 99)
-    fact = harness.check_quorum(story.report_leaders(0.0), finish, disk_hangs=reason == "disk")
+    fact = harness.check_quorum(scenario.report_leaders(0.0), finish, disk_hangs=reason == "disk")
     assert fact is not None
     assert harness.started == []
     assert fact.verdict.startswith("not checked: ")
@@ -190,9 +190,9 @@ def test_child_failure_is_reported_and_not_raised(error: Exception) -> None:
     def fail(*_: object) -> SubcommandResult:
         raise error
 
-    story, harness = run_until_breach(), RecoveryHarness()
-    finish = story.finish_run()
-    fact = harness.check_quorum(story, finish, run_child=fail)
+    scenario, harness = run_until_breach(), RecoveryHarness()
+    finish = scenario.finish_run()
+    fact = harness.check_quorum(scenario, finish, run_child=fail)
     assert fact is not None
     assert type(error).__name__ in fact.verdict
     assert fact.next_command == "stressor recover --cluster c"
@@ -230,9 +230,9 @@ def test_real_recover_command_output_is_parsed(tmp_path: Path, monkeypatch: pyte
     """With unreachable hosts, the diagnosis ends with a reason and a next command."""
     lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, MEMBERS[:1]))
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
-    story, harness = run_until_breach(), RecoveryHarness()
-    finish = story.finish_run()
-    fact = harness.check_quorum(story, finish, run_child=run_subcommand)
+    scenario, harness = run_until_breach(), RecoveryHarness()
+    finish = scenario.finish_run()
+    fact = harness.check_quorum(scenario, finish, run_child=run_subcommand)
     assert fact is not None
     assert (fact.exit_code, fact.verdict) == (3, "refused, nothing was done")
     assert fact.members == ("cp: unknown",)
@@ -272,15 +272,15 @@ def test_late_ctrl_c_skips_recovery_and_closes_the_run(tmp_path: Path, monkeypat
     lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, MEMBERS))
     entry = lifeline.RunEntry("r1", 1.0, 2.0, "/j", "stressor-r1", None, HOSTS)
     path = lifeline.record_run(tmp_path, "c", entry)
-    story, screen, clock = run_until_breach(replace(PLAN, recover_s=600.0)), RecordingScreen(), BootClock.start()
-    finish = story.finish_run()
+    scenario, screen, clock = run_until_breach(replace(PLAN, recover_s=600.0)), RecordingScreen(), BootClock.start()
+    finish = scenario.finish_run()
     events: EventQueue = queue.SimpleQueue()
     events.put(ev.StopRequested(1.0, StopReason.OPERATOR, "Ctrl-C"))
     api: Any = None
-    request = run_factory.RunRequest(story.plan, INVENTORY, api, {}, 0.5, "", screen)
+    request = run_factory.RunRequest(scenario.plan, INVENTORY, api, {}, 0.5, "", screen)
     header = JournalHeader("r1", "c", "s", clock.unix_s(), clock.anchor_s, "ops", "desk", (), "", 1)
     journal = JournalWriter(tmp_path / "journal.jsonl", header, clock=clock.now_s)
-    fact = run_factory._check_etcd_after_run(request, clock, journal, events, story.observer, finish)
+    fact = run_factory._check_etcd_after_run(request, clock, journal, events, scenario.observer, finish)
     assert journal.close(5.0)
     assert fact is not None
     assert fact.verdict == "not checked: an operator stopped the run"

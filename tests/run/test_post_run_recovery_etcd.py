@@ -27,9 +27,9 @@ def test_real_diagnosis_prints_the_recovery_plan(tmp_path: Path, monkeypatch: py
         lifeline.write_lifeline(tmp_path, Lifeline("c", 1.0, hosts))
         for member in etcds.members[1:]:
             member.signal(signal.SIGSTOP)
-        story, harness = run_until_breach(), RecoveryHarness()
-        finish = story.finish_run()
-        fact = harness.check_quorum(story.report_leaders(0.0), finish, run_child=run_subcommand)
+        scenario, harness = run_until_breach(), RecoveryHarness()
+        finish = scenario.finish_run()
+        fact = harness.check_quorum(scenario.report_leaders(0.0), finish, run_child=run_subcommand)
     assert fact is not None, harness.screen
     stopped = [f"{member_process.name}: wedged: stopped" for member_process in etcds.members[1:]]
     assert set(stopped) <= set(fact.members), harness.screen

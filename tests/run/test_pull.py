@@ -59,8 +59,8 @@ class FakeKubelets:
         for pod in pods:
             if pod.node in self.waiting:
                 state = {"waiting": {"reason": self.waiting[pod.node]}}
-                thing = self.kube.api.objects[f"/api/v1/namespaces/stressor-p1/pods/{pod.name}"]
-                thing["status"]["containerStatuses"][0]["state"] = state
+                stored = self.kube.api.objects[f"/api/v1/namespaces/stressor-p1/pods/{pod.name}"]
+                stored["status"]["containerStatuses"][0]["state"] = state
                 continue
             self.kube.api.finish_job(pod.job, exit_code=0)
             if pod.node in self.pulled_messages:

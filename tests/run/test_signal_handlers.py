@@ -78,10 +78,10 @@ def test_sighup_is_ignored_and_ctrl_c_still_works() -> None:
 )
 def test_every_stop_reason_aborts_and_the_first_is_kept(reason: StopReason, code: ExitCode) -> None:
     """For example, Ctrl-C after a laptop has resumed."""
-    story = ControllerScenario().advance_to_loading().request_stop(reason)
-    assert story.is_at(Stage.ABORTING)
-    story.request_stop(StopReason.OPERATOR if reason is not StopReason.OPERATOR else StopReason.TERMINATED)
-    assert story.state.stop is not None
-    assert story.state.stop.reason is reason
-    story.report_proofs().report_cleaned()
-    assert (story.exit_code, story.count_effects(fx.StartLoad)) == (code, 1)
+    scenario = ControllerScenario().advance_to_loading().request_stop(reason)
+    assert scenario.is_at(Stage.ABORTING)
+    scenario.request_stop(StopReason.OPERATOR if reason is not StopReason.OPERATOR else StopReason.TERMINATED)
+    assert scenario.state.stop is not None
+    assert scenario.state.stop.reason is reason
+    scenario.report_proofs().report_cleaned()
+    assert (scenario.exit_code, scenario.count_effects(fx.StartLoad)) == (code, 1)

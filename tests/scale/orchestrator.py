@@ -10,9 +10,11 @@ from stressor.run import factory as run_factory
 
 if __name__ == "__main__":
     raise_descriptor_limit()
-    plan, site = pickle.loads(Path(sys.argv[1]).read_bytes())
-    api = run_factory.ApiConnection(open_cluster(site), load_inventory_credentials(site), site.kubeconfig_path, "c")
+    plan, inventory = pickle.loads(Path(sys.argv[1]).read_bytes())
+    api = run_factory.ApiConnection(
+        open_cluster(inventory), load_inventory_credentials(inventory), inventory.kubeconfig_path, "c"
+    )
     names = {name: name for name in plan.guarded}
-    finish, _ = run_factory.execute_run(run_factory.RunRequest(plan, site, api, names, 0.5, "", sys.stderr))
+    finish, _ = run_factory.execute_run(run_factory.RunRequest(plan, inventory, api, names, 0.5, "", sys.stderr))
     print(finish.summary, file=sys.stderr)
     sys.exit(finish.exit_code)

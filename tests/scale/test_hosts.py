@@ -69,9 +69,9 @@ def run_trial(api: LocalControlPlane, state: Path, count: int, length_s: int) ->
     with ExitStack() as stack:
         clean_up(folder := Path("/var/tmp") / f"stressor-{state.name}")
         stack.callback(clean_up, folder)
-        bed = stack.enter_context(run_hosts(folder, count))
-        plan = _prepare_plan(api, bed, state, length_s)
-        stack.enter_context(run_trees(bed, plan.run, 5, hosts=bed.hosts[:LOADED], life_s=2400))
+        cluster = stack.enter_context(run_hosts(folder, count))
+        plan = _prepare_plan(api, cluster, state, length_s)
+        stack.enter_context(run_trees(cluster, plan.run, 5, hosts=cluster.hosts[:LOADED], life_s=2400))
         argv = (sys.executable, "-m", "tests.scale.orchestrator", state / "request")
         env, log = {**os.environ, "STRESSOR_STATE": str(state)}, state / "log"
         log_file = stack.enter_context(log.open("wb"))
@@ -84,7 +84,7 @@ def run_trial(api: LocalControlPlane, state: Path, count: int, length_s: int) ->
         cores = (read_cpu_s(run.pid) - before_s) / length_s
         run.send_signal(signal.SIGINT)
         assert run.wait(120.0) in ((130,) if count <= PROVABLE else (130, 98)), log.read_text()[-2000:]
-        assert not any(count_processes(host.tree) for host in bed.hosts)
+        assert not any(count_processes(host.tree) for host in cluster.hosts)
     path = get_journal_path(state, plan.run)
     sizes = {"journal_bytes": path.stat().st_size, "foretold_bytes": estimate_journal_bytes(plan)}
     result = {
@@ -99,9 +99,9 @@ def run_trial(api: LocalControlPlane, state: Path, count: int, length_s: int) ->
     return result
 
 
-def _prepare_plan(api: LocalControlPlane, bed: BenchCluster, state: Path, length_s: int) -> Plan:
+def _prepare_plan(api: LocalControlPlane, cluster: BenchCluster, state: Path, length_s: int) -> Plan:
     """Disable the guards' limits, because all guards would see this one machine's stalls."""
-    first, *others = (item.to_inventory_host(Transport.PARAMIKO, bed.key_path) for item in bed.hosts)
+    first, *others = (item.to_inventory_host(Transport.PARAMIKO, cluster.key_path) for item in cluster.hosts)
     first = replace(first, etcd_metrics_url=f"{api.etcd_url}/metrics", apiserver_url=api.api_url)
     hosts = (
         replace(first, roles=frozenset({Role.CONTROL_PLANE})),

@@ -100,7 +100,7 @@ def test_root_can_watch_another_users_run_and_others_get_a_hint(tmp_path: Path) 
         tmux.wait_for_text("AFTER 99")
     os.seteuid(4712)
     try:
-        with pytest.raises(ConfigError, match="sudo, or their `stressor watch --serve`"):
+        with pytest.raises(ConfigError, match="Use sudo, or ask its owner to run `stressor watch --serve`"):
             find_journal(str(path))
     finally:
         os.seteuid(0)
