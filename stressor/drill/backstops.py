@@ -15,9 +15,17 @@ from stressor.abort.kill import KILL_DEADLINE_S, SshKiller, evaluate_kill_outcom
 from stressor.common.checks import build_script_argv, parse_facts
 from stressor.common.clock import Clock
 from stressor.common.polling import poll_until
-from stressor.drill.canary import CANARY_LIFETIME_S, Canary, is_canary_gone, start_canary
+from stressor.drill.canary import is_canary_gone, start_canary
 from stressor.drill.guard import DETECT_TIMEOUT_S, DrillGuard, NotTestedError, arm_drill_guard
-from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
+from stressor.drill.model import (
+    CANARY_LIFETIME_S,
+    Backstop,
+    BackstopResult,
+    Canary,
+    DrillVerdict,
+    KillReport,
+    find_kill_problem,
+)
 from stressor.drill.workers import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.guard.cleanup import clean_up_host
 from stressor.guard.script import STATE_DIR

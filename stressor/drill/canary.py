@@ -4,15 +4,10 @@ A canary is a harmless `sleep` that carries the marks of load. Like all load out
 in a transient systemd scope with RuntimeMaxSec (I2), so it expires whatever happens to the drill.
 """
 
-from dataclasses import dataclass
-from enum import StrEnum
-
 from stressor.common.checks import build_script_argv, parse_facts
-from stressor.model import Host
+from stressor.drill.model import CANARY_LIFETIME_S, Canary, CanaryIsolation
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
 
-CANARY_LIFETIME_S = 60
-"""Longer than the slowest path from a drill's first canary to its kill."""
 COMMAND_DEADLINE_S = 20.0
 """Login, plus 5 s for a hung systemd, plus 5 s for the canary to appear."""
 
@@ -72,24 +67,6 @@ fi
 """
     + _CHECK_SCRIPT
 )
-
-
-class CanaryIsolation(StrEnum):
-    """Whether the canary runs in a transient scope or only in a mount namespace."""
-
-    SCOPE = "scope"
-    NAMESPACE = "namespace"
-
-
-@dataclass(frozen=True, slots=True)
-class Canary:
-    """A running canary. `start` is its start time (proc(5), field 22)."""
-
-    host: Host
-    run: str
-    pid: int
-    start: str
-    isolation: CanaryIsolation = CanaryIsolation.SCOPE
 
 
 def start_canary(

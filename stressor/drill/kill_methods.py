@@ -19,9 +19,11 @@ from stressor.abort.shell_script import sanitize_ascii
 from stressor.common.clock import Clock
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
-from stressor.drill.canary import CANARY_LIFETIME_S, Canary, is_canary_gone, start_canary
+from stressor.drill.canary import is_canary_gone, start_canary
 from stressor.drill.guard import DETECT_TIMEOUT_S, HEARTBEAT_TIMEOUT_S, RESCAN_INTERVAL_S
 from stressor.drill.model import (
+    CANARY_LIFETIME_S,
+    Canary,
     KillCallback,
     KillMethod,
     KillReport,

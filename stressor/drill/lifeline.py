@@ -17,7 +17,7 @@ from stressor.abort.kill import SshKiller
 from stressor.common.clock import BootClock, Clock
 from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
 from stressor.config.settings import load_settings
-from stressor.drill.model import format_route
+from stressor.drill.records import format_route
 from stressor.drill.routes import split_by_route
 from stressor.drill.workers import DrillWorkers
 from stressor.errors import ConfigError, ExitCode

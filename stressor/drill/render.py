@@ -3,8 +3,7 @@
 from collections.abc import Sequence
 
 from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
-from stressor.drill.canary import CanaryIsolation
-from stressor.drill.model import BackstopResult, DrillVerdict, KillMethod, KillResult, get_backstop_key
+from stressor.drill.model import BackstopResult, CanaryIsolation, DrillVerdict, KillMethod, KillResult, get_backstop_key
 from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
 from stressor.model import Host, Inventory

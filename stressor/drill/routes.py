@@ -9,7 +9,8 @@ from dataclasses import dataclass, field, replace
 from stressor.abort.kill import SshKiller
 from stressor.common.clock import Clock
 from stressor.drill.canary import is_canary_gone, start_canary
-from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem, format_route
+from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
+from stressor.drill.records import format_route
 from stressor.drill.workers import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.guard.cleanup import clean_up_host
 from stressor.model import Host, Transport

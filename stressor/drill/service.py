@@ -28,16 +28,10 @@ from stressor.config.cli import start_logging_best_effort
 from stressor.config.settings import load_settings
 from stressor.drill import render
 from stressor.drill.backstops import BackstopDrill, run_fence_drill
-from stressor.drill.canary import CANARY_LIFETIME_S, Canary, kill_canary
+from stressor.drill.canary import kill_canary
 from stressor.drill.kill_methods import AbortDrill
-from stressor.drill.model import (
-    BackstopResult,
-    DrillVerdict,
-    KillResult,
-    build_drill_entries,
-    collect_failed_backstops,
-    get_backstop_key,
-)
+from stressor.drill.model import CANARY_LIFETIME_S, BackstopResult, Canary, DrillVerdict, KillResult, get_backstop_key
+from stressor.drill.records import build_drill_entries, collect_failed_backstops
 from stressor.drill.routes import RouteDrill
 from stressor.drill.workers import DrillWorkers
 from stressor.errors import ConfigError, ExitCode

@@ -13,7 +13,7 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import TypeVar
 
-from stressor.drill.canary import Canary
+from stressor.drill.model import Canary
 from stressor.model import Host, HostProof, HostState
 from stressor.ssh.base import Remote
 

@@ -20,7 +20,7 @@ from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_findin
 from stressor.common.text import format_row
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import resolve_trip_limits
-from stressor.drill.model import list_expected_backstops
+from stressor.drill.records import list_expected_backstops
 from stressor.errors import ConfigError, KubeError, Refused, RemoteError
 from stressor.etcd.maintenance.snapshot import find_latest_snapshot_time, get_snapshot_dir
 from stressor.etcd.model import DbUsage, get_db_usage

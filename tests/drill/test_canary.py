@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from stressor.drill import canary as drill_canary
-from stressor.drill.canary import Canary, CanaryIsolation, is_canary_gone, start_canary
+from stressor.drill.canary import is_canary_gone, start_canary
+from stressor.drill.model import Canary, CanaryIsolation
 from stressor.model import Host
 from stressor.ssh.base import Completed, TimedOut, Unreachable, UnreachableReason
 from tests.guard.trees import eventually, is_alive

@@ -14,8 +14,8 @@ from pathlib import Path
 import pytest
 
 from stressor.drill import render as drill_render
-from stressor.drill.canary import CanaryIsolation
-from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult, build_drill_entries
+from stressor.drill.model import Backstop, BackstopResult, CanaryIsolation, DrillVerdict, KillMethod, KillResult
+from stressor.drill.records import build_drill_entries
 from stressor.drill.render import format_drill_json, format_kill_result
 from stressor.errors import ExitCode
 from stressor.model import Host, HostState, Inventory, Route

@@ -12,9 +12,8 @@ from stressor.abort.kill import SshKiller
 from stressor.abort.shell_script import get_abort_script_path
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.common.clock import BootClock
-from stressor.drill.canary import Canary, CanaryIsolation
 from stressor.drill.kill_methods import AbortDrill, parse_script_line, stream_script_output
-from stressor.drill.model import KillMethod, KillReport, KillResult, evaluate_kill
+from stressor.drill.model import Canary, CanaryIsolation, KillMethod, KillReport, KillResult, evaluate_kill
 from stressor.model import Host, HostProof, HostState, Role, Route, Transport
 from stressor.ssh.base import CommandOutcome, Completed, Remote
 from stressor.ssh.connect import connect

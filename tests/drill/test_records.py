@@ -3,17 +3,8 @@
 from dataclasses import replace
 from pathlib import Path
 
-from stressor.drill.model import (
-    Backstop,
-    BackstopResult,
-    DrillVerdict,
-    KillMethod,
-    KillResult,
-    build_drill_entries,
-    collect_failed_backstops,
-    format_route,
-    list_expected_backstops,
-)
+from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillMethod, KillResult
+from stressor.drill.records import build_drill_entries, collect_failed_backstops, format_route, list_expected_backstops
 from stressor.model import Host, HostState, Role, Route, Transport
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, compute_access_digest, compute_route_digest, record_drills

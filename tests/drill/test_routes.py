@@ -6,7 +6,8 @@ import pytest
 
 from stressor.abort.kill import SshKiller
 from stressor.drill.lifeline import check_route_logins
-from stressor.drill.model import DrillVerdict, format_route
+from stressor.drill.model import DrillVerdict
+from stressor.drill.records import format_route
 from stressor.drill.routes import RouteDrill
 from stressor.drill.workers import DrillWorkers
 from stressor.model import Host, Route, Transport

@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from stressor.drill.canary import Canary
+from stressor.drill.model import Canary
 from stressor.drill.workers import LATE_KILL_WINDOW_S, DrillWorkers
 from stressor.model import Host, HostProof, HostState
 from tests.support.fake_ssh import FakeHost, FakeRemote
