@@ -88,12 +88,11 @@ def compare_runs(before: StoredRun, after: StoredRun) -> tuple[MeasurementDiffer
     """Compare every measurement that either run has, in run order."""
     by_host = _find_per_host_keys(before) | _find_per_host_keys(after)
     old, new = _index_measurements(before, by_host), _index_measurements(after, by_host)
-    return tuple(
-        _build_difference(
-            key, old.get(key) or _explain_missing(before, key), new.get(key) or _explain_missing(after, key)
-        )
-        for key in dict.fromkeys((*old, *new))
-    )
+    pairs = {
+        key: (old.get(key) or _explain_missing(before, key), new.get(key) or _explain_missing(after, key))
+        for key in (*old, *new)
+    }
+    return tuple(MeasurementDifference(*key, *pair, _classify_difference(*pair)) for key, pair in pairs.items())
 
 
 def _iter_measurements(run: StoredRun) -> Iterator[tuple[StoredPhase, StoredMeasurement]]:
@@ -121,10 +120,6 @@ def _index_measurements(run: StoredRun, by_host: frozenset[MeasurementKey]) -> M
 def _explain_missing(run: StoredRun, key: MeasurementKey) -> ComparedValue:
     reasons = (phase.invalid_reason for phase in run.phases if phase.phase == key[0])
     return ComparedValue(None, next(reasons, "no such phase") or NOT_MEASURED)
-
-
-def _build_difference(key: MeasurementKey, before: ComparedValue, after: ComparedValue) -> MeasurementDifference:
-    return MeasurementDifference(*key, before, after, _classify_difference(before, after))
 
 
 def _classify_difference(before: ComparedValue, after: ComparedValue) -> DifferenceStatus:

@@ -18,13 +18,7 @@ from stressor.common.text import escape_to_ascii
 from stressor.config.settings import resolve_settings
 from stressor.errors import ConfigError, JournalError
 from stressor.history.ingest import build_stored_run
-from stressor.history.model import (
-    PROMETHEUS_SOURCE,
-    HistoryMetric,
-    PhaseQueryResult,
-    StoredRun,
-    add_query_results,
-)
+from stressor.history.model import PROMETHEUS_SOURCE, HistoryMetric, PhaseQueryResult, StoredRun, add_query_results
 from stressor.history.store import HistoryStore, open_store
 from stressor.journal.reader import read_journal
 from stressor.journal.writer import encode_value

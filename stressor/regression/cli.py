@@ -4,15 +4,9 @@ import click
 
 from stressor.common.options import output_option
 from stressor.history.service import store_option
-from stressor.regression.file_source import (
-    ReadOptions,
-)
+from stressor.regression.file_source import ReadOptions
 from stressor.regression.options import RuleOverrides, load_acks, rule_options
-from stressor.regression.render import (
-    get_history_exit_code,
-    render_changepoints_json,
-    render_changepoints_text,
-)
+from stressor.regression.render import get_history_exit_code, render_changepoints_json, render_changepoints_text
 from stressor.regression.service import ChangeQuery, evaluate_history_file, evaluate_stored_history
 from stressor.tables.model import normalize_text
 from stressor.tables.numbers import DecimalMark

@@ -7,11 +7,7 @@ from typing import TypeVar
 
 from stressor.errors import ConfigError
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
-from stressor.stats.changepoint import (
-    MAX_VALUE,
-    DetectionRules,
-    WorseDirection,
-)
+from stressor.stats.changepoint import MAX_VALUE, DetectionRules, WorseDirection
 from stressor.tables.layout import REQUIRED, TableLayout, detect_layout, get_time_cells, list_unread_measurements
 from stressor.tables.model import Cell, Row, Table, TableError, TableProblem, quote_value
 from stressor.tables.numbers import DecimalMark, is_missing, list_readings, parse_numbers

@@ -12,10 +12,7 @@ from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
 from stressor.regression.acks import parse_acks
 from stressor.regression.detect import Ack
-from stressor.regression.file_source import (
-    parse_precision,
-    parse_worse,
-)
+from stressor.regression.file_source import parse_precision, parse_worse
 from stressor.regression.model import RunHistory
 from stressor.stats.changepoint import MAX_P, DetectionRules, WorseDirection
 from stressor.tables.model import normalize_text

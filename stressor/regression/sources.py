@@ -22,11 +22,7 @@ from stressor.regression import detect
 from stressor.regression.detect import CachedEvaluation
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory, infer_worse_direction, is_spread_measurement
 from stressor.stats import changepoint, edivisive, inference
-from stressor.stats.changepoint import (
-    MIN_DATA_POINTS,
-    DetectionRules,
-    MetricEvaluation,
-)
+from stressor.stats.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation
 
 MIN_CHANGE_RATIO = 0.1
 """By default, a change below this share of the level is ignored. With dozens of metrics, small drifts would otherwise

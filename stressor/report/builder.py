@@ -7,6 +7,7 @@ the verdict; a run without an end never passes (I5).
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
+from typing import Any
 
 from stressor.common.results import PhaseResult
 from stressor.common.verdict import merge_verdicts
@@ -69,6 +70,8 @@ def describe_final_leader(journal: Journal) -> str:
     return "" if leadership.is_original_leader else leadership.describe_status()
 
 
+# The report.
+
 _AFTER_STOP = frozenset({"cleaning", "ended"})
 
 
@@ -125,12 +128,9 @@ class _ReportBuilder:
         if self.stage != "aborting" or stage in _AFTER_STOP:
             self.stage = stage
 
-    def _get_guard(self, record: JournalRecord) -> GuardFact:
+    def _update_guard(self, record: JournalRecord, **changes: Any) -> None:
         host = records.get_text(record.data, "host")
-        return self.guards.setdefault(host, GuardFact(host))
-
-    def _set_guard(self, guard: GuardFact) -> None:
-        self.guards[guard.host] = guard
+        self.guards[host] = replace(self.guards.get(host) or GuardFact(host), **changes)
 
     def _update_step(self, index: int | None, change: Callable[[StepFact], StepFact]) -> None:
         if index is not None and index in self.steps:
@@ -152,7 +152,7 @@ class _ReportBuilder:
 
     def on_armed(self, record: JournalRecord) -> None:
         facts = records.get_texts(record.data, "facts")
-        self._set_guard(replace(self._get_guard(record), armed_s=record.t, facts=facts))
+        self._update_guard(record, armed_s=record.t, facts=facts)
         armed = {guard.host for guard in self.guards.values() if guard.armed_s is not None}
         if armed.issuperset(self.guarded) and self.stage == "arming":
             self._enter_stage("baseline")
@@ -160,22 +160,20 @@ class _ReportBuilder:
     def on_refused(self, record: JournalRecord) -> None:
         holder = records.get_text(record.data, "lock_holder")
         reason = records.get_text(record.data, "reason") + (f" (held by run {holder})" if holder else "")
-        self._set_guard(replace(self._get_guard(record), refused=reason))
+        self._update_guard(record, refused=reason)
 
     def on_acknowledged(self, record: JournalRecord) -> None:
-        guard = replace(self._get_guard(record), last_ack_s=record.t)
-        self._set_guard(guard)
+        self._update_guard(record, last_ack_s=record.t)
         if self.stop is not None and records.get_text(record.data, "verb") == "kill":
-            self.acked_s.setdefault(guard.host, record.t)
+            self.acked_s.setdefault(records.get_text(record.data, "host"), record.t)
 
     def on_lost(self, record: JournalRecord) -> None:
-        self._set_guard(replace(self._get_guard(record), lost=records.get_text(record.data, "reason")))
+        self._update_guard(record, lost=records.get_text(record.data, "reason"))
 
     def on_tripped(self, record: JournalRecord) -> None:
         """Ignore trips during cleanup: its tombstones trip every guard."""
-        if self.stage in _AFTER_STOP:
-            return
-        self._set_guard(replace(self._get_guard(record), tripped=records.get_text(record.data, "reason")))
+        if self.stage not in _AFTER_STOP:
+            self._update_guard(record, tripped=records.get_text(record.data, "reason"))
 
     def on_sample(self, record: JournalRecord) -> None:
         sample = records.get_mapping(record.data, "sample")
@@ -264,8 +262,7 @@ class _ReportBuilder:
         self._enter_stage("cleaning")
 
     def on_cleaned(self, record: JournalRecord) -> None:
-        ok = record.data.get("ok") is True
-        self.cleanup = CleanupFact(ok, records.get_text(record.data, "detail"))
+        self.cleanup = CleanupFact(record.data.get("ok") is True, records.get_text(record.data, "detail"))
 
     def on_recovery(self, record: JournalRecord) -> None:
         self.recovery = records.parse_recovery_start(record.data)
@@ -340,8 +337,7 @@ _IGNORED_KINDS = frozenset(
 
 def _add_sample(old: SignalFact, value: float | None, at_s: float) -> SignalFact:
     if value is None:
-        unknown = old.unknown + 1
-        return replace(old, count=old.count + 1, unknown=unknown, last=None, last_s=at_s)
+        return replace(old, count=old.count + 1, unknown=old.unknown + 1, last=None, last_s=at_s)
     low = value if old.low is None else min(old.low, value)
     high = value if old.high is None else max(old.high, value)
     # This runs for every sample, and `replace` takes three times as long.

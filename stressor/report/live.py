@@ -101,8 +101,7 @@ def add_live_metrics(families: MetricFamilies, status: LiveRunStatus, now_s: flo
     running = status.exit_code is None and not is_run_silent(report, now_s)
     families.add("stressor_run_running", running, **run_labels)
     if not running:
-        unproven = is_load_unproven(status.exit_code, is_open)
-        families.add("stressor_run_load_unproven", unproven, **run_labels)
+        families.add("stressor_run_load_unproven", is_load_unproven(status.exit_code, is_open), **run_labels)
     if status.is_final:
         families.add("stressor_run_exit_code", status.exit_code, **run_labels)
     if report.last_s is not None:
@@ -137,8 +136,7 @@ def _add_current_metrics(
     for step in report.steps[-1:] if report.stage != "cleaning" else ():
         families.add("stressor_phase_running", 1, phase=step.phase, **run_labels)
     for guard in report.guards:
-        armed = _is_armed(guard)
-        families.add("stressor_guard_armed", armed, host=guard.host, **run_labels)
+        families.add("stressor_guard_armed", _is_armed(guard), host=guard.host, **run_labels)
     for signal in report.signals:
         if now_s - signal.last_s <= MAX_SAMPLE_AGE_S:
             add_in_base_units(families, SIGNAL_PREFIX, signal.signal, signal.last, source=signal.source, **run_labels)

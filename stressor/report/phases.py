@@ -5,7 +5,7 @@ from array import array
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.units import format_number, try_parse_size
@@ -31,9 +31,13 @@ def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
     for record in journal.filter_records(_EVIDENCE_HANDLERS):
         _EVIDENCE_HANDLERS[record.kind](builder, record)
     # Notes can be written after monitoring has ended.
-    watched = (last.t for last in reversed(journal.records) if not last.kind.startswith("note."))
-    end_s = next(watched, 0.0)
-    return _build_all_evidence(builder, end_s)
+    end_s = next((record.t for record in reversed(journal.records) if not record.kind.startswith("note.")), 0.0)
+    series = {
+        (signal, source): SignalSeries(signal, source, builder.periods_s.get(signal, 1.0), readings.at_s, readings)
+        for (signal, source), readings in builder.readings.items()
+    }
+    phases = dict.fromkeys((info.phase, info.kind) for info in builder.step_info.values())
+    return tuple(_build_phase_evidence(builder, name, kind, series, end_s) for name, kind in phases)
 
 
 class _Readings(Sequence[float | None]):
@@ -55,9 +59,16 @@ class _Readings(Sequence[float | None]):
         return None if math.isnan(value := self._values[index]) else value
 
 
+class _StepInfo(NamedTuple):
+    phase: str
+    kind: str
+    warm_up_s: float
+    hold_s: float
+
+
 @dataclass(slots=True)
 class _EvidenceBuilder:
-    """`step_info` has each step's phase, kind, warm-up and hold. `until_s`: when its earliest load is due to end.
+    """The evidence so far. `until_s`: when each step's earliest load is due to end.
 
     `clean_s`: when the hosts were last proven clean or armed. `leader_moved_s`: when the last requested leader took
     over. `cleaning_s`: when the last cool-down ended.
@@ -66,7 +77,7 @@ class _EvidenceBuilder:
     periods_s: dict[str, float] = field(default_factory=dict)
     storage_isolation: dict[str, str] = field(default_factory=dict)
     steps: dict[int, StepEvidence] = field(default_factory=dict)
-    step_info: dict[int, tuple[str, str, float, float]] = field(default_factory=dict)
+    step_info: dict[int, _StepInfo] = field(default_factory=dict)
     until_s: dict[int, float] = field(default_factory=dict)
     idle_before: dict[int, TimeWindow] = field(default_factory=dict)
     current_step: int | None = None
@@ -97,7 +108,7 @@ class _EvidenceBuilder:
         self.current_step, self.clean_s = index, None
         warm_up_s, hold_s = records.get_number(step, "warm_up_s"), records.get_number(step, "hold_s")
         spans_s = (warm_up_s or 0.0, math.inf if hold_s is None else hold_s)
-        self.step_info[index] = (records.get_text(step, "phase"), records.get_text(step, "kind"), *spans_s)
+        self.step_info[index] = _StepInfo(records.get_text(step, "phase"), records.get_text(step, "kind"), *spans_s)
         nodes, params = records.get_texts(step, "nodes"), records.get_mapping(step, "params")
         leader = records.get_text(step, "leader")
         baseline = TimeWindow(self.leader_moved_s, record.t) if leader and self.leader_moved_s is not None else None
@@ -113,12 +124,12 @@ class _EvidenceBuilder:
             return
         step, host = self.steps[self.current_step], records.get_text(record.data, "host")
         seen = {**step.seen, host: max(count, step.seen.get(host, 0))}
-        held, (warm_up_s, hold_s) = step.held, self.step_info[self.current_step][2:]
+        held, (_, kind, warm_up_s, hold_s) = step.held, self.step_info[self.current_step]
         self.until_s.setdefault(self.current_step, record.t + warm_up_s + hold_s)
         if held is None and not set(step.nodes) - set(seen):
             from_s = record.t + warm_up_s
             held = TimeWindow(from_s, from_s)
-            workload = WORKLOADS_BY_KIND.get(self.step_info[self.current_step][1])
+            workload = WORKLOADS_BY_KIND.get(kind)
             if workload and workload.is_client_server:
                 # The server starts first, waits for its client and ends with it.
                 self.until_s[self.current_step] = from_s + hold_s
@@ -130,7 +141,7 @@ class _EvidenceBuilder:
         step = None if index is None else self.steps.get(index)
         if index is None or step is None or step.held is not None:
             return
-        self.until_s[index] = record.t + self.step_info[index][3]
+        self.until_s[index] = record.t + self.step_info[index].hold_s
         self.steps[index] = replace(step, held=TimeWindow(record.t, record.t))
 
     def on_finished(self, record: JournalRecord) -> None:
@@ -199,12 +210,6 @@ _EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], Non
 }
 
 
-def _build_all_evidence(builder: _EvidenceBuilder, end_s: float) -> tuple[PhaseEvidence, ...]:
-    series = {key: _build_series(key, readings, builder.periods_s) for key, readings in builder.readings.items()}
-    names = dict.fromkeys(info[:2] for info in builder.step_info.values())
-    return tuple(_build_phase_evidence(builder, name, kind, series, end_s) for name, kind in names)
-
-
 def _build_phase_evidence(
     builder: _EvidenceBuilder, name: str, kind: str, series: Mapping[tuple[str, str], SignalSeries], end_s: float
 ) -> PhaseEvidence:
@@ -221,11 +226,6 @@ def _build_phase_evidence(
 def _drop_open_window(step: StepEvidence) -> StepEvidence:
     """If the journal lacks the end of the load, its duration is unknown."""
     return replace(step, held=None) if step.held and not step.held.length_s else step
-
-
-def _build_series(key: tuple[str, str], readings: _Readings, periods_s: Mapping[str, float]) -> SignalSeries:
-    signal, source = key
-    return SignalSeries(signal, source, periods_s.get(signal, 1.0), readings.at_s, readings)
 
 
 NOT_RUN = "not run"

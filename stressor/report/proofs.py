@@ -9,9 +9,7 @@ from stressor.controller.state import PROOF_ROUNDING_S
 from stressor.journal.reader import JournalRecord
 from stressor.model import PROVEN, HostState
 from stressor.report import records
-from stressor.report.model import (
-    ProofFact,
-)
+from stressor.report.model import ProofFact
 
 _NO_ANSWER_STATES = frozenset({HostState.UNREACHABLE, HostState.UNVERIFIED, HostState.KEY_CHANGED})
 _SCANNED_STATES = PROVEN | {HostState.UNVERIFIED}

@@ -2,14 +2,10 @@
 
 from collections.abc import Iterator
 
-from stressor.common.text import (
-    format_item,
-    format_row,
-)
+from stressor.common.text import format_item, format_row
 from stressor.controller.quorum import QuorumStatus
 from stressor.report.model import RecoveryFact
 
-_QUORUM_LABELS = {QuorumStatus.LOST: "no quorum", QuorumStatus.UNKNOWN: "quorum unknown"}
 _RECOVERY_UNFINISHED_NOTE = (
     "recovery is running or was interrupted; if interrupted, hosts restart stopped units automatically"
 )
@@ -43,5 +39,5 @@ def render_recovery_details(fact: RecoveryFact) -> Iterator[str]:
 
 
 def _describe_quorum(fact: RecoveryFact) -> str:
-    label = next((text for quorum, text in _QUORUM_LABELS.items() if quorum == fact.quorum), "quorum unknown")
+    label = "no quorum" if fact.quorum == QuorumStatus.LOST else "quorum unknown"
     return f"{label} at the end of the run ({fact.reason})" if fact.reason else f"{label} at the end of the run"

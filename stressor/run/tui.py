@@ -108,7 +108,7 @@ def _render_frames(journal: Path, frames: "queue.Queue[str | None]") -> None:
     follower = RunFollower(journal)
     with suppress(JournalError):
         follower.poll_journal()
-        while follower.board.stage not in STOPPED_STAGES and not follower.board.is_silent(follower.now_s):
+        while follower.dashboard.stage not in STOPPED_STAGES and not follower.dashboard.is_silent(follower.now_s):
             with suppress(queue.Empty):
                 frames.get_nowait()
             frames.put(encode_frame(follower.render_frame(get_terminal_view(sys.stderr, KEY_HINTS)), os.environ))

@@ -113,6 +113,8 @@ def test_precision_is_uncertainty_but_at_least_a_tenth_of_level(
     """The interval of `node_pods_per_s` is a spread across hosts, not an uncertainty."""
     low, high = (None, None) if off is None else (800.0 - off, 800.0 + off)
     stored_phase = build_phase(build_measurement(name, 800.0, low=low, high=high))
+    if name == "node_pods_per_s":
+        stored_phase = replace(stored_phase, kind="density")
     store_path = store(build_run(number, stored_phase) for number in range(10))
     (metric,) = get_json_output(store_path, *args)["metrics"]
     assert (metric["worse"], metric["precision"]) == ("lower", pytest.approx(least))

@@ -71,11 +71,11 @@ def test_i8_watch_shows_no_end_before_last_record_is_complete(tmp_path: Path) ->
     watched = RunFollower(tmp_path / "journal.jsonl")
     with watched.path.open("wb", buffering=0) as file:
         for half in (half for line in read_passed_run() for half in split_in_half(line)):
-            assert watched.board.finish is None
+            assert watched.dashboard.finish is None
             assert "PASS" not in "".join(line.text for line in watched.render_frame(Viewport()))
             file.write(half)
             watched.poll_journal()
-    assert watched.board.finish is not None
+    assert watched.dashboard.finish is not None
 
 
 @pytest.mark.slow

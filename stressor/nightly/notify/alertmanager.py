@@ -140,7 +140,7 @@ def read_started_run(journal: Path) -> SilencedRun | None:
         contents = read_journal(journal)
     except JournalError:
         return None
-    plans = (record.data for record in contents.records if record.kind == "note.Plan")
+    plans = (record.data for record in contents.filter_records(("note.Plan",)))
     deadline_s = records.get_number(next(plans, {}), "deadline_s")
     if contents.header is None or deadline_s is None:
         return None

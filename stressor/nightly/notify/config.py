@@ -228,23 +228,17 @@ def _validate_silence(entry: SilenceEntry) -> Iterator[tuple[YamlPath, str]]:
 
 
 def _build_config(entry: NotifyEntry) -> NotifyConfig:
-    return NotifyConfig(
-        tuple(
-            Webhook(webhook.format, _build_client(f"webhook {webhook.name}", webhook.url, webhook.ca_file))
-            for webhook in entry.webhooks
-        ),
-        None if entry.silence is None else _build_silence_config(entry.silence),
-        None if entry.annotations is None else _build_grafana_client(entry.annotations),
+    webhooks = tuple(
+        Webhook(hook.format, _build_client(f"webhook {hook.name}", hook.url, hook.ca_file)) for hook in entry.webhooks
     )
+    section = entry.annotations
+    grafana = None if section is None else _build_client("Grafana", section.grafana, section.ca_file, section.token)
+    return NotifyConfig(webhooks, None if entry.silence is None else _build_silence_config(entry.silence), grafana)
 
 
 def _build_silence_config(entry: SilenceEntry) -> SilenceConfig:
     web = _build_client("Alertmanager", entry.alertmanager, entry.ca_file, entry.token)
     return SilenceConfig(web, build_silence_matchers(entry.matchers, (*PROTECTED_ALERTS, *entry.protect)))
-
-
-def _build_grafana_client(entry: AnnotationsEntry) -> WebClient:
-    return _build_client("Grafana", entry.grafana, entry.ca_file, entry.token)
 
 
 def _build_client(name: str, url: ServerUrl, ca_file: Path | None, token: str = "") -> WebClient:

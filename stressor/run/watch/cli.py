@@ -61,7 +61,7 @@ def watch(run: str | None, once: bool, exit_code: bool, plain: bool, serve: bool
     if once:
         follower.poll_journal()
         _print_frame(follower, wide)
-        if follower.board.finish is not None:
+        if follower.dashboard.finish is not None:
             click.echo("\n".join(format_row("NEXT", f"stressor report {format_run_argument(follower.path)}")))
         return
     # Yield the CPU to the run, which also evaluates the journal at its end.
@@ -93,9 +93,9 @@ def _poll_journal(follower: RunFollower) -> Iterator[None]:
     while True:
         follower.poll_journal()
         yield
-        gone = abs(follower.now_s - (follower.board.last_s or 0.0)) > SILENCE_LIMIT_S
-        gone = gone and follower.board.is_silent(follower.now_s)
-        if follower.board.finish is not None or gone or follower.header is None:
+        gone = abs(follower.now_s - (follower.dashboard.last_s or 0.0)) > SILENCE_LIMIT_S
+        gone = gone and follower.dashboard.is_silent(follower.now_s)
+        if follower.dashboard.finish is not None or gone or follower.header is None:
             return
         time.sleep(FRAME_S)
 
@@ -111,25 +111,25 @@ def _show_live_screen(follower: RunFollower, key_hints: str, wide: bool) -> None
 def _print_frame(follower: RunFollower, wide: bool) -> None:
     view = get_terminal_view(sys.stdout, "", wide=wide)
     if wide:
-        view = replace(view, lines=view.lines + sum(map(len, follower.board.watched.values())))
+        view = replace(view, lines=view.lines + sum(map(len, follower.dashboard.watched.values())))
     click.echo("\n".join(line.text for line in follower.render_frame(view)))
 
 
 def _print_events(follower: RunFollower, *, as_json: bool) -> None:
     """Print each event, and a status line for each new stage and each minute."""
-    count, last, board = 0, None, follower.board
+    count, last, dashboard = 0, None, follower.dashboard
     for _ in _poll_journal(follower):
         if (header := follower.header) is None:
             return
-        new_events = list(board.events)[count - board.event_count :] if board.event_count > count else []
-        if missed := board.event_count - count - len(new_events):
+        new_events = list(dashboard.events)[count - dashboard.event_count :] if dashboard.event_count > count else []
+        if missed := dashboard.event_count - count - len(new_events):
             new_events.insert(0, (new_events[0][0], f"{missed} earlier events are in the journal"))
         for at_s, text in new_events:
             _print_record("event", at_s, f"{format_time_of_day(header, at_s)} {text}", as_json)
-        status = (board.stage, board.is_silent(follower.now_s), follower.now_s // LOG_STATUS_INTERVAL_S)
-        if status != last and board.finish is None:
-            _print_record("heartbeat", follower.now_s, render_progress_line(header, board, follower.now_s), as_json)
-        count, last = board.event_count, status
+        status = (dashboard.stage, dashboard.is_silent(follower.now_s), follower.now_s // LOG_STATUS_INTERVAL_S)
+        if status != last and dashboard.finish is None:
+            _print_record("heartbeat", follower.now_s, render_progress_line(header, dashboard, follower.now_s), as_json)
+        count, last = dashboard.event_count, status
 
 
 def _print_record(kind: str, at_s: float, text: str, as_json: bool, **fields: object) -> None:
@@ -139,11 +139,11 @@ def _print_record(kind: str, at_s: float, text: str, as_json: bool, **fields: ob
 
 def _print_verdict(follower: RunFollower, *, as_json: bool) -> int:
     """Print the verdict and return the run's exit code."""
-    if follower.board.finish is None or follower.header is None:
+    if follower.dashboard.finish is None or follower.header is None:
         code, summary = int(ExitCode.NOT_PROVEN_DEAD), "the run stopped writing its journal without finishing"
         lines = [RULE, *format_row("SILENT", summary), *format_row("NEXT", "stressor abort")]
     else:
-        finish, phases = evaluate_run(str(follower.path), follower.board.finish)
+        finish, phases = evaluate_run(str(follower.path), follower.dashboard.finish)
         code, summary = finish.exit_code, finish.summary
         lines = list(render_run_summary(format_run_argument(follower.path), finish, None, phases))
     if as_json:

@@ -77,7 +77,7 @@ class RunFollower:
     """Follows one run's journal. `now_s` is the run time of the last poll, or of the run's end."""
 
     path: Path
-    board: DashboardState = field(default_factory=DashboardState)
+    dashboard: DashboardState = field(default_factory=DashboardState)
     now_s: float = 0.0
     _tail: JournalTail = field(init=False)
 
@@ -91,9 +91,9 @@ class RunFollower:
 
     def poll_journal(self) -> None:
         """Read new records. Raises JournalError."""
-        self._tail.poll_records(self.board.apply_records)
-        if self.board.finish is not None:
-            self.now_s = self.board.since_s
+        self._tail.poll_records(self.dashboard.apply_records)
+        if self.dashboard.finish is not None:
+            self.now_s = self.dashboard.since_s
         elif self.header is not None:
             self.now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - self.header.anchor_boot_s
 
@@ -101,4 +101,4 @@ class RunFollower:
         """Render the state as of the last poll."""
         if self.header is None:
             return [ScreenLine("the run has not started its journal")]
-        return render_frame(self.header, self.board, self.now_s, view)
+        return render_frame(self.header, self.dashboard, self.now_s, view)
