@@ -10,14 +10,16 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import UTC, datetime
 from functools import partial
-from typing import Any, TypeVar
+from operator import attrgetter
+from typing import Any
 
 from stressor.errors import KubeError, LockHeld
-from stressor.kube import parse as kube_parse
+from stressor.kube import parse
 from stressor.kube.job import LEASE_NAME, RUN_LABEL, build_lease_manifest, describe_admission_changes, validate_run_id
 from stressor.kube.model import (
     FELIX_PATH,
     LOCK_NAMESPACE,
+    OPENSHIFT_QUOTA_GROUP,
     AccessQuery,
     AccessResult,
     DeletionResult,
@@ -37,7 +39,6 @@ from stressor.kube.model import (
     QuotaFacts,
     RunNamespace,
     StorageClassFacts,
-    parse_felix_config,
 )
 from stressor.kube.parse import (
     EVENTS_PATH,
@@ -62,17 +63,16 @@ from stressor.kube.transport import (
 
 MAX_CONCURRENT_REVIEWS = 4
 """Concurrent access reviews. Kept low because the cluster may be in use."""
-CLUSTER_QUOTAS = "quota.openshift.io"
 
 _REVIEW = "/apis/authorization.k8s.io/v1/selfsubjectaccessreviews"
-_ACTIVE_PODS_SELECTOR = ",".join(f"status.phase!={phase}" for phase in kube_parse.FINISHED_PHASES)
+_ACTIVE_PODS_SELECTOR = ",".join(f"status.phase!={phase}" for phase in parse.FINISHED_PHASES)
 _REQUEST_TIMEOUT, _TOO_MANY, _SERVER_ERROR = 408, 429, 500
 _NODES_AND_EVICTIONS = ("involvedObject.kind=Node", "reason=Evicted")
 """Field selectors that avoid listing all events, which can number tens of thousands per hour."""
 NO_DRY_RUN = "does not support dry run"
 """The API server's HTTP 400 message for a webhook with side effects, which it did not call."""
 
-T = TypeVar("T")
+_BY_NAME, _BY_NAMESPACE_AND_NAME = attrgetter("name"), attrgetter("namespace", "name")
 
 
 class ReadOnlyKube(ApiReader):
@@ -92,16 +92,15 @@ class ReadOnlyKube(ApiReader):
     def list_node_events(self, *, deadline_s: float) -> tuple[EventFacts, ...]:
         budget, selectors = RequestBudget("list events", deadline_s), _NODES_AND_EVICTIONS
         events = (event for fields in selectors for event in self._list_items(EVENTS_PATH, "", budget, fields=fields))
-        return tuple({event.uid: event for event in map(kube_parse.parse_event, events)}.values())
+        return tuple({event.uid: event for event in map(parse.parse_event, events)}.values())
 
     def list_events(self, namespace: str, reason: str, *, deadline_s: float) -> tuple[EventFacts, ...]:
         path, budget = f"{NAMESPACES_PATH}/{namespace}/events", RequestBudget("list events", deadline_s)
-        return tuple(map(kube_parse.parse_event, self._list_items(path, "", budget, fields=f"reason={reason}")))
+        return tuple(map(parse.parse_event, self._list_items(path, "", budget, fields=f"reason={reason}")))
 
     def list_felix_configs(self, *, deadline_s: float) -> tuple[FelixFacts, ...]:
-        return tuple(
-            self._list_parsed(FELIX_PATH, parse_felix_config, RequestBudget("list FelixConfigurations", deadline_s))
-        )
+        configs = self._list_items(FELIX_PATH, "", RequestBudget("list FelixConfigurations", deadline_s))
+        return tuple(map(parse.parse_felix_config, configs))
 
     def list_api_groups(self, *, deadline_s: float) -> frozenset[str]:
         return self._list_groups(RequestBudget("list API groups", deadline_s))
@@ -117,7 +116,7 @@ class ReadOnlyKube(ApiReader):
 
     def list_node_images(self, *, deadline_s: float) -> tuple[NodeImages, ...]:
         nodes = self._list_items(NODES_PATH, "", RequestBudget("list images", deadline_s))
-        return tuple(sorted(map(kube_parse.parse_node_images, nodes), key=lambda node: node.node))
+        return tuple(sorted(map(parse.parse_node_images, nodes), key=lambda node: node.node))
 
     def list_node_requests(self, *, deadline_s: float) -> tuple[NodeRequests, ...]:
         pods = self._list_items(PODS_PATH, "", RequestBudget("list requests", deadline_s), fields=_ACTIVE_PODS_SELECTOR)
@@ -126,50 +125,44 @@ class ReadOnlyKube(ApiReader):
             pods_by_node[(pod.get("spec") or {}).get("nodeName") or ""].append(pod)
         # Ignore pods that are not scheduled yet.
         pods_by_node.pop("", None)
-        return tuple(kube_parse.sum_node_requests(node, pods_by_node[node]) for node in sorted(pods_by_node))
+        return tuple(parse.sum_node_requests(node, pods_by_node[node]) for node in sorted(pods_by_node))
 
     def list_storage_classes(self, *, deadline_s: float) -> tuple[StorageClassFacts, ...]:
-        path, budget = "/apis/storage.k8s.io/v1/storageclasses", "list storage classes"
-        classes = self._list_parsed(path, kube_parse.parse_storage_class, RequestBudget(budget, deadline_s))
-        return tuple(sorted(classes, key=lambda item: item.name))
+        path, budget = "/apis/storage.k8s.io/v1/storageclasses", RequestBudget("list storage classes", deadline_s)
+        return tuple(sorted(map(parse.parse_storage_class, self._list_items(path, "", budget)), key=_BY_NAME))
 
     def list_free_volumes(self, *, deadline_s: float) -> tuple[FreeVolume, ...]:
         budget = RequestBudget("list persistent volumes", deadline_s)
         volumes = self._list_items("/api/v1/persistentvolumes", "", budget)
-        free = (kube_parse.parse_volume(resource) for resource in volumes if kube_parse.is_volume_free(resource))
-        return tuple(sorted(free, key=lambda item: item.name))
+        free = (parse.parse_volume(resource) for resource in volumes if parse.is_volume_free(resource))
+        return tuple(sorted(free, key=_BY_NAME))
 
     def list_quotas(self, *, deadline_s: float) -> tuple[QuotaFacts, ...]:
-        budget = RequestBudget("list quotas", deadline_s)
-        quotas = self._list_parsed("/api/v1/resourcequotas", kube_parse.parse_quota, budget)
-        return tuple(sorted(quotas, key=lambda item: (item.namespace, item.name)))
+        quotas = self._list_items("/api/v1/resourcequotas", "", RequestBudget("list quotas", deadline_s))
+        return tuple(sorted(map(parse.parse_quota, quotas), key=_BY_NAMESPACE_AND_NAME))
 
     def list_cluster_quotas(self, labels: Mapping[str, str], *, deadline_s: float) -> tuple[QuotaFacts, ...]:
         budget = RequestBudget("list cluster quotas", deadline_s)
         # Check the API group first: RBAC refuses the list even if the resource does not exist.
-        if CLUSTER_QUOTAS not in self._list_groups(budget):
+        if OPENSHIFT_QUOTA_GROUP not in self._list_groups(budget):
             return ()
-        resources = self._list_items(f"/apis/{CLUSTER_QUOTAS}/v1/clusterresourcequotas", "", budget)
+        resources = self._list_items(f"/apis/{OPENSHIFT_QUOTA_GROUP}/v1/clusterresourcequotas", "", budget)
         matching = (
-            kube_parse.parse_cluster_quota(resource)
+            parse.parse_cluster_quota(resource)
             for resource in resources
-            if kube_parse.is_selected_by_quota(resource, labels)
+            if parse.is_selected_by_quota(resource, labels)
         )
-        return tuple(sorted(matching, key=lambda item: item.name))
+        return tuple(sorted(matching, key=_BY_NAME))
 
     def list_limit_ranges(self, *, deadline_s: float) -> tuple[LimitRangeFacts, ...]:
-        budget = RequestBudget("list limit ranges", deadline_s)
-        ranges = self._list_parsed("/api/v1/limitranges", kube_parse.parse_limit_range, budget)
-        return tuple(sorted(ranges, key=lambda item: (item.namespace, item.name)))
+        ranges = self._list_items("/api/v1/limitranges", "", RequestBudget("list limit ranges", deadline_s))
+        return tuple(sorted(map(parse.parse_limit_range, ranges), key=_BY_NAMESPACE_AND_NAME))
 
     def list_run_namespaces(self, *, deadline_s: float) -> tuple[RunNamespace, ...]:
         budget = RequestBudget("list run namespaces", deadline_s)
         namespaces = self._list_items(NAMESPACES_PATH, RUN_LABEL, budget)
         jobs = self._list_items(JOBS_PATH, RUN_LABEL, budget) if namespaces else []
-        return tuple(sorted((kube_parse.parse_run_namespace(s, jobs) for s in namespaces), key=lambda item: item.name))
-
-    def _list_parsed(self, path: str, parse: Callable[[Mapping[str, Any]], T], budget: RequestBudget) -> list[T]:
-        return [parse(resource) for resource in self._list_items(path, "", budget)]
+        return tuple(sorted((parse.parse_run_namespace(s, jobs) for s in namespaces), key=_BY_NAME))
 
     def _list_groups(self, budget: RequestBudget) -> frozenset[str]:
         groups = self._request_json(KubeRequest("GET", "/apis"), budget).get("groups")
@@ -177,21 +170,21 @@ class ReadOnlyKube(ApiReader):
             raise KubeError(f"{budget.operation}: /apis returned no API groups")
         return frozenset(str(group.get("name")) for group in groups)
 
-    def _review_one_access(self, budget: RequestBudget, question: AccessQuery) -> AccessResult:
+    def _review_one_access(self, budget: RequestBudget, query: AccessQuery) -> AccessResult:
         review = {
             "apiVersion": "authorization.k8s.io/v1",
             "kind": "SelfSubjectAccessReview",
-            "spec": _build_review_spec(question),
+            "spec": _build_review_spec(query),
         }
         try:
             response = self._request_json(KubeRequest("POST", _REVIEW, {}, review), budget)
         except KubeError as error:
-            return AccessResult(question, None, str(error))
-        return kube_parse.parse_access_review(question, response)
+            return AccessResult(query, None, str(error))
+        return parse.parse_access_review(query, response)
 
     def _dry_run_manifest(self, manifest: Mapping[str, Any], budget: RequestBudget) -> DryRunResult:
         request = KubeRequest("POST", get_collection_path(manifest), {"dryRun": "All"}, manifest)
-        meta = kube_parse.get_metadata(manifest)
+        meta = parse.get_metadata(manifest)
         kind, namespace, name = manifest["kind"], meta.get("namespace", ""), meta.get("name", "")
         try:
             response = self._transport.send(request, deadline_s=budget.get_remaining_s())
@@ -203,21 +196,21 @@ class ReadOnlyKube(ApiReader):
             return DryRunResult(kind, namespace, name, None, str(error))
         if changes := describe_admission_changes(manifest, resource):
             return DryRunResult(kind, namespace, name, False, changes)
-        warnings, labels = response.warnings, dict(kube_parse.get_labels(resource))
+        warnings, labels = response.warnings, dict(parse.get_labels(resource))
         return DryRunResult(kind, namespace, name, True, "", warnings, labels)
 
 
-def _build_review_spec(question: AccessQuery) -> dict[str, dict[str, str]]:
+def _build_review_spec(query: AccessQuery) -> dict[str, dict[str, str]]:
     """Build the spec of an access review. A resource that starts with "/" is a non-resource URL."""
-    if question.resource.startswith("/"):
-        return {"nonResourceAttributes": {"verb": question.verb, "path": question.resource}}
+    if query.resource.startswith("/"):
+        return {"nonResourceAttributes": {"verb": query.verb, "path": query.resource}}
     attributes = {
-        "verb": question.verb,
-        "group": question.group,
-        "resource": question.resource,
-        "subresource": question.subresource,
-        "namespace": question.namespace,
-        "name": question.name,
+        "verb": query.verb,
+        "group": query.group,
+        "resource": query.resource,
+        "subresource": query.subresource,
+        "namespace": query.namespace,
+        "name": query.name,
     }
     return {"resourceAttributes": {key: value for key, value in attributes.items() if value}}
 
@@ -241,15 +234,14 @@ class ApiKube(ReadOnlyKube):
     def get_cluster_uid(self, *, deadline_s: float) -> str:
         budget = RequestBudget("read namespace kube-system", deadline_s)
         namespace = self._request_json(KubeRequest("GET", f"{NAMESPACES_PATH}/kube-system"), budget)
-        uid = kube_parse.get_metadata(namespace).get("uid")
+        uid = parse.get_metadata(namespace).get("uid")
         if not isinstance(uid, str) or not uid:
             raise KubeError("read namespace kube-system: the response has no UID")
         return uid
 
     def list_nodes(self, *, deadline_s: float) -> tuple[NodeFacts, ...]:
-        budget = RequestBudget("list nodes", deadline_s)
-        nodes = map(kube_parse.parse_node, self._list_items("/api/v1/nodes", "", budget))
-        return tuple(sorted(nodes, key=lambda node: node.name))
+        nodes = self._list_items(NODES_PATH, "", RequestBudget("list nodes", deadline_s))
+        return tuple(sorted(map(parse.parse_node, nodes), key=_BY_NAME))
 
     def apply_namespace(self, manifests: Sequence[Mapping[str, object]], *, deadline_s: float) -> None:
         budget = RequestBudget("create namespace", deadline_s)
@@ -257,8 +249,8 @@ class ApiKube(ReadOnlyKube):
             self._create_or_adopt(manifest, budget)
         for namespace_manifest in manifests:
             if namespace_manifest.get("kind") == "Namespace":
-                name = kube_parse.get_metadata(namespace_manifest)["name"]
-                self._wait_until_ready(f"{NAMESPACES_PATH}/{name}/serviceaccounts/default", _is_present, budget)
+                name = parse.get_metadata(namespace_manifest)["name"]
+                self._wait_until_ready(f"{NAMESPACES_PATH}/{name}/serviceaccounts/default", lambda _: True, budget)
         for manifest in manifests:
             # Until its status is filled in, a quota refuses every pod.
             if manifest.get("kind") == "ResourceQuota":
@@ -269,15 +261,15 @@ class ApiKube(ReadOnlyKube):
         stored = self._create_or_adopt(manifest, budget)
         if changes := describe_admission_changes(manifest, stored):
             raise KubeError(changes)
-        return kube_parse.parse_job(stored)
+        return parse.parse_job(stored)
 
     def list_jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
-        jobs = map(kube_parse.parse_job, self._list_run_objects(JOBS_PATH, run, RequestBudget("list jobs", deadline_s)))
-        return tuple(sorted(jobs, key=lambda job: (job.namespace, job.name)))
+        jobs = map(parse.parse_job, self._list_run_objects(JOBS_PATH, run, RequestBudget("list jobs", deadline_s)))
+        return tuple(sorted(jobs, key=_BY_NAMESPACE_AND_NAME))
 
     def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
-        pods = map(kube_parse.parse_pod, self._list_run_objects(PODS_PATH, run, RequestBudget("list pods", deadline_s)))
-        return tuple(sorted(pods, key=lambda pod: (pod.namespace, pod.name)))
+        pods = map(parse.parse_pod, self._list_run_objects(PODS_PATH, run, RequestBudget("list pods", deadline_s)))
+        return tuple(sorted(pods, key=_BY_NAMESPACE_AND_NAME))
 
     def read_pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:
         path = f"{NAMESPACES_PATH}/{namespace}/pods/{name}/log"
@@ -289,7 +281,7 @@ class ApiKube(ReadOnlyKube):
     def suspend_jobs(self, run: str, *, deadline_s: float) -> tuple[str, ...]:
         budget = RequestBudget("suspend jobs", deadline_s)
         suspended, problems = [], []
-        for job in map(kube_parse.parse_job, self._list_run_objects(JOBS_PATH, run, budget)):
+        for job in map(parse.parse_job, self._list_run_objects(JOBS_PATH, run, budget)):
             if job.condition in ("Complete", "Failed"):
                 continue
             patch = {"metadata": {"uid": job.uid}, "spec": {"suspend": True}}
@@ -308,7 +300,7 @@ class ApiKube(ReadOnlyKube):
     def delete_pods(self, run: str, *, deadline_s: float) -> tuple[str, ...]:
         budget = RequestBudget("delete pods", deadline_s)
         objects = self._list_run_objects(PODS_PATH, run, budget)
-        pods = [kube_parse.parse_leftover("Pod", pod) for pod in objects if not kube_parse.parse_pod(pod).finished]
+        pods = [parse.parse_leftover("Pod", pod) for pod in objects if not parse.parse_pod(pod).finished]
         problems = [error for pod in pods if (error := self._delete_object(pod, budget))]
         if problems:
             raise KubeError(f"delete pods: {len(problems)} of {len(pods)} failed: {problems[0]}")
@@ -353,7 +345,7 @@ class ApiKube(ReadOnlyKube):
         request = KubeRequest("GET", _LEASE)
         response = self._transport.send(request, deadline_s=budget.get_remaining_s())
         resource = parse_response(request, response, deadline_s=deadline_s)
-        current = kube_parse.parse_lease(resource)
+        current = parse.parse_lease(resource)
         if (current.holder, current.run) != (lease.holder, lease.run):
             raise _make_lock_error(current)
         renewal = {"renewTime": _format_micro_time(_get_server_time_s(response)), "leaseDurationSeconds": expires_s}
@@ -379,7 +371,7 @@ class ApiKube(ReadOnlyKube):
     def _list_leftovers(self, run: str, budget: RequestBudget) -> tuple[Leftover, ...]:
         kinds = (("Job", JOBS_PATH), ("Pod", PODS_PATH), ("Namespace", NAMESPACES_PATH))
         return tuple(
-            kube_parse.parse_leftover(kind, resource)
+            parse.parse_leftover(kind, resource)
             for kind, path in kinds
             for resource in self._list_run_objects(path, run, budget)
         )
@@ -407,7 +399,7 @@ class ApiKube(ReadOnlyKube):
             if error.status != CONFLICT:
                 raise
             existing = self._read_existing(manifest, budget)
-            if kube_parse.get_labels(existing).get(RUN_LABEL) != kube_parse.get_labels(manifest).get(RUN_LABEL):
+            if parse.get_labels(existing).get(RUN_LABEL) != parse.get_labels(manifest).get(RUN_LABEL):
                 raise
             return existing
 
@@ -438,7 +430,7 @@ class ApiKube(ReadOnlyKube):
         now_s = _get_server_time_s(response)
         if response.status == NOT_FOUND:
             return None, now_s
-        return kube_parse.parse_lease(parse_response(request, response, deadline_s=budget.deadline_s)), now_s
+        return parse.parse_lease(parse_response(request, response, deadline_s=budget.deadline_s)), now_s
 
     def _write_lease(self, manifest: Mapping[str, Any], current: Lease | None, budget: RequestBudget) -> Lease:
         """Create the lock, or replace the version that was read. Raises LockHeld if another client wins."""
@@ -448,7 +440,7 @@ class ApiKube(ReadOnlyKube):
             body = {**manifest, "metadata": {**manifest["metadata"], **preconditions}}
             request = KubeRequest("PUT", _LEASE, {}, body)
         try:
-            return kube_parse.parse_lease(self._request_json(request, budget))
+            return parse.parse_lease(self._request_json(request, budget))
         except KubeRefused as error:
             winner = self._fetch_lease(budget)[0] if error.status == CONFLICT else None
             if winner is None:
@@ -478,10 +470,6 @@ def _get_server_time_s(response: KubeResponse) -> float:
 def _format_micro_time(unix_s: float) -> str:
     moment = datetime.fromtimestamp(unix_s, UTC)
     return moment.strftime("%Y-%m-%dT%H:%M:%S.%fZ")
-
-
-def _is_present(_: Mapping[str, Any]) -> bool:
-    return True
 
 
 def _is_quota_active(quota: Mapping[str, Any]) -> bool:

@@ -83,6 +83,9 @@ def open_response(
     Raises KubeError if the request or a read fails, or `deadline_s` after connecting began.
     """
     end_s = time.monotonic() + deadline_s
+    headers = {"Connection": "close", "Accept": accept, "User-Agent": USER_AGENT}
+    if credentials.token is not None:
+        headers["Authorization"] = f"Bearer {credentials.token}"
     try:
         url = urlsplit(endpoint_url)
         if url.scheme != "https" or url.hostname is None:
@@ -90,7 +93,9 @@ def open_response(
         host, port = url.hostname, url.port or 443
         with connect_tls(host, port, credentials, end_s) as stream:
             connection = http.client.HTTPConnection(host, port)
-            yield _send_get(connection, stream, path, credentials, end_s, accept)
+            connection.sock = DeadlineSocket(stream, end_s)
+            connection.request("GET", path, headers=headers)
+            yield connection.getresponse()
     except (OSError, ValueError, http.client.HTTPException) as error:
         reason = str(error) or type(error).__name__
         request = f"GET {endpoint_url}{path}"
@@ -126,22 +131,6 @@ def _get_remaining_s(end_s: float) -> float:
     if remaining_s <= 0:
         raise TimeoutError("timed out")
     return remaining_s
-
-
-def _send_get(
-    connection: http.client.HTTPConnection,
-    stream: socket.socket,
-    path: str,
-    credentials: ApiServerCredentials,
-    end_s: float,
-    accept: str,
-) -> http.client.HTTPResponse:
-    connection.sock = DeadlineSocket(stream, end_s)
-    headers = {"Connection": "close", "Accept": accept, "User-Agent": USER_AGENT}
-    if credentials.token is not None:
-        headers["Authorization"] = f"Bearer {credentials.token}"
-    connection.request("GET", path, headers=headers)
-    return connection.getresponse()
 
 
 def connect_tls(host: str, port: int, credentials: ApiServerCredentials, end_s: float) -> ssl.SSLSocket:

@@ -125,15 +125,10 @@ class PoolTransport:
 
     def _build_headers(self, request: KubeRequest) -> urllib3.HTTPHeaderDict:
         """Build the request headers. A name can repeat, as Impersonate-Group does."""
-        authorization = _get_authorization_header(self._client.configuration)
-        headers = urllib3.HTTPHeaderDict(
-            {
-                "Accept": "application/json",
-                "User-Agent": USER_AGENT,
-                **_get_content_type_header(request),
-                **authorization,
-            }
-        )
+        headers = urllib3.HTTPHeaderDict({"Accept": "application/json", "User-Agent": USER_AGENT})
+        if request.body is not None:
+            headers["Content-Type"] = request.content_type
+        headers.update(_get_authorization_header(self._client.configuration))
         for name, value in self._headers:
             headers.add(name, value)
         return headers
@@ -141,10 +136,6 @@ class PoolTransport:
 
 def _encode_query(request: KubeRequest) -> str:
     return "?" + urlencode(request.query) if request.query else ""
-
-
-def _get_content_type_header(request: KubeRequest) -> dict[str, str]:
-    return {} if request.body is None else {"Content-Type": request.content_type}
 
 
 def _get_authorization_header(settings: Any) -> dict[str, str]:

@@ -1,13 +1,19 @@
-"""Parses image references and compares them with the images on a node."""
+"""Parse and validate image references, and compare them with the images on a node."""
 
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-_DOCKER = "docker.io"
+DEFAULT_REGISTRY = "docker.io"
+# The grammar of github.com/distribution/reference. Kubelets reject other names.
+_REGISTRY = re.compile(r"(?:[A-Za-z0-9.-]+|\[[0-9A-Fa-f:]+\])(?::[0-9]+)?")
+_REPOSITORY = re.compile(r"[a-z0-9]+(?:(?:[._/]|__|-+)[a-z0-9]+)*")
+_TAG = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}")
+_DIGEST = re.compile(r"[a-z0-9+._-]+:[0-9a-fA-F]+")
 
 
 @dataclass(frozen=True, slots=True)
-class _ImageReference:
+class ImageReference:
     """A parsed image reference. `digest` takes precedence over `tag`."""
 
     registry: str
@@ -16,7 +22,7 @@ class _ImageReference:
     digest: str
     is_short: bool
 
-    def is_satisfied_by(self, other: "_ImageReference") -> bool:
+    def is_satisfied_by(self, other: "ImageReference") -> bool:
         """Return whether a node's image satisfies this reference.
 
         A short name also matches images built on the node (localhost/ in podman and CRI-O).
@@ -31,11 +37,11 @@ class _ImageReference:
 
 
 def has_image(image: str, names: Sequence[str]) -> bool:
-    reference = _parse_reference(image)
-    return any(reference.is_satisfied_by(_parse_reference(name)) for name in names)
+    reference = parse_reference(image)
+    return any(reference.is_satisfied_by(parse_reference(name)) for name in names)
 
 
-def _parse_reference(image: str) -> _ImageReference:
+def parse_reference(image: str) -> ImageReference:
     """Parse a reference as containerd does.
 
     The first component is a registry if it has a dot or colon or is localhost. Otherwise the registry is docker.io,
@@ -46,8 +52,21 @@ def _parse_reference(image: str) -> _ImageReference:
     last, _, tag = tail.partition(":")
     first, inner, rest = f"{head}{slash}{last}".partition("/")
     has_registry = bool(inner) and ("." in first or ":" in first or first == "localhost")
-    registry, repository = (first, rest) if has_registry else (_DOCKER, f"{first}{inner}{rest}")
-    if registry == _DOCKER and "/" not in repository:
+    registry, repository = (first, rest) if has_registry else (DEFAULT_REGISTRY, f"{first}{inner}{rest}")
+    if registry == DEFAULT_REGISTRY and "/" not in repository:
         repository = f"library/{repository}"
     # A digest without a tag does not imply "latest".
-    return _ImageReference(registry, repository, tag or ("" if digest else "latest"), digest, not has_registry)
+    return ImageReference(registry, repository, tag or ("" if digest else "latest"), digest, not has_registry)
+
+
+def is_valid_image_name(image: str) -> bool:
+    """Return whether a kubelet would accept `image` instead of reporting InvalidImageName."""
+    name, at_sign, _ = image.partition("@")
+    reference = parse_reference(image)
+    return bool(
+        _REGISTRY.fullmatch(reference.registry)
+        and _REPOSITORY.fullmatch(reference.repository)
+        and (_TAG.fullmatch(reference.tag) or (at_sign and not reference.tag))
+        and (_DIGEST.fullmatch(reference.digest) or not at_sign)
+        and not name.endswith(":")
+    )

@@ -90,7 +90,7 @@ CONTAINER = "load"
 LEASE_NAME = "stressor"
 UNPRIVILEGED_UID = 65534
 
-_RUN = re.compile(r"[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?")
+RUN_ID_PATTERN = re.compile(r"[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?")
 _GRACE_S = 2
 # Kinds that would restart stopped load. The run's quota forbids them.
 _RESTARTING_KINDS = (
@@ -107,7 +107,7 @@ Manifest = dict[str, object]
 
 def validate_run_id(run: str) -> str:
     """Return `run` if it is valid in names and labels. Raises ValueError: an empty ID would select every run."""
-    if not _RUN.fullmatch(run):
+    if not RUN_ID_PATTERN.fullmatch(run):
         raise ValueError(f"invalid run ID (use at most 40 of a-z, 0-9 and '-'): {run!r}")
     return run
 

@@ -1,4 +1,4 @@
-"""Reads the pods and events of Jobs that have no running pod."""
+"""Read the pods and events of Jobs that have no running pod."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field

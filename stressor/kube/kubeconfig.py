@@ -7,8 +7,6 @@ and are tested against kubectl.
 import base64
 import json
 import os
-import re
-from base64 import b64encode
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from importlib.util import find_spec
@@ -33,15 +31,13 @@ from stressor.kube.model import KubeLogin
 T = TypeVar("T")
 _INTERACTIVE_MODES = ("Never", "IfAvailable", "Always")
 _PROXY_SCHEMES = ("http", "https", "socks5")
-_MANAGEMENT_PROXY = re.compile(r"(^|/)k8s/clusters/[^/]+(/|$)")
 
 
 @dataclass(frozen=True, slots=True)
 class Kubeconfig:
     """The selected context with its cluster and user.
 
-    `namespace` defaults to "default". `contexts` is sorted by name. `paths` are the files read, in order of precedence;
-    `missing_paths` are KUBECONFIG entries that do not exist, which kubectl ignores.
+    `namespace` defaults to "default". `contexts` is sorted by name. `paths` are the files read, in order of precedence.
     """
 
     context: KubeconfigContext
@@ -50,7 +46,6 @@ class Kubeconfig:
     namespace: str
     contexts: tuple[KubeconfigContext, ...]
     paths: tuple[str, ...]
-    missing_paths: tuple[str, ...] = ()
 
     @property
     def sends_credentials(self) -> bool:
@@ -86,16 +81,7 @@ def load_kubeconfig(explicit_path: str | None, env: Mapping[str, str], *, contex
         namespace=chosen.namespace or "default",
         contexts=tuple(contexts[name] for name in sorted(contexts)),
         paths=tuple(file.path for file in files),
-        missing_paths=missing,
     )
-
-
-def is_management_proxy(server: str) -> bool:
-    """Return whether `server` is a Rancher-style proxy URL (`https://rancher.example/k8s/clusters/ID`).
-
-    Such a URL depends on the management server's availability and credentials.
-    """
-    return bool(_MANAGEMENT_PROXY.search(urlsplit(server).path))
 
 
 def _list_kubeconfig_paths(explicit_path: str | None, env: Mapping[str, str]) -> tuple[str, ...]:
@@ -304,7 +290,7 @@ def _drop_empty(entries: dict[str, Any]) -> dict[str, Any]:
 
 
 def _encode_base64(content: bytes) -> str:
-    return b64encode(content).decode("ascii")
+    return base64.b64encode(content).decode("ascii")
 
 
 def _render_cluster(cluster: KubeconfigCluster) -> dict[str, Any]:
@@ -398,12 +384,6 @@ def list_credential_expiries(kubeconfig: Kubeconfig) -> tuple[CredentialExpiry, 
     if user.username or user.password:
         expiries.append(CredentialExpiry("password", None))
     return tuple(expiries)
-
-
-def find_earliest_expiry(kubeconfig: Kubeconfig) -> float | None:
-    """Return the earliest known expiry as Unix time, or None. A credential with unknown expiry may end sooner."""
-    expiries = (expiry.at_s for expiry in list_credential_expiries(kubeconfig) if expiry.at_s is not None)
-    return min(expiries, default=None)
 
 
 def parse_certificate_expiry(pem: bytes) -> float | None:

@@ -14,8 +14,7 @@ from stressor.errors import KubeError
 from stressor.model import Taint
 
 LOCK_NAMESPACE = "kube-system"
-
-
+OPENSHIFT_QUOTA_GROUP = "quota.openshift.io"
 CALICO_GROUP = "crd.projectcalico.org"
 FELIX_PATH = f"/apis/{CALICO_GROUP}/v1/felixconfigurations"
 _GO_BOOLEANS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
@@ -36,17 +35,6 @@ class FelixFacts:
         pairs = (entry.partition("=") for entry in (self.overrides or "").split(","))
         overrides = {name.strip(): value.strip().lower() for name, _, value in pairs}
         return _GO_BOOLEANS.get(overrides.get("ChecksumOffloadBroken", ""))
-
-
-def parse_felix_config(resource: Mapping[str, Any]) -> FelixFacts:
-    """Parse a FelixConfiguration. Fields of the wrong type count as unset."""
-    spec = resource.get("spec") or {}
-    overrides, mtu = spec.get("featureDetectOverride"), spec.get("vxlanMTU")
-    return FelixFacts(
-        (resource.get("metadata") or {}).get("name", ""),
-        overrides if isinstance(overrides, str) else None,
-        mtu if type(mtu) is int else None,
-    )
 
 
 def resolve_felix_config(node: str, configs: Sequence[FelixFacts]) -> FelixFacts | None:
@@ -322,7 +310,8 @@ class Lease:
 class AccessQuery:
     """A permission to check: `verb` on `resource`, or on a path such as /metrics.
 
-    An empty `group` is the core group. An empty `namespace` or `name` means any.
+    An empty `group` is the core group. An empty `namespace` or `name` means any. Without a permission that
+    `is_optional`, some facts stay unknown, but load can run.
     """
 
     verb: str
@@ -331,6 +320,7 @@ class AccessQuery:
     subresource: str = ""
     namespace: str = ""
     name: str = ""
+    is_optional: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""Parse API objects (JSON) into records. Missing values become empty or None, never a guess.
+"""Parse API objects (JSON) into records, and derive their API paths. Missing values become empty or None.
 
 The Kubernetes client's typed models are not used: they reject objects that real servers send (nulls in required fields)
 and take 5 to 15 times as long.
@@ -16,6 +16,7 @@ from stressor.kube.model import (
     AccessQuery,
     AccessResult,
     EventFacts,
+    FelixFacts,
     FreeVolume,
     JobFacts,
     Lease,
@@ -496,84 +497,15 @@ def _parse_scopes(spec: Mapping[str, Any]) -> tuple[str, ...]:
     return (*(spec.get("scopes") or []), *expressions)
 
 
-# Responses are validated against these types on arrival, so parsers need no type checks. Add every field that a parser
-# reads; tests/hostile detects missing ones.
-
-Shape = type | tuple["Shape"] | Mapping[str, "Shape"]
-"""A type, a list of one shape, or an object's fields, where ANY_KEY matches all unlisted keys."""
-ANY_KEY = "*"
-_INT64 = 2**63
-
-
-def _make_string_fields(names: str) -> dict[str, Shape]:
-    return dict.fromkeys(names.split(), str)
-
-
-_LABELS: Shape = {ANY_KEY: str}
-_EXPRESSIONS: Shape = ({**_make_string_fields("key operator scopeName"), "values": (str,)},)
-_SELECTOR: Shape = {"matchLabels": _LABELS, "matchExpressions": _EXPRESSIONS}
-_SCOPES: Mapping[str, Shape] = {"scopes": (str,), "scopeSelector": _SELECTOR}
-_CONTAINERS: Shape = ({"resources": {"requests": dict}},)
-_OBJECT: Mapping[str, Shape] = {
-    **_make_string_fields("kind reason message provisioner volumeBindingMode reclaimPolicy"),
-    "count": int,
-    "series": {"count": int},
-    "involvedObject": _make_string_fields("kind namespace name"),
-    "parameters": _LABELS,
-    "metadata": {
-        **_make_string_fields("name namespace uid resourceVersion continue deletionTimestamp"),
-        "labels": _LABELS,
-        "annotations": _LABELS,
-        "ownerReferences": (_make_string_fields("kind name"),),
-        "finalizers": (str,),
-    },
-    "spec": {
-        **_make_string_fields("nodeName podCIDR holderIdentity storageClassName runtimeClassName"),
-        "nodeSelector": _LABELS,
-        **_SCOPES,
-        "quota": _SCOPES,
-        "selector": {"labels": _SELECTOR},
-        "leaseDurationSeconds": int,
-        "finalizers": (str,),
-        "taints": (_make_string_fields("key value effect"),),
-        "limits": (_make_string_fields("type"),),
-        "csi": {**_make_string_fields("driver volumeHandle"), "volumeAttributes": _LABELS},
-        "containers": _CONTAINERS,
-        "initContainers": _CONTAINERS,
-        "resources": {"requests": dict},
-        "overhead": dict,
-    },
-    "status": {
-        **_make_string_fields("phase reason message podIP nominatedNodeName startTime"),
-        **dict.fromkeys(("active", "succeeded", "failed"), int),
-        "allocatable": dict,
-        "total": dict,
-        "nodeInfo": _make_string_fields("kubeletVersion kernelVersion osImage containerRuntimeVersion bootID"),
-        "addresses": (_make_string_fields("type address"),),
-        "images": ({"names": (str,)},),
-        "conditions": (_make_string_fields("type status reason message"),),
-        "containerStatuses": ({"state": {ANY_KEY: {**_make_string_fields("reason message"), "exitCode": int}}},),
-    },
-}
-RESPONSE_SHAPE: Shape = {**_OBJECT, "items": (_OBJECT,), "groups": (dict,)}
-"""Shape of any requested object, or of a list of them."""
-
-
-def validate_shape(value: object, shape: Shape, name: str = "the response") -> Any:
-    """Return `value` without null fields. Raises ValueError naming a field that has the wrong type."""
-    if isinstance(shape, dict) and isinstance(value, dict):
-        return {
-            key: item
-            if (item_shape := shape.get(key, shape.get(ANY_KEY))) is None
-            else validate_shape(item, item_shape, key)
-            for key, item in value.items()
-            if item is not None
-        }
-    if isinstance(shape, tuple) and isinstance(value, list):
-        return [validate_shape(item, shape[0], name) for item in value]
-    if type(value) is not shape or (isinstance(value, int) and abs(value) >= _INT64):
-        raise ValueError(f"{name!a:.60} has the wrong type")
-    return value
+def parse_felix_config(resource: ApiObject) -> FelixFacts:
+    """Parse a FelixConfiguration. Fields of the wrong type count as unset."""
+    spec = resource.get("spec") or {}
+    overrides, mtu = spec.get("featureDetectOverride"), spec.get("vxlanMTU")
+    return FelixFacts(
+        get_metadata(resource).get("name", ""),
+        overrides if isinstance(overrides, str) else None,
+        mtu if type(mtu) is int else None,
+    )
 
 
 NAMESPACES_PATH, PODS_PATH, JOBS_PATH = "/api/v1/namespaces", "/api/v1/pods", "/apis/batch/v1/jobs"

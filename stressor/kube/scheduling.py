@@ -5,34 +5,21 @@ Preflight, `run` and `plan --dry-run=server` all use this check.
 
 import json
 from collections.abc import Iterator, Sequence
-from typing import Protocol
 
 from stressor.common.checks import CheckFinding, CheckLevel
-from stressor.kube import taints as kube_taints
+from stressor.kube import taints
+from stressor.kube.model import NodeFacts
 from stressor.model import Host, Role, Step, Taint
 
 SCHEDULING_CHECK = "placement"
 
 
-class SchedulableNode(Protocol):
-    """The node attributes that this check reads. `hostname` is the kubernetes.io/hostname label."""
-
-    @property
-    def name(self) -> str: ...
-    @property
-    def hostname(self) -> str: ...
-    @property
-    def taints(self) -> tuple[Taint, ...]: ...
-    @property
-    def unschedulable(self) -> bool: ...
-
-
-def check_step_scheduling(host: Host, node: SchedulableNode, steps: Sequence[Step]) -> tuple[CheckFinding, ...]:
+def check_step_scheduling(host: Host, node: NodeFacts, steps: Sequence[Step]) -> tuple[CheckFinding, ...]:
     """A FAIL for everything that keeps the pods of `steps` off the node; empty if nothing does."""
     phases_by_taints: dict[tuple[Taint, ...], list[str]] = {}
     for step in {step.phase: step for step in steps}.values():
-        tolerations = kube_taints.list_tolerations(step, host.name)
-        blocking = kube_taints.find_blocking_taints(node.taints, tolerations, cordoned=node.unschedulable)
+        tolerations = taints.list_tolerations(step, host.name)
+        blocking = taints.find_blocking_taints(node.taints, tolerations, cordoned=node.unschedulable)
         phases_by_taints.setdefault(blocking, []).append(step.phase)
     problems = (
         problem
@@ -45,9 +32,9 @@ def check_step_scheduling(host: Host, node: SchedulableNode, steps: Sequence[Ste
     )
 
 
-def check_worker_scheduling(host: Host, node: SchedulableNode) -> tuple[CheckFinding, ...]:
+def check_worker_scheduling(host: Host, node: NodeFacts) -> tuple[CheckFinding, ...]:
     """Without a phase file: a WARN for everything that would keep a `role: worker` phase off."""
-    blocking = kube_taints.find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
+    blocking = taints.find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
     problems = _describe_problems(host, node, blocking, "a phase with `role: worker`")
     return tuple(
         CheckFinding(SCHEDULING_CHECK, host.name, CheckLevel.WARN, text, remedy, code=code)
@@ -56,20 +43,20 @@ def check_worker_scheduling(host: Host, node: SchedulableNode) -> tuple[CheckFin
 
 
 def _describe_problems(
-    host: Host, node: SchedulableNode, blocking: Sequence[Taint], subject: str
+    host: Host, node: NodeFacts, blocking: Sequence[Taint], subject: str
 ) -> Iterator[tuple[str, str, str]]:
     """Yield the text, remedy and code of each problem."""
     for taint in blocking:
-        if taint == kube_taints.CORDON:
+        if taint == taints.CORDON:
             yield f"node {node.name} is cordoned", f"kubectl uncordon {node.name}", "node-cordoned"
-        elif kube_taints.is_node_condition(taint.key):
+        elif taints.is_node_condition(taint.key):
             yield (
-                f"node {node.name} is unhealthy: it has the taint {kube_taints.format_taint(taint)}",
+                f"node {node.name} is unhealthy: it has the taint {taints.format_taint(taint)}",
                 f"fix the node first: kubectl describe node {node.name}",
                 "node-unhealthy",
             )
-    if tolerable := [taint for taint in blocking if not kube_taints.is_node_condition(taint.key)]:
-        listed = ", ".join(map(kube_taints.format_taint, tolerable))
+    if tolerable := [taint for taint in blocking if not taints.is_node_condition(taint.key)]:
+        listed = ", ".join(map(taints.format_taint, tolerable))
         yield (
             f"{subject} does not tolerate the taint {listed} of node {node.name}",
             f"{_suggest_other_hosts(host)}, or add to the phase: {_format_phase_line(tolerable)}",
@@ -89,7 +76,7 @@ def _suggest_other_hosts(host: Host) -> str:
 def _format_phase_line(blocking: Sequence[Taint]) -> str:
     """Keys and values are quoted, because YAML would read `true` or `1` as other types."""
     items = []
-    for toleration in kube_taints.build_tolerations(blocking):
+    for toleration in taints.build_tolerations(blocking):
         value = f" value: {json.dumps(toleration.value)}," if toleration.value else ""
         items.append(f"{{key: {json.dumps(toleration.key)},{value} effect: {toleration.effect}}}")
     return f"tolerations: [{', '.join(items)}]"

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 from stressor.errors import KubeError
 from stressor.kube import parse
 from stressor.kube.model import KubeRefused
-from stressor.kube.parse import RESPONSE_SHAPE, validate_shape
+from stressor.kube.shape import RESPONSE_SHAPE, validate_shape
 
 
 @dataclass(frozen=True, slots=True)

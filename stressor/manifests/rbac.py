@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
+from stressor.kube.model import AccessQuery
 from stressor.preflight.checks.rbac import (
-    Permission,
     list_preflight_permissions,
     list_profiling_permissions,
     list_run_permissions,
@@ -33,7 +33,7 @@ class ExtraPermissions:
     openshift: bool = False
 
 
-def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Permission, ...]:
+def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[AccessQuery, ...]:
     """List the permissions of a profile.
 
     Each run creates a namespace with a new name and RBAC cannot match name patterns, so a run's namespaced permissions
@@ -61,7 +61,7 @@ def build_rbac_manifests(profile: RbacProfile, extras: ExtraPermissions, namespa
 
 
 def _build_role(
-    name: str, namespace: str, permissions: Sequence[Permission], account: Mapping[str, str]
+    name: str, namespace: str, permissions: Sequence[AccessQuery], account: Mapping[str, str]
 ) -> Iterator[Manifest]:
     """Build the Role for `namespace`, or the ClusterRole if it is empty, and its binding."""
     scoped = [
@@ -83,13 +83,13 @@ def _build_role(
     }
 
 
-def _is_covered(permission: Permission, permissions: Sequence[Permission]) -> bool:
+def _is_covered(permission: AccessQuery, permissions: Sequence[AccessQuery]) -> bool:
     """Return whether a cluster-wide permission for all such objects already includes this one."""
     cluster_wide = replace(permission, namespace="", name="")
     return permission != cluster_wide and cluster_wide in permissions
 
 
-def _build_rules(scoped: Sequence[Permission]) -> Iterator[Mapping[str, object]]:
+def _build_rules(scoped: Sequence[AccessQuery]) -> Iterator[Mapping[str, object]]:
     """Build one rule per resource, and one more for each named object."""
     verbs = defaultdict(list)
     for permission in scoped:

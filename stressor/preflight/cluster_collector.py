@@ -1,4 +1,4 @@
-"""Collect the API and storage facts for preflight and pass them to the checks.
+"""Collect the API facts for preflight's checks, and the storage facts for the isolation check.
 
 The cluster's identity is read first. If that fails or differs from the pinned UID, nothing else is queried, so one
 cause gives one finding.
@@ -16,17 +16,16 @@ from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_findin
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError
-from stressor.kube import model as kube_model
 from stressor.kube import scheduling
 from stressor.kube.client import connect_cluster
 from stressor.kube.job import ENFORCE_LABEL, IMAGE_PULL_POLICY
-from stressor.kube.model import AccessQuery, DryRunResult, Kube, KubeRefused, NodeFacts
+from stressor.kube.model import CALICO_GROUP, OPENSHIFT_QUOTA_GROUP, Kube, KubeRefused, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory, Plan, Role, Suite
-from stressor.plan.service import list_pod_placements, list_storage_kinds
+from stressor.plan.service import API_DEADLINE_S, list_pod_placements, list_storage_kinds
 from stressor.preflight.checks import admission, capacity, images, rbac, routes, storage
 from stressor.preflight.checks.storage import NO_PROVISIONER
-from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.ssh.connect import connect_with_fallback
 from stressor.storage import collector as storage_collector
 from stressor.storage import isolation
 from stressor.storage.collector import read_etcd_mounts, read_load_mounts
@@ -35,13 +34,9 @@ from stressor.workloads.network import spec as network_spec
 from stressor.workloads.pod_startup import compute_free_capacity
 from stressor.workloads.registry import get_workload
 
-API_DEADLINE_S = 5.0
 MAX_CONCURRENT_CHECKS = 12
-DRY_RUN_NAMESPACE = "default"
-"""Namespace for Job dry runs, because the run's namespace does not exist yet."""
 NODE_CAPACITY_QUERY = f"{capacity.QUOTA_CHECK}: room"
 """A separate query of the quota check, which works even if quotas cannot be listed."""
-OPENSHIFT_QUOTAS = "quota.openshift.io"
 API_CHECK_NAMES = (
     routes.ACCESS_PATH_CHECK,
     cluster_checks.PIN_CHECK,
@@ -62,13 +57,13 @@ _KUBECONFIG_REMEDY = "check stressor_kubeconfig, the context and the server"
 class ClusterChecker:
     """Runs the API checks for which `is_selected` is true.
 
-    `notebook` records the images of system pods. `known_uid` is the cluster UID from the first contact.
+    `config_collector` records the images of system pods. `known_uid` is the cluster UID from the first contact.
     """
 
     inventory: Inventory
     plan: Plan | None
     is_selected: Callable[[str], bool]
-    notebook: ConfigCollector | None = None
+    config_collector: ConfigCollector | None = None
     known_uid: str | None = None
 
     def run(self) -> tuple[CheckFinding, ...]:
@@ -88,7 +83,8 @@ class ClusterChecker:
                     code="kubeconfig-unusable",
                 ),
             )
-        return (*self._check_access_path(routes.ACCESS_PATH_CHECK, server), *self.check_cluster(kube))
+        access_path = routes.check_api_access_path(server) if self.is_selected(routes.ACCESS_PATH_CHECK) else ()
+        return (*access_path, *self.check_cluster(kube))
 
     def check_cluster(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Run the selected checks against `kube`."""
@@ -100,9 +96,6 @@ class ClusterChecker:
         if pinned[0].level is CheckLevel.FAIL:
             return (*pinned, *self._report_skipped())
         return (*(pinned if self.is_selected(cluster_checks.PIN_CHECK) else ()), *self._run_remaining_checks(kube))
-
-    def _check_access_path(self, name: str, server: str) -> tuple[CheckFinding, ...]:
-        return routes.check_api_access_path(server) if self.is_selected(name) else ()
 
     def _report_skipped(self) -> tuple[CheckFinding, ...]:
         text = f"the other API checks were skipped: see {cluster_checks.PIN_CHECK}"
@@ -156,18 +149,12 @@ class ClusterChecker:
         permissions = rbac.list_run_permissions(
             "" if plan is None else plan.namespace,
             storage_class=plan is not None and bool(capacity.list_required_storage_classes(plan)),
-            cluster_quotas=OPENSHIFT_QUOTAS in groups,
-            calico=kube_model.CALICO_GROUP in groups and network_spec.KIND in kinds,
+            cluster_quotas=OPENSHIFT_QUOTA_GROUP in groups,
+            calico=CALICO_GROUP in groups and network_spec.KIND in kinds,
             api_load=plan is not None and any(map(is_apiserver_load, plan.steps)),
             ceph=self.inventory.ceph_conf_path is not None,
         )
-        results = kube.review_access(tuple(map(_to_access_query, permissions)), deadline_s=API_DEADLINE_S)
-        return rbac.check_permissions(
-            tuple(
-                rbac.PermissionResult(permission, result.allowed, result.reason)
-                for permission, result in zip(permissions, results, strict=True)
-            )
-        )
+        return rbac.check_permissions(kube.review_access(permissions, deadline_s=API_DEADLINE_S))
 
     def _check_failure_domains(self, kube: Kube) -> tuple[CheckFinding, ...]:
         all_nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
@@ -190,11 +177,7 @@ class ClusterChecker:
         if self.plan is not None and not capacity.list_step_demands(self.plan):
             return (CheckFinding(images.IMAGES_CHECK, "", CheckLevel.SKIP, "the plan creates no pods"),)
         hosts = {node.name: host for host, node in self._list_load_nodes(kube)}
-        listed = tuple(
-            images.LoadNodeImages(hosts[node_images.node], node_images.node, node_images.names, node_images.listed)
-            for node_images in kube.list_node_images(deadline_s=API_DEADLINE_S)
-            if node_images.node in hosts
-        )
+        listed = {hosts[n.node]: n for n in kube.list_node_images(deadline_s=API_DEADLINE_S) if n.node in hosts}
         findings = images.check_images(image, IMAGE_PULL_POLICY, listed)
         workers = {host.name for host in self.inventory.list_hosts_with_role(Role.WORKER)}
         if self.plan is not None or not workers:
@@ -208,19 +191,7 @@ class ClusterChecker:
         )
 
     def _check_leftovers(self, kube: Kube) -> tuple[CheckFinding, ...]:
-        return admission.check_leftover_runs(
-            tuple(
-                admission.LeftoverNamespace(
-                    namespace.name,
-                    namespace.run,
-                    namespace.live_jobs,
-                    namespace.terminating_since,
-                    namespace.finalizers,
-                    namespace.conditions,
-                )
-                for namespace in kube.list_run_namespaces(deadline_s=API_DEADLINE_S)
-            )
-        )
+        return admission.check_leftover_runs(kube.list_run_namespaces(deadline_s=API_DEADLINE_S))
 
     def _check_storage_classes(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Permission to list StorageClasses is required only if a phase uses one."""
@@ -231,11 +202,7 @@ class ClusterChecker:
             if requested:
                 raise
             return storage.check_storage_classes((), None)
-        classes = tuple(
-            storage.StorageClass(item.name, item.provisioner, item.binding, item.reclaim, item.default)
-            for item in listed
-        )
-        return storage.check_storage_classes(requested, classes)
+        return storage.check_storage_classes(requested, listed)
 
     def _check_quotas(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Check quotas and limit ranges. Missing permission to list them is a warning."""
@@ -247,21 +214,13 @@ class ClusterChecker:
             return capacity.report_unreadable_quotas(str(error))
 
     def _check_plan_quotas(self, plan: Plan, kube: Kube) -> tuple[CheckFinding, ...]:
-        labels = _get_manifest_labels(capacity.build_dry_run_manifests(plan, DRY_RUN_NAMESPACE, {})[0])
-        all_quotas = (
+        labels = _get_manifest_labels(capacity.build_dry_run_manifests(plan, admission.SUBSTITUTE_NAMESPACE, {})[0])
+        quotas = (
             *kube.list_quotas(deadline_s=API_DEADLINE_S),
             *kube.list_cluster_quotas(labels, deadline_s=API_DEADLINE_S),
         )
-        ranges = tuple(
-            capacity.LimitRange(
-                limit_range.namespace,
-                limit_range.name,
-                tuple(capacity.LimitRangeItem(i.kind, i.maximum, i.minimum, i.max_ratio) for i in limit_range.limits),
-            )
-            for limit_range in kube.list_limit_ranges(deadline_s=API_DEADLINE_S)
-        )
-        limits = tuple(capacity.Quota(q.namespace, q.name, q.hard, q.used, q.scopes) for q in all_quotas)
-        return capacity.check_quotas(capacity.list_step_demands(plan), limits, ranges, run_namespace=plan.namespace)
+        ranges = kube.list_limit_ranges(deadline_s=API_DEADLINE_S)
+        return capacity.check_quotas(capacity.list_step_demands(plan), quotas, ranges, run_namespace=plan.namespace)
 
     def _check_node_capacity(self, kube: Kube) -> tuple[CheckFinding, ...]:
         if self.plan is None:
@@ -270,8 +229,8 @@ class ClusterChecker:
 
     def _read_node_capacities(self, kube: Kube) -> tuple[capacity.NodeCapacity, ...]:
         requests = {entry.node: entry for entry in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
-        if self.notebook is not None:
-            self.notebook.record_images(requests.values())
+        if self.config_collector is not None:
+            self.config_collector.record_images(requests.values())
         return tuple(
             capacity.NodeCapacity(
                 host,
@@ -292,11 +251,9 @@ class ClusterChecker:
             text = "no phase file given, so no dry run was made"
             return (CheckFinding(admission.ADMISSION_CHECK, "", CheckLevel.SKIP, text),)
         taints = {host: node.taints for host, node in self._list_load_nodes(kube)}
-        manifests = capacity.build_dry_run_manifests(self.plan, DRY_RUN_NAMESPACE, taints)
+        manifests = capacity.build_dry_run_manifests(self.plan, admission.SUBSTITUTE_NAMESPACE, taints)
         results = kube.dry_run(manifests, deadline_s=API_DEADLINE_S)
-        return admission.check_admission(
-            _get_manifest_labels(manifests[0])[ENFORCE_LABEL], tuple(map(_to_admission_dry_run, results))
-        )
+        return admission.check_admission(_get_manifest_labels(manifests[0])[ENFORCE_LABEL], results)
 
     def _list_load_nodes(self, kube: Kube) -> tuple[tuple[str, NodeFacts], ...]:
         """Return the nodes that run load pods, by inventory name. Without a plan, return all nodes."""
@@ -329,17 +286,6 @@ def _run_check(
         )
 
 
-def _to_access_query(permission: rbac.Permission) -> AccessQuery:
-    return AccessQuery(
-        verb=permission.verb,
-        resource=permission.resource,
-        group=permission.group,
-        subresource=permission.subresource,
-        namespace=permission.namespace,
-        name=permission.name,
-    )
-
-
 def _get_manifest_labels(manifest: Mapping[str, object]) -> Mapping[str, str]:
     metadata = manifest["metadata"]
     assert isinstance(metadata, Mapping)
@@ -347,23 +293,9 @@ def _get_manifest_labels(manifest: Mapping[str, object]) -> Mapping[str, str]:
     return labels
 
 
-def _to_admission_dry_run(result: DryRunResult) -> admission.AdmissionDryRun:
-    return admission.AdmissionDryRun(
-        kind=result.kind,
-        namespace=result.namespace,
-        name=result.name,
-        accepted=result.accepted,
-        message=result.message,
-        warnings=result.warnings,
-        security_level=result.labels.get(ENFORCE_LABEL),
-        in_substitute_namespace=result.namespace == DRY_RUN_NAMESPACE,
-    )
-
-
 # `run` and `preflight` share the storage isolation query, so they cannot disagree.
 
 KUBELET_DIR = "/var/lib/kubelet"
-STORAGE_API_DEADLINE_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -400,8 +332,8 @@ def query_storage_isolation(
     with ThreadPoolExecutor(1, thread_name_prefix="backing") as pool:
         backends = pool.submit(_query_backends, load, inventory)
         pairs = isolation.compare_storage(
-            read_load_mounts(_default_to_kubelet_dir(load), inventory.hosts, connect),
-            read_etcd_mounts(isolation.list_etcd_locations(inventory), inventory.hosts, connect),
+            read_load_mounts(_default_to_kubelet_dir(load), inventory.hosts, connect_with_fallback),
+            read_etcd_mounts(isolation.list_etcd_locations(inventory), inventory.hosts, connect_with_fallback),
             backends.result(),
         )
     decision = isolation.decide_storage_load(pairs, inventory, unknown_reason=unknown_reason)
@@ -410,8 +342,8 @@ def query_storage_isolation(
 
 def locate_class_volumes(names: Iterable[str], kube: Kube) -> storage_collector.VolumesByClass:
     """Locate the new and unclaimed volumes that a claim of each StorageClass could get. Raises KubeError."""
-    classes = {item.name: item for item in kube.list_storage_classes(deadline_s=STORAGE_API_DEADLINE_S)}
-    free = kube.list_free_volumes(deadline_s=STORAGE_API_DEADLINE_S)
+    classes = {item.name: item for item in kube.list_storage_classes(deadline_s=API_DEADLINE_S)}
+    free = kube.list_free_volumes(deadline_s=API_DEADLINE_S)
     volumes_by_class = dict[str, tuple[CsiVolume | None, ...]]()
     for name in names:
         class_facts = classes.get(name)

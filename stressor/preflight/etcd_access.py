@@ -66,11 +66,11 @@ def check_etcd_access(plan: Plan | None, inventory: Inventory) -> tuple[CheckFin
     """Check access to etcd for preflight. Empty if no load needs it."""
     if plan is None:
         return ()
-    ctls = locate_etcdctls(_list_etcdctl_hosts(plan, inventory), _list_loaded_nodes(plan))
+    etcdctls = locate_etcdctls(_list_etcdctl_hosts(plan, inventory), _list_loaded_nodes(plan))
     gateways = _map_members(
         [inventory.get_host(node) for node in _list_gateway_nodes(plan)], gateway_driver.locate_gateway
     )
-    return tuple(map(_make_finding, (*ctls.items(), *gateways.items())))
+    return tuple(map(_make_finding, (*etcdctls.items(), *gateways.items())))
 
 
 def _make_finding(entry: tuple[str, Etcdctl | EtcdGateway | EtcdAccessProblem]) -> CheckFinding:
@@ -115,10 +115,10 @@ def remove_leftover_keys(run: str, journal: Path, hosts: Sequence[Host]) -> tupl
             gateway_driver.locate_gateway(remote, member) if nodes[remote.host.name] else locate_etcdctl(remote, member)
         )
 
-    for name, ctl in _map_members(pending_hosts, locate_client).items():
-        if isinstance(ctl, EtcdAccessProblem):
-            lines.append(f"etcd: keys under {key_prefix} may remain: {ctl}")
-        elif (remaining := _delete_prefix(ctl, key_prefix)) != 0:
+    for name, client in _map_members(pending_hosts, locate_client).items():
+        if isinstance(client, EtcdAccessProblem):
+            lines.append(f"etcd: keys under {key_prefix} may remain: {client}")
+        elif (remaining := _delete_prefix(client, key_prefix)) != 0:
             count = "an unknown number of" if remaining is None else remaining
             lines.append(f"etcd: {count} keys remain under {key_prefix} on {name}")
     return tuple(lines)
@@ -138,12 +138,12 @@ def _find_nodes_with_keys(journal: Path) -> Mapping[str, bool]:
     return {node: is_gateway_client(step.params) for step in unclean for node in step.nodes}
 
 
-def _delete_prefix(ctl: Etcdctl | EtcdGateway, key_prefix: str) -> int | None:
-    remote = connect_with_fallback(ctl.host)
+def _delete_prefix(client: Etcdctl | EtcdGateway, key_prefix: str) -> int | None:
+    remote = connect_with_fallback(client.host)
     try:
-        if isinstance(ctl, EtcdGateway):
-            return gateway_driver.delete_gateway_keys(remote, ctl, key_prefix)
-        return delete_keys(remote, ctl, key_prefix)
+        if isinstance(client, EtcdGateway):
+            return gateway_driver.delete_gateway_keys(remote, client, key_prefix)
+        return delete_keys(remote, client, key_prefix)
     finally:
         remote.close()
 

@@ -37,7 +37,6 @@ from stressor.guard.protocol import format_limit_args
 from stressor.guard.script import build_guard_command
 from stressor.model import Host, Inventory, Route, Transport, TripLimit
 from stressor.preflight.checks import clock_skew, etcd_metrics, guard, routes, ssh
-from stressor.preflight.checks.etcd_metrics import NAME
 from stressor.preflight.checks.registry import HOST_CHECKS
 from stressor.preflight.checks.routes import (
     LocalMachine,
@@ -46,9 +45,8 @@ from stressor.preflight.checks.routes import (
     check_routes_through_cluster,
     find_inventory_host,
     find_mount,
-    iter_route_hops,
 )
-from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason, list_hops
 from stressor.ssh.command import extract_command_output, get_last_line, wrap_with_begin_marker
 from stressor.ssh.key_lifetime import UNKNOWN_VALIDITY, KeyValidity, parse_key_validity
 from stressor.ssh.tcp_probe import probe_ssh_banner
@@ -70,7 +68,7 @@ class SshProbeCache:
 
     def probe(self, route: Route, deadline_s: float) -> UnreachableReason | None:
         """Probe the route's first hop. A caller that waits `deadline_s` for another's probe gets SILENT."""
-        first = next(iter_route_hops(route))
+        first = list_hops(route)[0]
         with self._lock:
             existing = self._results.get((first.address, first.port))
             result = existing or self._results.setdefault((first.address, first.port), Future())
@@ -95,7 +93,7 @@ def read_route_validities(host: Host) -> tuple[RouteValidity, ...]:
 
 
 def _read_route_validity(route: Route) -> RouteValidity:
-    validities = tuple(_read_key_validity(hop.key_path) for hop in iter_route_hops(route))
+    validities = tuple(_read_key_validity(hop.key_path) for hop in list_hops(route))
     ends = [validity.ends_unix_s for validity in validities if validity.ends_unix_s is not None]
     begins = [validity.begins_unix_s for validity in validities if validity.begins_unix_s is not None]
     return RouteValidity(
@@ -279,9 +277,7 @@ class HostInspector:
         budget, results = HostBudget(self.now_s), list[RouteResult]()
         for route in range(len(host.routes)):
             is_reached = any(result.is_reached for result in results)
-            results.append(
-                self._try_route(host, route, budget, _skip_checks if is_reached else HostSession.run_host_checks)
-            )
+            results.append(self._try_route(host, route, budget, None if is_reached else HostSession.run_host_checks))
         tried = zip(list_logins(host), results, strict=True)
         self.failed_logins.update(attempt for attempt, result in tried if not result.is_reached)
         findings = [finding for result in results for finding in ssh.check_login(result.attempt)]
@@ -298,7 +294,7 @@ class HostInspector:
     def _filter_findings(self, findings: tuple[CheckFinding, ...]) -> tuple[CheckFinding, ...]:
         return tuple(f for f in findings if self.is_selected(f.check) or f.level is CheckLevel.FAIL)
 
-    def _try_route(self, host: Host, route: int, budget: HostBudget, on_login: "OnLogin") -> RouteResult:
+    def _try_route(self, host: Host, route: int, budget: HostBudget, on_login: "OnLogin | None") -> RouteResult:
         """Log in on a route and, on success, run `on_login` over the same connection."""
         route_info = host.routes[route]
         attempt_template = ssh.LoginAttempt(
@@ -308,15 +304,17 @@ class HostInspector:
         if failure is not None:
             return RouteResult(replace(attempt_template, reason=failure.value))
         # Log in without sudo, so that the login and sudo are timed separately.
-        connect = self.connect
-        with self.login_slots.acquire_slot() as alive, closing(connect(replace(host, become=False), route)) as remote:
+        with (
+            self.login_slots.acquire_slot() as report_progress,
+            closing(self.connect(replace(host, become=False), route)) as remote,
+        ):
             attempt = _time_login(remote, attempt_template, budget)
             if attempt.reason == UnreachableReason.AUTH and has_locked_key(route_info):
                 return RouteResult(replace(attempt, reason=ssh.KEY_LOCKED))
             if attempt.reason is not None:
                 return RouteResult(attempt)
-            alive()
-            return RouteResult(attempt, tuple(on_login(HostSession(self, host, remote, budget))))
+            report_progress()
+            return RouteResult(attempt, tuple(on_login(HostSession(self, host, remote, budget))) if on_login else ())
 
     def _probe_route(self, host: Host, route: Route, budget: HostBudget) -> UnreachableReason | None:
         if host.transport is Transport.LOCAL:
@@ -397,7 +395,7 @@ class HostSession:
             output = self._run_script(join_scripts(commands))
             self._record_boot_id(parse_reading(routes.ORCHESTRATOR_CHECK, output))
             if self.inspector.is_selected(ssh.NAME):
-                yield from _evaluate_sshd_output(output, demand)
+                yield from ssh.evaluate_output(output, demand)
 
     def _list_extra_commands(self) -> Iterator[tuple[str, ...]]:
         """Yield the scripts whose evaluation needs more than the host's output."""
@@ -410,7 +408,7 @@ class HostSession:
         if self.inspector.machine is not None and self.inspector.is_selected(routes.ORCHESTRATOR_CHECK):
             yield from self._check_separate_machine(output, self.inspector.machine)
         if self.inspector.is_selected(ssh.NAME) and self.host.transport is not Transport.LOCAL:
-            yield from _evaluate_sshd_output(
+            yield from ssh.evaluate_output(
                 output, ssh.SshdDemand(CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS[self.host.transport])
             )
 
@@ -462,21 +460,6 @@ class HostSession:
 
 
 OnLogin = Callable[[HostSession], Iterator[CheckFinding]]
-
-
-def _skip_checks(_: HostSession) -> Iterator[CheckFinding]:
-    return iter(())
-
-
-def _evaluate_sshd_output(output: ScriptOutput, demand: ssh.SshdDemand) -> tuple[CheckFinding, ...]:
-    reading = parse_reading(ssh.NAME, output)
-    if isinstance(reading, str):
-        return (
-            make_unknown_finding(
-                ssh.NAME, output.host, CheckLevel.WARN, reading, "run sshd -T as root", code="sshd-config-unknown"
-            ),
-        )
-    return ssh.evaluate_reading(reading, demand)
 
 
 def count_hosts_behind_jumps(hosts: Sequence[Host]) -> dict[Host, int]:
@@ -560,13 +543,13 @@ class EtcdMetricsCheck:
     """The `etcd-metrics` host check, which also needs the inventory."""
 
     inventory: Inventory
-    NAME: str = NAME
+    NAME: str = etcd_metrics.NAME
 
     def build_command(self, host: Host) -> tuple[str, ...]:
         """Return the discovery script, or an empty one if the inventory alone decides."""
         if etcd_metrics.is_discovery_needed(host):
-            return build_discovery_command(NAME)
-        return build_script_argv(NAME, ":")
+            return build_discovery_command(self.NAME)
+        return build_script_argv(self.NAME, ":")
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         host = self.inventory.get_host(reading.host)

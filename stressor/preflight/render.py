@@ -77,12 +77,26 @@ def _render_summary(result: PreflightResult) -> Iterator[str]:
     for finding in problems:
         yield from render_finding(finding)
     yield RULE
-    counts = Counter(finding.level for finding in result.findings)
-    summary = ", ".join(f"{counts[level]} {level}" for level in CheckLevel)
     if result.recover:
         yield from format_row("RECOVER", result.recover)
-    yield from format_row(result.verdict.upper(), f"cluster {result.cluster}: {summary}")
+    yield from format_row(result.verdict.upper(), f"cluster {result.cluster}: {format_level_counts(result.findings)}")
     yield from format_row("NEXT", result.next_command)
+
+
+def render_audit_text(result: PreflightResult) -> str:
+    """Render the problems and the verdict of the host audit playbook."""
+    lines = (
+        *(line for finding in select_problems(result.findings) for line in render_finding(finding)),
+        f"VERDICT  {result.verdict.upper()}: {len(result.hosts)} hosts, {len(result.findings)} findings",
+        "         Not checked: logins, the guard, the clock, the API. Run stressor preflight for those.",
+    )
+    return "\n".join(lines) + "\n"
+
+
+def format_level_counts(findings: Iterable[CheckFinding]) -> str:
+    """Format as `3 pass, 1 warn, 0 fail, 0 skip`."""
+    counts = Counter(finding.level for finding in findings)
+    return ", ".join(f"{counts[level]} {level}" for level in CheckLevel)
 
 
 def render_preflight_json(result: PreflightResult) -> str:

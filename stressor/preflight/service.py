@@ -5,19 +5,21 @@ Hosts and the API are queried concurrently. Host findings are yielded as they ar
 
 import os
 import time
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
 
+from stressor.abort.shell_script import list_manual_abort_commands
 from stressor.cluster import checks, config_snapshot, stored_routes
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.config_snapshot import ConfigTopic
 from stressor.cluster.connect import load_inventory_credentials, load_inventory_kubeconfig, open_cluster
-from stressor.cluster.lifeline_update import list_findings, update_lifeline
+from stressor.cluster.lifeline_update import list_findings, publish_lifeline, update_lifeline
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding, render_finding, sort_by_host
 from stressor.common.text import format_row
+from stressor.config.settings import load_settings
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import resolve_trip_limits
 from stressor.drill.records import list_expected_backstops
@@ -25,13 +27,21 @@ from stressor.errors import ConfigError, KubeError, Refused, RemoteError
 from stressor.etcd.maintenance.snapshot import find_latest_snapshot_time, get_snapshot_dir
 from stressor.etcd.model import DbUsage, get_db_usage
 from stressor.etcd.probes import api as probes_api
+from stressor.inventory.loader import open_inventory
 from stressor.kube.apiserver import ApiServerCredentials, fetch_readyz, load_credentials
 from stressor.kube.kubeconfig import list_credential_expiries
 from stressor.kubelet import audit
 from stressor.kubelet.audit import KubeletConfig
 from stressor.kubelet.collector import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
-from stressor.plan.service import has_soak_phase, list_storage_kinds
+from stressor.plan.service import (
+    API_DEADLINE_S,
+    PlanOptions,
+    PlanSource,
+    has_soak_phase,
+    list_storage_kinds,
+    load_plan_source,
+)
 from stressor.preflight import cluster_collector, etcd_access
 from stressor.preflight.checks import (
     capacity,
@@ -60,13 +70,15 @@ from stressor.preflight.host_collector import (
     read_local_machine,
     read_route_validities,
 )
+from stressor.preflight.render import PreflightResult, format_host_line, format_level_counts
+from stressor.report.recovery import describe_recovery_policy
 from stressor.signals.sampler import build_etcd_scraper
-from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.ssh.connect import connect_with_fallback
 from stressor.state.known_clusters import read_uid_unless_pinned
 from stressor.state.lifeline import Lifeline, compute_access_digest, get_state_dir
 from stressor.storage.isolation import touches_storage
+from stressor.workloads.base.spec import compute_slow_fsync_s
 
-API_DEADLINE_S = 5.0
 MAX_CONCURRENT_CHECKS = 16
 HOST_CHECK_NAMES = (
     *(check.NAME for check in HOST_CHECKS),
@@ -104,8 +116,8 @@ ClusterCheck = Callable[[], tuple[CheckFinding, ...]]
 class PreflightRequest:
     """What to check. Without a plan, only checks that apply to any load are run.
 
-    `only` selects checks (empty: all). `notebook` records the cluster's configuration. With `updates_lifeline`, changed
-    routes that work are saved to the lifeline file afterwards.
+    `only` selects checks (empty: all). `config_collector` records the cluster's configuration. With
+    `updates_lifeline`, changed routes that work are saved to the lifeline file afterwards.
     """
 
     inventory: Inventory
@@ -114,13 +126,13 @@ class PreflightRequest:
     only: frozenset[str] = frozenset()
     suite: Suite | None = None
     plan: Plan | None = None
-    notebook: ConfigCollector | None = None
+    config_collector: ConfigCollector | None = None
     updates_lifeline: bool = False
 
     @property
-    def note(self) -> SettingsRecorder | None:
+    def record_settings(self) -> SettingsRecorder | None:
         """The callback that records configuration, if any."""
-        return None if self.notebook is None else self.notebook.record_settings
+        return None if self.config_collector is None else self.config_collector.record_settings
 
     def is_selected(self, name: str) -> bool:
         return not self.only or name in self.only
@@ -132,23 +144,68 @@ class PreflightRequest:
         return resolve_trip_limits(TRIP_LIMITS, self.slow_fsync_s)
 
 
+def load_request(
+    phasefile: Path | None, options: PlanOptions, only: frozenset[str], echo: Callable[[str], None]
+) -> PreflightRequest:
+    """Load the inputs of `stressor preflight` and publish the lifeline file. Raises ConfigError or Refused."""
+    if unknown_names := sorted(only.difference(ALL_CHECK_NAMES)):
+        available = ", ".join(sorted(ALL_CHECK_NAMES))
+        raise ConfigError((f"unknown check {', '.join(unknown_names)}; choose from: {available}",))
+    source: PlanSource | None
+    if phasefile is not None:
+        source = load_plan_source(phasefile, options, os.environ)
+        inventory, timeout_s, notes = source.inventory, source.election_timeout_s, source.notes
+    elif options.phases is not None:
+        raise ConfigError(("--phases needs a phase file: add PHASEFILE to the command",))
+    else:
+        flags = {"election_timeout": options.election_timeout_s}
+        source, settings = None, load_settings(os.environ, inventory_flag=options.inventory, flags=flags)
+        inventory, timeout_s, notes = (
+            open_inventory(settings.inventory_path),
+            settings.election_timeout_s,
+            settings.notes,
+        )
+    for text in notes:
+        echo(f"NOTE  {text}")
+    # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes are replaced only
+    # after the checks.
+    lifeline = publish_lifeline(get_state_dir(os.environ), inventory.cluster, inventory.hosts, time.time()).lifeline
+    suite, plan = (None, None) if source is None else (source.suite, source.plan)
+    slow_fsync_s = compute_slow_fsync_s(timeout_s)
+    return PreflightRequest(inventory, lifeline, slow_fsync_s, only, suite, plan, updates_lifeline=True)
+
+
+def collect_result(request: PreflightRequest, load: str, echo: Callable[[str], None]) -> PreflightResult:
+    """Run the checks and print a line for each host as it responds. `load` is the argument to suggest for `run`."""
+    started_s, findings, hosts = time.monotonic(), list[CheckFinding](), request.inventory.hosts
+    for name, host_findings in run_preflight(request):
+        findings += host_findings
+        if host_findings:
+            echo(format_host_line(name, host_findings, time.monotonic() - started_s))
+    took_s = time.monotonic() - started_s
+    names = tuple(dict.fromkeys((*(host.name for host in hosts), *(f.host for f in findings if f.host))))
+    commands = tuple(line for host in hosts for line in list_manual_abort_commands(host))
+    recover = "" if request.plan is None else describe_recovery_policy(request.plan.recover_s)
+    return PreflightResult(request.inventory.cluster, names, tuple(findings), took_s, load, commands, recover)
+
+
 def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFinding, ...]]]:
     """Yield each host's name and findings as they arrive, then the cluster's under an empty name."""
     machine = read_local_machine(get_state_dir(os.environ), os.environ)
-    if request.notebook is not None:
-        request.notebook.query_api_servers(request.inventory)
+    if request.config_collector is not None:
+        request.config_collector.query_api_servers(request.inventory)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="cluster") as pool:
         is_enabled = request.is_selected(audit.NODE_CONFIG_CHECK)
-        kubelets = pool.submit(_read_live_kubelets, request.inventory, request.note, is_enabled=is_enabled)
+        kubelets = pool.submit(_read_live_kubelets, request.inventory, request.record_settings, is_enabled=is_enabled)
         memory_check = capacity.MemoryCheck(capacity.get_peak_memory_by_host(request.plan))
         inspector = HostInspector(
-            lambda host, route: connect(host, route=route),
+            lambda host, route: connect_with_fallback(host, route=route),
             _select_host_checks(request),
             machine,
             request.inventory.disposable,
             request.get_guard_limits(),
             (
-                NodeConfigCheck(partial(_get_live_kubelet, kubelets), request.note),
+                NodeConfigCheck(partial(_get_live_kubelet, kubelets), request.record_settings),
                 memory_check,
                 EtcdMetricsCheck(request.inventory),
             ),
@@ -159,7 +216,7 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
         if any(map(request.is_selected, cluster_collector.API_CHECK_NAMES)):
             inventory = request.inventory
             known_uid = read_uid_unless_pinned(get_state_dir(os.environ), inventory)
-            checker = ClusterChecker(inventory, request.plan, request.is_selected, request.notebook, known_uid)
+            checker = ClusterChecker(inventory, request.plan, request.is_selected, request.config_collector, known_uid)
             futures.append(pool.submit(checker.run))
         host_findings = list[CheckFinding]()
         for host, findings in inspector.inspect_hosts(request.inventory.hosts):
@@ -191,11 +248,15 @@ def _collect_findings(futures: Iterable[Future[tuple[CheckFinding, ...]]]) -> It
 
 
 def _read_live_kubelets(
-    hosts: Inventory, note: SettingsRecorder | None, *, is_enabled: bool
+    inventory: Inventory, record_settings: SettingsRecorder | None, *, is_enabled: bool
 ) -> Mapping[str, KubeletConfig]:
     """Read live kubelet configurations. If that fails, the check uses the files on the hosts."""
     try:
-        return fetch_kubelet_configs(open_cluster(hosts), hosts, API_DEADLINE_S, note) if is_enabled else {}
+        return (
+            fetch_kubelet_configs(open_cluster(inventory), inventory, API_DEADLINE_S, record_settings)
+            if is_enabled
+            else {}
+        )
     except (ConfigError, KubeError):
         return {}
 
@@ -240,9 +301,7 @@ def require_preflight(
     Raises Refused if any failure was not accepted.
     """
     findings = [finding for _, host_findings in run_preflight(request) for finding in host_findings]
-    counts = Counter(finding.level for finding in findings)
-    summary = ", ".join(f"{counts[level]} {level}" for level in CheckLevel)
-    echo("\n".join(format_row("preflight", f"{summary}; run stressor preflight for details")))
+    echo("\n".join(format_row("preflight", f"{format_level_counts(findings)}; run stressor preflight for details")))
     failed = sort_by_host((f for f in findings if f.level is CheckLevel.FAIL), ())
     unaccepted = [finding for finding in failed if finding.check not in reasons]
     if unaccepted:
@@ -253,19 +312,19 @@ def require_preflight(
 
 
 def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterCheck]:
-    hosts, state = request.inventory, get_state_dir(os.environ)
+    inventory, state = request.inventory, get_state_dir(os.environ)
     return {
         routes.ROUTES_CHECK: lambda: _check_routes(request),
-        routes.ORCHESTRATOR_CHECK: lambda: _check_orchestrator(hosts),
+        routes.ORCHESTRATOR_CHECK: lambda: _check_orchestrator(inventory),
         capacity.JOURNAL_CHECK: lambda: capacity.check_journal_space(request.plan, read_free_bytes(state)),
         guard.DRILL_CHECK: lambda: _check_drills(request),
-        checks.BYSTANDERS_CHECK: lambda: checks.check_bystanders(hosts, required=has_soak_phase(request.suite)),
+        checks.BYSTANDERS_CHECK: lambda: checks.check_bystanders(inventory, required=has_soak_phase(request.suite)),
         storage.ISOLATION_CHECK: lambda: _check_storage(request),
         etcd.BASELINE_CHECK: lambda: _check_baseline(request),
         etcd.PROBE_RATE_CHECK: lambda: _check_probe_rate(request),
-        etcd.DB_SIZE_CHECK: lambda: _check_db_sizes(hosts, request.note),
-        etcd_access.ETCDCTL_CHECK: lambda: etcd_access.check_etcd_access(request.plan, hosts),
-        checks.API_CHECK: lambda: checks.check_api_servers(_probe_api_servers(hosts)),
+        etcd.DB_SIZE_CHECK: lambda: _check_db_sizes(inventory, request.record_settings),
+        etcd_access.ETCDCTL_CHECK: lambda: etcd_access.check_etcd_access(request.plan, inventory),
+        checks.API_CHECK: lambda: checks.check_api_servers(_probe_api_servers(inventory)),
         credentials.NAME: lambda: _check_api_credentials(request),
     }
 
@@ -304,9 +363,9 @@ def _check_routes(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     return (*routes.check_shared_dependencies(hosts), *findings)
 
 
-def _check_orchestrator(hosts: Inventory) -> tuple[CheckFinding, ...]:
+def _check_orchestrator(inventory: Inventory) -> tuple[CheckFinding, ...]:
     machine = read_local_machine(get_state_dir(os.environ), os.environ)
-    return (*routes.check_local_machine(machine), *routes.check_jump_hosts(hosts.hosts))
+    return (*routes.check_local_machine(machine), *routes.check_jump_hosts(inventory.hosts))
 
 
 def _check_drills(request: PreflightRequest) -> tuple[CheckFinding, ...]:
@@ -330,11 +389,11 @@ def _check_drills(request: PreflightRequest) -> tuple[CheckFinding, ...]:
 
 
 def _check_storage(request: PreflightRequest) -> tuple[CheckFinding, ...]:
-    suite, hosts = request.suite, request.inventory
-    load = list_possible_load_locations(hosts) if suite is None else list_load_locations(suite)
+    suite, inventory = request.suite, request.inventory
+    load = list_possible_load_locations(inventory) if suite is None else list_load_locations(suite)
     needed = suite is not None and bool(load)
-    result = query_storage_isolation(load, hosts, None)
-    return storage.check_storage_isolation(result.pairs, hosts, needed=needed, unknown_reason=None)
+    result = query_storage_isolation(load, inventory, None)
+    return storage.check_storage_isolation(result.pairs, inventory, needed=needed, unknown_reason=None)
 
 
 def _sample_idle_etcd(request: PreflightRequest) -> Mapping[str, etcd.SampleWindows]:
@@ -360,22 +419,24 @@ def _check_baseline(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     )
 
 
-def _check_db_sizes(hosts: Inventory, note: SettingsRecorder | None) -> tuple[CheckFinding, ...]:
+def _check_db_sizes(inventory: Inventory, record_settings: SettingsRecorder | None) -> tuple[CheckFinding, ...]:
     """Check the database size of all members that have a metrics URL, concurrently."""
-    members = [host for host in list_etcd_hosts(hosts.hosts) if host.etcd_metrics_url]
+    members = [host for host in list_etcd_hosts(inventory.hosts) if host.etcd_metrics_url]
     if not members:
         return (CheckFinding(etcd.DB_SIZE_CHECK, "", CheckLevel.SKIP, "no host has an etcd_metrics_url"),)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
-        return tuple(pool.map(lambda host: etcd.check_etcd_db_size(host.name, _read_db_usage(host, note)), members))
+        return tuple(
+            pool.map(lambda host: etcd.check_etcd_db_size(host.name, _read_db_usage(host, record_settings)), members)
+        )
 
 
-def _read_db_usage(host: Host, note: SettingsRecorder | None) -> DbUsage | None:
+def _read_db_usage(host: Host, record_settings: SettingsRecorder | None) -> DbUsage | None:
     try:
         metrics = build_etcd_scraper(host)(API_DEADLINE_S)
     except RemoteError:
         return None
-    if note is not None:
-        note(ConfigTopic.ETCD, host.name, config_snapshot.parse_etcd_settings(metrics))
+    if record_settings is not None:
+        record_settings(ConfigTopic.ETCD, host.name, config_snapshot.parse_etcd_settings(metrics))
     return get_db_usage(probes_api.parse_counters(metrics, at_s=0.0))
 
 
@@ -383,18 +444,18 @@ def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFind
     """Require a snapshot for storage load, which can endanger etcd's data, unless the cluster is disposable."""
     if not request.is_selected(etcd_snapshot.NAME):
         return ()
-    suite, hosts = request.suite, request.inventory
+    suite, inventory = request.suite, request.inventory
     writes = suite is not None and touches_storage(suite, list_storage_kinds())
-    needed = writes and not hosts.disposable
-    taken_unix_s = find_latest_snapshot_time(get_snapshot_dir(get_state_dir(os.environ), hosts.cluster))
+    needed = writes and not inventory.disposable
+    taken_unix_s = find_latest_snapshot_time(get_snapshot_dir(get_state_dir(os.environ), inventory.cluster))
     return etcd_snapshot.check_cluster_snapshot(host_findings, taken_unix_s, time.time(), needed=needed)
 
 
-def _probe_api_servers(hosts: Inventory) -> tuple[checks.ReadyzResult, ...]:
+def _probe_api_servers(inventory: Inventory) -> tuple[checks.ReadyzResult, ...]:
     """Probe all API servers concurrently."""
-    urls = {host.name: host.apiserver_url for host in hosts.hosts if host.apiserver_url}
+    urls = {host.name: host.apiserver_url for host in inventory.hosts if host.apiserver_url}
     try:
-        login = load_credentials(load_inventory_credentials(hosts))
+        login = load_credentials(load_inventory_credentials(inventory))
     except (ConfigError, KubeError) as error:
         return tuple(checks.ReadyzResult(name, None, problem=str(error)) for name in urls)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:

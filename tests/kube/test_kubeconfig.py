@@ -14,8 +14,6 @@ from stressor.errors import ConfigError
 from stressor.kube.kubeconfig import (
     CredentialExpiry,
     Kubeconfig,
-    find_earliest_expiry,
-    is_management_proxy,
     list_credential_expiries,
     load_kubeconfig,
     parse_certificate_expiry,
@@ -98,7 +96,7 @@ def test_first_definition_wins_and_paths_are_relative_to_its_file(tmp_path: Path
     kubeconfig = load_kubeconfig(None, {"KUBECONFIG": listed})
     assert (kubeconfig.user.username, kubeconfig.user.token) == ("ops", "")
     assert kubeconfig.cluster.ca_path == f"{tmp_path}/2/ca.crt"
-    assert (kubeconfig.paths, kubeconfig.missing_paths) == ((first, second), (missing,))
+    assert kubeconfig.paths == (first, second)
 
 
 def test_the_first_current_context_wins_and_an_empty_one_does_not(tmp_path: Path) -> None:
@@ -212,20 +210,6 @@ def test_a_plugin_of_version_1_must_say_whether_it_prompts(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize(
-    ("server", "expected"),
-    [
-        ("https://rancher.example/k8s/clusters/c-m-1a2b3c4d", True),
-        ("https://rancher.example/base/k8s/clusters/local/", True),
-        ("https://10.0.0.1:6443", False),
-        ("https://x.example/k8s/clusters/", False),
-        ("https://x.example/?to=/k8s/clusters/c-1", False),
-    ],
-)
-def test_management_proxy_is_detected_by_path(server: str, expected: bool) -> None:
-    assert is_management_proxy(server) is expected
-
-
-@pytest.mark.parametrize(
     ("token", "end"),
     [
         (make_jwt({"exp": END}), float(END)),
@@ -249,7 +233,7 @@ def test_certificate_expiry_is_not_after() -> None:
     assert parse_certificate_expiry(b"nothing of the kind") is None
 
 
-def test_earliest_expiry_counts_and_token_file_overrides_token(tmp_path: Path) -> None:
+def test_each_credential_has_an_expiry_and_token_file_overrides_token(tmp_path: Path) -> None:
     (tmp_path / "token").write_text(make_jwt({"exp": END - 60}) + "\n")
     pem = base64.b64encode(make_certificate()).decode()
     user = f"client-certificate-data: {pem}, client-key-data: eA==, tokenFile: token"
@@ -258,13 +242,11 @@ def test_earliest_expiry_counts_and_token_file_overrides_token(tmp_path: Path) -
         CredentialExpiry("certificate", END),
         CredentialExpiry("token", END - 60),
     )
-    assert find_earliest_expiry(kubeconfig) == END - 60
 
 
 def test_opaque_token_has_unknown_expiry(tmp_path: Path) -> None:
     kubeconfig = load_text(tmp_path, GOOD)
     assert list_credential_expiries(kubeconfig) == (CredentialExpiry("token", None),)
-    assert find_earliest_expiry(kubeconfig) is None
 
 
 def test_without_https_no_credential_is_sent(tmp_path: Path) -> None:

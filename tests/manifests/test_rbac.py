@@ -7,13 +7,13 @@ import pytest
 import yaml
 from click.testing import CliRunner
 
-from stressor.kube.model import AccessQuery
+from stressor.kube.model import OPENSHIFT_QUOTA_GROUP, AccessQuery
 from stressor.kube.transport import KubeRequest
 from stressor.manifests.cli import manifests
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile
 from stressor.model import Host, Inventory, Phase, Role, Route, Suite
 from stressor.plan.service import make_plan
-from stressor.preflight.cluster_collector import OPENSHIFT_QUOTAS, ClusterChecker, locate_class_volumes
+from stressor.preflight.cluster_collector import ClusterChecker, locate_class_volumes
 from tests.preflight.checks.test_rbac import collect_all_requests
 from tests.preflight.checks.test_rbac import make_namespace as namespace
 from tests.support.fake_kube import FakeKube, MemoryApi, derive_access_attributes
@@ -62,7 +62,7 @@ def record_preflight_requests() -> list[KubeRequest]:
     api.add_node("w1")
     FakeKube(api).apply_namespace(namespace(), deadline_s=1.0)
     api.requests.clear()
-    api.groups.add(OPENSHIFT_QUOTAS)
+    api.groups.add(OPENSHIFT_QUOTA_GROUP)
     suite = Suite("s", 0.0, (Phase("warm", "cpu", ("w1",), 10.0, 60.0),))
     plan = make_plan(suite, INVENTORY, run="planned", image=None, election_timeout_s=1.0)
     ClusterChecker(INVENTORY, plan, lambda _: True).check_cluster(FakeKube(api))

@@ -71,7 +71,7 @@ def choose_keys(folder: Path, sshd: Sshd, fault: str) -> tuple[str, str]:
 @pytest.mark.parametrize(
     ("fault", "code", "text", "remedy"),
     [
-        ("noise", 0, "6 bytes before our output", "noisy .bashrc"),
+        ("noise", 0, "6 bytes printed before", "noisy .bashrc"),
         ("slow", 0, "shell took 2.", "slow .bashrc"),
         ("key", 3, "the key was refused", "authorized_keys"),
         ("host-key", 3, "the host key has changed", "find out why"),

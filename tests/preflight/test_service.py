@@ -115,14 +115,14 @@ def check_db_size(url: str) -> list[tuple[str, CheckLevel, str]]:
 
 def test_db_size_scrape_also_records_etcd_settings() -> None:
     fixtures = FIXTURE_DIR / "member"
-    serve, notebook = partial(SimpleHTTPRequestHandler, directory=str(fixtures)), ConfigCollector()
+    serve, config_collector = partial(SimpleHTTPRequestHandler, directory=str(fixtures)), ConfigCollector()
     with ThreadingHTTPServer(("127.0.0.1", 0), serve) as server:
         Thread(target=server.serve_forever, args=(0.01,)).start()
         url = f"http://127.0.0.1:{server.server_port}/metrics.txt"
-        request = replace(make_request("cpu", checks_etcd.DB_SIZE_CHECK, url=url), notebook=notebook)
+        request = replace(make_request("cpu", checks_etcd.DB_SIZE_CHECK, url=url), config_collector=config_collector)
         list(run_preflight(request))
         server.shutdown()
-    (etcd,) = (entry for entry in notebook.close(request.inventory, ()) if entry.topic is ConfigTopic.ETCD)
+    (etcd,) = (entry for entry in config_collector.close(request.inventory, ()) if entry.topic is ConfigTopic.ETCD)
     assert (etcd.nodes, dict(etcd.settings)["quota"]) == (("cp1",), "2GiB")
 
 

@@ -221,7 +221,7 @@ class FakeStorage:
         with pytest.MonkeyPatch.context() as patch:
             patch.setattr("stressor.storage.collector.build_supervised_argv", tuple)
             patch.setattr("stressor.storage.collector.run_child", self.run_child)
-            patch.setattr(cluster_collector, "connect", self.connect)
+            patch.setattr(cluster_collector, "connect_with_fallback", self.connect)
             patch.setattr(cluster_collector, "open_cluster", lambda inventory: self)
             inventory = Inventory("c", hosts, ceph_conf_path="ceph.conf")
             return cluster_collector.query_storage_isolation((location,), inventory, "a standing reason")

@@ -5,37 +5,21 @@ in a substitute namespace shows that nothing forbids the object everywhere; a re
 namespace.
 """
 
-import re
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.kube.job import ENFORCE_LABEL, RUN_ID_PATTERN
+from stressor.kube.model import DryRunResult, RunNamespace
 
 ADMISSION_CHECK = "admission"
+SUBSTITUTE_NAMESPACE = "default"
+"""Namespace for Job dry runs, because the run's namespace does not exist yet."""
 SECURITY_LEVELS = ("privileged", "baseline", "restricted")
 """Pod Security Admission levels, from least to most strict."""
 _MAX_MESSAGE_CHARS = 400
 
 
-@dataclass(frozen=True, slots=True)
-class AdmissionDryRun:
-    """A dry run. `accepted` is None if undecided; `message` gives the reason for that or for a rejection.
-
-    `security_level` is a namespace's pod-security.kubernetes.io/enforce label after admission.
-    `in_substitute_namespace` means that it did not run in the run's namespace.
-    """
-
-    kind: str
-    namespace: str
-    name: str
-    accepted: bool | None
-    message: str = ""
-    warnings: tuple[str, ...] = ()
-    security_level: str | None = None
-    in_substitute_namespace: bool = False
-
-
-def check_admission(security_level: str, dry_runs: Sequence[AdmissionDryRun]) -> tuple[CheckFinding, ...]:
+def check_admission(security_level: str, dry_runs: Sequence[DryRunResult]) -> tuple[CheckFinding, ...]:
     """Evaluate dry runs. `security_level` is the level that the run's namespace requests.
 
     A rejection is FAIL. An undecided dry run is WARN: it cannot be fixed before the run, and load that is rejected
@@ -64,7 +48,7 @@ def _check_security_level(requested: str) -> Iterator[CheckFinding]:
         )
 
 
-def _check_dry_run(requested: str, dry_run: AdmissionDryRun) -> Iterator[CheckFinding]:
+def _check_dry_run(requested: str, dry_run: DryRunResult) -> Iterator[CheckFinding]:
     subject = f"{dry_run.kind} {dry_run.name}" + (f" in {dry_run.namespace}" if dry_run.namespace else "")
     message = _shorten_message(dry_run.message)
     test_hint = f"run kubectl create --dry-run=server with a similar {dry_run.kind}"
@@ -77,7 +61,7 @@ def _check_dry_run(requested: str, dry_run: AdmissionDryRun) -> Iterator[CheckFi
             test_hint,
             code="dry-run-undecided",
         )
-    elif not dry_run.accepted and dry_run.in_substitute_namespace:
+    elif not dry_run.accepted and dry_run.namespace == SUBSTITUTE_NAMESPACE:
         reason = f"{subject} was rejected in a substitute namespace, and the run's may reject it too: {message}"
         yield make_unknown_finding(
             ADMISSION_CHECK, "", CheckLevel.WARN, reason, test_hint, code="dry-run-rejected-in-substitute"
@@ -91,15 +75,15 @@ def _check_dry_run(requested: str, dry_run: AdmissionDryRun) -> Iterator[CheckFi
         yield from _check_accepted(requested, dry_run, subject)
 
 
-def _check_accepted(requested: str, dry_run: AdmissionDryRun, subject: str) -> Iterator[CheckFinding]:
-    suffix = " (a substitute for the run's namespace)" if dry_run.in_substitute_namespace else ""
+def _check_accepted(requested: str, dry_run: DryRunResult, subject: str) -> Iterator[CheckFinding]:
+    suffix = " (a substitute for the run's namespace)" if dry_run.namespace == SUBSTITUTE_NAMESPACE else ""
     findings = (*_check_level_change(requested, dry_run), *_report_warnings(dry_run, subject))
     yield from findings or (CheckFinding(ADMISSION_CHECK, "", CheckLevel.PASS, f"{subject} is accepted{suffix}"),)
 
 
-def _check_level_change(requested: str, dry_run: AdmissionDryRun) -> Iterator[CheckFinding]:
+def _check_level_change(requested: str, dry_run: DryRunResult) -> Iterator[CheckFinding]:
     """Check whether a webhook changes the namespace's Pod Security level."""
-    stored = dry_run.security_level
+    stored = dry_run.labels.get(ENFORCE_LABEL)
     if dry_run.kind != "Namespace" or stored == requested:
         return
     remedy = "kubectl get mutatingwebhookconfigurations"
@@ -120,7 +104,7 @@ def _check_level_change(requested: str, dry_run: AdmissionDryRun) -> Iterator[Ch
     )
 
 
-def _report_warnings(dry_run: AdmissionDryRun, subject: str) -> Iterator[CheckFinding]:
+def _report_warnings(dry_run: DryRunResult, subject: str) -> Iterator[CheckFinding]:
     for warning in dict.fromkeys(dry_run.warnings):
         remedy = f"review the cluster's admission policies and kubectl explain {dry_run.kind.lower()}"
         yield CheckFinding(
@@ -143,25 +127,9 @@ def _shorten_message(text: str) -> str:
 # miss. A Terminating namespace blocks nothing, but shows a fault that is worth knowing before load is added.
 
 LEFTOVER_RUNS_CHECK = "leftover-runs"
-_RUN = re.compile(r"[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?")
 
 
-@dataclass(frozen=True, slots=True)
-class LeftoverNamespace:
-    """A namespace of an earlier run. `live_jobs` counts Jobs that are neither finished nor suspended.
-
-    `terminating_since` is the deletion timestamp, if any; `finalizers` and `conditions` show what blocks deletion.
-    """
-
-    namespace: str
-    run: str
-    live_jobs: int
-    terminating_since: str = ""
-    finalizers: tuple[str, ...] = ()
-    conditions: tuple[str, ...] = ()
-
-
-def check_leftover_runs(leftovers: Sequence[LeftoverNamespace] | None, problem: str = "") -> tuple[CheckFinding, ...]:
+def check_leftover_runs(leftovers: Sequence[RunNamespace] | None, problem: str = "") -> tuple[CheckFinding, ...]:
     """FAIL for a namespace with live Jobs, WARN for one without. None means that listing failed with `problem`."""
     if leftovers is None:
         remedy = "kubectl get namespaces --selector stressor.dev/run"
@@ -179,7 +147,7 @@ def check_leftover_runs(leftovers: Sequence[LeftoverNamespace] | None, problem: 
     return findings or (CheckFinding(LEFTOVER_RUNS_CHECK, "", CheckLevel.PASS, "no namespaces left from earlier runs"),)
 
 
-def _make_leftover_finding(leftover: LeftoverNamespace) -> CheckFinding:
+def _make_leftover_finding(leftover: RunNamespace) -> CheckFinding:
     level = CheckLevel.FAIL if leftover.live_jobs else CheckLevel.WARN
     code = "leftover-live-jobs" if leftover.live_jobs else "leftover-namespace"
     return CheckFinding(
@@ -187,9 +155,9 @@ def _make_leftover_finding(leftover: LeftoverNamespace) -> CheckFinding:
     )
 
 
-def _describe_leftover(leftover: LeftoverNamespace) -> Iterator[str]:
+def _describe_leftover(leftover: RunNamespace) -> Iterator[str]:
     jobs = f"{leftover.live_jobs} live Jobs" if leftover.live_jobs else "no live Jobs"
-    yield f"namespace {leftover.namespace} of run {leftover.run or '(unnamed)'}, {jobs}"
+    yield f"namespace {leftover.name} of run {leftover.run or '(unnamed)'}, {jobs}"
     if not leftover.terminating_since:
         return
     yield f"Terminating since {leftover.terminating_since}"
@@ -198,8 +166,8 @@ def _describe_leftover(leftover: LeftoverNamespace) -> Iterator[str]:
     yield from leftover.conditions
 
 
-def _suggest_cleanup(leftover: LeftoverNamespace) -> str:
+def _suggest_cleanup(leftover: RunNamespace) -> str:
     """The label is untrusted, so it goes into a command only if it is a valid run ID."""
-    if _RUN.fullmatch(leftover.run):
+    if RUN_ID_PATTERN.fullmatch(leftover.run):
         return f"stressor cleanup --run {leftover.run}"
-    return f"kubectl get namespace {leftover.namespace} --output yaml"
+    return f"kubectl get namespace {leftover.name} --output yaml"

@@ -14,6 +14,7 @@ from stressor.common.framing import parse_unsigned_int
 from stressor.common.units import format_number
 from stressor.kube.capacity import FreeResources, compute_pod_capacity
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests, get_ephemeral_limit_bytes
+from stressor.kube.model import LimitFacts, LimitRangeFacts, QuotaFacts
 from stressor.kube.taints import list_tolerations
 from stressor.model import Host, Plan, Step, Taint
 from stressor.workloads.disk import spec as disk_spec
@@ -65,36 +66,6 @@ class StepDemand:
 
 
 @dataclass(frozen=True, slots=True)
-class Quota:
-    """A ResourceQuota, or a cluster quota (empty `namespace`). Values are in base units, or None if unparsable."""
-
-    namespace: str
-    name: str
-    hard: Mapping[str, float | None]
-    used: Mapping[str, float | None]
-    scopes: tuple[str, ...] = ()
-
-
-@dataclass(frozen=True, slots=True)
-class LimitRangeItem:
-    """One item of a limit range; `kind` is Container, Pod or PersistentVolumeClaim."""
-
-    kind: str
-    maximum: Mapping[str, float | None]
-    minimum: Mapping[str, float | None]
-    max_ratio: Mapping[str, float | None]
-
-
-@dataclass(frozen=True, slots=True)
-class LimitRange:
-    """A LimitRange."""
-
-    namespace: str
-    name: str
-    limits: tuple[LimitRangeItem, ...]
-
-
-@dataclass(frozen=True, slots=True)
 class NodeCapacity:
     """A load node's allocatable and requested resources; None if unknown. `free` is the difference."""
 
@@ -116,7 +87,7 @@ class _Violation:
 
 
 def check_quotas(
-    steps: Sequence[StepDemand], quotas: Sequence[Quota], ranges: Sequence[LimitRange], *, run_namespace: str
+    steps: Sequence[StepDemand], quotas: Sequence[QuotaFacts], ranges: Sequence[LimitRangeFacts], *, run_namespace: str
 ) -> tuple[CheckFinding, ...]:
     """FAIL if a quota or limit range in the run's namespace would reject a pod, Job or claim.
 
@@ -143,10 +114,10 @@ def report_unreadable_quotas(reason: str) -> tuple[CheckFinding, ...]:
 
 
 def _check_resource_quotas(
-    steps: Sequence[StepDemand], quotas: Sequence[Quota], run_namespace: str
+    steps: Sequence[StepDemand], quotas: Sequence[QuotaFacts], run_namespace: str
 ) -> Iterator[CheckFinding]:
     demand = _compute_peak_usage(steps)
-    identical: dict[object, list[Quota]] = defaultdict(list)
+    identical: dict[object, list[QuotaFacts]] = defaultdict(list)
     for quota in quotas:
         if quota.namespace in ("", run_namespace):
             name = f"quota {quota.name}" if quota.namespace else f"cluster quota {quota.name}"
@@ -163,9 +134,9 @@ def _check_resource_quotas(
 
 
 def _check_limit_ranges(
-    steps: Sequence[StepDemand], ranges: Sequence[LimitRange], run_namespace: str
+    steps: Sequence[StepDemand], ranges: Sequence[LimitRangeFacts], run_namespace: str
 ) -> Iterator[CheckFinding]:
-    identical: dict[object, list[LimitRange]] = defaultdict(list)
+    identical: dict[object, list[LimitRangeFacts]] = defaultdict(list)
     for limit_range in ranges:
         if limit_range.namespace == run_namespace:
             name = f"limit range {limit_range.name}"
@@ -275,17 +246,11 @@ def _find_quota_violations(
             yield _Violation(text, is_certain=None not in counted)
 
 
-def _find_range_violations(steps: Sequence[StepDemand], limit_range: LimitRange) -> Iterator[_Violation]:
-    seen = set()
-    for step in steps:
-        for limit in limit_range.limits:
-            for violation in _check_range_item(limit, step):
-                if violation not in seen:
-                    seen.add(violation)
-                    yield violation
+def _find_range_violations(steps: Sequence[StepDemand], limit_range: LimitRangeFacts) -> Iterator[_Violation]:
+    yield from dict.fromkeys(v for step in steps for item in limit_range.limits for v in _check_range_item(item, step))
 
 
-def _check_range_item(limit: LimitRangeItem, step: StepDemand) -> Iterator[_Violation]:
+def _check_range_item(limit: LimitFacts, step: StepDemand) -> Iterator[_Violation]:
     for name, (request, bound) in _get_requests_and_limits(limit.kind, step.pod).items():
         subject = f"{name} of a {limit.kind} of step {step.index}"
         ratio = bound / request if request else 0.0
@@ -482,9 +447,9 @@ def check_journal_space(plan: Plan | None, free_bytes: int | None) -> tuple[Chec
             ),
         )
     text = f"{text}, {free_bytes / 2**20:,.0f} MiB are free"
-    level, remedy = (CheckLevel.PASS, "") if needed <= free_bytes else (CheckLevel.FAIL, _JOURNAL_REMEDY)
-    code = "" if level is CheckLevel.PASS else "journal-space-insufficient"
-    return (CheckFinding(JOURNAL_CHECK, "", level, text, remedy, code=code),)
+    if needed <= free_bytes:
+        return (CheckFinding(JOURNAL_CHECK, "", CheckLevel.PASS, text),)
+    return (CheckFinding(JOURNAL_CHECK, "", CheckLevel.FAIL, text, _JOURNAL_REMEDY, code="journal-space-insufficient"),)
 
 
 DRY_RUN_WINDOW_S = 3600

@@ -1,4 +1,4 @@
-"""Checks that the kubeconfig's credentials outlast the run.
+"""Check that the kubeconfig's credentials outlast the run.
 
 Abort does not need them. Starting Jobs, watching the API servers and cleaning up do.
 """

@@ -10,13 +10,13 @@ _DEFAULT_PATHS = ("/run", "/var/lib")
 _SCRIPT = """\
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 4'
-for place; do
-    at=$place
+for folder; do
+    at=$folder
     while [ ! -d "$at" ] && [ "$at" != "${at%/*}" ]; do at=${at%/*}; done
-    echo "place=$place"
+    echo "place=$folder"
     for kind in k i; do
         $limit df -P$kind -- "${at:-/}" 2>/dev/null </dev/null | while IFS= read -r line; do
-            echo "$kind:$place=$line"
+            echo "$kind:$folder=$line"
         done
     done
 done

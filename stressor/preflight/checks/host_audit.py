@@ -8,13 +8,10 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.common.checks import (
     CheckFinding,
-    CheckLevel,
     HostCheck,
     ScriptOutput,
     evaluate_check,
     join_scripts,
-    make_unknown_finding,
-    parse_reading,
 )
 from stressor.model import Host, Role
 from stressor.preflight.checks import clock_skew, etcd_snapshot, free_disk, ssh
@@ -44,17 +41,11 @@ def build_audit_commands(extra_checks: Sequence[HostCheck] = ()) -> dict[str, st
 
 
 def evaluate_audit_outputs(
-    host: str, outputs: Mapping[str, str], problem: str, load: ssh.SshdDemand, extra_checks: Sequence[HostCheck] = ()
+    host: str, outputs: Mapping[str, str], problem: str, demand: ssh.SshdDemand, extra_checks: Sequence[HostCheck] = ()
 ) -> Iterator[CheckFinding]:
     """Evaluate the outputs of those commands. `problem` explains any that are missing."""
     names = {free_disk: "room", etcd_snapshot: "snapshots"}
     checks = [*_BATCHED_CHECKS, *extra_checks, free_disk, *((etcd_snapshot,) if "snapshots" in outputs else ())]
     for check in checks:
         yield from evaluate_check(check, ScriptOutput(host, outputs.get(names.get(check, "checks")), 0.0, 0.0, problem))
-    reading = parse_reading(ssh.NAME, ScriptOutput(host, outputs.get("checks"), 0.0, 0.0, problem))
-    if isinstance(reading, str):
-        yield make_unknown_finding(
-            ssh.NAME, host, CheckLevel.WARN, reading, "run sshd -T as root", code="sshd-config-unknown"
-        )
-    else:
-        yield from ssh.evaluate_reading(reading, load)
+    yield from ssh.evaluate_output(ScriptOutput(host, outputs.get("checks"), 0.0, 0.0, problem), demand)

@@ -13,7 +13,7 @@ name=$(hostname 2>/dev/null </dev/null) || name=$(cat /proc/sys/kernel/hostname)
 echo "name=$name"
 [ -r /etc/hosts ] && echo hosts=read && while read -r word rest; do
     case $word in '#'*) continue ;; esac
-    for one in $rest; do [ "$one" = "$name" ] && echo "known=hosts"; done
+    for entry in $rest; do [ "$entry" = "$name" ] && echo "known=hosts"; done
 done </etc/hosts
 command -v timeout >/dev/null 2>&1 && {
     { timeout -s KILL 3 getent hosts "$name" >/dev/null </dev/null; } 2>/dev/null

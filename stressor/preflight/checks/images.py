@@ -4,39 +4,23 @@ The API only knows what kubelets report. Load refuses to start more than 60 s af
 can prevent it.
 """
 
-import re
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.kube.images import _DOCKER, _ImageReference, _parse_reference, has_image
+from stressor.kube.images import DEFAULT_REGISTRY, ImageReference, has_image, is_valid_image_name, parse_reference
+from stressor.kube.model import NodeImages
 
 IMAGES_CHECK = "images"
 MAX_LISTED_IMAGES = 50
 """The kubelet's default nodeStatusMaxImages: it reports the largest images only."""
-# The grammar of github.com/distribution/reference. Kubelets reject other names.
-_REGISTRY = re.compile(r"(?:[A-Za-z0-9.-]+|\[[0-9A-Fa-f:]+\])(?::[0-9]+)?")
-_REPOSITORY = re.compile(r"[a-z0-9]+(?:(?:[._/]|__|-+)[a-z0-9]+)*")
-_TAG = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}")
-_DIGEST = re.compile(r"[a-z0-9+._-]+:[0-9a-fA-F]+")
 
 
-@dataclass(frozen=True, slots=True)
-class LoadNodeImages:
-    """The tags and digests that a load node reports, and the number of images `listed`."""
-
-    host: str
-    node: str
-    names: tuple[str, ...]
-    listed: int
-
-
-def check_images(image: str, pull_policy: str, nodes: Sequence[LoadNodeImages]) -> tuple[CheckFinding, ...]:
-    """Return a finding per load node, or one FAIL for an invalid image name.
+def check_images(image: str, pull_policy: str, nodes: Mapping[str, NodeImages]) -> tuple[CheckFinding, ...]:
+    """Return a finding for each of `nodes` (by inventory host), or one FAIL for an invalid image name.
 
     FAIL if the image is missing and cannot be pulled. WARN if it would be pulled or the node's list is incomplete.
     """
-    if not _is_valid_image_name(image):
+    if not is_valid_image_name(image):
         text = f"{image!r} is not a valid image name"
         return (
             CheckFinding(
@@ -55,18 +39,18 @@ def check_images(image: str, pull_policy: str, nodes: Sequence[LoadNodeImages]) 
                 IMAGES_CHECK, "", CheckLevel.FAIL, "no load node reports its images", remedy, code="node-images-unknown"
             ),
         )
-    return tuple(_check_node_image(image, pull_policy, node) for node in nodes)
+    return tuple(_check_node_image(image, pull_policy, host, node) for host, node in nodes.items())
 
 
-def _check_node_image(image: str, policy: str, node: LoadNodeImages) -> CheckFinding:
-    reference, is_present = _parse_reference(image), has_image(image, node.names)
+def _check_node_image(image: str, policy: str, host: str, node: NodeImages) -> CheckFinding:
+    reference, is_present = parse_reference(image), has_image(image, node.names)
     if is_present and policy != "Always":
-        return CheckFinding(IMAGES_CHECK, node.host, CheckLevel.PASS, f"{image} is present")
+        return CheckFinding(IMAGES_CHECK, host, CheckLevel.PASS, f"{image} is present")
     if is_present:
         text = f"{image} is present, but each start contacts its registry ({policy})"
         return CheckFinding(
             IMAGES_CHECK,
-            node.host,
+            host,
             CheckLevel.WARN,
             text,
             "use imagePullPolicy: IfNotPresent",
@@ -76,13 +60,13 @@ def _check_node_image(image: str, policy: str, node: LoadNodeImages) -> CheckFin
         reason = f"{image} is not among the {node.listed} images that the node lists, but the list may be incomplete"
         return make_unknown_finding(
             IMAGES_CHECK,
-            node.host,
+            host,
             CheckLevel.WARN,
             reason,
             "run crictl images on the node",
             code="image-presence-unknown",
         )
-    return _report_missing_image(image, policy, node.host, next(_find_pull_obstacles(reference, policy), ""))
+    return _report_missing_image(image, policy, host, next(_find_pull_obstacles(reference, policy), ""))
 
 
 def _report_missing_image(image: str, policy: str, host: str, obstacle: str) -> CheckFinding:
@@ -95,7 +79,7 @@ def _report_missing_image(image: str, policy: str, host: str, obstacle: str) -> 
     return CheckFinding(IMAGES_CHECK, host, CheckLevel.WARN, text, remedy, code="image-needs-pull")
 
 
-def _find_pull_obstacles(reference: _ImageReference, policy: str) -> Iterator[str]:
+def _find_pull_obstacles(reference: ImageReference, policy: str) -> Iterator[str]:
     if policy == "Never":
         yield "imagePullPolicy is Never"
     if reference.registry == "localhost":
@@ -103,17 +87,4 @@ def _find_pull_obstacles(reference: _ImageReference, policy: str) -> Iterator[st
     if reference.registry.partition(":")[0].endswith(".invalid"):
         yield f"{reference.registry} is not a real registry (RFC 2606)"
     if reference.is_short and reference.repository.startswith("library/"):
-        yield f"without a registry it means {_DOCKER}/{reference.repository}"
-
-
-def _is_valid_image_name(image: str) -> bool:
-    """Return whether a kubelet would accept `image` instead of reporting InvalidImageName."""
-    name, at_sign, _ = image.partition("@")
-    reference = _parse_reference(image)
-    return bool(
-        _REGISTRY.fullmatch(reference.registry)
-        and _REPOSITORY.fullmatch(reference.repository)
-        and (_TAG.fullmatch(reference.tag) or (at_sign and not reference.tag))
-        and (_DIGEST.fullmatch(reference.digest) or not at_sign)
-        and not name.endswith(":")
-    )
+        yield f"without a registry it means {DEFAULT_REGISTRY}/{reference.repository}"

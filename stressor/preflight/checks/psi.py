@@ -8,9 +8,9 @@ from stressor.model import Host
 NAME = "psi"
 _RESOURCES = ("cpu", "io", "memory")
 _SCRIPT = """\
-for what in cpu io memory; do
-    cat "/proc/pressure/$what" 2>&1 </dev/null | while IFS= read -r line; do
-        echo "$what=$line"
+for resource in cpu io memory; do
+    cat "/proc/pressure/$resource" 2>&1 </dev/null | while IFS= read -r line; do
+        echo "$resource=$line"
     done
 done
 """

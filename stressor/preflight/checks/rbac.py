@@ -6,37 +6,12 @@ mid-run can leave Jobs that cannot be deleted.
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.kube.job import LEASE_NAME
+from stressor.kube.model import CALICO_GROUP, LOCK_NAMESPACE, OPENSHIFT_QUOTA_GROUP, AccessQuery, AccessResult
 
 RBAC_CHECK = "rbac"
-_LOCK_NAMESPACE, _LOCK = "kube-system", "stressor"
-
-
-@dataclass(frozen=True, slots=True)
-class Permission:
-    """`verb` on `resource` or a non-resource URL. An empty `namespace` or `name` means any.
-
-    Without an optional permission some facts stay unknown, but load can run.
-    """
-
-    verb: str
-    resource: str
-    group: str = ""
-    subresource: str = ""
-    namespace: str = ""
-    name: str = ""
-    is_optional: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class PermissionResult:
-    """Result of checking a permission. If `allowed` is None, `reason` explains why it is unknown."""
-
-    permission: Permission
-    allowed: bool | None
-    reason: str = ""
 
 
 def list_run_permissions(
@@ -47,7 +22,7 @@ def list_run_permissions(
     ceph: bool = False,
     api_load: bool = False,
     calico: bool = False,
-) -> tuple[Permission, ...]:
+) -> tuple[AccessQuery, ...]:
     """List the permissions for a run in `namespace` (empty: any).
 
     The flags add permissions for volumes, OpenShift cluster quotas, Ceph volume lookup, API load and Calico.
@@ -60,91 +35,87 @@ def list_run_permissions(
         *_list_lock_permissions(),
         *_list_monitoring_permissions(),
         *_list_optional_permissions(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph),
-        *(_list_calico_permissions() if calico else ()),
+        *((AccessQuery("list", "felixconfigurations", CALICO_GROUP, is_optional=True),) if calico else ()),
     )
 
 
 def list_preflight_permissions(
     *, storage_class: bool, cluster_quotas: bool, ceph: bool = False
-) -> tuple[Permission, ...]:
+) -> tuple[AccessQuery, ...]:
     """List the permissions for preflight's reads. Its dry runs need the same permissions as a run."""
     optional = _list_optional_permissions(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph)
     return (*_list_cluster_permissions(), *optional)
 
 
-def list_profiling_permissions() -> tuple[Permission, ...]:
+def list_profiling_permissions() -> tuple[AccessQuery, ...]:
     """List the permissions for `stressor profile collect`. nodes/proxy also allows running commands in pods."""
     return (
-        Permission("get", "namespaces", namespace="kube-system", name="kube-system"),
-        Permission("list", "nodes"),
-        Permission("get", "nodes", subresource="proxy"),
-        Permission("get", "/debug/pprof/profile"),
+        AccessQuery("get", "namespaces", namespace="kube-system", name="kube-system"),
+        AccessQuery("list", "nodes"),
+        AccessQuery("get", "nodes", subresource="proxy"),
+        AccessQuery("get", "/debug/pprof/profile"),
         # Granted to all users by default.
-        Permission("create", "selfsubjectaccessreviews", "authorization.k8s.io", is_optional=True),
+        AccessQuery("create", "selfsubjectaccessreviews", "authorization.k8s.io", is_optional=True),
     )
 
 
-def _list_cluster_permissions() -> Iterator[Permission]:
-    yield Permission("get", "namespaces", namespace="kube-system", name="kube-system")
-    yield Permission("list", "nodes")
-    yield Permission("list", "namespaces")
-    yield Permission("list", "jobs", "batch")
-    yield Permission("list", "pods")
+def _list_cluster_permissions() -> Iterator[AccessQuery]:
+    yield AccessQuery("get", "namespaces", namespace="kube-system", name="kube-system")
+    yield AccessQuery("list", "nodes")
+    yield AccessQuery("list", "namespaces")
+    yield AccessQuery("list", "jobs", "batch")
+    yield AccessQuery("list", "pods")
 
 
-def _list_namespace_permissions(namespace: str) -> Iterator[Permission]:
+def _list_namespace_permissions(namespace: str) -> Iterator[AccessQuery]:
     """Getting or deleting a namespace is authorized within it; creating one is not."""
-    yield Permission("create", "namespaces")
-    yield Permission("get", "namespaces", namespace=namespace, name=namespace)
-    yield Permission("delete", "namespaces", namespace=namespace, name=namespace)
-    yield Permission("get", "serviceaccounts", namespace=namespace, name="default")
-    yield Permission("create", "resourcequotas", namespace=namespace)
-    yield Permission("get", "resourcequotas", namespace=namespace, name="stressor")
+    yield AccessQuery("create", "namespaces")
+    yield AccessQuery("get", "namespaces", namespace=namespace, name=namespace)
+    yield AccessQuery("delete", "namespaces", namespace=namespace, name=namespace)
+    yield AccessQuery("get", "serviceaccounts", namespace=namespace, name="default")
+    yield AccessQuery("create", "resourcequotas", namespace=namespace)
+    yield AccessQuery("get", "resourcequotas", namespace=namespace, name="stressor")
 
 
-def _list_job_permissions(namespace: str) -> Iterator[Permission]:
+def _list_job_permissions(namespace: str) -> Iterator[AccessQuery]:
     for verb in ("create", "get", "patch", "delete"):
-        yield Permission(verb, "jobs", "batch", namespace=namespace)
-    yield Permission("delete", "pods", namespace=namespace)
-    yield Permission("get", "pods", subresource="log", namespace=namespace)
+        yield AccessQuery(verb, "jobs", "batch", namespace=namespace)
+    yield AccessQuery("delete", "pods", namespace=namespace)
+    yield AccessQuery("get", "pods", subresource="log", namespace=namespace)
 
 
-def _list_api_load_permissions(namespace: str) -> Iterator[Permission]:
+def _list_api_load_permissions(namespace: str) -> Iterator[AccessQuery]:
     for verb in ("list", "watch", "create", "delete"):
-        yield Permission(verb, "configmaps", namespace=namespace)
+        yield AccessQuery(verb, "configmaps", namespace=namespace)
 
 
-def _list_lock_permissions() -> Iterator[Permission]:
+def _list_lock_permissions() -> Iterator[AccessQuery]:
     group = "coordination.k8s.io"
     # RBAC cannot restrict `create` by name.
-    yield Permission("create", "leases", group, namespace=_LOCK_NAMESPACE)
+    yield AccessQuery("create", "leases", group, namespace=LOCK_NAMESPACE)
     for verb in ("get", "update", "delete"):
-        yield Permission(verb, "leases", group, namespace=_LOCK_NAMESPACE, name=_LOCK)
+        yield AccessQuery(verb, "leases", group, namespace=LOCK_NAMESPACE, name=LEASE_NAME)
 
 
-def _list_monitoring_permissions() -> Iterator[Permission]:
+def _list_monitoring_permissions() -> Iterator[AccessQuery]:
     """Without these, some results stay unknown."""
-    yield Permission("list", "events", is_optional=True)
-    yield Permission("get", "/metrics", is_optional=True)
+    yield AccessQuery("list", "events", is_optional=True)
+    yield AccessQuery("get", "/metrics", is_optional=True)
 
 
-def _list_calico_permissions() -> Iterator[Permission]:
-    yield Permission("list", "felixconfigurations", "crd.projectcalico.org", is_optional=True)
-
-
-def _list_optional_permissions(*, storage_class: bool, cluster_quotas: bool, ceph: bool) -> Iterator[Permission]:
-    yield Permission("create", "selfsubjectaccessreviews", "authorization.k8s.io", is_optional=True)
-    yield Permission("list", "resourcequotas", is_optional=True)
-    yield Permission("list", "limitranges", is_optional=True)
+def _list_optional_permissions(*, storage_class: bool, cluster_quotas: bool, ceph: bool) -> Iterator[AccessQuery]:
+    yield AccessQuery("create", "selfsubjectaccessreviews", "authorization.k8s.io", is_optional=True)
+    yield AccessQuery("list", "resourcequotas", is_optional=True)
+    yield AccessQuery("list", "limitranges", is_optional=True)
     if storage_class:
-        yield Permission("list", "storageclasses", "storage.k8s.io", is_optional=True)
+        yield AccessQuery("list", "storageclasses", "storage.k8s.io", is_optional=True)
     if storage_class and ceph:
-        yield Permission("list", "persistentvolumes", is_optional=True)
+        yield AccessQuery("list", "persistentvolumes", is_optional=True)
     if cluster_quotas:
-        yield Permission("list", "clusterresourcequotas", "quota.openshift.io", is_optional=True)
+        yield AccessQuery("list", "clusterresourcequotas", OPENSHIFT_QUOTA_GROUP, is_optional=True)
 
 
-def check_permissions(results: Sequence[PermissionResult]) -> tuple[CheckFinding, ...]:
+def check_permissions(results: Sequence[AccessResult]) -> tuple[CheckFinding, ...]:
     """FAIL for denied or unknown permissions, one finding per resource; WARN if they are optional."""
     if not results:
         return (
@@ -162,11 +133,11 @@ def check_permissions(results: Sequence[PermissionResult]) -> tuple[CheckFinding
     return findings or (CheckFinding(RBAC_CHECK, "", CheckLevel.PASS, text),)
 
 
-def _report_denied(results: Sequence[PermissionResult]) -> Iterator[CheckFinding]:
+def _report_denied(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
     groups: dict[tuple[str, str, CheckLevel], list[str]] = defaultdict(list)
     for result in results:
         if result.allowed is False:
-            permission = result.permission
+            permission = result.query
             groups[_format_resource(permission), _format_scope(permission), _get_level(permission)].append(
                 permission.verb
             )
@@ -178,11 +149,11 @@ def _report_denied(results: Sequence[PermissionResult]) -> Iterator[CheckFinding
         yield CheckFinding(RBAC_CHECK, "", level, text, f"{remedy}, and bind it to this user", code="permission-denied")
 
 
-def _report_unknown(results: Sequence[PermissionResult]) -> Iterator[CheckFinding]:
-    groups: dict[tuple[str, CheckLevel], list[Permission]] = defaultdict(list)
+def _report_unknown(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
+    groups: dict[tuple[str, CheckLevel], list[AccessQuery]] = defaultdict(list)
     for result in results:
         if result.allowed is None:
-            groups[result.reason, _get_level(result.permission)].append(result.permission)
+            groups[result.reason, _get_level(result.query)].append(result.query)
     for (reason, level), permissions in groups.items():
         first = permissions[0]
         more = f" and {len(permissions) - 1} more" if len(permissions) > 1 else ""
@@ -192,21 +163,21 @@ def _report_unknown(results: Sequence[PermissionResult]) -> Iterator[CheckFindin
         )
 
 
-def _get_level(permission: Permission) -> CheckLevel:
+def _get_level(permission: AccessQuery) -> CheckLevel:
     return CheckLevel.WARN if permission.is_optional else CheckLevel.FAIL
 
 
-def _format_resource(permission: Permission) -> str:
+def _format_resource(permission: AccessQuery) -> str:
     """Format a resource as kubectl does: `jobs.batch`, `pods/log`."""
     dotted = f"{permission.resource}.{permission.group}" if permission.group else permission.resource
     return f"{dotted}/{permission.subresource}" if permission.subresource else dotted
 
 
-def _format_scope(permission: Permission) -> str:
+def _format_scope(permission: AccessQuery) -> str:
     return f" in namespace {permission.namespace}" if permission.namespace else ""
 
 
-def _build_can_i_command(permission: Permission) -> str:
+def _build_can_i_command(permission: AccessQuery) -> str:
     if permission.resource.startswith("/"):
         return f"kubectl auth can-i {permission.verb} {permission.resource}"
     scope = f" --namespace {permission.namespace}" if permission.namespace else " --all-namespaces"

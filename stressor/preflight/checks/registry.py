@@ -1,8 +1,4 @@
-"""Preflight checks: host scripts, and pure functions that turn their output into findings.
-
-`HOST_CHECKS` lists the modules that implement `HostCheck`. Checks that need more than one host's output are called
-directly. This package does no I/O and reads no clock.
-"""
+"""The modules that implement `HostCheck`. Checks that need more than one host's output are called directly."""
 
 from stressor.common.checks import HostCheck
 from stressor.guard import leftovers

@@ -42,45 +42,15 @@ def check_route_validity(
     problems = [(validity, _find_validity_problem(validity, until_unix_s, now_unix_s)) for validity in validities]
     unusable = [(validity, text) for validity, text in problems if text is not None]
     if not validities:
-        return (
-            CheckFinding(
-                ROUTES_CHECK,
-                host,
-                CheckLevel.FAIL,
-                "no route is configured",
-                "set ansible_host in the inventory",
-                code="route-missing",
-            ),
-        )
+        return (_report_missing_route(host),)
     if len(unusable) == len(problems):
         return tuple(_report_unusable_route(host, CheckLevel.FAIL, validity, text) for validity, text in unusable)
     if not any(validity.known for validity, text in problems if text is None):
-        reason = "the validity period of a route's key"
-        return (
-            make_unknown_finding(
-                ROUTES_CHECK,
-                host,
-                CheckLevel.WARN,
-                reason,
-                "ssh-keygen -L -f KEY-cert.pub",
-                code="key-validity-unknown",
-            ),
-        )
+        return (_report_unknown_validity(host, "a route's key"),)
     findings = tuple(_report_unusable_route(host, CheckLevel.WARN, validity, text) for validity, text in unusable)
     unknown_count = len([validity for validity in validities if not validity.known])
     if unknown_count:
-        reason = f"the validity period of {unknown_count} of {len(validities)} routes"
-        findings = (
-            *findings,
-            make_unknown_finding(
-                ROUTES_CHECK,
-                host,
-                CheckLevel.WARN,
-                reason,
-                "ssh-keygen -L -f KEY-cert.pub",
-                code="key-validity-unknown",
-            ),
-        )
+        findings = (*findings, _report_unknown_validity(host, f"{unknown_count} of {len(validities)} routes"))
     text = f"all {len(validities)} routes outlast the run by a day"
     return findings or (CheckFinding(ROUTES_CHECK, host, CheckLevel.PASS, text),)
 
@@ -98,6 +68,22 @@ def _find_validity_problem(validity: RouteValidity, until_unix_s: float, now_uni
     return None
 
 
+def _report_missing_route(host: str) -> CheckFinding:
+    return CheckFinding(
+        ROUTES_CHECK,
+        host,
+        CheckLevel.FAIL,
+        "no route is configured",
+        "set ansible_host in the inventory",
+        code="route-missing",
+    )
+
+
+def _report_unknown_validity(host: str, subject: str) -> CheckFinding:
+    reason, remedy = f"the validity period of {subject}", "ssh-keygen -L -f KEY-cert.pub"
+    return make_unknown_finding(ROUTES_CHECK, host, CheckLevel.WARN, reason, remedy, code="key-validity-unknown")
+
+
 def _report_unusable_route(host: str, level: CheckLevel, validity: RouteValidity, text: str) -> CheckFinding:
     destination = f"{validity.route.user}@{validity.route.address}"[:32]
     remedy = "add a route with a plain key, or renew the certificate"
@@ -112,21 +98,12 @@ def check_shared_dependencies(hosts: Sequence[Host]) -> tuple[CheckFinding, ...]
     """
     routes = tuple(route for host in hosts for route in host.routes)
     if not routes:
-        return (
-            CheckFinding(
-                ROUTES_CHECK,
-                "",
-                CheckLevel.FAIL,
-                "no route is configured",
-                "set ansible_host in the inventory",
-                code="route-missing",
-            ),
-        )
+        return (_report_missing_route(""),)
     cluster_wide = tuple(_find_shared_dependencies(routes))
     findings = (
         *(
-            CheckFinding(ROUTES_CHECK, "", CheckLevel.WARN, *dependency, code="shared-route-dependency")
-            for dependency in cluster_wide
+            CheckFinding(ROUTES_CHECK, "", CheckLevel.WARN, text, remedy, code="shared-route-dependency")
+            for text, remedy in cluster_wide
         ),
         *_check_per_host_dependencies(hosts, cluster_wide),
     )
@@ -135,13 +112,6 @@ def check_shared_dependencies(hosts: Sequence[Host]) -> tuple[CheckFinding, ...]
         *(findings or (CheckFinding(ROUTES_CHECK, "", CheckLevel.PASS, text),)),
         *check_routes_through_cluster(hosts),
     )
-
-
-def iter_route_hops(route: Route) -> Iterator[Route]:
-    """Yield the jump hosts, outermost first, and then the route itself."""
-    for jump in route.jumps:
-        yield from iter_route_hops(jump)
-    yield route
 
 
 def _check_per_host_dependencies(hosts: Sequence[Host], reported: Sequence[tuple[str, str]]) -> Iterator[CheckFinding]:
@@ -274,8 +244,7 @@ def check_separate_machine(
         return (
             CheckFinding(ORCHESTRATOR_CHECK, reading.host, CheckLevel.PASS, "stressor runs on a different machine"),
         )
-    role = "a bystander" if Role.BYSTANDER in roles else "a node of the cluster under test"
-    text = f"stressor shares a kernel with {role}"
+    text = f"stressor shares a kernel with {_describe_roles(roles)}"
     if disposable:
         text = f"{text}; allowed: disposable: true"
     return (
@@ -352,18 +321,18 @@ def check_jump_hosts(hosts: Sequence[Host]) -> tuple[CheckFinding, ...]:
 
 def report_jump_host_alias(jump_host: str, host: Host) -> CheckFinding:
     """WARN for a jump host that has the same boot ID as an inventory host with another address."""
-    text = f"the same machine as {host.name}, {_describe_role(host)}"
+    text = f"the same machine as {host.name}, {_describe_roles(host.roles)}"
     return CheckFinding(
         ORCHESTRATOR_CHECK, jump_host, CheckLevel.WARN, text, _BYPASS_REMEDY, code="jump-host-in-inventory"
     )
 
 
-def _describe_role(host: Host) -> str:
-    return "a bystander" if Role.BYSTANDER in host.roles else "a node of the cluster under test"
+def _describe_roles(roles: frozenset[Role]) -> str:
+    return "a bystander" if Role.BYSTANDER in roles else "a node of the cluster under test"
 
 
 def _report_jump_host(host: Host, names: Iterable[str]) -> CheckFinding:
-    text = f"jump host {host.name} is {_describe_role(host)}: the route to {', '.join(names)} goes through it"
+    text = f"jump host {host.name} is {_describe_roles(host.roles)}: the route to {', '.join(names)} goes through it"
     return CheckFinding(
         ORCHESTRATOR_CHECK, host.name, CheckLevel.WARN, text, _BYPASS_REMEDY, code="jump-host-in-inventory"
     )

@@ -10,7 +10,7 @@ while read -r _ at type opts _; do
     case $at in / | /run) echo "$at=$type ${opts%%,*}" ;; esac
 done </proc/self/mounts
 probe=/run/.stressor-preflight.$$
-said=$( { echo x >"$probe"; } 2>&1 </dev/null) && echo write=ok || echo "write=$said"
+error=$( { echo x >"$probe"; } 2>&1 </dev/null) && echo write=ok || echo "write=$error"
 rm -f -- "$probe"
 """
 _MEMORY_FILESYSTEMS = ("tmpfs", "ramfs")

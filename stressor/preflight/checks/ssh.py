@@ -1,4 +1,4 @@
-"""Check SSH access: login time, sshd limits and key validity.
+"""Check SSH access: login time and sshd limits.
 
 Without an armed guard, an abort needs a login by IP address and `sudo -n`. When resolvers are down, UseDNS,
 GSSAPIAuthentication and sudo's hostname lookup each add 5 to 60 s.
@@ -6,9 +6,17 @@ GSSAPIAuthentication and sudo's hostname lookup each add 5 to 60 s.
 
 import re
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import (
+    CheckFinding,
+    CheckLevel,
+    HostReading,
+    ScriptOutput,
+    build_script_argv,
+    make_unknown_finding,
+    parse_reading,
+)
 from stressor.common.framing import parse_unsigned_int
 from stressor.model import Host
 
@@ -78,7 +86,7 @@ def _find_login_problems(attempt: LoginAttempt) -> Iterator[CheckFinding]:
     if attempt.noise_bytes is None:
         yield _report_unknown(attempt, "what the login prints", "ssh HOST true | wc -c")
     elif attempt.noise_bytes > 0:
-        text = f"{attempt.route}: {attempt.noise_bytes} bytes before our output"
+        text = f"{attempt.route}: {attempt.noise_bytes} bytes printed before the command's output"
         remedy = "noisy .bashrc: print only if [ -t 1 ]"
         yield CheckFinding(LOGIN_CHECK, attempt.host, CheckLevel.WARN, text, remedy, code="login-prints-output")
     if _get_total_s(attempt) >= LOGIN_FAIL_S:
@@ -163,6 +171,18 @@ def build_command(host: Host) -> tuple[str, ...]:
     return build_script_argv(NAME, _SSHD_SCRIPT)
 
 
+def evaluate_output(output: ScriptOutput, demand: SshdDemand) -> tuple[CheckFinding, ...]:
+    """Evaluate the script's output. Missing output is only a warning, because the login check measures the effects."""
+    reading = parse_reading(NAME, output)
+    if isinstance(reading, str):
+        return (
+            make_unknown_finding(
+                NAME, output.host, CheckLevel.WARN, reading, "run sshd -T as root", code="sshd-config-unknown"
+            ),
+        )
+    return evaluate_reading(reading, demand)
+
+
 def evaluate_reading(reading: HostReading, demand: SshdDemand) -> tuple[CheckFinding, ...]:
     """Return a finding for each problematic setting, or PASS."""
     settings = {key.lower(): values[-1] for key, values in reading.facts.values.items()}
@@ -178,29 +198,12 @@ def evaluate_reading(reading: HostReading, demand: SshdDemand) -> tuple[CheckFin
                 code="sshd-config-unknown",
             ),
         )
-    findings = tuple(
-        CheckFinding(
-            NAME, reading.host, problem.level, problem.text, problem.remedy, problem.unknown, code=problem.code
-        )
-        for problem in _find_sshd_problems(settings, demand)
-    )
+    findings = tuple(replace(finding, host=reading.host) for finding in _find_sshd_problems(settings, demand))
     text = f"accepts {demand.handshakes} concurrent logins"
     return findings or (CheckFinding(NAME, reading.host, CheckLevel.PASS, text),)
 
 
-@dataclass(frozen=True, slots=True)
-class _SshdProblem:
-    level: CheckLevel
-    text: str
-    remedy: str
-    unknown: bool = False
-    code: str = "sshd-config-unknown"
-
-
-_SshdProblems = Iterator[_SshdProblem]
-
-
-def _find_sshd_problems(settings: Mapping[str, str], demand: SshdDemand) -> _SshdProblems:
+def _find_sshd_problems(settings: Mapping[str, str], demand: SshdDemand) -> Iterator[CheckFinding]:
     yield from _check_max_startups(settings.get("maxstartups", ""), demand.handshakes)
     yield from _check_per_source_startups(settings.get("persourcemaxstartups", "none"), demand.handshakes)
     yield from _check_max_sessions(settings.get("maxsessions", ""), demand.sessions)
@@ -210,34 +213,44 @@ def _find_sshd_problems(settings: Mapping[str, str], demand: SshdDemand) -> _Ssh
         # Only a warning: the login check measures the actual delay and fails if needed.
         slow = settings.get("stressor-lookup") == "slow"
         text = "a lookup currently takes more than 3 s" if slow else "logins hang if DNS is down"
-        yield _SshdProblem(CheckLevel.WARN, f"UseDNS yes: {text}", "set UseDNS no", code="sshd-use-dns")
+        yield CheckFinding(NAME, "", CheckLevel.WARN, f"UseDNS yes: {text}", "set UseDNS no", code="sshd-use-dns")
     if settings.get("gssapiauthentication") == "yes":
         text = "GSSAPIAuthentication yes: logins may hang if DNS is down"
-        yield _SshdProblem(CheckLevel.WARN, text, "set GSSAPIAuthentication no", code="sshd-gssapi")
+        yield CheckFinding(NAME, "", CheckLevel.WARN, text, "set GSSAPIAuthentication no", code="sshd-gssapi")
 
 
-def _check_max_startups(value: str, handshakes: int) -> _SshdProblems:
+def _check_max_startups(value: str, handshakes: int) -> Iterator[CheckFinding]:
     """Above `begin` sshd drops logins at random, and at `full` it drops all (sshd_config(5)).
 
     Measured: 10:30:100 accepted 13 to 15 of 16 logins and 37 to 51 of 64; 200 accepted all 64.
     """
     limits = _STARTUPS.fullmatch(value)
     if limits is None:
-        yield _SshdProblem(CheckLevel.WARN, "MaxStartups unknown", "sshd -T | grep -i maxstartups", unknown=True)
+        yield CheckFinding(
+            NAME,
+            "",
+            CheckLevel.WARN,
+            "MaxStartups unknown",
+            "sshd -T | grep -i maxstartups",
+            unknown=True,
+            code="sshd-config-unknown",
+        )
         return
     begin, full = int(limits[1]), int(limits[3])
     if handshakes > begin:
         level = CheckLevel.FAIL if handshakes > full else CheckLevel.WARN
         text = f"MaxStartups {value[:12]}: drops some of {handshakes} logins"
         remedy = f"set MaxStartups {handshakes * 2}:30:{max(handshakes * 4, 100)}"
-        yield _SshdProblem(level, text, remedy, code="sshd-max-startups")
+        yield CheckFinding(NAME, "", level, text, remedy, code="sshd-max-startups")
 
 
-def _check_per_source_startups(value: str, handshakes: int) -> _SshdProblems:
+def _check_per_source_startups(value: str, handshakes: int) -> Iterator[CheckFinding]:
     """sshd always drops concurrent logins from one address above this limit (OpenSSH 8.5 and later)."""
     if (limit := parse_unsigned_int(value)) is not None and limit < handshakes:
         text = f"PerSourceMaxStartups {value[:6]}: drops some of {handshakes} logins"
-        yield _SshdProblem(
+        yield CheckFinding(
+            NAME,
+            "",
             CheckLevel.FAIL,
             text,
             f"set PerSourceMaxStartups {handshakes * 2}, or none",
@@ -245,19 +258,31 @@ def _check_per_source_startups(value: str, handshakes: int) -> _SshdProblems:
         )
     elif parse_unsigned_int(value) is None and value != "none":
         remedy = "sshd -T | grep -i persourcemaxstartups"
-        yield _SshdProblem(CheckLevel.WARN, "PerSourceMaxStartups unknown", remedy, unknown=True)
+        yield CheckFinding(
+            NAME, "", CheckLevel.WARN, "PerSourceMaxStartups unknown", remedy, unknown=True, code="sshd-config-unknown"
+        )
 
 
-def _check_max_sessions(value: str, sessions: int) -> _SshdProblems:
+def _check_max_sessions(value: str, sessions: int) -> Iterator[CheckFinding]:
     """sshd refuses sessions beyond this limit on one connection."""
     if parse_unsigned_int(value) is None:
-        yield _SshdProblem(CheckLevel.WARN, "MaxSessions unknown", "sshd -T | grep -i maxsessions", unknown=True)
+        yield CheckFinding(
+            NAME,
+            "",
+            CheckLevel.WARN,
+            "MaxSessions unknown",
+            "sshd -T | grep -i maxsessions",
+            unknown=True,
+            code="sshd-config-unknown",
+        )
     elif int(value) < sessions:
         text = f"MaxSessions {value[:6]}: {sessions} are needed"
-        yield _SshdProblem(CheckLevel.FAIL, text, f"set MaxSessions {max(sessions, 10)}", code="sshd-max-sessions")
+        yield CheckFinding(
+            NAME, "", CheckLevel.FAIL, text, f"set MaxSessions {max(sessions, 10)}", code="sshd-max-sessions"
+        )
 
 
-def _check_penalties(settings: Mapping[str, str], handshakes: int) -> _SshdProblems:
+def _check_penalties(settings: Mapping[str, str], handshakes: int) -> Iterator[CheckFinding]:
     """One round of failed logins must not lock the operator out.
 
     OpenSSH 9.8 and later add a penalty per failed login, and refuse the source once the total reaches `min`.
@@ -269,15 +294,15 @@ def _check_penalties(settings: Mapping[str, str], handshakes: int) -> _SshdProbl
     cost_s = {key: float(amount) for key, amount in _PENALTY_S.findall(value)}
     if not {"authfail", "noauth", "min"} <= cost_s.keys():
         text, remedy = "PerSourcePenalties unknown", "set PerSourcePenaltyExemptList YOUR-IP"
-        yield _SshdProblem(CheckLevel.WARN, text, remedy, unknown=True)
+        yield CheckFinding(NAME, "", CheckLevel.WARN, text, remedy, unknown=True, code="sshd-config-unknown")
     elif handshakes * max(cost_s["authfail"], cost_s["noauth"]) >= cost_s["min"]:
         text = f"PerSourcePenalties: {handshakes} failed logins would lock out this machine"
-        yield _SshdProblem(
-            CheckLevel.WARN, text, "set PerSourcePenaltyExemptList YOUR-IP", code="sshd-per-source-penalties"
+        yield CheckFinding(
+            NAME, "", CheckLevel.WARN, text, "set PerSourcePenaltyExemptList YOUR-IP", code="sshd-per-source-penalties"
         )
 
 
-def _check_forwarding(settings: Mapping[str, str], *, is_jump: bool) -> _SshdProblems:
+def _check_forwarding(settings: Mapping[str, str], *, is_jump: bool) -> Iterator[CheckFinding]:
     """Scrapes and jumps need `local` or `yes`. DisableForwarding overrides both."""
     value = settings.get("allowtcpforwarding", "unknown")
     if settings.get("disableforwarding") == "yes":
@@ -288,11 +313,23 @@ def _check_forwarding(settings: Mapping[str, str], *, is_jump: bool) -> _SshdPro
     text = f"AllowTcpForwarding {value[:24]}: "
     if is_jump:
         remedy = "set AllowTcpForwarding local and DisableForwarding no"
-        yield _SshdProblem(
-            CheckLevel.FAIL, f"{text}cannot be used as a jump host", remedy, is_unknown, code="sshd-jump-forbidden"
+        yield CheckFinding(
+            NAME,
+            "",
+            CheckLevel.FAIL,
+            f"{text}cannot be used as a jump host",
+            remedy,
+            is_unknown,
+            code="sshd-jump-forbidden",
         )
     else:
         remedy = "install curl, wget or bash, or set AllowTcpForwarding local"
-        yield _SshdProblem(
-            CheckLevel.WARN, f"{text}cannot tunnel to metrics", remedy, is_unknown, code="sshd-forwarding-disabled"
+        yield CheckFinding(
+            NAME,
+            "",
+            CheckLevel.WARN,
+            f"{text}cannot tunnel to metrics",
+            remedy,
+            is_unknown,
+            code="sshd-forwarding-disabled",
         )

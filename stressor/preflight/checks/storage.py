@@ -5,10 +5,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.kube.model import StorageClassFacts
 from stressor.kube.taints import find_blocking_taints
 from stressor.model import Host, Inventory, Taint
-from stressor.storage.isolation import FAILED_QUERY_HINT, Isolation, check_bystanders_declared
-from stressor.storage.isolation import IsolationFinding as Pair
+from stressor.storage.isolation import FAILED_QUERY_HINT, Isolation, IsolationFinding, check_bystanders_declared
 
 STORAGE_CLASS_CHECK = "storage-class"
 NO_PROVISIONER = "kubernetes.io/no-provisioner"
@@ -17,19 +17,8 @@ NODE_LOCAL_PROVISIONERS = frozenset({"rancher.io/local-path", "openebs.io/local"
 _LIST_CLASSES_COMMAND = "kubectl get storageclasses"
 
 
-@dataclass(frozen=True, slots=True)
-class StorageClass:
-    """A StorageClass. `binding` is Immediate or WaitForFirstConsumer, `reclaim` is Delete or Retain; "" if unset."""
-
-    name: str
-    provisioner: str
-    binding: str
-    reclaim: str
-    default: bool
-
-
 def check_storage_classes(
-    requested: Sequence[str | None], classes: Sequence[StorageClass] | None, problem: str = ""
+    requested: Sequence[str | None], classes: Sequence[StorageClassFacts] | None, problem: str = ""
 ) -> tuple[CheckFinding, ...]:
     """Check the classes that phases request (None: the default class). `classes` is None if listing failed.
 
@@ -51,7 +40,7 @@ def check_storage_classes(
     return tuple(finding for name in dict.fromkeys(requested) for finding in _check_requested_class(name, classes))
 
 
-def _report_unused_classes(classes: Sequence[StorageClass] | None) -> CheckFinding:
+def _report_unused_classes(classes: Sequence[StorageClassFacts] | None) -> CheckFinding:
     if classes is None:
         return CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.SKIP, "no phase uses a StorageClass")
     if not classes:
@@ -62,7 +51,7 @@ def _report_unused_classes(classes: Sequence[StorageClass] | None) -> CheckFindi
     return CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.SKIP, f"no phase uses a StorageClass; available: {names}")
 
 
-def _check_requested_class(name: str | None, classes: Sequence[StorageClass]) -> tuple[CheckFinding, ...]:
+def _check_requested_class(name: str | None, classes: Sequence[StorageClassFacts]) -> tuple[CheckFinding, ...]:
     matches = [
         storage_class
         for storage_class in classes
@@ -91,7 +80,7 @@ def _check_requested_class(name: str | None, classes: Sequence[StorageClass]) ->
     return tuple(_find_class_problems(storage_class)) or (CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.PASS, text),)
 
 
-def _find_class_problems(storage_class: StorageClass) -> Iterator[CheckFinding]:
+def _find_class_problems(storage_class: StorageClassFacts) -> Iterator[CheckFinding]:
     if storage_class.provisioner == NO_PROVISIONER:
         text = f"{storage_class.name} has no provisioner: each pod needs an existing, unclaimed volume"
         remedy = f"kubectl get persistentvolumes | grep {storage_class.name}; or use a class with a provisioner"
@@ -132,7 +121,7 @@ _MAX_LISTED_HOSTS = 3
 
 
 def check_storage_isolation(
-    pairs: Sequence[Pair], inventory: Inventory, *, needed: bool, unknown_reason: str | None
+    pairs: Sequence[IsolationFinding], inventory: Inventory, *, needed: bool, unknown_reason: str | None
 ) -> tuple[CheckFinding, ...]:
     """Return one finding per cause: FAIL if the plan has storage load (`needed`), otherwise WARN.
 
@@ -155,7 +144,7 @@ def check_storage_isolation(
 
 
 def _report_by_cause(
-    pairs: Sequence[Pair], inventory: Inventory, level: CheckLevel, unknown_reason: str | None
+    pairs: Sequence[IsolationFinding], inventory: Inventory, level: CheckLevel, unknown_reason: str | None
 ) -> Iterator[CheckFinding]:
     for isolation, reason in dict.fromkeys((pair.isolation, pair.reason) for pair in pairs):
         group = [pair for pair in pairs if (pair.isolation, pair.reason) == (isolation, reason)]

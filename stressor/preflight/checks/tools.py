@@ -28,7 +28,7 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     reported = installed | set(reading.facts.get_all("lack"))
     unreported = [tool for tool in (*_REQUIRED, *_OPTIONAL, *_SCRAPERS) if tool not in reported]
     if unreported:
-        reason = f"{', '.join(unreported)[:40]}"
+        reason = ", ".join(unreported)[:40]
         return (
             make_unknown_finding(
                 NAME,

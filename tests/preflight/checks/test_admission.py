@@ -5,18 +5,20 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.checks import CheckFinding, CheckLevel
-from stressor.preflight.checks.admission import AdmissionDryRun, check_admission
+from stressor.kube.job import ENFORCE_LABEL
+from stressor.kube.model import DryRunResult
+from stressor.preflight.checks.admission import check_admission
 
-NAMESPACE = AdmissionDryRun("Namespace", "", "stressor-r1", True, security_level="restricted")
-JOB = AdmissionDryRun("Job", "stressor-r1", "stressor-r1-0-0a", True)
-SUBSTITUTE = AdmissionDryRun("Job", "default", "stressor-r1-0-0a", True, in_substitute_namespace=True)
+NAMESPACE = DryRunResult("Namespace", "", "stressor-r1", True, labels={ENFORCE_LABEL: "restricted"})
+JOB = DryRunResult("Job", "stressor-r1", "stressor-r1-0-0a", True)
+SUBSTITUTE = DryRunResult("Job", "default", "stressor-r1-0-0a", True)
 KYVERNO = (
     'POST /api/v1/namespaces: 400 admission webhook "validate.kyverno.svc-fail" denied the request:'
     " \n\nresource Namespace/stressor-r1 was blocked\n"
 )
 
 
-def check_dry_runs(*dry_runs: AdmissionDryRun, level: str = "restricted") -> tuple[CheckFinding, ...]:
+def check_dry_runs(*dry_runs: DryRunResult, level: str = "restricted") -> tuple[CheckFinding, ...]:
     first, *rest = check_admission(level, dry_runs)
     assert f"enforces pod security level {level}" in first.text
     return tuple(rest)
@@ -30,7 +32,7 @@ def test_accepted_objects_pass_and_report_the_security_level() -> None:
 
 
 def test_privileged_security_level_warns() -> None:
-    findings = check_admission("privileged", (replace(NAMESPACE, security_level="privileged"),))
+    findings = check_admission("privileged", (replace(NAMESPACE, labels={ENFORCE_LABEL: "privileged"}),))
     assert [finding.level for finding in findings] == [CheckLevel.WARN, CheckLevel.PASS]
     assert "storage_class" in findings[0].remedy
 
@@ -86,7 +88,7 @@ def test_duplicate_admission_warnings_are_reported_once() -> None:
     ],
 )
 def test_security_level_changed_by_admission_is_reported(requested: str, stored: str | None, level: CheckLevel) -> None:
-    (finding,) = check_dry_runs(replace(NAMESPACE, security_level=stored), level=requested)
+    (finding,) = check_dry_runs(replace(NAMESPACE, labels={ENFORCE_LABEL: stored} if stored else {}), level=requested)
     assert finding.level is level
 
 

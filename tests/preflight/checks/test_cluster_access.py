@@ -4,9 +4,9 @@ import pytest
 
 from stressor.cluster import checks
 from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.kube.model import RunNamespace
 from stressor.model import Host, Taint
 from stressor.preflight.checks import admission, routes, storage
-from stressor.preflight.checks.admission import LeftoverNamespace
 from stressor.preflight.checks.storage import ControlPlaneNode
 
 UID = "9d3c5c1e-5a4e-4f0e-9a35-0d4c5c1b7f10"
@@ -158,21 +158,22 @@ def test_no_leftover_namespaces_passes() -> None:
 
 
 def test_a_namespace_with_live_jobs_is_a_failure() -> None:
-    (finding,) = admission.check_leftover_runs([LeftoverNamespace("stressor-r1", "r1", 2)])
+    (finding,) = admission.check_leftover_runs([RunNamespace("stressor-r1", "r1", "Active", 2)])
     assert finding.level is CheckLevel.FAIL
     assert finding.text == "namespace stressor-r1 of run r1, 2 live Jobs"
     assert finding.remedy == "stressor cleanup --run r1"
 
 
 def test_a_namespace_without_live_jobs_is_a_warning() -> None:
-    (finding,) = admission.check_leftover_runs([LeftoverNamespace("stressor-r1", "r1", 0)])
+    (finding,) = admission.check_leftover_runs([RunNamespace("stressor-r1", "r1", "Active", 0)])
     assert (finding.level, finding.remedy) == (CheckLevel.WARN, "stressor cleanup --run r1")
 
 
 def test_terminating_namespace_reports_what_blocks_it() -> None:
-    leftover = LeftoverNamespace(
+    leftover = RunNamespace(
         "stressor-r1",
         "r1",
+        "Active",
         0,
         "2026-11-30T08:00:00Z",
         ("kubernetes",),
@@ -188,13 +189,13 @@ def test_terminating_namespace_reports_what_blocks_it() -> None:
 
 
 def test_a_terminating_namespace_with_live_jobs_is_a_failure() -> None:
-    (finding,) = admission.check_leftover_runs([LeftoverNamespace("n", "r1", 1, "2026-11-30T08:00:00Z")])
+    (finding,) = admission.check_leftover_runs([RunNamespace("n", "r1", "Active", 1, "2026-11-30T08:00:00Z")])
     assert finding.level is CheckLevel.FAIL
 
 
 @pytest.mark.parametrize("run", ["", "r1; reboot", "R1", "-x", "x" * 41])
 def test_invalid_run_label_is_not_put_into_a_command(run: str) -> None:
-    (finding,) = admission.check_leftover_runs([LeftoverNamespace("n", run, 0)])
+    (finding,) = admission.check_leftover_runs([RunNamespace("n", run, "Active", 0)])
     assert finding.remedy == "kubectl get namespace n --output yaml"
 
 

@@ -3,7 +3,8 @@
 import pytest
 
 from stressor.common.checks import CheckFinding, CheckLevel
-from stressor.preflight.checks.images import MAX_LISTED_IMAGES, LoadNodeImages, check_images
+from stressor.kube.model import NodeImages
+from stressor.preflight.checks.images import MAX_LISTED_IMAGES, check_images
 
 REMOTE = "registry.example/team/stressor-load:1"
 PAUSE = ("registry.k8s.io/pause:3.9", "registry.k8s.io/pause@sha256:70")
@@ -11,7 +12,7 @@ DIGEST = "sha256:0a1b"
 
 
 def check_node(image: str, *names: str, listed: int = 7, policy: str = "IfNotPresent") -> CheckFinding:
-    (finding,) = check_images(image, policy, [LoadNodeImages("w-1", "w-1", (*PAUSE, *names), listed)])
+    (finding,) = check_images(image, policy, {"w-1": NodeImages("w-1", (*PAUSE, *names), listed)})
     assert finding.host == "w-1"
     return finding
 
@@ -104,7 +105,7 @@ def test_image_in_a_full_list_passes() -> None:
 
 
 def test_each_node_gets_a_finding() -> None:
-    nodes = (LoadNodeImages("a", "a", (REMOTE,), 5), LoadNodeImages("b", "b", PAUSE, 5))
+    nodes = {"a": NodeImages("a", (REMOTE,), 5), "b": NodeImages("b", PAUSE, 5)}
     findings = check_images(REMOTE, "IfNotPresent", nodes)
     assert [(finding.host, finding.level) for finding in findings] == [("a", CheckLevel.PASS), ("b", CheckLevel.WARN)]
 
@@ -131,7 +132,7 @@ def test_i4_no_node_at_all_is_unknown() -> None:
     ],
 )
 def test_invalid_image_name_fails_once(image: str) -> None:
-    nodes = (LoadNodeImages("a", "a", PAUSE, 5), LoadNodeImages("b", "b", PAUSE, MAX_LISTED_IMAGES))
+    nodes = {"a": NodeImages("a", PAUSE, 5), "b": NodeImages("b", PAUSE, MAX_LISTED_IMAGES)}
     (finding,) = check_images(image, "IfNotPresent", nodes)
     assert (finding.level, finding.unknown, finding.host) == (CheckLevel.FAIL, False, "")
     assert repr(image) in finding.text

@@ -7,12 +7,10 @@ import pytest
 
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.kube.capacity import FreeResources
+from stressor.kube.model import LimitFacts, LimitRangeFacts, QuotaFacts
 from stressor.preflight.checks.capacity import (
-    LimitRange,
-    LimitRangeItem,
     NodeCapacity,
     PodDemand,
-    Quota,
     StepDemand,
     check_node_capacity,
     check_quotas,
@@ -34,19 +32,19 @@ PLAN = (StepDemand(0, ("a", "b", "c"), POD), StepDemand(1, ("a",), POD))
 WITH_CLAIMS = (StepDemand(0, ("a", "b"), CLAIM), StepDemand(1, ("a",), CLAIM))
 
 
-def cluster_quota(scopes: tuple[str, ...] = (), **values: tuple[float | None, float | None]) -> Quota:
+def cluster_quota(scopes: tuple[str, ...] = (), **values: tuple[float | None, float | None]) -> QuotaFacts:
     """Each value is (hard, used); `limits_cpu` means limits.cpu."""
     names = {name: name.replace("_", ".") for name in values}
     hard = {names[name]: pair[0] for name, pair in values.items()}
     used = {names[name]: pair[1] for name, pair in values.items()}
-    return Quota("", "team", hard, used, scopes)
+    return QuotaFacts("", "team", hard, used, scopes)
 
 
-def with_quota(*quotas: Quota, steps: tuple[StepDemand, ...] = PLAN) -> tuple[CheckFinding, ...]:
+def with_quota(*quotas: QuotaFacts, steps: tuple[StepDemand, ...] = PLAN) -> tuple[CheckFinding, ...]:
     return check_quotas(steps, quotas, (), run_namespace=RUN_NAMESPACE)
 
 
-def with_range(*ranges: LimitRange, steps: tuple[StepDemand, ...] = PLAN) -> tuple[CheckFinding, ...]:
+def with_range(*ranges: LimitRangeFacts, steps: tuple[StepDemand, ...] = PLAN) -> tuple[CheckFinding, ...]:
     return check_quotas(steps, (), ranges, run_namespace=RUN_NAMESPACE)
 
 
@@ -86,7 +84,7 @@ def test_exhausted_quota_for_unused_resource_passes() -> None:
 
 def test_pods_count_per_step_and_jobs_cumulatively() -> None:
     assert with_quota(cluster_quota(pods=(3.0, 0.0)))[0].level is CheckLevel.PASS
-    jobs = Quota("", "team", {"count/jobs.batch": 3.0}, {"count/jobs.batch": 0.0})
+    jobs = QuotaFacts("", "team", {"count/jobs.batch": 3.0}, {"count/jobs.batch": 0.0})
     (finding,) = with_quota(jobs)
     assert (finding.level, "needs 4, but only 3 of 3" in finding.text) == (CheckLevel.FAIL, True)
 
@@ -100,7 +98,7 @@ def test_pods_count_per_step_and_jobs_cumulatively() -> None:
     ],
 )
 def test_claims_count_cumulatively(name: str) -> None:
-    quota = Quota("", "team", {name: 2.0}, {name: 0.0})
+    quota = QuotaFacts("", "team", {name: 2.0}, {name: 0.0})
     (finding,) = with_quota(quota, steps=WITH_CLAIMS)
     assert (finding.level, "needs 3" in finding.text) == (CheckLevel.FAIL, True)
     assert with_quota(quota)[0].level is CheckLevel.PASS
@@ -108,10 +106,10 @@ def test_claims_count_cumulatively(name: str) -> None:
 
 def test_the_size_of_claims_counts_also_by_class() -> None:
     for name in ("requests.storage", "fast.storageclass.storage.k8s.io/requests.storage"):
-        quota = Quota("", "team", {name: 5.0 * GIB}, {name: 0.0})
+        quota = QuotaFacts("", "team", {name: 5.0 * GIB}, {name: 0.0})
         assert with_quota(quota, steps=WITH_CLAIMS)[0].level is CheckLevel.FAIL
     other = "slow.storageclass.storage.k8s.io/requests.storage"
-    quota = Quota("", "team", {other: 0.0}, {other: 0.0})
+    quota = QuotaFacts("", "team", {other: 0.0}, {other: 0.0})
     assert with_quota(quota, steps=WITH_CLAIMS)[0].level is CheckLevel.PASS
 
 
@@ -160,19 +158,19 @@ def test_identical_quota_in_three_namespaces_warns() -> None:
 
 
 def test_quotas_of_earlier_runs_are_ignored() -> None:
-    leftovers = (Quota(f"stressor-r{n}", "stressor", {"pods": 2.0}, {"pods": 0.0}) for n in (7, 8, 9))
+    leftovers = (QuotaFacts(f"stressor-r{n}", "stressor", {"pods": 2.0}, {"pods": 0.0}) for n in (7, 8, 9))
     (finding,) = with_quota(*leftovers)
     assert finding.level is CheckLevel.PASS
 
 
 def test_i4_unreadable_default_quota_is_unknown() -> None:
-    (finding,) = with_quota(*(Quota(f"shop-{n}", "all", {"pods": None}, {}) for n in range(3)))
+    (finding,) = with_quota(*(QuotaFacts(f"shop-{n}", "all", {"pods": None}, {}) for n in range(3)))
     assert (finding.level, finding.unknown) == (CheckLevel.WARN, True)
 
 
-def limit_range(rules: Rules, kind: str = "Container", namespace: str = RUN_NAMESPACE) -> LimitRange:
-    limit = LimitRangeItem(kind, rules.get("most", {}), rules.get("least", {}), rules.get("ratio", {}))
-    return LimitRange(namespace, "bounds", (limit,))
+def limit_range(rules: Rules, kind: str = "Container", namespace: str = RUN_NAMESPACE) -> LimitRangeFacts:
+    limit = LimitFacts(kind, rules.get("most", {}), rules.get("least", {}), rules.get("ratio", {}))
+    return LimitRangeFacts(namespace, "bounds", (limit,))
 
 
 @pytest.mark.parametrize("kind", ["Container", "Pod"])
@@ -276,7 +274,7 @@ def test_i4_unreadable_pod_capacity_is_unknown(free: FreeResources) -> None:
 def test_every_pod_of_a_step_counts_against_a_quota_and_its_job_once() -> None:
     hard = {"pods": 50.0, "count/pods": 50.0, "requests.cpu": 2.5, "count/jobs.batch": 1.0}
     used = dict.fromkeys(hard, 0.0)
-    assert with_quota(Quota("", "team", hard, used), steps=MANY)[0].level is CheckLevel.PASS
+    assert with_quota(QuotaFacts("", "team", hard, used), steps=MANY)[0].level is CheckLevel.PASS
     for name, limit in hard.items():
-        quota = Quota("", "team", {name: limit * 0.99}, {name: 0.0})
+        quota = QuotaFacts("", "team", {name: limit * 0.99}, {name: 0.0})
         assert with_quota(quota, steps=MANY)[0].level is CheckLevel.FAIL, name

@@ -4,7 +4,6 @@ import ast
 import sys
 import threading
 from collections.abc import Callable, Iterator
-from dataclasses import astuple
 from pathlib import Path
 from types import FrameType
 from typing import Any
@@ -14,11 +13,11 @@ import pytest
 import stressor.kube
 from stressor.common.checks import CheckLevel
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
-from stressor.kube.model import AccessQuery, Kube
+from stressor.kube.model import AccessQuery, AccessResult, Kube
 from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb, Step
 from stressor.preflight.checks import rbac
-from stressor.preflight.checks.rbac import Permission, PermissionResult, check_permissions, list_run_permissions
+from stressor.preflight.checks.rbac import check_permissions, list_run_permissions
 from stressor.workloads.api import client as api_client
 from tests.support.fake_kube import FakeKube, MemoryApi, derive_access_attributes
 
@@ -134,7 +133,7 @@ def collect_all_requests() -> list[KubeRequest]:
     return [item for item in requests if derive_access_attributes(item) != NEVER_REQUIRED]
 
 
-def is_granted(permission: Permission, query: AccessQuery) -> bool:
+def is_granted(permission: AccessQuery, query: AccessQuery) -> bool:
     """As in RBAC, an empty namespace or name grants all of them."""
     same = all(
         getattr(permission, part) == getattr(query, part) for part in ("verb", "resource", "group", "subresource")
@@ -163,7 +162,7 @@ def test_every_permission_is_used_by_a_request() -> None:
 
 
 @pytest.mark.parametrize("permission", ALL_PERMISSIONS, ids=str)
-def test_removing_any_permission_leaves_a_request_uncovered(permission: Permission) -> None:
+def test_removing_any_permission_leaves_a_request_uncovered(permission: AccessQuery) -> None:
     """No permission is redundant."""
     rest = [item for item in ALL_PERMISSIONS if item != permission]
     queries = [a for a in map(derive_access_attributes, collect_all_requests()) if a is not None]
@@ -226,18 +225,13 @@ def test_empty_namespace_requires_cluster_wide_permissions() -> None:
     permissions = list_run_permissions("", storage_class=False, cluster_quotas=False, ceph=False)
     names = {permission.namespace for permission in permissions}
     assert names == {"", "kube-system"}
-    assert Permission("delete", "namespaces") in permissions
+    assert AccessQuery("delete", "namespaces") in permissions
 
 
-def test_permission_fields_match_access_query_fields() -> None:
-    for permission in ALL_PERMISSIONS:
-        assert astuple(AccessQuery(*astuple(permission)[:-1])) == astuple(permission)[:-1]
-
-
-def make_results(*gaps: tuple[str, str], allowed: bool | None = False, reason: str = "") -> Iterator[PermissionResult]:
+def make_results(*gaps: tuple[str, str], allowed: bool | None = False, reason: str = "") -> Iterator[AccessResult]:
     for permission in ALL_PERMISSIONS:
         gap = (permission.verb, permission.resource) in gaps
-        yield PermissionResult(permission, allowed if gap else True, reason if gap else "")
+        yield AccessResult(permission, allowed if gap else True, reason if gap else "")
 
 
 def test_all_granted_passes() -> None:
@@ -247,8 +241,8 @@ def test_all_granted_passes() -> None:
 
 
 @pytest.mark.parametrize("permission", [n for n in ALL_PERMISSIONS if not n.is_optional], ids=str)
-def test_missing_permission_fails_and_is_named(permission: Permission) -> None:
-    (finding,) = check_permissions([PermissionResult(item, item != permission) for item in ALL_PERMISSIONS])
+def test_missing_permission_fails_and_is_named(permission: AccessQuery) -> None:
+    (finding,) = check_permissions([AccessResult(item, item != permission) for item in ALL_PERMISSIONS])
     assert finding.level is CheckLevel.FAIL
     assert f"{permission.verb} {permission.resource}" in finding.text
     assert f"--verb={permission.verb} --resource={permission.resource}" in finding.remedy
@@ -263,7 +257,7 @@ def test_remedy_is_a_kubectl_command() -> None:
 
 
 def test_a_subresource_is_written_as_kubectl_writes_it() -> None:
-    (finding,) = check_permissions([PermissionResult(n, not n.subresource) for n in ALL_PERMISSIONS])
+    (finding,) = check_permissions([AccessResult(n, not n.subresource) for n in ALL_PERMISSIONS])
     assert finding.text == "not allowed to get pods/log in namespace stressor-r1"
     assert "clusterrole stressor-pods-log --verb=get --resource=pods/log" in finding.remedy
 
@@ -300,10 +294,5 @@ def test_permission_denied_by_the_api_is_reported() -> None:
     """End to end: permission list, access reviews and findings."""
     api = MemoryApi()
     api.denied.add(("delete", "pods"))
-    queries = tuple(AccessQuery(*astuple(permission)[:-1]) for permission in ALL_PERMISSIONS)
-    results = FakeKube(api).review_access(queries, deadline_s=5.0)
-    pairs = zip(ALL_PERMISSIONS, results, strict=True)
-    (finding,) = check_permissions(
-        [PermissionResult(permission, access.allowed, access.reason) for permission, access in pairs]
-    )
+    (finding,) = check_permissions(FakeKube(api).review_access(ALL_PERMISSIONS, deadline_s=5.0))
     assert finding.text == "not allowed to delete pods in namespace stressor-r1"

@@ -40,7 +40,7 @@ def test_fast_silent_login_passes() -> None:
         ({"login_s": 5.2}, "login took 5.2 s", "UseDNS no and GSSAPIAuthentication no"),
         ({"login_s": 5.2, "command_s": 5.1, "sudo_s": 5.2}, "shell took 5.1 s", ".bashrc"),
         ({"sudo_s": 5.1}, "sudo -n took 5.0 s", "hostname to /etc/hosts"),
-        ({"noise_bytes": 12}, "12 bytes before our output", "noisy .bashrc"),
+        ({"noise_bytes": 12}, "12 bytes printed before", "noisy .bashrc"),
     ],
 )
 def test_slow_or_noisy_login_warns_with_its_cause(

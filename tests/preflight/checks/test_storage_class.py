@@ -5,9 +5,10 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.checks import CheckLevel
-from stressor.preflight.checks.storage import StorageClass, check_storage_classes
+from stressor.kube.model import StorageClassFacts
+from stressor.preflight.checks.storage import check_storage_classes
 
-FAST = StorageClass("fast", "csi.example", "WaitForFirstConsumer", "Delete", default=False)
+FAST = StorageClassFacts("fast", "csi.example", "WaitForFirstConsumer", "Delete", default=False)
 DEFAULT_CLASS = replace(FAST, name="usual", default=True)
 
 
@@ -58,7 +59,7 @@ def test_default_class_must_exist_and_be_unique() -> None:
         (replace(FAST, provisioner="rancher.io/local-path"), "the node's local disk", False),
     ],
 )
-def test_problematic_class_setting_warns(changed: StorageClass, text: str, unknown: bool) -> None:
+def test_problematic_class_setting_warns(changed: StorageClassFacts, text: str, unknown: bool) -> None:
     (finding,) = check_storage_classes(("fast",), (changed,))
     assert (finding.level, finding.unknown) == (CheckLevel.WARN, unknown)
     assert text in finding.text
