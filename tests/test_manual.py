@@ -139,7 +139,10 @@ def test_unexpected_error_shows_a_traceback_only_with_debug() -> None:
 def test_terminal_shows_a_notice_while_the_command_loads(tmp_path: Path, term: str, expect_notice: bool) -> None:
     line = shlex.join((sys.executable, "-X", "importtime", "-m", "stressor", "plan", "--help"))
     output = run_isolated("script", "-qec", line, "/dev/null", state=tmp_path, TERM=term, CI="").stdout
-    assert ("plan ..." in output[: output.index("stressor.common")], "\x1b[K" in output) == (expect_notice, expect_notice)
+    assert ("plan ..." in output[: output.index("stressor.common")], "\x1b[K" in output) == (
+        expect_notice,
+        expect_notice,
+    )
 
 
 def test_docs_lists_every_page_under_its_own_topic() -> None:

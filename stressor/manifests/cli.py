@@ -15,15 +15,13 @@ from stressor.errors import ConfigError
 from stressor.manifests import monitoring, rbac, scheduling
 from stressor.manifests.monitoring import render_dashboard
 from stressor.manifests.rbac import ExtraPermissions, Manifest, RbacProfile
-from stressor.manifests.scheduling import NightlyArgs, is_safe_unit_path
+from stressor.manifests.scheduling import NightlyArgs
 from stressor.plan.service import parse_max_duration
 from stressor.plan.suites import resolve_phase_file
 
 _DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
 """An RFC 1123 label, as Kubernetes requires for namespaces."""
-_USER = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
 _CALENDAR = re.compile(r"[A-Za-z0-9*:,./~_ +-]+")
-_INVALID_PATH_MESSAGE = "systemd would misread this path. Use only letters, digits and `_@+:,./-`"
 _nightly_args_argument = click.argument(
     "nightly_args", nargs=-1, metavar="[-- NIGHTLY_OPTIONS...]", help="Options to pass to `stressor nightly`."
 )
@@ -145,11 +143,7 @@ def print_service(phasefile: str, inventory: str, max_duration: str, user: str, 
     """
     suite = str(resolve_phase_file(phasefile))
     python, phases, hosts = map(os.path.abspath, (sys.executable, suite, inventory))
-    errors = [f"{path!a}: {_INVALID_PATH_MESSAGE}" for path in (python, phases, hosts) if not is_safe_unit_path(path)]
-    if _USER.fullmatch(user) is None:
-        errors.append(f"--user {user!a}: is not a valid user name")
-    if errors:
-        raise ConfigError(tuple(errors))
+    scheduling.validate_unit_values((python, phases, hosts), user)
     options = scheduling.SystemdServiceOptions(
         python, phases, hosts, max_duration, _parse_max_duration(max_duration), user, _parse_nightly_args(nightly_args)
     )
@@ -208,11 +202,11 @@ def _parse_nightly_args(args: tuple[str, ...]) -> NightlyArgs:
     if not args:
         return NightlyArgs()
     # Imported lazily: these modules load everything that a run needs.
-    from stressor.nightly.cli import nightly_command as night
+    from stressor.nightly.cli import nightly_command
     from stressor.run.cli import run
 
     try:
-        nightly_params = night.make_context("nightly", [os.devnull, *args]).params
+        nightly_params = nightly_command.make_context("nightly", [os.devnull, *args]).params
         run_params = run.make_context("run", list(nightly_params["run_args"])).params
         if run_params["max_duration"] or run_params["inventory"] or run_params["detach"]:
             raise ValueError("--max-duration, --inventory and --detach cannot be passed after `--`")

@@ -105,7 +105,6 @@ _GRID_COLUMNS = 24
 _DATASOURCE = {"type": "prometheus", "uid": "${datasource}"}
 _SUITE_MATCHERS = 'cluster=~"$cluster", suite=~"$suite"'
 _PHASE_MATCHERS = f'{_SUITE_MATCHERS}, phase=~"$phase"'
-_PANEL_AGGREGATION = "max by (cluster, suite)"
 _SUITE_LEGEND = "{{cluster}} {{suite}}"
 _EXIT_CODE_MAPPINGS: Mapping[int, tuple[str, str]] = {
     ExitCode.PASS: ("pass", "green"),
@@ -146,13 +145,16 @@ class GrafanaPanel:
     title: str
     kind: str
     query: str
-    legend: str
-    width: int
-    height: int = 8
+    legend: str = _SUITE_LEGEND
+    width: int = 6
     unit: str = "none"
     value_mappings: Mapping[int, tuple[str, str]] = field(default_factory=dict)
     color: str = _NEUTRAL_COLOR
     thresholds: Sequence[tuple[float, str]] = ()
+
+    @property
+    def height(self) -> int:
+        return 5 if self.kind == "stat" else 8
 
 
 def _select_with_suffix(prefix: str, suffixes: str, labels: str) -> str:
@@ -171,20 +173,14 @@ PANELS: Sequence[GrafanaPanel] = (
     GrafanaPanel(
         "Last exit code",
         "stat",
-        f"{_PANEL_AGGREGATION} (stressor_run_exit_code{{{_SUITE_MATCHERS}}})",
-        _SUITE_LEGEND,
-        width=6,
-        height=5,
+        f"{_MAX_BY_SUITE} (stressor_run_exit_code{{{_SUITE_MATCHERS}}})",
         value_mappings=_EXIT_CODE_MAPPINGS,
         color="red",
     ),
     GrafanaPanel(
         "Time since the last run",
         "stat",
-        f"time() - {_PANEL_AGGREGATION} (stressor_run_end_timestamp_seconds{{{_SUITE_MATCHERS}}})",
-        _SUITE_LEGEND,
-        width=6,
-        height=5,
+        f"time() - {_MAX_BY_SUITE} (stressor_run_end_timestamp_seconds{{{_SUITE_MATCHERS}}})",
         unit="s",
         color="green",
         thresholds=((MISSING_AFTER_H * 3600, "red"),),
@@ -194,16 +190,12 @@ PANELS: Sequence[GrafanaPanel] = (
         "stat",
         f"max by (cluster, suite, state) (stressor_run_figures{{{_SUITE_MATCHERS}}})",
         f"{_SUITE_LEGEND}: {{{{state}}}}",
-        width=6,
-        height=5,
     ),
     GrafanaPanel(
         "Metrics by regression status",
         "stat",
         f"sum by (standing) ({_REGRESSION_QUERY})",
         "{{standing}}",
-        width=6,
-        height=5,
     ),
     GrafanaPanel("Regressions", "table", f"{_REGRESSION_QUERY} == 1", "", width=12),
     GrafanaPanel("Phase verdicts", "table", f"stressor_phase_verdict{{{_PHASE_MATCHERS}}} == 1", "", width=12),
@@ -235,17 +227,12 @@ PANELS: Sequence[GrafanaPanel] = (
         "stat",
         f"stressor_run_stage{{{_SUITE_MATCHERS}}} == 1",
         f"{_SUITE_LEGEND}: {{{{stage}}}}",
-        width=6,
-        height=5,
     ),
     GrafanaPanel(
         "Time until the deadline",
         "stat",
-        f"({_PANEL_AGGREGATION} (stressor_run_deadline_timestamp_seconds{{{_SUITE_MATCHERS}}}) - time()) "
-        f"and {_PANEL_AGGREGATION} (stressor_run_running{{{_SUITE_MATCHERS}}}) == 1",
-        _SUITE_LEGEND,
-        width=6,
-        height=5,
+        f"({_MAX_BY_SUITE} (stressor_run_deadline_timestamp_seconds{{{_SUITE_MATCHERS}}}) - time()) "
+        f"and {_MAX_BY_SUITE} (stressor_run_running{{{_SUITE_MATCHERS}}}) == 1",
         unit="s",
         color="red",
         thresholds=((0, "green"),),
@@ -254,19 +241,13 @@ PANELS: Sequence[GrafanaPanel] = (
         "Guards armed",
         "stat",
         f"sum by (cluster, suite) (stressor_guard_armed{{{_SUITE_MATCHERS}}})",
-        _SUITE_LEGEND,
-        width=6,
-        height=5,
         color="red",
         thresholds=((1, _NEUTRAL_COLOR),),
     ),
     GrafanaPanel(
         "Warnings",
         "stat",
-        f"{_PANEL_AGGREGATION} (stressor_run_warnings_total{{{_SUITE_MATCHERS}}})",
-        _SUITE_LEGEND,
-        width=6,
-        height=5,
+        f"{_MAX_BY_SUITE} (stressor_run_warnings_total{{{_SUITE_MATCHERS}}})",
         color="green",
         thresholds=((1, "yellow"),),
     ),

@@ -2,11 +2,11 @@
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from stressor.controller.stop import ABORT_BUDGET_S, CLEANING_LIMIT_S, START_BY_S
-from stressor.errors import ExitCode
+from stressor.errors import ConfigError, ExitCode
 from stressor.manifests.rbac import Manifest
 
 # Time limits for schedulers. The load ends at its own deadlines, long before these.
@@ -172,12 +172,13 @@ _ENV: Mapping[str, str] = {
 
 
 _SAFE_PATH = re.compile(r"/[A-Za-z0-9_@+:,./-]*")
+_USER = re.compile(r"[A-Za-z_][A-Za-z0-9_-]*")
 _SAFE_ARGUMENT = re.compile(r"[A-Za-z0-9_@+:,./=-]+")
 
 
 @dataclass(frozen=True, slots=True)
 class SystemdServiceOptions:
-    """Options for the systemd service. Paths must pass `is_safe_unit_path`.
+    """Options for the systemd service. Paths and user must pass `validate_unit_values`.
 
     `python` is the interpreter that has stressor installed; its console script may be anywhere. `max_duration` is the
     literal for `stressor run`, and `max_duration_s` the same in seconds.
@@ -192,9 +193,14 @@ class SystemdServiceOptions:
     nightly_args: NightlyArgs
 
 
-def is_safe_unit_path(path: str) -> bool:
-    """Return whether `path` is absolute and needs no quoting anywhere in a unit file."""
-    return _SAFE_PATH.fullmatch(path) is not None
+def validate_unit_values(paths: Iterable[str], user: str) -> None:
+    """Raise ConfigError unless `user` and the absolute `paths` need no quoting anywhere in a unit file."""
+    problem = "systemd would misread this path. Use only letters, digits and `_@+:,./-`"
+    errors = [f"{path!a}: {problem}" for path in paths if not _SAFE_PATH.fullmatch(path)]
+    if not _USER.fullmatch(user):
+        errors.append(f"--user {user!a}: is not a valid user name")
+    if errors:
+        raise ConfigError(tuple(errors))
 
 
 def _quote_unit_argument(text: str) -> str:

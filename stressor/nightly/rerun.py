@@ -18,7 +18,7 @@ from stressor.history.model import StoredRun
 from stressor.history.service import load_run_from_journal
 from stressor.history.store import open_store
 from stressor.nightly.result import NightlyResult, RerunCheck
-from stressor.plan.phase_file import expand_includes
+from stressor.plan.includes import expand_includes
 from stressor.plan.plan_file import is_plan_file
 from stressor.regression.detect import classify_rerun, find_suspects, get_rerun_suite_name
 from stressor.regression.model import get_data_points

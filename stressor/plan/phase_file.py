@@ -4,7 +4,7 @@ This validates the file only; it does not decide whether a phase may run.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 from types import MappingProxyType
 
@@ -24,7 +24,6 @@ from stressor.config.schema import (
 )
 from stressor.config.yaml_loader import (
     FileError,
-    IncludeOrigin,
     TaggedValue,
     YamlDocument,
     YamlPath,
@@ -32,16 +31,13 @@ from stressor.config.yaml_loader import (
     raise_if_errors,
     read_yaml,
 )
-from stressor.controller import leader_transfer
-from stressor.controller.quorum import can_recover_unattended, list_etcd_hosts
-from stressor.controller.schedule import STEP_OVERHEAD_S
+from stressor.controller.quorum import can_recover_unattended
 from stressor.errors import ConfigError
 from stressor.model import (
     BlockDesign,
     Comparison,
     Gate,
     GuardRules,
-    Host,
     Inventory,
     ParamValue,
     Phase,
@@ -50,6 +46,7 @@ from stressor.model import (
     Suite,
     Toleration,
 )
+from stressor.plan.includes import expand_includes
 from stressor.plan.placement import (
     LOAD_ROLES,
     PLACEMENT_ROLES,
@@ -58,221 +55,10 @@ from stressor.plan.placement import (
     select_nodes,
     validate_toleration,
 )
-from stressor.plan.suites import resolve_phase_file
+from stressor.plan.turns import build_turns, validate_leader_nodes, validate_turn_limits
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.registry import WORKLOADS
-
-# Includes: `{from: cpu.yaml}` under `phases` expands to all phases of that file. Sibling keys replace the same key in
-# each of them. Baseline, guard and recover come from the including suite.
-
-INCLUDE_KEY, INCLUDE_FILTER_KEY = "from", "phases"
-"""Keys of an include: the file, and the names of the phases to include."""
-_PHASES_KEY = "phases"
-
-
-def expand_includes(document: YamlDocument) -> YamlDocument:
-    """Expand includes, keeping each value's source file and line. Raises ConfigError for invalid YAML."""
-    data = document.data
-    items = data.get(_PHASES_KEY) if isinstance(data, dict) else None
-    if not isinstance(data, dict) or not isinstance(items, list) or not any(map(_is_include, items)):
-        return document
-    expander = _IncludeExpander(document)
-    for location in document.lines:
-        if location[:1] != (_PHASES_KEY,) or len(location) == 1:
-            expander.lines[location] = document.lines[location]
-    for index, item in enumerate(items):
-        location = (_PHASES_KEY, index)
-        if not isinstance(item, dict):
-            expander.add_error(location, "a phase must be a mapping of names to values")
-        elif _is_include(item):
-            expander.include_phases(location, item)
-        else:
-            expander.add_phase(item, _get_lines_below(document, location), {})
-    if not expander.phases:
-        raise_if_errors(document.path, expander.errors)
-    return YamlDocument(
-        document.path,
-        {**data, _PHASES_KEY: expander.phases},
-        expander.lines,
-        (*document.errors, *expander.errors),
-        expander.origins,
-    )
-
-
-def _is_include(item: object) -> bool:
-    return isinstance(item, dict) and INCLUDE_KEY in item
-
-
-def _get_lines_below(document: YamlDocument, location: YamlPath) -> dict[YamlPath, int]:
-    """Return the line numbers at and below `location`, keyed by relative location."""
-    depth = len(location)
-    return {subpath[depth:]: line for subpath, line in document.lines.items() if subpath[:depth] == location}
-
-
-@dataclass(slots=True)
-class _IncludeExpander:
-    """Builds the expanded document phase by phase."""
-
-    document: YamlDocument
-    phases: list[object] = field(default_factory=list)
-    lines: dict[YamlPath, int] = field(default_factory=dict)
-    origins: dict[YamlPath, IncludeOrigin] = field(default_factory=dict)
-    errors: list[FileError] = field(default_factory=list)
-
-    def add_phase(
-        self, phase: object, lines: Mapping[YamlPath, int], origins: Mapping[YamlPath, IncludeOrigin]
-    ) -> None:
-        """Append a phase. Locations are relative to it."""
-        location = (_PHASES_KEY, len(self.phases))
-        self.phases.append(phase)
-        self.lines.update({(*location, *subpath): line for subpath, line in lines.items()})
-        self.origins.update({(*location, *subpath): origin for subpath, origin in origins.items()})
-
-    def include_phases(self, location: YamlPath, item: Mapping[str, object]) -> None:
-        """Append the phases that `item` includes, with its overrides applied."""
-        included = self._read_included_file((*location, INCLUDE_KEY), item[INCLUDE_KEY])
-        if included is None:
-            return
-        self.errors += [FileError(error.line, error.message, included.path) for error in included.errors]
-        overrides = {key: value for key, value in item.items() if key not in (INCLUDE_KEY, INCLUDE_FILTER_KEY)}
-        override_lines = {
-            subpath: n
-            for subpath, n in _get_lines_below(self.document, location).items()
-            if subpath[:1] and subpath[0] in overrides
-        }
-        origin = IncludeOrigin(
-            included.path, f"{self.document.path}:{self.document.find_line((*location, INCLUDE_KEY))}"
-        )
-        for source_location, phase in self._select_phases(location, item.get(INCLUDE_FILTER_KEY), included):
-            included_lines = {
-                subpath: n
-                for subpath, n in _get_lines_below(included, source_location).items()
-                if not subpath or subpath[0] not in overrides
-            }
-            self.add_phase(
-                {**phase, **overrides}, {**included_lines, **override_lines}, dict.fromkeys(included_lines, origin)
-            )
-
-    def _read_included_file(self, location: YamlPath, name: object) -> YamlDocument | None:
-        if not isinstance(name, str):
-            self.add_error(location, f"`{INCLUDE_KEY}` must be the name of a phase file")
-            return None
-        path = resolve_phase_file(name, Path(self.document.path).parent)
-        if not path.is_file():
-            hint = did_you_mean(name, (candidate.name for candidate in path.parent.glob("*.yaml")))
-            self.add_error(location, f"`{INCLUDE_KEY}`: file {path} not found{hint}")
-            return None
-        return read_yaml(path)
-
-    def _select_phases(
-        self, location: YamlPath, requested: object, included: YamlDocument
-    ) -> Iterator[tuple[YamlPath, dict[str, object]]]:
-        """Yield the requested phases of the included file, or all of them by default."""
-        phases = dict(self._iter_phases(included))
-        names = {str(phase.get("name")): subpath for subpath, phase in phases.items()}
-        if requested is None:
-            yield from phases.items()
-            return
-        for index, name in enumerate(requested if isinstance(requested, list) else [requested]):
-            if str(name) in names:
-                yield names[str(name)], phases[names[str(name)]]
-            else:
-                hint = did_you_mean(str(name), names)
-                self.add_error((*location, INCLUDE_FILTER_KEY, index), f"{included.path} has no phase `{name}`{hint}")
-
-    def _iter_phases(self, included: YamlDocument) -> Iterator[tuple[YamlPath, dict[str, object]]]:
-        """Yield the phases defined in the included file. Nested includes are errors."""
-        items = included.data.get(_PHASES_KEY) if isinstance(included.data, dict) else None
-        if not isinstance(items, list) or not items:
-            self.errors.append(FileError(1, "has no `phases` to include", included.path))
-            return
-        for index, phase in enumerate(items):
-            location = (_PHASES_KEY, index)
-            if isinstance(phase, dict) and not _is_include(phase):
-                yield location, phase
-            else:
-                text = "nested includes are not supported: an included file must define its phases directly"
-                self.errors.append(FileError(included.find_line(location), text, included.path))
-
-    def add_error(self, location: YamlPath, message: str) -> None:
-        self.errors.append(self.document.make_error(location, message))
-
-
-# Rules for `turns`, which compare nodes by giving each the load, or etcd leadership, in turn.
-
-MAX_TURN_BLOCKS = 12
-"""Twelve blocks give p = 0.0005; the sign-flip test gains nothing from more."""
-MAX_TURN_STEPS = 200
-"""Every step's Jobs and pods remain until the run ends, and all are listed once per second."""
-
-
-def build_turns(
-    kind: str, params: Mapping[str, ParamValue], nodes: int, blocks: int, seed: int, move_leader: bool = False
-) -> BlockDesign:
-    """Split the load across nodes. Raises ValueError if the kind or node count does not allow it.
-
-    Nothing is split with `move_leader` or without nodes (a role without an inventory).
-    """
-    dividers = {workload.kind: workload.divide_load for workload in WORKLOADS if workload.divide_load}
-    if kind not in dividers:
-        supported = ", ".join(f"`{name}`" for name in dividers)
-        raise ValueError(f"`turns`: load of kind `{kind}` cannot be split across nodes (supported: {supported})")
-    if move_leader or not nodes:
-        return BlockDesign(blocks, seed, {}, move_leader)
-    return BlockDesign(blocks, seed, dividers[kind](params, nodes))
-
-
-def validate_turn_limits(
-    blocks: int, nodes: int, deadline_s: float, cool_down_s: float, move_leader: bool = False
-) -> Iterator[str]:
-    """Yield errors for too many turns, or too few nodes to compare."""
-    if move_leader and nodes != 1:
-        yield f"`move_leader` needs exactly 1 node, but the phase has {nodes}"
-        return
-    if nodes < 2 and not move_leader:
-        yield f"`turns` compares nodes: it needs at least 2, but the phase has {nodes}"
-        return
-    if blocks > MAX_TURN_BLOCKS:
-        yield f"`turns` is {blocks} (limit {MAX_TURN_BLOCKS}): more blocks add no precision"
-    steps = 2 * blocks * (nodes + 1)
-    summary = f"`turns`: {blocks} blocks on {nodes} node{'s' if nodes > 1 else ''} are {steps} steps"
-    transfer_s = leader_transfer.MAX_TRANSFER_S if move_leader else 0.0
-    worst_s = steps * (STEP_OVERHEAD_S + transfer_s + deadline_s + cool_down_s)
-    if steps > MAX_TURN_STEPS:
-        yield f"{summary} (limit {MAX_TURN_STEPS}): choose fewer nodes or blocks"
-    elif worst_s > DEADLINE_LIMIT_S:
-        yield f"{summary}, which may take {worst_s / 3600:.0f}h (limit 24h): shorten `deadline`"
-
-
-def validate_leader_nodes(nodes: Iterable[str], hosts: Iterable[Host]) -> Iterator[str]:
-    """Yield errors for nodes to which etcd leadership cannot be moved."""
-    members = {host.name for host in list_etcd_hosts(hosts)}
-    for node in nodes:
-        if node not in members:
-            yield f"`move_leader`: {node} has no etcd member"
-        elif len(members) < 2:
-            yield f"`move_leader`: {node} has the only etcd member"
-
-
-def validate_phase_turns(phase: Phase, hosts: Iterable[Host]) -> Iterator[str]:
-    """Yield errors for `turns` that no valid phase file could produce with these hosts."""
-    configured = phase.turns
-    if configured is None:
-        return
-    if phase.steps != ({},):
-        yield "it has both `turns` and `steps`"
-    nodes, move = len(phase.nodes), configured.move_leader
-    yield from validate_turn_limits(configured.blocks, nodes, phase.deadline_s, phase.cool_down_s, move)
-    try:
-        expected = build_turns(phase.kind, phase.params, nodes, configured.blocks, configured.seed, move)
-    except ValueError as error:
-        yield str(error)
-        return
-    if move:
-        yield from validate_leader_nodes(phase.nodes, hosts)
-    if expected != configured:
-        yield "its nodes do not share the load equally"
 
 
 def load_suite(
@@ -386,6 +172,9 @@ class _SuiteValidator:
     signals: set[str]
     workloads: Mapping[str, Workload]
 
+    def _make_error(self, location: YamlPath, message: str) -> FileError:
+        return self.document.make_error(location, message)
+
     def find_errors(self) -> Iterator[FileError]:
         for location, value in self.document.find_tagged_values():
             yield self._make_error(location, f"a value tagged `{value.tag}` is not supported here")
@@ -404,9 +193,6 @@ class _SuiteValidator:
             yield from host_validator._validate_turns(location, phase)
             for gate_location, gate in self._iter_items(phase, (*location, "gates")):
                 yield from self._validate_gate(gate_location, gate)
-
-    def _make_error(self, location: YamlPath, message: str) -> FileError:
-        return self.document.make_error(location, message)
 
     def _validate_recover(self) -> Iterator[FileError]:
         data = self.document.data
@@ -497,7 +283,7 @@ class _SuiteValidator:
             elif hosts is not None and name not in hosts:
                 hint = did_you_mean(name, hosts)
                 yield self._make_error((*location, index), f"unknown node `{name}`{hint}")
-            elif hosts is not None and not _can_run_load(hosts[name]):
+            elif hosts is not None and hosts[name].roles.isdisjoint(LOAD_ROLES):
                 yield self._make_error(
                     (*location, index), f"cannot place load on `{name}`: not a control-plane or worker host"
                 )
@@ -625,10 +411,6 @@ class _SuiteValidator:
 
 def _filter_scalars(params: Mapping[str, object]) -> dict[str, ParamValue]:
     return {k: v for k, v in params.items() if isinstance(v, str | int | float | bool)}
-
-
-def _can_run_load(host: Host) -> bool:
-    return any(role in host.roles for role in LOAD_ROLES)
 
 
 def _parse_duration_or_none(value: object) -> float | None:

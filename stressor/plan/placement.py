@@ -1,4 +1,4 @@
-"""Tolerations: the API server's rules, plus a ban on those that are unsafe for load."""
+"""Select the nodes of a phase, and validate its tolerations: the API server's rules, plus a ban on unsafe ones."""
 
 import re
 from collections.abc import Iterator, Sequence

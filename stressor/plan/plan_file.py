@@ -8,7 +8,6 @@ addresses and key paths, but no private keys.
 import hashlib
 import json
 import math
-import os
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, is_dataclass
@@ -19,7 +18,7 @@ from pydantic import TypeAdapter, ValidationError
 
 from stressor import wire
 from stressor.common import parse_limits, userfile
-from stressor.common.fs import path_exists
+from stressor.common.fs import path_exists, write_atomically
 from stressor.config.schema import (
     DEADLINE_LIMIT_S,
     HEARTBEAT_MAX_S,
@@ -32,8 +31,8 @@ from stressor.controller.quorum import can_recover_unattended
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Phase, Role
 from stressor.plan.drift import PlanInputs
-from stressor.plan.phase_file import validate_phase_turns as turn_flaws
 from stressor.plan.placement import LOAD_ROLES, validate_toleration
+from stressor.plan.turns import validate_phase_turns
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
@@ -108,7 +107,7 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
     whole = {MARKER: _choose_schema(plan), **document, _DIGEST: _compute_digest(document)}
     text = json.dumps(whole, indent=1, allow_nan=False) + "\n"
     try:
-        _write_atomically(path, text.encode("ascii"), force)
+        write_atomically(path, text.encode("ascii"), overwrite=force)
     except FileExistsError as error:
         raise ConfigError((f"{path}: already exists: choose another path, or use --force",)) from error
     except OSError as error:
@@ -153,8 +152,8 @@ def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
             *_validate_durations(phase),
             *_validate_workload(phase),
             *_validate_nodes(phase, hosts),
-            *_validate_tolerations(phase),
-            *turn_flaws(phase, hosts.values()),
+            *(text for toleration in phase.tolerations for _, text in validate_toleration(toleration)),
+            *validate_phase_turns(phase, hosts.values()),
         )
         yield from (f"phase {phase.name}: {text}" for text in errors)
 
@@ -192,11 +191,6 @@ def _validate_nodes(phase: Phase, hosts: Mapping[str, Host]) -> Iterator[str]:
             yield f"cannot place load on `{node}`: not a control-plane or worker host"
 
 
-def _validate_tolerations(phase: Phase) -> Iterator[str]:
-    for toleration in phase.tolerations:
-        yield from (message for _, message in validate_toleration(toleration))
-
-
 def _compute_digest(document: Mapping[str, object]) -> str:
     canonical = json.dumps(document, sort_keys=True, separators=(",", ":"))
     return hashlib.sha256(canonical.encode("ascii")).hexdigest()
@@ -219,23 +213,6 @@ def _to_json_value(value: object) -> object:
     if isinstance(value, frozenset):
         return sorted((_to_json_value(item) for item in value), key=str)
     raise ValueError(f"{value!r} cannot be stored in a plan file")
-
-
-def _write_atomically(path: Path, data: bytes, force: bool) -> None:
-    temporary = path.with_name(f".{path.name}.{os.getpid()}")
-    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-    with open(os.open(temporary, flags, 0o600), "wb") as file:
-        try:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-            if force:
-                temporary.replace(path)
-            else:
-                # Unlike a rename, a link never replaces a file that another process just created.
-                os.link(temporary, path)
-        finally:
-            temporary.unlink(missing_ok=True)
 
 
 def _read_bytes(path: Path) -> bytes:

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 
 from stressor import wire
-from stressor.common.checks import CheckFinding, CheckLevel, select_problems
+from stressor.common.checks import CheckFinding, CheckLevel, render_finding, select_problems
 from stressor.common.text import RULE, escape_to_ascii, format_compact, format_item, format_row, render_json_document
 from stressor.common.units import format_number
 from stressor.controller.schedule import compute_step_deadlines_s
@@ -60,6 +60,7 @@ class PlanPreview:
     `source` is the file that was read, and `args` are the options needed to run the same plan. `errors` are offline
     reasons to refuse it. `findings` and `cluster` come from the API and are empty if it was not queried. `storage`
     means that the load writes to disk, so a run checks isolation first. `written_to` is the saved plan file.
+    `error_code` identifies the first of `errors`.
     """
 
     plan: Plan
@@ -72,6 +73,7 @@ class PlanPreview:
     cluster: PlannedCluster | None = None
     written_to: str | None = None
     notes: tuple[str, ...] = ()
+    error_code: str | None = None
 
     @property
     def is_refused(self) -> bool:
@@ -95,7 +97,9 @@ def render_plan_json(preview: PlanPreview) -> str:
     """Render one JSON object with a trailing newline."""
     plan = preview.plan
     ends_s = compute_step_deadlines_s(plan.baseline_s, plan.steps)
+    failures = (finding.code for finding in preview.findings if finding.level is CheckLevel.FAIL)
     facts = {
+        "code": preview.error_code or next(failures, None),
         "flaws": list(preview.errors),
         "notes": list(preview.notes),
         "storage_is_compared_by_run": preview.storage,
@@ -149,9 +153,10 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
         # A Job's name ends with a hash of the node's hostname label.
         yield from format_item("(Job names assume that node names match the inventory)")
     yield ""
+    steps = "step" if len(plan.steps) == 1 else "steps"
     yield from format_row(
         "END",
-        f"all load ({_format_step_count(len(plan.steps))}) ends at most {_format_duration(plan.deadline_s)} "
+        f"all load ({len(plan.steps)} {steps}) ends at most {_format_duration(plan.deadline_s)} "
         "after the start; guards and host timers enforce this even if everything else fails",
     )
     yield from format_row("STOP", "stressor abort   (from any terminal; does not need the API)")
@@ -167,18 +172,12 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
     yield from _render_verdict(preview)
 
 
-def _format_step_count(count: int) -> str:
-    return "1 step" if count == 1 else f"{count} steps"
-
-
 def _render_verdict(preview: PlanPreview) -> Iterator[str]:
     yield RULE
     for note in preview.notes:
         yield from format_row("NOTE", note)
     for finding in select_problems(preview.findings):
-        prefix = f"{finding.host}: " if finding.host else ""
-        yield from format_row(finding.level.upper(), f"{prefix}{finding.check}: {finding.text}")
-        yield from format_item(f"-> {finding.remedy}", 10)
+        yield from render_finding(finding)
     for error in preview.errors:
         yield from format_row("REFUSED", error)
     if preview.is_refused and not preview.errors:

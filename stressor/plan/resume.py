@@ -79,9 +79,7 @@ def _restrict_to_saved_steps(run: str, source: PlanSource, remaining: tuple[str,
     saved = tuple(name for name in remaining if any(s.phase == name for s in source.plan.steps))
     if saved == remaining:
         return restrict_to_phases(source, remaining)
-    text = (
-        f"{source.path} has no steps for {', '.join(phase_name for phase_name in remaining if phase_name not in saved)}"
-    )
+    text = f"{source.path} has no steps for {', '.join(name for name in remaining if name not in saved)}"
     if not saved:
         raise Refused(
             f"REFUSED: {text}. Nothing was started.\n  -> {build_resume_command(run, source)}",

@@ -100,6 +100,7 @@ def test_refused_plan_is_not_written(workspace: Workspace) -> None:
     done = workspace.run_plan("--out", str(workspace.plan), "--max-duration", "3m", "-o", "json")
     document = json.loads(done.stdout)
     assert (done.returncode, document["exit_code"], document["verdict"]) == (3, 3, "refused")
+    assert document["code"] == "max-duration-exceeded"
     (flaw,) = document["flaws"]
     assert "215 s after the start, --max-duration allows 180 s: 35 s over the limit" in flaw
     assert document["plan_file"] is None

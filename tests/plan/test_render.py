@@ -76,6 +76,7 @@ REFUSED_PREVIEW = PlanPreview(
         CheckFinding("placement", "cp1", CheckLevel.PASS, "takes it"),
     ),
     notes=("p.yaml has changed",),
+    error_code="max-duration-exceeded",
 )
 
 

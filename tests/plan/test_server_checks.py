@@ -5,7 +5,8 @@ from dataclasses import replace
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.model import Host, Inventory, Phase, Plan, Role, Route, Suite
 from stressor.plan.drift import detect_cluster_drift
-from stressor.plan.service import check_plan_on_server, fetch_cluster_state, make_plan
+from stressor.plan.preview import check_plan_on_server
+from stressor.plan.service import fetch_cluster_state, make_plan
 from stressor.preflight.checks.capacity import build_dry_run_manifests, list_step_demands
 from tests.support.fake_kube import ApiFault, FakeKube
 

@@ -11,8 +11,8 @@ from stressor.controller.effects import Finish
 from stressor.errors import ConfigError, Refused
 from stressor.model import DeferredPhase, Plan, Verdict
 from stressor.plan import render as plan_render
-from stressor.plan.cli import _build_plan_file
 from stressor.plan.plan_file import write_plan
+from stressor.plan.preview import build_plan_file
 from stressor.plan.resume import build_resume_command, resume_from_report
 from stressor.plan.service import (
     PlanOptions,
@@ -83,7 +83,7 @@ def render_plan(source: PlanSource) -> str:
 
 
 def save_and_reload(source: PlanSource, folder: Path) -> PlanSource:
-    write_plan(folder / "plan", _build_plan_file(source, None), force=True)
+    write_plan(folder / "plan", build_plan_file(source, None), force=True)
     return load_plan_source(folder / "plan", PlanOptions(), {})
 
 

@@ -7,7 +7,8 @@ import pytest
 from stressor.common.checks import CheckLevel
 from stressor.model import Host, Inventory, Role, Route, Taint
 from stressor.plan.phase_file import load_suite
-from stressor.plan.service import check_plan_on_server, fetch_cluster_state, make_plan
+from stressor.plan.preview import check_plan_on_server
+from stressor.plan.service import fetch_cluster_state, make_plan
 from stressor.preflight.checks.capacity import build_dry_run_manifests
 from stressor.preflight.cluster_collector import ClusterChecker
 from tests.support.fake_kube import FakeKube

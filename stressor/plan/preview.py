@@ -1,0 +1,169 @@
+"""Check a plan for `stressor plan`, offline and optionally against the API, and save it."""
+
+import os
+import time
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from pathlib import Path
+
+from stressor.cluster import checks
+from stressor.cluster.checks import ClusterNode, check_nodes
+from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.controller import schedule
+from stressor.controller.etcd_coverage import list_coverage_gaps
+from stressor.errors import ConfigError, KubeError
+from stressor.kube import scheduling
+from stressor.kube.model import Kube, NodeFacts
+from stressor.kube.scheduling import SCHEDULING_CHECK
+from stressor.model import Host, Inventory, Plan, Step
+from stressor.plan.drift import (
+    PlannedCluster,
+    detect_cluster_drift,
+)
+from stressor.plan.plan_file import PlanFile, write_plan
+from stressor.plan.render import PlanPreview
+from stressor.plan.service import (
+    API_DEADLINE_S,
+    PlanOptions,
+    PlanSource,
+    fetch_cluster_state,
+    has_soak_phase,
+    list_pod_placements,
+    list_storage_kinds,
+)
+from stressor.state.known_clusters import read_uid_unless_pinned
+from stressor.state.lifeline import get_state_dir
+from stressor.state.protection import describe_protection
+from stressor.storage import isolation
+from stressor.workloads.registry import WORKLOADS, get_workload
+
+CLUSTER_CHECK = "cluster"
+
+
+def preview_plan(
+    source: PlanSource, options: PlanOptions, *, use_api: bool, out: Path | None, force: bool
+) -> PlanPreview:
+    """Check the plan and, unless a run would be refused, save it to `out`. Raises ConfigError."""
+    findings, cluster = _check_against_server(source) if use_api else ((), source.planned_cluster)
+    errors = _find_errors(source, cluster)
+    preview = PlanPreview(
+        plan=source.plan,
+        inventory=source.inventory,
+        source=source.path,
+        errors=tuple(errors),
+        storage=isolation.touches_storage(source.suite, list_storage_kinds()),
+        args=options.to_args(),
+        findings=findings,
+        cluster=cluster,
+        notes=source.notes,
+        error_code=next(iter(errors.values()), None),
+    )
+    if out is None or preview.is_refused:
+        return preview
+    write_plan(out, build_plan_file(source, cluster), force=force)
+    return replace(preview, written_to=str(out))
+
+
+def _find_errors(source: PlanSource, cluster: PlannedCluster | None) -> dict[str, str]:
+    """Map the message of each reason to refuse a run to its code."""
+    plan, suite, inventory = source.plan, source.suite, source.inventory
+    needs_bystanders = isolation.touches_storage(suite, list_storage_kinds()) or has_soak_phase(suite)
+    errors_by_code: dict[str, Iterable[object]] = {
+        "cluster-protected": describe_protection(inventory.cluster, inventory.hosts),
+        "plan-invalid": schedule.validate_plan(plan),
+        "guard-coverage-incomplete": list_coverage_gaps(inventory),
+        "workload-requirement-not-met": (error for w in WORKLOADS for error in w.validate_plan(plan, inventory)),
+        "max-duration-exceeded": source.duration_errors,
+        "bystanders-not-configured": isolation.check_bystanders_declared(inventory) if needs_bystanders else (),
+        "plan-out-of-date": () if cluster is None else detect_cluster_drift(source.planned_cluster, cluster),
+    }
+    return {str(error): code for code, errors in errors_by_code.items() for error in errors}
+
+
+def build_plan_file(source: PlanSource, cluster: PlannedCluster | None) -> PlanFile:
+    return PlanFile(
+        written_unix_s=time.time(),
+        phasefile=source.phasefile,
+        inventory_path=source.inventory_path,
+        phases=source.phases,
+        max_duration_s=source.max_duration_s,
+        inputs=replace(source.inputs, cluster=cluster),
+        levels_from=source.levels_from,
+    )
+
+
+def _check_against_server(source: PlanSource) -> tuple[tuple[CheckFinding, ...], PlannedCluster | None]:
+    """Check the plan against the API. An unreachable API gives a single FAIL."""
+    # Imported here because urllib3 opens a socket on import, and an offline plan must open none.
+    from stressor.cluster.connect import open_cluster
+
+    try:
+        kube = open_cluster(source.inventory)
+        cluster = fetch_cluster_state(kube)
+    except (ConfigError, KubeError) as error:
+        remedy = "check stressor_kubeconfig, the context and the server"
+        return (
+            make_unknown_finding(CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), remedy, code="api-unreachable"),
+        ), None
+    known_uid = read_uid_unless_pinned(get_state_dir(os.environ), source.inventory)
+    return check_plan_on_server(source.plan, source.inventory, kube, known_uid), cluster
+
+
+def check_plan_on_server(
+    plan: Plan, inventory: Inventory, kube: Kube, known_uid: str | None = None
+) -> tuple[CheckFinding, ...]:
+    """Check `plan` against the API. A failed request gives an unknown FAIL."""
+    return (*_check_cluster_uid(inventory, kube, known_uid), *_check_nodes(plan, inventory, kube))
+
+
+def _check_cluster_uid(inventory: Inventory, kube: Kube, known_uid: str | None) -> Iterator[CheckFinding]:
+    """Check by UID that this is the inventory's cluster."""
+    try:
+        uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
+    except KubeError as error:
+        yield make_unknown_finding(
+            CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), checks.PIN_REMEDY, code="cluster-uid-unknown"
+        )
+        return
+    yield replace(checks.check_cluster_uid(uid, inventory.cluster_uid, remembered=known_uid)[0], check=CLUSTER_CHECK)
+
+
+def _check_nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[CheckFinding]:
+    try:
+        nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
+    except KubeError as error:
+        yield make_unknown_finding(
+            SCHEDULING_CHECK, "", CheckLevel.FAIL, str(error), "kubectl get nodes", code="nodes-unknown"
+        )
+        return
+    members = (ClusterNode(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
+    yield from check_nodes(inventory, tuple(members))
+    for host, node, steps in list_pod_placements(plan, inventory, nodes):
+        yield from _check_placement(host, node, steps)
+
+
+def _check_placement(host: Host, node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[CheckFinding]:
+    """Check that the load can be scheduled on the node and that the node is large enough."""
+    scheduling_findings = scheduling.check_step_scheduling(host, node, steps)
+    yield from scheduling_findings
+    size_warnings = tuple(_check_node_size(node, steps))
+    for text in size_warnings:
+        remedy = "lower the phase's params, or expect the load to be throttled"
+        yield CheckFinding(SCHEDULING_CHECK, host.name, CheckLevel.WARN, text, remedy, code="node-smaller-than-load")
+    if not scheduling_findings and not size_warnings:
+        yield CheckFinding(SCHEDULING_CHECK, host.name, CheckLevel.PASS, f"node {node.name} can run the load")
+
+
+def _check_node_size(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[str]:
+    """Yield warnings for limits above the node's size. An unknown size is fine, because requests are small."""
+    for step in steps:
+        needs = get_workload(step.kind).get_requirements(step.params)
+        if node.cpu_cores is not None and needs.cpu_limit_cores > node.cpu_cores:
+            yield (
+                f"step {step.index} may use {needs.cpu_limit_cores:g} CPU, but node {node.name} has {node.cpu_cores:g}"
+            )
+        if node.memory_bytes is not None and needs.memory_limit_bytes > node.memory_bytes:
+            yield (
+                f"step {step.index} may use {needs.memory_limit_bytes} bytes of memory, but node "
+                f"{node.name} has {node.memory_bytes}"
+            )
