@@ -15,7 +15,12 @@ import stressor
 from stressor.common.options import output_option
 from stressor.errors import LockHeld, RefusalError, Refused
 
-CODED_CONSTRUCTORS = ("CheckFinding", "make_unknown_finding", "RecoveryRefusal", "Refused", "LockHeld")
+CODED_CONSTRUCTORS = ("CheckFinding", "make_unknown_finding", "RecoveryRefusal", "Refused", "LockHeld", "Check")
+CODED_CALL = re.compile(
+    r"\b(CheckFinding|make_unknown_finding|RecoveryRefusal|Refused|LockHeld)$"
+    r"|^(_[A-Z_]+|Check\(.*\))\.(warn|fail|report)(_unknown)?$"
+)
+"""A constructor, or a method of a `Check` that builds a WARN or FAIL."""
 LEVELS_WITHOUT_CODE = ("CheckLevel.PASS", "CheckLevel.SKIP")
 CODE_FORMAT = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
 
@@ -23,7 +28,7 @@ CODE_FORMAT = re.compile(r"[a-z0-9]+(-[a-z0-9]+)*")
 def find_calls_without_code(source: str) -> Iterator[int]:
     """Yield the line of each constructor call that has no `code=` argument, or a literal that is not kebab-case."""
     for call in ast.walk(ast.parse(source)):
-        if not isinstance(call, ast.Call) or ast.unparse(call.func).rpartition(".")[2] not in CODED_CONSTRUCTORS:
+        if not isinstance(call, ast.Call) or not CODED_CALL.search(ast.unparse(call.func)):
             continue
         if any(ast.unparse(argument) in LEVELS_WITHOUT_CODE for argument in call.args):
             continue
@@ -45,6 +50,8 @@ def test_every_refusal_and_problem_finding_in_the_source_has_a_code() -> None:
         ("CheckFinding(NAME, host, CheckLevel.FAIL, text, remedy)", True),
         ("checks.CheckFinding(NAME, host, level, text, remedy)", True),
         ("CheckFinding(NAME, host, CheckLevel.WARN, text, remedy, code='')", True),
+        ("_CHECK.warn_unknown(reason, remedy, code='')", True),
+        ("Check(NAME).fail(text, remedy)", True),
         ("Refused(text, code='Not ready')", True),
         ("CheckFinding(NAME, host, CheckLevel.PASS, text)", False),
         ("LockHeld(text, code='host-locked')", False),

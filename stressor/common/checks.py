@@ -55,6 +55,39 @@ class CheckFinding:
 
 
 @dataclass(frozen=True, slots=True)
+class Check:
+    """Builds the findings of the check `name`. Without a `host`, a finding is about the whole cluster."""
+
+    name: str
+
+    def ok(self, text: str, host: str = "") -> CheckFinding:
+        return CheckFinding(self.name, host, CheckLevel.PASS, text)
+
+    def skip(self, text: str, host: str = "") -> CheckFinding:
+        return CheckFinding(self.name, host, CheckLevel.SKIP, text)
+
+    def warn(self, text: str, remedy: str, host: str = "", *, code: str) -> CheckFinding:
+        return self.report(CheckLevel.WARN, text, remedy, host, code=code)
+
+    def fail(self, text: str, remedy: str, host: str = "", *, code: str) -> CheckFinding:
+        return self.report(CheckLevel.FAIL, text, remedy, host, code=code)
+
+    def warn_unknown(self, reason: str, remedy: str, host: str = "", *, code: str) -> CheckFinding:
+        return self.report_unknown(CheckLevel.WARN, reason, remedy, host, code=code)
+
+    def fail_unknown(self, reason: str, remedy: str, host: str = "", *, code: str) -> CheckFinding:
+        return self.report_unknown(CheckLevel.FAIL, reason, remedy, host, code=code)
+
+    def report_unknown(self, level: CheckLevel, reason: str, remedy: str, host: str = "", *, code: str) -> CheckFinding:
+        return make_unknown_finding(self.name, host, level, reason, remedy, code=code)
+
+    def report(
+        self, level: CheckLevel, text: str, remedy: str, host: str = "", *, code: str, unknown: bool = False
+    ) -> CheckFinding:
+        return CheckFinding(self.name, host, level, text, remedy, unknown, code=code)
+
+
+@dataclass(frozen=True, slots=True)
 class ScriptOutput:
     """A host's output for one check script. If `text` is None, `problem` gives the reason.
 

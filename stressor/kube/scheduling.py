@@ -6,12 +6,13 @@ Preflight, `run` and `plan --dry-run=server` all use this check.
 import json
 from collections.abc import Iterator, Sequence
 
-from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.common.checks import Check, CheckFinding
 from stressor.kube import taints
 from stressor.kube.model import NodeFacts
 from stressor.model import Host, Role, Step, Taint
 
 SCHEDULING_CHECK = "placement"
+_SCHEDULING = Check(SCHEDULING_CHECK)
 
 
 def check_step_scheduling(host: Host, node: NodeFacts, steps: Sequence[Step]) -> tuple[CheckFinding, ...]:
@@ -26,20 +27,14 @@ def check_step_scheduling(host: Host, node: NodeFacts, steps: Sequence[Step]) ->
         for blocking, phases in phases_by_taints.items()
         for problem in _describe_problems(host, node, blocking, f"phase {', '.join(phases)}")
     )
-    return tuple(
-        CheckFinding(SCHEDULING_CHECK, host.name, CheckLevel.FAIL, text, remedy, code=code)
-        for text, remedy, code in dict.fromkeys(problems)
-    )
+    return tuple(_SCHEDULING.fail(text, remedy, host.name, code=code) for text, remedy, code in dict.fromkeys(problems))
 
 
 def check_worker_scheduling(host: Host, node: NodeFacts) -> tuple[CheckFinding, ...]:
     """Without a phase file: a WARN for everything that would keep a `role: worker` phase off."""
     blocking = taints.find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
     problems = _describe_problems(host, node, blocking, "a phase with `role: worker`")
-    return tuple(
-        CheckFinding(SCHEDULING_CHECK, host.name, CheckLevel.WARN, text, remedy, code=code)
-        for text, remedy, code in problems
-    )
+    return tuple(_SCHEDULING.warn(text, remedy, host.name, code=code) for text, remedy, code in problems)
 
 
 def _describe_problems(

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from stressor.cluster import checks
 from stressor.cluster.checks import ClusterNode, check_nodes
-from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding
 from stressor.controller import schedule
 from stressor.controller.etcd_coverage import list_coverage_gaps
 from stressor.errors import ConfigError, KubeError
@@ -38,6 +38,7 @@ from stressor.storage import isolation
 from stressor.workloads.registry import WORKLOADS, get_workload
 
 CLUSTER_CHECK = "cluster"
+_CLUSTER = Check(CLUSTER_CHECK)
 
 
 def preview_plan(
@@ -102,9 +103,7 @@ def _check_against_server(source: PlanSource) -> tuple[tuple[CheckFinding, ...],
         cluster = fetch_cluster_state(kube)
     except (ConfigError, KubeError) as error:
         remedy = "check stressor_kubeconfig, the context and the server"
-        return (
-            make_unknown_finding(CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), remedy, code="api-unreachable"),
-        ), None
+        return (_CLUSTER.fail_unknown(str(error), remedy, code="api-unreachable"),), None
     known_uid = read_uid_unless_pinned(get_state_dir(os.environ), source.inventory)
     return check_plan_on_server(source.plan, source.inventory, kube, known_uid), cluster
 
@@ -121,9 +120,7 @@ def _check_cluster_uid(inventory: Inventory, kube: Kube, known_uid: str | None) 
     try:
         uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
     except KubeError as error:
-        yield make_unknown_finding(
-            CLUSTER_CHECK, "", CheckLevel.FAIL, str(error), checks.PIN_REMEDY, code="cluster-uid-unknown"
-        )
+        yield _CLUSTER.fail_unknown(str(error), checks.PIN_REMEDY, code="cluster-uid-unknown")
         return
     yield replace(checks.check_cluster_uid(uid, inventory.cluster_uid, remembered=known_uid)[0], check=CLUSTER_CHECK)
 
@@ -132,9 +129,7 @@ def _check_nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[Check
     try:
         nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
     except KubeError as error:
-        yield make_unknown_finding(
-            SCHEDULING_CHECK, "", CheckLevel.FAIL, str(error), "kubectl get nodes", code="nodes-unknown"
-        )
+        yield Check(SCHEDULING_CHECK).fail_unknown(str(error), "kubectl get nodes", code="nodes-unknown")
         return
     members = (ClusterNode(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
     yield from check_nodes(inventory, tuple(members))
@@ -149,9 +144,9 @@ def _check_placement(host: Host, node: NodeFacts, steps: tuple[Step, ...]) -> It
     size_warnings = tuple(_check_node_size(node, steps))
     for text in size_warnings:
         remedy = "lower the phase's params, or expect the load to be throttled"
-        yield CheckFinding(SCHEDULING_CHECK, host.name, CheckLevel.WARN, text, remedy, code="node-smaller-than-load")
+        yield Check(SCHEDULING_CHECK).warn(text, remedy, host.name, code="node-smaller-than-load")
     if not scheduling_findings and not size_warnings:
-        yield CheckFinding(SCHEDULING_CHECK, host.name, CheckLevel.PASS, f"node {node.name} can run the load")
+        yield Check(SCHEDULING_CHECK).ok(f"node {node.name} can run the load", host.name)
 
 
 def _check_node_size(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[str]:

@@ -12,7 +12,7 @@ from http import HTTPStatus
 from stressor.cluster import checks as cluster_checks
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.connect import load_inventory_credentials, open_cluster
-from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError
@@ -74,13 +74,8 @@ class ClusterChecker:
             kube = connect_cluster(login)
         except (ConfigError, KubeError) as error:
             return (
-                make_unknown_finding(
-                    cluster_checks.PIN_CHECK,
-                    "",
-                    CheckLevel.FAIL,
-                    str(error),
-                    _KUBECONFIG_REMEDY,
-                    code="kubeconfig-unusable",
+                Check(cluster_checks.PIN_CHECK).fail_unknown(
+                    str(error), _KUBECONFIG_REMEDY, code="kubeconfig-unusable"
                 ),
             )
         access_path = routes.check_api_access_path(server) if self.is_selected(routes.ACCESS_PATH_CHECK) else ()
@@ -99,7 +94,7 @@ class ClusterChecker:
 
     def _report_skipped(self) -> tuple[CheckFinding, ...]:
         text = f"the other API checks were skipped: see {cluster_checks.PIN_CHECK}"
-        return (CheckFinding("api", "", CheckLevel.SKIP, text),)
+        return (Check("api").skip(text),)
 
     def _run_remaining_checks(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Run the remaining checks concurrently."""
@@ -137,10 +132,8 @@ class ClusterChecker:
             placements = list_pod_placements(self.plan, self.inventory, nodes)
             results = [scheduling.check_step_scheduling(*placement) for placement in placements]
         if not results:
-            return (CheckFinding(scheduling.SCHEDULING_CHECK, "", CheckLevel.SKIP, "no node would run load pods"),)
-        passed = CheckFinding(
-            scheduling.SCHEDULING_CHECK, "", CheckLevel.PASS, "no taint or cordon blocks the load pods"
-        )
+            return (Check(scheduling.SCHEDULING_CHECK).skip("no node would run load pods"),)
+        passed = Check(scheduling.SCHEDULING_CHECK).ok("no taint or cordon blocks the load pods")
         return tuple(finding for findings in results for finding in findings) or (passed,)
 
     def _check_rbac(self, kube: Kube) -> tuple[CheckFinding, ...]:
@@ -173,9 +166,9 @@ class ClusterChecker:
     def _check_images(self, kube: Kube) -> tuple[CheckFinding, ...]:
         image = self.inventory.load_image if self.plan is None else self.plan.image
         if image is None:
-            return (CheckFinding(images.IMAGES_CHECK, "", CheckLevel.SKIP, "no load image is configured"),)
+            return (Check(images.IMAGES_CHECK).skip("no load image is configured"),)
         if self.plan is not None and not capacity.list_step_demands(self.plan):
-            return (CheckFinding(images.IMAGES_CHECK, "", CheckLevel.SKIP, "the plan creates no pods"),)
+            return (Check(images.IMAGES_CHECK).skip("the plan creates no pods"),)
         hosts = {node.name: host for host, node in self._list_load_nodes(kube)}
         listed = {hosts[n.node]: n for n in kube.list_node_images(deadline_s=API_DEADLINE_S) if n.node in hosts}
         findings = images.check_images(image, IMAGE_PULL_POLICY, listed)
@@ -249,7 +242,7 @@ class ClusterChecker:
         """Dry-run the run's namespace and one Job per step."""
         if self.plan is None:
             text = "no phase file given, so no dry run was made"
-            return (CheckFinding(admission.ADMISSION_CHECK, "", CheckLevel.SKIP, text),)
+            return (Check(admission.ADMISSION_CHECK).skip(text),)
         taints = {host: node.taints for host, node in self._list_load_nodes(kube)}
         manifests = capacity.build_dry_run_manifests(self.plan, admission.SUBSTITUTE_NAMESPACE, taints)
         results = kube.dry_run(manifests, deadline_s=API_DEADLINE_S)
@@ -269,9 +262,7 @@ def _report_unreadable_uid(error: KubeError) -> CheckFinding:
     refused = isinstance(error, KubeRefused) and error.status == HTTPStatus.UNAUTHORIZED
     remedy = "the token or certificate is expired or invalid: log in again" if refused else _KUBECONFIG_REMEDY
     code = "api-unauthorized" if refused else "api-unreachable"
-    return make_unknown_finding(
-        cluster_checks.PIN_CHECK, "", CheckLevel.FAIL, f"cannot read the cluster UID: {error}", remedy, code=code
-    )
+    return Check(cluster_checks.PIN_CHECK).fail_unknown(f"cannot read the cluster UID: {error}", remedy, code=code)
 
 
 def _run_check(
@@ -281,9 +272,7 @@ def _run_check(
         return run_check(kube)
     except KubeError as error:
         check = capacity.QUOTA_CHECK if name == NODE_CAPACITY_QUERY else name
-        return (
-            make_unknown_finding(check, "", CheckLevel.FAIL, str(error), _KUBECONFIG_REMEDY, code="api-request-failed"),
-        )
+        return (Check(check).fail_unknown(str(error), _KUBECONFIG_REMEDY, code="api-request-failed"),)
 
 
 def _get_manifest_labels(manifest: Mapping[str, object]) -> Mapping[str, str]:

@@ -6,7 +6,7 @@ from contextlib import closing
 from pathlib import Path
 from typing import TypeVar
 
-from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.common.checks import Check, CheckFinding
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_gateway_client
 from stressor.errors import JournalError, Refused
@@ -33,6 +33,7 @@ from stressor.workloads.control_plane.planning import list_etcd_write_steps, val
 T = TypeVar("T")
 
 ETCDCTL_CHECK = "etcdctl"
+_ETCDCTL = Check(ETCDCTL_CHECK)
 _RELEVANT_RECORDS = (b"effect.StartLoad", b"note.Fact")
 
 
@@ -76,12 +77,10 @@ def check_etcd_access(plan: Plan | None, inventory: Inventory) -> tuple[CheckFin
 def _make_finding(entry: tuple[str, Etcdctl | EtcdGateway | EtcdAccessProblem]) -> CheckFinding:
     host, client = entry
     if isinstance(client, EtcdAccessProblem):
-        return CheckFinding(
-            ETCDCTL_CHECK, host, CheckLevel.FAIL, client.reason, client.remedy, code="etcd-client-unavailable"
-        )
+        return _ETCDCTL.fail(client.reason, client.remedy, host, code="etcd-client-unavailable")
     if isinstance(client, EtcdGateway):
-        return CheckFinding(ETCDCTL_CHECK, host, CheckLevel.PASS, "not needed: etcd's JSON gateway responds")
-    return CheckFinding(ETCDCTL_CHECK, host, CheckLevel.PASS, f"{client.program} can reach etcd")
+        return _ETCDCTL.ok("not needed: etcd's JSON gateway responds", host)
+    return _ETCDCTL.ok(f"{client.program} can reach etcd", host)
 
 
 def _list_etcdctl_hosts(plan: Plan, inventory: Inventory) -> list[Host]:

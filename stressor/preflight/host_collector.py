@@ -18,6 +18,7 @@ from typing import TypeGuard, TypeVar
 from stressor.abort.kill import KILL_DEADLINE_S
 from stressor.cluster.host_merge import SshLogin, list_logins
 from stressor.common.checks import (
+    Check,
     CheckFinding,
     CheckLevel,
     HostCheck,
@@ -26,7 +27,6 @@ from stressor.common.checks import (
     build_script_argv,
     evaluate_check,
     join_scripts,
-    make_unknown_finding,
     parse_reading,
 )
 from stressor.common.concurrency import ConcurrencyLimiter
@@ -264,11 +264,7 @@ class HostInspector:
             reason = "the jump host runs no commands; see the results of the hosts behind it"
             remedy = f"run sshd -T on it and check for MaxStartups {2 * demand.handshakes}:30:{4 * demand.handshakes}"
             return self._filter_findings(
-                (
-                    make_unknown_finding(
-                        ssh.NAME, host.name, CheckLevel.WARN, reason, remedy, code="jump-host-config-unknown"
-                    ),
-                )
+                (Check(ssh.NAME).warn_unknown(reason, remedy, host.name, code="jump-host-config-unknown"),)
             )
         return self._filter_findings((*ssh.check_login(result.attempt), *result.findings))
 
@@ -282,10 +278,10 @@ class HostInspector:
         self.failed_logins.update(attempt for attempt, result in tried if not result.is_reached)
         findings = [finding for result in results for finding in ssh.check_login(result.attempt)]
         if host.transport is Transport.LOCAL:
-            findings = [CheckFinding(ssh.LOGIN_CHECK, host.name, CheckLevel.SKIP, "this machine: no login")]
+            findings = [Check(ssh.LOGIN_CHECK).skip("this machine: no login", host.name)]
         if not any(result.is_reached for result in results):
             text = "the other checks were skipped because the host is unreachable"
-            findings.append(CheckFinding("host", host.name, CheckLevel.SKIP, text))
+            findings.append(Check("host").skip(text, host.name))
         return self._filter_findings((*findings, *(finding for result in results for finding in result.findings)))
 
     def is_selected(self, name: str) -> bool:
@@ -424,13 +420,8 @@ class HostSession:
         if isinstance(reading, str):
             level = routes.choose_same_machine_level(disposable=disposable)
             return (
-                make_unknown_finding(
-                    routes.ORCHESTRATOR_CHECK,
-                    output.host,
-                    level,
-                    reading,
-                    "run preflight again",
-                    code="boot-id-unknown",
+                Check(routes.ORCHESTRATOR_CHECK).report_unknown(
+                    level, reading, "run preflight again", output.host, code="boot-id-unknown"
                 ),
             )
         return routes.check_separate_machine(reading, self.host.roles, machine, disposable=disposable)

@@ -17,7 +17,7 @@ from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.config_snapshot import ConfigTopic
 from stressor.cluster.connect import load_inventory_credentials, load_inventory_kubeconfig, open_cluster
 from stressor.cluster.lifeline_update import list_findings, publish_lifeline, update_lifeline
-from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding, render_finding, sort_by_host
+from stressor.common.checks import Check, CheckFinding, CheckLevel, render_finding, sort_by_host
 from stressor.common.text import format_row
 from stressor.config.settings import load_settings
 from stressor.controller.quorum import list_etcd_hosts
@@ -334,9 +334,7 @@ def _check_api_credentials(request: PreflightRequest) -> tuple[CheckFinding, ...
         kubeconfig = load_inventory_kubeconfig(request.inventory)
     except ConfigError as error:
         remedy = "check stressor_kubeconfig and stressor_context"
-        return (
-            make_unknown_finding(credentials.NAME, "", CheckLevel.WARN, str(error), remedy, code="kubeconfig-unusable"),
-        )
+        return (Check(credentials.NAME).warn_unknown(str(error), remedy, code="kubeconfig-unusable"),)
     expiries = list_credential_expiries(kubeconfig)
     is_final = len(expiries) == 1 and not kubeconfig.user.token_path
     run_s = 0.0 if request.plan is None else request.plan.deadline_s
@@ -344,7 +342,7 @@ def _check_api_credentials(request: PreflightRequest) -> tuple[CheckFinding, ...
         credentials.check_expiry(expiry.kind, expiry.at_s, now_unix_s=time.time(), run_s=run_s, is_final=is_final)
         for expiry in expiries
     )
-    skipped = CheckFinding(credentials.NAME, "", CheckLevel.SKIP, "the kubeconfig sends no credential")
+    skipped = Check(credentials.NAME).skip("the kubeconfig sends no credential")
     return findings or (skipped,)
 
 
@@ -415,7 +413,7 @@ def _check_baseline(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     reason = "no host has an etcd_metrics_url"
     remedy = "set etcd_metrics_url: http://127.0.0.1:2381/metrics"
     return tuple(findings) or (
-        make_unknown_finding(etcd.BASELINE_CHECK, "", CheckLevel.FAIL, reason, remedy, code="etcd-metrics-url-missing"),
+        Check(etcd.BASELINE_CHECK).fail_unknown(reason, remedy, code="etcd-metrics-url-missing"),
     )
 
 
@@ -423,7 +421,7 @@ def _check_db_sizes(inventory: Inventory, record_settings: SettingsRecorder | No
     """Check the database size of all members that have a metrics URL, concurrently."""
     members = [host for host in list_etcd_hosts(inventory.hosts) if host.etcd_metrics_url]
     if not members:
-        return (CheckFinding(etcd.DB_SIZE_CHECK, "", CheckLevel.SKIP, "no host has an etcd_metrics_url"),)
+        return (Check(etcd.DB_SIZE_CHECK).skip("no host has an etcd_metrics_url"),)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
         return tuple(
             pool.map(lambda host: etcd.check_etcd_db_size(host.name, _read_db_usage(host, record_settings)), members)

@@ -167,16 +167,16 @@ def test_api_load_needs_api_servers_and_configured_bystanders(tmp_path: Path) ->
     text_line = " ".join(output.split())
     assert code == 3
     assert "n2 has no API server: place it on `role: control_plane`" in text_line
-    assert "API load has no warm_up" in text_line
-    assert "`deadline` must be 35 s or more, for looks at the API servers" in text_line
+    assert "API load does not support `warm_up`" in text_line
+    assert "`deadline` must be 35 s or more" in text_line
     assert "stressor_bystanders_none" in text_line
 
 
 def test_writes_from_a_host_without_etcd_are_refused(tmp_path: Path) -> None:
     code, output = run_plan(tmp_path, WRITES.replace("[n1]", "[n2]").replace("60s", "30s"))
     assert code == 3
-    assert "n2 has no member of etcd" in output
-    assert "`check perf` writes for 60 s" in output
+    assert "n2 is not an etcd member" in output
+    assert "`check perf` writes for 60 s" in " ".join(output.split())
 
 
 @pytest.mark.parametrize("phases", [DISK, WRITES])
@@ -212,7 +212,7 @@ def test_gate_without_a_source_is_refused(tmp_path: Path) -> None:
     without_metrics = INVENTORY.replace("          etcd_metrics_url: http://127.0.0.1:2381/metrics\n", "")
     code, output = run_plan(tmp_path, CPU, inventory=without_metrics)
     assert code == 3
-    assert "no host reports etcd_has_leader" in output
+    assert "gate etcd_has_leader has no source" in " ".join(output.split())
     code, output = run_plan(tmp_path, CPU, "-o", "json", inventory=without_metrics)
     document = json.loads(output)
     assert (code, document["exit_code"], document["verdict"]) == (3, 3, "refused")

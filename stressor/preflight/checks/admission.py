@@ -7,11 +7,12 @@ namespace.
 
 from collections.abc import Iterator, Sequence
 
-from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.kube.job import ENFORCE_LABEL, RUN_ID_PATTERN
 from stressor.kube.model import DryRunResult, RunNamespace
 
 ADMISSION_CHECK = "admission"
+_ADMISSION = Check(ADMISSION_CHECK)
 SUBSTITUTE_NAMESPACE = "default"
 """Namespace for Job dry runs, because the run's namespace does not exist yet."""
 SECURITY_LEVELS = ("privileged", "baseline", "restricted")
@@ -27,11 +28,7 @@ def check_admission(security_level: str, dry_runs: Sequence[DryRunResult]) -> tu
     """
     if not dry_runs:
         remedy = "stressor preflight --only admission"
-        return (
-            make_unknown_finding(
-                ADMISSION_CHECK, "", CheckLevel.FAIL, "no dry run was made", remedy, code="admission-not-tested"
-            ),
-        )
+        return (_ADMISSION.fail_unknown("no dry run was made", remedy, code="admission-not-tested"),)
     findings = (finding for dry_run in dry_runs for finding in _check_dry_run(security_level, dry_run))
     return (*_check_security_level(security_level), *findings)
 
@@ -39,13 +36,11 @@ def check_admission(security_level: str, dry_runs: Sequence[DryRunResult]) -> tu
 def _check_security_level(requested: str) -> Iterator[CheckFinding]:
     text = f"the run's namespace enforces pod security level {requested}"
     if requested == SECURITY_LEVELS[-1]:
-        yield CheckFinding(ADMISSION_CHECK, "", CheckLevel.PASS, text)
+        yield _ADMISSION.ok(text)
     else:
         reason = "because a phase uses hostPath or hostNetwork"
         remedy = "use an emptyDir or storage_class instead of host_path, and `path: pod` for network load"
-        yield CheckFinding(
-            ADMISSION_CHECK, "", CheckLevel.WARN, f"{text}, {reason}", remedy, code="privileged-namespace"
-        )
+        yield _ADMISSION.warn(f"{text}, {reason}", remedy, code="privileged-namespace")
 
 
 def _check_dry_run(requested: str, dry_run: DryRunResult) -> Iterator[CheckFinding]:
@@ -53,24 +48,15 @@ def _check_dry_run(requested: str, dry_run: DryRunResult) -> Iterator[CheckFindi
     message = _shorten_message(dry_run.message)
     test_hint = f"run kubectl create --dry-run=server with a similar {dry_run.kind}"
     if dry_run.accepted is None:
-        yield make_unknown_finding(
-            ADMISSION_CHECK,
-            "",
-            CheckLevel.WARN,
-            f"the dry run of {subject} had no result: {message}",
-            test_hint,
-            code="dry-run-undecided",
+        yield _ADMISSION.warn_unknown(
+            f"the dry run of {subject} had no result: {message}", test_hint, code="dry-run-undecided"
         )
     elif not dry_run.accepted and dry_run.namespace == SUBSTITUTE_NAMESPACE:
         reason = f"{subject} was rejected in a substitute namespace, and the run's may reject it too: {message}"
-        yield make_unknown_finding(
-            ADMISSION_CHECK, "", CheckLevel.WARN, reason, test_hint, code="dry-run-rejected-in-substitute"
-        )
+        yield _ADMISSION.warn_unknown(reason, test_hint, code="dry-run-rejected-in-substitute")
     elif not dry_run.accepted:
         remedy = f"satisfy the policy or exempt stressor from it; to test, {test_hint}"
-        yield CheckFinding(
-            ADMISSION_CHECK, "", CheckLevel.FAIL, f"{subject} is rejected: {message}", remedy, code="admission-rejected"
-        )
+        yield _ADMISSION.fail(f"{subject} is rejected: {message}", remedy, code="admission-rejected")
     else:
         yield from _check_accepted(requested, dry_run, subject)
 
@@ -78,7 +64,7 @@ def _check_dry_run(requested: str, dry_run: DryRunResult) -> Iterator[CheckFindi
 def _check_accepted(requested: str, dry_run: DryRunResult, subject: str) -> Iterator[CheckFinding]:
     suffix = " (a substitute for the run's namespace)" if dry_run.namespace == SUBSTITUTE_NAMESPACE else ""
     findings = (*_check_level_change(requested, dry_run), *_report_warnings(dry_run, subject))
-    yield from findings or (CheckFinding(ADMISSION_CHECK, "", CheckLevel.PASS, f"{subject} is accepted{suffix}"),)
+    yield from findings or (_ADMISSION.ok(f"{subject} is accepted{suffix}"),)
 
 
 def _check_level_change(requested: str, dry_run: DryRunResult) -> Iterator[CheckFinding]:
@@ -89,32 +75,20 @@ def _check_level_change(requested: str, dry_run: DryRunResult) -> Iterator[Check
     remedy = "kubectl get mutatingwebhookconfigurations"
     if stored not in SECURITY_LEVELS:
         text = f"admission leaves the namespace without a valid security level ({stored or 'label removed'})"
-        yield CheckFinding(ADMISSION_CHECK, "", CheckLevel.WARN, text, remedy, code="security-level-removed")
+        yield _ADMISSION.warn(text, remedy, code="security-level-removed")
         return
     stricter = SECURITY_LEVELS.index(stored) > SECURITY_LEVELS.index(requested)
     text = f"admission changes the pod security level from {requested} to {stored}"
     text = f"{text}: load pods would be rejected" if stricter else text
-    yield CheckFinding(
-        ADMISSION_CHECK,
-        "",
-        CheckLevel.FAIL if stricter else CheckLevel.WARN,
-        text,
-        remedy,
-        code="security-level-changed",
+    yield _ADMISSION.report(
+        CheckLevel.FAIL if stricter else CheckLevel.WARN, text, remedy, code="security-level-changed"
     )
 
 
 def _report_warnings(dry_run: DryRunResult, subject: str) -> Iterator[CheckFinding]:
     for warning in dict.fromkeys(dry_run.warnings):
         remedy = f"review the cluster's admission policies and kubectl explain {dry_run.kind.lower()}"
-        yield CheckFinding(
-            ADMISSION_CHECK,
-            "",
-            CheckLevel.WARN,
-            f"{subject}: {_shorten_message(warning)}",
-            remedy,
-            code="admission-warning",
-        )
+        yield _ADMISSION.warn(f"{subject}: {_shorten_message(warning)}", remedy, code="admission-warning")
 
 
 def _shorten_message(text: str) -> str:
@@ -127,32 +101,22 @@ def _shorten_message(text: str) -> str:
 # miss. A Terminating namespace blocks nothing, but shows a fault that is worth knowing before load is added.
 
 LEFTOVER_RUNS_CHECK = "leftover-runs"
+_LEFTOVER_RUNS = Check(LEFTOVER_RUNS_CHECK)
 
 
 def check_leftover_runs(leftovers: Sequence[RunNamespace] | None, problem: str = "") -> tuple[CheckFinding, ...]:
     """FAIL for a namespace with live Jobs, WARN for one without. None means that listing failed with `problem`."""
     if leftovers is None:
         remedy = "kubectl get namespaces --selector stressor.dev/run"
-        return (
-            make_unknown_finding(
-                LEFTOVER_RUNS_CHECK,
-                "",
-                CheckLevel.FAIL,
-                problem or "no response",
-                remedy,
-                code="run-namespaces-unknown",
-            ),
-        )
+        return (_LEFTOVER_RUNS.fail_unknown(problem or "no response", remedy, code="run-namespaces-unknown"),)
     findings = tuple(_make_leftover_finding(leftover) for leftover in leftovers)
-    return findings or (CheckFinding(LEFTOVER_RUNS_CHECK, "", CheckLevel.PASS, "no namespaces left from earlier runs"),)
+    return findings or (_LEFTOVER_RUNS.ok("no namespaces left from earlier runs"),)
 
 
 def _make_leftover_finding(leftover: RunNamespace) -> CheckFinding:
     level = CheckLevel.FAIL if leftover.live_jobs else CheckLevel.WARN
     code = "leftover-live-jobs" if leftover.live_jobs else "leftover-namespace"
-    return CheckFinding(
-        LEFTOVER_RUNS_CHECK, "", level, "; ".join(_describe_leftover(leftover)), _suggest_cleanup(leftover), code=code
-    )
+    return _LEFTOVER_RUNS.report(level, "; ".join(_describe_leftover(leftover)), _suggest_cleanup(leftover), code=code)
 
 
 def _describe_leftover(leftover: RunNamespace) -> Iterator[str]:

@@ -9,7 +9,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
 from stressor.common.framing import parse_unsigned_int
 from stressor.common.units import format_number
 from stressor.kube.capacity import FreeResources, compute_pod_capacity
@@ -21,6 +21,7 @@ from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
 
 QUOTA_CHECK = "quotas"
+_QUOTA = Check(QUOTA_CHECK)
 DEFAULT_QUOTA_MIN_COPIES = 3
 """An identical quota in this many namespaces suggests automation. Two copies may be manual."""
 _SCOPE_COUNTS_LOAD: Mapping[str, bool] = {
@@ -94,23 +95,19 @@ def check_quotas(
     WARN if a value is unknown, or if the rule is only likely to be added there.
     """
     if not steps:
-        return (CheckFinding(QUOTA_CHECK, "", CheckLevel.SKIP, "no phase file given, so quotas were not checked"),)
+        return (_QUOTA.skip("no phase file given, so quotas were not checked"),)
     findings = (
         *_check_resource_quotas(steps, quotas, run_namespace),
         *_check_limit_ranges(steps, ranges, run_namespace),
     )
     text = "no quota or limit range blocks the plan"
-    return findings or (CheckFinding(QUOTA_CHECK, "", CheckLevel.PASS, text),)
+    return findings or (_QUOTA.ok(text),)
 
 
 def report_unreadable_quotas(reason: str) -> tuple[CheckFinding, ...]:
     """WARN that quotas or limit ranges could not be listed. A pod that a quota rejects does no harm."""
     reason = f"quotas and limit ranges: {reason}"
-    return (
-        make_unknown_finding(
-            QUOTA_CHECK, "", CheckLevel.WARN, reason, "kubectl auth can-i list resourcequotas -A", code="quotas-unknown"
-        ),
-    )
+    return (_QUOTA.warn_unknown(reason, "kubectl auth can-i list resourcequotas -A", code="quotas-unknown"),)
 
 
 def _check_resource_quotas(
@@ -153,18 +150,9 @@ def _report_violations(name: str, violations: Iterator[_Violation], describe_com
     for violation in violations:
         text = f"{name}: {violation.text}"
         if violation.is_certain:
-            yield CheckFinding(
-                QUOTA_CHECK,
-                "",
-                CheckLevel.FAIL,
-                text,
-                f"raise it, or lower the params; see {describe_command}",
-                code="quota-exceeded",
-            )
+            yield _QUOTA.fail(text, f"raise it, or lower the params; see {describe_command}", code="quota-exceeded")
         else:
-            yield make_unknown_finding(
-                QUOTA_CHECK, "", CheckLevel.WARN, text, describe_command, code="quota-usage-unknown"
-            )
+            yield _QUOTA.warn_unknown(text, describe_command, code="quota-usage-unknown")
 
 
 def _report_default_violations(
@@ -175,9 +163,9 @@ def _report_default_violations(
         text += violation.text
         remedy = "exempt namespaces with the label stressor.dev/run from that rule"
         if violation.is_certain:
-            yield CheckFinding(QUOTA_CHECK, "", CheckLevel.WARN, text, remedy, code="default-quota-exceeded")
+            yield _QUOTA.warn(text, remedy, code="default-quota-exceeded")
         else:
-            yield make_unknown_finding(QUOTA_CHECK, "", CheckLevel.WARN, text, remedy, code="default-quota-unknown")
+            yield _QUOTA.warn_unknown(text, remedy, code="default-quota-unknown")
 
 
 def _compute_peak_usage(steps: Sequence[StepDemand]) -> Mapping[str, float]:
@@ -314,7 +302,7 @@ def _check_node(steps: Sequence[StepDemand], capacity: NodeCapacity) -> Iterator
     findings = tuple(finding for resource in resources for finding in _check_resource(capacity, *resource))
     findings = findings or tuple(f for s in steps if capacity.host in s.nodes for f in _check_pod_count(capacity, s))
     text = f"node {capacity.node} has capacity for the load's requests"
-    yield from findings or (CheckFinding(QUOTA_CHECK, capacity.host, CheckLevel.PASS, text),)
+    yield from findings or (_QUOTA.ok(text, capacity.host),)
 
 
 def _check_pod_count(capacity: NodeCapacity, step: StepDemand) -> Iterator[CheckFinding]:
@@ -326,21 +314,14 @@ def _check_pod_count(capacity: NodeCapacity, step: StepDemand) -> Iterator[Check
         text = f"node {capacity.node} fits {pod_capacity.pods} of the {step.pods} pods of step {step.index}"
         level = CheckLevel.WARN if step.may_wait else CheckLevel.FAIL
         remedy = f"set pods: {pod_capacity.pods}, or beyond_ceiling: true"
-        yield CheckFinding(
-            QUOTA_CHECK,
-            capacity.host,
-            level,
-            f"{text}; bottleneck: {pod_capacity.bottleneck}",
-            remedy,
-            code="pods-do-not-fit",
+        yield _QUOTA.report(
+            level, f"{text}; bottleneck: {pod_capacity.bottleneck}", remedy, capacity.host, code="pods-do-not-fit"
         )
     elif pod_capacity is None or pod_capacity.unknown:
         missing = " and ".join(pod_capacity.unknown) if pod_capacity else "any resource"
         text = f"pod capacity of node {capacity.node}: could not read {missing}"
         remedy = f"kubectl describe node {capacity.node}"
-        yield make_unknown_finding(
-            QUOTA_CHECK, capacity.host, CheckLevel.WARN, text, remedy, code="pod-capacity-unknown"
-        )
+        yield _QUOTA.warn_unknown(text, remedy, capacity.host, code="pod-capacity-unknown")
 
 
 def _check_resource(
@@ -349,21 +330,20 @@ def _check_resource(
     remedy = f"kubectl describe node {capacity.node}"
     if allocatable is None or requested is None:
         text = f"{label} available on node {capacity.node}"
-        yield make_unknown_finding(
-            QUOTA_CHECK, capacity.host, CheckLevel.WARN, text, remedy, code="node-capacity-unknown"
-        )
+        yield _QUOTA.warn_unknown(text, remedy, capacity.host, code="node-capacity-unknown")
     elif needed - (allocatable - requested) > _TOLERANCE:
         text = (
             f"node {capacity.node} has {format_number(allocatable - requested)} {label} available,"
             f" but the load requests {format_number(needed)}"
         )
-        yield CheckFinding(QUOTA_CHECK, capacity.host, CheckLevel.FAIL, text, remedy, code="node-capacity-insufficient")
+        yield _QUOTA.fail(text, remedy, capacity.host, code="node-capacity-insufficient")
 
 
 # Load that does not fit in memory only triggers the OOM killer, which may kill etcd, sshd or a guard instead. Such a
 # plan is refused regardless of the kubelet's eviction settings.
 
 MEMORY_CHECK = "memory-room"
+_MEMORY = Check(MEMORY_CHECK)
 _MEMINFO_SCRIPT = "grep -E '^Mem(Total|Available):' /proc/meminfo </dev/null | sed 's/: */=/'"
 MEMORY_RESERVE_FRACTION = 0.1
 MIN_MEMORY_RESERVE_BYTES = 512 * 2**20
@@ -386,27 +366,20 @@ class MemoryCheck:
         """FAIL if the load does not fit or available memory is unknown."""
         needed = self.held_bytes.get(reading.host, 0)
         if not needed:
-            return (CheckFinding(MEMORY_CHECK, reading.host, CheckLevel.SKIP, "no memory load on this host"),)
+            return (_MEMORY.skip("no memory load on this host", reading.host),)
         total, free = (_parse_meminfo_bytes(reading.facts.get_last(f"Mem{field}")) for field in ("Total", "Available"))
         if total is None or free is None:
             reason = "/proc/meminfo has no MemTotal or MemAvailable"
             return (
-                make_unknown_finding(
-                    MEMORY_CHECK,
-                    reading.host,
-                    CheckLevel.FAIL,
-                    reason,
-                    "grep Mem /proc/meminfo",
-                    code="available-memory-unknown",
-                ),
+                _MEMORY.fail_unknown(reason, "grep Mem /proc/meminfo", reading.host, code="available-memory-unknown"),
             )
         reserve = max(MIN_MEMORY_RESERVE_BYTES, round(MEMORY_RESERVE_FRACTION * total))
         text = f"the load needs {needed // _MIB} MiB, {free // _MIB} MiB are available"
         if needed + reserve <= free:
-            return (CheckFinding(MEMORY_CHECK, reading.host, CheckLevel.PASS, text),)
+            return (_MEMORY.ok(text, reading.host),)
         max_mib = max(0, free - reserve) // _MIB
         remedy = f"set bytes: {max_mib}MiB or less, so that {reserve // _MIB} MiB stay free"
-        return (CheckFinding(MEMORY_CHECK, reading.host, CheckLevel.FAIL, text, remedy, code="memory-insufficient"),)
+        return (_MEMORY.fail(text, remedy, reading.host, code="memory-insufficient"),)
 
 
 def _parse_meminfo_bytes(text: str | None) -> int | None:
@@ -417,6 +390,7 @@ def _parse_meminfo_bytes(text: str | None) -> int | None:
 
 
 JOURNAL_CHECK = "journal-room"
+_JOURNAL = Check(JOURNAL_CHECK)
 JOURNAL_RECORD_BYTES = 200
 """A sample record takes 140 to 170 bytes plus its host's name."""
 _JOURNAL_REMEDY = "free up space, or set STRESSOR_STATE to a directory on another disk"
@@ -437,19 +411,14 @@ def check_journal_space(plan: Plan | None, free_bytes: int | None) -> tuple[Chec
     text = f"the journal needs up to {needed / 2**20:,.0f} MiB"
     if free_bytes is None:
         return (
-            make_unknown_finding(
-                JOURNAL_CHECK,
-                "",
-                CheckLevel.WARN,
-                f"{text}; free space could not be read",
-                _JOURNAL_REMEDY,
-                code="journal-space-unknown",
+            _JOURNAL.warn_unknown(
+                f"{text}; free space could not be read", _JOURNAL_REMEDY, code="journal-space-unknown"
             ),
         )
     text = f"{text}, {free_bytes / 2**20:,.0f} MiB are free"
     if needed <= free_bytes:
-        return (CheckFinding(JOURNAL_CHECK, "", CheckLevel.PASS, text),)
-    return (CheckFinding(JOURNAL_CHECK, "", CheckLevel.FAIL, text, _JOURNAL_REMEDY, code="journal-space-insufficient"),)
+        return (_JOURNAL.ok(text),)
+    return (_JOURNAL.fail(text, _JOURNAL_REMEDY, code="journal-space-insufficient"),)
 
 
 DRY_RUN_WINDOW_S = 3600

@@ -1,9 +1,10 @@
 """Check how the guard can kill a load cgroup on the host."""
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
 from stressor.model import Host
 
 NAME = "cgroup"
+_CHECK = Check(NAME)
 _SCRIPT = """\
 while read -r _ at type opts _; do
     case $type,$opts, in
@@ -30,28 +31,15 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     facts = reading.facts
     if facts.get_last("mounts") is None:
         reason = "/proc/self/mounts could not be read"
-        return (
-            make_unknown_finding(
-                NAME, reading.host, CheckLevel.FAIL, reason, "check that /proc is mounted", code="cgroups-unknown"
-            ),
-        )
+        return (_CHECK.fail_unknown(reason, "check that /proc is mounted", reading.host, code="cgroups-unknown"),)
     if facts.get_last("freezer_v1"):
-        return (CheckFinding(NAME, reading.host, CheckLevel.PASS, "v1 freezer: freeze, kill, thaw"),)
+        return (_CHECK.ok("v1 freezer: freeze, kill, thaw", reading.host),)
     if facts.get_last("kill"):
-        return (CheckFinding(NAME, reading.host, CheckLevel.PASS, "v2 with cgroup.kill"),)
+        return (_CHECK.ok("v2 with cgroup.kill", reading.host),)
     if facts.get_last("freeze"):
-        return (CheckFinding(NAME, reading.host, CheckLevel.PASS, "v2 without cgroup.kill: freeze, kill"),)
+        return (_CHECK.ok("v2 without cgroup.kill: freeze, kill", reading.host),)
     text = "no freezer and no cgroup.kill: processes are killed individually"
-    return (
-        CheckFinding(
-            NAME,
-            reading.host,
-            CheckLevel.WARN,
-            text,
-            _suggest_remedy(facts.get_last("v2")),
-            code="cgroup-kill-unavailable",
-        ),
-    )
+    return (_CHECK.warn(text, _suggest_remedy(facts.get_last("v2")), reading.host, code="cgroup-kill-unavailable"),)
 
 
 def _suggest_remedy(v2: str | None) -> str:

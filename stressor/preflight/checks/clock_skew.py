@@ -6,10 +6,11 @@ node that is n seconds behind can start and end load n seconds late.
 
 import re
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
 from stressor.model import Host
 
 NAME = "clock"
+_CHECK = Check(NAME)
 _SCRIPT = 'echo "unix=$(date +%s.%N </dev/null)"'
 FAIL_OFFSET_S = 2.0
 """The margin between START_BY (60 s) and the 62 s for which a run watches for late load (`controller.stop`). With a
@@ -34,7 +35,7 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     round_trip_s = reading.received_unix_s - reading.sent_unix_s
     if match is None or round_trip_s < 0:
         reason = "`date` printed no time" if match is None else "the local clock was set back"
-        return (make_unknown_finding(NAME, reading.host, CheckLevel.FAIL, reason, remedy, code="clock-unreadable"),)
+        return (_CHECK.fail_unknown(reason, remedy, reading.host, code="clock-unreadable"),)
     # busybox date has no nanoseconds, so the time is anywhere within that second.
     rounding_s = 0.0 if match[2] else 0.5
     host_s = float(f"{match[1]}.{match[2] or '5'}")
@@ -46,13 +47,9 @@ def _classify_offset(host: str, offset_s: float, error_s: float, remedy: str) ->
     text = f"offset {offset_s:+.2f} s +- {error_s:.2f} s from the local clock"
     min_offset_s, max_offset_s = abs(offset_s) - error_s, abs(offset_s) + error_s
     if min_offset_s >= FAIL_OFFSET_S:
-        return CheckFinding(
-            NAME, host, CheckLevel.FAIL, f"{text} (limit {FAIL_OFFSET_S:g} s)", remedy, code="clock-offset-too-large"
-        )
+        return _CHECK.fail(f"{text} (limit {FAIL_OFFSET_S:g} s)", remedy, host, code="clock-offset-too-large")
     if max_offset_s <= WARN_OFFSET_S:
-        return CheckFinding(NAME, host, CheckLevel.PASS, text)
+        return _CHECK.ok(text, host)
     if min_offset_s <= WARN_OFFSET_S:
-        return make_unknown_finding(NAME, host, CheckLevel.WARN, text, remedy, code="clock-offset-uncertain")
-    return CheckFinding(
-        NAME, host, CheckLevel.WARN, f"{text} (expected below {WARN_OFFSET_S:g} s)", remedy, code="clock-offset-high"
-    )
+        return _CHECK.warn_unknown(text, remedy, host, code="clock-offset-uncertain")
+    return _CHECK.warn(f"{text} (expected below {WARN_OFFSET_S:g} s)", remedy, host, code="clock-offset-high")

@@ -5,9 +5,10 @@ Abort does not need them. Starting Jobs, watching the API servers and cleaning u
 
 from datetime import UTC, datetime
 
-from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.common.checks import Check, CheckFinding, CheckLevel
 
 NAME = "api-credentials"
+_CHECK = Check(NAME)
 CLEANUP_MARGIN_S = 600.0
 """Time after the run's worst-case end in which results are read and the namespace is deleted."""
 _REMEDY = "renew the credential in the kubeconfig, or shorten the run"
@@ -22,29 +23,19 @@ def check_expiry(
     another credential, or a token file that may be renewed.
     """
     if expires_unix_s is None:
-        return CheckFinding(NAME, "", CheckLevel.SKIP, f"the {kind} credential does not state its expiry")
+        return _CHECK.skip(f"the {kind} credential does not state its expiry")
     when = datetime.fromtimestamp(max(expires_unix_s, 0.0), UTC).strftime("%Y-%m-%d %H:%M UTC")
     remaining_s, level = expires_unix_s - now_unix_s, CheckLevel.FAIL if is_final else CheckLevel.WARN
     if remaining_s <= 0.0:
         remedy = "renew the credential in the kubeconfig"
-        return CheckFinding(NAME, "", level, f"the {kind} expired at {when}", remedy, code="credential-expired")
+        return _CHECK.report(level, f"the {kind} expired at {when}", remedy, code="credential-expired")
     if remaining_s >= run_s + CLEANUP_MARGIN_S:
-        return CheckFinding(NAME, "", CheckLevel.PASS, f"the {kind} is valid until {when}")
+        return _CHECK.ok(f"the {kind} is valid until {when}")
     text = f"the {kind} expires in {remaining_s / 60:.0f} min, at {when}"
     if remaining_s < run_s:
-        return CheckFinding(
-            NAME,
-            "",
-            level,
-            f"{text}; the run may take {run_s / 60:.0f} min",
-            _REMEDY,
-            code="credential-expires-during-run",
+        return _CHECK.report(
+            level, f"{text}; the run may take {run_s / 60:.0f} min", _REMEDY, code="credential-expires-during-run"
         )
-    return CheckFinding(
-        NAME,
-        "",
-        CheckLevel.WARN,
-        f"{text}, possibly before clean-up has finished",
-        _REMEDY,
-        code="credential-expires-before-cleanup",
+    return _CHECK.warn(
+        f"{text}, possibly before clean-up has finished", _REMEDY, code="credential-expires-before-cleanup"
     )

@@ -1,9 +1,10 @@
 """Check that /proc/diskstats counts flushes, which the guard's disk latency limit needs."""
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
 from stressor.model import Host
 
 NAME = "flush-count"
+_CHECK = Check(NAME)
 _SCRIPT = """\
 while IFS= read -r line; do echo "disk=$line"; done </proc/diskstats
 """
@@ -23,23 +24,10 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     disks = [row for row in rows if len(row) >= 3 and not row[2].startswith(_VIRTUAL_DEVICES)]
     if not disks:
         reason = "no disk in /proc/diskstats"
-        return (
-            make_unknown_finding(
-                NAME, reading.host, CheckLevel.WARN, reason, "run cat /proc/diskstats as root", code="diskstats-unknown"
-            ),
-        )
+        return (_CHECK.warn_unknown(reason, "run cat /proc/diskstats as root", reading.host, code="diskstats-unknown"),)
     without_flush = [row[2] for row in disks if len(row) < FIELDS_WITH_FLUSH]
     if without_flush:
         text = f"no flush columns for {without_flush[0][:20]}: the guard cannot watch flush latency"
-        return (
-            CheckFinding(
-                NAME,
-                reading.host,
-                CheckLevel.WARN,
-                text,
-                "upgrade to Linux 5.5 or newer",
-                code="flush-counters-missing",
-            ),
-        )
+        return (_CHECK.warn(text, "upgrade to Linux 5.5 or newer", reading.host, code="flush-counters-missing"),)
     text = f"flushes are counted on {len(disks)} disks"
-    return (CheckFinding(NAME, reading.host, CheckLevel.PASS, text),)
+    return (_CHECK.ok(text, reading.host),)

@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterator, Mapping, Sequence
 
-from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.common.units import format_duration
 from stressor.etcd.model import DbUsage, format_db_usage
 from stressor.model import Sample
@@ -15,6 +15,7 @@ from stressor.workloads.disk.spec import (
 )
 
 BASELINE_CHECK = "etcd-baseline"
+_BASELINE = Check(BASELINE_CHECK)
 WARN_MEAN_S = 0.010
 """The etcd FAQ recommends a WAL fsync p99 below 10 ms. An idle member has too few fsyncs for a percentile, and 10 ms is
 not a bucket boundary, so the mean is used."""
@@ -40,11 +41,7 @@ def check_etcd_baseline(host: str, windows: Sequence[Sequence[Sample]]) -> tuple
     ]
     if earlier_failures and all(finding.level is not CheckLevel.FAIL for finding in last):
         text = f"{len(earlier_failures)} of {len(windows)} windows: {earlier_failures[0].text}"
-        return (
-            CheckFinding(
-                BASELINE_CHECK, host, CheckLevel.WARN, text, earlier_failures[0].remedy, code="etcd-baseline-unstable"
-            ),
-        )
+        return (_BASELINE.warn(text, earlier_failures[0].remedy, host, code="etcd-baseline-unstable"),)
     return last
 
 
@@ -60,7 +57,7 @@ def _evaluate_window(host: str, samples: Sequence[Sample]) -> tuple[CheckFinding
         return problems
     mean, p99 = values["etcd_wal_fsync_mean_s"], values["etcd_wal_fsync_p99_s"]
     text = f"fsync mean {_format_latency(mean.value)}, p99 <={_format_latency(p99.value)} of {p99.n}, has a leader"
-    return (CheckFinding(BASELINE_CHECK, host, CheckLevel.PASS, text),)
+    return (_BASELINE.ok(text, host),)
 
 
 def _find_problems(host: str, values: dict[str, Sample]) -> Iterator[CheckFinding]:
@@ -70,9 +67,7 @@ def _find_problems(host: str, values: dict[str, Sample]) -> Iterator[CheckFindin
         if sample is None or sample.value is None:
             detail = "no sample" if sample is None else sample.detail
             remedy = "check etcd_metrics_url: curl it on the host"
-            yield make_unknown_finding(
-                BASELINE_CHECK, host, CheckLevel.FAIL, f"{signal}: {detail}", remedy, code="etcd-metrics-unreadable"
-            )
+            yield _BASELINE.fail_unknown(f"{signal}: {detail}", remedy, host, code="etcd-metrics-unreadable")
             # Report only the first: an unreachable member lacks every signal.
             return
     yield from _check_limits(host, values)
@@ -84,25 +79,16 @@ def _check_limits(host: str, values: dict[str, Sample]) -> Iterator[CheckFinding
         for signal in ("etcd_has_leader", "etcd_wal_fsync_slow_count", "etcd_wal_fsync_p99_s", "etcd_wal_fsync_mean_s")
     )
     if leader < 1:
-        yield CheckFinding(
-            BASELINE_CHECK,
-            host,
-            CheckLevel.FAIL,
-            "has no leader",
-            "run etcdctl endpoint status --cluster",
-            code="etcd-no-leader",
-        )
+        yield _BASELINE.fail("has no leader", "run etcdctl endpoint status --cluster", host, code="etcd-no-leader")
     if slow > 0:
         text = values["etcd_wal_fsync_slow_count"].detail
-        yield CheckFinding(
-            BASELINE_CHECK, host, CheckLevel.FAIL, f"without load, {text}", _DISK_REMEDY, code="etcd-slow-fsync"
-        )
+        yield _BASELINE.fail(f"without load, {text}", _DISK_REMEDY, host, code="etcd-slow-fsync")
     if p99 > FAIL_P99_S:
         text = f"without load, fsync p99 {_format_latency(p99)} (limit {_format_latency(FAIL_P99_S)})"
-        yield CheckFinding(BASELINE_CHECK, host, CheckLevel.FAIL, text, _DISK_REMEDY, code="fsync-p99-above-limit")
+        yield _BASELINE.fail(text, _DISK_REMEDY, host, code="fsync-p99-above-limit")
     elif mean > WARN_MEAN_S:
         text = f"without load, fsync mean {_format_latency(mean)} (limit {_format_latency(WARN_MEAN_S)})"
-        yield CheckFinding(BASELINE_CHECK, host, CheckLevel.WARN, text, _DISK_REMEDY, code="fsync-mean-high")
+        yield _BASELINE.warn(text, _DISK_REMEDY, host, code="fsync-mean-high")
 
 
 def _format_latency(value_s: float | None) -> str:
@@ -110,6 +96,7 @@ def _format_latency(value_s: float | None) -> str:
 
 
 DB_SIZE_CHECK = "etcd-room"
+_DB_SIZE = Check(DB_SIZE_CHECK)
 
 
 def check_etcd_db_size(host: str, usage: DbUsage | None) -> CheckFinding:
@@ -119,27 +106,17 @@ def check_etcd_db_size(host: str, usage: DbUsage | None) -> CheckFinding:
     """
     if usage is None or usage.size is None or usage.quota is None:
         reason = "the size or quota of the etcd database"
-        return make_unknown_finding(
-            DB_SIZE_CHECK, host, CheckLevel.FAIL, reason, "stressor etcd status", code="etcd-db-size-unknown"
-        )
+        return _DB_SIZE.fail_unknown(reason, "stressor etcd status", host, code="etcd-db-size-unknown")
     if usage.is_nearly_full:
         remedy = "run stressor etcd compact, then defrag, or raise the quota"
-        return CheckFinding(
-            DB_SIZE_CHECK, host, CheckLevel.FAIL, format_db_usage(usage), remedy, code="etcd-db-near-quota"
-        )
+        return _DB_SIZE.fail(format_db_usage(usage), remedy, host, code="etcd-db-near-quota")
     if usage.is_fragmented:
-        return CheckFinding(
-            DB_SIZE_CHECK,
-            host,
-            CheckLevel.WARN,
-            format_db_usage(usage),
-            "stressor etcd defrag",
-            code="etcd-db-fragmented",
-        )
-    return CheckFinding(DB_SIZE_CHECK, host, CheckLevel.PASS, format_db_usage(usage))
+        return _DB_SIZE.warn(format_db_usage(usage), "stressor etcd defrag", host, code="etcd-db-fragmented")
+    return _DB_SIZE.ok(format_db_usage(usage), host)
 
 
 PROBE_RATE_CHECK = "probe-pace"
+_PROBE_RATE = Check(PROBE_RATE_CHECK)
 _MEAN_SIGNAL = "etcd_wal_fsync_mean_s"
 _ACCEPT_HINT = f'`run --accept "{PROBE_RATE_CHECK}=REASON"`'
 
@@ -167,9 +144,7 @@ def check_probe_rate(
     too_fast = (finding for finding in findings if finding is not None and finding.level is level)
     return (
         *too_fast,
-        make_unknown_finding(
-            PROBE_RATE_CHECK, "", level, f"{reason}{suffix}", remedy, code="etcd-disk-capacity-unknown"
-        ),
+        _PROBE_RATE.report_unknown(level, f"{reason}{suffix}", remedy, code="etcd-disk-capacity-unknown"),
     )
 
 
@@ -190,8 +165,8 @@ def _check_phase_rate(
         f"phase {phase}: {rate} fsyncs/s is {fraction:.0%} of the {capacity:.0f}/s that etcd's disk on {host} sustains"
     )
     if rate <= max_rate:
-        return CheckFinding(PROBE_RATE_CHECK, "", CheckLevel.PASS, text)
+        return _PROBE_RATE.ok(text)
     remedy = f"set rate_iops: {max_rate}" if max_rate else "remove the probe and rely on etcd's metrics"
     text = f"{text} (limit {MAX_PROBE_SHARE:.0%}){suffix}"
     remedy = f"{remedy}; or, if the probe uses another disk, {_ACCEPT_HINT}"
-    return CheckFinding(PROBE_RATE_CHECK, "", level, text, remedy, code="probe-rate-too-high")
+    return _PROBE_RATE.report(level, text, remedy, code="probe-rate-too-high")

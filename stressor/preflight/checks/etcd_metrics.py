@@ -6,7 +6,7 @@ The `etcd-baseline` check tests whether the URL responds.
 import re
 from collections.abc import Sequence
 
-from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding
 from stressor.controller.etcd_coverage import (
     EtcdProcess,
     find_coverage_gap,
@@ -17,6 +17,7 @@ from stressor.controller.etcd_coverage import (
 from stressor.model import Host, Inventory, Role
 
 NAME = "etcd-metrics"
+_CHECK = Check(NAME)
 _REACHABLE_LISTENER = re.compile(r"http://(?:127\.0\.0\.1|localhost|0\.0\.0\.0|\[::\]):(\d{1,5})/?")
 _ENABLE_METRICS = "add http://127.0.0.1:2381 to etcd's --listen-metrics-urls (kubespray: etcd_metrics_port: 2381)"
 
@@ -30,44 +31,30 @@ def is_discovery_needed(host: Host) -> bool:
 def check_etcd_metrics_url(host: Host, inventory: Inventory, processes: Sequence[EtcdProcess] | None) -> CheckFinding:
     """Return the finding for one host. `processes` is None if they could not be listed."""
     if is_watched(host):
-        return CheckFinding(NAME, host.name, CheckLevel.PASS, f"metrics URL {host.etcd_metrics_url}")
+        return _CHECK.ok(f"metrics URL {host.etcd_metrics_url}", host.name)
     if not is_discovery_needed(host):
-        return CheckFinding(NAME, host.name, CheckLevel.SKIP, "not a control-plane, etcd or bystander host")
+        return _CHECK.skip("not a control-plane, etcd or bystander host", host.name)
     gap = find_coverage_gap(host, inventory)
     # An etcd in a pod's network on one of this cluster's nodes is a workload, not its datastore.
     servers = [p for p in processes or () if p.in_host_network or Role.BYSTANDER in host.roles]
     if servers:
         server = min(servers, key=lambda process: not process.in_host_network)
         text = gap or _describe_unexpected_etcd(host, server)
-        return CheckFinding(
-            NAME,
-            host.name,
-            CheckLevel.FAIL,
-            text,
-            _suggest_discovered_variables(host, server),
-            code="etcd-not-monitored",
-        )
+        return _CHECK.fail(text, _suggest_discovered_variables(host, server), host.name, code="etcd-not-monitored")
     if gap is not None:
         text = gap if processes is None else f"{gap}; no etcd process runs there now"
-        return CheckFinding(
-            NAME, host.name, CheckLevel.FAIL, text, suggest_variables(host), code="etcd-metrics-url-missing"
-        )
+        return _CHECK.fail(text, suggest_variables(host), host.name, code="etcd-metrics-url-missing")
     if processes is None:
         reason = "whether an etcd runs there: not all processes are visible"
-        return make_unknown_finding(
-            NAME,
-            host.name,
-            CheckLevel.FAIL,
-            reason,
-            "log in as root, or set ansible_become",
-            code="etcd-processes-unknown",
+        return _CHECK.fail_unknown(
+            reason, "log in as root, or set ansible_become", host.name, code="etcd-processes-unknown"
         )
     if is_assumed_member(host, inventory):
         text = "no etcd runs there, and the inventory names no member of this cluster's etcd"
         remedy = "list external etcd hosts in the group etcd, or set stressor_etcd_none"
-        return CheckFinding(NAME, host.name, CheckLevel.WARN, text, remedy, code="etcd-members-not-listed")
+        return _CHECK.warn(text, remedy, host.name, code="etcd-members-not-listed")
     suffix = f": {host.no_etcd_reason}" if host.no_etcd_reason else ""
-    return CheckFinding(NAME, host.name, CheckLevel.PASS, f"no etcd runs there{suffix}")
+    return _CHECK.ok(f"no etcd runs there{suffix}", host.name)
 
 
 def _describe_unexpected_etcd(host: Host, server: EtcdProcess) -> str:

@@ -5,12 +5,13 @@ etcd's member/snap directory is part of the live data and does not count.
 
 from collections.abc import Iterable
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
 from stressor.common.framing import parse_unsigned_int
 from stressor.common.server_config import PRINT_SERVER_SETTINGS
 from stressor.model import Host, Role
 
 NAME = "snapshot"
+_CHECK = Check(NAME)
 MAX_SNAPSHOT_AGE_S = 24 * 3600.0
 """RKE2 and k3s save one every 12 h by default, so this allows for one missed snapshot."""
 _FOLDERS = (
@@ -64,36 +65,25 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """WARN at worst: a missing snapshot makes recovery harder, but the run no less safe."""
     host, facts = reading.host, reading.facts
     if facts.get_last("skip") is not None:
-        return (CheckFinding(NAME, host, CheckLevel.SKIP, "no etcd member of this cluster on this host"),)
+        return (_CHECK.skip("no etcd member of this cluster on this host", host),)
     now = parse_unsigned_int(facts.get_last("now") or "")
     if facts.get_last("looked") is None or now is None:
-        return (
-            make_unknown_finding(
-                NAME, host, CheckLevel.WARN, "snapshots could not be listed", _REMEDY, code="snapshot-unknown"
-            ),
-        )
+        return (_CHECK.warn_unknown("snapshots could not be listed", _REMEDY, host, code="snapshot-unknown"),)
     times = [mtime for mtime in map(parse_unsigned_int, facts.get_all("at")) if mtime is not None]
     if not times:
         text = "no etcd snapshot in the usual folders"
-        return (CheckFinding(NAME, host, CheckLevel.WARN, text, _REMEDY, code="snapshot-missing"),)
+        return (_CHECK.warn(text, _REMEDY, host, code="snapshot-missing"),)
     age_s = now - max(times)
     if age_s < 0:
         reason = "the newest snapshot is dated in the future"
         return (
-            make_unknown_finding(
-                NAME,
-                host,
-                CheckLevel.WARN,
-                reason,
-                "check the host's clock and the file times",
-                code="snapshot-in-future",
-            ),
+            _CHECK.warn_unknown(reason, "check the host's clock and the file times", host, code="snapshot-in-future"),
         )
     text = f"the newest of {len(times)} snapshots is {age_s / 3600:.1f} h old"
     if age_s > MAX_SNAPSHOT_AGE_S:
         text = f"{text} (limit {MAX_SNAPSHOT_AGE_S / 3600:g} h)"
-        return (CheckFinding(NAME, host, CheckLevel.WARN, text, _REMEDY, code="snapshot-too-old"),)
-    return (CheckFinding(NAME, host, CheckLevel.PASS, text),)
+        return (_CHECK.warn(text, _REMEDY, host, code="snapshot-too-old"),)
+    return (_CHECK.ok(text, host),)
 
 
 def check_cluster_snapshot(
@@ -107,8 +97,8 @@ def check_cluster_snapshot(
     age_s = None if taken_unix_s is None else now_unix_s - taken_unix_s
     if age_s is not None and 0.0 <= age_s <= MAX_SNAPSHOT_AGE_S:
         text = f"stressor took a verified snapshot {age_s / 3600:.1f} h ago"
-        return (CheckFinding(NAME, "", CheckLevel.PASS, text),)
+        return (_CHECK.ok(text),)
     if not needed or CheckLevel.PASS in levels:
         return ()
     text = "storage load needs an etcd snapshot from the last 24 h, and none was found"
-    return (CheckFinding(NAME, "", CheckLevel.FAIL, text, "stressor etcd snapshot", code="snapshot-required"),)
+    return (_CHECK.fail(text, "stressor etcd snapshot", code="snapshot-required"),)

@@ -1,10 +1,11 @@
 """Check free space and inodes where the guard, kubelet, etcd and load write."""
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
 from stressor.common.framing import parse_unsigned_int
 from stressor.model import Host
 
 NAME = "free-disk"
+_CHECK = Check(NAME)
 _DEFAULT_PATHS = ("/run", "/var/lib")
 # A directory that does not exist yet is measured at its nearest existing parent.
 _SCRIPT = """\
@@ -43,13 +44,8 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     paths = reading.facts.get_all("place")
     if not paths:
         return (
-            make_unknown_finding(
-                NAME,
-                reading.host,
-                CheckLevel.FAIL,
-                "df printed nothing",
-                "run df -P /run on the host",
-                code="disk-usage-unknown",
+            _CHECK.fail_unknown(
+                "df printed nothing", "run df -P /run on the host", reading.host, code="disk-usage-unknown"
             ),
         )
     return tuple(_check_path(reading, path) for path in paths)
@@ -60,18 +56,16 @@ def _check_path(reading: HostReading, path: str) -> CheckFinding:
     inodes = _parse_inode_usage(reading.facts.get_all(f"i:{path}"))
     if space is None or inodes is None:
         reason = f"df printed nothing for {path[-30:]}"
-        return make_unknown_finding(
-            NAME, reading.host, CheckLevel.FAIL, reason, "run df -P on that path as root", code="disk-usage-unknown"
-        )
+        return _CHECK.fail_unknown(reason, "run df -P on that path as root", reading.host, code="disk-usage-unknown")
     used, free_bytes = space[0], space[1] * 1024
     text = f"{path[-24:]}: {used} % used, {free_bytes / 2**20:.0f} MiB free"
     if inodes >= WARN_INODES_PERCENT and inodes > used:
         text = f"{path[-24:]}: {inodes} % of inodes used"
     level = _classify_usage(used, inodes, free_bytes, path)
     if level is CheckLevel.PASS:
-        return CheckFinding(NAME, reading.host, CheckLevel.PASS, text)
+        return _CHECK.ok(text, reading.host)
     remedy = "free up space, for example with crictl rmi --prune or journalctl --vacuum-size"
-    return CheckFinding(NAME, reading.host, level, text, remedy, code="disk-space-low")
+    return _CHECK.report(level, text, remedy, reading.host, code="disk-space-low")
 
 
 def _classify_usage(used: int, inodes_used: int, free_bytes: int, path: str) -> CheckLevel:

@@ -8,9 +8,10 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
 
-from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding
 
 GUARD_CHECK = "guard"
+_GUARD = Check(GUARD_CHECK)
 SLOW_START_S = 2.0
 """Startup takes about 0.1 s in the lab, plus a few tenths to query etcd; arming waits 20 s. Whatever makes it slower
 than this will also slow down an abort."""
@@ -39,31 +40,20 @@ def check_guard_start(
     """
     if not responded:
         remedy = _GUARD_REMEDY.replace("NAME", host)
-        return (
-            make_unknown_finding(
-                GUARD_CHECK,
-                host,
-                CheckLevel.FAIL,
-                f"the guard did not start: {problem}",
-                remedy,
-                code="guard-start-failed",
-            ),
-        )
+        return (_GUARD.fail_unknown(f"the guard did not start: {problem}", remedy, host, code="guard-start-failed"),)
     text = f"started, responded and exited in {took_s:.2f} s"
     if took_s > SLOW_START_S:
         remedy = "look for a slow disk, a slow shell or high load on the host"
-        slow = CheckFinding(
-            GUARD_CHECK, host, CheckLevel.WARN, f"{text} (limit {SLOW_START_S:g} s)", remedy, code="guard-start-slow"
-        )
+        slow = _GUARD.warn(f"{text} (limit {SLOW_START_S:g} s)", remedy, host, code="guard-start-slow")
         return (slow, *_check_limits(host, limits))
-    return (CheckFinding(GUARD_CHECK, host, CheckLevel.PASS, text), *_check_limits(host, limits))
+    return (_GUARD.ok(text, host), *_check_limits(host, limits))
 
 
 def _check_limits(host: str, limits: tuple[str, ...]) -> Iterator[CheckFinding]:
     facts = [fact.removeprefix("limit_").partition("=") for fact in limits]
     enforced = [name for name, _, value in facts if not value.startswith("refused:")]
     if enforced:
-        yield CheckFinding(GUARD_CHECK, host, CheckLevel.PASS, f"enforces these limits locally: {', '.join(enforced)}")
+        yield _GUARD.ok(f"enforces these limits locally: {', '.join(enforced)}", host)
     for name, _, value in facts:
         if name not in enforced:
             yield _describe_unavailable_limit(host, name, value.removeprefix("refused:"))
@@ -71,19 +61,13 @@ def _check_limits(host: str, limits: tuple[str, ...]) -> Iterator[CheckFinding]:
 
 def _describe_unavailable_limit(host: str, name: str, reason: str) -> CheckFinding:
     if reason == _NO_FLUSH:
-        return CheckFinding(GUARD_CHECK, host, CheckLevel.SKIP, f"cannot enforce {name}: no disk has flushed yet")
+        return _GUARD.skip(f"cannot enforce {name}: no disk has flushed yet", host)
     problem, remedy = _LIMIT_PROBLEMS.get(reason, (reason[:30], f"set {name[:20]}: off under guard: limits:"))
-    return CheckFinding(
-        GUARD_CHECK,
-        host,
-        CheckLevel.WARN,
-        f"cannot enforce {name[:20]}: {problem}",
-        remedy,
-        code="guard-limit-unavailable",
-    )
+    return _GUARD.warn(f"cannot enforce {name[:20]}: {problem}", remedy, host, code="guard-limit-unavailable")
 
 
 DRILL_CHECK = "drill"
+_DRILL = Check(DRILL_CHECK)
 MAX_DRILL_AGE_S = 30 * 24 * 3600.0
 """Keys, sudoers and firewalls change about monthly."""
 CLOCK_SLACK_S = 300.0
@@ -131,36 +115,25 @@ def check_drills(
 
 def _check_host_drill(current: CurrentAccess, drill: LastDrill | None, now_unix_s: float) -> CheckFinding:
     if drill is None:
-        return CheckFinding(
-            DRILL_CHECK,
-            current.host,
-            CheckLevel.FAIL,
-            "abort has never been drilled on this host",
-            _DRILL_REMEDY,
-            code="drill-missing",
+        return _DRILL.fail(
+            "abort has never been drilled on this host", _DRILL_REMEDY, current.host, code="drill-missing"
         )
     age_s = now_unix_s - drill.at_unix_s
     if age_s < -CLOCK_SLACK_S:
         reason = "the last drill is dated in the future"
-        return make_unknown_finding(
-            DRILL_CHECK, current.host, CheckLevel.FAIL, reason, _DRILL_REMEDY, code="drill-in-future"
-        )
+        return _DRILL.fail_unknown(reason, _DRILL_REMEDY, current.host, code="drill-in-future")
     days = max(0.0, age_s) / 86400
     missing = [method for method in ABORT_METHODS if method not in drill.methods]
     if missing:
         text = f"the last drill did not verify: {', '.join(missing)}"
-        return CheckFinding(DRILL_CHECK, current.host, CheckLevel.FAIL, text, _DRILL_REMEDY, code="drill-incomplete")
+        return _DRILL.fail(text, _DRILL_REMEDY, current.host, code="drill-incomplete")
     if age_s > MAX_DRILL_AGE_S:
         text = f"the last drill is {days:.0f} days old (limit {MAX_DRILL_AGE_S / 86400:.0f})"
-        return CheckFinding(DRILL_CHECK, current.host, CheckLevel.FAIL, text, _DRILL_REMEDY, code="drill-too-old")
+        return _DRILL.fail(text, _DRILL_REMEDY, current.host, code="drill-too-old")
     if drill.access != current.access:
         text = "routes, keys or sudo have changed since the drill"
-        return CheckFinding(
-            DRILL_CHECK, current.host, CheckLevel.FAIL, text, _DRILL_REMEDY, code="drill-access-changed"
-        )
-    return CheckFinding(
-        DRILL_CHECK, current.host, CheckLevel.PASS, f"{len(ABORT_METHODS)} abort methods verified {days:.1f} days ago"
-    )
+        return _DRILL.fail(text, _DRILL_REMEDY, current.host, code="drill-access-changed")
+    return _DRILL.ok(f"{len(ABORT_METHODS)} abort methods verified {days:.1f} days ago", current.host)
 
 
 def check_backstop_drills(
@@ -181,16 +154,9 @@ def _check_host_backstops(current: CurrentAccess, drill: LastDrill, now_unix_s: 
     ]
     if stale:
         text = f"not tested in the last 30 days: {', '.join(stale)}"
-        return CheckFinding(
-            DRILL_CHECK,
-            current.host,
-            CheckLevel.WARN,
-            text,
-            f"{_DRILL_REMEDY} --backstops",
-            code="backstops-not-drilled",
-        )
+        return _DRILL.warn(text, f"{_DRILL_REMEDY} --backstops", current.host, code="backstops-not-drilled")
     count = len(current.backstops)
-    return CheckFinding(DRILL_CHECK, current.host, CheckLevel.PASS, f"{count} routes and backstops tested recently")
+    return _DRILL.ok(f"{count} routes and backstops tested recently", current.host)
 
 
 def _describe_staleness(backstop: DrilledBackstop | None, access: str, now_unix_s: float) -> str:

@@ -2,10 +2,11 @@
 
 import shlex
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
 from stressor.model import Host
 
 NAME = "own-name"
+_CHECK = Check(NAME)
 _MAX_HOSTNAME_LENGTH = 64
 """HOST_NAME_MAX on Linux."""
 _SCRIPT = """\
@@ -39,21 +40,17 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     name = facts.get_last("name")
     if name is None or facts.get_last("hosts") is None:
         reason = "the hostname or /etc/hosts could not be read"
-        return (
-            make_unknown_finding(
-                NAME, host, CheckLevel.WARN, reason, "hostname; cat /etc/hosts", code="hostname-unknown"
-            ),
-        )
+        return (_CHECK.warn_unknown(reason, "hostname; cat /etc/hosts", host, code="hostname-unknown"),)
     remedy = f"echo {shlex.quote(f'127.0.1.1 {name[:_MAX_HOSTNAME_LENGTH]}')} >>/etc/hosts"
     if facts.get_last("lookup") == "slow":
         # This is the same lookup that sudo makes, so it overrides what the files say.
         text = f"looking up {name[:20]} takes more than 3 s, which delays sudo -n"
-        return (CheckFinding(NAME, host, CheckLevel.WARN, text, remedy, code="hostname-lookup-slow"),)
+        return (_CHECK.warn(text, remedy, host, code="hostname-lookup-slow"),)
     if facts.get_last("known") is not None:
-        return (CheckFinding(NAME, host, CheckLevel.PASS, f"resolves {name[:30]} without DNS"),)
+        return (_CHECK.ok(f"resolves {name[:30]} without DNS", host),)
     resolvers = facts.get_all("resolver")
     if not resolvers:
         text = f"{name[:30]} is not in /etc/hosts, and there is no resolver to wait for"
-        return (CheckFinding(NAME, host, CheckLevel.PASS, text),)
+        return (_CHECK.ok(text, host),)
     text = f"{name[:30]} is not in /etc/hosts: sudo depends on resolver {resolvers[0][:40]}"
-    return (CheckFinding(NAME, host, CheckLevel.WARN, text, remedy, code="hostname-needs-dns"),)
+    return (_CHECK.warn(text, remedy, host, code="hostname-needs-dns"),)

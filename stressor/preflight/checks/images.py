@@ -6,11 +6,12 @@ can prevent it.
 
 from collections.abc import Iterator, Mapping
 
-from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding
 from stressor.kube.images import DEFAULT_REGISTRY, ImageReference, has_image, is_valid_image_name, parse_reference
 from stressor.kube.model import NodeImages
 
 IMAGES_CHECK = "images"
+_IMAGES = Check(IMAGES_CHECK)
 MAX_LISTED_IMAGES = 50
 """The kubelet's default nodeStatusMaxImages: it reports the largest images only."""
 
@@ -22,50 +23,23 @@ def check_images(image: str, pull_policy: str, nodes: Mapping[str, NodeImages]) 
     """
     if not is_valid_image_name(image):
         text = f"{image!r} is not a valid image name"
-        return (
-            CheckFinding(
-                IMAGES_CHECK,
-                "",
-                CheckLevel.FAIL,
-                text,
-                "set stressor_load_image: REGISTRY/NAME:TAG",
-                code="image-name-invalid",
-            ),
-        )
+        return (_IMAGES.fail(text, "set stressor_load_image: REGISTRY/NAME:TAG", code="image-name-invalid"),)
     if not nodes:
         remedy = "check status.images in kubectl get nodes --output yaml"
-        return (
-            make_unknown_finding(
-                IMAGES_CHECK, "", CheckLevel.FAIL, "no load node reports its images", remedy, code="node-images-unknown"
-            ),
-        )
+        return (_IMAGES.fail_unknown("no load node reports its images", remedy, code="node-images-unknown"),)
     return tuple(_check_node_image(image, pull_policy, host, node) for host, node in nodes.items())
 
 
 def _check_node_image(image: str, policy: str, host: str, node: NodeImages) -> CheckFinding:
     reference, is_present = parse_reference(image), has_image(image, node.names)
     if is_present and policy != "Always":
-        return CheckFinding(IMAGES_CHECK, host, CheckLevel.PASS, f"{image} is present")
+        return _IMAGES.ok(f"{image} is present", host)
     if is_present:
         text = f"{image} is present, but each start contacts its registry ({policy})"
-        return CheckFinding(
-            IMAGES_CHECK,
-            host,
-            CheckLevel.WARN,
-            text,
-            "use imagePullPolicy: IfNotPresent",
-            code="image-pulled-always",
-        )
+        return _IMAGES.warn(text, "use imagePullPolicy: IfNotPresent", host, code="image-pulled-always")
     if node.listed == 0 or node.listed >= MAX_LISTED_IMAGES:
         reason = f"{image} is not among the {node.listed} images that the node lists, but the list may be incomplete"
-        return make_unknown_finding(
-            IMAGES_CHECK,
-            host,
-            CheckLevel.WARN,
-            reason,
-            "run crictl images on the node",
-            code="image-presence-unknown",
-        )
+        return _IMAGES.warn_unknown(reason, "run crictl images on the node", host, code="image-presence-unknown")
     return _report_missing_image(image, policy, host, next(_find_pull_obstacles(reference, policy), ""))
 
 
@@ -73,10 +47,10 @@ def _report_missing_image(image: str, policy: str, host: str, obstacle: str) -> 
     if obstacle:
         text = f"{image} is missing and cannot be pulled: {obstacle}"
         remedy = "push it and set stressor_load_image: REGISTRY/NAME:TAG; or import it on the node"
-        return CheckFinding(IMAGES_CHECK, host, CheckLevel.FAIL, text, remedy, code="image-missing")
+        return _IMAGES.fail(text, remedy, host, code="image-missing")
     text = f"{image} is missing and would be pulled ({policy}) when the load starts"
     remedy = f"stressor pull --host {host}, or on the node: crictl pull {image}"
-    return CheckFinding(IMAGES_CHECK, host, CheckLevel.WARN, text, remedy, code="image-needs-pull")
+    return _IMAGES.warn(text, remedy, host, code="image-needs-pull")
 
 
 def _find_pull_obstacles(reference: ImageReference, policy: str) -> Iterator[str]:

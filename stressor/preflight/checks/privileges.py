@@ -1,9 +1,10 @@
 """Check the guard's privileges: root, OOM killer exemption and a higher priority than the load."""
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
 from stressor.model import Host
 
 NAME = "privileges"
+_CHECK = Check(NAME)
 # Each test runs in a short-lived process, so the host is not changed.
 _SCRIPT = """\
 echo "uid=$(id -u 2>/dev/null </dev/null)"
@@ -29,33 +30,27 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
 def _check_user(reading: HostReading) -> CheckFinding:
     uid = reading.facts.get_last("uid")
     if uid is None:
-        return make_unknown_finding(
-            NAME, reading.host, CheckLevel.FAIL, "id -u printed nothing", "run id -u on the host", code="uid-unknown"
-        )
+        return _CHECK.fail_unknown("id -u printed nothing", "run id -u on the host", reading.host, code="uid-unknown")
     if uid != "0":
         remedy = "log in as root, or set ansible_become: true"
-        return CheckFinding(NAME, reading.host, CheckLevel.FAIL, f"uid {uid[:10]}, not root", remedy, code="not-root")
-    return CheckFinding(NAME, reading.host, CheckLevel.PASS, "root")
+        return _CHECK.fail(f"uid {uid[:10]}, not root", remedy, reading.host, code="not-root")
+    return _CHECK.ok("root", reading.host)
 
 
 def _check_oom_score(reading: HostReading) -> CheckFinding:
     if reading.facts.get_last("oom") == "-1000":
-        return CheckFinding(NAME, reading.host, CheckLevel.PASS, "the guard is exempt from the OOM killer")
+        return _CHECK.ok("the guard is exempt from the OOM killer", reading.host)
     text = "oom_score_adj -1000 was refused: the OOM killer may kill the guard"
-    return CheckFinding(
-        NAME, reading.host, CheckLevel.WARN, text, "grant CAP_SYS_RESOURCE", code="oom-protection-denied"
-    )
+    return _CHECK.warn(text, "grant CAP_SYS_RESOURCE", reading.host, code="oom-protection-denied")
 
 
 def _check_priority(reading: HostReading) -> CheckFinding:
     """Real-time priority is best effort: CONFIG_RT_GROUP_SCHED causes EPERM in a cgroup (systemd #329)."""
     facts = reading.facts
     if facts.get_last("fifo"):
-        return CheckFinding(NAME, reading.host, CheckLevel.PASS, "real-time priority is granted")
+        return _CHECK.ok("real-time priority is granted", reading.host)
     reason = "chrt is missing" if facts.get_last("chrt") == "missing" else "real-time priority is refused"
     if facts.get_last("niceness") == "-20":
-        return CheckFinding(NAME, reading.host, CheckLevel.PASS, f"nice -20 is granted ({reason})")
+        return _CHECK.ok(f"nice -20 is granted ({reason})", reading.host)
     text = f"the guard cannot raise its priority ({reason}): a kill may be slow"
-    return CheckFinding(
-        NAME, reading.host, CheckLevel.WARN, text, "grant CAP_SYS_NICE and install util-linux", code="priority-denied"
-    )
+    return _CHECK.warn(text, "grant CAP_SYS_NICE and install util-linux", reading.host, code="priority-denied")

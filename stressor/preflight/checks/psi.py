@@ -2,10 +2,11 @@
 
 import re
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
 from stressor.model import Host
 
 NAME = "psi"
+_CHECK = Check(NAME)
 _RESOURCES = ("cpu", "io", "memory")
 _SCRIPT = """\
 for resource in cpu io memory; do
@@ -26,18 +27,14 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     lines = {resource: reading.facts.get_all(resource) for resource in _RESOURCES}
     if not any(lines.values()):
         reason = "no output from /proc/pressure"
-        return (
-            make_unknown_finding(
-                NAME, reading.host, CheckLevel.WARN, reason, "run cat /proc/pressure/io as root", code="psi-unknown"
-            ),
-        )
+        return (_CHECK.warn_unknown(reason, "run cat /proc/pressure/io as root", reading.host, code="psi-unknown"),)
     unreadable = [resource for resource in _RESOURCES if not any(map(_SOME.fullmatch, lines[resource]))]
     if not unreadable:
-        return (CheckFinding(NAME, reading.host, CheckLevel.PASS, "cpu, io, memory can be read"),)
+        return (_CHECK.ok("cpu, io, memory can be read", reading.host),)
     reason = _extract_error((*lines[unreadable[0]], "no total")[0])
     text = f"{', '.join(unreadable)} cannot be read ({reason})"
     remedy = "boot with psi=1 (kernel: CONFIG_PSI=y)"
-    return (CheckFinding(NAME, reading.host, CheckLevel.WARN, text, remedy, code="psi-unavailable"),)
+    return (_CHECK.warn(text, remedy, reading.host, code="psi-unavailable"),)
 
 
 def _extract_error(line: str) -> str:

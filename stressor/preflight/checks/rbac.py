@@ -7,11 +7,12 @@ mid-run can leave Jobs that cannot be deleted.
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
-from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.kube.job import LEASE_NAME
 from stressor.kube.model import CALICO_GROUP, LOCK_NAMESPACE, OPENSHIFT_QUOTA_GROUP, AccessQuery, AccessResult
 
 RBAC_CHECK = "rbac"
+_RBAC = Check(RBAC_CHECK)
 
 
 def list_run_permissions(
@@ -119,18 +120,11 @@ def check_permissions(results: Sequence[AccessResult]) -> tuple[CheckFinding, ..
     """FAIL for denied or unknown permissions, one finding per resource; WARN if they are optional."""
     if not results:
         return (
-            make_unknown_finding(
-                RBAC_CHECK,
-                "",
-                CheckLevel.FAIL,
-                "no permissions were checked",
-                "kubectl auth can-i --list",
-                code="permissions-unknown",
-            ),
+            _RBAC.fail_unknown("no permissions were checked", "kubectl auth can-i --list", code="permissions-unknown"),
         )
     findings = (*_report_denied(results), *_report_unknown(results))
     text = f"all {len(results)} permissions that a run needs are granted"
-    return findings or (CheckFinding(RBAC_CHECK, "", CheckLevel.PASS, text),)
+    return findings or (_RBAC.ok(text),)
 
 
 def _report_denied(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
@@ -146,7 +140,7 @@ def _report_denied(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
         flag = "non-resource-url" if resource.startswith("/") else "resource"
         remedy = f"kubectl create clusterrole stressor-{name} --verb={verb_list} --{flag}={resource}"
         text = f"not allowed to {', '.join(verbs)} {resource}{scope}"
-        yield CheckFinding(RBAC_CHECK, "", level, text, f"{remedy}, and bind it to this user", code="permission-denied")
+        yield _RBAC.report(level, text, f"{remedy}, and bind it to this user", code="permission-denied")
 
 
 def _report_unknown(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
@@ -158,8 +152,8 @@ def _report_unknown(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
         first = permissions[0]
         more = f" and {len(permissions) - 1} more" if len(permissions) > 1 else ""
         detail = f"{first.verb} {_format_resource(first)}{_format_scope(first)}{more}: {reason or 'no response'}"
-        yield make_unknown_finding(
-            RBAC_CHECK, "", level, f"permission to {detail}", _build_can_i_command(first), code="permissions-unknown"
+        yield _RBAC.report_unknown(
+            level, f"permission to {detail}", _build_can_i_command(first), code="permissions-unknown"
         )
 
 

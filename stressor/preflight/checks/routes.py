@@ -7,10 +7,11 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from urllib.parse import SplitResult, urlsplit
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
 from stressor.model import Host, Role, Route
 
 ROUTES_CHECK = "routes"
+_ROUTES = Check(ROUTES_CHECK)
 RESERVE_S = 24 * 3600.0
 """How long a route must stay valid after a run's worst-case end, to allow recovery the next day."""
 
@@ -52,7 +53,7 @@ def check_route_validity(
     if unknown_count:
         findings = (*findings, _report_unknown_validity(host, f"{unknown_count} of {len(validities)} routes"))
     text = f"all {len(validities)} routes outlast the run by a day"
-    return findings or (CheckFinding(ROUTES_CHECK, host, CheckLevel.PASS, text),)
+    return findings or (_ROUTES.ok(text, host),)
 
 
 def _find_validity_problem(validity: RouteValidity, until_unix_s: float, now_unix_s: float | None) -> str | None:
@@ -69,25 +70,18 @@ def _find_validity_problem(validity: RouteValidity, until_unix_s: float, now_uni
 
 
 def _report_missing_route(host: str) -> CheckFinding:
-    return CheckFinding(
-        ROUTES_CHECK,
-        host,
-        CheckLevel.FAIL,
-        "no route is configured",
-        "set ansible_host in the inventory",
-        code="route-missing",
-    )
+    return _ROUTES.fail("no route is configured", "set ansible_host in the inventory", host, code="route-missing")
 
 
 def _report_unknown_validity(host: str, subject: str) -> CheckFinding:
     reason, remedy = f"the validity period of {subject}", "ssh-keygen -L -f KEY-cert.pub"
-    return make_unknown_finding(ROUTES_CHECK, host, CheckLevel.WARN, reason, remedy, code="key-validity-unknown")
+    return _ROUTES.warn_unknown(reason, remedy, host, code="key-validity-unknown")
 
 
 def _report_unusable_route(host: str, level: CheckLevel, validity: RouteValidity, text: str) -> CheckFinding:
     destination = f"{validity.route.user}@{validity.route.address}"[:32]
     remedy = "add a route with a plain key, or renew the certificate"
-    return CheckFinding(ROUTES_CHECK, host, level, f"{destination}: {text}", remedy, code="key-unusable")
+    return _ROUTES.report(level, f"{destination}: {text}", remedy, host, code="key-unusable")
 
 
 def check_shared_dependencies(hosts: Sequence[Host]) -> tuple[CheckFinding, ...]:
@@ -101,15 +95,12 @@ def check_shared_dependencies(hosts: Sequence[Host]) -> tuple[CheckFinding, ...]
         return (_report_missing_route(""),)
     cluster_wide = tuple(_find_shared_dependencies(routes))
     findings = (
-        *(
-            CheckFinding(ROUTES_CHECK, "", CheckLevel.WARN, text, remedy, code="shared-route-dependency")
-            for text, remedy in cluster_wide
-        ),
+        *(_ROUTES.warn(text, remedy, code="shared-route-dependency") for text, remedy in cluster_wide),
         *_check_per_host_dependencies(hosts, cluster_wide),
     )
     text = "no key, user or jump host is shared by all routes"
     return (
-        *(findings or (CheckFinding(ROUTES_CHECK, "", CheckLevel.PASS, text),)),
+        *(findings or (_ROUTES.ok(text),)),
         *check_routes_through_cluster(hosts),
     )
 
@@ -124,9 +115,7 @@ def _check_per_host_dependencies(hosts: Sequence[Host], reported: Sequence[tuple
                     hosts_by_dependency.setdefault(dependency, []).append(host.name)
     for (text, remedy), names in hosts_by_dependency.items():
         more = f" and {len(names) - 1} more" if len(names) > 1 else ""
-        yield CheckFinding(
-            ROUTES_CHECK, "", CheckLevel.WARN, f"{names[0][:16]}{more}: {text}", remedy, code="shared-route-dependency"
-        )
+        yield _ROUTES.warn(f"{names[0][:16]}{more}: {text}", remedy, code="shared-route-dependency")
 
 
 SshEndpoint = tuple[str, int]
@@ -150,7 +139,7 @@ def _find_dependent_hosts(hosts: Sequence[Host], aliases: Mapping[SshEndpoint, H
             names = ", ".join(dict.fromkeys(node.name for node in via_nodes if node))[:24]
             text = f"every route goes through the cluster under test: {names}"
             remedy = "add a direct route: stressor_routes: [{address: IP, jumps: []}]"
-            yield CheckFinding(ROUTES_CHECK, host.name, CheckLevel.FAIL, text, remedy, code="route-through-cluster")
+            yield _ROUTES.fail(text, remedy, host.name, code="route-through-cluster")
 
 
 def _find_node_on_route(
@@ -187,6 +176,7 @@ def _find_shared_dependencies(routes: Sequence[Route]) -> Iterator[tuple[str, st
 # The machine that runs stressor, and the jump hosts, must not depend on the cluster under test.
 
 ORCHESTRATOR_CHECK = "orchestrator"
+_ORCHESTRATOR = Check(ORCHESTRATOR_CHECK)
 _BOOT_ID_SCRIPT = 'echo "boot=$(cat /proc/sys/kernel/random/boot_id 2>/dev/null </dev/null)"'
 _RUN_ELSEWHERE_REMEDY = "run stressor on a machine outside the cluster under test"
 _BYPASS_REMEDY = "add a route that avoids it, with stressor_routes"
@@ -239,17 +229,13 @@ def check_separate_machine(
     if host_boot_id is None or machine.boot_id is None:
         reason = "whether stressor is running on this host"
         remedy = "compare /proc/sys/kernel/random/boot_id on both machines"
-        return (make_unknown_finding(ORCHESTRATOR_CHECK, reading.host, level, reason, remedy, code="boot-id-unknown"),)
+        return (_ORCHESTRATOR.report_unknown(level, reason, remedy, reading.host, code="boot-id-unknown"),)
     if host_boot_id != machine.boot_id:
-        return (
-            CheckFinding(ORCHESTRATOR_CHECK, reading.host, CheckLevel.PASS, "stressor runs on a different machine"),
-        )
+        return (_ORCHESTRATOR.ok("stressor runs on a different machine", reading.host),)
     text = f"stressor shares a kernel with {_describe_roles(roles)}"
     if disposable:
         text = f"{text}; allowed: disposable: true"
-    return (
-        CheckFinding(ORCHESTRATOR_CHECK, reading.host, level, text, _RUN_ELSEWHERE_REMEDY, code="runs-on-target-host"),
-    )
+    return (_ORCHESTRATOR.report(level, text, _RUN_ELSEWHERE_REMEDY, reading.host, code="runs-on-target-host"),)
 
 
 def choose_same_machine_level(*, disposable: bool) -> CheckLevel:
@@ -261,44 +247,32 @@ def check_local_machine(machine: LocalMachine) -> tuple[CheckFinding, ...]:
     """Check that stressor is not in a pod and that its journal is on local storage."""
     findings = tuple(_find_local_problems(machine))
     text = f"the state directory is on {machine.filesystem} ({machine.source})"
-    return findings or (CheckFinding(ORCHESTRATOR_CHECK, "", CheckLevel.PASS, text),)
+    return findings or (_ORCHESTRATOR.ok(text),)
 
 
 def _find_local_problems(machine: LocalMachine) -> Iterator[CheckFinding]:
     if machine.in_pod:
         text = "stressor runs in a pod: the load could evict or kill it"
-        yield CheckFinding(ORCHESTRATOR_CHECK, "", CheckLevel.FAIL, text, _RUN_ELSEWHERE_REMEDY, code="runs-in-pod")
+        yield _ORCHESTRATOR.fail(text, _RUN_ELSEWHERE_REMEDY, code="runs-in-pod")
     if machine.filesystem is None:
         reason = "the filesystem of the state directory"
-        yield make_unknown_finding(
-            ORCHESTRATOR_CHECK,
-            "",
-            CheckLevel.FAIL,
-            reason,
-            "check it with findmnt -T, or set STRESSOR_STATE",
-            code="state-filesystem-unknown",
+        yield _ORCHESTRATOR.fail_unknown(
+            reason, "check it with findmnt -T, or set STRESSOR_STATE", code="state-filesystem-unknown"
         )
     elif is_network_filesystem(machine.filesystem):
         text = f"the journal is on network storage: {machine.filesystem} ({machine.source})"
         remedy = "set STRESSOR_STATE to a local directory: a blocked journal stops the run"
-        yield CheckFinding(ORCHESTRATOR_CHECK, "", CheckLevel.FAIL, text, remedy, code="state-on-network-filesystem")
+        yield _ORCHESTRATOR.fail(text, remedy, code="state-on-network-filesystem")
     elif machine.filesystem in _HYPERVISOR_FILESYSTEMS:
         text = f"the journal is on {machine.filesystem}, which is the hypervisor's storage"
-        yield CheckFinding(
-            ORCHESTRATOR_CHECK,
-            "",
-            CheckLevel.WARN,
-            text,
-            "set STRESSOR_STATE to a local directory",
-            code="state-on-hypervisor-share",
-        )
+        yield _ORCHESTRATOR.warn(text, "set STRESSOR_STATE to a local directory", code="state-on-hypervisor-share")
     remote_disks = dict.fromkeys(
         disk_kind for disk in machine.disks for part, disk_kind in _REMOTE_DISKS.items() if part in disk
     )
     for disk_kind in remote_disks:
         text = f"the journal is on {disk_kind}, which may use the storage under test"
         remedy = "set STRESSOR_STATE to a local directory: a blocked journal stops the run"
-        yield CheckFinding(ORCHESTRATOR_CHECK, "", CheckLevel.WARN, text, remedy, code="state-on-remote-disk")
+        yield _ORCHESTRATOR.warn(text, remedy, code="state-on-remote-disk")
 
 
 def is_network_filesystem(filesystem: str) -> bool:
@@ -322,9 +296,7 @@ def check_jump_hosts(hosts: Sequence[Host]) -> tuple[CheckFinding, ...]:
 def report_jump_host_alias(jump_host: str, host: Host) -> CheckFinding:
     """WARN for a jump host that has the same boot ID as an inventory host with another address."""
     text = f"the same machine as {host.name}, {_describe_roles(host.roles)}"
-    return CheckFinding(
-        ORCHESTRATOR_CHECK, jump_host, CheckLevel.WARN, text, _BYPASS_REMEDY, code="jump-host-in-inventory"
-    )
+    return _ORCHESTRATOR.warn(text, _BYPASS_REMEDY, jump_host, code="jump-host-in-inventory")
 
 
 def _describe_roles(roles: frozenset[Role]) -> str:
@@ -333,9 +305,7 @@ def _describe_roles(roles: frozenset[Role]) -> str:
 
 def _report_jump_host(host: Host, names: Iterable[str]) -> CheckFinding:
     text = f"jump host {host.name} is {_describe_roles(host.roles)}: the route to {', '.join(names)} goes through it"
-    return CheckFinding(
-        ORCHESTRATOR_CHECK, host.name, CheckLevel.WARN, text, _BYPASS_REMEDY, code="jump-host-in-inventory"
-    )
+    return _ORCHESTRATOR.warn(text, _BYPASS_REMEDY, host.name, code="jump-host-in-inventory")
 
 
 @dataclass(frozen=True, slots=True)
@@ -376,6 +346,7 @@ def _unescape_path(text: str) -> str:
 # /k8s/clusters/ID) makes them depend on another cluster.
 
 ACCESS_PATH_CHECK = "access-path"
+_ACCESS_PATH = Check(ACCESS_PATH_CHECK)
 _RANCHER_PATH = "/k8s/clusters/"
 _DIRECT_CONTEXT_REMEDY = "set stressor_context to a context that points directly at a control-plane node"
 
@@ -390,14 +361,10 @@ def check_api_access_path(server_url: str) -> tuple[CheckFinding, ...]:
     if not host:
         reason = "the server's address in the kubeconfig"
         remedy = "kubectl config view --minify --output jsonpath={.clusters[0].cluster.server}"
-        return (
-            make_unknown_finding(ACCESS_PATH_CHECK, "", CheckLevel.FAIL, reason, remedy, code="api-server-url-invalid"),
-        )
+        return (_ACCESS_PATH.fail_unknown(reason, remedy, code="api-server-url-invalid"),)
     findings = (*_check_for_proxy(server), *_check_for_dns_name(host))
     address = f"{host}:{port}" if port else host
-    return findings or (
-        CheckFinding(ACCESS_PATH_CHECK, "", CheckLevel.PASS, f"direct connection to the API server at {address}"),
-    )
+    return findings or (_ACCESS_PATH.ok(f"direct connection to the API server at {address}"),)
 
 
 def _check_for_proxy(server: SplitResult) -> Iterator[CheckFinding]:
@@ -407,17 +374,13 @@ def _check_for_proxy(server: SplitResult) -> Iterator[CheckFinding]:
             f"{server.hostname} is a management proxy ({path}): start, results and clean-up depend "
             f"on the cluster that it runs in; abort does not"
         )
-        yield CheckFinding(
-            ACCESS_PATH_CHECK, "", CheckLevel.WARN, text, _DIRECT_CONTEXT_REMEDY, code="api-behind-management-proxy"
-        )
+        yield _ACCESS_PATH.warn(text, _DIRECT_CONTEXT_REMEDY, code="api-behind-management-proxy")
     elif path:
         text = (
             f"the server has a path ({path}), so a proxy answers at {server.hostname}: clean-up "
             f"depends on it; abort does not"
         )
-        yield CheckFinding(
-            ACCESS_PATH_CHECK, "", CheckLevel.WARN, text, _DIRECT_CONTEXT_REMEDY, code="api-behind-proxy"
-        )
+        yield _ACCESS_PATH.warn(text, _DIRECT_CONTEXT_REMEDY, code="api-behind-proxy")
 
 
 def _check_for_dns_name(host: str) -> Iterator[CheckFinding]:
@@ -426,4 +389,4 @@ def _check_for_dns_name(host: str) -> Iterator[CheckFinding]:
     except ValueError:
         text = f"{host} is a DNS name: start, results and clean-up need DNS; abort does not"
         remedy = f"add {host} to /etc/hosts, or use an IP address that is in the certificate"
-        yield CheckFinding(ACCESS_PATH_CHECK, "", CheckLevel.WARN, text, remedy, code="api-needs-dns")
+        yield _ACCESS_PATH.warn(text, remedy, code="api-needs-dns")

@@ -1,9 +1,10 @@
 """Check that the guard can write its state to /run, and that /run is in memory."""
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
 from stressor.model import Host
 
 NAME = "run-folder"
+_CHECK = Check(NAME)
 # A write to /run goes to the last mount on /run, or else to the mount on /.
 _SCRIPT = """\
 while read -r _ at type opts _; do
@@ -27,28 +28,17 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     write = facts.get_last("write")
     if write is None:
         return (
-            make_unknown_finding(
-                NAME,
-                host,
-                CheckLevel.FAIL,
-                "whether /run is writable",
-                "run touch /run/x as root",
-                code="run-dir-unknown",
-            ),
+            _CHECK.fail_unknown("whether /run is writable", "run touch /run/x as root", host, code="run-dir-unknown"),
         )
     if write != "ok":
         text = f"cannot write to /run: {write.rpartition(': ')[2][:32]}"
-        return (
-            CheckFinding(NAME, host, CheckLevel.FAIL, text, "mount -o remount,rw /run", code="run-dir-not-writable"),
-        )
+        return (_CHECK.fail(text, "mount -o remount,rw /run", host, code="run-dir-not-writable"),)
     mount = facts.get_last("/run") or facts.get_last("/")
     if mount is None:
         reason = "the filesystem of /run"
-        return (
-            make_unknown_finding(NAME, host, CheckLevel.WARN, reason, "findmnt -T /run", code="run-dir-mount-unknown"),
-        )
+        return (_CHECK.warn_unknown(reason, "findmnt -T /run", host, code="run-dir-mount-unknown"),)
     kind = mount.split()[0]
     if kind not in _MEMORY_FILESYSTEMS:
         text = f"/run is on {kind[:16]}: a stuck disk delays the kill"
-        return (CheckFinding(NAME, host, CheckLevel.WARN, text, "mount a tmpfs on /run", code="run-dir-on-disk"),)
-    return (CheckFinding(NAME, host, CheckLevel.PASS, f"/run is a writable {kind}"),)
+        return (_CHECK.warn(text, "mount a tmpfs on /run", host, code="run-dir-on-disk"),)
+    return (_CHECK.ok(f"/run is a writable {kind}", host),)

@@ -9,18 +9,19 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from stressor.common.checks import (
+    Check,
     CheckFinding,
     CheckLevel,
     HostReading,
     ScriptOutput,
     build_script_argv,
-    make_unknown_finding,
     parse_reading,
 )
 from stressor.common.framing import parse_unsigned_int
 from stressor.model import Host
 
 LOGIN_CHECK = "login"
+_LOGIN = Check(LOGIN_CHECK)
 LOGIN_FAIL_S = 7.0
 """A kill over a new SSH connection has 8 s in total, of which process scans take about 1 s."""
 LOGIN_WARN_S = 2.0
@@ -88,12 +89,10 @@ def _find_login_problems(attempt: LoginAttempt) -> Iterator[CheckFinding]:
     elif attempt.noise_bytes > 0:
         text = f"{attempt.route}: {attempt.noise_bytes} bytes printed before the command's output"
         remedy = "noisy .bashrc: print only if [ -t 1 ]"
-        yield CheckFinding(LOGIN_CHECK, attempt.host, CheckLevel.WARN, text, remedy, code="login-prints-output")
+        yield _LOGIN.warn(text, remedy, attempt.host, code="login-prints-output")
     if _get_total_s(attempt) >= LOGIN_FAIL_S:
         text = f"{attempt.route}: {_get_total_s(attempt):.1f} s, too slow for an abort (limit {LOGIN_FAIL_S:.0f} s)"
-        yield CheckFinding(
-            LOGIN_CHECK, attempt.host, CheckLevel.FAIL, text, "fix this host's login warnings", code="login-too-slow"
-        )
+        yield _LOGIN.fail(text, "fix this host's login warnings", attempt.host, code="login-too-slow")
 
 
 def _get_total_s(attempt: LoginAttempt) -> float:
@@ -105,38 +104,30 @@ def _get_total_s(attempt: LoginAttempt) -> float:
 def _check_duration(attempt: LoginAttempt, part: str, took_s: float, remedy: str) -> Iterator[CheckFinding]:
     if took_s > LOGIN_WARN_S:
         text = f"{attempt.route}: {part} took {took_s:.1f} s (limit {LOGIN_WARN_S:g} s)"
-        yield CheckFinding(LOGIN_CHECK, attempt.host, CheckLevel.WARN, text, remedy, code="login-slow")
+        yield _LOGIN.warn(text, remedy, attempt.host, code="login-slow")
 
 
 def _report_success(attempt: LoginAttempt) -> CheckFinding:
     sudo = f", sudo {attempt.sudo_s:.2f} s" if attempt.become else ""
     text = f"{attempt.route}: login {attempt.login_s:.2f} s{sudo}"
-    return CheckFinding(LOGIN_CHECK, attempt.host, CheckLevel.PASS, text)
+    return _LOGIN.ok(text, attempt.host)
 
 
 def _report_failure(attempt: LoginAttempt, reason: str) -> CheckFinding:
     if reason not in _LOGIN_FAILURES:
         return _report_unknown(attempt, f"failed with {reason[:20]}", "try the login with ssh -v")
     text, remedy = _LOGIN_FAILURES[reason]
-    return CheckFinding(
-        LOGIN_CHECK,
-        attempt.host,
-        CheckLevel.FAIL,
-        f"{attempt.route}: {text}",
-        remedy,
-        code=f"login-{reason.replace('_', '-')}",
-    )
+    return _LOGIN.fail(f"{attempt.route}: {text}", remedy, attempt.host, code=f"login-{reason.replace('_', '-')}")
 
 
 def _report_unknown(attempt: LoginAttempt, reason: str, remedy: str) -> CheckFinding:
-    return make_unknown_finding(
-        LOGIN_CHECK, attempt.host, CheckLevel.FAIL, f"{attempt.route}: {reason}", remedy, code="login-unknown"
-    )
+    return _LOGIN.fail_unknown(f"{attempt.route}: {reason}", remedy, attempt.host, code="login-unknown")
 
 
 # `sshd -T` omits Match blocks, so their effects only show in the timed login.
 
 NAME = "sshd"
+_SSHD = Check(NAME)
 _SSHD_SCRIPT = """\
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 5'
@@ -175,11 +166,7 @@ def evaluate_output(output: ScriptOutput, demand: SshdDemand) -> tuple[CheckFind
     """Evaluate the script's output. Missing output is only a warning, because the login check measures the effects."""
     reading = parse_reading(NAME, output)
     if isinstance(reading, str):
-        return (
-            make_unknown_finding(
-                NAME, output.host, CheckLevel.WARN, reading, "run sshd -T as root", code="sshd-config-unknown"
-            ),
-        )
+        return (_SSHD.warn_unknown(reading, "run sshd -T as root", output.host, code="sshd-config-unknown"),)
     return evaluate_reading(reading, demand)
 
 
@@ -189,18 +176,13 @@ def evaluate_reading(reading: HostReading, demand: SshdDemand) -> tuple[CheckFin
     if "port" not in settings:
         reason = "sshd -T printed nothing"
         return (
-            make_unknown_finding(
-                NAME,
-                reading.host,
-                CheckLevel.WARN,
-                reason,
-                "run sshd -T as root and read its error",
-                code="sshd-config-unknown",
+            _SSHD.warn_unknown(
+                reason, "run sshd -T as root and read its error", reading.host, code="sshd-config-unknown"
             ),
         )
     findings = tuple(replace(finding, host=reading.host) for finding in _find_sshd_problems(settings, demand))
     text = f"accepts {demand.handshakes} concurrent logins"
-    return findings or (CheckFinding(NAME, reading.host, CheckLevel.PASS, text),)
+    return findings or (_SSHD.ok(text, reading.host),)
 
 
 def _find_sshd_problems(settings: Mapping[str, str], demand: SshdDemand) -> Iterator[CheckFinding]:
@@ -213,10 +195,14 @@ def _find_sshd_problems(settings: Mapping[str, str], demand: SshdDemand) -> Iter
         # Only a warning: the login check measures the actual delay and fails if needed.
         slow = settings.get("stressor-lookup") == "slow"
         text = "a lookup currently takes more than 3 s" if slow else "logins hang if DNS is down"
-        yield CheckFinding(NAME, "", CheckLevel.WARN, f"UseDNS yes: {text}", "set UseDNS no", code="sshd-use-dns")
+        yield _SSHD.warn(f"UseDNS yes: {text}", "set UseDNS no", code="sshd-use-dns")
     if settings.get("gssapiauthentication") == "yes":
         text = "GSSAPIAuthentication yes: logins may hang if DNS is down"
-        yield CheckFinding(NAME, "", CheckLevel.WARN, text, "set GSSAPIAuthentication no", code="sshd-gssapi")
+        yield _SSHD.warn(text, "set GSSAPIAuthentication no", code="sshd-gssapi")
+
+
+def _report_unknown_setting(name: str, remedy: str) -> CheckFinding:
+    return _SSHD.report(CheckLevel.WARN, f"{name} unknown", remedy, code="sshd-config-unknown", unknown=True)
 
 
 def _check_max_startups(value: str, handshakes: int) -> Iterator[CheckFinding]:
@@ -226,60 +212,35 @@ def _check_max_startups(value: str, handshakes: int) -> Iterator[CheckFinding]:
     """
     limits = _STARTUPS.fullmatch(value)
     if limits is None:
-        yield CheckFinding(
-            NAME,
-            "",
-            CheckLevel.WARN,
-            "MaxStartups unknown",
-            "sshd -T | grep -i maxstartups",
-            unknown=True,
-            code="sshd-config-unknown",
-        )
+        yield _report_unknown_setting("MaxStartups", "sshd -T | grep -i maxstartups")
         return
     begin, full = int(limits[1]), int(limits[3])
     if handshakes > begin:
         level = CheckLevel.FAIL if handshakes > full else CheckLevel.WARN
         text = f"MaxStartups {value[:12]}: drops some of {handshakes} logins"
         remedy = f"set MaxStartups {handshakes * 2}:30:{max(handshakes * 4, 100)}"
-        yield CheckFinding(NAME, "", level, text, remedy, code="sshd-max-startups")
+        yield _SSHD.report(level, text, remedy, code="sshd-max-startups")
 
 
 def _check_per_source_startups(value: str, handshakes: int) -> Iterator[CheckFinding]:
     """sshd always drops concurrent logins from one address above this limit (OpenSSH 8.5 and later)."""
     if (limit := parse_unsigned_int(value)) is not None and limit < handshakes:
         text = f"PerSourceMaxStartups {value[:6]}: drops some of {handshakes} logins"
-        yield CheckFinding(
-            NAME,
-            "",
-            CheckLevel.FAIL,
-            text,
-            f"set PerSourceMaxStartups {handshakes * 2}, or none",
-            code="sshd-per-source-max-startups",
+        yield _SSHD.fail(
+            text, f"set PerSourceMaxStartups {handshakes * 2}, or none", code="sshd-per-source-max-startups"
         )
     elif parse_unsigned_int(value) is None and value != "none":
         remedy = "sshd -T | grep -i persourcemaxstartups"
-        yield CheckFinding(
-            NAME, "", CheckLevel.WARN, "PerSourceMaxStartups unknown", remedy, unknown=True, code="sshd-config-unknown"
-        )
+        yield _report_unknown_setting("PerSourceMaxStartups", remedy)
 
 
 def _check_max_sessions(value: str, sessions: int) -> Iterator[CheckFinding]:
     """sshd refuses sessions beyond this limit on one connection."""
     if parse_unsigned_int(value) is None:
-        yield CheckFinding(
-            NAME,
-            "",
-            CheckLevel.WARN,
-            "MaxSessions unknown",
-            "sshd -T | grep -i maxsessions",
-            unknown=True,
-            code="sshd-config-unknown",
-        )
+        yield _report_unknown_setting("MaxSessions", "sshd -T | grep -i maxsessions")
     elif int(value) < sessions:
         text = f"MaxSessions {value[:6]}: {sessions} are needed"
-        yield CheckFinding(
-            NAME, "", CheckLevel.FAIL, text, f"set MaxSessions {max(sessions, 10)}", code="sshd-max-sessions"
-        )
+        yield _SSHD.fail(text, f"set MaxSessions {max(sessions, 10)}", code="sshd-max-sessions")
 
 
 def _check_penalties(settings: Mapping[str, str], handshakes: int) -> Iterator[CheckFinding]:
@@ -293,13 +254,10 @@ def _check_penalties(settings: Mapping[str, str], handshakes: int) -> Iterator[C
         return
     cost_s = {key: float(amount) for key, amount in _PENALTY_S.findall(value)}
     if not {"authfail", "noauth", "min"} <= cost_s.keys():
-        text, remedy = "PerSourcePenalties unknown", "set PerSourcePenaltyExemptList YOUR-IP"
-        yield CheckFinding(NAME, "", CheckLevel.WARN, text, remedy, unknown=True, code="sshd-config-unknown")
+        yield _report_unknown_setting("PerSourcePenalties", "set PerSourcePenaltyExemptList YOUR-IP")
     elif handshakes * max(cost_s["authfail"], cost_s["noauth"]) >= cost_s["min"]:
         text = f"PerSourcePenalties: {handshakes} failed logins would lock out this machine"
-        yield CheckFinding(
-            NAME, "", CheckLevel.WARN, text, "set PerSourcePenaltyExemptList YOUR-IP", code="sshd-per-source-penalties"
-        )
+        yield _SSHD.warn(text, "set PerSourcePenaltyExemptList YOUR-IP", code="sshd-per-source-penalties")
 
 
 def _check_forwarding(settings: Mapping[str, str], *, is_jump: bool) -> Iterator[CheckFinding]:
@@ -310,26 +268,16 @@ def _check_forwarding(settings: Mapping[str, str], *, is_jump: bool) -> Iterator
     if value in ("yes", "all", "local"):
         return
     is_unknown = value == "unknown"
-    text = f"AllowTcpForwarding {value[:24]}: "
+    setting = f"AllowTcpForwarding {value[:24]}"
     if is_jump:
-        remedy = "set AllowTcpForwarding local and DisableForwarding no"
-        yield CheckFinding(
-            NAME,
-            "",
-            CheckLevel.FAIL,
-            f"{text}cannot be used as a jump host",
-            remedy,
-            is_unknown,
-            code="sshd-jump-forbidden",
+        text, remedy = (
+            f"{setting}: cannot be used as a jump host",
+            "set AllowTcpForwarding local and DisableForwarding no",
         )
+        yield _SSHD.report(CheckLevel.FAIL, text, remedy, code="sshd-jump-forbidden", unknown=is_unknown)
     else:
-        remedy = "install curl, wget or bash, or set AllowTcpForwarding local"
-        yield CheckFinding(
-            NAME,
-            "",
-            CheckLevel.WARN,
-            f"{text}cannot tunnel to metrics",
-            remedy,
-            is_unknown,
-            code="sshd-forwarding-disabled",
+        text, remedy = (
+            f"{setting}: cannot tunnel to metrics",
+            "install curl, wget or bash, or set AllowTcpForwarding local",
         )
+        yield _SSHD.report(CheckLevel.WARN, text, remedy, code="sshd-forwarding-disabled", unknown=is_unknown)

@@ -4,13 +4,14 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.kube.model import StorageClassFacts
 from stressor.kube.taints import find_blocking_taints
 from stressor.model import Host, Inventory, Taint
 from stressor.storage.isolation import FAILED_QUERY_HINT, Isolation, IsolationFinding, check_bystanders_declared
 
 STORAGE_CLASS_CHECK = "storage-class"
+_STORAGE_CLASS = Check(STORAGE_CLASS_CHECK)
 NO_PROVISIONER = "kubernetes.io/no-provisioner"
 NODE_LOCAL_PROVISIONERS = frozenset({"rancher.io/local-path", "openebs.io/local", "microk8s.io/hostpath"})
 """Provisioners that use the node's filesystem, with no size limit. On a control-plane node it may be etcd's."""
@@ -28,13 +29,8 @@ def check_storage_classes(
         return (_report_unused_classes(classes),)
     if classes is None:
         return (
-            make_unknown_finding(
-                STORAGE_CLASS_CHECK,
-                "",
-                CheckLevel.FAIL,
-                problem or "no response",
-                _LIST_CLASSES_COMMAND,
-                code="storage-classes-unknown",
+            _STORAGE_CLASS.fail_unknown(
+                problem or "no response", _LIST_CLASSES_COMMAND, code="storage-classes-unknown"
             ),
         )
     return tuple(finding for name in dict.fromkeys(requested) for finding in _check_requested_class(name, classes))
@@ -42,13 +38,13 @@ def check_storage_classes(
 
 def _report_unused_classes(classes: Sequence[StorageClassFacts] | None) -> CheckFinding:
     if classes is None:
-        return CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.SKIP, "no phase uses a StorageClass")
+        return _STORAGE_CLASS.skip("no phase uses a StorageClass")
     if not classes:
         text = "no StorageClass exists: a PersistentVolumeClaim would stay Pending"
         remedy = "install a CSI driver and its StorageClass, if workloads need persistent storage"
-        return CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.WARN, text, remedy, code="no-storage-classes")
+        return _STORAGE_CLASS.warn(text, remedy, code="no-storage-classes")
     names = ", ".join(storage_class.name for storage_class in classes)
-    return CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.SKIP, f"no phase uses a StorageClass; available: {names}")
+    return _STORAGE_CLASS.skip(f"no phase uses a StorageClass; available: {names}")
 
 
 def _check_requested_class(name: str | None, classes: Sequence[StorageClassFacts]) -> tuple[CheckFinding, ...]:
@@ -61,60 +57,45 @@ def _check_requested_class(name: str | None, classes: Sequence[StorageClassFacts
         names = ", ".join(storage_class.name for storage_class in classes) or "none"
         text = "no StorageClass is the default" if name is None else f"no StorageClass {name}"
         remedy = f"set params: {{storage_class: NAME}}; available: {names}"
-        return (CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.FAIL, text, remedy, code="storage-class-missing"),)
+        return (_STORAGE_CLASS.fail(text, remedy, code="storage-class-missing"),)
     if len(matches) > 1:
         names = ", ".join(storage_class.name for storage_class in matches)
         text = f"{names} are all marked as default: Kubernetes uses the newest"
-        return (
-            CheckFinding(
-                STORAGE_CLASS_CHECK,
-                "",
-                CheckLevel.WARN,
-                text,
-                "set params: {storage_class: NAME}",
-                code="multiple-default-classes",
-            ),
-        )
+        return (_STORAGE_CLASS.warn(text, "set params: {storage_class: NAME}", code="multiple-default-classes"),)
     (storage_class,) = matches
     text = f"{storage_class.name} ({storage_class.provisioner}) binds where its pod is scheduled"
-    return tuple(_find_class_problems(storage_class)) or (CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.PASS, text),)
+    return tuple(_find_class_problems(storage_class)) or (_STORAGE_CLASS.ok(text),)
 
 
 def _find_class_problems(storage_class: StorageClassFacts) -> Iterator[CheckFinding]:
     if storage_class.provisioner == NO_PROVISIONER:
         text = f"{storage_class.name} has no provisioner: each pod needs an existing, unclaimed volume"
         remedy = f"kubectl get persistentvolumes | grep {storage_class.name}; or use a class with a provisioner"
-        yield CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.WARN, text, remedy, code="storage-class-static")
+        yield _STORAGE_CLASS.warn(text, remedy, code="storage-class-static")
     if storage_class.provisioner in NODE_LOCAL_PROVISIONERS:
         text = f"{storage_class.name} ({storage_class.provisioner}) uses the node's local disk, with no size limit"
         remedy = "keep such phases off etcd nodes with placement: {role: worker}"
-        yield CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.WARN, text, remedy, code="storage-class-node-local")
+        yield _STORAGE_CLASS.warn(text, remedy, code="storage-class-node-local")
     if storage_class.binding == "Immediate":
         text = f"{storage_class.name} binds immediately: the volume may be in a different zone from its node"
         remedy = "use a class with volumeBindingMode: WaitForFirstConsumer"
-        yield CheckFinding(
-            STORAGE_CLASS_CHECK, "", CheckLevel.WARN, text, remedy, code="storage-class-immediate-binding"
-        )
+        yield _STORAGE_CLASS.warn(text, remedy, code="storage-class-immediate-binding")
     elif not storage_class.binding:
         remedy = f"kubectl get storageclass {storage_class.name} --output yaml"
-        yield make_unknown_finding(
-            STORAGE_CLASS_CHECK,
-            "",
-            CheckLevel.WARN,
-            f"the volumeBindingMode of {storage_class.name}",
-            remedy,
-            code="storage-class-binding-unknown",
+        yield _STORAGE_CLASS.warn_unknown(
+            f"the volumeBindingMode of {storage_class.name}", remedy, code="storage-class-binding-unknown"
         )
     if storage_class.reclaim == "Retain":
         text = f"{storage_class.name} keeps its volumes after the run (reclaimPolicy: Retain)"
         remedy = f"kubectl get persistentvolumes | grep {storage_class.name} after the run, and delete them"
-        yield CheckFinding(STORAGE_CLASS_CHECK, "", CheckLevel.WARN, text, remedy, code="storage-class-retains-volumes")
+        yield _STORAGE_CLASS.warn(text, remedy, code="storage-class-retains-volumes")
 
 
 # Shared or unknown storage forbids storage load (`storage.isolation`). Host pairs with the same cause are reported
 # together.
 
 ISOLATION_CHECK = "storage"
+_ISOLATION = Check(ISOLATION_CHECK)
 _UNKNOWN_STORAGE_REMEDY = '`run --accept-unknown-storage "REASON"`, or place the load elsewhere'
 _SHARED_STORAGE_REMEDY = "place the load on storage that no etcd uses"
 _MAX_LISTED_HOSTS = 3
@@ -129,18 +110,13 @@ def check_storage_isolation(
     """
     level = CheckLevel.FAIL if needed else CheckLevel.WARN
     findings = tuple(
-        CheckFinding(
-            ISOLATION_CHECK,
-            "",
-            level,
-            problem,
-            "add a bystanders group, or set stressor_bystanders_none",
-            code="bystanders-not-configured",
+        _ISOLATION.report(
+            level, problem, "add a bystanders group, or set stressor_bystanders_none", code="bystanders-not-configured"
         )
         for problem in check_bystanders_declared(inventory)
     )
     findings = (*findings, *_report_by_cause(pairs, inventory, level, unknown_reason))
-    return findings or (CheckFinding(ISOLATION_CHECK, "", CheckLevel.SKIP, "no etcd and no load in the inventory"),)
+    return findings or (_ISOLATION.skip("no etcd and no load in the inventory"),)
 
 
 def _report_by_cause(
@@ -151,24 +127,22 @@ def _report_by_cause(
         load, etcd = _format_hosts(p.load_host for p in group), _format_hosts(p.etcd_host for p in group)
         text = f"load on {load}, etcd on {etcd}: {isolation} ({reason})"
         if isolation is Isolation.DISJOINT:
-            yield CheckFinding(ISOLATION_CHECK, "", CheckLevel.PASS, text)
+            yield _ISOLATION.ok(text)
             continue
         is_unknown = isolation is Isolation.UNKNOWN
         remedy = _UNKNOWN_STORAGE_REMEDY if is_unknown else _SHARED_STORAGE_REMEDY
         code = "storage-isolation-unknown" if is_unknown else "storage-shared-with-etcd"
         if inventory.disposable:
             text = f"{text}; allowed: disposable: true"
-            yield CheckFinding(ISOLATION_CHECK, "", CheckLevel.WARN, text, remedy, is_unknown, code=code)
+            yield _ISOLATION.report(CheckLevel.WARN, text, remedy, code=code, unknown=is_unknown)
         elif any(pair.query_failed for pair in group):
-            yield CheckFinding(
-                ISOLATION_CHECK, "", level, text, FAILED_QUERY_HINT, is_unknown, code="storage-query-failed"
-            )
+            yield _ISOLATION.report(level, text, FAILED_QUERY_HINT, code="storage-query-failed", unknown=is_unknown)
         elif is_unknown and unknown_reason:
-            yield CheckFinding(
-                ISOLATION_CHECK, "", CheckLevel.WARN, f"{text}; allowed: {unknown_reason}", remedy, True, code=code
+            yield _ISOLATION.report(
+                CheckLevel.WARN, f"{text}; allowed: {unknown_reason}", remedy, code=code, unknown=True
             )
         else:
-            yield CheckFinding(ISOLATION_CHECK, "", level, text, remedy, is_unknown, code=code)
+            yield _ISOLATION.report(level, text, remedy, code=code, unknown=is_unknown)
 
 
 def _format_hosts(hosts: Iterator[str]) -> str:
@@ -181,6 +155,7 @@ def _format_hosts(hosts: Iterator[str]) -> str:
 # the control plane loses etcd's quorum.
 
 FAILURE_DOMAIN_CHECK = "failure-domain"
+_FAILURE_DOMAIN = Check(FAILURE_DOMAIN_CHECK)
 _CONTROL_PLANE_TAINT = "node-role.kubernetes.io/control-plane:NoSchedule"
 _SET_HYPERVISOR_REMEDY = "set stressor_hypervisor for each in the inventory (on bare metal, to the host's name)"
 
@@ -207,7 +182,7 @@ def check_hypervisors(hosts: Sequence[Host]) -> tuple[CheckFinding, ...]:
     """
     if len(hosts) < 2:
         text = "one control-plane node, one failure domain: nothing to compare"
-        return (CheckFinding(FAILURE_DOMAIN_CHECK, "", CheckLevel.SKIP, text),)
+        return (_FAILURE_DOMAIN.skip(text),)
     counts = Counter(host.hypervisor for host in hosts if host.hypervisor)
     unassigned = tuple(host.name for host in hosts if not host.hypervisor)
     findings = tuple(_find_critical_hypervisors(counts, len(hosts)))
@@ -215,13 +190,9 @@ def check_hypervisors(hosts: Sequence[Host]) -> tuple[CheckFinding, ...]:
         return findings
     if unassigned and _is_quorum_lost(max(counts.values(), default=0) + len(unassigned), len(hosts)):
         reason = f"the hypervisor of {', '.join(unassigned)}"
-        return (
-            make_unknown_finding(
-                FAILURE_DOMAIN_CHECK, "", CheckLevel.WARN, reason, _SET_HYPERVISOR_REMEDY, code="hypervisor-unknown"
-            ),
-        )
+        return (_FAILURE_DOMAIN.warn_unknown(reason, _SET_HYPERVISOR_REMEDY, code="hypervisor-unknown"),)
     text = f"no hypervisor hosts a majority of {len(hosts)} control-plane nodes"
-    return (CheckFinding(FAILURE_DOMAIN_CHECK, "", CheckLevel.PASS, text),)
+    return (_FAILURE_DOMAIN.ok(text),)
 
 
 def _find_critical_hypervisors(counts: Counter[str], total: int) -> Iterator[CheckFinding]:
@@ -231,7 +202,7 @@ def _find_critical_hypervisors(counts: Counter[str], total: int) -> Iterator[Che
         part = f"all {total}" if count == total else f"{count} of {total}"
         text = f"{part} control-plane nodes are on {hypervisor}: losing it loses quorum"
         remedy = f"move nodes off {hypervisor}, then update stressor_hypervisor"
-        yield CheckFinding(FAILURE_DOMAIN_CHECK, "", CheckLevel.WARN, text, remedy, code="quorum-on-one-hypervisor")
+        yield _FAILURE_DOMAIN.warn(text, remedy, code="quorum-on-one-hypervisor")
 
 
 def _is_quorum_lost(lost: int, total: int) -> bool:
@@ -244,30 +215,18 @@ def check_control_plane_taints(nodes: Sequence[ControlPlaneNode]) -> tuple[Check
     if not nodes:
         remedy = "kubectl get nodes --selector node-role.kubernetes.io/control-plane"
         return (
-            make_unknown_finding(
-                FAILURE_DOMAIN_CHECK,
-                "",
-                CheckLevel.WARN,
-                "the API lists no control-plane node",
-                remedy,
-                code="control-plane-nodes-unknown",
+            _FAILURE_DOMAIN.warn_unknown(
+                "the API lists no control-plane node", remedy, code="control-plane-nodes-unknown"
             ),
         )
     findings = tuple(
-        CheckFinding(
-            FAILURE_DOMAIN_CHECK,
-            "",
-            CheckLevel.WARN,
-            f"control-plane node {node.name} accepts workloads",
-            _suggest_taint(node),
-            code="control-plane-schedulable",
+        _FAILURE_DOMAIN.warn(
+            f"control-plane node {node.name} accepts workloads", _suggest_taint(node), code="control-plane-schedulable"
         )
         for node in nodes
         if not find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
     )
-    return findings or (
-        CheckFinding(FAILURE_DOMAIN_CHECK, "", CheckLevel.PASS, "control-plane nodes accept no workloads"),
-    )
+    return findings or (_FAILURE_DOMAIN.ok("control-plane nodes accept no workloads"),)
 
 
 def _suggest_taint(node: ControlPlaneNode) -> str:

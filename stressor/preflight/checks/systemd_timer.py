@@ -1,9 +1,10 @@
 """Check that systemd can run the kill at the deadline, even if the guard has died."""
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
 from stressor.model import Host
 
 NAME = "host-timer"
+_CHECK = Check(NAME)
 _SCRIPT = """\
 command -v systemd-run >/dev/null 2>&1 && echo systemd_run=found
 [ -d /run/systemd/system ] && echo pid1=systemd
@@ -29,17 +30,11 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     state = facts.get_last("state")
     if state is None:
         reason = "PID 1 did not respond within 3 s"
-        return (
-            make_unknown_finding(
-                NAME, host, CheckLevel.WARN, reason, "systemctl is-system-running", code="systemd-unresponsive"
-            ),
-        )
+        return (_CHECK.warn_unknown(reason, "systemctl is-system-running", host, code="systemd-unresponsive"),)
     if state not in _READY_STATES:
         return (_report_missing_timer(host, f"systemd is {state[:20]}", "wait until it is running"),)
-    return (CheckFinding(NAME, host, CheckLevel.PASS, f"systemd-run, systemd is {state}"),)
+    return (_CHECK.ok(f"systemd-run, systemd is {state}", host),)
 
 
 def _report_missing_timer(host: str, reason: str, remedy: str) -> CheckFinding:
-    return CheckFinding(
-        NAME, host, CheckLevel.WARN, f"{reason}: no host timer at the deadline", remedy, code="host-timer-unavailable"
-    )
+    return _CHECK.warn(f"{reason}: no host timer at the deadline", remedy, host, code="host-timer-unavailable")

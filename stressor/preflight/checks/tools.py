@@ -1,9 +1,10 @@
 """Check for the programs that the guard and scrapes need on the host."""
 
-from stressor.common.checks import CheckFinding, CheckLevel, HostReading, build_script_argv, make_unknown_finding
+from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
 from stressor.model import Host
 
 NAME = "tools"
+_CHECK = Check(NAME)
 _REQUIRED = ("sh", "mkfifo", "mkdir", "chmod", "rm", "rmdir")
 """Arming (guard/arm.sh) fails without any of these."""
 _OPTIONAL = {
@@ -30,17 +31,10 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     if unreported:
         reason = ", ".join(unreported)[:40]
         return (
-            make_unknown_finding(
-                NAME,
-                reading.host,
-                CheckLevel.FAIL,
-                reason,
-                "run `command -v` for them on the host",
-                code="tools-unknown",
-            ),
+            _CHECK.fail_unknown(reason, "run `command -v` for them on the host", reading.host, code="tools-unknown"),
         )
     findings = (*_check_required(reading.host, installed), *_check_optional(reading.host, installed))
-    return findings or (CheckFinding(NAME, reading.host, CheckLevel.PASS, "all programs found"),)
+    return findings or (_CHECK.ok("all programs found", reading.host),)
 
 
 def _check_required(host: str, installed: set[str]) -> tuple[CheckFinding, ...]:
@@ -48,33 +42,21 @@ def _check_required(host: str, installed: set[str]) -> tuple[CheckFinding, ...]:
     if not missing:
         return ()
     return (
-        CheckFinding(
-            NAME,
-            host,
-            CheckLevel.FAIL,
-            f"no {missing}: the guard cannot be armed",
-            "install coreutils",
-            code="required-tool-missing",
+        _CHECK.fail(
+            f"no {missing}: the guard cannot be armed", "install coreutils", host, code="required-tool-missing"
         ),
     )
 
 
 def _check_optional(host: str, installed: set[str]) -> tuple[CheckFinding, ...]:
     findings = [
-        CheckFinding(
-            NAME,
-            host,
-            CheckLevel.WARN,
-            f"no {tool}: {consequence}",
-            f"install {_get_package(tool)}",
-            code="optional-tool-missing",
-        )
+        _CHECK.warn(f"no {tool}: {consequence}", f"install {_get_package(tool)}", host, code="optional-tool-missing")
         for tool, consequence in _OPTIONAL.items()
         if tool not in installed
     ]
     if not installed & set(_SCRAPERS):
         text = "no curl, wget or bash: scrapes need SSH port forwarding"
-        findings.append(CheckFinding(NAME, host, CheckLevel.WARN, text, "install curl", code="http-client-missing"))
+        findings.append(_CHECK.warn(text, "install curl", host, code="http-client-missing"))
     return tuple(findings)
 
 
