@@ -332,6 +332,26 @@ class MemberFacts:
         return processes[0] if len(processes) == 1 else None
 
     @property
+    def is_learner(self) -> bool:
+        """Whether the member reports that it is a learner."""
+        return bool(self.status) and self.status[-1].is_learner
+
+    @property
+    def reported_id(self) -> str | None:
+        """The id that the member reports for itself; None if it returned no status."""
+        return self.status[-1].member_id if self.status else None
+
+    @property
+    def raft_index(self) -> int:
+        """The committed raft index that the member last reported; -1 if unknown."""
+        return self.status[-1].raft_index if self.status else -1
+
+    @property
+    def db_usage(self) -> "DbUsage":
+        """The database usage in the latest scrape."""
+        return get_db_usage(self.counters[-1] if self.counters else None)
+
+    @property
     def age_s(self) -> float | None:
         """The age of the process, if known."""
         if self.process is None or self.uptime_ticks is None:
@@ -450,7 +470,7 @@ class CauseKind(StrEnum):
     RECENT_RESTARTS = "recent_restarts"
 
 
-_NOTICES = frozenset(
+_NON_FAULT_KINDS = frozenset(
     {
         CauseKind.VOTER_NOT_QUERIED,
         CauseKind.LEARNER,
@@ -480,7 +500,7 @@ class Cause:
     @property
     def is_fault(self) -> bool:
         """Whether the cluster is unhealthy because of it. No restart of `hosts` removes a fault."""
-        return self.kind not in _NOTICES
+        return self.kind not in _NON_FAULT_KINDS
 
     @property
     def next_code(self) -> NextStepCode:
@@ -592,6 +612,16 @@ def format_db_usage(usage: DbUsage) -> str:
     return f"db {usage.size / _MIB:.1f} MiB, {used}; {_format_quota(usage)}"
 
 
+def check_space_for_copy(facts: MemberFacts, db_bytes: int | None) -> str:
+    """Return why the member's disk cannot hold a second db of `db_bytes`, or an empty string."""
+    free = None if facts.storage is None else facts.storage.free_bytes
+    if db_bytes is None or free is None:
+        return "free disk space or db size is unknown; a second copy of the db must fit"
+    needed = db_bytes * FREE_SPACE_FACTOR
+    sizes = f"{free / _MIB:.0f} MiB free, {needed / _MIB:.0f} MiB needed"
+    return f"not enough disk space for a second copy of the db: {sizes}" if free < needed else ""
+
+
 def _format_quota(usage: DbUsage) -> str:
     if usage.quota is None:
         return "quota unknown"
@@ -600,17 +630,16 @@ def _format_quota(usage: DbUsage) -> str:
     return f"{usage.filled_ratio:.0%} of its quota of {usage.quota / _MIB:.0f} MiB"
 
 
-# etcd member and cluster ids: decimal in stored data and JSON, hexadecimal in text.
-#
-# etcd's JSON gateway returns ids in decimal. etcdctl, etcd's log and its metrics use hexadecimal, and
-# etcdctl accepts nothing else.
-
 _DECIMAL = re.compile(r"[0-9]{1,20}")
 _HEX = re.compile(r"(?:0x)?([0-9a-f]{1,16})", re.IGNORECASE)
 
 
 def format_member_id(member_id: str) -> str:
-    """Return a decimal id as etcdctl prints it. Any other text is returned unchanged."""
+    """Return a decimal id as etcdctl prints it. Any other text is returned unchanged.
+
+    Ids are decimal in etcd's JSON gateway and in stored data. etcdctl, etcd's log and its metrics use hexadecimal, and
+    etcdctl accepts nothing else.
+    """
     return f"{int(member_id):x}" if _DECIMAL.fullmatch(member_id) else member_id
 
 

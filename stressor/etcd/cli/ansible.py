@@ -5,15 +5,10 @@ Ansible and ansible-runner run as child processes and are never imported (I6).
 
 import os
 import sys
-import time
 from pathlib import Path
-from typing import NoReturn
-
-import click
 
 from stressor.errors import ConfigError
-from stressor.etcd.cli.output import print_diagnosis_and_exit
-from stressor.etcd.diagnose.diagnosis import diagnose_cluster as diagnose_facts
+from stressor.etcd.model import MemberFacts
 from stressor.etcd.recover.ansible import AnsibleTransport, build_playbook_command, parse_playbook_members
 from stressor.playbooks import RUNNER_PROGRAM, PlaybookRunner, find_ansible, read_playbook_results
 
@@ -28,19 +23,13 @@ def create_ansible_transport(inventory: str | None) -> AnsibleTransport:
     return AnsibleTransport(PlaybookRunner(ansible, Path(inventory)).run_playbook)
 
 
-def print_playbook_command(question: str, answers: str) -> NoReturn:
-    """Print the next command that playbooks/etcd-diagnose.yml runs on a host, then exit. Raises ConfigError."""
-    click.echo(read_playbook_results(answers, lambda text: build_playbook_command(question, text)))
-    sys.exit(0)
+def read_playbook_command(query: str, answers: str) -> str:
+    """Return the next command that playbooks/etcd-diagnose.yml runs on a host. Raises ConfigError."""
+    return read_playbook_results(answers, lambda text: build_playbook_command(query, text))
 
 
-def diagnose_via_ansible(inventory: str | None, answers: str | None, output: str) -> NoReturn:
-    """Diagnose from a playbook's answers file and exit. Without `answers`, run the playbook. Raises ConfigError."""
-    start_s = time.monotonic()
-    facts = (
-        create_ansible_transport(inventory).collect_facts()
-        if answers is None
-        else read_playbook_results(answers, lambda text: parse_playbook_members(text, {}))
-    )
-    diagnosis = diagnose_facts(facts, now_unix_s=time.time())
-    print_diagnosis_and_exit(diagnosis, facts, None, output, time.monotonic() - start_s)
+def collect_playbook_facts(inventory: str | None, answers: str | None) -> tuple[MemberFacts, ...]:
+    """Read member facts from a playbook's answers file. Without `answers`, run the playbook. Raises ConfigError."""
+    if answers is None:
+        return create_ansible_transport(inventory).collect_facts()
+    return read_playbook_results(answers, lambda text: parse_playbook_members(text, {}))

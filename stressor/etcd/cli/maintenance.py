@@ -3,28 +3,22 @@
 Emergency commands (I6): they use the lifeline file or `--host`, and SSH. They need no API server, DNS or prompt.
 """
 
-import sys
 from pathlib import Path
 from typing import Any
 
 import click
 
-from stressor.common.options import output_option
-from stressor.errors import ConfigError, ExitCode
-from stressor.etcd.cli.recover import F, add_host_options, resolve_etcd_target
-from stressor.etcd.recover.target import EtcdTarget
-from stressor.ssh.options import SshOptions
-from stressor.state.protection import refuse_protected
-
-_CLUSTER = click.option("--cluster", help="Cluster name. Required only if several clusters are known.")
-_CONFIRM = click.option(
-    "--confirm", metavar="CLUSTER", help="Apply the plan to this cluster. Without it, the plan is only shown."
+from stressor.common.options import combine_options, output_option
+from stressor.etcd.cli.target import (
+    cluster_option,
+    confirm_option,
+    host_options,
+    resolve_etcd_target,
 )
+from stressor.etcd.output import exit_with
+from stressor.ssh.options import SshOptions
 
-
-def _add_target_options(command: F) -> F:
-    """Add the options that select the cluster and the output format."""
-    return _CLUSTER(add_host_options(output_option(command)))
+_target_options = combine_options(cluster_option, host_options, output_option)
 
 
 @click.group()
@@ -39,24 +33,25 @@ def etcd() -> None:
 
 
 @etcd.command()
-@_add_target_options
-def status(output: str, **target_options: Any) -> None:
+@_target_options
+def status(cluster: str | None, output: str, **login: Any) -> None:
     """Show each member's database size, usage, quota, revision and role. Read-only.
 
     The exit codes are those of `stressor diagnose`.
     """
     # Imported late to keep --help fast.
-    from stressor.etcd.maintenance import service as maintenance_service
+    from stressor.etcd.maintenance import service
 
-    _exit_with(maintenance_service.show_status(_resolve_target("etcd status", **target_options), output == "json"))
+    target = resolve_etcd_target(cluster, SshOptions(**login, command="etcd status"))
+    exit_with(service.show_status(target, output == "json"))
 
 
 @etcd.command()
 @click.option(
     "--out", type=click.Path(path_type=Path), help="Snapshot file to create. Default: in the state directory."
 )
-@_add_target_options
-def snapshot(out: Path | None, output: str, **target_options: Any) -> None:
+@_target_options
+def snapshot(out: Path | None, cluster: str | None, output: str, **login: Any) -> None:
     """Save an etcd snapshot on this machine and verify its checksum.
 
     A follower is preferred as the source. The file contains every Secret of the cluster, so only its
@@ -66,25 +61,24 @@ def snapshot(out: Path | None, output: str, **target_options: Any) -> None:
     Example:
       stressor etcd snapshot --out before-upgrade.db
     """
-    from stressor.etcd.maintenance import service as maintenance_service
+    from stressor.etcd.maintenance import service
 
-    _exit_with(
-        maintenance_service.save_snapshot(_resolve_target("etcd snapshot", **target_options), out, output == "json")
-    )
+    target = resolve_etcd_target(cluster, SshOptions(**login, command="etcd snapshot"))
+    exit_with(service.save_snapshot(target, out, output == "json"))
 
 
 @etcd.command()
-@_CONFIRM
-@_add_target_options
-def compact(confirm: str | None, output: str, **target_options: Any) -> None:
+@confirm_option
+@_target_options
+def compact(confirm: str | None, cluster: str | None, output: str, **login: Any) -> None:
     """Compact the history of all keys. API servers also do this every 5 minutes."""
-    _run_operation("compact", confirm, output, target_options)
+    _run_operation("compact", confirm, cluster, output, login)
 
 
 @etcd.command()
-@_CONFIRM
-@_add_target_options
-def defrag(confirm: str | None, output: str, **target_options: Any) -> None:
+@confirm_option
+@_target_options
+def defrag(confirm: str | None, cluster: str | None, output: str, **login: Any) -> None:
     """Defragment the database to release free space, one member at a time and the leader last.
 
     A member serves no requests while it is defragmented. Refused unless all members are healthy.
@@ -94,37 +88,17 @@ def defrag(confirm: str | None, output: str, **target_options: Any) -> None:
       stressor etcd defrag                    # show the plan
       stressor etcd defrag --confirm staging  # apply it
     """
-    _run_operation("defrag", confirm, output, target_options)
+    _run_operation("defrag", confirm, cluster, output, login)
 
 
-def _run_operation(subcommand: str, confirm: str | None, output: str, target_options: dict[str, Any]) -> None:
-    from stressor.etcd.maintenance import service as maintenance_service
+def _run_operation(
+    subcommand: str, confirm: str | None, cluster: str | None, output: str, login: dict[str, Any]
+) -> None:
+    from stressor.etcd.maintenance import service
     from stressor.etcd.maintenance.planner import MaintenanceOperation
 
-    target = _resolve_target(f"etcd {subcommand}", **target_options)
-    if confirm is not None and confirm != target.cluster:
-        raise ConfigError((f"--confirm {confirm} does not match the cluster name, {target.cluster}",))
+    target = resolve_etcd_target(cluster, SshOptions(**login, command=f"etcd {subcommand}"))
     if confirm is not None:
-        refuse_protected(target.cluster, target.hosts)
-    handler = maintenance_service.show_maintenance_plans if confirm is None else maintenance_service.run_maintenance
-    _exit_with(handler(target, MaintenanceOperation(subcommand), output == "json"))
-
-
-def _resolve_target(
-    subcommand: str,
-    cluster: str | None,
-    names: tuple[str, ...],
-    user: str,
-    port: int,
-    key: str | None,
-    host_keys: tuple[str, ...],
-    sudo: bool,
-) -> EtcdTarget:
-    """Resolve the options to the etcd hosts. Raises ConfigError."""
-    return resolve_etcd_target(cluster, SshOptions(names, user, port, key, host_keys, sudo, command=subcommand))
-
-
-def _exit_with(code: ExitCode) -> None:
-    sys.stdout.flush()
-    # Threads that wait for a hung host are daemons and do not delay the exit.
-    raise SystemExit(int(code))
+        target.authorize_change(confirm)
+    handler = service.show_maintenance_plans if confirm is None else service.run_maintenance
+    exit_with(handler(target, MaintenanceOperation(subcommand), output == "json"))

@@ -11,7 +11,6 @@ from stressor.etcd.diagnose import log, symptoms
 from stressor.etcd.diagnose.membership import (
     HostPair,
     find_list_mismatches,
-    get_reported_id,
     get_voter_ids,
     is_split,
     match_members,
@@ -105,7 +104,7 @@ def _describe_unstarted_voter(
     start = f"start the new member at {urls} with --initial-cluster-state=existing"
     has_quorum = any(map(symptoms.has_linearizable_read, facts))
     if started_count < quorum and not has_quorum:
-        survivor = max(facts, key=_rank_as_survivor)
+        survivor = max(facts, key=lambda member: (bool(member.status) and not member.is_learner, member.raft_index))
         reset = "start etcd once with --force-new-cluster"
         reset = _RESET_COMMANDS.get(survivor.distro, reset) if survivor.distro else reset
         step = (
@@ -122,12 +121,6 @@ def _describe_unstarted_voter(
     return Cause(CauseKind.UNSTARTED_VOTER, message, hosts, entry.member_id, step)
 
 
-def _rank_as_survivor(member: MemberFacts) -> tuple[bool, int]:
-    if not member.status:
-        return False, -1
-    return not member.status[-1].is_learner, member.status[-1].raft_index
-
-
 def _find_disagreements(facts: Sequence[MemberFacts], matches: Mapping[str, ListedMember]) -> Iterator[Cause]:
     """Report members that contradict each other about who votes."""
     messages = []
@@ -139,7 +132,7 @@ def _find_disagreements(facts: Sequence[MemberFacts], matches: Mapping[str, List
         )
     for member in facts:
         is_listed_as_voter = member.host in matches and not matches[member.host].is_learner
-        if is_listed_as_voter and member.status and member.status[-1].is_learner:
+        if is_listed_as_voter and member.is_learner:
             messages.append(f"{member.host} is listed as a voter, but reports that it is a learner")
     step = (
         "let any membership change finish, then: stressor diagnose. If this remains, compare "
@@ -149,9 +142,9 @@ def _find_disagreements(facts: Sequence[MemberFacts], matches: Mapping[str, List
 
 
 def _find_duplicate_ids(facts: Sequence[MemberFacts]) -> Iterator[Cause]:
-    for member_id, count in Counter(map(get_reported_id, facts)).items():
+    for member_id, count in Counter(member.reported_id for member in facts).items():
         if member_id is not None and count > 1:
-            hosts = tuple(member.host for member in facts if get_reported_id(member) == member_id)
+            hosts = tuple(member.host for member in facts if member.reported_id == member_id)
             message = f"{' and '.join(hosts)} report the same id, {format_member_id(member_id)}"
             step = "check whether these are one host, or whether a data directory was copied"
             yield Cause(CauseKind.DUPLICATE_MEMBER_ID, message, hosts, member_id, step)
@@ -161,7 +154,7 @@ def _find_membership_cause(
     member: MemberFacts, facts: Sequence[MemberFacts], matches: Mapping[str, ListedMember]
 ) -> Cause | None:
     """Report a host whose member is no longer in the cluster."""
-    host, member_id = member.host, get_reported_id(member)
+    host, member_id = member.host, member.reported_id
     if symptoms.has_linearizable_read(member) and host in matches:
         return None
     # Only a member with a quorum behind it is known to have the current list.

@@ -3,21 +3,24 @@
 Collection stops at a deadline. Responses that arrived by then are used, and everything else is unknown.
 """
 
-import json
 import ssl
-import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from threading import Event
-from typing import Any
-from urllib.parse import urlsplit
 
 from stressor.common.concurrency import Deadline, now_s
 from stressor.common.metrics_url import parse_port
 from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.diagnose.member_client import (
+    MIN_REQUEST_S,
+    RESERVE_S,
+    SAMPLE_INTERVAL_S,
+    MemberClient,
+    ResponseStore,
+)
 from stressor.etcd.diagnose.symptoms import (
     MAX_SKEW_S,
     is_accept_queue_growing,
@@ -26,13 +29,20 @@ from stressor.etcd.diagnose.symptoms import (
     is_stopped,
     is_unresponsive,
 )
-from stressor.etcd.model import TIMEOUT_MARGIN_S, Certificate, ClientFiles, Diagnosis, MemberFacts, RequestResult
-from stressor.etcd.probes import api as probes_api
-from stressor.etcd.probes import discovery
-from stressor.etcd.probes import host as probes_host
-from stressor.etcd.probes.discovery import choose_url, list_client_certificates, list_config_paths
+from stressor.etcd.model import ClientFiles, Diagnosis, MemberFacts
+from stressor.etcd.probes.discovery import list_client_certificates, list_config_paths, parse_installation
 from stressor.etcd.probes.facts import HostResponses, build_member_facts, get_process_start_unix_s
 from stressor.etcd.probes.flags import parse_etcd_config
+from stressor.etcd.probes.host import (
+    HIDDEN_PROCESSES,
+    extract_config_text,
+    parse_certificates,
+    parse_data_dir_info,
+    parse_files,
+    parse_host_clock,
+    parse_log_tail,
+    parse_process_scan,
+)
 from stressor.etcd.probes.scripts import (
     build_data_dir_command,
     build_installation_command,
@@ -42,295 +52,15 @@ from stressor.etcd.probes.scripts import (
 )
 from stressor.model import Host
 from stressor.net.http import TlsError, create_client_context
-from stressor.net.tunnel import (
-    FetchedPage,
-    FetchFailed,
-    FetchResult,
-    HostEndpoint,
-    TlsFilePaths,
-    fetch_peer_certificate,
-    request_endpoint,
-)
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.ssh.connect import connect_with_fallback
-from stressor.ssh.dialer import STAGGER_S, HandshakeLimiter, RouteProgress, RouteRace, try_start_thread
+from stressor.ssh.dialer import STAGGER_S, HandshakeLimiter, RouteProgress, RouteRace
 from stressor.ssh.routing import RouteCandidate, list_direct_routes
 
-
-class ResponseStore:
-    """Thread-safe store for one host's responses, and runner of the tasks that collect them.
-
-    It is read at the deadline. Responses that arrive later are ignored.
-    """
-
-    def __init__(self, responses: HostResponses, deadline: Deadline) -> None:
-        self.deadline = deadline
-        self._responses = responses
-        self._lock = threading.Lock()
-
-    @property
-    def responses(self) -> HostResponses:
-        """The responses received so far."""
-        with self._lock:
-            return self._responses
-
-    def update(self, **values: Any) -> None:
-        """Replace the given fields."""
-        with self._lock:
-            self._responses = replace(self._responses, **values)
-
-    def append(self, name: str, *values: object) -> None:
-        """Append to the tuple field `name`."""
-        with self._lock:
-            changes: dict[str, Any] = {name: (*getattr(self._responses, name), *values)}
-            self._responses = replace(self._responses, **changes)
-
-    def run_tasks(self, *tasks: Callable[[], None], timeout_s: float | None = None) -> None:
-        """Run tasks in parallel and wait until they finish, `timeout_s` passes, or the deadline is reached.
-
-        Unfinished tasks keep running.
-        """
-        limit = self.deadline if timeout_s is None else Deadline.after(timeout_s)
-        events = [self.start_task(task) for task in tasks]
-        for done in events:
-            done.wait(min(limit.remaining_s(), self.deadline.remaining_s()))
-
-    def start_task(self, task: Callable[[], None]) -> threading.Event:
-        """Start a task in a thread and return an event that is set when it ends. Exceptions are recorded as
-        problems."""
-        done = threading.Event()
-
-        def run_task() -> None:
-            try:
-                task()
-            except Exception as error:  # noqa: BLE001  thread boundary: the other tasks continue
-                self.append("problems", f"{type(error).__name__}: {error}".removesuffix(": "))
-            finally:
-                done.set()
-
-        if not try_start_thread(run_task, "diagnose"):
-            run_task()
-        return done
-
-
-# Queries to etcd over its host's loopback. The metrics port and the client port each use a separate SSH connection: a
-# forward to a listener with a full queue hangs, and the connection is then considered dead.
-
-FAST_REQUEST_S = 3.0
-"""Timeout for requests that a member serves from memory (docs/etcd-diagnosis.md)."""
-SAMPLE_INTERVAL_S = 5.0
-"""Interval between two samples of a counter. An fsync on a slow disk takes 1.5 s."""
-RESERVE_S = 1.0
-"""Reserved before the deadline, to check whether a timeout came from the host and to record the result."""
-MIN_REQUEST_S = 0.5
-"""No request is started with less time than this."""
-_RANGE = {"key": probes_api.PROBE_KEY}
 MAX_HASH_BYTES = 256 * 2**20
 """A hash reads every key. A database of this size takes about a second and is usually in the page cache. Larger ones
 are hashed only with `--prove`."""
 
-
-@dataclass(slots=True)
-class MemberClient:
-    """Queries one member's metrics, health endpoints and JSON gateway.
-
-    `host` runs commands. `attempts` is the number of linearizable reads that may time out. `metrics_url` comes from the
-    inventory and is used if the member's flags could not be read.
-    """
-
-    store: ResponseStore
-    host: Remote
-    metrics_remote: Remote
-    client_remote: Remote
-    now_s: Callable[[], float]
-    sleep: Callable[[float], None]
-    attempts: int = 1
-    metrics_url: str | None = None
-    tls: ssl.SSLContext | None = None
-    _is_read_finished: bool = field(default=False, init=False)
-
-    def query_all(self) -> None:
-        """Run all queries in parallel. If no etcd process runs, only /health is requested."""
-        if self.store.responses.identity.etcds == ():
-            self.query_health()
-            return
-        tasks = [
-            self.scrape_metrics,
-            self.create_health_task("livez"),
-            self.create_health_task("readyz"),
-            self.query_health,
-        ]
-        if self._get_client_endpoint() is not None:
-            tasks += [self.query_state, self.read_linearizable, self.query_certificate]
-        self.store.run_tasks(*tasks)
-
-    def scrape_metrics(self) -> None:
-        """Scrape /metrics at least twice, and keep scraping while a read is pending or the disk state is unclear."""
-        endpoint, count = self._get_metrics_endpoint(), 0
-        while endpoint is not None and self._get_remaining_s() > MIN_REQUEST_S:
-            response = request_endpoint(
-                self.metrics_remote, endpoint, "/metrics", deadline_s=min(FAST_REQUEST_S, self._get_remaining_s())
-            )
-            sample = None
-            if isinstance(response, FetchedPage) and response.status == 200:
-                sample = probes_api.parse_counters(response.body, at_s=self.now_s())
-            self.store.append("counters", *([] if sample is None else [sample]))
-            count += 1
-            is_disk_unclear = is_disk_state_unclear(build_member_facts("", self.store.responses))
-            if count > 1 and (sample is None or (self._is_read_finished and not is_disk_unclear)):
-                return
-            self._sleep_within_deadline(SAMPLE_INTERVAL_S)
-
-    def create_health_task(self, name: str) -> Callable[[], None]:
-        """Return a task that requests the health endpoint `name` with etcd's full request timeout."""
-
-        def query_endpoint() -> None:
-            endpoint = self._get_metrics_endpoint()
-            if endpoint is not None:
-                self.store.update(
-                    **{
-                        name: self.probe_endpoint(
-                            endpoint, f"/{name}", None, self._get_read_timeout_s(), self.metrics_remote
-                        )
-                    }
-                )
-
-        return query_endpoint
-
-    def query_health(self) -> None:
-        """Request /health. It makes a linearizable read, so it stands in for one if the gateway is unusable."""
-        endpoint = self._get_metrics_endpoint()
-        if endpoint is None:
-            return
-        result = self.probe_endpoint(endpoint, "/health", None, self._get_read_timeout_s(), self.metrics_remote)
-        self.store.update(health=result)
-        if self._get_client_endpoint() is None and result is not None:
-            self.store.append("linearizable", result)
-            self._is_read_finished = True
-
-    def query_state(self) -> None:
-        """Request the status, a serializable read and the member list, then the status again."""
-        endpoint = self._get_client_endpoint()
-        assert endpoint is not None
-        self._query_status(endpoint)
-        result = self.probe_endpoint(endpoint, probes_api.RANGE_PATH, _RANGE | {"serializable": True}, FAST_REQUEST_S)
-        self.store.append("serializable", *([] if result is None else [result]))
-        response = self._send_request(endpoint, probes_api.MEMBER_LIST_PATH, {}, FAST_REQUEST_S)
-        if isinstance(response, FetchedPage) and response.status == 200:
-            self.store.update(members=probes_api.parse_member_list(response.body))
-        self._sleep_within_deadline(SAMPLE_INTERVAL_S)
-        self._query_status(endpoint)
-
-    def read_linearizable(self) -> None:
-        """Make linearizable reads, each with etcd's request timeout plus a margin, until one succeeds.
-
-        A fast error is retried once, because the leader may be changing.
-        """
-        endpoint, max_attempts = self._get_client_endpoint(), max(2, self.attempts)
-        assert endpoint is not None
-        for count in range(1, max_attempts + 1):
-            if self._get_remaining_s() < MIN_REQUEST_S:
-                break
-            result = self.probe_endpoint(endpoint, probes_api.RANGE_PATH, _RANGE, self._get_read_timeout_s())
-            self.store.append("linearizable", *([] if result is None else [result]))
-            timed_out = result is None or result.ok is None or result.took_s > FAST_REQUEST_S
-            if (result is not None and result.ok) or (timed_out and count >= self.attempts):
-                break
-        self._is_read_finished = True
-
-    def query_certificate(self) -> None:
-        """Record the certificate that etcd serves. The file on disk may be newer."""
-        endpoint = self._get_client_endpoint()
-        certificate = (
-            None
-            if endpoint is None
-            else fetch_peer_certificate(self.client_remote, endpoint, deadline_s=FAST_REQUEST_S)
-        )
-        if endpoint is not None and certificate is not None:
-            dates = (certificate.not_before_unix_s, certificate.not_after_unix_s)
-            self.store.append("certificates", Certificate(f"served:{endpoint.port}", *dates, certificate.subject))
-
-    def query_hash(self, revision: int) -> None:
-        """Request the hash of all keys at `revision`."""
-        endpoint = self._get_client_endpoint()
-        response = (
-            None
-            if endpoint is None
-            else self._send_request(endpoint, probes_api.HASH_PATH, {"revision": revision}, FAST_REQUEST_S)
-        )
-        result = probes_api.parse_hash(response.body, revision) if isinstance(response, FetchedPage) else None
-        self.store.append("hashes", *([] if result is None else [result]))
-
-    def _query_status(self, endpoint: HostEndpoint) -> None:
-        response = self._send_request(endpoint, probes_api.STATUS_PATH, {}, FAST_REQUEST_S)
-        result = probes_api.parse_status(response.body) if isinstance(response, FetchedPage) else None
-        self.store.append("status", *([] if result is None else [result]))
-
-    def probe_endpoint(
-        self, endpoint: HostEndpoint, path: str, body: object, timeout_s: float, remote: Remote | None = None
-    ) -> RequestResult | None:
-        """Make one request. Return None if the endpoint does not exist, or if the host itself is unresponsive."""
-        response = self._send_request(endpoint, path, body, timeout_s, remote)
-        match response:
-            case FetchedPage(status=200):
-                return RequestResult(True, response.took_s)
-            case FetchedPage(status=404):
-                return None
-            case FetchedPage():
-                return RequestResult(False, response.took_s, probes_api.parse_error_message(response.body))
-            case FetchFailed():
-                return RequestResult(False, 0.0, response.detail[:120])
-            case TimedOut():
-                alive = self.host.run(("true",), deadline_s=RESERVE_S)
-                return RequestResult(None, response.after_s) if isinstance(alive, Completed) else None
-            case Unreachable():
-                return None
-
-    def _send_request(
-        self, endpoint: HostEndpoint, path: str, body: object, timeout_s: float, remote: Remote | None = None
-    ) -> FetchResult:
-        data = None if body is None else json.dumps(body).encode()
-        deadline_s = max(0.1, min(timeout_s, self._get_remaining_s()))
-        return request_endpoint(remote or self.client_remote, endpoint, path, data, deadline_s=deadline_s)
-
-    def _get_metrics_endpoint(self) -> HostEndpoint | None:
-        """Return the endpoint of /metrics and the health checks, usually a separate port without TLS."""
-        flags = self.store.responses.identity.flags
-        url = urlsplit(self.metrics_url or "")
-        if not flags and url.scheme == "http" and (port := parse_port(self.metrics_url)):
-            return HostEndpoint(url.hostname or "", port)
-        return (
-            self._resolve_endpoint("listen-metrics-urls")
-            if flags.get_urls("listen-metrics-urls")
-            else (self._get_client_endpoint())
-        )
-
-    def _get_client_endpoint(self) -> HostEndpoint | None:
-        """Return the endpoint of the JSON gateway, or None if it needs a certificate and none is available."""
-        return self._resolve_endpoint("listen-client-http-urls", "listen-client-urls")
-
-    def _resolve_endpoint(self, *names: str) -> HostEndpoint | None:
-        responses = self.store.responses
-        url = choose_url(responses.identity.flags, *names)
-        if url is None or url.port is None or (url.scheme == "https" and self.tls is None):
-            return None
-        cert_files = responses.client_files
-        files = None if cert_files is None else TlsFilePaths(cert_files.ca, cert_files.cert, cert_files.key)
-        tls = self.tls if url.scheme == "https" else None
-        return HostEndpoint(url.hostname or "", url.port, tls, files if tls else None)
-
-    def _get_read_timeout_s(self) -> float:
-        return build_member_facts("", self.store.responses).req_timeout_s + TIMEOUT_MARGIN_S
-
-    def _get_remaining_s(self) -> float:
-        return self.store.deadline.remaining_s() - RESERVE_S
-
-    def _sleep_within_deadline(self, span_s: float) -> None:
-        self.sleep(min(span_s, max(0.0, self._get_remaining_s())))
-
-
-# Per-host collection. /proc is read first, because a hung disk cannot block it. The disk, the log and etcd are then
-# queried in parallel, and each may fail independently.
 
 LOGIN_S = 14.0
 """Longer than an abort's login timeout: nothing else can be queried meanwhile, and the next route is tried in parallel.
@@ -344,7 +74,11 @@ overloaded."""
 
 @dataclass(slots=True)
 class HostCollector:
-    """Collects all responses from one host. `connect` opens it by route index."""
+    """Collects all responses from one host. `connect` opens it by route index.
+
+    /proc is read first, because a hung disk cannot block it. The disk, the log and etcd are then queried in parallel,
+    and each may fail independently.
+    """
 
     host: Host
     connect: Callable[[Host, int], Remote]
@@ -361,11 +95,8 @@ class HostCollector:
         route = self._select_route()
         if route is None:
             return
-        remote, metrics_remote, client_remote = (
-            self._connections[0],
-            self._open_connection(route),
-            self._open_connection(route),
-        )
+        remote = self._connections[0]
+        metrics_remote, client_remote = self._open_connection(route), self._open_connection(route)
         first_tasks = [partial(self._scan_processes, remote, "scan"), partial(self._read_installation, remote)]
         # Log in now, so that these connections are ready when the etcd queries start.
         first_tasks += [partial(_log_in, connection) for connection in (metrics_remote, client_remote)]
@@ -437,32 +168,28 @@ class HostCollector:
         return outcome.stdout.decode("utf-8", "replace")
 
     def _scan_processes(self, remote: Remote, field_name: str) -> None:
-        scan = probes_host.parse_process_scan(self._run_script(remote, "processes", build_scan_command(), SCAN_S))
+        scan = parse_process_scan(self._run_script(remote, "processes", build_scan_command(), SCAN_S))
         if scan is not None:
             self.store.update(**{field_name: scan})
-            warning = "some processes could not be inspected; log in as root or use sudo"
-            self.store.append("problems", *([] if scan.sees_all else [warning]))
+
+            self.store.append("problems", None if scan.sees_all else HIDDEN_PROCESSES)
 
     def _read_installation(self, remote: Remote) -> None:
-        self.store.update(
-            installation=discovery.parse_installation(self._run_script(remote, "units", build_installation_command()))
-        )
+        output = self._run_script(remote, "units", build_installation_command())
+        self.store.update(installation=parse_installation(output))
 
     def _read_data_dir(self, remote: Remote) -> None:
         identity = self.store.responses.identity
         if identity.data_dir is not None:
-            output = self._run_script(
-                remote, "data directory", build_data_dir_command(identity.data_dir, identity.root)
-            )
-            self.store.update(data_dir_info=probes_host.parse_data_dir_info(output))
+            argv = build_data_dir_command(identity.data_dir, identity.root)
+            output = self._run_script(remote, "data directory", argv)
+            self.store.update(data_dir_info=parse_data_dir_info(output))
 
     def _read_configs(self, remote: Remote) -> None:
         """Read the configuration files of all candidate processes. They name each one's data directory."""
         responses = self.store.responses
         for path, root in list_config_paths(responses.scan, responses.installation, responses.data_dir).items():
-            text = probes_host.extract_config_text(
-                self._run_script(remote, path, build_read_files_command(root, (path,)))
-            )
+            text = extract_config_text(self._run_script(remote, path, build_read_files_command(root, (path,))))
             self.store.update(configs={**self.store.responses.configs, path: parse_etcd_config(text)})
 
     def _read_log(self, remote: Remote) -> None:
@@ -472,14 +199,14 @@ class HostCollector:
         output = self._run_script(remote, "log", build_log_command(file, responses.unit or ""))
         now = None if scan is None else scan.unix_s
         since = get_process_start_unix_s(scan, main)
-        self.store.update(log=probes_host.parse_log_tail(output, since_unix_s=since, now_unix_s=now))
+        self.store.update(log=parse_log_tail(output, since_unix_s=since, now_unix_s=now))
 
     def _measure_clock_and_rescan(self, remote: Remote) -> None:
         """Measure the host's clock offset over the open connection, then start rescanning."""
         sent_s = self.unix_s()
         output = self._run_script(remote, "clock", ("date", "+%s.%N"))
         round_trip_s = self.unix_s() - sent_s
-        host_s, error_s = probes_host.parse_host_clock(output.strip())
+        host_s, error_s = parse_host_clock(output.strip())
         if host_s is not None and 0.0 <= round_trip_s / 2 + error_s <= MAX_SKEW_S / 2:
             self.store.update(clock_offset_s=host_s - sent_s - round_trip_s / 2)
         if self.store.responses.identity.main is not None:
@@ -525,10 +252,10 @@ class HostCollector:
             p for p in dict.fromkeys((*candidate_paths, identity.flags.get("peer-cert-file"), *api_cert_paths)) if p
         ]
         output = self._run_script(remote, "certificates", build_read_files_command(identity.root, paths), SCAN_S)
-        texts = probes_host.parse_files(output, paths)
+        texts = parse_files(output, paths)
         for path, text in texts.items():
             if "PRIVATE KEY" not in text:
-                self.store.append("certificates", *probes_host.parse_certificates(path, text))
+                self.store.append("certificates", *parse_certificates(path, text))
         return self._build_tls_context(texts, candidates, server_files)
 
     def _build_tls_context(
@@ -617,18 +344,11 @@ class EtcdDiagnoser:
 
         Slow members are skipped, because a hash reads every key.
         """
-        eligible = [
-            collector
-            for collector in collectors
-            if collector.etcd_client is not None and self._can_hash(collector.store)
-        ]
-        if len(eligible) < 2 or eligible[0].store.deadline.remaining_s() < MIN_REQUEST_S:
+        clients = [item.etcd_client for item in collectors if item.etcd_client and self._can_hash(item.store)]
+        if len(clients) < 2 or clients[0].store.deadline.remaining_s() < MIN_REQUEST_S:
             return []
-        revision = min(collector.store.responses.status[-1].revision for collector in eligible)
-        clients = [
-            (collector.store, collector.etcd_client) for collector in eligible if collector.etcd_client is not None
-        ]
-        return [store.start_task(partial(client.query_hash, revision)) for store, client in clients]
+        revision = min(client.store.responses.status[-1].revision for client in clients)
+        return [client.store.start_task(partial(client.query_hash, revision)) for client in clients]
 
     def _can_hash(self, store: ResponseStore) -> bool:
         responses = store.responses

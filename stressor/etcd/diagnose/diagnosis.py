@@ -1,3 +1,5 @@
+"""Diagnose an etcd cluster from its members' facts: a state for each member and for the cluster, and the causes."""
+
 from collections.abc import Sequence
 
 from stressor.etcd.diagnose import symptoms
@@ -5,7 +7,12 @@ from stressor.etcd.diagnose.causes import find_causes
 from stressor.etcd.diagnose.membership import check_pause, is_split
 from stressor.etcd.diagnose.next_step import add_next_steps, get_default_step
 from stressor.etcd.diagnose.peer_paths import find_down_paths
-from stressor.etcd.diagnose.rules import RULES, RuleInput, RuleMatch, _describe_unknown_state, describe_counters
+from stressor.etcd.diagnose.rules import (
+    RuleInput,
+    RuleMatch,
+    describe_counters,
+    match_rules,
+)
 from stressor.etcd.model import (
     Cause,
     CauseKind,
@@ -45,14 +52,11 @@ def diagnose_cluster(facts: Sequence[MemberFacts], *, now_unix_s: float) -> Diag
     split = is_split(facts)
     down_paths = {} if split else find_down_paths(facts)
     findings = []
-    for member_facts in facts:
-        peers = tuple(peer for peer in facts if peer is not member_facts)
-        hash_text = (
-            f"{divergent_hashes[member_facts.host].hash} at {divergent_hashes[member_facts.host].revision}"
-            if member_facts.host in divergent_hashes
-            else ""
-        )
-        context = RuleInput(member_facts, peers, now_unix_s, hash_text, skews.get(member_facts.host), tuple(down_paths))
+    for member in facts:
+        peers = tuple(peer for peer in facts if peer is not member)
+        divergent = divergent_hashes.get(member.host)
+        hash_text = "" if divergent is None else f"{divergent.hash} at {divergent.revision}"
+        context = RuleInput(member, peers, now_unix_s, hash_text, skews.get(member.host), tuple(down_paths))
         findings.append(_diagnose_member(context, split=split))
     members = symptoms.get_member_list(facts)
     states = {finding.host: finding.state for finding in findings}
@@ -79,7 +83,7 @@ def _diagnose_member(context: RuleInput, *, split: bool) -> MemberFinding:
         )
         result = RuleMatch(MemberState.SPLIT, (summary, f"its member list: {entries or 'unknown'}"))
     else:
-        result = next((hit for rule in RULES if (hit := rule(context)) is not None), _describe_unknown_state(context))
+        result = match_rules(context)
     command = result.next_command or get_default_step(result.state, context.member.host)
     evidence = (*result.evidence, *describe_counters(context.member, result.state))
     return MemberFinding(context.member.host, result.state, evidence, result.kill_evidence, command, result.excluded)

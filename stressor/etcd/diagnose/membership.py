@@ -14,11 +14,6 @@ from stressor.etcd.model import ListedMember, MemberFacts, PauseCheck
 HostPair = tuple[str, str]
 
 
-def get_reported_id(member: MemberFacts) -> str | None:
-    """Return the id that the member reports for itself, or None if it returned no status."""
-    return member.status[-1].member_id if member.status else None
-
-
 def get_voter_ids(member: MemberFacts) -> frozenset[str]:
     """Return the ids of the voters in this member's own member list."""
     return frozenset(entry.member_id for entry in member.members or () if not entry.is_learner)
@@ -37,13 +32,10 @@ def is_split(facts: Sequence[MemberFacts]) -> bool:
     serving under another leader, with other voters.
     """
     has_two_quorums = any(
-        len({_get_leader_id(member) for member in pair} - {None}) == 2 for pair in find_list_mismatches(facts)
+        len({member.status[-1].leader for member in pair if member.status} - {None}) == 2
+        for pair in find_list_mismatches(facts)
     )
     return has_two_quorums or len(symptoms.list_cluster_ids(facts)) > 1 or symptoms.has_disjoint_member_lists(facts)
-
-
-def _get_leader_id(member: MemberFacts) -> str | None:
-    return member.status[-1].leader if member.status else None
 
 
 def match_members(facts: Sequence[MemberFacts]) -> dict[str, ListedMember]:
@@ -66,7 +58,7 @@ def match_members(facts: Sequence[MemberFacts]) -> dict[str, ListedMember]:
 
 
 def _has_same_id(member: MemberFacts, entry: ListedMember) -> bool:
-    return get_reported_id(member) == entry.member_id
+    return member.reported_id == entry.member_id
 
 
 def _has_same_name(member: MemberFacts, entry: ListedMember) -> bool:
@@ -97,7 +89,7 @@ def check_pause(facts: Sequence[MemberFacts], host: str, down_paths: Sequence[Ho
     """
     if is_split(facts):
         return PauseCheck(host, False, "the members belong to different clusters")
-    serving = [member.host for member in facts if _is_serving_as_voter(member)]
+    serving = [member.host for member in facts if symptoms.has_linearizable_read(member) and not member.is_learner]
     if symptoms.get_member_list(facts) is None:
         if host in serving:
             return PauseCheck(host, False, "the member list could not be read")
@@ -112,11 +104,6 @@ def check_pause(facts: Sequence[MemberFacts], host: str, down_paths: Sequence[Ho
     reason = f"{remaining} of {voter_count} voters would be left serving, and quorum needs {quorum}"
     is_too_small = len(serving) == voter_count == quorum
     return PauseCheck(host, remaining >= quorum, reason, is_too_small)
-
-
-def _is_serving_as_voter(member: MemberFacts) -> bool:
-    is_learner = bool(member.status) and member.status[-1].is_learner
-    return symptoms.has_linearizable_read(member) and not is_learner
 
 
 def _count_voters(facts: Sequence[MemberFacts], matches: Mapping[str, ListedMember]) -> int:

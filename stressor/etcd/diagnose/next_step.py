@@ -6,7 +6,6 @@ only where it has something to do.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from types import MappingProxyType
 
 from stressor.etcd.model import (
     CauseKind,
@@ -34,55 +33,49 @@ _WAITING_FOR_PEERS = frozenset({MemberState.NO_LEADER, MemberState.STARTING, Mem
 _PASSIVE = _WAITING_FOR_PEERS | {MemberState.HEALTHY, MemberState.UNKNOWN}
 """The step of a member in one of these states comes after that of any other."""
 _KEEPS_DEFAULT_STEP = frozenset({MemberState.SPLIT, MemberState.CORRUPT, MemberState.NOSPACE, MemberState.SLOW})
-_DEFAULT_STEPS: Mapping[MemberState, str] = MappingProxyType(
-    {
-        MemberState.HEALTHY: "",
-        MemberState.DOWN: "stressor recover",
-        MemberState.STARTING: "wait, and start its peers: stressor recover",
-        MemberState.BLOCKED: "stop the process that holds the db lock on {host}",
-        MemberState.PARTITIONED: "check the network between the members; no restart helps",
-        MemberState.WEDGED: "stressor recover --prove",
-        MemberState.WEDGED_STOPPED: "stressor recover",
-        MemberState.WEDGED_LOG_PIPE: "stressor recover",
-        MemberState.LATENT_LOG_PIPE: "stressor recover",
-        MemberState.WEDGED_DISK: "restore the storage of {host}, then: stressor recover",
-        MemberState.WEDGED_UNPROVEN: "stressor diagnose --prove",
-        MemberState.SLOW: "do not restart it; stop the load: stressor abort",
-        MemberState.NO_LEADER: "stressor recover",
-        MemberState.NOSPACE: "stressor recover",
-        MemberState.CORRUPT: "freeze changes; replace this member manually",
-        MemberState.BAD_RAFT_LOG: "stressor recover --yes",
-        MemberState.CERTIFICATE_EXPIRED: "rotate the certificates of {host}; no restart helps",
-        MemberState.CLOCK_SKEW: "set the clock of {host} (NTP); do not restart it",
-        MemberState.SPLIT: "compare the member lists; run no automatic recovery",
-        MemberState.LEFTOVER_TWIN: "stressor recover",
-        MemberState.UNSTARTED: "remove it manually: etcdctl member remove",
-        MemberState.UNKNOWN: "fix access to {host} (SSH, sudo, etcd certificates), then: stressor diagnose",
-    }
-)
-_DEFAULT_CODES: Mapping[MemberState, NextStepCode] = MappingProxyType(
-    {
-        MemberState.DOWN: NextStepCode.RECOVER,
-        MemberState.STARTING: NextStepCode.WAIT,
-        MemberState.WEDGED: NextStepCode.RECOVER,
-        MemberState.WEDGED_STOPPED: NextStepCode.RECOVER,
-        MemberState.WEDGED_LOG_PIPE: NextStepCode.RECOVER,
-        MemberState.LATENT_LOG_PIPE: NextStepCode.RECOVER,
-        MemberState.WEDGED_UNPROVEN: NextStepCode.DIAGNOSE,
-        MemberState.NO_LEADER: NextStepCode.RECOVER,
-        MemberState.NOSPACE: NextStepCode.RECOVER,
-        MemberState.BAD_RAFT_LOG: NextStepCode.RECOVER,
-        MemberState.LEFTOVER_TWIN: NextStepCode.RECOVER,
-    }
-)
+_DEFAULT_STEPS: Mapping[MemberState, str] = {
+    MemberState.HEALTHY: "",
+    MemberState.DOWN: "stressor recover",
+    MemberState.STARTING: "wait, and start its peers: stressor recover",
+    MemberState.BLOCKED: "stop the process that holds the db lock on {host}",
+    MemberState.PARTITIONED: "check the network between the members; no restart helps",
+    MemberState.WEDGED: "stressor recover --prove",
+    MemberState.WEDGED_STOPPED: "stressor recover",
+    MemberState.WEDGED_LOG_PIPE: "stressor recover",
+    MemberState.LATENT_LOG_PIPE: "stressor recover",
+    MemberState.WEDGED_DISK: "restore the storage of {host}, then: stressor recover",
+    MemberState.WEDGED_UNPROVEN: "stressor diagnose --prove",
+    MemberState.SLOW: "do not restart it; stop the load: stressor abort",
+    MemberState.NO_LEADER: "stressor recover",
+    MemberState.NOSPACE: "stressor recover",
+    MemberState.CORRUPT: "freeze changes; replace this member manually",
+    MemberState.BAD_RAFT_LOG: "stressor recover --yes",
+    MemberState.CERTIFICATE_EXPIRED: "rotate the certificates of {host}; no restart helps",
+    MemberState.CLOCK_SKEW: "set the clock of {host} (NTP); do not restart it",
+    MemberState.SPLIT: "compare the member lists; run no automatic recovery",
+    MemberState.LEFTOVER_TWIN: "stressor recover",
+    MemberState.UNSTARTED: "remove it manually: etcdctl member remove",
+    MemberState.UNKNOWN: "fix access to {host} (SSH, sudo, etcd certificates), then: stressor diagnose",
+}
+_DEFAULT_CODES: Mapping[MemberState, NextStepCode] = {
+    MemberState.DOWN: NextStepCode.RECOVER,
+    MemberState.STARTING: NextStepCode.WAIT,
+    MemberState.WEDGED: NextStepCode.RECOVER,
+    MemberState.WEDGED_STOPPED: NextStepCode.RECOVER,
+    MemberState.WEDGED_LOG_PIPE: NextStepCode.RECOVER,
+    MemberState.LATENT_LOG_PIPE: NextStepCode.RECOVER,
+    MemberState.WEDGED_UNPROVEN: NextStepCode.DIAGNOSE,
+    MemberState.NO_LEADER: NextStepCode.RECOVER,
+    MemberState.NOSPACE: NextStepCode.RECOVER,
+    MemberState.BAD_RAFT_LOG: NextStepCode.RECOVER,
+    MemberState.LEFTOVER_TWIN: NextStepCode.RECOVER,
+}
 """The code of each default step that is not manual work."""
-_CLUSTER_STEPS: Mapping[ClusterState, str] = MappingProxyType(
-    {
-        ClusterState.HEALTHY: "",
-        ClusterState.SPLIT: "compare the member lists; run no automatic recovery",
-        ClusterState.CORRUPT: "freeze changes; compare hashes at one revision",
-    }
-)
+_CLUSTER_STEPS: Mapping[ClusterState, str] = {
+    ClusterState.HEALTHY: "",
+    ClusterState.SPLIT: "compare the member lists; run no automatic recovery",
+    ClusterState.CORRUPT: "freeze changes; compare hashes at one revision",
+}
 _STATES_BY_URGENCY = (
     MemberState.SPLIT,
     MemberState.CORRUPT,

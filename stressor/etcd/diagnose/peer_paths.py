@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from itertools import permutations
 
 from stressor.etcd.diagnose import symptoms
-from stressor.etcd.diagnose.membership import HostPair, get_reported_id, match_members
+from stressor.etcd.diagnose.membership import HostPair, match_members
 from stressor.etcd.model import ListedMember, MemberFacts, PeerLink
 
 
@@ -31,8 +31,7 @@ def find_down_paths(facts: Sequence[MemberFacts]) -> dict[HostPair, tuple[str, .
 
 def list_disconnected_peers(member: MemberFacts) -> tuple[ListedMember, ...]:
     """Return the entries of its member list to which the member reports no connection."""
-    member_id = get_reported_id(member)
-    peers = [entry for entry in member.members or () if member_id not in (None, entry.member_id)]
+    peers = [entry for entry in member.members or () if member.reported_id not in (None, entry.member_id)]
     return tuple(peer for peer in peers if _is_disconnected(member, peer.member_id))
 
 
@@ -72,7 +71,7 @@ def _is_missing_heartbeats(member: MemberFacts, leader: MemberFacts) -> bool:
         return False
     if any(status.leader is not None for status in member.status):
         return False
-    if any(status.leader != get_reported_id(leader) for status in leader.status):
+    if any(status.leader != leader.reported_id for status in leader.status):
         return False
     # A deposed leader that is stuck keeps reporting itself as leader of an old term.
     is_current = leader.status[-1].raft_term >= member.status[-1].raft_term

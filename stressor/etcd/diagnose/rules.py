@@ -1,4 +1,4 @@
-"""Diagnose an etcd cluster: one state per member, and a verdict for the cluster.
+"""The rules that map an etcd member's facts to its state.
 
 A member's state comes from the first rule in RULES that matches its facts. Rules that forbid a kill come before those
 that allow one, except where the kernel evidence is unambiguous. A kill needs kernel evidence, or three full-length read
@@ -118,15 +118,13 @@ def _check_leftover_twin(context: RuleInput) -> RuleMatch | None:
 
     The log covers only the time since the running process started, so a bind error came from another process.
     """
-    line = symptoms.find_log_line(context.member, "address already in use") or symptoms.find_log_line(
-        context.member, "flocked by another"
-    )
+    line = symptoms.find_any_log_line(context.member, "address already in use", "flocked by another")
     count, owner = len(context.member.processes or ()), context.member.lock_owner
     if owner is None or (line is None and count < 2):
         return None
     count_line = f"{count} etcd processes" if count > 1 else ""
     lock_line = f"pid {owner} holds the lock on the db"
-    evidence = (*_as_lines(line), *_as_lines(count_line), lock_line)
+    evidence = _as_lines(line, count_line, lock_line)
     underlying = next(filter(None, (rule(context) for rule in RULES[RULES.index(_check_leftover_twin) + 1 :])), None)
     if underlying is None or underlying.state is MemberState.HEALTHY:
         return RuleMatch(MemberState.LEFTOVER_TWIN, evidence)
@@ -148,7 +146,7 @@ def _check_db_lock(context: RuleInput) -> RuleMatch | None:
     )
     if is_etcd or may_be_etcd or member.status:
         return None
-    line = symptoms.find_log_line(member, "file lock") or symptoms.find_log_line(member, "flocked by another")
+    line = symptoms.find_any_log_line(member, "file lock", "flocked by another")
     evidence = (describe_lock_owner(member), *_as_lines(line))
     return RuleMatch(MemberState.BLOCKED, evidence, excluded=("wedged: etcd waits for the lock",))
 
@@ -315,8 +313,7 @@ def _check_partition(context: RuleInput) -> RuleMatch | None:
         return None
     peers = [b if a == member.host else a for a, b in context.down_paths if member.host in (a, b)]
     has_leader = symptoms.has_leader(member)
-    is_learner = bool(member.status) and member.status[-1].is_learner
-    has_failed_read = symptoms.get_read_error(member) is not None and not is_learner
+    has_failed_read = symptoms.get_read_error(member) is not None and not member.is_learner
     is_cut_off = bool(peers) and (has_leader is False or has_failed_read)
     is_disrupted = has_failed_read and not any(map(symptoms.has_linearizable_read, context.peers))
     if not is_cut_off and not is_disrupted:
@@ -348,13 +345,11 @@ def _check_slow(context: RuleInput) -> RuleMatch | None:
     member = context.member
     mean_s, answer_s = symptoms.compute_fsync_mean_s(member.counters), symptoms.get_slow_read_s(member)
     slow_disk = mean_s is not None and mean_s > symptoms.SLOW_FSYNC_S
-    has_timeout = (
-        symptoms.get_longest_timeout_s(member) is not None
-        and symptoms.count_read_timeouts(member) < PROOF_TIMEOUT_COUNT
-    )
+    timed_out = symptoms.get_longest_timeout_s(member) is not None
+    has_timeout = timed_out and symptoms.count_read_timeouts(member) < PROOF_TIMEOUT_COUNT
     error = symptoms.get_read_error(member)
     failed_slowly = error is not None and error.took_s > symptoms.SLOW_READ_S
-    line = symptoms.find_log_line(member, "slow fdatasync") or symptoms.find_log_line(member, "took too long")
+    line = symptoms.find_any_log_line(member, "slow fdatasync", "took too long")
     # One fsync may outlast the observation; the log then shows what the counters cannot. But etcd logs the same lines
     # when the disk hangs.
     is_stalled = (
@@ -364,9 +359,7 @@ def _check_slow(context: RuleInput) -> RuleMatch | None:
     is_late = (has_timeout and _is_working(member)) or (
         failed_slowly and (_is_working(member) or (bool(line) and not is_stalled))
     )
-    waits_for_disk = _is_waiting_for_slow_disk(member) and (
-        symptoms.get_longest_timeout_s(member) is not None or failed_slowly
-    )
+    waits_for_disk = _is_waiting_for_slow_disk(member) and (timed_out or failed_slowly)
     is_late = is_late or waits_for_disk
     if not slow_disk and answer_s is None and not is_late:
         return None
@@ -414,12 +407,10 @@ def _check_unproven_wedge(context: RuleInput) -> RuleMatch | None:
     evidence += ["its peers make progress and it does not"] if lags_peers else []
     evidence += ["none of its endpoints responds"] if is_unresponsive else []
     evidence += ["its counters advance, so a wedge is not proven"] if symptoms.is_progressing(member) else []
-    evidence += (
-        ["it still does disk I/O: the host may be swapping"] if is_unresponsive and symptoms.has_disk_io(member) else []
-    )
-    evidence += (
-        [*_describe_disk_waits(member), "its disk may be slow or hung"] if symptoms.is_in_disk_wait(member) else []
-    )
+    if is_unresponsive and symptoms.has_disk_io(member):
+        evidence.append("it still does disk I/O: the host may be swapping")
+    if symptoms.is_in_disk_wait(member):
+        evidence += [*_describe_disk_waits(member), "its disk may be slow or hung"]
     return RuleMatch(MemberState.WEDGED_UNPROVEN, tuple(evidence))
 
 
@@ -427,9 +418,7 @@ def _check_clock_skew(context: RuleInput) -> RuleMatch | None:
     if context.skew_s is None or abs(context.skew_s) <= symptoms.MAX_SKEW_S:
         return None
     text = f"its clock is {context.skew_s:+.1f} s off the other members' (limit {symptoms.MAX_SKEW_S:.0f} s)"
-    line = symptoms.find_log_line(context.member, "clock difference") or symptoms.find_log_line(
-        context.member, "clock drift"
-    )
+    line = symptoms.find_any_log_line(context.member, "clock difference", "clock drift")
     return RuleMatch(MemberState.CLOCK_SKEW, (text, *_as_lines(line)))
 
 
@@ -439,7 +428,7 @@ def _check_healthy(context: RuleInput) -> RuleMatch | None:
     A learner serves no such reads, and is healthy if it follows a leader.
     """
     has_leader_and_alarm_list = context.member.alarms is not None and symptoms.has_leader(context.member) is True
-    if has_leader_and_alarm_list and context.member.status and context.member.status[-1].is_learner:
+    if has_leader_and_alarm_list and context.member.is_learner:
         return RuleMatch(MemberState.HEALTHY, ("a learner that follows a leader: it has no vote",))
     if not (symptoms.has_linearizable_read(context.member) and has_leader_and_alarm_list):
         return None
@@ -474,22 +463,23 @@ RULES: tuple[Rule, ...] = (
 """The first match wins."""
 
 
-def _describe_unknown_state(context: RuleInput) -> RuleMatch:
-    missing = [
-        name
-        for name, value in (
-            ("listening sockets", context.member.listeners),
-            ("processes", context.member.processes),
-            ("alarms", context.member.alarms),
-            ("a linearizable read", context.member.linearizable or None),
-        )
-        if value is None
-    ]
+def match_rules(context: RuleInput) -> RuleMatch:
+    """Return the first rule that matches, or else the state "unknown" with what is missing."""
+    return next(filter(None, (rule(context) for rule in RULES)), None) or _describe_unknown_state(context.member)
+
+
+def _describe_unknown_state(member: MemberFacts) -> RuleMatch:
+    required = {
+        "listening sockets": member.listeners,
+        "processes": member.processes,
+        "alarms": member.alarms,
+        "a linearizable read": member.linearizable or None,
+    }
+    missing = [name for name, value in required.items() if value is None]
     summary = f"could not determine: {', '.join(missing)}" if missing else "no diagnosis rule matches"
-    has_failed_reads = context.member.linearizable and not symptoms.has_linearizable_read(context.member)
-    read = _describe_failed_reads(context.member) if has_failed_reads else ""
-    evidence = (summary, *_as_lines(read), *_as_lines(context.member.problem))
-    return RuleMatch(MemberState.UNKNOWN, (*evidence, *_describe_exit(context.member)))
+    has_failed_reads = member.linearizable and not symptoms.has_linearizable_read(member)
+    read = _describe_failed_reads(member) if has_failed_reads else ""
+    return RuleMatch(MemberState.UNKNOWN, (summary, *_as_lines(read, member.problem), *_describe_exit(member)))
 
 
 def _describe_exit(member: MemberFacts) -> tuple[str, ...]:
@@ -499,16 +489,15 @@ def _describe_exit(member: MemberFacts) -> tuple[str, ...]:
 
 def _has_alarm(member: MemberFacts, alarm: Alarm) -> bool:
     """Return whether this member raised `alarm`. If its id is unknown, any member counts."""
-    member_id = member.status[-1].member_id if member.status else None
-    return any(raised is alarm and member_id in (None, raiser_id) for raiser_id, raised in member.alarms or ())
+    return any(raised is alarm and member.reported_id in (None, raiser_id) for raiser_id, raised in member.alarms or ())
 
 
 def format_utc_time(unix_s: float) -> str:
     return datetime.fromtimestamp(unix_s, UTC).strftime("%Y-%m-%d %H:%M UTC")
 
 
-def _as_lines(text: str | None) -> tuple[str, ...]:
-    return (text,) if text else ()
+def _as_lines(*texts: str | None) -> tuple[str, ...]:
+    return tuple(filter(None, texts))
 
 
 def describe_counters(member: MemberFacts, state: MemberState) -> tuple[str, ...]:

@@ -4,6 +4,7 @@ None means unknown, and no rule treats it as true or false. docs/etcd-diagnosis.
 limits.
 """
 
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
 
@@ -14,7 +15,6 @@ from stressor.etcd.model import (
     Listener,
     MemberCounters,
     MemberFacts,
-    MemberStatus,
     RequestResult,
     ThreadState,
 )
@@ -291,12 +291,13 @@ def find_log_line(facts: MemberFacts, *texts: str) -> str | None:
     return None
 
 
+def find_any_log_line(facts: MemberFacts, *texts: str) -> str | None:
+    """Return the last log line with the first of `texts` that the log contains."""
+    return next(filter(None, (find_log_line(facts, text) for text in texts)), None)
+
+
 def list_cluster_ids(facts: Iterable[MemberFacts]) -> frozenset[str]:
-    return frozenset(_get_last_status(member).cluster_id for member in facts if member.status)
-
-
-def _get_last_status(facts: MemberFacts) -> MemberStatus:
-    return facts.status[-1]
+    return frozenset(member.status[-1].cluster_id for member in facts if member.status)
 
 
 def has_disjoint_member_lists(facts: Iterable[MemberFacts]) -> bool:
@@ -310,7 +311,7 @@ def get_member_list(facts: Iterable[MemberFacts]) -> tuple[ListedMember, ...] | 
     known = [member for member in facts if member.members is not None]
     if not known:
         return None
-    newest = max(known, key=lambda member: member.status[-1].raft_index if member.status else -1)
+    newest = max(known, key=lambda member: member.raft_index)
     return newest.members
 
 
@@ -319,15 +320,14 @@ def find_divergent_hashes(facts: Sequence[MemberFacts]) -> dict[str, KeyValueHas
 
     Without a majority, all are returned. Hashes with different compact revisions are not comparable.
     """
-    divergent: dict[str, KeyValueHash] = {}
-    by_revision: dict[tuple[int, int], list[tuple[str, KeyValueHash]]] = {}
-    for member in facts:
-        for value in member.hashes:
-            key = (value.revision, value.compact_revision)
-            by_revision.setdefault(key, []).append((member.host, value))
-    for rows in by_revision.values():
-        divergent |= _find_minority_hashes(rows)
-    return divergent
+    totals = Counter((value.revision, value.compact_revision) for member in facts for value in member.hashes)
+    counts = Counter(value for member in facts for value in member.hashes)
+    return {
+        member.host: value
+        for member in facts
+        for value in member.hashes
+        if 2 * counts[value] <= totals[value.revision, value.compact_revision]
+    }
 
 
 def find_uncompared_hosts(facts: Sequence[MemberFacts]) -> tuple[str, ...]:
@@ -344,14 +344,3 @@ def count_late_heartbeats(facts: MemberFacts) -> int | None:
     count = _subtract_optional(first.heartbeat_failures_count, last.heartbeat_failures_count)
     is_same_process = first.process_start_unix_s == last.process_start_unix_s
     return int(count) if count is not None and is_same_process else None
-
-
-def _find_minority_hashes(rows: Sequence[tuple[str, KeyValueHash]]) -> dict[str, KeyValueHash]:
-    counts: dict[int, int] = {}
-    for _host, value in rows:
-        counts[value.hash] = counts.get(value.hash, 0) + 1
-    if len(counts) < 2:
-        return {}
-    max_count = max(counts.values())
-    majority_hash = next((h for h, n in counts.items() if n == max_count and n * 2 > len(rows)), None)
-    return {host: value for host, value in rows if value.hash != majority_hash}

@@ -4,20 +4,18 @@ Plans use the same steps as a recovery. The cluster is diagnosed again after eac
 while all others are healthy.
 """
 
-from collections.abc import Callable, Sequence
-from dataclasses import replace
+from collections.abc import Sequence
 from enum import StrEnum
 
 from stressor.etcd.model import (
-    FREE_SPACE_FACTOR,
     ClientFiles,
     ClusterState,
     Diagnosis,
     Distro,
     MemberFacts,
     MemberState,
+    check_space_for_copy,
     format_db_usage,
-    get_db_usage,
 )
 from stressor.etcd.recover.cluster_view import ClusterView, MemberView
 from stressor.etcd.recover.model import (
@@ -32,7 +30,13 @@ from stressor.etcd.recover.model import (
     list_attempted_levels,
 )
 from stressor.etcd.recover.planner import build_cluster_view
-from stressor.etcd.recover.steps import StepBuilder, build_serving_stage
+from stressor.etcd.recover.steps import (
+    StepBuilder,
+    build_compact_stage,
+    build_defrag_stage,
+    build_serving_stage,
+    order_leader_last,
+)
 
 SETTLE_S = 30.0
 """All members must serve again within this time after a pause. An election takes at most two 5 s timeouts, and the
@@ -65,16 +69,13 @@ def plan_maintenance(
     Refuses unless every member is healthy and no run may be loading the cluster.
     """
     view = build_cluster_view(facts, diagnosis, options)
-    gates = (*_GATES, _check_pauses, _check_free_space) if operation is MaintenanceOperation.DEFRAG else _GATES
-    refusals = (gate(view) for gate in gates)
-    refusal = next((candidate for candidate in refusals if candidate is not None), None)
-    if refusal is not None:
-        return refusal
-    pending = [
-        candidate
-        for candidate in _order_members(view)
-        if not view.was_attempted(RecoveryLevel.REPAIR, candidate[0].host)
-    ]
+    checks = [_check_no_load, _check_not_vendor_managed, _check_healthy, _check_client_certificates]
+    if operation is MaintenanceOperation.DEFRAG:
+        checks += [_check_pauses, _check_free_space]
+    for check in checks:
+        if (refusal := check(view)) is not None:
+            return refusal
+    pending = [pair for pair in _order_members(view) if not view.was_attempted(RecoveryLevel.REPAIR, pair[0].host)]
     match operation:
         case MaintenanceOperation.COMPACT if view.was_attempted(RecoveryLevel.REPAIR):
             return NoActionNeeded("the history is compacted")
@@ -92,7 +93,7 @@ def preview_maintenance(
     """Return all plans in order, assuming that the cluster does not change, or the refusal."""
     decisions = [plan_maintenance(operation, facts, diagnosis, options)]
     while isinstance(last := decisions[-1], RecoveryPlan):
-        options = replace(options, attempted=options.attempted | list_attempted_levels(last))
+        options = options.with_attempted(list_attempted_levels(last))
         decisions.append(plan_maintenance(operation, facts, diagnosis, options))
     return tuple(decisions if len(decisions) == 1 else decisions[:-1])
 
@@ -118,16 +119,19 @@ def choose_snapshot_source(facts: Sequence[MemberFacts], diagnosis: Diagnosis) -
 
 
 def _rank_snapshot_source(member: MemberView) -> tuple[int, bool, bool, int, str]:
-    last = member.facts.status[-1] if member.facts.status else None
-    applied = 0 if last is None else last.applied_index
-    is_learner = last is not None and last.is_learner
-    return _SNAPSHOT_SOURCE_STATES.index(member.finding.state), is_learner, member.claims_to_lead, -applied, member.host
+    applied = member.facts.status[-1].applied_index if member.facts.status else 0
+    health = _SNAPSHOT_SOURCE_STATES.index(member.finding.state)
+    return health, member.facts.is_learner, member.claims_to_lead, -applied, member.host
 
 
 def _explain_unusable_source(member: MemberView) -> str:
     if member.finding.state not in _SNAPSHOT_SOURCE_STATES:
-        return "; ".join((member.finding.state, *member.finding.evidence[:1]))
+        return _describe_state(member)
     return "no usable etcd client certificate was found"
+
+
+def _describe_state(member: MemberView) -> str:
+    return "; ".join((member.finding.state, *member.finding.evidence[:1]))
 
 
 def _check_no_load(view: ClusterView) -> RecoveryRefusal | None:
@@ -148,9 +152,7 @@ def _check_not_vendor_managed(view: ClusterView) -> RecoveryRefusal | None:
 
 def _check_healthy(view: ClusterView) -> RecoveryRefusal | None:
     unhealthy = [member for member in view.members if member.finding.state is not MemberState.HEALTHY]
-    lines = [
-        f"{member.host}: {'; '.join((member.finding.state, *_get_first_evidence(member)))}" for member in unhealthy
-    ]
+    lines = [f"{member.host}: {_describe_state(member)}" for member in unhealthy]
     lines += [f"{member.host}: its unit is {member.facts.unit_state}" for member in view.members if member.is_orphaned]
     if not lines and view.diagnosis.cluster is ClusterState.HEALTHY:
         return None
@@ -161,10 +163,6 @@ def _check_healthy(view: ClusterView) -> RecoveryRefusal | None:
     return RecoveryRefusal(
         tuple(lines) or (f"the cluster is {view.diagnosis.cluster}",), next_step, code="cluster-unhealthy"
     )
-
-
-def _get_first_evidence(member: MemberView) -> tuple[str, ...]:
-    return member.finding.evidence[:1]
 
 
 def _check_client_certificates(view: ClusterView) -> RecoveryRefusal | None:
@@ -193,37 +191,20 @@ def _check_free_space(view: ClusterView) -> RecoveryRefusal | None:
     """Refuse without enough free disk: defragmentation copies the data in use to a new file (etcd, backend.go)."""
     lines = []
     for facts in (member.facts for member in view.members):
-        usage = get_db_usage(facts.counters[-1] if facts.counters else None)
-        needed = usage.size if usage.in_use is None else usage.in_use
-        free = None if facts.storage is None else facts.storage.free_bytes
-        if needed is None or free is None:
-            lines.append(f"{facts.host}: free disk space or db size is unknown; a second copy of the db must fit")
-        elif free < needed * FREE_SPACE_FACTOR:
-            text = f"{free / 2**20:.0f} MiB free, {needed * FREE_SPACE_FACTOR / 2**20:.0f} MiB needed"
-            lines.append(f"{facts.host}: not enough disk space for a second copy of the db: {text}")
+        usage = facts.db_usage
+        if problem := check_space_for_copy(facts, usage.size if usage.in_use is None else usage.in_use):
+            lines.append(f"{facts.host}: {problem}")
     return RecoveryRefusal(tuple(lines), code="insufficient-disk-space") if lines else None
-
-
-_GATES: tuple[Callable[[ClusterView], RecoveryRefusal | None], ...] = (
-    _check_no_load,
-    _check_not_vendor_managed,
-    _check_healthy,
-    _check_client_certificates,
-)
 
 
 def _order_members(view: ClusterView) -> list[tuple[MemberView, ClientFiles]]:
     """Return the members with a usable certificate, followers first and the leader last."""
     files = [(member, member.facts.client_files) for member in view.members if member.facts.gateway]
-    usable = [(member, cert_files) for member, cert_files in files if cert_files is not None]
-    return sorted(usable, key=lambda pair: (pair[0].claims_to_lead, pair[0].host))
+    return order_leader_last((member, cert_files) for member, cert_files in files if cert_files is not None)
 
 
 def _plan_compaction(view: ClusterView, member: MemberView, files: ClientFiles) -> RecoveryPlan:
-    builder = StepBuilder(view.options, RecoveryLevel.REPAIR)
-    stage = RecoveryStage(
-        "compact the history (one request covers all members)", (builder.compact_history(member.facts, files),)
-    )
+    stage = build_compact_stage(StepBuilder(view.options, RecoveryLevel.REPAIR), member, files)
     notes = (
         "history before the current revision is dropped; no key is deleted",
         "paginated lists and lagging watches must restart",
@@ -234,7 +215,7 @@ def _plan_compaction(view: ClusterView, member: MemberView, files: ClientFiles) 
 
 def _plan_defragmentation(view: ClusterView, member: MemberView, files: ClientFiles) -> RecoveryPlan:
     builder = StepBuilder(view.options, RecoveryLevel.REPAIR)
-    defrag_stage = RecoveryStage(f"defragment {member.host}", (builder.defragment_db(member.facts, files),))
+    defrag_stage = build_defrag_stage(builder, member, files)
     verify_stage = build_serving_stage(builder, view.members, Barrier.SERVING, SETTLE_S)
     notes: tuple[str, ...] = ("the member serves no requests meanwhile",)
     pause = view.diagnosis.get_pause_check(member.host)
@@ -246,7 +227,6 @@ def _plan_defragmentation(view: ClusterView, member: MemberView, files: ClientFi
 def _build_plan(
     view: ClusterView, member: MemberView, stages: tuple[RecoveryStage, ...], notes: tuple[str, ...]
 ) -> RecoveryPlan:
-    last = member.facts.counters[-1] if member.facts.counters else None
     role = "leader" if member.claims_to_lead else "follower"
-    reasons = (f"{member.host}: {role}, {format_db_usage(get_db_usage(last))}",)
+    reasons = (f"{member.host}: {role}, {format_db_usage(member.facts.db_usage)}",)
     return RecoveryPlan(view.options.cluster, RecoveryLevel.REPAIR, (member.host,), reasons, stages, notes)

@@ -1,23 +1,15 @@
 """Render the output of `stressor etcd` as 80-column text or as JSON. Standard library only (I6)."""
 
-import json
-import textwrap
 from collections.abc import Iterator, Sequence
-from typing import Any
 
 from stressor import wire
-from stressor.etcd.diagnose import render as diagnose_render
-from stressor.etcd.model import DbUsage, Diagnosis, MemberFacts, format_db_usage, get_db_usage
+from stressor.etcd.diagnose.render import format_diagnosis_next_step, get_diagnosis_exit_code
+from stressor.etcd.model import DbUsage, Diagnosis, MemberFacts, format_db_usage
+from stressor.etcd.output import render_json, render_text, wrap_line
 from stressor.etcd.recover.model import NoActionNeeded, RecoveryDecision, RecoveryOptions, RecoveryPlan, RecoveryRefusal
-from stressor.etcd.recover.render import WIDTH, render_decision
+from stressor.etcd.recover.render import render_decision
 
-SCHEMA_VERSION = 1
 _DEFRAG = "stressor etcd defrag"
-
-
-def list_db_usages(facts: Sequence[MemberFacts]) -> list[DbUsage]:
-    """Return each member's database usage from its latest scrape."""
-    return [get_db_usage(member.counters[-1] if member.counters else None) for member in facts]
 
 
 def format_db_advice(usage: DbUsage) -> str:
@@ -30,49 +22,33 @@ def format_db_advice(usage: DbUsage) -> str:
 def render_status_text(diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
     """Render each member's database, then the verdict and the next step."""
     lines: list[str] = []
-    for finding, member, usage in zip(diagnosis.members, facts, list_db_usages(facts), strict=True):
+    for finding, member in zip(diagnosis.members, facts, strict=True):
         lines += wrap_line("", f"{finding.host}  {finding.state}  {_get_role(member)}")
-        lines += wrap_line("    ", format_db_usage(usage))
+        lines += wrap_line("    ", format_db_usage(member.db_usage))
         lines += wrap_line("    ", _format_revision(member))
-        lines += wrap_line("    ! ", format_db_advice(usage)) if format_db_advice(usage) else []
-    lines += ["", *wrap_line("VERDICT ", str(diagnosis.cluster))]
-    next_step = diagnose_render.format_diagnosis_next_step(diagnosis, cluster)
-    return "\n".join([*lines, *(wrap_line("next    ", next_step) if next_step else [])]) + "\n"
+        if advice := format_db_advice(member.db_usage):
+            lines += wrap_line("    ! ", advice)
+    return render_text([*lines, ""], diagnosis.cluster, format_diagnosis_next_step(diagnosis, cluster))
 
 
 def render_status_json(diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
-    code = diagnose_render.get_diagnosis_exit_code(diagnosis)
     members = [
         {
             "host": finding.host,
             "state": finding.state,
             "rank": _get_role(member),
-            **_get_status_fields(member),
-            **{f"db_{name}_bytes": value for name, value in wire.to_dict(usage).items()},
-            "filled_ratio": usage.filled_ratio,
-            "used_ratio": usage.used_ratio,
-            "complaint": format_db_advice(usage),
+            "revision": member.status[-1].revision if member.status else None,
+            "raft_term": member.status[-1].raft_term if member.status else None,
+            "version": member.status[-1].version if member.status else None,
+            **{f"db_{name}_bytes": value for name, value in wire.to_dict(member.db_usage).items()},
+            "filled_ratio": member.db_usage.filled_ratio,
+            "used_ratio": member.db_usage.used_ratio,
+            "complaint": format_db_advice(member.db_usage),
         }
-        for finding, member, usage in zip(diagnosis.members, facts, list_db_usages(facts), strict=True)
+        for finding, member in zip(diagnosis.members, facts, strict=True)
     ]
-    document = {
-        **build_json_header(
-            str(diagnosis.cluster), int(code), diagnose_render.format_diagnosis_next_step(diagnosis, cluster), cluster
-        ),
-        "members": members,
-    }
-    return json.dumps(document, indent=2) + "\n"
-
-
-def build_json_header(verdict: str, code: int, next_command: str, cluster: str | None) -> dict[str, Any]:
-    """Return the fields that every JSON document of `stressor etcd` starts with."""
-    return {
-        "schema_version": SCHEMA_VERSION,
-        "verdict": verdict,
-        "exit_code": code,
-        "next_command": next_command,
-        "cluster": cluster,
-    }
+    code, next_step = get_diagnosis_exit_code(diagnosis), format_diagnosis_next_step(diagnosis, cluster)
+    return render_json(diagnosis.cluster, code, next_step, cluster, members=members)
 
 
 def render_maintenance_plans(decisions: Sequence[RecoveryDecision]) -> Iterator[str]:
@@ -100,13 +76,6 @@ def format_confirm_command(subcommand: str, options: RecoveryOptions) -> str:
     return " ".join(("stressor etcd", subcommand, *options.target_args, "--confirm", options.cluster))
 
 
-def wrap_line(prefix: str, line: str) -> list[str]:
-    """Wrap `line` with a hanging indent after `prefix`. Terminal escape sequences in host output are removed."""
-    plain = "".join(char if char.isprintable() else "?" for char in line)
-    parts = textwrap.wrap(plain, WIDTH - len(prefix)) or [""]
-    return [(prefix if index == 0 else " " * len(prefix)) + part for index, part in enumerate(parts)]
-
-
 def _get_role(member: MemberFacts) -> str:
     """Return the raft role that the member reports."""
     if not member.status:
@@ -122,12 +91,3 @@ def _format_revision(member: MemberFacts) -> str:
         return f"revision unknown{f': {member.problem}' if member.problem else ''}"
     last = member.status[-1]
     return f"revision {last.revision}, term {last.raft_term}, etcd {last.version}"
-
-
-def _get_status_fields(member: MemberFacts) -> dict[str, Any]:
-    last = member.status[-1] if member.status else None
-    return {
-        "revision": None if last is None else last.revision,
-        "raft_term": None if last is None else last.raft_term,
-        "version": None if last is None else last.version,
-    }

@@ -4,21 +4,20 @@ Compaction and defragmentation use the steps, script and journal of a recovery, 
 They stop at the first failed step or unhealthy member.
 """
 
-import json
 import os
 import shutil
 import sys
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from stressor import wire
 from stressor.cluster.lock import verify_hosts_unlocked
 from stressor.errors import ExitCode, LockHeld, Refused
-from stressor.etcd.diagnose import render as diagnose_render
 from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
 from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.diagnose.render import get_diagnosis_exit_code
 from stressor.etcd.maintenance.planner import (
     MaintenanceOperation,
     choose_snapshot_source,
@@ -26,14 +25,11 @@ from stressor.etcd.maintenance.planner import (
     preview_maintenance,
 )
 from stressor.etcd.maintenance.render import (
-    build_json_header,
     format_confirm_command,
     format_preview_verdict,
-    list_db_usages,
     render_maintenance_plans,
     render_status_json,
     render_status_text,
-    wrap_line,
 )
 from stressor.etcd.maintenance.snapshot import (
     EtcdSnapshot,
@@ -43,6 +39,7 @@ from stressor.etcd.maintenance.snapshot import (
     require_unused_path,
 )
 from stressor.etcd.model import ClusterState, Diagnosis, MemberFacts
+from stressor.etcd.output import print_progress, render_json, render_text, wrap_line
 from stressor.etcd.recover.checkpoint import acquire_recovery_lock
 from stressor.etcd.recover.executor import DIAGNOSIS_INTERVAL_S, PlanResult, RecoveryExecutor
 from stressor.etcd.recover.model import (
@@ -54,9 +51,10 @@ from stressor.etcd.recover.model import (
     list_attempted_levels,
 )
 from stressor.etcd.recover.render import format_recovery_next_step, get_preview_exit_code
-from stressor.etcd.recover.service import RecoveryRequest, print_progress, print_stage_result, start_recovery_journal
-from stressor.etcd.recover.step_runner import SshStepRunner, StepState
-from stressor.etcd.recover.target import ABORT_COMMAND, EtcdTarget, create_recovery_id
+from stressor.etcd.recover.service import RecoveryRequest, print_stage_result, start_recovery_journal
+from stressor.etcd.recover.step_runner import SshStepRunner
+from stressor.etcd.recover.target import EtcdTarget
+from stressor.etcd.recover.verdict import render_failed_steps, serialize_decision
 from stressor.journal.writer import encode_value
 from stressor.model import Host
 from stressor.ssh.connect import connect_with_fallback
@@ -107,7 +105,7 @@ def execute_maintenance(
         if isinstance(decision, RecoveryPlan):
             on_plan(decision)
             plan_results.append(executor.execute_plan(decision))
-            options, check_count = replace(options, attempted=options.attempted | list_attempted_levels(decision)), 0
+            options, check_count = options.with_attempted(list_attempted_levels(decision)), 0
             if plan_results[-1].is_complete:
                 continue
             facts = tuple(executor.observe(True))
@@ -122,18 +120,17 @@ MAINTENANCE_BUDGET_S = 3600.0
 def show_maintenance_plans(target: EtcdTarget, operation: MaintenanceOperation, as_json: bool) -> ExitCode:
     """Print the plans without applying them."""
     print_progress(f"ETCD      {target.cluster}  {len(target.hosts)} hosts over SSH, read-only")
-    options = _build_options(target)
+    options = target.create_options()
     diagnosis, facts = create_diagnoser(False).diagnose(target.hosts)
     decisions = preview_maintenance(operation, facts, diagnosis, options)
     first, code = decisions[0], get_preview_exit_code(decisions[0])
     next_step = _format_next_step(first, options, operation)
+    verdict = format_preview_verdict(first)
     if as_json:
-        details = {"decisions": [{wire.get_tag(decision): encode_value(decision)} for decision in decisions]}
-        _print_json(
-            {**build_json_header(format_preview_verdict(first), int(code), next_step, target.cluster), **details}
-        )
+        serialized = list(map(serialize_decision, decisions))
+        sys.stdout.write(render_json(verdict, code, next_step, target.cluster, decisions=serialized))
     else:
-        _print_result(render_maintenance_plans(decisions), format_preview_verdict(first), next_step)
+        sys.stdout.write(render_text(render_maintenance_plans(decisions), verdict, next_step))
     return code
 
 
@@ -143,7 +140,7 @@ def run_maintenance(target: EtcdTarget, operation: MaintenanceOperation, as_json
     Raises LockHeld if a run or other work on this etcd is active, and JournalError, before anything is changed.
     """
     print_progress(f"ETCD      {target.cluster}  {len(target.hosts)} hosts over SSH, API not used")
-    options, state = _build_options(target), get_state_dir(os.environ)
+    options, state = target.create_options(), get_state_dir(os.environ)
     folder = RecoveryRequest(target.hosts, options, state, MAINTENANCE_BUDGET_S, 0.0).folder
     lock_fd = acquire_recovery_lock(folder)
     try:
@@ -159,13 +156,10 @@ def run_maintenance(target: EtcdTarget, operation: MaintenanceOperation, as_json
     code, verdict = evaluate_maintenance(result, target.hosts, operation)
     next_step = "" if code is ExitCode.PASS else _format_next_step(result.decision, options, operation)
     if as_json:
-        details = {
-            "performed": encode_value(result.plan_results),
-            "decision": {wire.get_tag(result.decision): encode_value(result.decision)},
-        }
-        _print_json({**build_json_header(verdict, int(code), next_step, target.cluster), **details})
+        performed, decision = encode_value(result.plan_results), serialize_decision(result.decision)
+        sys.stdout.write(render_json(verdict, code, next_step, target.cluster, performed=performed, decision=decision))
     else:
-        _print_result(_render_result(result), verdict, next_step)
+        sys.stdout.write(render_text(_render_result(result), verdict, next_step))
     return code
 
 
@@ -173,15 +167,6 @@ def _format_next_step(decision: RecoveryDecision, options: RecoveryOptions, oper
     if isinstance(decision, RecoveryPlan):
         return format_confirm_command(operation, options)
     return format_recovery_next_step(decision, options)
-
-
-def _print_result(lines: Iterable[str], verdict: str, next_step: str) -> None:
-    footer = [*wrap_line("VERDICT ", verdict), *(wrap_line("next    ", next_step) if next_step else [])]
-    sys.stdout.write("\n".join((*lines, *footer)) + "\n")
-
-
-def _print_json(document: Mapping[str, object]) -> None:
-    sys.stdout.write(json.dumps(document, indent=2) + "\n")
 
 
 def evaluate_maintenance(
@@ -200,14 +185,12 @@ def evaluate_maintenance(
 
 def _render_result(result: MaintenanceResult) -> Iterator[str]:
     """Yield each member's size change, then the reasons for stopping."""
-    sizes = zip(result.facts, list_db_usages(result.before), list_db_usages(result.facts), strict=True)
-    for member, before, after in sizes:
-        if result.plan_results and before.size is not None and after.size is not None:
-            change = f"{before.size / 2**20:.1f} MiB before, {after.size / 2**20:.1f} MiB now"
-            yield from wrap_line("    ", f"{member.host}: {change}")
-    for step in (step for plan_result in result.plan_results for step in plan_result.step_results):
-        if step.state is not StepState.DONE:
-            yield from wrap_line("    ! ", f"{step.host}: {step.action} {step.state}: {step.detail}")
+    for first, last in zip(result.before, result.facts, strict=True):
+        before, after = first.db_usage.size, last.db_usage.size
+        if result.plan_results and before is not None and after is not None:
+            yield from wrap_line("    ", f"{last.host}: {before / 2**20:.1f} MiB before, {after / 2**20:.1f} MiB now")
+    for plan_result in result.plan_results:
+        yield from render_failed_steps("    ! ", plan_result.step_results)
     if isinstance(result.decision, RecoveryRefusal):
         for reason in result.decision.reasons:
             yield from wrap_line("    ! ", reason)
@@ -229,13 +212,6 @@ def _execute_with_journal(
         return result
     finally:
         runner.close()
-
-
-def _build_options(target: EtcdTarget) -> RecoveryOptions:
-    abort = (*ABORT_COMMAND, target.cluster) if target.may_have_load else ()
-    return RecoveryOptions(
-        target.cluster, create_recovery_id(time.time(), os.urandom(3)), target_args=target.cli_args, abort=abort
-    )
 
 
 def _has_active_guard(hosts: Sequence[Host]) -> bool:
@@ -261,7 +237,7 @@ def show_status(target: EtcdTarget, as_json: bool) -> ExitCode:
     diagnosis, facts = create_diagnoser(False).diagnose(target.hosts)
     render = render_status_json if as_json else render_status_text
     sys.stdout.write(render(diagnosis, facts, _get_cluster_name(target)))
-    return diagnose_render.get_diagnosis_exit_code(diagnosis)
+    return get_diagnosis_exit_code(diagnosis)
 
 
 def save_snapshot(target: EtcdTarget, out: Path | None, as_json: bool) -> ExitCode:
@@ -288,8 +264,8 @@ def save_snapshot(target: EtcdTarget, out: Path | None, as_json: bool) -> ExitCo
         record_snapshot(records_dir, saved)
     except OSError as error:
         print_progress(f"NOTE      preflight will not find this snapshot: cannot write {records_dir}: {error.strerror}")
-    document = {**build_json_header("taken and verified", 0, "", _get_cluster_name(target)), **wire.to_dict(saved)}
-    sys.stdout.write(f"{json.dumps(document, indent=2)}\n" if as_json else _render_snapshot(saved))
+    document = render_json("taken and verified", 0, "", _get_cluster_name(target), **wire.to_dict(saved))
+    sys.stdout.write(document if as_json else _render_snapshot(saved))
     return ExitCode.PASS
 
 

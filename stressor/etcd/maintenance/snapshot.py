@@ -20,8 +20,13 @@ from stressor import wire
 from stressor.common.fs import path_exists
 from stressor.errors import NoSnapshot, Refused, RemoteError
 from stressor.etcd.model import FREE_SPACE_FACTOR, ClientFiles, MemberFacts
-from stressor.etcd.probes import api as probes_api
-from stressor.etcd.probes.api import SnapshotChunk, is_valid_snapshot_size, parse_snapshot_chunk
+from stressor.etcd.probes.api import (
+    CHECKSUM_BYTES,
+    SNAPSHOT_PATH,
+    SnapshotChunk,
+    is_valid_snapshot_size,
+    parse_snapshot_chunk,
+)
 from stressor.etcd.recover.step_runner import LOCAL_HOST
 from stressor.etcd.tls import load_client_tls, resolve_host_paths
 from stressor.model import Host
@@ -102,12 +107,7 @@ class SnapshotDownloader:
         remote, tls = self._connect_with_tls(host, files)
         endpoint = HostEndpoint(gateway.address, gateway.port, tls)
         lines = stream_endpoint_lines(
-            remote,
-            endpoint,
-            probes_api.SNAPSHOT_PATH,
-            b"{}",
-            deadline_s=DOWNLOAD_BUDGET_S,
-            silence_s=CHUNK_TIMEOUT_S,
+            remote, endpoint, SNAPSHOT_PATH, b"{}", deadline_s=DOWNLOAD_BUDGET_S, silence_s=CHUNK_TIMEOUT_S
         )
         done = 0
         try:
@@ -178,7 +178,7 @@ def verify_snapshot(path: Path) -> tuple[int, str]:
     size_bytes = path.stat().st_size
     if not is_valid_snapshot_size(size_bytes):
         raise NoSnapshot(f"incomplete snapshot: {size_bytes} bytes is not the size of a db plus its checksum")
-    digest, remaining = hashlib.sha256(), size_bytes - probes_api.CHECKSUM_BYTES
+    digest, remaining = hashlib.sha256(), size_bytes - CHECKSUM_BYTES
     with path.open("rb") as file:
         while remaining > 0 and (data := file.read(min(remaining, _CHUNK_BYTES))):
             digest.update(data)
@@ -234,8 +234,6 @@ def _format_manual_command(member: MemberFacts) -> str:
     )
 
 
-# Each snapshot gets a record file, so that preflight finds it wherever it was saved.
-
 SCHEMA_VERSION = 1
 _RECORD_ERRORS = (ValueError, KeyError, TypeError, OverflowError, RecursionError)
 
@@ -245,8 +243,8 @@ def get_snapshot_dir(state: Path, cluster: str) -> Path:
     return state / "snapshots" / cluster
 
 
-def record_snapshot(folder: Path, snapshot: "EtcdSnapshot") -> None:
-    """Write the record of a snapshot. Raises OSError."""
+def record_snapshot(folder: Path, snapshot: EtcdSnapshot) -> None:
+    """Write a record, so that preflight finds the snapshot wherever it was saved. Raises OSError."""
     name = f"{snapshot.at_unix_s:.3f}-{os.getpid()}.json"
     text = json.dumps({"schema_version": SCHEMA_VERSION, **wire.to_dict(snapshot)}, indent=2)
     replace_file(folder / name, f"{text}\n".encode())

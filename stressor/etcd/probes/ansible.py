@@ -12,11 +12,19 @@ from urllib.parse import SplitResult
 
 from stressor.common.framing import ScriptFacts, format_host_port, join_scripts, parse_facts
 from stressor.etcd.model import TIMEOUT_MARGIN_S, MemberCounters, MemberFacts, MemberStatus, RequestResult
-from stressor.etcd.probes import api, discovery
-from stressor.etcd.probes import host as probes_host
-from stressor.etcd.probes.discovery import choose_url, list_client_certificates, list_config_paths
+from stressor.etcd.probes import api
+from stressor.etcd.probes.discovery import choose_url, list_client_certificates, list_config_paths, parse_installation
 from stressor.etcd.probes.facts import HostResponses, build_member_facts, get_process_start_unix_s
 from stressor.etcd.probes.flags import parse_etcd_config
+from stressor.etcd.probes.host import (
+    HIDDEN_PROCESSES,
+    extract_config_text,
+    parse_certificates,
+    parse_data_dir_info,
+    parse_files,
+    parse_log_tail,
+    parse_process_scan,
+)
 from stressor.etcd.probes.scripts import (
     build_curl_command,
     build_data_dir_command,
@@ -75,29 +83,27 @@ def parse_playbook_member(
 def parse_query_outputs(outputs: QueryOutputs, data_dir: str | None) -> HostResponses:
     """Parse the output that has arrived so far."""
     scan_output, member_output = outputs.get(PlaybookQuery.SCAN, ""), outputs.get(PlaybookQuery.MEMBER, "")
-    scan, installation = probes_host.parse_process_scan(scan_output), discovery.parse_installation(scan_output)
+    scan, installation = parse_process_scan(scan_output), parse_installation(scan_output)
     responses = HostResponses(
         data_dir,
         scan=scan,
-        rescan=probes_host.parse_process_scan(outputs.get(PlaybookQuery.RESCAN, "")),
+        rescan=parse_process_scan(outputs.get(PlaybookQuery.RESCAN, "")),
         installation=installation,
-        data_dir_info=probes_host.parse_data_dir_info(member_output),
+        data_dir_info=parse_data_dir_info(member_output),
     )
     pieces = outputs.get(PlaybookQuery.CONFIG, "").split(_FILES_MARKER)[1:]
-    parsed = (parse_etcd_config(probes_host.extract_config_text(_FILES_MARKER + piece)) for piece in pieces)
+    parsed = (parse_etcd_config(extract_config_text(_FILES_MARKER + piece)) for piece in pieces)
     paths = list_config_paths(scan, installation, data_dir)
     responses = replace(responses, configs=dict(zip(paths, parsed, strict=False)))
     since = get_process_start_unix_s(scan, responses.identity.main)
     now = None if scan is None else scan.unix_s
-    pems = probes_host.parse_files(member_output, _list_certificate_paths(responses))
-    warning = "some processes could not be inspected; log in as root or use sudo"
+    pems = parse_files(member_output, _list_certificate_paths(responses))
+
     return replace(
         _add_etcd_responses(responses, parse_facts("curl", member_output) or ScriptFacts({})),
-        log=probes_host.parse_log_tail(member_output, since_unix_s=since, now_unix_s=now),
-        certificates=tuple(
-            certificate for path, pem in pems.items() for certificate in probes_host.parse_certificates(path, pem)
-        ),
-        problems=() if scan is None or scan.sees_all else (warning,),
+        log=parse_log_tail(member_output, since_unix_s=since, now_unix_s=now),
+        certificates=tuple(item for path, pem in pems.items() for item in parse_certificates(path, pem)),
+        problems=() if scan is None or scan.sees_all else (HIDDEN_PROCESSES,),
     )
 
 
@@ -154,9 +160,8 @@ def _get_body(output: ScriptFacts, name: str) -> bytes:
 
 def _parse_counter_sample(output: ScriptFacts, round_number: str) -> MemberCounters | None:
     uptime = output.get_last(f"at{round_number}")
-    return (
-        None if uptime is None else api.parse_counters(_get_body(output, f"metrics{round_number}"), at_s=float(uptime))
-    )
+    body = _get_body(output, f"metrics{round_number}")
+    return None if uptime is None else api.parse_counters(body, at_s=float(uptime))
 
 
 def _parse_status_sample(output: ScriptFacts, round_number: str) -> MemberStatus | None:

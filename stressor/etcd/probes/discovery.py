@@ -1,9 +1,12 @@
-"""A host may run several etcds: another cluster's, one in a pod network, or a leftover. A process is the member if it
-uses the member's data directory or ports in the host network, or if it holds the lock on the member's db."""
+"""Identify the etcd member on a host: its installation, distribution, processes, ports and certificates.
+
+A host may run several etcds: another cluster's, one in a pod network, or a leftover. A process is the member if it
+uses the member's data directory or ports in the host network, or if it holds the lock on the member's db.
+"""
 
 import os
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import SplitResult
 
@@ -130,73 +133,36 @@ def detect_distro(
     installation: EtcdInstallation | None, process: ScannedEtcd | None, data_dir: str | None
 ) -> tuple[Distro | None, tuple[str, ...]]:
     """Return the first distribution that matches, with the evidence for it."""
-    installation = installation or EtcdInstallation()
-    exe = "" if process is None else process.info.exe
-    for distro, indicators in _list_distro_indicators(installation, process, exe, data_dir or ""):
-        evidence = tuple(text for is_true, text in indicators if is_true)
-        if evidence:
-            return distro, evidence
-    return None, ()
-
-
-_Indicators = Iterable[tuple[bool, str]]
+    indicators = _list_distro_indicators(installation or EtcdInstallation(), process, data_dir or "")
+    matches = [(distro, text) for distro, is_true, text in indicators if is_true]
+    first = matches[0][0] if matches else None
+    return first, tuple(text for distro, text in matches if distro is first)
 
 
 def _list_distro_indicators(
-    installation: EtcdInstallation, process: ScannedEtcd | None, exe: str, data_dir: str
-) -> Iterable[tuple[Distro, _Indicators]]:
-    service, has_no_process = get_service_name(process), process is None
-    has_only_k3s = (
-        DISTRO_UNITS[Distro.K3S] in installation.units and DISTRO_UNITS[Distro.RKE2] not in installation.units
-    )
-    has_k3s_layout = has_only_k3s and data_dir.rstrip("/").endswith("/server/db/etcd")
-    yield Distro.TALOS, ((installation.system == "talos", "os-release says talos"),)
-    yield (
-        Distro.OPENSHIFT,
-        (
-            (installation.openshift, "os-release has an OPENSHIFT_VERSION"),
-            (installation.manifest == OPENSHIFT_MANIFEST, f"its manifest is {OPENSHIFT_MANIFEST}"),
-        ),
-    )
-    yield (
-        Distro.K3S,
-        (
-            (exe.rpartition("/")[2].startswith("k3s"), f"etcd runs inside {exe}"),
-            (data_dir.startswith(_K3S), f"its data is in {data_dir}"),
-            (
-                has_no_process and f"{_K3S}/server/db/etcd" in installation.existing_paths,
-                f"{_K3S}/server/db/etcd exists",
-            ),
-            (has_no_process and has_k3s_layout, f"there is a unit k3s, and its data is in {data_dir}"),
-            (
-                has_no_process
-                and DISTRO_UNITS[Distro.K3S] in installation.units
-                and data_dir.endswith("/server/db/etcd"),
-                "there is a unit k3s",
-            ),
-        ),
-    )
-    yield (
-        Distro.RKE2,
-        (
-            (data_dir.startswith(_RKE2), f"its data is in {data_dir}"),
-            (installation.manifest == RKE2_MANIFEST, f"its manifest is {RKE2_MANIFEST}"),
-            (DISTRO_UNITS[Distro.RKE2] in installation.units and not service, "there is a unit rke2-server"),
-        ),
-    )
-    in_pod = process is None or not service
-    yield Distro.KUBEADM, ((installation.manifest is not None and in_pod, f"manifest {installation.manifest}"),)
-    yield (
-        Distro.SYSTEMD,
-        (
-            (bool(service), f"it runs in the unit {service}"),
-            (has_no_process and DISTRO_UNITS[Distro.SYSTEMD] in installation.units, "there is a unit etcd"),
-        ),
-    )
+    installation: EtcdInstallation, process: ScannedEtcd | None, data_dir: str
+) -> Iterator[tuple[Distro, bool, str]]:
+    """Yield a distribution, whether the indicator for it is present, and its description, in order of precedence."""
+    service, manifest, is_down = get_service_name(process), installation.manifest, process is None
+    exe = "" if process is None else process.info.exe
+    units = {distro for distro, unit in DISTRO_UNITS.items() if unit in installation.units}
+    yield Distro.TALOS, installation.system == "talos", "os-release says talos"
+    yield Distro.OPENSHIFT, installation.openshift, "os-release has an OPENSHIFT_VERSION"
+    yield Distro.OPENSHIFT, manifest == OPENSHIFT_MANIFEST, f"its manifest is {OPENSHIFT_MANIFEST}"
+    yield Distro.K3S, exe.rpartition("/")[2].startswith("k3s"), f"etcd runs inside {exe}"
+    yield Distro.K3S, data_dir.startswith(_K3S), f"its data is in {data_dir}"
+    yield Distro.K3S, is_down and _K3S + _K3S_ETCD in installation.existing_paths, f"{_K3S}{_K3S_ETCD} exists"
+    has_k3s_layout = Distro.K3S in units and data_dir.rstrip("/").endswith(_K3S_ETCD) and not data_dir.startswith(_RKE2)
+    yield Distro.K3S, is_down and has_k3s_layout, f"there is a unit k3s, and its data is in {data_dir}"
+    yield Distro.RKE2, data_dir.startswith(_RKE2), f"its data is in {data_dir}"
+    yield Distro.RKE2, manifest == RKE2_MANIFEST, f"its manifest is {RKE2_MANIFEST}"
+    yield Distro.RKE2, Distro.RKE2 in units and not service, "there is a unit rke2-server"
+    yield Distro.KUBEADM, manifest is not None and not service, f"manifest {manifest}"
+    yield Distro.SYSTEMD, bool(service), f"it runs in the unit {service}"
+    yield Distro.SYSTEMD, is_down and Distro.SYSTEMD in units, "there is a unit etcd"
 
 
 CLIENT_PORT, PEER_PORT = 2379, 2380
-_K3S_DATA = "/var/lib/rancher/k3s"
 _K3S_ETCD = "/server/db/etcd"
 _K3S_EXECUTABLE = re.compile(r"(/.+)/data/[^/]+/bin/k3s[^/]*")
 _LOOPBACK = "127.0.0.1"
@@ -316,10 +282,10 @@ def _list_config_candidates(process: ScannedEtcd, data_dir: str | None) -> tuple
     if k3s_dir := flags.get("data-dir") or flags.get("d"):
         return (f"{k3s_dir}{_K3S_ETCD}/config",)
     unpacked = _K3S_EXECUTABLE.fullmatch(process.info.exe)
-    k3s_dirs = [unpacked[1]] if unpacked and unpacked[1] != _K3S_DATA else []
+    k3s_dirs = [unpacked[1]] if unpacked and unpacked[1] != _K3S else []
     if data_dir and os.path.normpath(data_dir).endswith(_K3S_ETCD):
         k3s_dirs.append(os.path.normpath(data_dir).removesuffix(_K3S_ETCD))
-    paths = (f"{directory}{_K3S_ETCD}/config" for directory in (*k3s_dirs, _K3S_DATA))
+    paths = (f"{directory}{_K3S_ETCD}/config" for directory in (*k3s_dirs, _K3S))
     return tuple(dict.fromkeys(paths))
 
 
@@ -426,13 +392,11 @@ def list_client_certificates(flags: EtcdFlags) -> tuple[ClientFiles, ...]:
     return (ClientFiles(server_files.ca, *kubeadm), ClientFiles(server_files.ca, *rancher), server_files)
 
 
-# The output of etcd_discovery.sh: the etcd servers that run on a host.
-
 _FLAGS = ("data-dir", "listen-metrics-urls")
 
 
 def parse_etcd_servers(facts: ScriptFacts) -> tuple[EtcdProcess, ...] | None:
-    """Return the etcd servers. None: none was seen, but the process list was incomplete."""
+    """Parse the output of etcd_discovery.sh. Return None if no server was seen in an incomplete process list."""
     pids = [parse_unsigned_int(value) for value in facts.get_all("pid")]
     servers = tuple(
         _parse_process(facts, pid) for pid in pids if pid is not None and facts.get_last(f"other:{pid}") is None

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.common.framing import parse_int
 from stressor.etcd.model import (
+    USER_HZ,
     Alarm,
     Certificate,
     ClientFiles,
@@ -103,7 +104,7 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
             problems=responses.problems,
             addresses=responses.addresses,
         )
-    main = identity.main
+    main, scan, directory = identity.main, responses.scan, responses.data_dir_info
     distro, evidence = responses.distro
     unit = installation.units.get(responses.unit or "")
     rescan = _find_same_process(responses.rescan, main)
@@ -126,16 +127,14 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
         processes=None if identity.etcds is None else tuple(process.info for process in identity.etcds),
         threads=None if main is None else main.threads,
         threads_again=None if rescan is None else rescan.threads,
-        listeners=None
-        if responses.scan is None or _has_unknown_ports(identity)
-        else list_member_listeners(responses.scan, identity),
+        listeners=None if scan is None or _has_unknown_ports(identity) else list_member_listeners(scan, identity),
         queued_again=None if responses.rescan is None else list_member_listeners(responses.rescan, identity),
         lock_owner=identity.lock_owner,
         io_bytes=_pair_io_bytes(main, rescan),
         disk=_pair_device_counters(responses),
         watched_s=_get_scan_interval_s(responses.scan, responses.rescan),
         psi_io_full_ratio=_compute_psi_ratio(responses.scan, responses.rescan),
-        storage=None if responses.data_dir_info is None else responses.data_dir_info.storage,
+        storage=None if directory is None else directory.storage,
         counters=responses.counters,
         health=responses.health,
         livez=responses.livez,
@@ -161,8 +160,8 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
         runtime_socket=installation.get_runtime_socket(_parse_shim_socket(None if main is None else main.shim)),
         client_files=files,
         kill_mode=None if unit is None else unit.kill_mode,
-        replacing=None if responses.data_dir_info is None else responses.data_dir_info.replacing,
-        has_db=None if responses.data_dir_info is None else responses.data_dir_info.has_db,
+        replacing=None if directory is None else directory.replacing,
+        has_db=None if directory is None else directory.has_db,
         lock_owner_name=responses.scan.lock_holders.get(identity.lock_owner or 0) if responses.scan else None,
     )
 
@@ -180,11 +179,9 @@ def _should_serve_api(responses: HostResponses) -> bool | None:
         setting = (responses.installation or EtcdInstallation()).get_server_setting(distro, "disable-apiserver")
         flag = parse_etcd_args(() if main is None else main.info.argv).get("disable-apiserver")
         return (flag or setting).lower() not in _TRUE
-    return (
-        None
-        if responses.installation is None or responses.scan is None
-        else bool(API_MANIFESTS & responses.installation.existing_paths)
-    )
+    if responses.installation is None or responses.scan is None:
+        return None
+    return bool(API_MANIFESTS & responses.installation.existing_paths)
 
 
 def _has_unknown_ports(identity: DiscoveredMember) -> bool:
@@ -211,7 +208,7 @@ def get_process_start_unix_s(scan: ProcessScan | None, main: ScannedEtcd | None)
     """Return when the process started, on the host's clock."""
     if scan is None or main is None or scan.unix_s is None or scan.uptime_s is None:
         return None
-    return scan.unix_s - scan.uptime_s + main.info.start_ticks / 100.0
+    return scan.unix_s - scan.uptime_s + main.info.start_ticks / USER_HZ
 
 
 def _find_same_process(rescan: ProcessScan | None, main: ScannedEtcd | None) -> ScannedEtcd | None:
@@ -230,14 +227,10 @@ def _pair_io_bytes(main: ScannedEtcd | None, rescan: ScannedEtcd | None) -> tupl
 
 def _pair_device_counters(responses: HostResponses) -> tuple[DeviceCounters, DeviceCounters] | None:
     """Return both samples of the device that holds the db."""
-    if (
-        responses.data_dir_info is None
-        or responses.data_dir_info.db is None
-        or not responses.scan
-        or not responses.rescan
-    ):
+    directory = responses.data_dir_info
+    if directory is None or directory.db is None or not responses.scan or not responses.rescan:
         return None
-    device = responses.data_dir_info.db[0]
+    device = directory.db[0]
     number = (os.major(device), os.minor(device))
     first, last = responses.scan.disks.get(number), responses.rescan.disks.get(number)
     return None if first is None or last is None else (first, last)

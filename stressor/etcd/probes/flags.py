@@ -1,4 +1,4 @@
-"""Identify the etcd member on a host: its flags, its distribution and its processes.
+"""Parse etcd's flags from its command line, environment and configuration file.
 
 Flags follow etcd's precedence: a configuration file overrides everything, and a flag overrides an environment variable.
 The file is read without a YAML parser, because emergency commands use only the standard library; etcd's file has only

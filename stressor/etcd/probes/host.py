@@ -28,6 +28,9 @@ _UNIX = re.compile(r"(\d{9,11})(?:\.(\d{1,9}))?")
 _HOLDER = re.compile(r"([0-9]{1,10}) (.+)")
 _NO_WCHAN = ("", "0")
 
+HIDDEN_PROCESSES = "some processes could not be inspected; log in as root or use sudo"
+"""The problem to report for a scan without `sees_all`."""
+
 
 @dataclass(frozen=True, slots=True)
 class ListeningSocket:

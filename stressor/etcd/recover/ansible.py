@@ -15,7 +15,7 @@ from tempfile import TemporaryDirectory
 
 from stressor.errors import RemoteError
 from stressor.etcd.model import MemberFacts
-from stressor.etcd.probes import ansible
+from stressor.etcd.probes.ansible import PlaybookQuery, build_query_command, parse_playbook_member
 from stressor.etcd.recover.model import RecoveryDecision, RecoveryPlan, RecoveryStage, RecoveryStep
 from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, evaluate_step, load_recovery_script
 from stressor.model import Host
@@ -55,6 +55,7 @@ def render_playbook_plan(plan: RecoveryDecision, now_unix_s: float) -> str:
     if not steps or len(steps) < len(plan.steps):
         raise ValueError(f"{plan.level} does not run on the hosts, so a playbook cannot apply it")
     path, recovery = steps[0].argv[1], steps[0].argv[3]
+    script = load_recovery_script()
     document = {
         "schema_version": SCHEMA_VERSION,
         "cluster": plan.cluster,
@@ -64,14 +65,10 @@ def render_playbook_plan(plan: RecoveryDecision, now_unix_s: float) -> str:
         "notes": plan.notes,
         "valid_until_unix_s": round(now_unix_s + PLAN_VALID_S),
         "hosts": sorted({step.host for step in steps}),
-        "carry": shlex.join(("sh", "-c", UPLOAD_SCRIPT, "sh", path, *_encode_with_length(load_recovery_script()))),
+        "carry": shlex.join(("sh", "-c", UPLOAD_SCRIPT, "sh", path, b64encode(script).decode(), str(len(script)))),
         "stages": [_serialize_stage(stage) for stage in plan.stages],
     }
     return json.dumps(document, indent=1) + "\n"
-
-
-def _encode_with_length(text: bytes) -> tuple[str, str]:
-    return b64encode(text).decode(), str(len(text))
 
 
 def _serialize_stage(stage: RecoveryStage) -> dict[str, object]:
@@ -126,7 +123,7 @@ def build_playbook_command(query: str, text: str) -> str:
     ((host, variables),) = json.loads(text)["members"].items()
     texts, _ = _split_outputs(parse_playbook_outcomes(text).get(host, {}))
     data_dir, url = variables.get("etcd_data_dir") or None, variables.get("etcd_metrics_url") or ""
-    return ansible.build_query_command(ansible.PlaybookQuery(query), texts, data_dir, url)
+    return build_query_command(PlaybookQuery(query), texts, data_dir, url)
 
 
 def parse_playbook_members(text: str, data_dirs: Mapping[str, str | None]) -> tuple[MemberFacts, ...]:
@@ -150,7 +147,7 @@ def _select_member_dirs(hosts: Mapping[str, Mapping[str, str]]) -> dict[str, str
 def _parse_member(host: str, answers: Mapping[str, CommandOutcome], data_dir: str | None) -> MemberFacts:
     texts, problems = _split_outputs(answers)
     missing = () if answers else ("the playbook returned no output for this host",)
-    return ansible.parse_playbook_member(host, texts, (*problems, *missing), data_dir)
+    return parse_playbook_member(host, texts, (*problems, *missing), data_dir)
 
 
 def _split_outputs(answers: Mapping[str, CommandOutcome]) -> tuple[dict[str, str], tuple[str, ...]]:
@@ -180,7 +177,7 @@ class AnsibleTransport:
             return parse_playbook_members(text, {host.name: host.etcd_data_dir for host in hosts})
         if not hosts:
             raise RemoteError(f"the playbook returned no output: {summary}")
-        return tuple(ansible.parse_playbook_member(host.name, {}, (summary,)) for host in hosts)
+        return tuple(parse_playbook_member(host.name, {}, (summary,)) for host in hosts)
 
     def create_step_runner(self, cluster: str, local_runner: SshStepRunner) -> "AnsibleStepRunner":
         return AnsibleStepRunner(cluster, self, local_runner)

@@ -3,8 +3,9 @@
 import fcntl
 import os
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any, TypeVar
 
 from stressor.errors import JournalError, LockHeld
 from stressor.etcd.recover.model import (
@@ -18,11 +19,12 @@ from stressor.etcd.recover.model import (
     list_attempted_levels,
 )
 from stressor.etcd.recover.step_runner import LOCAL_HOST, StepResult, StepState
-from stressor.journal.reader import Journal, JournalHeader, JournalRecord, read_journal
+from stressor.journal.reader import Journal, JournalHeader, read_journal
 from stressor.journal.writer import JournalWriter, encode_value
 from stressor.ssh.base import Completed
 from stressor.ssh.local import LocalRemote
 
+T = TypeVar("T")
 SYNC_S = 2.0
 """Longest wait for the local disk while units are stopped on the hosts."""
 OPEN_S = 5.0
@@ -162,7 +164,7 @@ def load_checkpoint(folder: Path, now_unix_s: float) -> RecoveryCheckpoint | Non
     try:
         journal = read_journal(paths[-1])
         return parse_checkpoint(journal, now_unix_s)
-    except (JournalError, KeyError, TypeError, ValueError):
+    except (JournalError, KeyError, TypeError, ValueError, OverflowError):
         return None
 
 
@@ -177,67 +179,42 @@ def parse_checkpoint(journal: Journal, now_unix_s: float) -> RecoveryCheckpoint 
     if not 0.0 <= age_s < RESUME_S:
         return checkpoint if age_s < ID_REUSE_S else None
     for record in records:
-        checkpoint = _apply_record(checkpoint, record)
+        checkpoint = _apply_record(checkpoint, record.kind, record.data)
     return checkpoint
 
 
-def _apply_record(checkpoint: RecoveryCheckpoint, record: JournalRecord) -> RecoveryCheckpoint:
-    data = record.data
-    if record.kind == "effect.PlanBegun":
-        attempted = frozenset((RecoveryLevel(str(level)), str(host)) for level, host in _parse_pairs(data["tried"]))
-        done = frozenset((int(str(number)), str(host)) for number, host in _parse_pairs(data["done"]))
+def _apply_record(checkpoint: RecoveryCheckpoint, kind: str, data: Any) -> RecoveryCheckpoint:
+    if kind == "effect.PlanBegun":
+        attempted = frozenset((RecoveryLevel(level), str(host)) for level, host in data["tried"])
+        done = frozenset((int(number), str(host)) for number, host in data["done"])
         return RecoveryCheckpoint(checkpoint.recovery_id, attempted, _parse_plan(data["plan"]), done)
-    if record.kind == "note.Interrupted":
+    if kind == "note.Interrupted":
         return RecoveryCheckpoint(checkpoint.recovery_id, checkpoint.attempted)
-    if record.kind == "event.PlanEnded" and checkpoint.plan is not None:
+    if kind == "event.PlanEnded" and checkpoint.plan is not None:
         return RecoveryCheckpoint(checkpoint.recovery_id, checkpoint.attempted | list_attempted_levels(checkpoint.plan))
-    if record.kind == "event.StepEnded":
-        step, number = data["step"], data["number"]
-        assert isinstance(step, dict)
-        assert isinstance(number, int)
-        is_done = data["once"] is True and step["state"] == StepState.DONE
-        new = {(number, str(step["host"]))} if is_done else set[tuple[int, str]]()
-        return RecoveryCheckpoint(checkpoint.recovery_id, checkpoint.attempted, checkpoint.plan, checkpoint.done | new)
+    if kind == "event.StepEnded" and data["once"] is True and data["step"]["state"] == StepState.DONE:
+        return replace(checkpoint, done=checkpoint.done | {(int(data["number"]), str(data["step"]["host"]))})
     return checkpoint
 
 
-def _parse_plan(data: object) -> RecoveryPlan:
-    fields = _require_dict(data)
-    stages = tuple(_parse_stage(item) for item in _require_list(fields["stages"]))
-    hosts, reasons, notes = (_parse_strings(fields[name]) for name in ("hosts", "why", "notes"))
-    return RecoveryPlan(str(fields["cluster"]), RecoveryLevel(str(fields["rung"])), hosts, reasons, stages, notes)
+def _parse_plan(data: Any) -> RecoveryPlan:
+    hosts, reasons, notes = (_parse_list(str, data[name]) for name in ("hosts", "why", "notes"))
+    stages = _parse_list(_parse_stage, data["stages"])
+    return RecoveryPlan(str(data["cluster"]), RecoveryLevel(data["rung"]), hosts, reasons, stages, notes)
 
 
-def _parse_stage(data: object) -> RecoveryStage:
-    fields = _require_dict(data)
-    steps = tuple(_parse_step(item) for item in _require_list(fields["steps"]))
-    wait_s = float(str(fields["wait_s"]))
-    return RecoveryStage(str(fields["name"]), steps, Barrier(str(fields["until"])), wait_s, fields["always"] is True)
+def _parse_stage(data: Any) -> RecoveryStage:
+    steps, barrier = _parse_list(_parse_step, data["steps"]), Barrier(data["until"])
+    return RecoveryStage(str(data["name"]), steps, barrier, float(data["wait_s"]), data["always"] is True)
 
 
-def _parse_step(data: object) -> RecoveryStep:
-    fields = _require_dict(data)
-    limit_s, repeatable = float(str(fields["limit_s"])), fields["repeatable"] is True
-    level, action = RecoveryLevel(str(fields["rung"])), StepAction(str(fields["action"]))
-    argv, expects = _parse_strings(fields["argv"]), str(fields["expects"])
-    return RecoveryStep(str(fields["host"]), level, action, argv, expects, limit_s, repeatable)
+def _parse_step(data: Any) -> RecoveryStep:
+    level, action, argv = RecoveryLevel(data["rung"]), StepAction(data["action"]), _parse_list(str, data["argv"])
+    limit_s, repeatable = float(data["limit_s"]), data["repeatable"] is True
+    return RecoveryStep(str(data["host"]), level, action, argv, str(data["expects"]), limit_s, repeatable)
 
 
-def _require_dict(data: object) -> dict[str, object]:
-    if not isinstance(data, dict):
-        raise TypeError(f"{data!r} is not an object")
-    return data
-
-
-def _require_list(data: object) -> list[object]:
+def _parse_list(parse_item: Callable[[Any], T], data: object) -> tuple[T, ...]:
     if not isinstance(data, list):
         raise TypeError(f"{data!r} is not a list")
-    return data
-
-
-def _parse_pairs(data: object) -> list[tuple[object, object]]:
-    return [(first, second) for first, second in map(_require_list, _require_list(data))]
-
-
-def _parse_strings(data: object) -> tuple[str, ...]:
-    return tuple(str(item) for item in _require_list(data))
+    return tuple(map(parse_item, data))

@@ -3,13 +3,12 @@
 An unknown fact never counts as any of these. It is queried again, not assumed.
 """
 
-import re
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor.etcd.diagnose import symptoms
-from stressor.etcd.diagnose.diagnosis import SERVING_STATES, WEDGED_STATES
+from stressor.etcd.diagnose.diagnosis import SERVING_STATES
 from stressor.etcd.diagnose.membership import match_members
 from stressor.etcd.model import (
     CauseKind,
@@ -18,15 +17,19 @@ from stressor.etcd.model import (
     MemberFinding,
     MemberState,
     ProcessInfo,
-    WedgeEvidence,
     format_member_id,
     parse_member_id,
 )
-from stressor.etcd.recover.distros import DISTRO_LAYOUTS, DistroLayout
+from stressor.etcd.recover.kill_target import (
+    ETCD_PROGRAMS,
+    KillTarget,
+    get_distro_layout,
+    get_valid_unit,
+    is_kill_allowed,
+    match_program,
+    verify_kill_target,
+)
 from stressor.etcd.recover.model import ManualCommand, RecoveryLevel, RecoveryOptions
-
-# `--without` accepts an inventory host name, a member name or a member id; each member counts once. An ambiguous name
-# is refused, because excluding the wrong member could cost the quorum.
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,7 +47,10 @@ class ExcludedMembers:
 
 
 def resolve_exclusions(facts: Sequence[MemberFacts], names: Iterable[str]) -> ExcludedMembers:
-    """Resolve host names, member names and hex or decimal ids."""
+    """Resolve the host names, member names and hex or decimal ids of `--without`. Each member counts once.
+
+    An ambiguous name is an error, because excluding the wrong member could cost the quorum.
+    """
     rows = {row.member_id: row for member in facts for row in member.members or ()}
     ids_by_host = _map_hosts_to_ids(facts)
     hosts, hostless_ids, errors = set[str](), set[str](), list[str]()
@@ -85,97 +91,6 @@ def _map_hosts_to_ids(facts: Sequence[MemberFacts]) -> dict[str, str]:
     if len(hosts) == 1 and len(entries) == 1:
         ids[hosts[0]] = entries[0].member_id
     return ids
-
-
-# A kill needs a finding with wedge evidence, and a process verified as this member's etcd by its executable, listening
-# socket, db lock and start time. A name alone proves nothing (I7). The host script verifies it again just before the
-# kill.
-
-_UNIT_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9:_.@\\-]{0,200}\.service")
-_PATH = re.compile(r"/[^\x00-\x1f\x7f]{0,1000}")
-ETCD_PROGRAMS = tuple(name for layout in DISTRO_LAYOUTS.values() for name in layout.programs)
-"""Executable names of etcd in all supported distributions."""
-_DELETED = " (deleted)"
-"""The suffix of /proc/PID/exe when the file was replaced while the process ran."""
-
-
-@dataclass(frozen=True, slots=True)
-class KillTarget:
-    """A verified etcd process, with what the host script needs to verify it again."""
-
-    etcd: ProcessInfo
-    db: str
-    ports: tuple[int, int]
-    unit: str
-
-
-def verify_kill_target(facts: MemberFacts) -> KillTarget | str:
-    """Return the host's verified etcd process, or the reason why it cannot be verified."""
-    layout = get_distro_layout(facts)
-    if layout is None:
-        return "its distribution is unknown"
-    unit = get_valid_unit(facts)
-    if unit is None:
-        return "the unit that would restart it is unknown"
-    if facts.data_dir is None or not _PATH.fullmatch(facts.data_dir):
-        return "its data directory is unknown"
-    etcd = _find_lock_holder(facts)
-    if etcd is None:
-        return "the process that holds the db lock is unknown"
-    if match_program(etcd, *layout.programs) is None:
-        return f"pid {etcd.pid} holds the db lock but runs {etcd.exe or 'an unknown program'}, not etcd"
-    if facts.client_port is None or facts.peer_port is None:
-        return "its ports are unknown"
-    ports = (facts.client_port, facts.peer_port)
-    if not any(listener.pid == etcd.pid and listener.port in ports for listener in facts.listeners or ()):
-        return f"pid {etcd.pid} does not listen on port {ports[0]} or {ports[1]}"
-    return KillTarget(etcd, f"{facts.data_dir.rstrip('/')}/member/snap/db", ports, unit)
-
-
-def get_distro_layout(facts: MemberFacts) -> DistroLayout | None:
-    """Return how the distribution runs etcd; None if it is unknown or unsupported."""
-    return None if facts.distro is None else DISTRO_LAYOUTS.get(facts.distro)
-
-
-def get_valid_unit(facts: MemberFacts) -> str | None:
-    """Return the unit if its name is valid. It is passed to systemctl."""
-    return facts.unit if facts.unit and _UNIT_NAME.fullmatch(facts.unit) else None
-
-
-def is_kill_allowed(facts: MemberFacts, finding: MemberFinding) -> bool:
-    """Return whether the finding allows a kill. A leftover twin also needs kernel evidence."""
-    if finding.state is MemberState.LEFTOVER_TWIN:
-        return bool(list_kernel_evidence(facts))
-    return finding.state in WEDGED_STATES and bool(finding.kill_evidence)
-
-
-def list_kernel_evidence(facts: MemberFacts) -> tuple[WedgeEvidence, ...]:
-    """Return the wedge evidence in a member's threads. A member that makes progress has none."""
-    if symptoms.is_progressing(facts) or symptoms.has_linearizable_read(facts):
-        return ()
-    is_frozen = symptoms.are_counters_frozen(facts.counters) is True
-    candidates = (
-        (WedgeEvidence.STOPPED, symptoms.is_stopped(facts) is True),
-        (WedgeEvidence.DISK_WAIT, symptoms.is_disk_hung(facts)),
-        (WedgeEvidence.PIPE_WRITE, symptoms.is_in_pipe_write(facts) is True and is_frozen),
-    )
-    return tuple(evidence for evidence, is_present in candidates if is_present)
-
-
-def match_program(process: ProcessInfo | None, *programs: str) -> ProcessInfo | None:
-    """Return `process` if it runs one of `programs` and has a valid pid and start time."""
-    return process if process is not None and any(_is_running_program(process, name) for name in programs) else None
-
-
-def _find_lock_holder(facts: MemberFacts) -> ProcessInfo | None:
-    holders = [process for process in facts.processes or () if process.pid == facts.lock_owner]
-    return holders[0] if len(holders) == 1 else None
-
-
-def _is_running_program(process: ProcessInfo, program: str) -> bool:
-    name = process.exe.removesuffix(_DELETED).rpartition("/")[2]
-    is_valid = _PATH.fullmatch(process.exe) is not None and process.pid > 1 and process.start_ticks > 0
-    return is_valid and name == program
 
 
 WAITING_STATES = frozenset({MemberState.NO_LEADER, MemberState.STARTING, MemberState.PARTITIONED})
@@ -226,6 +141,16 @@ class MemberView:
         return self.facts.host
 
     @property
+    def is_static_pod(self) -> bool:
+        """Whether the kubelet is known to start this etcd."""
+        return (layout := get_distro_layout(self.facts)) is not None and layout.is_static_pod
+
+    @property
+    def has_embedded_runtime(self) -> bool:
+        """Whether the container runtime is known to exit with the unit, as on RKE2 and k3s."""
+        return (layout := get_distro_layout(self.facts)) is not None and layout.has_embedded_runtime
+
+    @property
     def is_unreachable(self) -> bool:
         """Whether nothing could be queried on the host."""
         facts = self.facts
@@ -262,8 +187,7 @@ class MemberView:
     @property
     def is_orphaned(self) -> bool:
         """Whether etcd runs while its managing unit is stopped, so that nothing reads its log pipe."""
-        layout = get_distro_layout(self.facts)
-        contained = layout is not None and layout.is_static_pod and get_valid_unit(self.facts) is not None
+        contained = self.is_static_pod and get_valid_unit(self.facts) is not None
         return contained and self.is_unit_stopped and symptoms.is_running(self.facts) is True
 
     @property
@@ -368,17 +292,16 @@ class ClusterView:
         return (level, host) in self.options.attempted
 
 
-# Unresponsive members without kernel evidence. Three timeouts prove a wedge only while peers progress, which needs a
-# quorum. A longer observation may still show a growing accept queue or a hung disk. Otherwise nothing is killed
-# automatically, because the member may be waiting for its peers.
-
 PROVE_COMMAND = "stressor recover --prove"
 
 
 def list_unproven_members(view: ClusterView) -> tuple[MemberView, ...]:
-    """Return the members that appear wedged without proof."""
-    members = (member for member in view.list_included() if member.finding.state is MemberState.WEDGED_UNPROVEN)
-    return tuple(members)
+    """Return the members that appear wedged without proof. They are not killed: they may be waiting for their peers.
+
+    Three timeouts prove a wedge only while peers progress, which needs a quorum. A longer observation may still show a
+    growing accept queue or a hung disk.
+    """
+    return tuple(member for member in view.list_included() if member.finding.state is MemberState.WEDGED_UNPROVEN)
 
 
 def explain_missing_proof(view: ClusterView) -> tuple[str, ...]:
@@ -409,20 +332,19 @@ def build_manual_restart_steps(view: ClusterView) -> tuple[ManualCommand, ...]:
 
 def format_log_command(member: MemberView) -> str:
     """Return the command that shows the tail of this member's log on its host."""
-    layout = get_distro_layout(member.facts)
-    if layout is not None and layout.is_static_pod:
+    if member.is_static_pod:
         return "tail -n 50 /var/log/pods/kube-system_etcd-*/etcd/*.log"
     return shlex.join(("journalctl", "-n", "50", "-u", member.facts.unit or "etcd.service"))
 
 
 def _build_restart_commands(member: MemberView) -> Iterator[ManualCommand]:
     """Yield manual restart commands. A containerized etcd is killed, and the kubelet restarts it."""
-    verified, layout = verify_kill_target(member.facts), get_distro_layout(member.facts)
-    if isinstance(verified, str) or layout is None:
+    verified = verify_kill_target(member.facts)
+    if isinstance(verified, str):
         return
     where = f"{member.host}, if it is wedged; all such hosts within 2 s"
-    if layout.is_static_pod:
+    if member.is_static_pod:
         yield ManualCommand(f"{where}; its data is kept", shlex.join(("kill", str(verified.etcd.pid))))
-    if member.is_unit_stopped or not layout.is_static_pod:
-        action = "start" if layout.is_static_pod else "restart"
+    if member.is_unit_stopped or not member.is_static_pod:
+        action = "start" if member.is_static_pod else "restart"
         yield ManualCommand(where, shlex.join(("systemctl", action, "--no-block", verified.unit)))

@@ -1,4 +1,4 @@
-"""Execute a recovery: diagnose, plan one recovery level, apply it and repeat; then monitor the result.
+"""Execute a recovery: diagnose, plan one recovery level, apply it and repeat.
 
 A failed stage ends its plan, except for the stages that restart stopped units. After SIGKILL, a new process resumes the
 plan from its checkpoint. Hosts whose fail-safe timers have fired refuse, and a new plan is made.
@@ -6,13 +6,13 @@ plan from its checkpoint. Hosts whose fail-safe timers have fired refuse, and a 
 
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from stressor import wire
 from stressor.etcd.diagnose.diagnosis import SERVING_STATES, diagnose_cluster
-from stressor.etcd.model import Diagnosis, Distro, MemberFacts
+from stressor.etcd.model import Diagnosis, MemberFacts
 from stressor.etcd.recover.checkpoint import CompletedSteps, RecoveryCheckpoint, RecoveryJournal
-from stressor.etcd.recover.cluster_view import evaluate_quorum, has_quorum
+from stressor.etcd.recover.cluster_view import has_quorum
 from stressor.etcd.recover.model import (
     AttemptedLevels,
     Barrier,
@@ -26,8 +26,7 @@ from stressor.etcd.recover.model import (
     StepAction,
     list_attempted_levels,
 )
-from stressor.etcd.recover.planner import count_elections, find_recovery_problems
-from stressor.etcd.recover.planner import plan_recovery as decide
+from stressor.etcd.recover.planner import plan_recovery
 from stressor.etcd.recover.step_runner import StepResult, StepRunner, StepState
 
 POLL_INTERVAL_S = 0.5
@@ -96,7 +95,7 @@ class RecoveryExecutor:
         propagate."""
         self._start_s = self.now_s()
         if checkpoint is not None:
-            self.options = replace(self.options, attempted=self.options.attempted | checkpoint.attempted)
+            self.options = self.options.with_attempted(checkpoint.attempted)
             if checkpoint.plan is not None:
                 self._resume_plan(checkpoint.plan, checkpoint.done)
         while True:
@@ -160,14 +159,14 @@ class RecoveryExecutor:
 
     def _plan_next(self, facts: Sequence[MemberFacts], diagnosis: Diagnosis) -> RecoveryDecision:
         """Return the next decision. A wait ends after its full duration, regardless of what was observed."""
-        decision = decide(facts, diagnosis, self.options)
+        decision = plan_recovery(facts, diagnosis, self.options)
         if not isinstance(decision, RecoveryPlan) or not _is_wait_plan(decision):
             return decision
         since_s = self._wait_starts_s.setdefault(decision.hosts, self.now_s())
         if self.now_s() - since_s < decision.stages[0].wait_s:
             return decision
         self._mark_attempted(decision)
-        return decide(facts, diagnosis, self.options)
+        return plan_recovery(facts, diagnosis, self.options)
 
     def _execute_stage(
         self, plan: RecoveryPlan, stage: RecoveryStage, steps: Sequence[RecoveryStep]
@@ -201,7 +200,7 @@ class RecoveryExecutor:
             self.sleep(max(0.0, min(DIAGNOSIS_INTERVAL_S, self._get_remaining_s())))
         elif plan.level is RecoveryLevel.RESTART_ALL and (storage_failures := _list_storage_failures(result)):
             # Nothing was stopped, and the other hosts may be enough for a quorum.
-            self.options = replace(self.options, attempted=self.options.attempted | storage_failures)
+            self.options = self.options.with_attempted(storage_failures)
         else:
             self._mark_attempted(plan)
 
@@ -220,7 +219,7 @@ class RecoveryExecutor:
             self._execute_and_record(plan, done)
 
     def _mark_attempted(self, plan: RecoveryPlan) -> None:
-        self.options = replace(self.options, attempted=self.options.attempted | list_attempted_levels(plan))
+        self.options = self.options.with_attempted(list_attempted_levels(plan))
 
     def _diagnose_members(self, *, thorough: bool = False) -> tuple[tuple[MemberFacts, ...], Diagnosis]:
         facts = tuple(self.observe(thorough))
@@ -250,117 +249,3 @@ def _is_held_by_other(plan_result: PlanResult) -> bool:
 
 def _is_wait_plan(decision: RecoveryDecision) -> bool:
     return isinstance(decision, RecoveryPlan) and decision.level is RecoveryLevel.WAIT
-
-
-# Read-only monitoring after a recovery: quorum stability and API server readiness.
-
-MONITOR_INTERVAL_S = 10.0
-API_READY_S = 60.0
-"""Time for API servers to become ready after the monitoring. The kubelet's back-off for one that crashed repeatedly is
-several minutes, most of which the monitoring covers."""
-
-PollFacts = Callable[[], Sequence[MemberFacts]]
-
-
-@wire.names("held_s complaints unseen_s servers")
-@dataclass(frozen=True, slots=True)
-class MonitoringResult:
-    """The result of monitoring after a recovery. `problems` is empty if the cluster stayed healthy.
-
-    `unobserved_s` is how long, at the end, the quorum was unknown. `servers` holds, per host, the API server's last
-    response (action `ready`) or an inactive unit (action `start`).
-    """
-
-    held_s: float
-    problems: tuple[str, ...]
-    unobserved_s: float = 0.0
-    servers: tuple[StepResult, ...] = ()
-
-    @property
-    def unready(self) -> tuple[StepResult, ...]:
-        """Hosts whose API server is not ready, or whose unit is not active."""
-        return tuple(result for result in self.servers if result.state is not StepState.DONE)
-
-
-def monitor_quorum(
-    before: Sequence[MemberFacts],
-    observe: PollFacts,
-    hold_s: float,
-    *,
-    now_s: Callable[[], float] = time.monotonic,
-    sleep: Callable[[float], None] = time.sleep,
-) -> MonitoringResult:
-    """Monitor the members for `hold_s`, at least once.
-
-    Stops at the first problem: a cluster id or member list that differs from `before`, a lost quorum, or a new
-    election. A poll without any response counts neither way.
-    """
-    start_s = seen_s = now_s()
-    first: Sequence[MemberFacts] = ()
-    while True:
-        facts = observe()
-        problems, at_s = find_recovery_problems(before, facts), now_s()
-        if evaluate_quorum(facts):
-            first, seen_s = first or facts, at_s
-        if count_elections(first, facts):
-            problems = (*problems, "a new leader election occurred")
-        held_s, unobserved_s = at_s - start_s, 0.0 if evaluate_quorum(facts) else at_s - seen_s
-        if problems or held_s >= hold_s:
-            return MonitoringResult(held_s, problems, unobserved_s)
-        sleep(min(MONITOR_INTERVAL_S, hold_s - held_s))
-
-
-def verify_control_plane(
-    before: Sequence[MemberFacts],
-    observe: PollFacts,
-    build_step: Callable[[MemberFacts], RecoveryStep | None],
-    run_steps: Callable[[Sequence[RecoveryStep]], Sequence[StepResult]],
-    *,
-    now_s: Callable[[], float] = time.monotonic,
-    sleep: Callable[[float], None] = time.sleep,
-) -> tuple[StepResult, ...]:
-    """Check the control plane of each host until all pass or API_READY_S has passed.
-
-    `build_step` builds the step that requests /readyz. A host's API server is checked unless the observations, `before`
-    included, agree that it has none. Its unit must be active as well.
-    """
-    history, end_s = list(before), now_s() + API_READY_S
-    hosts = sorted({facts.host for facts in before})
-    while True:
-        latest = {facts.host: facts for facts in observe() if facts.host in hosts}
-        history += latest.values()
-        expected = [host for host in hosts if _expects_api_server(host, history)]
-        steps = [step for host in expected if host in latest and (step := build_step(latest[host]))]
-        answers = {answer.host: answer for answer in run_steps(steps)} if steps else {}
-        results = []
-        for host in hosts:
-            facts = latest.get(host, MemberFacts(host))
-            result = answers.get(host, _report_missing_server(facts)) if host in expected else None
-            if result is None or result.state is StepState.DONE:
-                result = _check_unit(facts) or result
-            if result is not None:
-                results.append(result)
-        if all(result.state is StepState.DONE for result in results) or now_s() >= end_s:
-            return tuple(results)
-        sleep(MONITOR_INTERVAL_S)
-
-
-def _expects_api_server(host: str, history: Sequence[MemberFacts]) -> bool:
-    values = {facts.serves_api for facts in history if facts.host == host}
-    return True in values or False not in values
-
-
-def _report_missing_server(facts: MemberFacts) -> StepResult:
-    unknown = f"could not be checked: {facts.problem or 'the host did not answer'}"
-    detail = unknown if facts.serves_api is None else "no API server runs there"
-    return StepResult(facts.host, StepAction.READY, StepState.FAILED, detail)
-
-
-def _check_unit(facts: MemberFacts) -> StepResult | None:
-    """A failure if the unit is not active. RKE2 and k3s stay `activating` while their start-up is
-    stuck, even with an old API server still answering, so their state must be known."""
-    required = facts.distro in (Distro.RKE2, Distro.K3S)
-    if facts.unit_state == "active" or (facts.unit_state is None and not required):
-        return None
-    detail = f"{facts.unit} is {facts.unit_state or 'in an unknown state'}, expected active"
-    return StepResult(facts.host, StepAction.START, StepState.FAILED, detail)

@@ -4,7 +4,7 @@ A plan covers one recovery level. The members are diagnosed again before the nex
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from stressor import wire
@@ -190,6 +190,10 @@ class RecoveryOptions:
     confirmed_cluster: str = ""
     majority_gone: bool = False
     attempted: AttemptedLevels = frozenset()
+
+    def with_attempted(self, levels: AttemptedLevels) -> "RecoveryOptions":
+        """Return a copy in which `levels` are attempted too."""
+        return replace(self, attempted=self.attempted | levels)
 
 
 def list_attempted_levels(plan: RecoveryPlan) -> AttemptedLevels:

@@ -2,12 +2,14 @@
 
 import shlex
 from collections.abc import Iterator
+from dataclasses import replace
 
 from stressor.etcd.diagnose import symptoms
 from stressor.etcd.model import Cause, CauseKind, Distro, MemberState, NextStepCode, format_member_id
 from stressor.etcd.recover import cluster_view, replace_member, restore
-from stressor.etcd.recover.cluster_view import ClusterView, is_kill_allowed, verify_kill_target
+from stressor.etcd.recover.cluster_view import ClusterView
 from stressor.etcd.recover.distros import VENDOR_COMMANDS
+from stressor.etcd.recover.kill_target import is_kill_allowed, verify_kill_target
 from stressor.etcd.recover.model import ManualCommand, RecoveryRefusal
 
 _RECOVER = "stressor recover"
@@ -118,12 +120,8 @@ def refuse_vendor_managed(view: ClusterView, distro: Distro) -> RecoveryRefusal:
     )
     refusal = refuse_lost_majority(view, reasons, "vendor-managed")
     if refusal.code == _RESTORE_REQUIRED:
-        return RecoveryRefusal(
-            refusal.reasons, manual_steps=(*VENDOR_COMMANDS[distro], *refusal.manual_steps), code=refusal.code
-        )
-    return RecoveryRefusal(
-        refusal.reasons, VENDOR_COMMANDS[distro][0].command, VENDOR_COMMANDS[distro], code=refusal.code
-    )
+        return replace(refusal, manual_steps=(*VENDOR_COMMANDS[distro], *refusal.manual_steps))
+    return replace(refusal, next_command=VENDOR_COMMANDS[distro][0].command, manual_steps=VENDOR_COMMANDS[distro])
 
 
 def refuse_unstarted_voter(view: ClusterView, cause: Cause) -> RecoveryRefusal:

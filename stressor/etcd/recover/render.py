@@ -9,6 +9,7 @@ import textwrap
 from collections.abc import Iterator, Sequence
 
 from stressor.errors import ExitCode
+from stressor.etcd.output import WIDTH, wrap_line
 from stressor.etcd.recover.model import (
     Barrier,
     ManualCommand,
@@ -21,7 +22,6 @@ from stressor.etcd.recover.model import (
     RecoveryStage,
 )
 
-WIDTH = 80
 LEVEL_TITLES = {
     RecoveryLevel.ABORT: "stop the load",
     RecoveryLevel.WAIT: "wait for etcd to recover by itself",
@@ -32,6 +32,12 @@ LEVEL_TITLES = {
     RecoveryLevel.REPLACE: "replace one member while the quorum holds",
     RecoveryLevel.RESTORE: "restore a snapshot",
 }
+
+_BARRIER_TEXTS = {
+    Barrier.VOTING: "the new member has caught up and is promoted",
+    Barrier.QUORUM: "a linearizable read succeeds",
+}
+"""Wording for the barriers whose stored value does not read well."""
 _LEGEND = (
     "A step succeeds only when its host confirms it. Any other result, or a timeout, ends the plan."
     " Stopped units are then restarted by the plan or by a fail-safe timer on their host."
@@ -71,8 +77,8 @@ def render_decisions(decisions: Sequence[RecoveryDecision]) -> str:
         lines += ["", "Then, if that does not help:"] if number else []
         lines += ["", *render_decision(decision)]
     if isinstance(decisions[0], RecoveryPlan):
-        lines += ["", *_wrap_line("", _LEGEND)]
-        lines += _wrap_line("", "To run the steps manually, get the script with: stressor recover --script")
+        lines += ["", *wrap_line("", _LEGEND)]
+        lines += wrap_line("", "To run the steps manually, get the script with: stressor recover --script")
     return "\n".join(lines[1:]) + "\n"
 
 
@@ -84,31 +90,32 @@ def render_decision(decision: RecoveryDecision) -> Iterator[str]:
         case RecoveryRefusal(reasons=reasons, manual_steps=manual_steps):
             yield "Refused. No automatic action is taken:"
             for reason in reasons:
-                yield from _wrap_line("    ", reason)
+                yield from wrap_line("    ", reason)
             yield from _render_manual_steps(manual_steps)
         case NoActionNeeded(reasons=explanation):
-            yield from _wrap_line("", f"Nothing to do: {explanation}")
+            yield from wrap_line("", f"Nothing to do: {explanation}")
 
 
 def _render_plan(plan: RecoveryPlan) -> Iterator[str]:
     yield f"{plan.level}  {LEVEL_TITLES[plan.level]}"
     for line in plan.reasons:
-        yield from _wrap_line("    ", line)
+        yield from wrap_line("    ", line)
     for number, stage in enumerate(plan.stages, 1):
         yield from _render_stage(number, stage)
     for note in plan.notes:
-        yield from _wrap_line("  note  ", note)
+        yield from wrap_line("  note  ", note)
 
 
 def _render_stage(number: int, stage: RecoveryStage) -> Iterator[str]:
-    yield from _wrap_line(f"  {number}. ", stage.name)
+    yield from wrap_line(f"  {number}. ", stage.name)
     for step in stage.steps:
-        yield from _wrap_line("     ", f"{step.host or 'this machine'}, {step.limit_s:.0f} s at most:")
+        yield from wrap_line("     ", f"{step.host or 'this machine'}, {step.limit_s:.0f} s at most:")
         yield from wrap_command(step.argv)
     if stage.steps and stage.steps[0].expects:
-        yield from _wrap_line("     -> ", f"expected: {stage.steps[0].expects}")
+        yield from wrap_line("     -> ", f"expected: {stage.steps[0].expects}")
     if stage.barrier is not Barrier.ANSWERED:
-        yield from _wrap_line("     until ", f"{stage.barrier}, for {stage.wait_s:.0f} s at most")
+        condition = _BARRIER_TEXTS.get(stage.barrier, stage.barrier)
+        yield from wrap_line("     until ", f"{condition}, for {stage.wait_s:.0f} s at most")
 
 
 def _render_manual_steps(steps: Sequence[ManualCommand]) -> Iterator[str]:
@@ -116,7 +123,7 @@ def _render_manual_steps(steps: Sequence[ManualCommand]) -> Iterator[str]:
         yield "Manual steps. Review each command before you run it:"
     for step in steps:
         # Every line is a comment: a shell must not run the prose when the block is pasted.
-        yield from (f"    # {line[6:]}" for line in _wrap_line("    # ", step.where))
+        yield from (f"    # {line[6:]}" for line in wrap_line("    # ", step.where))
         # Wrap between words, with line continuations, so that the command can be pasted.
         width = WIDTH - len("     \\")
         parts = textwrap.wrap(step.command, width, break_on_hyphens=False, break_long_words=False)
@@ -137,10 +144,3 @@ def wrap_command(argv: Sequence[str], indent: str = "       ") -> tuple[str, ...
             line, arg = "", arg[cut:]
         line += f"{arg} "
     return (*lines, line.rstrip())
-
-
-def _wrap_line(prefix: str, line: str) -> list[str]:
-    """Wrap `line` with a hanging indent after `prefix`. Terminal escape sequences in host output are removed."""
-    plain = "".join(char if char.isprintable() else "?" for char in line)
-    parts = textwrap.wrap(plain, WIDTH - len(prefix), break_on_hyphens=False) or [""]
-    return [(prefix if index == 0 else " " * len(prefix)) + part for index, part in enumerate(parts)]

@@ -13,18 +13,17 @@ from dataclasses import dataclass
 from stressor.etcd.diagnose import symptoms
 from stressor.etcd.diagnose.membership import match_members
 from stressor.etcd.model import (
-    FREE_SPACE_FACTOR,
     CauseKind,
     ClientFiles,
     ListedMember,
     MemberFacts,
     MemberIdentity,
     MemberState,
+    check_space_for_copy,
     format_member_id,
-    get_db_usage,
 )
-from stressor.etcd.recover import steps as recover_steps
-from stressor.etcd.recover.cluster_view import ClusterView, MemberView, get_distro_layout, get_valid_unit
+from stressor.etcd.recover.cluster_view import ClusterView, MemberView
+from stressor.etcd.recover.kill_target import get_distro_layout, get_valid_unit
 from stressor.etcd.recover.model import (
     Barrier,
     ManualCommand,
@@ -37,7 +36,7 @@ from stressor.etcd.recover.model import (
     StepAction,
 )
 from stressor.etcd.recover.restore import format_join_setting
-from stressor.etcd.recover.steps import StepBuilder, build_gateway_args
+from stressor.etcd.recover.steps import START_S, StepBuilder, build_gateway_args, build_serving_stage, plan_abort
 
 SNAPSHOT_S = 1800.0
 """8 GiB, etcd's suggested maximum db size, at 5 MiB/s."""
@@ -192,7 +191,7 @@ def _decide_replacement(view: ClusterView, member: MemberView, cause: str) -> Re
     if not view.options.yes:
         return RecoveryRefusal((summary,), "stressor recover --yes", code="replacement-needs-yes")
     if view.options.abort and not view.was_attempted(RecoveryLevel.ABORT):
-        return recover_steps.plan_abort(view)
+        return plan_abort(view)
     if view.was_attempted(RecoveryLevel.REPLACE):
         # In the middle of a replacement, the full manual procedure would undo the progress.
         identity = member.facts.replacing
@@ -217,9 +216,9 @@ def _gather_inputs(view: ClusterView, member: MemberView) -> ReplacementInputs |
         return _explain_unknown_start_config(facts)
     others = [other for other in view.members if other is not member]
     unhealthy = _list_unhealthy_peers(view, member)
-    if unhealthy or len(others) + 1 < MIN_MEMBERS:
-        if unhealthy:
-            return f"other members are unhealthy: {', '.join(unhealthy)}"
+    if unhealthy:
+        return f"other members are unhealthy: {', '.join(unhealthy)}"
+    if len(others) + 1 < MIN_MEMBERS:
         return f"the cluster has {len(others) + 1} members, and at least {MIN_MEMBERS} are needed"
     rows, others_by_id = _get_peer_member_list(view, member) or (), _index_by_member_id(others)
     if len(others_by_id) < len(others) or not others_by_id.keys() <= {row.member_id for row in rows}:
@@ -234,12 +233,12 @@ def _gather_inputs(view: ClusterView, member: MemberView) -> ReplacementInputs |
         return "the member list has a learner, or a name or address with unsupported characters"
     is_removed = not _is_listed(identity, rows)
     is_added = is_removed and bool(unclaimed)
-    size = _get_max_db_size(others)
-    problem = (
-        "" if is_added else _check_free_space(facts, size) or ("" if is_removed else _check_snapshot_available(view))
-    )
-    if problem:
+    # The new member gets a copy of the db, next to its old data.
+    size = max((other.facts.db_usage.size for other in others if other.facts.db_usage.size is not None), default=None)
+    if not is_added and (problem := check_space_for_copy(facts, size)):
         return problem
+    if not (is_removed or view.options.snapshot or view.options.no_snapshot):
+        return "no snapshot can be taken from this machine. To skip it, pass --accept 'snapshot=REASON'"
     ranked = sorted(others, key=lambda other: (not other.claims_to_lead, other.host))
     peers = tuple((other.facts, files) for other in ranked if (files := other.facts.client_files))
     cluster = ",".join(f"{row.name}={url}" for row in future for url in row.peer_urls)
@@ -299,28 +298,6 @@ def _has_safe_values(entry: MemberIdentity | ListedMember) -> bool:
     return has_safe_name and bool(entry.peer_urls) and all(map(_URL.fullmatch, entry.peer_urls))
 
 
-def _get_max_db_size(others: Sequence[MemberView]) -> int | None:
-    """Return the largest db size of any member. The new member gets a copy."""
-    usages = [get_db_usage(other.facts.counters[-1]) for other in others if other.facts.counters]
-    return max((usage.size for usage in usages if usage.size is not None), default=None)
-
-
-def _check_free_space(facts: MemberFacts, size: int | None) -> str:
-    """Return an error if the disk cannot hold a new db next to the old data."""
-    free = None if facts.storage is None else facts.storage.free_bytes
-    if size is None or free is None:
-        return "free disk space or db size is unknown; a second copy of the db must fit"
-    needed = size * FREE_SPACE_FACTOR
-    text = f"{free / 2**20:.0f} MiB free, {needed / 2**20:.0f} MiB needed"
-    return f"not enough disk space for a second copy of the db: {text}" if free < needed else ""
-
-
-def _check_snapshot_available(view: ClusterView) -> str:
-    if view.options.snapshot or view.options.no_snapshot:
-        return ""
-    return "no snapshot can be taken from this machine. To skip it, pass --accept 'snapshot=REASON'"
-
-
 def _build_plan(view: ClusterView, member: MemberView, inputs: ReplacementInputs, summary: str) -> RecoveryPlan:
     builder, facts = ReplacementStepBuilder(view.options, RecoveryLevel.REPLACE), member.facts
     peer, files = inputs.others[0]
@@ -329,7 +306,7 @@ def _build_plan(view: ClusterView, member: MemberView, inputs: ReplacementInputs
     join_stages = (
         RecoveryStage("start the new member", (builder.start_unit(facts),), always=True),
         RecoveryStage("promote it once it has caught up", promote_steps, Barrier.VOTING, wait_s),
-        recover_steps.build_serving_stage(builder, (member,), Barrier.SERVING, recover_steps.START_S),
+        build_serving_stage(builder, (member,), Barrier.SERVING, START_S),
         RecoveryStage("remove the temporary join configuration", (builder.finish_join(facts, inputs.start_config),)),
         RecoveryStage("release the host", (builder.release_host(facts),), always=True),
     )
@@ -348,23 +325,17 @@ def _build_removal_stages(
     builder = ReplacementStepBuilder(view.options, RecoveryLevel.REPLACE)
     identity, (peer, files) = inputs.identity, inputs.others[0]
     reads = tuple(builder.read_linearizable(other, other_files) for other, other_files in inputs.others)
-    count = len(inputs.others) + 1
+    count, join_args = len(inputs.others) + 1, (facts, inputs.start_config, identity, inputs.initial_cluster)
     snapshot_steps = () if inputs.is_removed or view.options.no_snapshot else (builder.take_snapshot(),)
     stages = (
         RecoveryStage("take a snapshot of a healthy member", snapshot_steps),
         RecoveryStage("check that its storage responds", (builder.probe_storage(facts),)),
         hold_stage,
-        RecoveryStage(
-            "prepare the join configuration",
-            (builder.prepare_join(facts, inputs.start_config, identity, inputs.initial_cluster),),
-        ),
+        RecoveryStage("prepare the join configuration", (builder.prepare_join(*join_args),)),
         RecoveryStage("stop its unit", (builder.halt_unit(facts),)),
         RecoveryStage("check that all other members serve without it", reads, Barrier.SERVING, PEERS_SERVING_S),
         RecoveryStage("remove it from the member list", (builder.remove_member(peer, files, identity, count),)),
-        RecoveryStage(
-            "move its data aside",
-            (builder.move_data_aside(facts, inputs.start_config, identity, inputs.initial_cluster),),
-        ),
+        RecoveryStage("move its data aside", (builder.move_data_aside(*join_args),)),
         RecoveryStage("add the new member as a learner", (builder.add_learner(peer, files, identity),)),
     )
     return tuple(stage for stage in stages if stage.steps)
@@ -386,19 +357,6 @@ def _build_notes(view: ClusterView, member: MemberView, inputs: ReplacementInput
     return tuple(note for note in (risk, data_note, snapshot_note, manifest, waits) if note)
 
 
-def find_replacement_problems(before: Sequence[MemberFacts], after: Sequence[MemberFacts]) -> tuple[str, ...]:
-    """Return the problems after a replacement. Only one member id may have changed."""
-    problems = []
-    if symptoms.list_cluster_ids(before) and symptoms.list_cluster_ids(after) - symptoms.list_cluster_ids(before):
-        problems.append("the cluster id changed")
-    voters = [row for row in symptoms.get_member_list(after) or () if not row.is_learner]
-    if len(voters) != len(after):
-        problems.append(f"the cluster has {len(voters)} voters, expected {len(after)}")
-    if symptoms.find_divergent_hashes(after):
-        problems.append("the members' data differs")
-    return tuple(problems)
-
-
 def build_manual_replacement(view: ClusterView, member: MemberView) -> tuple[ManualCommand, ...]:
     """Return the commands that replace a member manually. A removed member only has to join again."""
     facts = member.facts
@@ -415,8 +373,7 @@ def build_manual_replacement(view: ClusterView, member: MemberView) -> tuple[Man
         steps.append(ManualCommand(where, shlex.join(("mv", data, aside))))
     steps += _build_join_steps(view, member, entry)
     steps.append(ManualCommand(member.host, shlex.join(("systemctl", "start", "--no-block", unit))))
-    layout = get_distro_layout(facts)
-    if layout is None or not layout.has_embedded_runtime:
+    if not member.has_embedded_runtime:
         where = "a healthy member, with the ID that `member add` printed"
         steps.append(ManualCommand(where, "etcdctl member promote NEW_ID"))
     return tuple(steps)
@@ -424,8 +381,8 @@ def build_manual_replacement(view: ClusterView, member: MemberView) -> tuple[Man
 
 def _build_join_steps(view: ClusterView, member: MemberView, entry: ListedMember | None) -> list[ManualCommand]:
     """Keep a member without data from starting a second cluster (kubespray #13261)."""
-    facts, layout = member.facts, get_distro_layout(member.facts)
-    if layout is not None and layout.has_embedded_runtime:
+    facts = member.facts
+    if member.has_embedded_runtime:
         addresses = (
             address
             for other in view.members

@@ -53,7 +53,7 @@ def choose_survivor(view: ClusterView) -> MemberView | None:
 
 def _get_log_position(facts: MemberFacts) -> tuple[int, bool]:
     """The committed raft index. The term says nothing: it grows on an isolated member."""
-    return facts.status[-1].raft_index if facts.status else -1, symptoms.is_running(facts) is True
+    return facts.raft_index, symptoms.is_running(facts) is True
 
 
 def describe_survivor(survivor: MemberView | None) -> str:
@@ -61,8 +61,7 @@ def describe_survivor(survivor: MemberView | None) -> str:
     if survivor is None:
         return f"no reachable member has usable data: restore a snapshot; {_SNAPSHOT_WARNING}"
     if survivor.facts.status:
-        index = survivor.facts.status[-1].raft_index
-        return f"{survivor.host} has the newest data that a member reports (raft index {index})"
+        return f"{survivor.host} has the newest data that a member reports (raft index {survivor.facts.raft_index})"
     return f"{survivor.host} is reachable, but its etcd does not respond: its data is not verified"
 
 

@@ -1,27 +1,21 @@
-"""Run `stressor recover`: show or apply the plan, monitor the quorum, and report the result (I6).
+"""Run `stressor recover`: show or apply the plan, monitor the quorum, and print the result (I6)."""
 
-Text, JSON and the exit code all come from one verdict.
-"""
-
-import contextlib
-import json
 import os
 import signal
 import sys
-import textwrap
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from hashlib import sha256
 from pathlib import Path
 from typing import Protocol
 
-from stressor import wire
 from stressor.abort.factory import describe_origin, get_user_name
 from stressor.errors import ConfigError, ExitCode, JournalError
 from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
 from stressor.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.etcd.model import Diagnosis, MemberFacts
+from stressor.etcd.model import MemberFacts
+from stressor.etcd.output import print_progress
 from stressor.etcd.recover.checkpoint import (
     RecoveryJournal,
     acquire_recovery_lock,
@@ -29,208 +23,37 @@ from stressor.etcd.recover.checkpoint import (
     load_checkpoint,
     open_recovery_journal,
 )
-from stressor.etcd.recover.cluster_view import evaluate_quorum, has_quorum, resolve_exclusions
-from stressor.etcd.recover.executor import (
-    MonitoringResult,
-    PlanResult,
-    RecoveryExecutor,
-    RecoveryResult,
-    monitor_quorum,
-    verify_control_plane,
-)
+from stressor.etcd.recover.cluster_view import has_quorum, resolve_exclusions
+from stressor.etcd.recover.executor import RecoveryExecutor, RecoveryResult
 from stressor.etcd.recover.model import (
     FAILSAFE_S,
-    NoActionNeeded,
     RecoveryDecision,
     RecoveryLevel,
     RecoveryOptions,
-    RecoveryPlan,
-    RecoveryRefusal,
     RecoveryStage,
-    StepAction,
 )
 from stressor.etcd.recover.planner import preview_recovery
 from stressor.etcd.recover.render import (
-    LEVEL_TITLES,
-    WIDTH,
-    format_recovery_next_step,
     get_preview_exit_code,
-    render_decisions,
 )
-from stressor.etcd.recover.replace_member import find_replacement_problems
-from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, StepRunner, StepState, load_recovery_script
+from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, StepRunner, load_recovery_script
 from stressor.etcd.recover.steps import StepBuilder
+from stressor.etcd.recover.verdict import (
+    evaluate_recovery,
+    render_preview_json,
+    render_preview_text,
+    render_result_json,
+    render_result_text,
+    render_stage_progress,
+)
+from stressor.etcd.recover.verification import (
+    MonitoringResult,
+    find_replacement_problems,
+    monitor_quorum,
+    verify_control_plane,
+)
 from stressor.journal.reader import JournalHeader
-from stressor.journal.writer import encode_value
 from stressor.model import Host
-
-SCHEMA_VERSION = 1
-_HEALTHY = "healthy, nothing was done"
-_PROBLEMS = {StepAction.READY: "the API server is not ready", StepAction.START: "the unit is not active"}
-
-
-@dataclass(frozen=True, slots=True)
-class RecoveryVerdict:
-    """A short verdict and its exit code (docs/reference/cli.md)."""
-
-    code: ExitCode
-    verdict: str
-
-
-def evaluate_recovery(result: RecoveryResult, monitoring: MonitoringResult | None) -> RecoveryVerdict:
-    """Return the verdict. `monitoring` is None if there was no quorum to monitor, or nothing was done."""
-    has_acted, quorum_state = bool(result.plan_results), evaluate_quorum(result.facts)
-    if not result.is_within_budget:
-        return RecoveryVerdict(ExitCode.BUDGET, "the time limit (--budget) was reached before the recovery finished")
-    if monitoring is not None and monitoring.problems:
-        return RecoveryVerdict(ExitCode.FAILED, f"etcd did not stay healthy: {monitoring.problems[0]}")
-    if monitoring is not None and monitoring.unobserved_s:
-        verdict = f"the quorum was back, but could not be verified for the last {monitoring.unobserved_s:.0f} s"
-        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, verdict)
-    if isinstance(result.decision, NoActionNeeded):
-        return _evaluate_control_plane(monitoring) if has_acted else RecoveryVerdict(ExitCode.PASS, _HEALTHY)
-    if not has_acted:
-        return RecoveryVerdict(ExitCode.REFUSED, "refused, nothing was done")
-    if quorum_state:
-        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, "the quorum is back, but not every member is healthy")
-    if quorum_state is None:
-        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, "the quorum state is unknown")
-    return RecoveryVerdict(ExitCode.FAILED, "no quorum")
-
-
-def _evaluate_control_plane(monitoring: MonitoringResult | None) -> RecoveryVerdict:
-    """Return the verdict once etcd is healthy again. Plain "recovered" needs a ready API server."""
-    if monitoring is None or not monitoring.servers:
-        verdict = "etcd is recovered; these hosts run no API server, so none was checked"
-        return RecoveryVerdict(ExitCode.PASS, verdict)
-    problems = [
-        f"{problem} on {', '.join(hosts)}"
-        for action, problem in _PROBLEMS.items()
-        if (hosts := [result.host for result in monitoring.unready if result.action is action])
-    ]
-    if monitoring.unready:
-        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, ", ".join(("etcd is recovered", *problems)))
-    return RecoveryVerdict(ExitCode.PASS, "recovered")
-
-
-def render_preview_text(decisions: Sequence[RecoveryDecision], options: RecoveryOptions) -> str:
-    """Render a plan that was not applied, then the verdict and the next command."""
-    lines = [render_decisions(decisions), *_wrap_line("VERDICT  ", _format_preview_verdict(decisions[0]))]
-    next_step = format_recovery_next_step(decisions[0], options)
-    return "\n".join([*lines, *(_wrap_line("next     ", next_step) if next_step else [])]) + "\n"
-
-
-def render_preview_json(decisions: Sequence[RecoveryDecision], options: RecoveryOptions, diagnosis: Diagnosis) -> str:
-    """Render a plan that was not applied as JSON. `text` holds the text output."""
-    document = {
-        **_build_json_header(
-            _format_preview_verdict(decisions[0]), get_preview_exit_code(decisions[0]), decisions[0], options
-        ),
-        **_summarize_diagnosis(diagnosis),
-        "decisions": [{wire.get_tag(decision): encode_value(decision)} for decision in decisions],
-        "text": render_preview_text(decisions, options),
-    }
-    return json.dumps(document, indent=2) + "\n"
-
-
-def _format_preview_verdict(decision: RecoveryDecision) -> str:
-    match decision:
-        case RecoveryPlan(level=level):
-            return f"plan for {level}, nothing was done"
-        case RecoveryRefusal():
-            return "refused, nothing was done"
-        case NoActionNeeded():
-            return _HEALTHY
-
-
-def render_stage_progress(stage: RecoveryStage, results: Sequence[StepResult]) -> Iterator[str]:
-    """Render the progress lines of one stage."""
-    level = stage.steps[0].level if stage.steps else "  "
-    done = [step.host or "this machine" for step in results if step.state is StepState.DONE]
-    if done or not results:
-        yield from _wrap_line(f"{level}  ", f"{stage.name}: {', '.join(done) or 'checked'}")
-    for step in results:
-        if step.state is not StepState.DONE:
-            line = f"{step.host or 'this machine'}: {step.action} {step.state}: {step.detail}"
-            yield from _wrap_line(f"{level}  ", line)
-
-
-def render_result_text(result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions) -> str:
-    """Render the applied plans, the remaining problems, the verdict and the next command."""
-    lines = [line for plan_result in result.plan_results for line in _render_plan_result(plan_result)]
-    if monitoring is not None:
-        lines.append(f"monitored for {monitoring.held_s:.0f} s")
-        lines += [part for problem in monitoring.problems for part in _wrap_line("    ", problem)]
-        for server in monitoring.servers:
-            subject = "API server" if server.action is StepAction.READY else "unit"
-            lines += _wrap_line("    ", f"{subject} of {server.host}: {server.detail}")
-    if not isinstance(result.decision, NoActionNeeded):
-        lines += ["", render_decisions((result.decision,))]
-    lines += _wrap_line("VERDICT  ", evaluate_recovery(result, monitoring).verdict)
-    next_step = _choose_next_command(result, monitoring, options)
-    lines += _wrap_line("next     ", next_step) if next_step else []
-    return "\n".join(lines) + "\n"
-
-
-def _choose_next_command(result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions) -> str:
-    """Return the next command from the last decision, or else from the monitoring result."""
-    next_step = format_recovery_next_step(result.decision, options)
-    if next_step or monitoring is None:
-        return next_step
-    if monitoring.problems or monitoring.unobserved_s:
-        return format_recovery_next_step(RecoveryRefusal((), "stressor diagnose", code="etcd-unverified"), options)
-    if not monitoring.servers:
-        return "kubectl get --raw /readyz"
-    units = {member.host: member.unit for member in result.facts}
-    hosts = [server.host for server in monitoring.unready]
-    return f"on {hosts[0]}: journalctl -n 200 -u {units.get(hosts[0])}" if hosts else ""
-
-
-def render_result_json(result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions) -> str:
-    """Render the result as JSON. `text` holds the text output."""
-    outcome = evaluate_recovery(result, monitoring)
-    document = {
-        **_build_json_header(outcome.verdict, outcome.code, result.decision, options),
-        "next_command": _choose_next_command(result, monitoring, options),
-        **_summarize_diagnosis(result.diagnosis),
-        "performed": encode_value(result.plan_results),
-        "watched": encode_value(monitoring),
-        "decision": {wire.get_tag(result.decision): encode_value(result.decision)},
-        "text": render_result_text(result, monitoring, options),
-    }
-    return json.dumps(document, indent=2) + "\n"
-
-
-def _build_json_header(
-    verdict: str, code: ExitCode, decision: RecoveryDecision, options: RecoveryOptions
-) -> dict[str, object]:
-    return {
-        "schema_version": SCHEMA_VERSION,
-        "verdict": verdict,
-        "exit_code": int(code),
-        "next_command": format_recovery_next_step(decision, options),
-        "cluster": options.cluster,
-    }
-
-
-def _summarize_diagnosis(diagnosis: Diagnosis) -> dict[str, object]:
-    members = {finding.host: finding.state for finding in diagnosis.members}
-    return {"state": diagnosis.cluster, "members": members}
-
-
-def _render_plan_result(plan_result: PlanResult) -> Iterator[str]:
-    yield f"{plan_result.plan.level}  {LEVEL_TITLES[plan_result.plan.level]}: {'done' if plan_result.is_complete else 'incomplete'}"
-    for step in plan_result.step_results:
-        if step.state is not StepState.DONE:
-            line = f"{step.host or 'this machine'}: {step.action} {step.state}: {step.detail}"
-            yield from _wrap_line("    ", line)
-
-
-def _wrap_line(prefix: str, line: str) -> list[str]:
-    plain = "".join(char if char.isprintable() else "?" for char in line)
-    parts = textwrap.wrap(plain, WIDTH - len(prefix), break_on_hyphens=False) or [""]
-    return [(prefix if index == 0 else " " * len(prefix)) + part for index, part in enumerate(parts)]
-
 
 QUICK_DIAGNOSIS_S = 10.0
 """Time limit for a quick diagnosis: a login, and two samples 5 s apart. A thorough one follows before any refusal."""
@@ -390,11 +213,9 @@ def _warn_no_journal(problem: str) -> None:
 
 def _create_step_runner(request: RecoveryRequest) -> StepRunner:
     ssh_runner = SshStepRunner(request.hosts, connect_host, request.options.script)
-    return (
-        ssh_runner
-        if request.transport is None
-        else request.transport.create_step_runner(request.options.cluster, ssh_runner)
-    )
+    if request.transport is None:
+        return ssh_runner
+    return request.transport.create_step_runner(request.options.cluster, ssh_runner)
 
 
 def start_recovery_journal(folder: Path, options: RecoveryOptions, subcommand: str) -> RecoveryJournal:
@@ -455,9 +276,3 @@ def _monitor_recovery(request: RecoveryRequest, result: RecoveryResult, runner: 
 def print_stage_result(stage: RecoveryStage, results: Sequence[StepResult]) -> None:
     for line in render_stage_progress(stage, results):
         print_progress(line)
-
-
-def print_progress(line: str) -> None:
-    """Print a progress line to stderr; stdout carries the result. A closed terminal is ignored."""
-    with contextlib.suppress(OSError):
-        print(line, file=sys.stderr, flush=True)

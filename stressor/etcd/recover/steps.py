@@ -3,15 +3,13 @@
 A step is a subcommand of recover.sh with its arguments, time limit and expected output.
 """
 
-from collections.abc import Mapping, Sequence
-from types import MappingProxyType
+from collections.abc import Iterable, Mapping, Sequence
 
 from stressor.common.framing import format_host_port
 from stressor.etcd.model import Alarm, ClientFiles, Distro, MemberFacts, ProcessInfo, WedgeEvidence
-from stressor.etcd.recover.cluster_view import (
-    ClusterView,
+from stressor.etcd.recover.cluster_view import ClusterView, MemberView
+from stressor.etcd.recover.kill_target import (
     KillTarget,
-    MemberView,
     get_distro_layout,
     get_valid_unit,
     list_kernel_evidence,
@@ -45,15 +43,13 @@ of the memory dirty (vm.dirty_ratio). The next write is then the one measured.""
 DEFRAG_S = 120.0
 """etcd's client allows 5 s by default, but a db of several GiB takes a minute."""
 _MARGIN_S = 5.0
-_EVIDENCE_ARGS: Mapping[WedgeEvidence, str] = MappingProxyType(
-    {
-        WedgeEvidence.STOPPED: "stopped",
-        WedgeEvidence.DISK_WAIT: "disk",
-        WedgeEvidence.PIPE_WRITE: "pipe",
-        WedgeEvidence.QUEUE_GROWS: "queue",
-        WedgeEvidence.THREE_TIMEOUTS: "silence",
-    }
-)
+_EVIDENCE_ARGS: Mapping[WedgeEvidence, str] = {
+    WedgeEvidence.STOPPED: "stopped",
+    WedgeEvidence.DISK_WAIT: "disk",
+    WedgeEvidence.PIPE_WRITE: "pipe",
+    WedgeEvidence.QUEUE_GROWS: "queue",
+    WedgeEvidence.THREE_TIMEOUTS: "silence",
+}
 """The evidence that the host script checks again just before it kills etcd."""
 
 
@@ -274,33 +270,28 @@ def plan_joint_restart(view: ClusterView, members: Sequence[MemberView]) -> Reco
         for member in members
         if member.kill_target is not None
     )
-    servers = {member.host: server for member in members if (server := _find_api_server(member)) is not None}
     api_kill_steps = tuple(
-        builder.kill_api_server(facts, servers[facts.host]) for facts in member_facts if facts.host in servers
+        builder.kill_api_server(member.facts, server)
+        for member in members
+        if member.is_static_pod and (server := match_program(member.facts.apiserver, "kube-apiserver"))
     )
-    limit_s = START_S + _estimate_delay_s(view, members, has_surviving_api=len(api_kill_steps) < len(member_facts))
-    sockets = tuple(builder.move_socket(member.facts) for member in members if _has_stale_socket(member))
+    has_surviving_api = len(api_kill_steps) < len(members)
+    limit_s = START_S + _estimate_delay_s(view, members, has_surviving_api=has_surviving_api)
+    stop_steps = tuple(builder.stop_unit(member.facts) for member in members if _needs_stop_step(member))
+    stale_sockets = [member.facts for member in members if member.has_embedded_runtime and member.facts.runtime_socket]
     stages = (
-        RecoveryStage(
-            "check that their storage responds", tuple(builder.probe_storage(facts) for facts in member_facts)
-        ),
-        RecoveryStage(
-            "arm the fail-safe timers that restart the units", tuple(builder.hold_host(facts) for facts in member_facts)
-        ),
-        RecoveryStage(
-            "stop the units", tuple(builder.stop_unit(member.facts) for member in members if _needs_stop_step(member))
-        ),
+        RecoveryStage("check that their storage responds", tuple(map(builder.probe_storage, member_facts))),
+        RecoveryStage("arm the fail-safe timers that restart the units", tuple(map(builder.hold_host, member_facts))),
+        RecoveryStage("stop the units", stop_steps),
         RecoveryStage("kill the wedged etcd processes", kill_steps),
         RecoveryStage("kill API servers whose etcd is gone", api_kill_steps),
-        RecoveryStage("move dead runtime sockets aside", sockets),
-        RecoveryStage(
-            "start all units at once", tuple(builder.start_unit(facts) for facts in member_facts), always=True
-        ),
+        RecoveryStage("move dead runtime sockets aside", tuple(map(builder.move_socket, stale_sockets))),
+        RecoveryStage("start all units at once", tuple(map(builder.start_unit, member_facts)), always=True),
         build_serving_stage(builder, tuple(view.list_included()), Barrier.QUORUM, limit_s),
-        RecoveryStage("release the hosts", tuple(builder.release_host(facts) for facts in member_facts), always=True),
+        RecoveryStage("release the hosts", tuple(map(builder.release_host, member_facts)), always=True),
     )
     active_stages = tuple(stage for stage in stages if stage.steps or stage.wait_s)
-    notes = _describe_expected_delays(view, members, has_surviving_api=len(api_kill_steps) < len(member_facts))
+    notes = _describe_expected_delays(view, members, has_surviving_api=has_surviving_api)
     return _build_plan(view, RecoveryLevel.RESTART_ALL, members, active_stages, notes)
 
 
@@ -310,30 +301,36 @@ def plan_quota_repair(view: ClusterView, full: Sequence[tuple[MemberView, Client
     No key is deleted. A quota that is filled by live keys needs the operator.
     """
     builder = StepBuilder(view.options, RecoveryLevel.REPAIR)
-    ordered = sorted(full, key=lambda pair: (pair[0].claims_to_lead, pair[0].host))
+    ordered = order_leader_last(full)
     first, files = ordered[0]
     alarms = {
         member_id for member, _ in full for member_id, alarm in member.facts.alarms or () if alarm is Alarm.NOSPACE
     }
-    stages = (
-        RecoveryStage(
-            "compact the history (one request covers all members)", (builder.compact_history(first.facts, files),)
-        ),
-        *(stage for member, cert_files in ordered for stage in _build_defrag_stages(builder, member, cert_files)),
-        RecoveryStage("clear the NOSPACE alarms", (builder.disarm_alarms(first.facts, files, sorted(alarms)),)),
+    stages = [build_compact_stage(builder, first, files)]
+    for member, cert_files in ordered:
+        stages.append(build_defrag_stage(builder, member, cert_files))
+        stages.append(build_serving_stage(builder, (member,), Barrier.SERVING, START_S))
+    stages.append(
+        RecoveryStage("clear the NOSPACE alarms", (builder.disarm_alarms(first.facts, files, sorted(alarms)),))
     )
     notes = (
         "history before the current revision is dropped; no key is deleted",
         "if the quota fills again, live keys are the cause. List them: etcdctl get / --prefix --keys-only",
     )
-    return _build_plan(view, RecoveryLevel.REPAIR, tuple(member for member, _ in ordered), stages, notes)
+    return _build_plan(view, RecoveryLevel.REPAIR, tuple(member for member, _ in ordered), tuple(stages), notes)
 
 
-def _build_defrag_stages(
-    builder: StepBuilder, member: MemberView, files: ClientFiles
-) -> tuple[RecoveryStage, RecoveryStage]:
-    defrag_stage = RecoveryStage(f"defragment {member.host}", (builder.defragment_db(member.facts, files),))
-    return defrag_stage, build_serving_stage(builder, (member,), Barrier.SERVING, START_S)
+def order_leader_last(members: Iterable[tuple[MemberView, ClientFiles]]) -> list[tuple[MemberView, ClientFiles]]:
+    return sorted(members, key=lambda pair: (pair[0].claims_to_lead, pair[0].host))
+
+
+def build_compact_stage(builder: StepBuilder, member: MemberView, files: ClientFiles) -> RecoveryStage:
+    step = builder.compact_history(member.facts, files)
+    return RecoveryStage("compact the history (one request covers all members)", (step,))
+
+
+def build_defrag_stage(builder: StepBuilder, member: MemberView, files: ClientFiles) -> RecoveryStage:
+    return RecoveryStage(f"defragment {member.host}", (builder.defragment_db(member.facts, files),))
 
 
 def build_serving_stage(
@@ -350,8 +347,7 @@ def build_serving_stage(
 
 def _build_kill_step(builder: StepBuilder, member: MemberView, target: KillTarget, *, together: bool) -> RecoveryStep:
     """Build the kill step. The shim is killed too if its runtime is dead; RKE2's exits with the unit."""
-    layout, socket = get_distro_layout(member.facts), member.facts.runtime_socket
-    runtime_exits = together and layout is not None and layout.has_embedded_runtime
+    socket, runtime_exits = member.facts.runtime_socket, together and member.has_embedded_runtime
     is_runtime_dead = socket is not None and socket.served is False
     evidence = member.finding.kill_evidence or list_kernel_evidence(member.facts)
     return builder.kill_etcd(member.facts, target, evidence, with_shim=runtime_exits or is_runtime_dead)
@@ -363,26 +359,11 @@ def _needs_stop_step(member: MemberView) -> bool:
     return member.kill_target is None or (layout is not None and not layout.is_unit_process)
 
 
-def _find_api_server(member: MemberView) -> ProcessInfo | None:
-    layout = get_distro_layout(member.facts)
-    is_static_pod = layout is not None and layout.is_static_pod
-    return match_program(member.facts.apiserver, "kube-apiserver") if is_static_pod else None
-
-
-def _has_stale_socket(member: MemberView) -> bool:
-    layout = get_distro_layout(member.facts)
-    return layout is not None and layout.has_embedded_runtime and member.facts.runtime_socket is not None
-
-
 def _estimate_delay_s(view: ClusterView, members: Sequence[MemberView], *, has_surviving_api: bool) -> float:
     checked = any(member.facts.initial_corrupt_check is not False for member in members)
     missing_peers = len(members) - 1 + view.excluded_voter_count
-    hang_s = KUBELET_HANG_S if has_surviving_api and _has_static_pods(members) else 0.0
+    hang_s = KUBELET_HANG_S if has_surviving_api and any(member.is_static_pod for member in members) else 0.0
     return hang_s + (CORRUPT_CHECK_WAIT_S * missing_peers if checked else 0.0)
-
-
-def _has_static_pods(members: Sequence[MemberView]) -> bool:
-    return any((layout := get_distro_layout(member.facts)) is not None and layout.is_static_pod for member in members)
 
 
 def _describe_expected_delays(
@@ -395,7 +376,7 @@ def _describe_expected_delays(
     if missing_peers and checks != {False}:
         condition = "InitialCorruptCheck is on" if True in checks else "if InitialCorruptCheck is on"
         notes.append(f"{condition}: each member waits 15 s for each unresponsive peer, {15 * missing_peers} s here")
-    if has_surviving_api and _has_static_pods(members):
+    if has_surviving_api and any(member.is_static_pod for member in members):
         notes.append("an API server left without etcd may delay the kubelet by 34 s")
     return (*notes, *_warn_unknown_version(view))
 

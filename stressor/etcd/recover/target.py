@@ -1,9 +1,14 @@
 """The cluster that a recovery acts on, and the commands that it starts."""
 
+import os
 import sys
+import time
 from dataclasses import dataclass
 
+from stressor.errors import ConfigError
+from stressor.etcd.recover.model import RecoveryOptions
 from stressor.model import Host
+from stressor.state.protection import refuse_protected
 
 ABORT_COMMAND = (sys.executable, "-m", "stressor", "abort", "--cluster")
 
@@ -19,6 +24,18 @@ class EtcdTarget:
     hosts: tuple[Host, ...]
     cli_args: tuple[str, ...]
     may_have_load: bool = False
+
+    def create_options(self) -> RecoveryOptions:
+        """Return default options for this cluster, with a new recovery id."""
+        abort = (*ABORT_COMMAND, self.cluster) if self.may_have_load else ()
+        recovery_id = create_recovery_id(time.time(), os.urandom(3))
+        return RecoveryOptions(self.cluster, recovery_id, target_args=self.cli_args, abort=abort)
+
+    def authorize_change(self, confirm: str | None) -> None:
+        """Raise ConfigError if `confirm` names another cluster, and Refused if this one is protected."""
+        if confirm not in (None, self.cluster):
+            raise ConfigError((f"--confirm {confirm} does not match the cluster name, {self.cluster}",))
+        refuse_protected(self.cluster, self.hosts)
 
 
 def create_recovery_id(unix_s: float, random_bytes: bytes) -> str:

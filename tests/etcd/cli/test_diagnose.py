@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from stressor.errors import ConfigError
-from stressor.etcd.cli.diagnose import require_etcd_hosts
+from stressor.etcd.cli.target import require_etcd_hosts
 from stressor.model import Host, Role, Route
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline

@@ -16,7 +16,7 @@ from stressor.errors import ConfigError, ExitCode
 from stressor.etcd.cli.recover import recover as command_line
 from stressor.etcd.model import Distro, MemberFacts
 from stressor.etcd.recover import service as recover_service
-from stressor.etcd.recover.executor import MonitoringResult, PlanResult, RecoveryResult
+from stressor.etcd.recover.executor import PlanResult, RecoveryResult
 from stressor.etcd.recover.model import (
     NoActionNeeded,
     RecoveryDecision,
@@ -28,13 +28,7 @@ from stressor.etcd.recover.model import (
     StepAction,
 )
 from stressor.etcd.recover.render import WIDTH, format_recovery_next_step, render_decisions, wrap_command
-from stressor.etcd.recover.service import (
-    RecoveryRequest,
-    evaluate_recovery,
-    render_result_json,
-    render_result_text,
-    render_stage_progress,
-)
+from stressor.etcd.recover.service import RecoveryRequest
 from stressor.etcd.recover.step_runner import (
     SshStepRunner,
     StepResult,
@@ -44,6 +38,13 @@ from stressor.etcd.recover.step_runner import (
     load_recovery_script,
 )
 from stressor.etcd.recover.target import create_recovery_id
+from stressor.etcd.recover.verdict import (
+    evaluate_recovery,
+    render_result_json,
+    render_result_text,
+    render_stage_progress,
+)
+from stressor.etcd.recover.verification import MonitoringResult
 from stressor.model import Host, Route
 from stressor.ssh.base import Completed
 from tests.support import etcd_clusters

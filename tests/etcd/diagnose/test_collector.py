@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from stressor.common.concurrency import Deadline
-from stressor.etcd.diagnose.collector import EtcdDiagnoser, MemberClient, ResponseStore
+from stressor.etcd.diagnose.collector import EtcdDiagnoser
+from stressor.etcd.diagnose.member_client import MemberClient, ResponseStore
 from stressor.etcd.model import ClusterState, Diagnosis, MemberFacts, MemberState, RequestResult, WedgeEvidence
 from stressor.etcd.probes.facts import HostResponses
 from stressor.model import Host, Role, Route

@@ -4,10 +4,10 @@ import json
 
 import pytest
 
-from stressor.etcd.model import Alarm, KeyValueHash
+from stressor.etcd.model import Alarm, Distro, KeyValueHash
 from stressor.etcd.probes import api as probes_api
 from stressor.etcd.probes import host as probes_host
-from stressor.etcd.probes.discovery import choose_url, find_gateway
+from stressor.etcd.probes.discovery import EtcdInstallation, SystemdUnit, choose_url, detect_distro, find_gateway
 from stressor.etcd.probes.flags import EtcdFlags, parse_etcd_args, parse_etcd_config
 from tests.support.paths import FIXTURE_DIR
 
@@ -175,3 +175,12 @@ def test_data_dir_info_is_parsed() -> None:
     assert parsed.db is not None
     assert (parsed.storage.device, parsed.storage.free_inodes) == ("tmpfs", 3085399)
     assert probes_host.parse_data_dir_info("stressor-facts data_dir\ndb=\nend data_dir\n") is None
+
+
+@pytest.mark.parametrize(
+    ("data_dir", "expected"),
+    [("/var/lib/rancher/rke2/server/db/etcd", Distro.RKE2), ("/srv/k3s/server/db/etcd", Distro.K3S)],
+)
+def test_data_dir_decides_for_a_stopped_member_with_k3s_and_rke2_units(data_dir: str, expected: Distro) -> None:
+    units = {name: SystemdUnit(name, "inactive") for name in ("k3s.service", "rke2-server.service")}
+    assert detect_distro(EtcdInstallation(units=units), None, data_dir)[0] is expected

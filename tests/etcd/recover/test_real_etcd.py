@@ -11,7 +11,7 @@ import pytest
 
 from stressor.etcd.model import USER_HZ
 from stressor.etcd.recover.model import NoActionNeeded, RecoveryLevel
-from stressor.etcd.recover.planner import find_recovery_problems
+from stressor.etcd.recover.verification import find_recovery_problems
 from stressor.lab.paths import resolve_lab_paths
 from tests.support.etcd_cluster import EtcdCluster, find_etcd_binary, running_etcds
 from tests.support.recovery_cluster import RecoveryCluster

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from stressor.etcd.model import ClientFiles, Distro, MemberFacts, ProcessInfo, RuntimeSocket, WedgeEvidence
-from stressor.etcd.recover.cluster_view import verify_kill_target
+from stressor.etcd.recover.kill_target import verify_kill_target
 from stressor.etcd.recover.model import SCRIPT_PATH, RecoveryLevel, RecoveryOptions, RecoveryStep
 from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, StepState, load_recovery_script
 from stressor.etcd.recover.steps import StepBuilder

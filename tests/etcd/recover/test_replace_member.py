@@ -15,7 +15,7 @@ from stressor.etcd.recover.model import (
     RecoveryRefusal,
     StepAction,
 )
-from stressor.etcd.recover.replace_member import find_replacement_problems
+from stressor.etcd.recover.verification import find_replacement_problems
 from tests.support import etcd_clusters
 from tests.support.etcd_members import MEMBER_LIST, make_status
 from tests.support.recovery_invariants import find_violations

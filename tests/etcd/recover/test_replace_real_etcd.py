@@ -19,7 +19,7 @@ import pytest
 from stressor.etcd.model import Distro, MemberFacts
 from stressor.etcd.probes.api import MEMBER_LIST_PATH
 from stressor.etcd.recover.model import NoActionNeeded, RecoveryLevel
-from stressor.etcd.recover.replace_member import find_replacement_problems
+from stressor.etcd.recover.verification import find_replacement_problems
 from stressor.lab.paths import resolve_lab_paths
 from tests.etcd.recover.test_real_etcd import KEY, read_acknowledged_key
 from tests.support import replacement_host

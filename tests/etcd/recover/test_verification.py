@@ -8,11 +8,15 @@ import pytest
 
 from stressor.etcd.model import Distro, KeyValueHash, MemberFacts
 from stressor.etcd.recover.cluster_view import evaluate_quorum
-from stressor.etcd.recover.executor import MonitoringResult, monitor_quorum, verify_control_plane
 from stressor.etcd.recover.model import RecoveryLevel, RecoveryStep
-from stressor.etcd.recover.planner import find_recovery_problems
 from stressor.etcd.recover.step_runner import StepResult, StepState
 from stressor.etcd.recover.steps import StepBuilder
+from stressor.etcd.recover.verification import (
+    MonitoringResult,
+    find_recovery_problems,
+    monitor_quorum,
+    verify_control_plane,
+)
 from tests.support import etcd_clusters
 from tests.support.etcd_members import MEMBER_LIST, make_status
 

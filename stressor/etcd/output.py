@@ -1,0 +1,49 @@
+"""Output shared by the etcd commands: 80-column text, the JSON document and progress. Standard library only (I6)."""
+
+import contextlib
+import json
+import sys
+import textwrap
+from collections.abc import Iterable
+from typing import NoReturn
+
+SCHEMA_VERSION = 1
+WIDTH = 80
+
+
+def sanitize_text(line: str) -> str:
+    """Replace non-printable characters: host output may contain terminal escape sequences."""
+    return "".join(char if char.isprintable() else "?" for char in line)
+
+
+def wrap_line(prefix: str, line: str, max_lines: int | None = None) -> list[str]:
+    """Sanitize and wrap `line` with a hanging indent after `prefix`. Text beyond `max_lines` is cut."""
+    parts = textwrap.wrap(
+        sanitize_text(line), WIDTH - len(prefix), max_lines=max_lines, placeholder=" ...", break_on_hyphens=False
+    )
+    return [(prefix if index == 0 else " " * len(prefix)) + part for index, part in enumerate(parts or [""])]
+
+
+def render_text(lines: Iterable[str], verdict: str, next_step: str, label_width: int = 8) -> str:
+    """Render `lines`, then the verdict and the next step, if there is one."""
+    footer = wrap_line("VERDICT".ljust(label_width), verdict)
+    footer += wrap_line("next".ljust(label_width), next_step) if next_step else []
+    return "\n".join((*lines, *footer)) + "\n"
+
+
+def render_json(verdict: str, code: int, next_step: str, cluster: str | None, /, **fields: object) -> str:
+    """Render the keys that every etcd command prints, then `fields`."""
+    header = {"schema_version": SCHEMA_VERSION, "verdict": verdict, "exit_code": int(code), "next_command": next_step}
+    return json.dumps({**header, "cluster": cluster, **fields}, indent=2) + "\n"
+
+
+def print_progress(line: str) -> None:
+    """Print a progress line to stderr; stdout carries the result. A closed terminal is ignored."""
+    with contextlib.suppress(OSError):
+        print(line, file=sys.stderr, flush=True)
+
+
+def exit_with(code: int) -> NoReturn:
+    """Flush the result and exit. Threads that wait for a hung host are daemons and do not delay the exit."""
+    sys.stdout.flush()
+    raise SystemExit(int(code))

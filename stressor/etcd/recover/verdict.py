@@ -1,0 +1,186 @@
+"""The verdict of `stressor recover`, from which its text, JSON and exit code all come."""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from stressor import wire
+from stressor.errors import ExitCode
+from stressor.etcd.model import Diagnosis
+from stressor.etcd.output import render_json, render_text, wrap_line
+from stressor.etcd.recover.cluster_view import evaluate_quorum
+from stressor.etcd.recover.executor import PlanResult, RecoveryResult
+from stressor.etcd.recover.model import (
+    NoActionNeeded,
+    RecoveryDecision,
+    RecoveryOptions,
+    RecoveryPlan,
+    RecoveryRefusal,
+    RecoveryStage,
+    StepAction,
+)
+from stressor.etcd.recover.render import (
+    LEVEL_TITLES,
+    format_recovery_next_step,
+    get_preview_exit_code,
+    render_decisions,
+)
+from stressor.etcd.recover.step_runner import StepResult, StepState
+from stressor.etcd.recover.verification import MonitoringResult
+from stressor.journal.writer import encode_value
+
+_LABEL_WIDTH = 9
+
+
+_HEALTHY = "healthy, nothing was done"
+
+
+_PROBLEMS = {StepAction.READY: "the API server is not ready", StepAction.START: "the unit is not active"}
+
+
+@dataclass(frozen=True, slots=True)
+class RecoveryVerdict:
+    """A short verdict and its exit code (docs/reference/cli.md)."""
+
+    code: ExitCode
+    verdict: str
+
+
+def evaluate_recovery(result: RecoveryResult, monitoring: MonitoringResult | None) -> RecoveryVerdict:
+    """Return the verdict. `monitoring` is None if there was no quorum to monitor, or nothing was done."""
+    has_acted, quorum_state = bool(result.plan_results), evaluate_quorum(result.facts)
+    if not result.is_within_budget:
+        return RecoveryVerdict(ExitCode.BUDGET, "the time limit (--budget) was reached before the recovery finished")
+    if monitoring is not None and monitoring.problems:
+        return RecoveryVerdict(ExitCode.FAILED, f"etcd did not stay healthy: {monitoring.problems[0]}")
+    if monitoring is not None and monitoring.unobserved_s:
+        verdict = f"the quorum was back, but could not be verified for the last {monitoring.unobserved_s:.0f} s"
+        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, verdict)
+    if isinstance(result.decision, NoActionNeeded):
+        return _evaluate_control_plane(monitoring) if has_acted else RecoveryVerdict(ExitCode.PASS, _HEALTHY)
+    if not has_acted:
+        return RecoveryVerdict(ExitCode.REFUSED, "refused, nothing was done")
+    if quorum_state:
+        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, "the quorum is back, but not every member is healthy")
+    if quorum_state is None:
+        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, "the quorum state is unknown")
+    return RecoveryVerdict(ExitCode.FAILED, "no quorum")
+
+
+def _evaluate_control_plane(monitoring: MonitoringResult | None) -> RecoveryVerdict:
+    """Return the verdict once etcd is healthy again. Plain "recovered" needs a ready API server."""
+    if monitoring is None or not monitoring.servers:
+        verdict = "etcd is recovered; these hosts run no API server, so none was checked"
+        return RecoveryVerdict(ExitCode.PASS, verdict)
+    problems = [
+        f"{problem} on {', '.join(hosts)}"
+        for action, problem in _PROBLEMS.items()
+        if (hosts := [result.host for result in monitoring.unready if result.action is action])
+    ]
+    if monitoring.unready:
+        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, ", ".join(("etcd is recovered", *problems)))
+    return RecoveryVerdict(ExitCode.PASS, "recovered")
+
+
+def render_preview_text(decisions: Sequence[RecoveryDecision], options: RecoveryOptions) -> str:
+    """Render a plan that was not applied, then the verdict and the next command."""
+    verdict, next_step = _format_preview_verdict(decisions[0]), format_recovery_next_step(decisions[0], options)
+    return render_text([render_decisions(decisions)], verdict, next_step, _LABEL_WIDTH)
+
+
+def render_preview_json(decisions: Sequence[RecoveryDecision], options: RecoveryOptions, diagnosis: Diagnosis) -> str:
+    """Render a plan that was not applied as JSON. `text` holds the text output."""
+    first = decisions[0]
+    return render_json(
+        _format_preview_verdict(first),
+        get_preview_exit_code(first),
+        format_recovery_next_step(first, options),
+        options.cluster,
+        **_summarize_diagnosis(diagnosis),
+        decisions=list(map(serialize_decision, decisions)),
+        text=render_preview_text(decisions, options),
+    )
+
+
+def _format_preview_verdict(decision: RecoveryDecision) -> str:
+    match decision:
+        case RecoveryPlan(level=level):
+            return f"plan for {level}, nothing was done"
+        case RecoveryRefusal():
+            return "refused, nothing was done"
+        case NoActionNeeded():
+            return _HEALTHY
+
+
+def render_stage_progress(stage: RecoveryStage, results: Sequence[StepResult]) -> Iterator[str]:
+    """Render the progress lines of one stage."""
+    level = stage.steps[0].level if stage.steps else "  "
+    done = [step.host or "this machine" for step in results if step.state is StepState.DONE]
+    if done or not results:
+        yield from wrap_line(f"{level}  ", f"{stage.name}: {', '.join(done) or 'checked'}")
+    yield from render_failed_steps(f"{level}  ", results)
+
+
+def render_result_text(result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions) -> str:
+    """Render the applied plans, the remaining problems, the verdict and the next command."""
+    lines = [line for plan_result in result.plan_results for line in _render_plan_result(plan_result)]
+    if monitoring is not None:
+        lines.append(f"monitored for {monitoring.held_s:.0f} s")
+        lines += [part for problem in monitoring.problems for part in wrap_line("    ", problem)]
+        for server in monitoring.servers:
+            subject = "API server" if server.action is StepAction.READY else "unit"
+            lines += wrap_line("    ", f"{subject} of {server.host}: {server.detail}")
+    if not isinstance(result.decision, NoActionNeeded):
+        lines += ["", render_decisions((result.decision,))]
+    next_step = _choose_next_command(result, monitoring, options)
+    return render_text(lines, evaluate_recovery(result, monitoring).verdict, next_step, _LABEL_WIDTH)
+
+
+def _choose_next_command(result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions) -> str:
+    """Return the next command from the last decision, or else from the monitoring result."""
+    next_step = format_recovery_next_step(result.decision, options)
+    if next_step or monitoring is None:
+        return next_step
+    if monitoring.problems or monitoring.unobserved_s:
+        return format_recovery_next_step(RecoveryRefusal((), "stressor diagnose", code="etcd-unverified"), options)
+    if not monitoring.servers:
+        return "kubectl get --raw /readyz"
+    units = {member.host: member.unit for member in result.facts}
+    hosts = [server.host for server in monitoring.unready]
+    return f"on {hosts[0]}: journalctl -n 200 -u {units.get(hosts[0])}" if hosts else ""
+
+
+def render_result_json(result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions) -> str:
+    """Render the result as JSON. `text` holds the text output."""
+    outcome = evaluate_recovery(result, monitoring)
+    return render_json(
+        outcome.verdict,
+        outcome.code,
+        _choose_next_command(result, monitoring, options),
+        options.cluster,
+        **_summarize_diagnosis(result.diagnosis),
+        performed=encode_value(result.plan_results),
+        watched=encode_value(monitoring),
+        decision=serialize_decision(result.decision),
+        text=render_result_text(result, monitoring, options),
+    )
+
+
+def _summarize_diagnosis(diagnosis: Diagnosis) -> dict[str, object]:
+    members = {finding.host: finding.state for finding in diagnosis.members}
+    return {"state": diagnosis.cluster, "members": members}
+
+
+def _render_plan_result(plan_result: PlanResult) -> Iterator[str]:
+    level = plan_result.plan.level
+    yield f"{level}  {LEVEL_TITLES[level]}: {'done' if plan_result.is_complete else 'incomplete'}"
+    yield from render_failed_steps("    ", plan_result.step_results)
+
+
+def render_failed_steps(prefix: str, results: Sequence[StepResult]) -> Iterator[str]:
+    for step in results:
+        if step.state is not StepState.DONE:
+            yield from wrap_line(prefix, f"{step.host or 'this machine'}: {step.action} {step.state}: {step.detail}")
+
+
+def serialize_decision(decision: RecoveryDecision) -> dict[str, object]:
+    return {wire.get_tag(decision): encode_value(decision)}
