@@ -72,11 +72,8 @@ def check_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> tuple[Che
     not in the cluster fails, because load would never start on it. An unlisted worker only warns.
     """
     if not nodes:
-        return (
-            make_unknown_finding(
-                NODES_CHECK, "", CheckLevel.FAIL, "the API lists no nodes", "kubectl get nodes", code="no-nodes"
-            ),
-        )
+        reason, remedy = "the API lists no nodes", "kubectl get nodes"
+        return (make_unknown_finding(NODES_CHECK, "", CheckLevel.FAIL, reason, remedy, code="no-nodes"),)
     findings = (
         *_find_unlisted_nodes(inventory, nodes),
         *_find_hosts_not_in_cluster(inventory, nodes),
@@ -95,10 +92,8 @@ def _find_unlisted_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> 
             remedy = f"add {node.name} to the group control_plane"
             yield CheckFinding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="control-plane-node-not-listed")
         elif not hosts:
-            text = f"node {node.name} is not in the inventory"
-            yield CheckFinding(
-                NODES_CHECK, "", CheckLevel.WARN, text, f"add {node.name} to the group workers", code="node-not-listed"
-            )
+            text, remedy = f"node {node.name} is not in the inventory", f"add {node.name} to the group workers"
+            yield CheckFinding(NODES_CHECK, "", CheckLevel.WARN, text, remedy, code="node-not-listed")
 
 
 def _find_hosts_not_in_cluster(inventory: Inventory, nodes: Sequence[ClusterNode]) -> Iterator[CheckFinding]:
@@ -114,18 +109,11 @@ def _find_unready_nodes(nodes: Sequence[ClusterNode]) -> Iterator[CheckFinding]:
     for node in nodes:
         remedy = f"kubectl describe node {node.name}"
         if node.ready is None:
-            yield make_unknown_finding(
-                NODES_CHECK,
-                "",
-                CheckLevel.FAIL,
-                f"readiness of node {node.name}",
-                remedy,
-                code="node-readiness-unknown",
-            )
+            text = f"readiness of node {node.name}"
+            yield make_unknown_finding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="node-readiness-unknown")
         elif not node.ready:
-            yield CheckFinding(
-                NODES_CHECK, "", CheckLevel.FAIL, f"node {node.name} is not ready", remedy, code="node-not-ready"
-            )
+            text = f"node {node.name} is not ready"
+            yield CheckFinding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="node-not-ready")
 
 
 def check_api_servers(endpoints: Iterable[ReadyzResult]) -> tuple[CheckFinding, ...]:
@@ -140,14 +128,8 @@ def check_api_servers(endpoints: Iterable[ReadyzResult]) -> tuple[CheckFinding, 
 def _check_api_server(endpoint: ReadyzResult) -> CheckFinding:
     remedy = "run crictl ps -a | grep kube-apiserver on the host and read the container's log"
     if endpoint.status is None:
-        return make_unknown_finding(
-            API_CHECK,
-            endpoint.host,
-            CheckLevel.FAIL,
-            f"/readyz: {endpoint.problem}",
-            remedy,
-            code="apiserver-unreachable",
-        )
+        text, code = f"/readyz: {endpoint.problem}", "apiserver-unreachable"
+        return make_unknown_finding(API_CHECK, endpoint.host, CheckLevel.FAIL, text, remedy, code=code)
     if endpoint.status != 200:
         text = f"/readyz returned HTTP {endpoint.status}"
         return CheckFinding(API_CHECK, endpoint.host, CheckLevel.FAIL, text, remedy, code="apiserver-not-ready")

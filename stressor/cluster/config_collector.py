@@ -19,7 +19,7 @@ from stressor.cluster.config_snapshot import (
     limit_snapshot_size,
     normalize_settings,
 )
-from stressor.cluster.connect import load_inventory_credentials
+from stressor.cluster.connect import API_DEADLINE_S, load_inventory_credentials
 from stressor.common.concurrency import Deadline
 from stressor.errors import ConfigError, KubeError
 from stressor.kube.apiserver import ApiServerCredentials, load_credentials, open_response, stream_metrics
@@ -27,7 +27,6 @@ from stressor.kube.model import NodeFacts, NodeRequests
 from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory
 
-API_DEADLINE_S = 5.0
 COLLECTION_GRACE_S = 0.25
 """How long a run that is ready to start waits for outstanding API server responses."""
 _VERSION_BYTES = 64 * 1024
@@ -71,7 +70,7 @@ class ConfigCollector:
         for host in inventory.hosts:
             if host.apiserver_url:
                 args = (host.name, host.apiserver_url, login)
-                thread = threading.Thread(target=self._query_api_server, args=args, name="setup", daemon=True)
+                thread = threading.Thread(target=self._query_api_server, args=args, name="config-snapshot", daemon=True)
                 with suppress(RuntimeError):
                     thread.start()
                     self._threads.append(thread)
@@ -103,9 +102,8 @@ class ConfigCollector:
             self.record_settings(ConfigTopic.API_SERVER, host, config_snapshot.parse_apiserver_version(body))
             if not self._closed.is_set():
                 with closing(stream_metrics(url, login, deadline.remaining_s())) as lines:
-                    self.record_settings(
-                        ConfigTopic.API_GATES, host, config_snapshot.parse_feature_gates(self._read_until_closed(lines))
-                    )
+                    gates = config_snapshot.parse_feature_gates(self._read_until_closed(lines))
+                    self.record_settings(ConfigTopic.API_GATES, host, gates)
 
     def _read_until_closed(self, lines: Iterable[bytes]) -> Iterator[bytes]:
         """Stop reading a long response once the run has started to measure."""

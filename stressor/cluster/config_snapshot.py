@@ -2,6 +2,9 @@
 
 Nodes with identical settings for a topic are grouped, so thousands of nodes cost little more than their names. A
 setting that only one of two runs recorded is unknown, never a change.
+
+The parsers omit secrets and values that vary by day or by node, and return None for unknown. Rendered lines contain
+untrusted text.
 """
 
 import json
@@ -232,8 +235,6 @@ def _summarize_nodes(nodes: Iterable[str]) -> tuple[tuple[str, ...], int]:
     return tuple(names[:MAX_NAMED_NODES]), len(names)
 
 
-# Parsers for host and server output. They omit secrets and values that vary by day or by node. None means unknown.
-
 SYSCTLS = (
     "fs.aio-max-nr",
     "fs.inotify.max_user_instances",
@@ -383,8 +384,6 @@ def parse_feature_gates(lines: Iterable[bytes]) -> SettingValues | None:
     matches = filter(None, map(_FEATURE_GATE.fullmatch, lines))
     return {match[1].decode(): json.dumps(match[2] == b"1") for match in matches} or None
 
-
-# Text rendering. The lines contain untrusted text.
 
 MAX_SHOWN_CHANGES = 5
 """Changes per topic in text output. JSON has up to MAX_CHANGES."""

@@ -10,6 +10,8 @@ from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory, Role
 from stressor.state.lifeline import RunEntry
 
+API_DEADLINE_S = 5.0
+
 
 def fetch_hostname_labels(inventory: Inventory, kube: Kube, deadline_s: float) -> dict[str, str]:
     """Return the kubernetes.io/hostname label of each host that is a node, matched by address or name."""
@@ -39,15 +41,12 @@ def open_run_cluster(entry: RunEntry) -> Kube:
     return connect_cluster(build_login(load_kubeconfig(None, env, context=entry.context)))
 
 
-_API_DEADLINE_S = 5.0
-
-
-def open_pinned_cluster(hosts: Inventory) -> Kube:
+def open_pinned_cluster(inventory: Inventory) -> Kube:
     """Connect to the inventory's API. Raises ConfigError if the cluster UID differs from the pinned one."""
-    kube = open_cluster(hosts)
-    if hosts.cluster_uid is not None:
-        uid = kube.get_cluster_uid(deadline_s=_API_DEADLINE_S)
-        if uid != hosts.cluster_uid:
-            message = f"stressor_cluster_uid is {hosts.cluster_uid}, but the API reports cluster {uid}"
-            raise ConfigError((f"{hosts.source_path}: {message}",))
+    kube = open_cluster(inventory)
+    if inventory.cluster_uid is not None:
+        uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
+        if uid != inventory.cluster_uid:
+            message = f"stressor_cluster_uid is {inventory.cluster_uid}, but the API reports cluster {uid}"
+            raise ConfigError((f"{inventory.source_path}: {message}",))
     return kube

@@ -1,6 +1,6 @@
-"""Merges an inventory's hosts into those of the lifeline file without losing a working route (I11).
+"""Merge an inventory's hosts into those of the lifeline file without losing a working route (I11).
 
-Pure. `abort.lifeline_update` performs the logins and writes the result.
+Pure. `lifeline_update` performs the logins and writes the result.
 """
 
 from collections.abc import Collection, Iterator, Sequence
@@ -83,16 +83,12 @@ def merge_hosts(
       at its address.
     """
     by_name = {host.name: host for host in stored}
-    removed = [host for host in stored if host.name not in {new.name for new in wanted}]
+    wanted_names = {host.name for host in wanted}
+    removed = [host for host in stored if host.name not in wanted_names]
     reachable = [host for host in wanted if _is_reachable(host, working)]
     of_runs = [host for host in removed if host.name in runs.active | runs.expired]
-    postponed = [
-        host
-        for host in removed
-        if host not in of_runs
-        and not (wanted and len(reachable) == len(wanted))
-        and not _shares_address(host, reachable)
-    ]
+    candidates = [] if wanted and len(reachable) == len(wanted) else removed
+    postponed = [host for host in candidates if host not in of_runs and not _shares_address(host, reachable)]
     hosts, keep_reasons = list[Host](), {host.name: KeepReason.REMOVAL_POSTPONED for host in postponed}
     for host in wanted:
         if host.name not in by_name and _shares_address(host, postponed):

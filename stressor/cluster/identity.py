@@ -3,14 +3,13 @@
 from pathlib import Path
 
 from stressor.cluster import checks
+from stressor.cluster.connect import API_DEADLINE_S
 from stressor.common.checks import CheckLevel
 from stressor.errors import Refused
 from stressor.kube.model import Kube
 from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory
 from stressor.state.known_clusters import get_uid_path, read_uid_unless_pinned, write_known_uid
-
-API_DEADLINE_S = 5.0
 
 
 def verify_cluster_identity(state_dir: Path, inventory: Inventory, kube: Kube) -> None:

@@ -1,7 +1,7 @@
-"""Updates the lifeline file and the abort script from an inventory.
+"""Update the lifeline file and the abort script from an inventory.
 
 A route in either file is replaced only after the new one has led to root (I11). The rules are in
-`abort.host_merge`.
+`host_merge`.
 """
 
 import time

@@ -30,12 +30,10 @@ def verify_hosts_unlocked(hosts: Iterable[Host], connect: Callable[[Host], Remot
 
     Uses SSH, so it works when the API is down. Unreachable hosts are skipped: arming repeats the check.
     """
-    with ThreadPoolExecutor(max_workers=MAX_PARALLEL_HOSTS) as pool:
-        owners_by_host = tuple(pool.map(lambda host: _query_lock_owners(host, connect), hosts))
     hosts_by_run: dict[str, list[str]] = {}
     user_by_run: dict[str, str] = {}
-    for name, owners in owners_by_host:
-        for owner in owners:
+    for name, reading in _scan_hosts(hosts, connect):
+        for owner in () if reading is None else leftovers.list_host_owners(reading):
             hosts_by_run.setdefault(owner.run, []).append(name)
             user_by_run[owner.run] = owner.user
     if hosts_by_run:
@@ -50,14 +48,13 @@ def query_host_locks(
     hosts: Iterable[Host], run: str, connect: Callable[[Host], Remote]
 ) -> dict[str, leftovers.HostHold | None]:
     """Return the status of `run` on each host, or None for a host that did not answer."""
-    with ThreadPoolExecutor(max_workers=MAX_PARALLEL_HOSTS) as pool:
-        readings = tuple(pool.map(lambda host: _scan_host(host, connect), hosts))
+    readings = _scan_hosts(hosts, connect)
     return {name: None if reading is None else leftovers.get_host_hold(reading, run) for name, reading in readings}
 
 
-def _query_lock_owners(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, tuple[leftovers.HostOwner, ...]]:
-    name, reading = _scan_host(host, connect)
-    return name, () if reading is None else leftovers.list_host_owners(reading)
+def _scan_hosts(hosts: Iterable[Host], connect: Callable[[Host], Remote]) -> list[tuple[str, HostReading | None]]:
+    with ThreadPoolExecutor(max_workers=MAX_PARALLEL_HOSTS) as pool:
+        return list(pool.map(lambda host: _scan_host(host, connect), hosts))
 
 
 def _scan_host(host: Host, connect: Callable[[Host], Remote]) -> tuple[str, HostReading | None]:

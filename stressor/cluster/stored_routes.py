@@ -1,3 +1,5 @@
+"""Report the hosts whose routes in the lifeline file or abort script differ from the inventory's."""
+
 from collections.abc import Mapping, Sequence
 
 from stressor.cluster.host_merge import KeepReason
@@ -37,11 +39,5 @@ def _describe_retained_host(host: str, reason: KeepReason) -> CheckFinding:
         remedy = "correct the inventory, then run stressor preflight"
         return CheckFinding(LIFELINE_CHECK, host, CheckLevel.FAIL, text, remedy, code="changed-route-unverified")
     text = "no longer in the inventory, but kept until every inventory host can be reached"
-    return CheckFinding(
-        LIFELINE_CHECK,
-        host,
-        CheckLevel.WARN,
-        text,
-        "fix the failed logins, then run stressor preflight",
-        code="removed-host-retained",
-    )
+    remedy = "fix the failed logins, then run stressor preflight"
+    return CheckFinding(LIFELINE_CHECK, host, CheckLevel.WARN, text, remedy, code="removed-host-retained")

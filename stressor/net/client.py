@@ -7,7 +7,6 @@ never contain a token or a path: a webhook URL is a secret.
 import ipaddress
 import socket
 import ssl
-from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -16,22 +15,12 @@ from stressor.common import userfile
 from stressor.common.concurrency import Deadline, DeadlineExceeded, TimedCall
 from stressor.common.units import format_number
 from stressor.errors import RemoteError
-from stressor.net.http import (
-    HttpError,
-    HttpResponse,
-    build_bearer_headers,
-    http_delete,
-    http_get,
-    http_post,
-    is_visible_ascii,
-)
+from stressor.net.http import HttpError, HttpResponse, build_bearer_headers, http_request, is_visible_ascii
 from stressor.ssh.base import SocketStream
 
 MAX_RESPONSE_BYTES = 16 * 2**20
 """Size limit of one response: an hour of 4,000 series at a 30 s step."""
 DEFAULT_PORTS = {"http": 80, "https": 443}
-RequestFunction = Callable[..., HttpResponse]
-"""`http_get`, `http_post` or `http_delete`."""
 _INVALID_URL = "not a valid URL: write it like https://server.example:9090"
 
 
@@ -69,23 +58,20 @@ class WebClient:
 
         Raises RemoteError if no complete response arrives within `deadline_s`, including DNS and the handshake.
         """
-        return self._send_request(http_get, (self._join_path(path),), deadline_s)
+        return self._send_request("GET", path, b"", deadline_s)
 
     def post(self, path: str, body: bytes, deadline_s: float) -> HttpResponse:
         """Like `get`, but POST a JSON body."""
-        return self._send_request(http_post, (self._join_path(path), body), deadline_s)
+        return self._send_request("POST", path, body, deadline_s)
 
     def delete(self, path: str, deadline_s: float) -> HttpResponse:
         """Like `get`, but send DELETE."""
-        return self._send_request(http_delete, (self._join_path(path),), deadline_s)
+        return self._send_request("DELETE", path, b"", deadline_s)
 
-    def _join_path(self, path: str) -> str:
-        return self.address.path + path or "/"
-
-    def _send_request(self, method: RequestFunction, args: tuple[str | bytes, ...], deadline_s: float) -> HttpResponse:
+    def _send_request(self, method: str, path: str, body: bytes, deadline_s: float) -> HttpResponse:
         deadline = Deadline.after(deadline_s)
         try:
-            return TimedCall(lambda: self._connect_and_send(method, args, deadline)).wait(deadline)
+            return TimedCall(lambda: self._connect_and_send(method, path, body, deadline)).wait(deadline)
         except (DeadlineExceeded, TimeoutError) as error:
             raise RemoteError(f"{self.name} did not respond within {format_number(deadline_s, 3)} s") from error
         except ssl.SSLCertVerificationError as error:
@@ -98,14 +84,14 @@ class WebClient:
         except OSError as error:
             raise RemoteError(f"{self.name}: {error.strerror or error}") from error
 
-    def _connect_and_send(
-        self, method: RequestFunction, args: tuple[str | bytes, ...], deadline: Deadline
-    ) -> HttpResponse:
+    def _connect_and_send(self, method: str, path: str, body: bytes, deadline: Deadline) -> HttpResponse:
         stream = SocketStream(self._open_socket(deadline), lambda: None)
         try:
-            return method(
+            return http_request(
                 stream,
-                *args,
+                method,
+                self.address.path + path or "/",
+                body,
                 host=self.address.netloc,
                 deadline_s=deadline.remaining_s(),
                 limit_bytes=MAX_RESPONSE_BYTES,

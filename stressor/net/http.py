@@ -36,28 +36,24 @@ class HttpError(RemoteError):
     """The response is not HTTP, is truncated, or exceeds the size limit."""
 
 
-def http_get(
-    stream: Stream, path: str, *, host: str, deadline_s: float, limit_bytes: int, headers: Headers = ()
+def http_request(
+    stream: Stream,
+    method: str,
+    path: str,
+    body: bytes = b"",
+    *,
+    host: str,
+    deadline_s: float,
+    limit_bytes: int,
+    headers: Headers = (),
 ) -> HttpResponse:
-    """Send a GET with `host` as the Host header.
+    """Send one request with `host` as the Host header. The `body` of a POST is JSON.
 
     Raises TimeoutError after `deadline_s`, HttpError, or RemoteError if the stream breaks.
     """
-    return _perform_request(stream, f"GET {path}", b"", host, deadline_s, limit_bytes, headers)
-
-
-def http_post(
-    stream: Stream, path: str, body: bytes, *, host: str, deadline_s: float, limit_bytes: int, headers: Headers = ()
-) -> HttpResponse:
-    """Like `http_get`, but POST a JSON body."""
-    return _perform_request(stream, f"POST {path}", body, host, deadline_s, limit_bytes, headers)
-
-
-def http_delete(
-    stream: Stream, path: str, *, host: str, deadline_s: float, limit_bytes: int, headers: Headers = ()
-) -> HttpResponse:
-    """Like `http_get`, but send DELETE."""
-    return _perform_request(stream, f"DELETE {path}", b"", host, deadline_s, limit_bytes, headers)
+    reader = _StreamReader(stream, Deadline.after(deadline_s))
+    _write_request(stream, method, path, body, host, deadline_s, headers)
+    return read_response(io.BufferedReader(reader), limit_bytes=limit_bytes)
 
 
 def stream_post_lines(
@@ -69,7 +65,7 @@ def stream_post_lines(
     response; RemoteError if the stream breaks.
     """
     reader = _StreamReader(stream, Deadline.after(deadline_s), silence_s)
-    _write_request(stream, f"POST {path}", body, host, min(deadline_s, silence_s))
+    _write_request(stream, "POST", path, body, host, min(deadline_s, silence_s))
     rest = b""
     response = _create_response(io.BufferedReader(reader))
     try:
@@ -91,20 +87,6 @@ def stream_post_lines(
         yield rest
 
 
-def _perform_request(
-    stream: Stream,
-    request_line: str,
-    body: bytes,
-    host: str,
-    deadline_s: float,
-    limit_bytes: int,
-    headers: Headers = (),
-) -> HttpResponse:
-    reader = _StreamReader(stream, Deadline.after(deadline_s))
-    _write_request(stream, request_line, body, host, deadline_s, headers)
-    return read_response(io.BufferedReader(reader), limit_bytes=limit_bytes)
-
-
 def build_bearer_headers(token: str) -> Headers:
     """Build the Authorization header, or no header if `token` is empty."""
     return (("Authorization", f"Bearer {token}"),) if token else ()
@@ -116,13 +98,13 @@ def is_visible_ascii(text: str) -> bool:
 
 
 def _write_request(
-    stream: Stream, request_line: str, body: bytes, host: str, deadline_s: float, headers: Headers = ()
+    stream: Stream, method: str, path: str, body: bytes, host: str, deadline_s: float, headers: Headers = ()
 ) -> None:
-    method, _, path = request_line.partition(" ")
+
     if not is_visible_ascii(path + host):
         raise ValueError(f"invalid HTTP request path: {path!r}")
     stream.settimeout(deadline_s)
-    head = f"{request_line} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\n"
+    head = f"{method} {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: {USER_AGENT}\r\nAccept: */*\r\n"
     for name, value in headers:
         # The value may be a secret: no error quotes it.
         if not all(map(is_visible_ascii, (name, *value.split(" ")))):
@@ -193,14 +175,10 @@ class _StreamReader(io.RawIOBase):
         return len(data)
 
 
-# TLS for servers that require a client certificate. The certificate and key come from the host as text and stay in
-# memory: `ssl` loads them only from a file, so an anonymous one is used (memfd_create(2)).
-
 T = TypeVar("T")
 
 _NO_CHECK_TIME = ssl.VerifyFlags(0x200000)
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME. An expired certificate must be diagnosed, not fail the connection."""
-_TLS_CHUNK_BYTES = 65536
 
 
 class TlsError(RemoteError):
@@ -235,6 +213,7 @@ def create_client_context(authorities: str, certificate: str = "", key: str = ""
 
 
 def _load_client_certificate(tls_context: ssl.SSLContext, pem: bytes) -> None:
+    """Keep the key in memory: `ssl` loads it only from a file, so an anonymous one is used (memfd_create(2))."""
     with open(create_memory_file("stressor"), "wb") as file:
         file.write(pem)
         file.flush()
@@ -283,7 +262,7 @@ class TlsStream:
                 result = step()
             except ssl.SSLWantReadError:
                 self._send_pending()
-                data = self._stream.recv(_TLS_CHUNK_BYTES)
+                data = self._stream.recv(_CHUNK_BYTES)
                 if not data:
                     raise _ConnectionClosed("the server closed the connection") from None
                 self._in.write(data)

@@ -7,9 +7,9 @@ on the host. It is given the paths of the host's certificates, never a key.
 import io
 import ssl
 from collections.abc import Generator
+from contextlib import closing
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import assert_never
 from urllib.parse import urlsplit
 
 from stressor import USER_AGENT
@@ -21,16 +21,13 @@ from stressor.net.http import (
     HttpResponse,
     PeerCertificate,
     TlsStream,
-    http_get,
-    http_post,
+    http_request,
     read_response,
     stream_post_lines,
 )
 from stressor.ssh.base import LOOPBACK, Completed, Remote, Stream, TimedOut, Unreachable, UnreachableReason
 
-# Repeated scrapes of a host's loopback. The forwarded stream stays open between scrapes, because one login per second
-# would exceed the monitoring budget (I10). If sshd forbids forwarding, curl, wget or bash runs on the host.
-
+_MAX_BODY_BYTES = 8 * 2**20
 _LOOPBACK_HOSTS = frozenset({"127.0.0.1", "localhost"})
 _COMMAND_NOT_FOUND_CODES = frozenset({126, 127})
 _CURL_SCRIPT = f"""\
@@ -77,7 +74,11 @@ FetchResult = FetchedPage | FetchFailed | Unreachable | TimedOut
 
 
 class Scraper:
-    """Scrapes one URL on a host's loopback and remembers the method that worked. Not thread-safe."""
+    """Scrapes one URL on a host's loopback and remembers the method that worked. Not thread-safe.
+
+    The forwarded stream stays open between scrapes, because one login per second would exceed the monitoring budget
+    (I10). If sshd forbids forwarding, curl, wget or bash runs on the host.
+    """
 
     def __init__(self, remote: Remote, url: str) -> None:
         """Raises ValueError unless `url` is plain HTTP to loopback."""
@@ -89,7 +90,7 @@ class Scraper:
         self._methods: tuple[FetchMethod, ...] = tuple(FetchMethod)
         self._stream: Stream | None = None
 
-    def fetch(self, *, deadline_s: float, limit_bytes: int = 8 * 1024 * 1024) -> FetchResult:
+    def fetch(self, *, deadline_s: float, limit_bytes: int = _MAX_BODY_BYTES) -> FetchResult:
         deadline = Deadline.after(deadline_s)
         while self._methods:
             fetched = self._fetch_with(self._methods[0], deadline, limit_bytes)
@@ -110,15 +111,16 @@ class Scraper:
         if method is FetchMethod.FORWARD:
             return self._fetch_via_tunnel(deadline, limit_bytes)
         outcome = self._remote.run(self._build_argv(method, deadline), deadline_s=deadline.remaining_s())
-        match outcome:
-            case Completed(returncode=code) if code in _COMMAND_NOT_FOUND_CODES:
-                return None
-            case Completed():
-                return self._parse_outcome(method, outcome, deadline, limit_bytes)
-            case Unreachable() | TimedOut():
-                return outcome
-            case _:
-                assert_never(outcome)
+        if not isinstance(outcome, Completed):
+            return outcome
+        if outcome.returncode in _COMMAND_NOT_FOUND_CODES:
+            return None
+        try:
+            response = _parse_tool_output(method, outcome, limit_bytes)
+        except (HttpError, ValueError) as error:
+            stderr = outcome.stderr.decode("utf-8", "replace").strip()
+            return FetchFailed(f"{method} exited with {outcome.returncode}: {stderr or error}")
+        return FetchedPage(response.status, response.body, method, deadline.elapsed_s())
 
     def _build_argv(self, method: FetchMethod, deadline: Deadline) -> tuple[str, ...]:
         wait_s = str(max(1, round(deadline.remaining_s())))
@@ -128,52 +130,43 @@ class Scraper:
         script = _CURL_SCRIPT if method is FetchMethod.CURL else _WGET_SCRIPT
         return ("sh", "-c", script, "sh", wait_s, url)
 
-    def _parse_outcome(
-        self, method: FetchMethod, completed: Completed, deadline: Deadline, limit_bytes: int
-    ) -> FetchResult:
-        try:
-            response = _parse_tool_output(method, completed, limit_bytes)
-        except (HttpError, ValueError) as error:
-            stderr = completed.stderr.decode("utf-8", "replace").strip()
-            return FetchFailed(f"{method} exited with {completed.returncode}: {stderr or error}")
-        return FetchedPage(response.status, response.body, method, deadline.elapsed_s())
-
     def _fetch_via_tunnel(self, deadline: Deadline, limit_bytes: int) -> FetchResult | None:
         was_reused = self._stream is not None
         fetched = self._try_tunnel(deadline, limit_bytes)
         if was_reused and isinstance(fetched, FetchFailed) and not deadline.is_expired():
             # The server may have closed the idle connection: retry once on a new one.
             fetched = self._try_tunnel(deadline, limit_bytes)
-        forbidden = UnreachableReason.FORBIDDEN
-        return None if isinstance(fetched, Unreachable) and fetched.reason is forbidden else fetched
+        return fetched
 
-    def _try_tunnel(self, deadline: Deadline, limit_bytes: int) -> FetchResult:
+    def _try_tunnel(self, deadline: Deadline, limit_bytes: int) -> FetchResult | None:
         stream = self._stream or self._remote.forward(self._port, deadline_s=deadline.remaining_s())
-        if isinstance(stream, Unreachable) and stream.reason is UnreachableReason.REFUSED:
-            return FetchFailed(stream.detail)
         if isinstance(stream, Unreachable | TimedOut):
-            return stream
-        self._stream = stream
+            return _convert_tunnel_failure(stream)
+        self._stream, host = stream, f"{LOOPBACK}:{self._port}"
         try:
-            return self._send_get(stream, deadline, limit_bytes)
-        except TimeoutError:
+            response = http_request(
+                stream, "GET", self._path, host=host, deadline_s=deadline.remaining_s(), limit_bytes=limit_bytes
+            )
+        except (TimeoutError, RemoteError) as error:
             self.close()
-            return TimedOut(self._remote.host.name, deadline.elapsed_s())
-        except RemoteError as error:
-            self.close()
-            return FetchFailed(str(error))
-
-    def _send_get(self, stream: Stream, deadline: Deadline, limit_bytes: int) -> FetchedPage:
-        response = http_get(
-            stream,
-            self._path,
-            host=f"127.0.0.1:{self._port}",
-            deadline_s=deadline.remaining_s(),
-            limit_bytes=limit_bytes,
-        )
+            return _convert_request_error(error, self._remote, deadline)
         if not response.reusable:
             self.close()
         return FetchedPage(response.status, response.body, FetchMethod.FORWARD, deadline.elapsed_s())
+
+
+def _convert_tunnel_failure(failure: Unreachable | TimedOut) -> FetchResult | None:
+    """Return None if sshd forbids forwarding. A refused port means that the host itself was reached."""
+    if isinstance(failure, TimedOut):
+        return failure
+    if failure.reason is UnreachableReason.FORBIDDEN:
+        return None
+    return FetchFailed(failure.detail) if failure.reason is UnreachableReason.REFUSED else failure
+
+
+def _convert_request_error(error: Exception, remote: Remote, deadline: Deadline) -> FetchResult:
+    is_timeout = isinstance(error, TimeoutError)
+    return TimedOut(remote.host.name, deadline.elapsed_s()) if is_timeout else FetchFailed(str(error))
 
 
 def _parse_tool_output(method: FetchMethod, completed: Completed, limit_bytes: int) -> HttpResponse:
@@ -189,7 +182,6 @@ def _parse_tool_output(method: FetchMethod, completed: Completed, limit_bytes: i
     return HttpResponse(int(status), body, reusable=False)
 
 
-_MAX_BODY_BYTES = 8 * 1024 * 1024
 _WILDCARD_ADDRESSES = frozenset({"localhost", "0.0.0.0", "::", ""})
 """A server that listens on all addresses is reached on loopback."""
 _CURL_REQUEST_SCRIPT = f"""\
@@ -224,9 +216,22 @@ class HostEndpoint:
         """The address at which the server is reached from its host."""
         return LOOPBACK if self.address in _WILDCARD_ADDRESSES else self.address
 
+    @property
+    def netloc(self) -> str:
+        return format_host_port(self.local_address, self.port)
+
     def open_tunnel(self, remote: Remote, deadline_s: float) -> Stream | Unreachable | TimedOut:
         """Open a forwarded stream to the server."""
         return remote.forward(self.port, deadline_s=deadline_s, address=self.local_address)
+
+    def start_tls(self, stream: Stream, timeout_s: float) -> Stream:
+        """Return `stream` after the TLS handshake, if the server uses TLS. Raises RemoteError or TimeoutError."""
+        stream.settimeout(timeout_s)
+        if self.tls is None:
+            return stream
+        tls_stream = TlsStream(stream, self.tls)
+        tls_stream.do_handshake()
+        return tls_stream
 
 
 def request_endpoint(
@@ -235,7 +240,8 @@ def request_endpoint(
     """GET `path`, or POST `body` to it. The reported latency excludes connection setup."""
     deadline = Deadline.after(deadline_s)
     if endpoint.local_address == LOOPBACK and endpoint.tls is None and body is None:
-        return _scrape_once(remote, endpoint, path, deadline)
+        with closing(Scraper(remote, f"http://{LOOPBACK}:{endpoint.port}{path}")) as scraper:
+            return scraper.fetch(deadline_s=deadline.remaining_s())
     fetched = _request_via_tunnel(remote, endpoint, path, body, deadline)
     return _request_via_curl(remote, endpoint, path, body, deadline) if fetched is None else fetched
 
@@ -254,14 +260,9 @@ def stream_endpoint_lines(
     if isinstance(stream, TimedOut):
         raise TimeoutError(f"port {endpoint.port} of {stream.host} did not respond")
     try:
-        transport = stream
-        if endpoint.tls is not None:
-            stream.settimeout(min(deadline_s, silence_s))
-            transport = tls_stream = TlsStream(stream, endpoint.tls)
-            tls_stream.do_handshake()
-        limits = {"deadline_s": deadline.remaining_s(), "silence_s": silence_s}
+        transport = endpoint.start_tls(stream, min(deadline_s, silence_s))
         yield from stream_post_lines(
-            transport, path, body, host=format_host_port(endpoint.local_address, endpoint.port), **limits
+            transport, path, body, host=endpoint.netloc, deadline_s=deadline.remaining_s(), silence_s=silence_s
         )
     finally:
         stream.close()
@@ -284,53 +285,30 @@ def fetch_peer_certificate(remote: Remote, endpoint: HostEndpoint, *, deadline_s
         stream.close()
 
 
-def _scrape_once(remote: Remote, endpoint: HostEndpoint, path: str, deadline: Deadline) -> FetchResult:
-    scraper = Scraper(remote, f"http://127.0.0.1:{endpoint.port}{path}")
-    try:
-        return scraper.fetch(deadline_s=deadline.remaining_s())
-    finally:
-        scraper.close()
-
-
 def _request_via_tunnel(
     remote: Remote, endpoint: HostEndpoint, path: str, body: bytes | None, deadline: Deadline
 ) -> FetchResult | None:
     """Returns None if sshd forbids forwarding."""
     stream = endpoint.open_tunnel(remote, deadline.remaining_s())
-    if isinstance(stream, Unreachable):
-        if stream.reason is UnreachableReason.FORBIDDEN:
-            return None
-        return FetchFailed(stream.detail) if stream.reason is UnreachableReason.REFUSED else stream
-    if isinstance(stream, TimedOut):
-        return stream
+    if isinstance(stream, Unreachable | TimedOut):
+        return _convert_tunnel_failure(stream)
     try:
-        return _request_on_stream(stream, endpoint, path, body, deadline)
-    except TimeoutError:
-        return TimedOut(remote.host.name, deadline.elapsed_s())
-    except RemoteError as error:
-        return FetchFailed(str(error))
+        transport = endpoint.start_tls(stream, deadline.remaining_s())
+        method, limit = "GET" if body is None else "POST", Deadline.after(deadline.remaining_s())
+        response = http_request(
+            transport,
+            method,
+            path,
+            body or b"",
+            host=endpoint.netloc,
+            deadline_s=limit.remaining_s(),
+            limit_bytes=_MAX_BODY_BYTES,
+        )
+        return FetchedPage(response.status, response.body, FetchMethod.FORWARD, limit.elapsed_s())
+    except (TimeoutError, RemoteError) as error:
+        return _convert_request_error(error, remote, deadline)
     finally:
         stream.close()
-
-
-def _request_on_stream(
-    stream: Stream, endpoint: HostEndpoint, path: str, body: bytes | None, deadline: Deadline
-) -> FetchedPage:
-    stream.settimeout(deadline.remaining_s())
-    if endpoint.tls is not None:
-        tls_stream = TlsStream(stream, endpoint.tls)
-        tls_stream.do_handshake()
-        stream = tls_stream
-    host, request_deadline = (
-        format_host_port(endpoint.local_address, endpoint.port),
-        Deadline.after(deadline.remaining_s()),
-    )
-    limits = (request_deadline.remaining_s(), _MAX_BODY_BYTES)
-    if body is None:
-        response = http_get(stream, path, host=host, deadline_s=limits[0], limit_bytes=limits[1])
-    else:
-        response = http_post(stream, path, body, host=host, deadline_s=limits[0], limit_bytes=limits[1])
-    return FetchedPage(response.status, response.body, FetchMethod.FORWARD, request_deadline.elapsed_s())
 
 
 def _request_via_curl(
@@ -351,15 +329,13 @@ def _request_via_curl(
             return FetchFailed(f"curl exited with {outcome.returncode}: {stderr[:200]}")
         case Unreachable() | TimedOut():
             return outcome
-        case _:
-            assert_never(outcome)
 
 
 def _build_curl_argv(endpoint: HostEndpoint, path: str, body: bytes | None, deadline: Deadline) -> tuple[str, ...]:
     """curl times out just before the SSH deadline, so exit code 28 shows that the server is the silent one."""
     max_time = f"{max(0.5, deadline.remaining_s() - 0.3):.1f}"
     scheme = "http" if endpoint.tls is None else "https"
-    url = f"{scheme}://{format_host_port(endpoint.local_address, endpoint.port)}{path}"
+    url = f"{scheme}://{endpoint.netloc}{path}"
     files = endpoint.files
     options = () if files is None else ("--cacert", files.ca, "--cert", files.cert, "--key", files.key)
     return ("sh", "-c", _CURL_REQUEST_SCRIPT, "sh", max_time, url, (body or b"").decode(), *options)

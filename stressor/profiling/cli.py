@@ -8,9 +8,9 @@ from typing import Any
 import click
 
 from stressor import __version__
-from stressor.common.options import Duration, output_option, output_option_with
+from stressor.common.options import Duration, output_option, output_option_with, parse_timestamp
 from stressor.errors import ConfigError
-from stressor.profiling import render as profiling_render
+from stressor.profiling import render
 from stressor.profiling.diff import build_scale, format_folded_stacks, render_speedscope
 from stressor.profiling.flamegraph import render_differential_graph, render_flame_graph
 from stressor.profiling.model import KubeComponent
@@ -84,15 +84,14 @@ def collect_command(
       stressor profile collect --component kubelet --seconds 60
     """
     # Imported lazily to keep --help fast.
-    from stressor.profiling.render import get_collection_exit_code, render_collection_json, render_collection_text
-    from stressor.profiling.service import CollectOptions
-    from stressor.profiling.service import collect_profiles as collect_profiles
+
+    from stressor.profiling.service import CollectOptions, collect_profiles
 
     options = CollectOptions(tuple(map(KubeComponent, components)), nodes, seconds, phase)
     result = collect_profiles(inventory, options)
-    render = render_collection_json if output == "json" else render_collection_text
-    click.echo(render(result.collection, result.folder, result.next_command), nl=False)
-    sys.exit(int(get_collection_exit_code(result.collection)))
+    render_output = render.render_collection_json if output == "json" else render.render_collection_text
+    click.echo(render_output(result.collection, result.folder, result.next_command), nl=False)
+    sys.exit(int(render.get_collection_exit_code(result.collection)))
 
 
 @profile.command("show")
@@ -106,18 +105,15 @@ def show_command(file: Path, svg: Path | None, speedscope: Path | None, force: b
     named = _read_named_profile(file)
     scale = build_scale(named.profile, named.profile)
     if svg is not None:
-        _write_file(
-            svg,
-            render_flame_graph(named.profile, [profiling_render.format_heading("", named, scale.after, scale.unit)]),
-            force,
-        )
+        heading = render.format_heading("", named, scale.after, scale.unit)
+        _write_file(svg, render_flame_graph(named.profile, [heading]), force)
     _write_speedscope(speedscope, (named,), force)
     if output == "folded":
         for line in format_folded_stacks(named.profile):
             click.echo(line)
     else:
-        render = profiling_render.render_profile_json if output == "json" else profiling_render.render_profile_text
-        click.echo(render(named, scale), nl=False)
+        render_output = render.render_profile_json if output == "json" else render.render_profile_text
+        click.echo(render_output(named, scale), nl=False)
 
 
 @profile.command("diff")
@@ -173,7 +169,7 @@ def since_command(time: str, phase: str | None, cluster: str | None, output: str
     Example:
       stressor profile since 2026-10-19T14:13:20Z
     """
-    from stressor.common.options import parse_timestamp
+
     from stressor.profiling.service import find_collections_around
 
     _print_collection_diff(
@@ -185,29 +181,28 @@ def _print_diff(
     before: NamedProfile, after: NamedProfile, output: str, options: dict[str, Any], *selection_args: str
 ) -> None:
     """Print the diff of two profiles and exit. `selection_args` selected them from their directories."""
-    result = profiling_render.diff_profiles(before, after, build_scale(before.profile, after.profile, options["cores"]))
+    result = render.diff_profiles(before, after, build_scale(before.profile, after.profile, options["cores"]))
     if options["svg"] is not None:
-        lines = profiling_render.format_diff_headings(result)
+        lines = render.format_diff_headings(result)
         svg = render_differential_graph(result.before.profile, after.profile, result.scale, lines)
         _write_file(options["svg"], svg, options["force"])
     _write_speedscope(options["speedscope"], (before, after), options["force"])
-    next_command = None if options["svg"] else profiling_render.build_svg_command(result, *selection_args)
-    render = profiling_render.render_diff_json if output == "json" else profiling_render.render_diff_text
-    click.echo(render(result, next_command), nl=False)
+    next_command = None if options["svg"] else render.build_svg_command(result, *selection_args)
+    render_output = render.render_diff_json if output == "json" else render.render_diff_text
+    click.echo(render_output(result, next_command), nl=False)
     sys.exit(int(result.exit_code))
 
 
 def _print_collection_diff(before: Path, after: Path, output: str) -> None:
     """Print a summary for each component, regressed ones first, and exit."""
     from stressor.profiling import service
-    from stressor.profiling.render import get_comparison_exit_code, render_comparison_json, render_comparison_text
 
     old, new = service.open_collection(before), service.open_collection(after)
     comparisons = service.compare_collections(old, new)
-    render = render_comparison_json if output == "json" else render_comparison_text
+    render_output = render.render_comparison_json if output == "json" else render.render_comparison_text
     next_command = service.build_detail_command(comparisons)
-    click.echo(render(old.collection, new.collection, comparisons, next_command), nl=False)
-    sys.exit(int(get_comparison_exit_code(comparisons)))
+    click.echo(render_output(old.collection, new.collection, comparisons, next_command), nl=False)
+    sys.exit(int(render.get_comparison_exit_code(comparisons)))
 
 
 def _read_named_profile(path: Path) -> NamedProfile:

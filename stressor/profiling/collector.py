@@ -10,14 +10,13 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future
-from contextlib import contextmanager
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
-from typing import assert_never
 from urllib.parse import quote, urlsplit
 
+from stressor.cluster.routes import Connect, connect_first_route
 from stressor.common.concurrency import Deadline
-from stressor.common.framing import format_host_port
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import KubeError, RemoteError
 from stressor.etcd.diagnose.collector import EtcdDiagnoser
@@ -27,15 +26,12 @@ from stressor.kube.client import get_auth_headers
 from stressor.kube.model import Kube, KubeLogin, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.model import Host, Role
-from stressor.net.http import Headers, HttpResponse, TlsStream, http_get
+from stressor.net.http import Headers, HttpResponse, TlsStream, http_request
 from stressor.net.tunnel import FetchedPage, FetchFailed, HostEndpoint, TlsFilePaths, request_endpoint
 from stressor.profiling import model
 from stressor.profiling.model import KubeComponent, ProfileProblem, explain_http_error
 from stressor.profiling.pprof import MAX_GZIP_BYTES
-from stressor.ssh.base import CommandOutcome, Completed, Remote, SocketStream, Stream, TimedOut, Unreachable
-
-# Non-resource paths, such as profiles, are requested from each API server directly, with the kubeconfig's full
-# credentials (plugin token, impersonation) and a limit on the response size.
+from stressor.ssh.base import CommandOutcome, Completed, SocketStream, Stream, TimedOut, Unreachable
 
 LIST_NODES_TIMEOUT_S = 5.0
 
@@ -44,6 +40,7 @@ LIST_NODES_TIMEOUT_S = 5.0
 class ApiAccess:
     """Credentials and node names for direct requests to API servers.
 
+    Profiles are requested from each server with the kubeconfig's full credentials (plugin token, impersonation).
     `url` is the kubeconfig's server. `nodes` maps host names to nodes, or is the reason why they are unknown.
     `unverified_tls` presents the same client certificate without verifying the server.
     """
@@ -89,8 +86,9 @@ def fetch_api_path(api: ApiAccess, url: str, path: str, *, deadline_s: float, li
         connection = connect_tls(parts.hostname, parts.port or 443, api.credentials, end_s)
         stream = SocketStream(connection, lambda: None)
         try:
-            return http_get(
+            return http_request(
                 stream,
+                "GET",
                 parts.path.rstrip("/") + path,
                 host=parts.netloc,
                 deadline_s=deadline.remaining_s(),
@@ -117,8 +115,6 @@ MAX_OVERHEAD_S = 120.0
 """Added to the recording time for all setup: SSH logins on each route, and finding etcd's certificate."""
 _NODE_ROLES = frozenset({Role.CONTROL_PLANE, Role.WORKER})
 
-Connect = Callable[[Host, int], Remote]
-
 
 @dataclass(frozen=True, slots=True)
 class ProfileTarget:
@@ -139,9 +135,9 @@ class RawProfile:
 class _ProfileUnavailable(Exception):
     """Carries a ProfileProblem up to `ProfileRecorder.record_target`."""
 
-    def __init__(self, problem: ProfileProblem) -> None:
-        super().__init__(problem.reason)
-        self.problem = problem
+    def __init__(self, reason: str, remedy: str = "", *, absent: bool = False) -> None:
+        super().__init__(reason)
+        self.problem = ProfileProblem(reason, remedy, absent)
 
 
 def select_targets(
@@ -214,8 +210,6 @@ class ProfileRecorder:
                 return self._record_etcd(host)
             case KubeComponent.CONTROLLERS | KubeComponent.SCHEDULER:
                 return self._record_on_secure_port(self._require_api(), component, host)
-            case _:
-                assert_never(component)
 
     @property
     def _request_path(self) -> str:
@@ -227,26 +221,24 @@ class ProfileRecorder:
 
     def _require_api(self) -> ApiAccess:
         if isinstance(self.api, str):
-            raise _ProfileUnavailable(ProfileProblem(self.api))
+            raise _ProfileUnavailable(self.api)
         return self.api
 
     def _record_kubelet(self, api: ApiAccess, host: Host) -> RawProfile:
         node = api.find_node(host)
         if node is None:
             reason = api.nodes if isinstance(api.nodes, str) else "this host is not a node of the cluster"
-            raise _ProfileUnavailable(ProfileProblem(reason))
+            raise _ProfileUnavailable(reason)
         path = f"/api/v1/nodes/{quote(node.name, safe='')}/proxy{self._request_path}"
         response = self._fetch_profile(api, api.url, path)
-        return RawProfile(
-            _require_profile_body(KubeComponent.KUBELET, response.status, response.body), node.kubelet_version
-        )
+        return RawProfile(_require_profile_body(KubeComponent.KUBELET, response), node.kubelet_version)
 
     def _record_api_server(self, api: ApiAccess, host: Host) -> RawProfile:
         if host.apiserver_url is None:
             reason = "the inventory has no apiserver_url for this host"
-            raise _ProfileUnavailable(ProfileProblem(reason, "set apiserver_url; see `stressor docs inventory`"))
+            raise _ProfileUnavailable(reason, "set apiserver_url; see `stressor docs inventory`")
         response = self._fetch_profile(api, host.apiserver_url, self._request_path)
-        data = _require_profile_body(KubeComponent.API_SERVER, response.status, response.body)
+        data = _require_profile_body(KubeComponent.API_SERVER, response)
         return RawProfile(data, _fetch_api_version(api, host.apiserver_url))
 
     def _fetch_profile(self, api: ApiAccess, url: str, path: str) -> HttpResponse:
@@ -258,20 +250,20 @@ class ProfileRecorder:
         files, gateway = member.client_files, member.gateway
         if files is None or gateway is None:
             reason = member.problem or "no client certificate found for etcd"
-            raise _ProfileUnavailable(ProfileProblem(reason, "stressor diagnose"))
-        with self._connect_to_host(host, ("true",)) as (remote, _):
+            raise _ProfileUnavailable(reason, "stressor diagnose")
+        with closing(connect_first_route(self.connect, host, LOGIN_TIMEOUT_S)) as remote:
             tls = load_client_tls(remote, files)
             if isinstance(tls, str):
-                raise _ProfileUnavailable(ProfileProblem(tls))
+                raise _ProfileUnavailable(tls)
             tls_files = TlsFilePaths(*resolve_host_paths(files, member.distro))
             endpoint = HostEndpoint(gateway.address, gateway.port, tls, tls_files)
             response = request_endpoint(remote, endpoint, self._request_path, deadline_s=self._limit_s)
         if isinstance(response, FetchFailed):
-            raise _ProfileUnavailable(ProfileProblem(response.detail))
+            raise _ProfileUnavailable(response.detail)
         if not isinstance(response, FetchedPage):
             raise _build_unreachable_error(response)
         version = member.status[-1].version if member.status else ""
-        return RawProfile(_require_profile_body(KubeComponent.ETCD, response.status, response.body), version)
+        return RawProfile(_require_profile_body(KubeComponent.ETCD, response), version)
 
     def _record_on_secure_port(self, api: ApiAccess, component: KubeComponent, host: Host) -> RawProfile:
         """Profile the controller manager or scheduler.
@@ -279,15 +271,16 @@ class ProfileRecorder:
         Their certificates are self-signed and cannot be verified, so a token is sent only to a port that root owns.
         """
         port = self.ports[component]
-        with self._connect_to_host(host, model.LIST_LISTENERS_ARGV) as (remote, outcome):
+        with closing(connect_first_route(self.connect, host, LOGIN_TIMEOUT_S)) as remote:
+            outcome = remote.run(model.LIST_LISTENERS_ARGV, deadline_s=LOGIN_TIMEOUT_S)
             rows = _decode_listeners(outcome)
             listener = model.find_port_owner(rows, port)
             if listener is None:
                 reason = f"nothing listens on port {port}" if rows else "cannot list the host's listening ports"
-                raise _ProfileUnavailable(ProfileProblem(reason, absent=bool(rows)))
+                raise _ProfileUnavailable(reason, absent=bool(rows))
             if api.sends_token and listener.uid != 0:
                 reason = f"port {port} belongs to uid {listener.uid}, not to root, so the token was not sent"
-                raise _ProfileUnavailable(ProfileProblem(reason, "use a kubeconfig with a client certificate"))
+                raise _ProfileUnavailable(reason, "use a kubeconfig with a client certificate")
             endpoint = HostEndpoint(listener.address, port, api.unverified_tls)
             stream = endpoint.open_tunnel(remote, LOGIN_TIMEOUT_S)
             if isinstance(stream, Unreachable | TimedOut):
@@ -296,39 +289,24 @@ class ProfileRecorder:
             recheck = remote.run(model.LIST_LISTENERS_ARGV, deadline_s=LOGIN_TIMEOUT_S) if api.sends_token else outcome
             if model.find_port_owner(_decode_listeners(recheck), port) != listener:
                 stream.close()
-                raise _ProfileUnavailable(ProfileProblem(f"port {port} changed its owner, so the token was not sent"))
+                raise _ProfileUnavailable(f"port {port} changed its owner, so the token was not sent")
             response = self._request_on_stream(api, stream, endpoint)
-        return RawProfile(_require_profile_body(component, response.status, response.body))
+        return RawProfile(_require_profile_body(component, response))
 
     def _request_on_stream(self, api: ApiAccess, stream: Stream, endpoint: HostEndpoint) -> HttpResponse:
         try:
             # The handshake happens with the first write; the certificate is not inspected.
-            return http_get(
+            return http_request(
                 TlsStream(stream, api.unverified_tls),
+                "GET",
                 self._request_path,
-                host=format_host_port(endpoint.local_address, endpoint.port),
+                host=endpoint.netloc,
                 deadline_s=self._limit_s,
                 limit_bytes=MAX_GZIP_BYTES,
                 headers=api.headers,
             )
         finally:
             stream.close()
-
-    @contextmanager
-    def _connect_to_host(self, host: Host, argv: Sequence[str]) -> Iterator[tuple[Remote, CommandOutcome]]:
-        """Connect on the first route that works, or else the last one, and yield the outcome of `argv`."""
-        remote = self.connect(host, 0)
-        outcome = remote.run(argv, deadline_s=LOGIN_TIMEOUT_S)
-        for route in range(1, len(host.routes)):
-            if isinstance(outcome, Completed):
-                break
-            remote.close()
-            remote = self.connect(host, route)
-            outcome = remote.run(argv, deadline_s=LOGIN_TIMEOUT_S)
-        try:
-            yield remote, outcome
-        finally:
-            remote.close()
 
 
 def _decode_listeners(outcome: CommandOutcome) -> str:
@@ -347,16 +325,17 @@ def _fetch_api_version(api: ApiAccess, url: str) -> str:
         return ""
 
 
-def _require_profile_body(component: KubeComponent, status: int, body: bytes) -> bytes:
-    if status != 200:
-        raise _ProfileUnavailable(explain_http_error(component, status, body))
-    return body
+def _require_profile_body(component: KubeComponent, response: HttpResponse | FetchedPage) -> bytes:
+    if response.status != 200:
+        problem = explain_http_error(component, response.status, response.body)
+        raise _ProfileUnavailable(problem.reason, problem.remedy)
+    return response.body
 
 
 def _build_unreachable_error(outcome: CommandOutcome) -> _ProfileUnavailable:
     if isinstance(outcome, Unreachable):
-        return _ProfileUnavailable(ProfileProblem(f"unreachable: {outcome.reason}: {outcome.detail}"))
-    return _ProfileUnavailable(ProfileProblem("SSH timed out"))
+        return _ProfileUnavailable(f"unreachable: {outcome.reason}: {outcome.detail}")
+    return _ProfileUnavailable("SSH timed out")
 
 
 def _run_in_background(

@@ -75,11 +75,9 @@ def _build_speedscope_profile(name: str, profile: CpuProfile, frames: dict[str, 
     }
 
 
-# Go records only the innermost 64 calls of a stack. When a call chain gets shorter, outer callers become visible and
-# seem to have grown, although the program does the same work.
-
 MAX_RECORDED_DEPTH = 64
-"""maxCPUProfStack of the Go runtime."""
+"""Go records only this many innermost calls (maxCPUProfStack). When a call chain gets shorter, outer callers become
+visible and seem to have grown, although the program does the same work."""
 EDGE_CALLS = 8
 """The outermost calls of a truncated stack, by which it is matched with stacks that show more. One
 would not do: it may be the very function that the other version no longer calls."""
@@ -222,13 +220,9 @@ def build_scale(before: CpuProfile, after: CpuProfile, cores: tuple[int, int] | 
     """`cores` are the core counts of the two machines. Without them, shares are of one core."""
     cores_before, cores_after = cores or (1, 1)
     if before.duration_ns is None or after.duration_ns is None:
-        return ProfileScale(
-            _summarize_profile(before, before.busy_ns), _summarize_profile(after, after.busy_ns), timed=False
-        )
-    available_ns = before.duration_ns * cores_before, after.duration_ns * cores_after
-    return ProfileScale(
-        _summarize_profile(before, available_ns[0]), _summarize_profile(after, available_ns[1]), cores=cores
-    )
+        return ProfileScale(_get_totals(before, before.busy_ns), _get_totals(after, after.busy_ns), timed=False)
+    totals = _get_totals(before, before.duration_ns * cores_before), _get_totals(after, after.duration_ns * cores_after)
+    return ProfileScale(*totals, cores=cores)
 
 
 def find_changes(before: CpuProfile, after: CpuProfile, scale: ProfileScale) -> tuple[FunctionChange, ...]:
@@ -283,19 +277,16 @@ def find_growth_path(name: str, before: CpuProfile, after: CpuProfile, scale: Pr
     return max(sorted(growth), key=growth.__getitem__)
 
 
-def _summarize_profile(profile: CpuProfile, available_ns: int) -> ProfileTotals:
+def _get_totals(profile: CpuProfile, available_ns: int) -> ProfileTotals:
     return ProfileTotals(profile.busy_ns, available_ns, profile.period_ns)
 
-
-# Each version of a program renames functions, moves them to other packages or renumbers closures. Undetected, these
-# would look like the largest changes.
 
 MAX_RENAME_CANDIDATES = 500
 """Only a malicious profile has more significant candidates."""
 
 
 def detect_renames(before: CpuProfile, after: CpuProfile, scale: ProfileScale) -> dict[str, str]:
-    """Map old function names to new ones.
+    """Map old function names to new ones. Renamed, moved and renumbered functions would look like the largest changes.
 
     A match is a removed function and a new one with the same caller and, within noise, the same CPU time. It may be a
     rewrite instead; neither is a regression. Matches that sampling noise explains are left out.

@@ -1,6 +1,7 @@
 """Profiled components, and collections of profiles that were recorded at the same time.
 
-A collection is a directory with the raw profiles and INDEX_FILE, which describes each of them.
+A collection is a directory with the raw profiles and INDEX_FILE, which describes each of them. The module
+also parses /proc/net/tcp, to check who owns a component's port before a token is sent to it.
 """
 
 import json
@@ -68,8 +69,6 @@ T = TypeVar("T", "ProfileCollection", "ProfileRecording")
 
 INDEX_FILE = "collection.json"
 INDEX_SCHEMA = 1
-NO_SAMPLES = "no samples"
-"""The start of the decoder's error for a program that used no CPU time."""
 MAX_MERGED_STACKS = 4 * MAX_STACKS
 """For all hosts together. The stacks of one program repeat from host to host."""
 

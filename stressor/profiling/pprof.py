@@ -1,6 +1,10 @@
 """Decode pprof CPU profiles: gzip around a protocol buffer (profile.proto of github.com/google/pprof).
 
-The input is untrusted. Any damage raises ProfileError, and sizes are checked before data is copied.
+The input is untrusted. Any damage raises ProfileError, and sizes are checked before data is copied. Function
+names must be escaped for display.
+
+Decoding takes two passes, because samples precede the tables that they refer to. The limits keep memory under 100 MiB
+for any input: Python needs about 40 bytes for a one-byte number.
 """
 
 import re
@@ -33,6 +37,10 @@ _VARINT, _FIXED64, _LENGTH_DELIMITED, _FIXED32 = 0, 1, 2, 5
 
 ProtoField = tuple[int, int, int | None]
 """(number, value, None) for a varint; (number, start, end) for a string, message or packed field."""
+
+
+class EmptyProfileError(ProfileError):
+    """The profile is valid, but the program used no CPU time."""
 
 
 def decompress_profile(packed: bytes) -> bytes:
@@ -124,9 +132,6 @@ def _check_bounds(offset: int, end: int) -> None:
         raise ProfileError(f"damaged: a field ends {offset - end} bytes after its message")
 
 
-# Function names come from an untrusted file and must be escaped for display.
-
-
 def escape_unprintable(name: str) -> str:
     """Escape control and invisible characters, which are unsafe in terminals and XML. Other characters stay."""
     if name.isprintable():
@@ -153,9 +158,6 @@ def format_share(share: float) -> str:
     value = round(100 * share, 3)
     return f"{value:.0f}" if 999.5 <= abs(value) < 1e6 else f"{value:.3g}"
 
-
-# Decoding takes two passes, because samples precede the tables that they refer to. The limits keep memory under 100
-# MiB for any input: Python needs about 40 bytes for a one-byte number.
 
 Stack = tuple[str, ...]
 """Function names, outermost first. Inlined functions are ordinary frames."""
@@ -229,7 +231,7 @@ def decode_profile(packed: bytes) -> CpuProfile:
     cpu = _find_cpu_index(data, tables)
     stacks = _read_stacks(data, _resolve_locations(data, tables), cpu, len(tables.sample_types))
     if not any(stacks.values()):
-        raise ProfileError("no samples: the program used no CPU. Record it under load, or longer")
+        raise EmptyProfileError("no samples: the program used no CPU. Record it under load, or longer")
     if all(name == UNKNOWN_FUNCTION for stack in stacks for name in stack):
         raise ProfileError("the profile has no function names. It may not be from a Go program.")
     if tables.period_ns <= 0:

@@ -106,14 +106,10 @@ def diff_profiles(before: NamedProfile, after: NamedProfile, scale: ProfileScale
 def format_heading(label: str, named: NamedProfile, totals: ProfileTotals, unit: str) -> str:
     """Describe a profile in one line: `before  a.gz: 24.9 % of a core, 750 samples in 30 s`."""
     usage = f"{format_share(totals.utilization)} % {unit}, {totals.samples:.0f} samples"
-    duration = "" if named.profile.duration_ns is None else _format_recording_time(named.profile.duration_ns)
+    duration = "" if named.profile.duration_ns is None else f" in {format_seconds(named.profile.duration_ns / 1e9)}"
     started_ns = named.profile.started_ns
     start = "" if started_ns is None else f", from {format_timestamp(started_ns / 1e9)}"
     return f"{label}{named.name}: {usage}{duration}{start}"
-
-
-def _format_recording_time(duration_ns: int) -> str:
-    return f" in {format_seconds(duration_ns / 1e9)}"
 
 
 def render_profile_text(named: NamedProfile, scale: ProfileScale) -> str:
@@ -292,15 +288,8 @@ def get_collection_exit_code(collection: ProfileCollection) -> ExitCode:
 def render_collection_text(collection: ProfileCollection, folder: Path | None, next_command: str | None) -> str:
     """List each component on each host, the reasons for missing profiles, and the directory."""
     recorded = [recording for recording in collection.recordings if recording.state is RecordingState.RECORDED]
-    lines = [
-        *render_table(
-            _COLLECTION_HEADER,
-            [
-                (recording.component, recording.host, _describe_recording(recording))
-                for recording in collection.recordings
-            ],
-        )
-    ]
+    rows = [(item.component, item.host, _describe_recording(item)) for item in collection.recordings]
+    lines = [*render_table(_COLLECTION_HEADER, rows)]
     summary = f"{len(recorded)} profiles of {collection.seconds} s each"
     if collection.incomplete_components:
         summary += f"; incomplete: {', '.join(collection.incomplete_components)}"
@@ -387,7 +376,7 @@ def _format_component(comparison: ComponentComparison) -> Iterator[str]:
     if comparison.difference is None:
         yield from wrap_hanging(comparison.reason, 4)
         return
-    parts = [_describe_hosts(comparison.hosts)]
+    parts = [comparison.hosts[0] if len(comparison.hosts) == 1 else f"{len(comparison.hosts)} hosts"]
     old, new = comparison.versions
     if old or new:
         parts.append(new if old == new else f"{old or '?'} -> {new or '?'}")
@@ -399,10 +388,6 @@ def _format_component(comparison: ComponentComparison) -> Iterator[str]:
         parts.append(f"UNKNOWN: {', '.join(comparison.missing)}")
     yield from wrap_hanging(f"{comparison.component.upper()}  {'; '.join(parts)}", 4)
     yield from format_diff_verdict(comparison.difference)
-
-
-def _describe_hosts(hosts: Sequence[str]) -> str:
-    return hosts[0] if len(hosts) == 1 else f"{len(hosts)} hosts"
 
 
 def render_comparison_json(
@@ -429,8 +414,6 @@ def _serialize_comparison(comparison: ComponentComparison) -> dict[str, object]:
         "difference": None if comparison.difference is None else serialize_diff(comparison.difference),
     }
 
-
-# A short summary for nightly results: the last good run's profiles compared with the first bad run's.
 
 MAX_LISTED_FUNCTIONS = 3
 """Functions listed per component. Those after the first are mostly its callers or callees."""
@@ -462,6 +445,7 @@ class ProfileRegression:
 
 
 def summarize_comparison(phase: str, comparison: ComponentComparison, flame_graph: str) -> ProfileRegression:
+    """Summarize the last good run's profiles against the first bad run's, for a nightly result."""
     diff = comparison.difference
     if diff is None or comparison.verdict == "unknown":
         cause = "stacks are truncated" if diff and diff.unverifiable else "too few samples"

@@ -1,24 +1,20 @@
-"""Collect and store CPU profiles at the right moment of a run, and compare stored collections."""
+"""Collect and store CPU profiles, and compare stored collections."""
 
-import contextlib
-import json
 import os
 import shlex
 import time
-from collections.abc import Collection as Names
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass, field
-from enum import StrEnum
+from collections.abc import Collection, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import quote, unquote
 
 from stressor.cluster.connect import load_inventory_credentials, open_pinned_cluster
-from stressor.common.fs import path_exists
 from stressor.common.text import format_timestamp
 from stressor.config.settings import load_settings
 from stressor.config.yaml_loader import did_you_mean
-from stressor.errors import ConfigError, KubeError, ProfileError, Refused
+from stressor.errors import ConfigError, KubeError, ProfileError
+from stressor.etcd.diagnose.collector import connect_host
 from stressor.inventory.loader import open_inventory
 from stressor.model import Inventory
 from stressor.profiling import store
@@ -32,7 +28,6 @@ from stressor.profiling.collector import (
 )
 from stressor.profiling.diff import build_scale
 from stressor.profiling.model import (
-    NO_SAMPLES,
     KubeComponent,
     ProfileCollection,
     ProfileProblem,
@@ -42,169 +37,14 @@ from stressor.profiling.model import (
     list_versions,
     merge_profiles,
 )
-from stressor.profiling.pprof import decode_profile
+from stressor.profiling.phase_load import (
+    find_active_run,
+    wait_for_phase_load,
+)
+from stressor.profiling.pprof import EmptyProfileError, decode_profile
 from stressor.profiling.render import ComponentComparison, NamedProfile, build_svg_command, diff_profiles
 from stressor.profiling.store import find_pair_around, format_stamp, get_profiles_root, load_collection, read_profiles
-from stressor.report.tail import LineTail
-from stressor.ssh.connect import connect_with_fallback
-from stressor.state.lifeline import RunEntry, get_lifeline_path, get_state_dir, read_lifeline
-from stressor.state.lookup import list_possibly_active_runs
-
-# Profiles are never recorded while a run is being stopped, and are comparable only under the same load. Both are read
-# from the run's files on this machine; the run is not involved.
-
-RUN_START_TIMEOUT_S = 900.0
-"""How long `--phase` waits for a run to start. The run may do a drill and preflight first."""
-POLL_INTERVAL_S = 1.0
-_TAIL_BYTES = 4 * 2**20
-"""More than a run on 64 hosts writes to its journal while it verifies the kill."""
-_KIND_BYTES = 80
-"""A record begins with its time and kind."""
-
-
-class PhaseLoadState(StrEnum):
-    """The state of a phase's load. ON: seen on a host and not ended. OVER: the run ended or has no such phase."""
-
-    AWAITED = "awaited"
-    BEGUN = "begun"
-    ON = "on"
-    STOPPED = "stopped"
-    OVER = "over"
-
-
-@dataclass(slots=True)
-class PhaseLoadTracker:
-    """Tails a run's journal to track the load of `phase`. `steps` counts the started steps of all phases."""
-
-    run: RunEntry
-    phase: str
-    load: PhaseLoadState = field(default=PhaseLoadState.AWAITED, init=False)
-    steps: int = field(default=0, init=False)
-    _warm_up_s: float = field(default=0.0, init=False)
-    _warm_at_s: float = field(default=0.0, init=False)
-    _journal: LineTail = field(init=False)
-
-    def __post_init__(self) -> None:
-        self._journal = LineTail(Path(self.run.journal_path))
-
-    def poll_state(self) -> PhaseLoadState:
-        """Read new journal records and return the current state."""
-        # A run is registered before its journal exists.
-        with contextlib.suppress(FileNotFoundError):
-            for lines in self._journal.read_new_lines():
-                for line in lines.splitlines():
-                    self._apply_record(line)
-        return self.load
-
-    def is_warm(self) -> bool:
-        """Return whether the load is running and its step's warm-up has passed."""
-        return self.poll_state() is PhaseLoadState.ON and time.monotonic() >= self._warm_at_s and self._is_run_alive()
-
-    def _is_run_alive(self) -> bool:
-        """A run writes once a second. A killed run writes no end, but its guards kill the load after this timeout."""
-        written_unix_s = Path(self.run.journal_path).stat().st_mtime
-        return time.time() - written_unix_s < self.run.beat_timeout_s
-
-    def _apply_record(self, line: bytes) -> None:
-        kind = line[:_KIND_BYTES]
-        if self.load in (PhaseLoadState.STOPPED, PhaseLoadState.OVER):
-            return
-        if b'"note.Plan"' in kind:
-            steps = json.loads(line)["data"]["steps"]
-            self.load = PhaseLoadState.AWAITED if self.phase in {s["phase"] for s in steps} else PhaseLoadState.OVER
-        elif b'"effect.StopLoad"' in kind:
-            self.load = PhaseLoadState.STOPPED
-        elif b'"effect.Finish"' in kind:
-            self.load = PhaseLoadState.OVER
-        elif b'"effect.StartLoad"' in kind:
-            step = json.loads(line)["data"]["step"]
-            self.load = PhaseLoadState.BEGUN if step["phase"] == self.phase else PhaseLoadState.AWAITED
-            self.steps, self._warm_up_s = self.steps + 1, float(step["warm_up_s"])
-        elif b'"event.LoadFinished"' in kind or b'"effect.ProveClean"' in kind:
-            self.load = PhaseLoadState.AWAITED
-        elif self.load is PhaseLoadState.BEGUN and _is_load(kind, line):
-            self.load, self._warm_at_s = PhaseLoadState.ON, time.monotonic() + self._warm_up_s
-
-
-def _is_load(kind: bytes, line: bytes) -> bool:
-    """Return whether the record shows load: processes on a host, or API requests, which need none."""
-    if b'"event.LoadSeen"' in kind:
-        return bool(json.loads(line)["data"]["processes"] > 0)
-    return b'"effect.GrantRequests"' in kind
-
-
-def find_active_run(state: Path, cluster: str) -> str:
-    """Return the run that may have load on the cluster according to the lifeline file, or empty.
-
-    Raises Refused if its load was stopped but is not proven dead, so that profiling adds no work.
-    """
-    run = _find_live_run(state, cluster)
-    if run is not None and _was_stopped(Path(run.journal_path)):
-        raise _build_stopped_error(run)
-    return "" if run is None else run.run
-
-
-@contextmanager
-def wait_for_phase_load(
-    phase: str, state: Path, cluster: str, poll_s: float = POLL_INTERVAL_S, start_timeout_s: float = RUN_START_TIMEOUT_S
-) -> Iterator[str]:
-    """Wait until a run's load of `phase` has warmed up, and yield the run's name.
-
-    Raises Refused if no run starts, if it is stopped or ends without that load, or if the load ends before the block
-    does.
-    """
-    end_s, tracker = time.monotonic() + start_timeout_s, None
-    while tracker is None or not tracker.is_warm():
-        live = _find_live_run(state, cluster)
-        if live is not None and live.deadline_unix_s < time.time():
-            # The run is not proven dead, but it is past its deadline and will start no load.
-            live = None
-        if live is not None and (tracker is None or live.run != tracker.run.run):
-            tracker = PhaseLoadTracker(live, phase)
-            continue
-        if tracker is not None:
-            _raise_if_ended(tracker, live)
-        elif time.monotonic() > end_s:
-            raise Refused(
-                f"REFUSED: no run started on {cluster} within {start_timeout_s:.0f} s", code="run-not-started"
-            )
-        time.sleep(poll_s)
-    step = tracker.steps
-    yield tracker.run.run
-    if not tracker.is_warm() or tracker.steps != step:
-        reason = f"the load of phase {phase} ended while profiles were recorded"
-        raise Refused(f"REFUSED: {reason}. Nothing was saved: try fewer --seconds.", code="load-ended-early")
-
-
-def _raise_if_ended(tracker: PhaseLoadTracker, live: RunEntry | None) -> None:
-    if tracker.load is PhaseLoadState.STOPPED:
-        raise _build_stopped_error(tracker.run)
-    if tracker.load is PhaseLoadState.OVER or live is None:
-        reason = f"run {tracker.run.run} has no remaining load in phase {tracker.phase}"
-        raise Refused(f"REFUSED: {reason}. Nothing was recorded.", code="run-ended")
-
-
-def _find_live_run(state: Path, cluster: str) -> RunEntry | None:
-    """Return the most recently started run that may be alive."""
-    path = get_lifeline_path(state, cluster)
-    live = list_possibly_active_runs(read_lifeline(path).open_runs, time.time()) if path_exists(path) else ()
-    return max(live, key=lambda run: run.started_unix_s, default=None)
-
-
-def _was_stopped(journal: Path) -> bool:
-    """Read only the tail: the journal may cover hours."""
-    try:
-        with journal.open("rb") as file:
-            file.seek(max(0, journal.stat().st_size - _TAIL_BYTES))
-            return b'"effect.StopLoad"' in file.read(_TAIL_BYTES)
-    except OSError:
-        return False
-
-
-def _build_stopped_error(run: RunEntry) -> Refused:
-    reason = f"run {run.run} was stopped, and its load is not proven dead yet"
-    return Refused(f"REFUSED: {reason}. Nothing was recorded.\n  stressor abort --run {run.run}", code="run-stopped")
-
+from stressor.state.lifeline import get_state_dir
 
 MAX_PARALLEL_PROFILES = 64
 """Profiles recorded at once. Each may take 8 MiB of memory until it is written."""
@@ -265,7 +105,7 @@ def _record_targets(
     selected: Sequence[ProfileTarget], api: ApiAccess | str, seconds: int, started_unix_s: float
 ) -> tuple[tuple[ProfileRecording, ...], dict[str, bytes]]:
     """Return the result for each target, and the profiles by file name."""
-    recorder = ProfileRecorder(api, lambda host, route: connect_with_fallback(host, route=route), seconds)
+    recorder = ProfileRecorder(api, connect_host, seconds)
     recordings, files = list[ProfileRecording](), dict[str, bytes]()
     for target, result in recorder.record_all(selected):
         name = _build_file_name(target, started_unix_s)
@@ -322,10 +162,10 @@ def _classify_result(target: ProfileTarget, result: RawProfile | ProfileProblem,
         return ProfileRecording(*identity, state, reason=result.reason, remedy=result.remedy)
     try:
         decode_profile(result.data)
+    except EmptyProfileError:
+        return ProfileRecording(*identity, RecordingState.IDLE, version=result.version)
     except ProfileError as error:
-        idle = str(error).startswith(NO_SAMPLES)
-        state, reason = (RecordingState.IDLE, "") if idle else (RecordingState.MISSING, str(error))
-        return ProfileRecording(*identity, state, reason=reason, version=result.version)
+        return ProfileRecording(*identity, RecordingState.MISSING, reason=str(error), version=result.version)
     return ProfileRecording(*identity, RecordingState.RECORDED, name, version=result.version)
 
 
@@ -336,7 +176,7 @@ class StoredCollection:
     folder: Path
     collection: ProfileCollection
 
-    def has_profile(self, component: KubeComponent, hosts: Names[str]) -> bool:
+    def has_profile(self, component: KubeComponent, hosts: Collection[str]) -> bool:
         recordings = self.collection.get_recordings(component)
         return any(recordings[host].state is RecordingState.RECORDED for host in hosts if host in recordings)
 
@@ -350,14 +190,14 @@ class StoredCollection:
         reason = next((recording.reason for recording in recordings.values() if recording.reason), fallback)
         return f"no profile in {self.folder}: {reason}"
 
-    def merge_hosts(self, component: KubeComponent, hosts: Names[str]) -> NamedProfile:
+    def merge_hosts(self, component: KubeComponent, hosts: Collection[str]) -> NamedProfile:
         """Merge the component's profiles on `hosts`. Idle hosts count toward the duration."""
         recordings = {host: self.collection.get_recordings(component)[host] for host in hosts}
         idle = sum(recording.state is RecordingState.IDLE for recording in recordings.values())
         idle_ns = idle * self.collection.seconds * 10**9
         return NamedProfile(str(self.folder), merge_profiles(read_profiles(self.folder, recordings), idle_ns))
 
-    def describe_versions(self, component: KubeComponent, hosts: Names[str]) -> str:
+    def describe_versions(self, component: KubeComponent, hosts: Collection[str]) -> str:
         """Return the component's versions on `hosts`, comma-separated; empty if unknown."""
         recordings = self.collection.get_recordings(component)
         return ", ".join(list_versions(recordings[host] for host in hosts))

@@ -13,9 +13,9 @@ from stressor.common.text import format_timestamp
 from stressor.errors import ConfigError, RemoteError
 from stressor.net.client import UntrustedServerError, WebClient, create_trust_context, parse_server_url, read_secret
 from stressor.net.http import HttpResponse
-from stressor.prometheus import query as prometheus_query
 from stressor.prometheus.query import (
     ELAPSED,
+    MAX_POINTS,
     EvaluationGrid,
     MetricsProfile,
     PromQuery,
@@ -24,6 +24,8 @@ from stressor.prometheus.query import (
     build_evaluation_grid,
     find_lookback_s,
     format_promql_duration,
+    has_too_many_points,
+    parse_query_response,
     substitute_variables,
     summarize_response,
 )
@@ -66,8 +68,6 @@ def create_prometheus_client(url: str, token_file: Path | None = None, ca_file: 
     return PrometheusClient(WebClient(server_url.netloc, server_url, tls, token))
 
 
-# Queries run one at a time. An error is recorded for its query and the next one runs; none is skipped.
-
 QUERY_TIMEOUT_S = 30.0
 """Heavier queries would take capacity from the cluster's monitoring."""
 MIN_QUERY_TIME_S = 0.1
@@ -85,7 +85,7 @@ class PrometheusServer(Protocol):
 def run_queries(
     profile: MetricsProfile, spans: Iterable[TimeSpan], server: PrometheusServer, timeout_s: float
 ) -> tuple[QueryResult, ...]:
-    """Run each query over each span, in order, within `timeout_s` in total."""
+    """Run each query over each span, one at a time, within `timeout_s` in total. An error affects only its query."""
     deadline = Deadline.after(timeout_s)
     pending = [(span, query) for span in spans for query in profile.queries]
     problem = _check_server(server, profile.step_s, min(QUERY_TIMEOUT_S, timeout_s))
@@ -103,7 +103,7 @@ def _check_server(server: PrometheusServer, step_s: float, deadline_s: float) ->
         before_s = time.time()
         response = server.request("/api/v1/query", {"query": "time()"}, deadline_s)
         after_s = time.time()
-        ((_, server_s),) = prometheus_query.parse_query_response(response.status, response.body).series[0].values
+        ((_, server_s),) = parse_query_response(response.status, response.body).series[0].values
     except (ValueError, IndexError, RemoteError) as error:
         return str(error)
     if server_s is not None and before_s - step_s <= server_s <= after_s + step_s:
@@ -124,9 +124,9 @@ def _run_query(
         if remaining_s < MIN_QUERY_TIME_S:
             raise ValueError("not sent: the time limit was reached (--timeout)")
         response = server.request(*_build_request(text, eval_grid, remaining_s), remaining_s)
-        if prometheus_query.has_too_many_points(response.status, response.body):
+        if has_too_many_points(response.status, response.body):
             raise ValueError(_describe_point_limit(span, eval_grid))
-        parsed = prometheus_query.parse_query_response(response.status, response.body)
+        parsed = parse_query_response(response.status, response.body)
     except (ValueError, RemoteError) as error:
         return QueryResult(query.name, span.name, text, problems=(str(error),))
     return summarize_response(query.name, span.name, text, parsed, eval_grid.count)
@@ -134,7 +134,7 @@ def _run_query(
 
 def _describe_point_limit(span: TimeSpan, eval_grid: EvaluationGrid) -> str:
     """The suggested step is for the whole span, so that it fits every query of the profile."""
-    limit = prometheus_query.MAX_POINTS
+    limit = MAX_POINTS
     step = format_promql_duration(max(1, math.ceil(span.length_s / limit)))
     return (
         f"the query needs {eval_grid.count:,} points per series, and Prometheus allows {limit:,}:"
@@ -148,9 +148,5 @@ def _build_request(text: str, eval_grid: EvaluationGrid, remaining_s: float) -> 
     if not eval_grid.step_s:
         return "/api/v1/query", {**params, "time": f"{eval_grid.to_unix_s:.3f}"}
     start, end = f"{eval_grid.from_unix_s:.3f}", f"{eval_grid.to_unix_s:.3f}"
-    return "/api/v1/query_range", {
-        **params,
-        "start": start,
-        "end": end,
-        "step": format_promql_duration(eval_grid.step_s),
-    }
+    step = format_promql_duration(eval_grid.step_s)
+    return "/api/v1/query_range", {**params, "start": start, "end": end, "step": step}

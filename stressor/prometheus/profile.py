@@ -15,8 +15,19 @@ from stressor.common.units import parse_duration
 from stressor.config.schema import Name, StrictModel, describe_validation_error
 from stressor.config.yaml_loader import FileError, YamlDocument, did_you_mean, raise_if_errors, read_yaml
 from stressor.errors import ConfigError
-from stressor.prometheus import query as prometheus_query
-from stressor.prometheus.query import ELAPSED, MetricsProfile, PromQuery, VariableKind
+from stressor.prometheus.query import (
+    ELAPSED,
+    MetricsProfile,
+    PromQuery,
+    VariableKind,
+    find_lookback_s,
+    find_quoted_variables,
+    find_variables,
+    format_promql_duration,
+    quote_promql_string,
+    substitute_variables,
+    validate_label_name,
+)
 from stressor.stats.changepoint import WorseDirection
 
 MIN_STEP_S = 1.0
@@ -39,14 +50,10 @@ class QueryVariable:
 
 def _build_token(kind: VariableKind, text: object) -> str:
     if kind is VariableKind.DURATION:
-        return prometheus_query.format_promql_duration(parse_duration(text))
+        return format_promql_duration(parse_duration(text))
     if not isinstance(text, str):
         raise ValueError("must be text (put it in quotes)")
-    return (
-        prometheus_query.validate_label_name(text)
-        if kind is VariableKind.LABEL
-        else prometheus_query.quote_promql_string(text)
-    )
+    return validate_label_name(text) if kind is VariableKind.LABEL else quote_promql_string(text)
 
 
 def _parse_variable(value: object) -> QueryVariable:
@@ -65,7 +72,7 @@ def _parse_query_name(value: object) -> str:
 def _parse_query(value: object) -> str:
     if not isinstance(value, str) or not value.strip():
         raise ValueError("must be PromQL")
-    prometheus_query.find_variables(value)
+    find_variables(value)
     return value.strip()
 
 
@@ -138,8 +145,7 @@ def _build_profile(entry: ProfileEntry, tokens: Mapping[str, str]) -> MetricsPro
     """`$elapsed` is not substituted here, because it differs for each span."""
     substitutions = {**tokens, ELAPSED: f"${ELAPSED}"}
     queries = (
-        PromQuery(q.name, prometheus_query.substitute_variables(q.query, substitutions), q.instant, q.worse)
-        for q in entry.queries
+        PromQuery(q.name, substitute_variables(q.query, substitutions), q.instant, q.worse) for q in entry.queries
     )
     return MetricsProfile(entry.profile, entry.step, tuple(queries))
 
@@ -163,7 +169,7 @@ def _apply_overrides(variables: Mapping[str, QueryVariable], overrides: Mapping[
 def _validate_ranges(document: YamlDocument, profile: MetricsProfile) -> Iterator[FileError]:
     for index, query in enumerate(profile.queries):
         try:
-            prometheus_query.find_lookback_s(prometheus_query.substitute_variables(query.text, {ELAPSED: "1s"}))
+            find_lookback_s(substitute_variables(query.text, {ELAPSED: "1s"}))
         except ValueError as error:
             yield document.make_error(("queries", index, "query"), f"`query`: {error}")
 
@@ -192,14 +198,14 @@ def _find_unsubstituted(query: object, declared: Sequence[str]) -> Iterator[str]
     for name in sorted(_find_used_variables(query).difference(declared)):
         suggestion = did_you_mean(name, declared)
         yield f"`query` uses ${name}, which is not among the variables{suggestion}"
-    for name in sorted(prometheus_query.find_quoted_variables(str(query)).intersection(declared)):
+    for name in sorted(find_quoted_variables(str(query)).intersection(declared)):
         yield f"`query`: ${name} is not substituted inside quotes: remove the quotes"
 
 
 def _find_used_variables(query: object) -> frozenset[str]:
     """The pydantic model reports queries that cannot be parsed."""
     try:
-        return prometheus_query.find_variables(query) if isinstance(query, str) else frozenset()
+        return find_variables(query) if isinstance(query, str) else frozenset()
     except ValueError:
         return frozenset()
 

@@ -2,6 +2,9 @@
 
 Clusters name their scrape jobs, namespaces and labels differently. `$name` outside a string is replaced by exactly one
 token (a quoted string, a label name or a duration), so no value can alter the query around it.
+
+Missing, NaN and infinite values are unknown and are not counted. An empty result is never a zero, and a result with too
+few values is never valid.
 """
 
 import json
@@ -127,9 +130,6 @@ def _parse_range_s(text: str) -> float:
         raise ValueError(f"`[{text}]` is not a valid range: write it like [5m]")
     return sum(int(count) * _SECONDS_PER_UNIT[unit] for count, unit in _DURATION_PART.findall(text))
 
-
-# Missing, NaN and infinite values are unknown and are not counted. An empty result is never a zero, and a result with
-# too few values is never valid.
 
 NO_SERIES = "no series; check the job and label names (--set)"
 
@@ -283,6 +283,14 @@ _MAX_MESSAGE_CHARS = 300
 _INFO_PREFIX = "PromQL info:"
 """Marks a hint about a query. Prometheus 2.47 to 2.53 return these among the warnings (prometheus#14135)."""
 
+_STATUS_HINTS = {
+    **dict.fromkeys((401, 403), "pass a token that may run queries with --token-file"),
+    404: "check the address in --prometheus, including any path prefix",
+    429: "a gateway limits the request rate; try later, or with fewer queries",
+    **dict.fromkeys((502, 503), "Prometheus is not ready, or a gateway cannot reach it; try later"),
+    504: "a gateway timed out; use a larger --step, or raise its timeout",
+}
+
 
 def parse_query_response(status: int, body: bytes) -> QueryResponse:
     """Parse a matrix, vector or scalar result. Raises ValueError for an error or an incomplete response."""
@@ -294,7 +302,7 @@ def parse_query_response(status: int, body: bytes) -> QueryResponse:
         return QueryResponse(tuple(_parse_series(document.get("data"))), warnings, hints + infos)
     if document.get("status") == "error":
         raise ValueError(f"Prometheus error: {str(document.get('error'))[:_MAX_MESSAGE_CHARS]}")
-    raise ValueError(_explain_http_status(status))
+    raise ValueError(f"HTTP {status}: {_explain_http_status(status)}")
 
 
 def has_too_many_points(status: int, body: bytes) -> bool:
@@ -303,19 +311,9 @@ def has_too_many_points(status: int, body: bytes) -> bool:
 
 
 def _explain_http_status(status: int) -> str:
-    if status in (401, 403):
-        return f"HTTP {status}: pass a token that may run queries with --token-file"
     if 300 <= status < 400:
-        return f"HTTP {status}: redirects are not followed; give the final URL in --prometheus"
-    if status == 429:
-        return "HTTP 429: a gateway limits the request rate; try later, or with fewer queries"
-    if status in (502, 503):
-        return f"HTTP {status}: Prometheus is not ready, or a gateway cannot reach it; try later"
-    if status == 504:
-        return "HTTP 504: a gateway timed out; use a larger --step, or raise its timeout"
-    if status == 404:
-        return "HTTP 404: check the address in --prometheus, including any path prefix"
-    return f"HTTP {status}: not a Prometheus API response"
+        return "redirects are not followed; give the final URL in --prometheus"
+    return _STATUS_HINTS.get(status, "not a Prometheus API response")
 
 
 def _parse_json_object(body: bytes) -> Mapping[str, object]:
@@ -338,26 +336,14 @@ def _parse_series(data: Any) -> Iterator[SampledSeries]:
         kind, result = data["resultType"], data["result"]
         if kind == "scalar":
             yield SampledSeries({}, (_parse_sample(result),))
-        elif kind == "vector":
-            yield from (SampledSeries(_parse_labels(entry), tuple(_parse_vector_sample(entry))) for entry in result)
-        else:
-            yield from (SampledSeries(_parse_labels(entry), tuple(_parse_matrix_samples(entry))) for entry in result)
+            return
+        for entry in result:
+            # A native histogram has no `value`.
+            pairs = ([entry["value"]] if "value" in entry else ()) if kind == "vector" else entry.get("values", ())
+            labels = {str(name): str(value) for name, value in entry["metric"].items()}
+            yield SampledSeries(labels, tuple(map(_parse_sample, pairs)))
     except (TypeError, KeyError, AttributeError, ValueError, OverflowError) as error:
         raise ValueError("incomplete Prometheus response") from error
-
-
-def _parse_labels(entry: Mapping[str, Mapping[str, str]]) -> dict[str, str]:
-    return {str(name): str(value) for name, value in entry["metric"].items()}
-
-
-def _parse_vector_sample(entry: Mapping[str, object]) -> Iterator[tuple[float, float | None]]:
-    """A native histogram has no `value`."""
-    if "value" in entry:
-        yield _parse_sample(entry["value"])
-
-
-def _parse_matrix_samples(entry: Mapping[str, Any]) -> Iterator[tuple[float, float | None]]:
-    yield from map(_parse_sample, entry.get("values", ()))
 
 
 def _parse_sample(pair: Any) -> tuple[float, float | None]:

@@ -70,9 +70,7 @@ def render_metrics_json(report: MetricsReport) -> str:
 
 def _serialize_span(span: TimeSpan) -> dict[str, object]:
     """An unknown span has null times."""
-    times = (None, None) if span.problem else (span.from_unix_s, span.to_unix_s)
-    names = ("from_unix_s", "to_unix_s")
-    return {"name": span.name, **dict(zip(names, times, strict=True)), "problem": span.problem}
+    return wire.to_dict(span) | ({"from_unix_s": None, "to_unix_s": None} if span.problem else {})
 
 
 def render_metrics_text(report: MetricsReport) -> str:

@@ -107,11 +107,6 @@ def estimate_node_cgroups(node: str, pods: int, containers: int, problem: str) -
     return NodeCgroups(node, NODE_CGROUPS + POD_LEVEL_CGROUPS * pods + containers, POD_LEVEL_CGROUPS * pods, problem)
 
 
-# Kubelets report each container, the pod's cgroup and its sandbox. Dropping the last two leaves a third of a small
-# pod's series. The rule requires a non-empty `pod` label: the node, its slices and its services also have an empty
-# `container`, and no other series reports their pressure.
-
-
 @dataclass(frozen=True, slots=True)
 class RelabelRule:
     """A Prometheus relabeling rule: `regex` must match all of the values of `labels`, joined by `;`."""
@@ -122,4 +117,6 @@ class RelabelRule:
 
 
 DROP_POD_LEVEL_RULE = RelabelRule(("__name__", "container", "pod"), "container_pressure_.*;(POD|);.+", "drop")
-"""CRI-O names the sandbox POD; containerd gives it no name."""
+"""Drops the series of pod cgroups and sandboxes, which leaves a third of a small pod's. CRI-O names the sandbox POD;
+containerd gives it no name. The `pod` label must not be empty: the node, its slices and its services also have an empty
+`container`, and no other series reports their pressure."""

@@ -161,11 +161,11 @@ def psi_crossover_command(**params: Any) -> None:
     only the plan is shown. Exits with 0 if the experiment could detect an effect (the result says whether it did), 6 if
     it could not, and 7 if stopped partway.
     """
-    from stressor.psi.crossover import cli as crossover_cli
+    from stressor.psi.crossover.service import run_psi_crossover
     from stressor.psi.reboot.service import run_and_exit
 
     options = build_options(RebootOptions, params), build_options(CrossoverOptions, params)
-    run_and_exit(lambda: crossover_cli.run_psi_crossover(*options), params["output"])
+    run_and_exit(lambda: run_psi_crossover(*options), params["output"])
 
 
 @psi.command("experiment")
@@ -181,15 +181,11 @@ def experiment_command(**params: Any) -> None:
     Observes the cluster, enables PSI and observes it again. PSI stays enabled. Without --confirm, only the plan is
     shown. Exits with 6 if data is missing or something else may explain the difference, and with 7 if stopped partway.
     """
-    from stressor.psi.experiment import cli as experiment_cli
+    from stressor.psi.experiment.service import run_psi_experiment
     from stressor.psi.reboot.service import run_and_exit
 
-    options = (
-        build_options(RebootOptions, params),
-        build_options(MetricsSourceOptions, params),
-        build_options(ExperimentOptions, params),
-    )
-    run_and_exit(lambda: experiment_cli.run_psi_experiment(*options), params["output"])
+    target, source = build_options(RebootOptions, params), build_options(MetricsSourceOptions, params)
+    run_and_exit(lambda: run_psi_experiment(target, source, build_options(ExperimentOptions, params)), params["output"])
 
 
 @psi.command("compare")
@@ -203,13 +199,10 @@ def compare_command(before: str, after: str, **params: Any) -> None:
     Prints the table of `experiment` and changes nothing. Write times like 2026-08-31T10:00:00Z. Exits with 6 if data is
     missing or something else may explain the difference.
     """
-    from stressor.psi.experiment import cli as experiment_cli
+    from stressor.psi.experiment.service import compare_periods
     from stressor.psi.reboot.service import run_and_exit
 
-    run_and_exit(
-        lambda: experiment_cli.compare_periods(build_options(MetricsSourceOptions, params), before, after),
-        params["output"],
-    )
+    run_and_exit(lambda: compare_periods(build_options(MetricsSourceOptions, params), before, after), params["output"])
 
 
 @psi.command("estimate")

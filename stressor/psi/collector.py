@@ -11,9 +11,11 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from stressor.cluster.connect import open_pinned_cluster
+from stressor.cluster.routes import Connect
 from stressor.common.concurrency import Deadline
 from stressor.config.settings import load_settings, resolve_settings
 from stressor.errors import ConfigError, KubeError, Refused
+from stressor.etcd.diagnose.collector import connect_host
 from stressor.inventory.loader import open_inventory
 from stressor.kube.client import connect_cluster
 from stressor.kube.kubeconfig import build_login, load_kubeconfig
@@ -21,7 +23,7 @@ from stressor.kube.model import AccessQuery, Kube, NodeFacts, NodeRequests
 from stressor.kube.nodes import match_nodes
 from stressor.model import Host, Role
 from stressor.prometheus.client import PrometheusServer, run_queries
-from stressor.prometheus.query import MetricsProfile, PromQuery, TimeSpan
+from stressor.prometheus.query import NO_SERIES, MetricsProfile, PromQuery, TimeSpan
 from stressor.psi import status
 from stressor.psi.cardinality import NodeCgroups, estimate_node_cgroups
 from stressor.psi.status import (
@@ -32,8 +34,7 @@ from stressor.psi.status import (
     evaluate_psi_status,
     parse_cadvisor_metrics,
 )
-from stressor.ssh.base import Completed, Remote, Unreachable
-from stressor.ssh.connect import connect_with_fallback
+from stressor.ssh.base import Completed, Unreachable
 from stressor.ssh.dialer import HandshakeLimiter
 from stressor.ssh.handshake_limit import HandshakeLimited
 
@@ -101,7 +102,6 @@ def _build_node_cgroups(node: str, result: CadvisorCounts | str, requests: NodeR
 MAX_PARALLEL_HOSTS = 16
 HOST_DEADLINE_S = 15.0
 CONFIGZ_TIMEOUT_S = 5.0
-Connect = Callable[[Host, int], Remote]
 FeatureGates = Mapping[str, bool]
 
 
@@ -210,15 +210,13 @@ def query_stored_counts(server: PrometheusServer, timeout_s: float) -> tuple[int
     results = run_queries(MetricsProfile("psi-estimate", _MAX_CLOCK_SKEW_S, queries), [now], server, timeout_s)
     for result in results:
         if result.problems:
-            raise Refused(
-                f"--prometheus: {result.name}: {result.problems[0].removesuffix(' (--set)')}",
-                code="prometheus-series-missing",
+            # This command has no --set, which NO_SERIES suggests.
+            problem = (
+                "no series; check the job and label names" if result.problems[0] == NO_SERIES else result.problems[0]
             )
+            raise Refused(f"--prometheus: {result.name}: {problem}", code="prometheus-series-missing")
     cgroups, head_series = (round(result.stats[0].max) for result in results)
     return cgroups, head_series
-
-
-# TODO
 
 
 @dataclass(frozen=True, slots=True)
@@ -247,9 +245,7 @@ def collect_inventory_statuses(inventory: str | None, timeout_s: float) -> tuple
         kube = open_pinned_cluster(hosts)
     except (ConfigError, KubeError) as error:
         kube = str(error)
-    return collect_psi_statuses(
-        node_hosts, lambda host, route: connect_with_fallback(host, route=route), kube, timeout_s
-    )
+    return collect_psi_statuses(node_hosts, connect_host, kube, timeout_s)
 
 
 def _open_selected_cluster(selection: ClusterSelection) -> Kube:

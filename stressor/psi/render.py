@@ -3,7 +3,6 @@
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import assert_never
 
 from stressor import wire
 from stressor.common.text import RULE, escape_to_ascii, format_item, format_row, render_json_document, wrap_hanging
@@ -95,12 +94,8 @@ def render_status_text(nodes: Sequence[NodePsiStatus]) -> str:
     working = sum(node.state is PsiState.YES for node in nodes)
     verdict, _ = _VERDICTS[merge_states(nodes)]
     message = f"{working} of {len(nodes)} nodes collect and expose container PSI"
-    return (
-        "\n".join(
-            (*lines, RULE, *format_row(verdict.upper(), message), *format_row("NEXT", _suggest_next_command(nodes)))
-        )
-        + "\n"
-    )
+    lines += [RULE, *format_row(verdict.upper(), message), *format_row("NEXT", _suggest_next_command(nodes))]
+    return "\n".join(lines) + "\n"
 
 
 def render_status_json(nodes: Sequence[NodePsiStatus]) -> str:
@@ -114,16 +109,16 @@ def _suggest_next_command(nodes: Sequence[NodePsiStatus]) -> str:
     """If something is wrong that `enable` cannot fix, suggest `status` again, for after the repair."""
     if merge_states(nodes) is PsiState.YES:
         return "stressor psi estimate"
-    can_enable = any(ENABLE_COMMAND in fact.fix for node in nodes for fact in node.checks)
+    can_enable = any(check.is_fixed_by_enable for node in nodes for check in node.checks)
     return f"{ENABLE_COMMAND} --help" if can_enable else "stressor psi status"
 
 
 def _format_node_status(node: NodePsiStatus) -> Iterator[str]:
     yield escape_to_ascii(node.node)
-    for fact in node.checks:
-        yield from wrap_hanging(f"  {_STATE_LABELS[fact.state]:<8} {fact.name:<8} {fact.text}", 20)
-        if fact.fix:
-            yield from format_item(f"-> {fact.fix}", 20)
+    for check in node.checks:
+        yield from wrap_hanging(f"  {_STATE_LABELS[check.state]:<8} {check.name:<8} {check.text}", 20)
+        if check.fix:
+            yield from format_item(f"-> {check.fix}", 20)
 
 
 def format_estimate_range(estimate: MemoryEstimate) -> str:
@@ -306,15 +301,11 @@ class ScrapeSetup(StrEnum):
 
 def render_relabel_snippet(setup: ScrapeSetup) -> str:
     """Render the rule as YAML to paste, with comments on where it belongs."""
-    match setup:
-        case ScrapeSetup.PROMETHEUS:
-            return _PROMETHEUS_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "source_labels", 2)
-        case ScrapeSetup.SERVICE_MONITOR:
-            return _SERVICE_MONITOR_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "sourceLabels", 2)
-        case ScrapeSetup.OPENSHIFT:
-            return _REMOTE_WRITE_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "sourceLabels", 8)
-        case _:
-            assert_never(setup)
+    if setup is ScrapeSetup.PROMETHEUS:
+        return _PROMETHEUS_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "source_labels", 2)
+    if setup is ScrapeSetup.SERVICE_MONITOR:
+        return _SERVICE_MONITOR_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "sourceLabels", 2)
+    return _REMOTE_WRITE_HEADER + _format_rule(DROP_POD_LEVEL_RULE, "sourceLabels", 8)
 
 
 def _format_rule(rule: RelabelRule, labels_key: str, indent: int) -> str:

@@ -26,6 +26,7 @@ _NO_PSI_ERROR = re.compile(r"no such file|not supported", re.IGNORECASE)
 """The read errors without PSI (ENOENT, EOPNOTSUPP) in glibc and musl. Other errors, such as a denied permission, say
 nothing about the kernel."""
 _BOOT_FIX = f"boot with psi=1: {ENABLE_COMMAND}"
+_GATE_FIX = f"enable the feature gate: {ENABLE_COMMAND}"
 _KERNEL_FIX = "install a kernel with CONFIG_PSI=y"
 
 
@@ -46,6 +47,10 @@ class PsiCheck:
     state: PsiState
     text: str
     fix: str = ""
+
+    @property
+    def is_fixed_by_enable(self) -> bool:
+        return self.fix in (_BOOT_FIX, _GATE_FIX)
 
 
 @dataclass(frozen=True, slots=True)
@@ -107,17 +112,13 @@ def evaluate_psi_status(node: str, support: HostPsiSupport | str, kubelet: Kubel
     """A string in place of `support` or `kubelet` is the reason why it is unknown."""
     prerequisites = (*_check_host(support), _check_feature_gate(kubelet))
     series = "not queried" if isinstance(kubelet, str) else kubelet.series
-    checks = (
-        *prerequisites,
-        _check_series(series, others_pass=all(item.state is PsiState.YES for item in prerequisites)),
-    )
+    others_pass = all(check.state is PsiState.YES for check in prerequisites)
+    checks = (*prerequisites, _check_series(series, others_pass=others_pass))
     if checks[-1].state is PsiState.YES:
         return NodePsiStatus(node, PsiState.YES, checks)
-    for state in (PsiState.NO, PsiState.UNKNOWN):
-        for check in checks:
-            if check.state is state:
-                return NodePsiStatus(node, state, checks, check)
-    raise AssertionError("unreachable: the last check is NO or UNKNOWN")
+    unmet = [check for check in checks if check.state is not PsiState.YES]
+    cause = min(unmet, key=lambda check: check.state is PsiState.UNKNOWN)
+    return NodePsiStatus(node, cause.state, checks, cause)
 
 
 def _check_host(support: HostPsiSupport | str) -> Iterator[PsiCheck]:
@@ -215,7 +216,7 @@ def _check_configured_gate(version: str, gates: Mapping[str, bool] | None, *, al
     source = next((name for name in ("KubeletPSI", for_all) if name in gates), None)
     on = not alpha if source is None else gates[source]
     text = f"{prefix} {'on' if on else 'off'} by {'default' if source is None else f'{source}={on}'}"
-    fix = "" if on else f"enable the feature gate: {ENABLE_COMMAND}"
+    fix = "" if on else _GATE_FIX
     return PsiCheck("kubelet", PsiState.YES if on else PsiState.NO, text, fix)
 
 
@@ -280,11 +281,10 @@ def _extract_read_error(lines: tuple[str, ...]) -> str:
     return lines[0].rpartition(": ")[2][:60] or "no total in the file"
 
 
-# cAdvisor writes one container_last_seen series for every cgroup that it reports, whatever else is disabled, and
-# pressure series for the same cgroups (metrics/prometheus.go).
-
 PRESSURE_PREFIX = b"container_pressure_"
 _LAST_SEEN_PREFIX = b"container_last_seen{"
+"""cAdvisor writes this series for every cgroup that it reports, whatever else is disabled, and pressure series for the
+same cgroups (metrics/prometheus.go)."""
 _LABEL = re.compile(rb'(\w+)="((?:[^"\\]|\\.)*)"')
 
 

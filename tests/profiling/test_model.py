@@ -8,7 +8,6 @@ import pytest
 from stressor.errors import ProfileError
 from stressor.profiling.diff import build_scale
 from stressor.profiling.model import (
-    NO_SAMPLES,
     KubeComponent,
     ProfileCollection,
     ProfileRecording,
@@ -18,7 +17,7 @@ from stressor.profiling.model import (
     merge_profiles,
     parse_collection,
 )
-from stressor.profiling.pprof import decode_profile
+from stressor.profiling.pprof import EmptyProfileError, decode_profile
 from tests.support import pprof_builder
 
 KUBELET, SCHEDULER = KubeComponent.KUBELET, KubeComponent.SCHEDULER
@@ -85,5 +84,5 @@ def test_profiles_of_several_hosts_become_their_mean() -> None:
 
 
 def test_idle_profile_error_starts_with_no_samples() -> None:
-    with pytest.raises(ProfileError, match=f"^{NO_SAMPLES}"):
+    with pytest.raises(EmptyProfileError):
         decode_profile(pprof_builder.build_profile_bytes({}))

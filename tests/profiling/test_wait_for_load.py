@@ -13,7 +13,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.errors import Refused
 from stressor.model import StopReason
-from stressor.profiling.service import PhaseLoadState, PhaseLoadTracker, find_active_run, wait_for_phase_load
+from stressor.profiling.phase_load import PhaseLoadState, PhaseLoadTracker, find_active_run, wait_for_phase_load
 from stressor.state import lifeline
 from stressor.state.lifeline import RunEntry
 from tests.support.journals import PLAN, STEP, Item, build_effect_item, build_event_item, encode_journal
@@ -47,8 +47,8 @@ def write_run(folder: Path, *items: Item, name: str = "r1") -> RunEntry:
     ("items", "load"),
     [
         ((), PhaseLoadState.AWAITED),
-        ((START,), PhaseLoadState.BEGUN),
-        ((START, UNSEEN), PhaseLoadState.BEGUN),
+        ((START,), PhaseLoadState.STARTING),
+        ((START, UNSEEN), PhaseLoadState.STARTING),
         ((START, SEEN), PhaseLoadState.ON),
         ((START, GRANT), PhaseLoadState.ON),
         ((START, SEEN, PROVE), PhaseLoadState.AWAITED),

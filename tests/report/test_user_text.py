@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from markdown_it import MarkdownIt
 
 from stressor.nightly import render as nightly_render
-from stressor.psi.crossover import cli as crossover_cli
+from stressor.psi.crossover.service import save_measurements
 from stressor.report.markdown import escape_markdown, render_markdown_table
 from tests.nightly.test_render import build_nightly_result
 from tests.support.regression_history import SLOWER
@@ -76,7 +76,7 @@ def test_control_characters_in_run_names_leave_junit_well_formed():
 def test_a_host_name_is_no_formula_in_csv(host, tmp_path):
     period = SimpleNamespace(treated=(), block=1, number=1)
     values = [SimpleNamespace(outcome="cpu", host=name, value=-1.5) for name in (host, "web-1")]
-    crossover_cli.save_measurements(tmp_path, period, values)
+    save_measurements(tmp_path, period, values)
     with (tmp_path / "cpu.csv").open(newline="") as file:
         rows = [(row["host"], row["value"]) for row in csv.DictReader(file)]
     assert rows == [(f"'{host}", "-1.5"), ("web-1", "-1.5")]

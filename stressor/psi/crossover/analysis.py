@@ -2,7 +2,7 @@
 
 One group of hosts gets the treatment first and the baseline second, the other the reverse. This may be repeated in
 blocks. Values of one host or one block are correlated, so `ObservationUnit` says which of the two counts as one
-observation.
+observation. The outcomes of a PSI crossover are CPU utilization and benchmarks.
 """
 
 import math
@@ -11,6 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from itertools import combinations, count
+from statistics import fmean
 
 from stressor.stats import inference
 from stressor.stats.inference import ALPHA, CONFIDENCE, draw_permutations, draw_uniform
@@ -135,7 +136,7 @@ class CrossoverResult:
     @property
     def baseline(self) -> float:
         """The mean value without the treatment."""
-        return _compute_mean([pair.baseline for pair in self.pairs])
+        return fmean([pair.baseline for pair in self.pairs])
 
 
 _Pairs = Sequence[PeriodPair]
@@ -195,9 +196,9 @@ def _split_groups(blocks: Sequence[_Pairs]) -> tuple[Sequence[_Pairs], Sequence[
             orders[tuple(pair.treated_first for pair in host_pairs)].append(host_pairs)
     if len(orders) != 2:
         return None
-    first, group_b = sorted(orders, reverse=True)
-    opposite = all(left != right for left, right in zip(first, group_b, strict=True))
-    return (orders[first], orders[group_b]) if opposite else None
+    first, second = sorted(orders, reverse=True)
+    opposite = all(left != right for left, right in zip(first, second, strict=True))
+    return (orders[first], orders[second]) if opposite else None
 
 
 def _analyze_by_host(group_a: Sequence[_Pairs], group_b: Sequence[_Pairs], min_p: float) -> CrossoverResult:
@@ -211,7 +212,7 @@ def _analyze_by_host(group_a: Sequence[_Pairs], group_b: Sequence[_Pairs], min_p
     def build_contrast(get_value: Callable[[PeriodPair], float]) -> tuple[list[float], list[float]]:
         """Return one value per host, negated in the second group so that the difference adds the groups."""
         first_values, second_values = (
-            [_compute_mean(list(map(get_value, host_pairs))) for host_pairs in group] for group in (group_a, group_b)
+            [fmean(list(map(get_value, host_pairs))) for host_pairs in group] for group in (group_a, group_b)
         )
         return first_values, [-value for value in second_values]
 
@@ -263,7 +264,7 @@ def _compute_signed_sum(pair: PeriodPair) -> float:
 def _compute_balanced_mean(block: _Pairs, get_value: Callable[[PeriodPair], float]) -> float:
     """Return the mean of the two orders' means, regardless of the group sizes."""
     orders = ([get_value(pair) for pair in block if pair.treated_first is order] for order in (True, False))
-    return _compute_mean([_compute_mean(order) for order in orders])
+    return fmean([fmean(order) for order in orders])
 
 
 def _estimate_difference(group_a: Sequence[float], group_b: Sequence[float], tolerance: float) -> EffectEstimate:
@@ -271,13 +272,13 @@ def _estimate_difference(group_a: Sequence[float], group_b: Sequence[float], tol
     df = len(group_a) + len(group_b) - 2
     squares = _sum_squares(group_a) + _sum_squares(group_b)
     error = math.sqrt(squares / df * (1 / len(group_a) + 1 / len(group_b))) if df else 0.0
-    return _build_estimate(_compute_mean(group_a) - _compute_mean(group_b), error, df, tolerance)
+    return _build_estimate(fmean(group_a) - fmean(group_b), error, df, tolerance)
 
 
 def _estimate_mean(values: Sequence[float], tolerance: float) -> EffectEstimate:
     """Test the mean of two or more values against zero."""
     df = len(values) - 1
-    return _build_estimate(_compute_mean(values), math.sqrt(_sum_squares(values) / df / len(values)), df, tolerance)
+    return _build_estimate(fmean(values), math.sqrt(_sum_squares(values) / df / len(values)), df, tolerance)
 
 
 def _build_estimate(value: float, error: float, df: int, tolerance: float) -> EffectEstimate:
@@ -292,19 +293,15 @@ def _compute_permutation_p(group_a: Sequence[float], group_b: Sequence[float], t
     total = math.comb(len(group_a) + len(group_b), len(group_a))
     if total > _MAX_PERMUTATIONS:
         return None
-    center = _compute_mean([*group_a, *group_b])
+    center = fmean([*group_a, *group_b])
     values = [value - center for value in (*group_a, *group_b)]
     observed = abs(sum(values[: len(group_a)])) - tolerance * len(group_a)
     return sum(abs(sum(subset)) >= observed for subset in combinations(values, len(group_a))) / total
 
 
 def _sum_squares(values: Sequence[float]) -> float:
-    center = _compute_mean(values)
+    center = fmean(values)
     return math.fsum((value - center) ** 2 for value in values)
-
-
-def _compute_mean(values: Sequence[float]) -> float:
-    return math.fsum(values) / len(values)
 
 
 @dataclass(frozen=True, slots=True)

@@ -83,10 +83,7 @@ def _serialize_result(result: CrossoverResult) -> dict[str, Any]:
 def _serialize_effect(effect: EffectEstimate | None) -> dict[str, float | None] | None:
     if effect is None:
         return None
-    test = effect.test
-    if test is None:
-        return {"value": effect.value, "low": None, "high": None, "t": None, "p": None}
-    return {"value": effect.value, "low": test.low, "high": test.high, "t": test.t, "p": test.p}
+    return {"value": effect.value, **{name: getattr(effect.test, name, None) for name in ("low", "high", "t", "p")}}
 
 
 def _list_effects(result: CrossoverResult) -> Iterator[tuple[str, EffectEstimate | None]]:
@@ -102,11 +99,8 @@ def _build_effect_rows(result: CrossoverResult) -> Iterator[Sequence[str]]:
         test = effect.test
         statistics = ("unknown", "", "")
         if test is not None:
-            statistics = (
-                f"{format_compact(test.low)} to {format_compact(test.high)}",
-                format_compact(test.t),
-                _format_p(test.p),
-            )
+            interval = f"{format_compact(test.low)} to {format_compact(test.high)}"
+            statistics = (interval, format_compact(test.t), _format_p(test.p))
         yield name.replace("_", "-"), format_compact(effect.value), *statistics
 
 
@@ -159,7 +153,7 @@ def _describe_result(experiment: CrossoverData, result: CrossoverResult | None) 
     if result.has_fixed_order:
         return (
             f"unknown: the same hosts had {experiment.treatment} first in every block, so a time effect on them "
-            f"looks the same. Randomize the order in each block, and use at least {inference.count_pairs_needed()} blocks"
+            f"looks the same. Randomize each block's order, and use at least {inference.count_pairs_needed()} blocks"
         )
     if result.min_p > inference.ALPHA:
         return f"unknown: {_describe_small_design(result)}"

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from stressor.abort.kill import SshKiller
-from stressor.controller import events as ev
+from stressor.controller import events
 from stressor.controller.schedule import START_MARGIN_S
 from stressor.drill.kill_methods import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
 from stressor.errors import ExitCode
@@ -126,21 +126,14 @@ class CrossoverRunner:
         rounds = self.run_all([*self.initial_boots], [benchmark.argv for benchmark in sequence]) if sequence else ()
         for benchmark, outcomes in zip(sequence, rounds, strict=True):
             for host in self.initial_boots:
-                yield _build_value(
-                    benchmark.name,
-                    host,
-                    benchmark.parse_output(get_stdout(outcomes[host])),
-                    describe_failure(outcomes[host]),
-                )
+                value = benchmark.parse_output(get_stdout(outcomes[host]))
+                yield _build_value(benchmark.name, host, value, describe_failure(outcomes[host]))
 
 
 def _build_value(outcome: str, host: Host, value: float | None, reason: str) -> OutcomeValue:
     problem = (reason or "the command printed no number") if value is None else ""
     return OutcomeValue(outcome, host.name, value, problem)
 
-
-# Benchmarks are load and have the same safeguards: guards first (I1), a marked scope with a deadline (I2), and a
-# verified kill afterwards (I5).
 
 BENCHMARK_TIMEOUT_S = 60
 """A benchmark is killed after this time."""
@@ -157,7 +150,11 @@ def compute_armed_time_s(commands: int) -> float:
 
 @dataclass(slots=True)
 class GuardedBenchmarks:
-    """Runs benchmarks during one arming of the guards on `hosts`. `guard_pool` must be unused."""
+    """Runs benchmarks during one arming of the guards on `hosts`. `guard_pool` must be unused.
+
+    Benchmarks are load and have the same safeguards: guards first (I1), a marked scope with a deadline (I2), and a
+    verified kill afterwards (I5).
+    """
 
     guard_pool: GuardPool
     killer: SshKiller
@@ -193,7 +190,7 @@ class GuardedBenchmarks:
                 raise MaintenanceHalted(f"guards did not arm within {ARM_WAIT_S:g} s on {', '.join(sorted(waiting))}")
             self.guard_pool.send_command("beat", {host.name for host in self.hosts} - waiting)
             self.session.wait(_TICK_S)
-            waiting -= {event.host for event in self._check_guard_events() if isinstance(event, ev.GuardArmed)}
+            waiting -= {event.host for event in self._check_guard_events() if isinstance(event, events.GuardArmed)}
 
     def _run_on_all(self, hosts: Sequence[Host], argv: Sequence[str]) -> dict[Host, CommandOutcome]:
         outcomes: dict[Host, CommandOutcome] = {}
@@ -226,17 +223,17 @@ class GuardedBenchmarks:
         if silent:
             raise MaintenanceHalted(f"the guard on {', '.join(silent)} does not respond", ExitCode.BREACH)
 
-    def _check_guard_events(self) -> list[ev.Event]:
+    def _check_guard_events(self) -> list[events.Event]:
         """Return new guard events. Raises MaintenanceHalted if a guard refused, tripped or was lost."""
-        events = [*self._drain_events(lambda: 0.0)]
-        for event in events:
-            if isinstance(event, ev.GuardRefused):
+        received = [*self._drain_events(lambda: 0.0)]
+        for event in received:
+            if isinstance(event, events.GuardRefused):
                 raise MaintenanceHalted(f"no guard on {event.host}: {event.reason}")
-            if isinstance(event, ev.GuardLost | ev.GuardTripped):
+            if isinstance(event, events.GuardLost | events.GuardTripped):
                 raise MaintenanceHalted(f"the guard on {event.host} has stopped: {event.reason}", ExitCode.BREACH)
-        return events
+        return received
 
-    def _drain_events(self, remaining_s: Callable[[], float]) -> Iterator[ev.Event]:
+    def _drain_events(self, remaining_s: Callable[[], float]) -> Iterator[events.Event]:
         while True:
             try:
                 yield self.guard_pool.events.get(timeout=max(0.0, remaining_s()))
@@ -277,7 +274,7 @@ class GuardedBenchmarks:
     def _wait_for_proofs(self, loaded: dict[str, Host]) -> list[Host]:
         waiting, until_s = dict(loaded), self.session.now_s() + PROOF_WAIT_S
         for event in self._drain_events(lambda: until_s - self.session.now_s() if waiting else 0.0):
-            if isinstance(event, ev.HostProven) and event.proof.state in PROVEN:
+            if isinstance(event, events.HostProven) and event.proof.state in PROVEN:
                 waiting.pop(event.proof.host, None)
         return [*waiting.values()]
 

@@ -8,11 +8,11 @@ docs/nightly.md lists the file formats. `block` is optional. An empty value mean
 measured. Several values of one host in one period are averaged. Other columns are not read.
 """
 
-import math
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from statistics import fmean
 
 from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
 from stressor.psi.crossover.analysis import CrossoverData, PeriodPair
@@ -216,7 +216,7 @@ def _build_pair(
         return None
     host, block = key
     treated_first = periods[0][0].treatment != baseline
-    return PeriodPair(host, block, treated_first, _compute_mean(first), _compute_mean(second))
+    return PeriodPair(host, block, treated_first, fmean(first), fmean(second))
 
 
 def _format_cell(value: object) -> str:
@@ -224,7 +224,3 @@ def _format_cell(value: object) -> str:
     scalar = isinstance(value, str | int | float)
     text = ascii(str(value))[1:-1] if scalar else type(value).__name__
     return text if len(text) <= _MAX_CELL_CHARS else f"{text[:_MAX_CELL_CHARS]}..."
-
-
-def _compute_mean(values: Sequence[float]) -> float:
-    return math.fsum(values) / len(values)

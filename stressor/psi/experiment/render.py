@@ -47,10 +47,9 @@ def _format_comparison(comparison: BeforeAfterComparison) -> Iterator[str]:
     yield from render_table(header, [_format_cells(name, entry) for name, entry in comparison.rows.items()])
     yield ""
     differences = [entry for entry in comparison.rows.values() if isinstance(entry, MeanDifference)]
-    for confounder in (
-        confounder for confounder in Confounder if any(confounder in entry.confounders for entry in differences)
-    ):
-        yield from format_row(confounder, _CONFOUNDER_NOTES[confounder])
+    for confounder, note in _CONFOUNDER_NOTES.items():
+        if any(confounder in entry.confounders for entry in differences):
+            yield from format_row(confounder, note)
     for reason in dict.fromkeys(entry for entry in comparison.rows.values() if isinstance(entry, str)):
         yield from format_row("?", reason)
 
@@ -58,13 +57,8 @@ def _format_comparison(comparison: BeforeAfterComparison) -> Iterator[str]:
 def _format_cells(name: str, entry: MeanDifference | str) -> Sequence[str]:
     if isinstance(entry, str):
         return name, "?", "?", "?", ""
-    return (
-        name,
-        format_compact(entry.before),
-        format_compact(entry.after),
-        _format_interval(entry),
-        " ".join(entry.confounders),
-    )
+    before, after = format_compact(entry.before), format_compact(entry.after)
+    return name, before, after, _format_interval(entry), " ".join(entry.confounders)
 
 
 def _format_interval(entry: MeanDifference) -> str:

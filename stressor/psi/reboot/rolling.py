@@ -134,11 +134,8 @@ class RollingReboot:
             nonlocal node, started_s
             started_s, cluster = self.session.now_s(), self.host_ops.snapshot_cluster()
             node = cluster.find_node(boot)
-            return [
-                *find_cluster_problems(cluster),
-                *find_reboot_blockers(host, boot, cluster),
-                *self.check_permit([host]),
-            ]
+            blockers = find_reboot_blockers(host, boot, cluster)
+            return [*find_cluster_problems(cluster), *blockers, *self.check_permit([host])]
 
         wait_until_clear(self.session, list_blockers, self.timeout_s)
         return node, started_s
@@ -168,9 +165,8 @@ class RollingReboot:
     def _set_kernel_argument(self, host: Host, boot: BootState, *, on: bool) -> None:
         self.session.begin_step(host.name, f"set psi={on:d} with {self.loader}")
         self.leftovers.setdefault(host.name, []).append(f"its next boot may have psi={on:d}")
-        if reason := describe_failure(
-            self.host_ops.apply_change(host, build_set_psi_argv(boot, self.loader, on=on), self.timeout_s)
-        ):
+        outcome = self.host_ops.apply_change(host, build_set_psi_argv(boot, self.loader, on=on), self.timeout_s)
+        if reason := describe_failure(outcome):
             raise MaintenanceHalted(f"{host.name}: {self.loader}: {reason}")
 
     def _reboot_and_wait(self, host: Host, boot: BootState) -> BootState:

@@ -22,7 +22,7 @@ from stressor.cluster.lock import get_lock_holder_id, verify_hosts_unlocked
 from stressor.common.clock import BootClock
 from stressor.common.text import wrap_hanging
 from stressor.config.settings import load_settings
-from stressor.controller import events as ev
+from stressor.controller.events import Event, StopRequested
 from stressor.errors import ConfigError, ExitCode, KubeError, RefusalError, Refused, StressorError
 from stressor.etcd.cli.ansible import create_ansible_transport
 from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
@@ -206,7 +206,7 @@ def run_and_exit(command: Callable[[], MaintenanceResult], output: str) -> NoRet
 def _start_maintenance(context: MaintenanceContext) -> Iterator[ActiveMaintenance]:
     name, clock = f"m{secrets.token_hex(3)}", BootClock.start()
     path = context.state / "maintenance" / name / _JOURNAL_FILE
-    inventory, stops = context.inventory, queue.SimpleQueue[ev.Event]()
+    inventory, stops = context.inventory, queue.SimpleQueue[Event]()
     preload_abort_modules()
     refuse_outdated_routes(list_findings(update_lifeline(context.state, inventory)))
     with ExitStack() as stack:
@@ -237,7 +237,7 @@ def _handle_signals(session: JournaledSession) -> Iterator[None]:
 
     def request_stop(number: int, _frame: object) -> None:
         reason = StopReason.TERMINATED if number == signal.SIGTERM else StopReason.OPERATOR
-        session.stops.put(ev.StopRequested(session.now_s(), reason, signal.Signals(number).name))
+        session.stops.put(StopRequested(session.now_s(), reason, signal.Signals(number).name))
 
     previous = {signum: signal.signal(signum, request_stop) for signum in (signal.SIGINT, signal.SIGTERM)}
     previous[signal.SIGHUP] = signal.signal(signal.SIGHUP, lambda _number, _frame: None)

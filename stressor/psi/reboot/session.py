@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from typing import Protocol, TypeVar
 
 from stressor.cluster.lock import API_DEADLINE_S, ClusterLock
+from stressor.cluster.routes import connect_first_route
 from stressor.common.clock import Clock
-from stressor.controller import events as ev
-from stressor.controller.events import EventQueue
+from stressor.controller.events import Event, EventQueue, StopRequested
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import ExitCode, KubeError, StressorError
 from stressor.etcd.model import Diagnosis, MemberFacts
@@ -76,7 +76,7 @@ class JournaledSession:
     stops: EventQueue
     journal: JournalWriter
     print_line: Callable[[str], None]
-    _stop: ev.Event | None = field(default=None, init=False)
+    _stop: Event | None = field(default=None, init=False)
 
     def now_s(self) -> float:
         return self.clock.now_s()
@@ -86,7 +86,7 @@ class JournaledSession:
             self._stop = self._stop or self.stops.get(timeout=seconds)
         except queue.Empty:
             return
-        assert isinstance(self._stop, ev.StopRequested)
+        assert isinstance(self._stop, StopRequested)
         terminated = self._stop.reason is StopReason.TERMINATED
         raise MaintenanceHalted(self._stop.detail, ExitCode.TERMINATED if terminated else ExitCode.INTERRUPTED)
 
@@ -105,8 +105,6 @@ class JournaledSession:
         self.journal.append("note.Maintenance", self.now_s(), {"host": host, "what": message})
         self.print_line(f"{self.now_s():6.0f}s  {host:<12} {message}")
 
-
-# Each host command uses a new connection, because none survives a reboot.
 
 PROBE_TIMEOUT_S = 20.0
 """For a login and a few reads, as in `diagnose`."""
@@ -162,7 +160,10 @@ def get_stdout(outcome: CommandOutcome) -> str:
 
 @dataclass(frozen=True, slots=True)
 class SshHostOperations:
-    """HostOperations over SSH. With `playbook_runner`, changes go through playbooks/host-change.yml."""
+    """HostOperations over SSH. With `playbook_runner`, changes go through playbooks/host-change.yml.
+
+    Each command uses a new connection, because none survives a reboot.
+    """
 
     hosts: tuple[Host, ...]
     connect: Callable[[Host, int], Remote]
@@ -189,17 +190,7 @@ class SshHostOperations:
             return remote.run(argv, deadline_s=deadline_s)
 
     def open_remote(self, host: Host) -> Remote:
-        """Connect on the first route that works, or else the last one.
-
-        Routes are tried with a harmless command, because one that times out may still have run it.
-        """
-        *others, last = range(max(len(host.routes), 1))
-        for route in others:
-            remote = self.connect(host, route)
-            if isinstance(remote.run(("true",), deadline_s=PROBE_TIMEOUT_S), Completed):
-                return remote
-            remote.close()
-        return self.connect(host, last)
+        return connect_first_route(self.connect, host, PROBE_TIMEOUT_S)
 
     def apply_change(self, host: Host, argv: Sequence[str], deadline_s: float) -> CommandOutcome:
         if self.playbook_runner is None:
@@ -225,15 +216,13 @@ def _build_node_status(facts: NodeFacts) -> NodeBootStatus:
     )
 
 
-# An abort on this machine arrives at once through the control socket. An abort from elsewhere finds no guard to trip
-# between benchmarks, so its proof files on the hosts are checked before each step.
-
-
 @dataclass(slots=True)
 class MaintenancePermit:
     """Checks that the maintenance `name` still holds the cluster lock and has not been aborted.
 
-    The `control_plane` hosts are always checked, because every abort of the cluster reaches them.
+    An abort on this machine arrives at once through the control socket. One from elsewhere finds no guard to trip
+    between benchmarks, so its proof files on the hosts are checked before each step. The `control_plane` hosts are
+    always checked, because every abort of the cluster reaches them.
     """
 
     name: str
@@ -270,9 +259,8 @@ class MaintenancePermit:
     def _check_for_aborts(self, hosts: Sequence[Host]) -> list[str]:
         argv, targets = build_abort_probe_argv(STATE_DIR, self.name), [*dict.fromkeys((*self.control_plane, *hosts))]
         errors = []
-        for host, outcome in map_hosts(
-            lambda target: self.host_ops.run(target, argv, PROBE_TIMEOUT_S), targets
-        ).items():
+        outcomes = map_hosts(lambda target: self.host_ops.run(target, argv, PROBE_TIMEOUT_S), targets)
+        for host, outcome in outcomes.items():
             kills = {*get_stdout(outcome).splitlines()}
             if error_text := describe_failure(outcome):
                 errors.append(f"{host.name}: {error_text}")

@@ -23,7 +23,7 @@ from stressor.etcd.model import MemberFacts
 from stressor.etcd.probes.api import RANGE_PATH, STATUS_PATH
 from stressor.etcd.tls import load_client_tls
 from stressor.model import Host, LoadResult, Plan, Step, Verdict
-from stressor.net.http import TlsStream, http_get, http_post
+from stressor.net.http import TlsStream, http_request
 from stressor.net.tunnel import FetchedPage, HostEndpoint, request_endpoint
 from stressor.ssh.base import LOOPBACK, Remote, Stream, TimedOut, Unreachable
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
@@ -209,8 +209,9 @@ class GatewayWriters:
         while (number := self._wait_for_slot()) is not None:
             sent_s = self._sent_s[number] = self.now_s()
             body = parse.build_put_body(self.prefix, os.urandom(_KEY_NAME_BYTES))
-            response = http_post(
+            response = http_request(
                 stream,
+                "POST",
                 parse.PUT_PATH,
                 body,
                 host=LOOPBACK,
@@ -231,7 +232,9 @@ class GatewayWriters:
         while not self._finished.wait(ECHO_PERIOD_S):
             if self._sent_s or len(self._done) > writes_seen:
                 writes_seen = len(self._done)
-                http_get(stream, ECHO_PATH, host=LOOPBACK, deadline_s=WRITE_TIMEOUT_S, limit_bytes=_MAX_RESPONSE_BYTES)
+                http_request(
+                    stream, "GET", ECHO_PATH, host=LOOPBACK, deadline_s=WRITE_TIMEOUT_S, limit_bytes=_MAX_RESPONSE_BYTES
+                )
                 self._echoes_s.append(max(0.0, self.now_s() - due_s))
             due_s = self.now_s() + ECHO_PERIOD_S
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Host, Transport
-from stressor.net.http import HttpError, http_get
+from stressor.net.http import HttpError, http_request
 from stressor.net.tunnel import FetchedPage, FetchFailed, FetchMethod, Scraper
 from stressor.ssh.base import Remote, Stream, TimedOut, Unreachable, UnreachableReason
 from tests.contract.remote.conftest import CountingServer
@@ -33,7 +33,7 @@ def expect_page(fetched: object) -> FetchedPage:
 def test_a_stream_carries_requests_one_after_the_other(remote: Remote, web: CountingServer) -> None:
     carrier = open_stream(remote, web.server_address[1])
     for path in ("/one", "/two"):
-        answer = http_get(carrier, path, host="x", deadline_s=DEADLINE_S, limit_bytes=1000)
+        answer = http_request(carrier, "GET", path, host="x", deadline_s=DEADLINE_S, limit_bytes=1000)
         assert (answer.status, answer.body) == (200, f"path {path}\n".encode() * 3)
         assert answer.reusable
     carrier.close()
@@ -44,7 +44,7 @@ def test_truncated_or_oversized_response_raises(remote: Remote, web: CountingSer
     for path, limit in (("/cut", 2000), ("/long", 10)):
         carrier = open_stream(remote, web.server_address[1])
         with pytest.raises(HttpError):
-            http_get(carrier, path, host="x", deadline_s=DEADLINE_S, limit_bytes=limit)
+            http_request(carrier, "GET", path, host="x", deadline_s=DEADLINE_S, limit_bytes=limit)
         carrier.close()
 
 

@@ -17,9 +17,9 @@ from stressor.psi.crossover.analysis import (
     count_blocks_needed,
     count_reboots,
 )
-from stressor.psi.crossover.cli import build_design, load_experiment, save_measurements
 from stressor.psi.crossover.render import format_crossover_plan, summarize_crossovers
 from stressor.psi.crossover.runner import CrossoverRunner
+from stressor.psi.crossover.service import build_design, load_experiment, save_measurements
 from stressor.psi.options import CrossoverOptions
 from stressor.psi.reboot.session import MaintenanceHalted
 from stressor.ssh.base import CommandOutcome, Completed

@@ -19,7 +19,7 @@ from click.testing import CliRunner
 
 from stressor.prometheus.query import TimeSpan
 from stressor.psi.cli import psi
-from stressor.psi.experiment.cli import ExperimentMonitor, observe_and_compare
+from stressor.psi.experiment.service import ExperimentMonitor, observe_and_compare
 from stressor.psi.options import MetricsSourceOptions
 from tests.guard.trees import UNIFIED, temporary_cgroup
 from tests.support.scraping_prometheus import run_prometheus, serve_page

@@ -20,7 +20,7 @@ from stressor.model import StopReason
 from stressor.prometheus.query import TimeSpan
 from stressor.psi import collector as psi_collector
 from stressor.psi.cli import psi
-from stressor.psi.experiment.cli import ExperimentMonitor, map_run_exit_code, observe_and_compare, resolve_span
+from stressor.psi.experiment.service import ExperimentMonitor, map_run_exit_code, observe_and_compare, resolve_span
 from stressor.psi.options import MetricsSourceOptions
 from stressor.psi.reboot import policy
 from stressor.psi.reboot.policy import BootLoader, BootState

@@ -1,4 +1,4 @@
-"""`stressor psi experiment` and `psi compare`: compare Prometheus data from spans without and with PSI."""
+"""Run `stressor psi experiment` and `psi compare`: compare Prometheus data from spans without and with PSI."""
 
 import os
 import shlex
@@ -60,11 +60,8 @@ class ExperimentMonitor:
 
 def compare_periods(source: MetricsSourceOptions, before: str, after: str) -> MaintenanceResult:
     """`before` and `after` are each a run or START/END. Raises ConfigError."""
-    monitor, first, last = (
-        ExperimentMonitor.from_options(source),
-        resolve_span("before", before),
-        resolve_span("after", after),
-    )
+    monitor = ExperimentMonitor.from_options(source)
+    first, last = resolve_span("before", before), resolve_span("after", after)
     if first.to_unix_s > last.from_unix_s:
         raise ConfigError(("--before must end before --after begins",))
     return summarize_before_after(
