@@ -242,8 +242,9 @@ def test_the_state_folder_comes_from_the_environment_alone(dirs: ConfigDirs) -> 
 
 def test_the_docs_table_has_every_key_with_its_option_and_variable() -> None:
     text = (ROOT / "docs" / "reference" / "inventory.md").read_text()
-    rows = [line.split("|")[1:] for line in text.splitlines() if line.startswith("| `")]
-    rows_by_key = {row[0].strip().strip("`"): row for row in rows if len(row) > 5}
+    section = text.partition("\n## Settings\n")[2].partition("\n## ")[0]
+    rows = [line.split("|")[1:] for line in section.splitlines() if line.startswith("| `")]
+    rows_by_key = {row[0].strip().strip("`"): row for row in rows}
     assert set(rows_by_key) == {key.name for key in SETTING_KEYS}
     for key in SETTING_KEYS:
         _, option, variable, *_ = rows_by_key[key.name]

@@ -88,4 +88,5 @@ def test_example_inventory_loads() -> None:
 @pytest.mark.parametrize("name", [*ALL_HOST_VARIABLES, *CLUSTER_VARIABLES])
 def test_every_inventory_variable_is_documented(name: str) -> None:
     page = (ROOT / "docs" / "reference" / "inventory.md").read_text()
-    assert f"| `{name}` |" in page
+    first_cells = [line.split("|")[1] for line in page.splitlines() if line.startswith("| `")]
+    assert any(f"`{name}`" in cell for cell in first_cells)

@@ -1,6 +1,5 @@
 """Loading and validation of metrics profiles."""
 
-import textwrap
 from pathlib import Path
 
 import pytest
@@ -132,8 +131,8 @@ def test_file_with_wrong_structure_is_an_error(tmp_path: Path, text: str) -> Non
 
 def test_documented_profile_loads(tmp_path: Path) -> None:
     page = (ROOT / "docs" / "results.md").read_text()
-    block = page[page.index("    profile: mine") :].partition("\n\n")[0]
-    assert len(load_profile_text(tmp_path, textwrap.dedent(block)).queries) == 2
+    block = page[page.index("profile: mine") :].partition("```")[0]
+    assert len(load_profile_text(tmp_path, block).queries) == 2
 
 
 @pytest.mark.parametrize(("name", "queries"), [("control-plane", 17), ("psi-cost", 14), ("nightly", 4)])
