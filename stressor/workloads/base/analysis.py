@@ -118,7 +118,7 @@ class PhaseEvidence:
 
 def get_number(data: Mapping[str, object], key: str) -> float | None:
     value = data.get(key)
-    return float(value) if isinstance(value, int | float) and not isinstance(value, bool) else None
+    return value if isinstance(value, int | float) and not isinstance(value, bool) else None
 
 
 def decode_record(cls: type[T], data: object) -> T:
