@@ -4,8 +4,6 @@ Ratios come from the growth of `total` (microseconds) over the host's boot clock
 s, but `total` on every read.
 """
 
-import re
-from collections.abc import Mapping
 from dataclasses import dataclass
 
 from stressor.model import Sample, SignalSpec, SignalSubject
@@ -17,8 +15,6 @@ PSI_SIGNALS = (
     SignalSpec("psi_memory_some_ratio", SignalSubject.HOST, 1.0, "share of time in which a task waited for memory"),
     SignalSpec("psi_memory_full_ratio", SignalSubject.HOST, 1.0, "share of time in which all tasks waited for memory"),
 )
-
-_TOTAL = re.compile(r"^(some|full) .*\btotal=(\d{1,20})$", re.MULTILINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,21 +31,6 @@ class PsiTotals:
     io_full_us: int | None = None
     memory_some_us: int | None = None
     memory_full_us: int | None = None
-
-
-def parse_psi_totals(texts: Mapping[str, str], *, boot_s: float) -> PsiTotals:
-    """Parse /proc/pressure/{cpu,io,memory}, keyed by file name. Missing or unreadable text gives None totals."""
-    totals = {
-        f"{resource}_{kind}": int(total) for resource, text in texts.items() for kind, total in _TOTAL.findall(text)
-    }
-    return PsiTotals(
-        boot_s,
-        cpu_some_us=totals.get("cpu_some"),
-        io_some_us=totals.get("io_some"),
-        io_full_us=totals.get("io_full"),
-        memory_some_us=totals.get("memory_some"),
-        memory_full_us=totals.get("memory_full"),
-    )
 
 
 def compute_psi_samples(before: PsiTotals, after: PsiTotals, *, source: str, at_s: float) -> tuple[Sample, ...]:

@@ -12,11 +12,3 @@ SIGNALS: tuple[SignalSpec, ...] = (
     *apiserver_metrics.LATENCY_SIGNALS,
     *psi.PSI_SIGNALS,
 )
-
-
-def get_signal_spec(name: str) -> SignalSpec:
-    """Raises KeyError for an unknown signal."""
-    for spec in SIGNALS:
-        if spec.name == name:
-            return spec
-    raise KeyError(name)

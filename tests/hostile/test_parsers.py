@@ -31,7 +31,7 @@ from stressor.report.builder import build_report
 from stressor.report.html.render import render_html_report
 from stressor.report.tui.render import Viewport, render_frame, render_progress_line
 from stressor.report.tui.state import DashboardState
-from stressor.signals import apiserver_metrics, etcd, psi
+from stressor.signals import apiserver_metrics, etcd
 from stressor.storage import parse as storage_parse
 from stressor.workloads.api import parse as api_parse
 from stressor.workloads.control_plane import parse as control_plane_parse
@@ -95,7 +95,6 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "etcd-log": (f"{PROBES}/member/log.txt", lambda s: probes_host.parse_log_tail(s, since_unix_s=1.0, now_unix_s=2e9)),
     "network": (f"{PROBES}/network/*.txt", lambda s: network_parse.parse_network_snapshot("n1", s)),
     "node-config": (f"{PROBES}/node_config/*.txt", parse_node_config_output),
-    "psi": (f"{PROBES}/psi/*.txt", lambda s: psi.parse_psi_totals({"io": s, "cpu": s}, boot_s=1.0)),
     "psi-support": (f"{PROBES}/psi_support/*.txt", status.parse_psi_support),
     "api-metrics": (
         f"{PROBES}/apiserver/metrics*",

@@ -27,7 +27,7 @@ from stressor.preflight.checks.registry import HOST_CHECKS
 from stressor.profiling import model as profiling_model
 from stressor.psi.crossover import analysis as crossover_analysis
 from stressor.psi.reboot import policy
-from stressor.signals import apiserver, apiserver_metrics, etcd, psi
+from stressor.signals import apiserver, apiserver_metrics, etcd
 from stressor.storage import parse as storage_parse
 from stressor.workloads.api import parse as api_parse
 from stressor.workloads.control_plane import parse as control_plane_parse
@@ -209,20 +209,14 @@ def diff_request_pages(before: str, after: str) -> object:
     return api_parse.diff_api_metrics(*(api_parse.parse_api_metrics(split_lines(page)) for page in (before, after)))
 
 
-def diff_psi_pages(before: str, after: str) -> object:
-    first, last = psi.parse_psi_totals({"io": before}, boot_s=1.0), psi.parse_psi_totals({"io": after}, boot_s=2.0)
-    return psi.compute_psi_samples(first, last, source="n", at_s=1.0)
-
-
 @pytest.mark.parametrize(
     ("before", "after", "difference"),
     [
         ("etcd/before.txt", "etcd/after.txt", diff_etcd_pages),
         ("apiserver/metrics-before.txt", "apiserver/metrics-after.txt", diff_apiserver_pages),
         ("apiserver/metrics-before.txt", "apiserver/metrics-after.txt", diff_request_pages),
-        ("psi/io.txt", "psi/io.txt", diff_psi_pages),
     ],
-    ids=["etcd", "api", "requests", "psi"],
+    ids=["etcd", "api", "requests"],
 )
 def test_difference_of_corrupted_pages_can_be_journaled(
     before: str, after: str, difference: Callable[[str, str], object]

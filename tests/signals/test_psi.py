@@ -1,4 +1,4 @@
-"""PSI ratios from the texts of /proc/pressure (Linux 6.18)."""
+"""PSI ratios from two readings of a host's stall totals."""
 
 from dataclasses import replace
 
@@ -9,28 +9,14 @@ from stressor.signals.psi import (
     PSI_SIGNALS,
     PsiTotals,
     compute_psi_samples,
-    parse_psi_totals,
 )
 from stressor.signals.unknown import build_unknown_samples
-from tests.support.paths import FIXTURE_DIR
 
-FIXTURES = FIXTURE_DIR / "psi"
-TEXTS = {name: (FIXTURES / f"{name}.txt").read_text() for name in ("cpu", "io", "memory")}
 BEFORE = PsiTotals(100.0, 1_000_000, 2_000_000, 3_000_000, 4_000_000, 5_000_000)
 
 
 def compute_ratios(before: PsiTotals, after: PsiTotals) -> dict[str, Sample]:
     return {s.signal: s for s in compute_psi_samples(before, after, source="w-1", at_s=5.0)}
-
-
-def test_recorded_texts_are_read() -> None:
-    totals = parse_psi_totals(TEXTS, boot_s=12.5)
-    assert totals.boot_s == 12.5
-    assert f"total={totals.cpu_some_us}\n" in TEXTS["cpu"]
-    assert f"total={totals.io_some_us}\nfull" in TEXTS["io"]
-    assert TEXTS["io"].endswith(f"total={totals.io_full_us}\n")
-    assert totals.io_some_us != totals.io_full_us
-    assert (totals.memory_some_us, totals.memory_full_us) == (0, 0)
 
 
 def test_each_ratio_is_stall_time_over_elapsed_time() -> None:
@@ -57,7 +43,7 @@ def test_a_file_that_became_unreadable_is_unknown() -> None:
 
 
 def test_an_unreadable_file_is_unknown_and_leaves_the_others() -> None:
-    before = parse_psi_totals({"cpu": TEXTS["cpu"], "io": ""}, boot_s=1.0)
+    before = PsiTotals(1.0, cpu_some_us=1_000)
     after = replace(before, boot_s=2.0)
     samples = compute_ratios(before, after)
     assert samples["psi_cpu_some_ratio"].value == 0.0

@@ -1,7 +1,7 @@
 """The gates that every step has."""
 
 from stressor.model import GateAction
-from stressor.signals.registry import get_signal_spec
+from stressor.signals.registry import SIGNALS
 from stressor.workloads.base.spec import build_safety_gates, compute_slow_fsync_s
 from stressor.workloads.registry import WORKLOADS
 
@@ -36,4 +36,4 @@ def test_pressure_alone_only_warns() -> None:
 def test_every_gate_has_a_signal_that_a_probe_reports() -> None:
     gates = [*build_safety_gates(1.0), *(gate for workload in WORKLOADS for gate in workload.gates)]
     assert len(gates) > 7
-    assert [get_signal_spec(gate.signal).name for gate in gates] == [gate.signal for gate in gates]
+    assert {gate.signal for gate in gates} <= {spec.name for spec in SIGNALS}
