@@ -20,6 +20,7 @@ import click
 
 from stressor.common.fs import create_memory_file, open_private
 from stressor.common.options import Duration, combine_options
+from stressor.common.process import print_stderr
 from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import escape_to_ascii
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
@@ -33,7 +34,7 @@ from stressor.profiling.model import KubeComponent
 from stressor.profiling.render import ComponentComparison, ProfileRegression, format_diff_headings, summarize_comparison
 from stressor.profiling.store import find_run_collection, get_profiles_root
 from stressor.report import records
-from stressor.run.child_process import ChildRunResult, print_warning
+from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
 DEFAULT_PROFILE_S = 15
@@ -135,7 +136,7 @@ def _stop_collector(child: subprocess.Popen[bytes], out: IO[bytes], outcome: Chi
         with suppress(subprocess.TimeoutExpired):
             child.wait(COLLECTOR_WAIT_S)
         out.seek(0)
-        print_warning(f"PROFILES  {escape_to_ascii(_describe_collection(child.poll(), out.read()))}")
+        print_stderr(f"PROFILES  {escape_to_ascii(_describe_collection(child.poll(), out.read()))}")
     # Safe: it holds no lock, and writes collections atomically.
     child.kill()
 
@@ -205,6 +206,6 @@ def _write_flame_graph(comparison: ComponentComparison, folder: Path, good: str)
         with open(path, "w", encoding="utf-8", opener=open_private) as file:
             file.write(svg)
     except OSError as error:
-        print_warning(f"WARNING  {path}: not written: {error.strerror}")
+        print_stderr(f"WARNING  {path}: not written: {error.strerror}")
         return ""
     return str(path)

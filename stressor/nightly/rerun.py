@@ -11,6 +11,7 @@ from click.core import ParameterSource
 
 from stressor.common.ci import detect_ci_job
 from stressor.common.fs import open_private
+from stressor.common.process import print_stderr
 from stressor.common.units import parse_duration
 from stressor.config.yaml_loader import read_yaml
 from stressor.errors import COMPLETED_CODES, ConfigError, StressorError
@@ -22,13 +23,7 @@ from stressor.plan.includes import expand_includes
 from stressor.plan.plan_file import is_plan_file
 from stressor.regression.detect import classify_rerun, find_suspects, get_rerun_suite_name
 from stressor.regression.model import get_data_points
-from stressor.run.child_process import (
-    ChildRunResult,
-    build_run_command,
-    preserve_exit_code,
-    print_warning,
-    supervise_run,
-)
+from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
 
@@ -132,7 +127,7 @@ def rerun_suspects(
         with open(path, "w", encoding="utf-8", opener=open_private) as file:
             file.write(text)
     except (StressorError, OSError) as error:
-        print_warning(f"WARNING  rerun skipped: {error}")
+        print_stderr(f"WARNING  rerun skipped: {error}")
         yield nightly
         return
     rerun_args = ("--max-duration", options.within, "--reason", f"rerun of suspected phases of {nightly.run_id}")

@@ -12,6 +12,7 @@ from typing import NoReturn
 import click
 
 from stressor.common.ci import detect_ci_job
+from stressor.common.process import print_stderr
 from stressor.config import cli as config_cli
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
 from stressor.history.service import load_run_from_journal
@@ -27,13 +28,7 @@ from stressor.regression import sources
 from stressor.regression.detect import Ack, evaluate_regressions
 from stressor.regression.options import RuleOverrides
 from stressor.regression.render import RegressionContext
-from stressor.run.child_process import (
-    ChildRunResult,
-    build_run_command,
-    preserve_exit_code,
-    print_warning,
-    supervise_run,
-)
+from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
 
@@ -100,7 +95,7 @@ def write_report(path: str, mode: str, text: str) -> None:
         with open(path, mode, encoding="utf-8") as file:
             file.write(text)
     except OSError as error:
-        print_warning(f"WARNING  {path}: not written: {error.strerror}")
+        print_stderr(f"WARNING  {path}: not written: {error.strerror}")
 
 
 def _build_logging_env() -> dict[str, str]:

@@ -3,6 +3,7 @@
 import os
 from pathlib import Path
 
+from stressor.common.process import print_stderr
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.errors import NOT_STARTED_CODES, StressorError
 from stressor.exporter.collector import is_run_open, read_journal_header
@@ -12,7 +13,7 @@ from stressor.history.model import StoredRun
 from stressor.journal.reader import JournalHeader
 from stressor.nightly.result import NightlyResult
 from stressor.report.prometheus import MetricFamilies
-from stressor.run.child_process import ChildRunResult, print_warning
+from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 
 
@@ -23,7 +24,7 @@ def export_nightly_metrics(path: Path, outcome: ChildRunResult, nightly: Nightly
         if families is not None:
             write_textfile(path, families)
     except (OSError, StressorError) as error:
-        print_warning(f"WARNING  {path}: not written: {error}")
+        print_stderr(f"WARNING  {path}: not written: {error}")
 
 
 def _build_nightly_metrics(

@@ -12,10 +12,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
-import click
-
 from stressor.common.fs import create_memory_file
-from stressor.common.process import handle_signals
+from stressor.common.process import handle_signals, print_stderr
 from stressor.errors import COMPLETED_CODES, SIGNAL_EXIT_BASE
 from stressor.report import records
 from stressor.run.subcommand import parse_json_object
@@ -73,14 +71,8 @@ def preserve_exit_code(code: int) -> Iterator[None]:
     except Exception as error:
         if code in COMPLETED_CODES:
             raise
-        print_warning(f"stressor: after the run: {type(error).__name__}: {error}")
+        print_stderr(f"stressor: after the run: {type(error).__name__}: {error}")
         raise SystemExit(code) from error
-
-
-def print_warning(text: str) -> None:
-    """Print to stderr, ignoring a closed terminal."""
-    with suppress(OSError):
-        click.echo(text, err=True)
 
 
 def build_run_command(args: Sequence[str]) -> tuple[str, ...]:

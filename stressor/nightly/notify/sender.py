@@ -24,6 +24,7 @@ from tenacity import RetryCallState, Retrying, retry_if_result
 
 from stressor.common.ci import detect_ci_job
 from stressor.common.concurrency import Deadline
+from stressor.common.process import print_stderr
 from stressor.errors import RemoteError, StressorError
 from stressor.history.model import StoredRun
 from stressor.journal.reader import read_journal
@@ -33,7 +34,6 @@ from stressor.nightly.notify import messages
 from stressor.nightly.notify.alertmanager import AlertmanagerClient, silence_alerts
 from stressor.nightly.notify.config import NotifyConfig, WebhookFormat, load_notify_config
 from stressor.nightly.result import NightlyResult, is_load_possibly_alive
-from stressor.run.child_process import print_warning
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 
 POST_TIMEOUT_S = 5.0
@@ -240,4 +240,4 @@ def _build_annotations(path: Path, run: StoredRun | None) -> Sequence[bytes]:
 
 
 def print_notify_message(text: str) -> None:
-    print_warning(f"NOTIFY  {text}")
+    print_stderr(f"NOTIFY  {text}")

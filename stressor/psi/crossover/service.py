@@ -16,6 +16,7 @@ from stressor.cluster.lock import get_lock_holder_id
 from stressor.common import userfile
 from stressor.common.checks import CheckLevel
 from stressor.common.fs import open_private
+from stressor.common.process import print_stderr
 from stressor.common.text import format_row
 from stressor.controller.etcd_coverage import list_coverage_gaps
 from stressor.controller.schedule import list_guarded_hosts, resolve_trip_limits
@@ -55,7 +56,6 @@ from stressor.psi.reboot.service import (
     run_maintenance,
 )
 from stressor.psi.reboot.session import MaintenanceHalted, wait_until_clear
-from stressor.run.child_process import print_warning
 from stressor.ssh.base import CommandOutcome
 from stressor.ssh.connect import connect_with_fallback
 from stressor.state.lifeline import compute_access_digest, get_lifeline_path, read_lifeline
@@ -82,7 +82,7 @@ def run_psi_crossover(target: RebootOptions, options: CrossoverOptions) -> Maint
     ]
     if target.confirm is None:
         return context.build_plan_result(plan, *(("--seed", str(seed)) if options.seed is None else ()))
-    print_warning("\n".join(plan))
+    print_stderr("\n".join(plan))
     return run_maintenance(context, partial(_run_experiment, design, boots))
 
 

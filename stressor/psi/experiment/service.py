@@ -10,6 +10,7 @@ from importlib.resources import files
 from pathlib import Path
 
 from stressor.common.options import parse_timestamp
+from stressor.common.process import print_stderr
 from stressor.common.text import format_row, format_timestamp
 from stressor.errors import ConfigError, ExitCode, Refused
 from stressor.plan.phase_file import load_suite
@@ -23,7 +24,7 @@ from stressor.psi.reboot.render import MaintenanceResult, format_switch_plan
 from stressor.psi.reboot.service import ActiveMaintenance, map_psi_by_host, open_maintenance_context, run_maintenance
 from stressor.psi.reboot.session import MaintenanceHalted, wait_until_clear
 from stressor.report.metrics_cli import load_phase_spans, parse_assignments
-from stressor.run.child_process import ChildRunResult, build_run_command, print_warning, supervise_run
+from stressor.run.child_process import ChildRunResult, build_run_command, supervise_run
 
 QUERIES_TIMEOUT_S = 600.0
 """For about 170 sequential queries."""
@@ -104,7 +105,7 @@ def run_psi_experiment(
     plan += format_row("WARNING", f"Prometheus has no data for {', '.join(gaps)}") if gaps else ()
     if target.confirm is None:
         return context.build_plan_result(plan)
-    print_warning("\n".join(plan))
+    print_stderr("\n".join(plan))
 
     def run_steps(maintenance: ActiveMaintenance) -> MaintenanceResult:
         enable = partial(maintenance.switch_hosts, [*boots], on=True)

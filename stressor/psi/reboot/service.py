@@ -20,6 +20,7 @@ from stressor.cluster.identity import verify_cluster_identity
 from stressor.cluster.lifeline_update import list_findings, refuse_outdated_routes, update_lifeline
 from stressor.cluster.lock import get_lock_holder_id, verify_hosts_unlocked
 from stressor.common.clock import BootClock
+from stressor.common.process import print_stderr
 from stressor.common.text import wrap_hanging
 from stressor.config.settings import load_settings
 from stressor.controller.events import Event, StopRequested
@@ -36,7 +37,6 @@ from stressor.psi.reboot.policy import BootLoader, BootState
 from stressor.psi.reboot.render import MaintenanceResult, format_switch_plan
 from stressor.psi.reboot.rolling import RollingReboot, survey_hosts
 from stressor.psi.reboot.session import JournaledSession, MaintenancePermit, SshHostOperations
-from stressor.run.child_process import print_warning
 from stressor.run.control_server import ControlServer
 from stressor.ssh.connect import connect_with_fallback, preload_abort_modules
 from stressor.state.lifeline import RunEntry, close_run, record_run
@@ -59,7 +59,7 @@ class MaintenanceContext:
 
     def survey_boots(self, *, on: bool | None) -> dict[Host, BootState]:
         """See `survey_hosts`. Raises Refused, or LockHeld if a run is active."""
-        print_warning(f"PSI       {self.inventory.cluster}: checking hosts, nodes and etcd")
+        print_stderr(f"PSI       {self.inventory.cluster}: checking hosts, nodes and etcd")
         verify_hosts_unlocked(self.inventory.hosts, connect_with_fallback)
         return survey_hosts(self.host_ops, self.hosts, BootLoader(self.options.platform), on=on)
 
@@ -189,7 +189,7 @@ def _close_lifeline_entry(maintenance: ActiveMaintenance) -> None:
     try:
         close_run(context.state, context.inventory.cluster, maintenance.name, maintenance.session.clock.unix_s())
     except ConfigError as error:
-        print_warning(f"stressor: {error}")
+        print_stderr(f"stressor: {error}")
 
 
 def run_and_exit(command: Callable[[], MaintenanceResult], output: str) -> NoReturn:
@@ -218,9 +218,9 @@ def _start_maintenance(context: MaintenanceContext) -> Iterator[ActiveMaintenanc
         if (reason := control.listen(get_socket_path(path))) is not None:
             raise ConfigError((f"{path.parent}: cannot listen for `stressor abort`: {reason}",))
         stack.callback(control.close, _CLOSE_TIMEOUT_S)
-        session = JournaledSession(clock, stops, journal, lambda line: print_warning("\n".join(wrap_hanging(line, 22))))
+        session = JournaledSession(clock, stops, journal, lambda line: print_stderr("\n".join(wrap_hanging(line, 22))))
         stack.enter_context(_handle_signals(session))
-        print_warning(f"journal   {path}\nto stop   Ctrl-C, or on this machine: stressor abort")
+        print_stderr(f"journal   {path}\nto stop   Ctrl-C, or on this machine: stressor abort")
         loader, timeout_s = BootLoader(context.options.platform), context.options.timeout_s
         control_plane = inventory.list_hosts_with_role(Role.CONTROL_PLANE)
         permit = MaintenancePermit(
