@@ -65,6 +65,7 @@ class NightlyResult:
     rerun: "NightlyResult | None" = None
     rerun_checks: Mapping[str, RerunCheck] = field(default_factory=dict)
     unmeasured: Mapping[str, str] = field(default_factory=dict)
+    refusal_code: str | None = None
 
     @property
     def measurement_counts(self) -> tuple[int, int]:
@@ -189,6 +190,7 @@ def render_nightly_json(nightly: NightlyResult) -> str:
     payload = {
         "run": nightly.run_id or None,
         "run_exit_code": nightly.run_exit_code,
+        **({"code": nightly.refusal_code} if nightly.refusal_code else {}),
         "took_s": round(nightly.took_s, 3),
         "figures": total,
         "figures_that_count": valid,

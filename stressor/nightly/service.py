@@ -108,7 +108,7 @@ def evaluate_nightly_run(
     outcome: ChildRunResult, location: str, overrides: RuleOverrides, acks: Sequence[Ack], env: Mapping[str, str]
 ) -> NightlyResult:
     """Store the run and evaluate it against the history. Skipped if load may be alive, so that the exit is prompt."""
-    nightly = NightlyResult(outcome.exit_code, outcome.took_s, outcome.run)
+    nightly = NightlyResult(outcome.exit_code, outcome.took_s, outcome.run, refusal_code=outcome.refusal_code)
     if outcome.exit_code == ExitCode.NOT_PROVEN_DEAD:
         return replace(nightly, problem="not stored yet: run `stressor history import`")
     if not outcome.run:

@@ -25,13 +25,15 @@ _POLL_S = 0.2
 @dataclass(frozen=True, slots=True)
 class ChildRunResult:
     """The outcome of a child run. `run` is empty and `pid` is 0 if unknown. `was_signalled`: a signal was forwarded;
-    one that arrives after the load has ended does not change the exit code."""
+    one that arrives after the load has ended does not change the exit code. `refusal_code` is set if the run was
+    refused before it had an ID."""
 
     exit_code: int
     run: str
     took_s: float
     pid: int = 0
     was_signalled: bool = False
+    refusal_code: str | None = None
 
 
 @contextmanager
@@ -55,10 +57,11 @@ def supervise_run(
             child = subprocess.Popen(argv, env=env, stdout=out, start_new_session=True)
             code = forwarder.wait(child, should_stop)
             out.seek(0)
-            name = records.get_text(parse_json_object(out.read()), "run")
+            document = parse_json_object(out.read())
         code, took_s = SIGNAL_EXIT_BASE - code if code < 0 else code, time.monotonic() - began_s
         forwarder.is_finished = True
-        yield ChildRunResult(code, name, took_s, child.pid, forwarder.has_forwarded)
+        name, refusal_code = records.get_text(document, "run"), records.get_text(document, "code") or None
+        yield ChildRunResult(code, name, took_s, child.pid, forwarder.has_forwarded, refusal_code)
 
 
 @contextmanager

@@ -10,11 +10,14 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from typing import IO
 
 import click
 
+from stressor.common.fs import create_memory_file
 from stressor.common.text import render_json_document
 from stressor.errors import ExitCode
+from stressor.run.subcommand import parse_json_object
 
 _RUN_LINE = re.compile(r"RUN (\S+)  suite ")
 _ARMED_LINE = re.compile(r"\S+ +\S+s  ARMED  ")
@@ -47,14 +50,16 @@ def rebuild_arguments(ctx: click.Context, *, without: Sequence[str]) -> Iterator
     yield from ("--", *arguments) if arguments else ()
 
 
-def start_detached(argv: Sequence[str]) -> DetachResult:
+def start_detached(argv: Sequence[str], stdout: IO[bytes]) -> DetachResult:
     """Start the run and relay its stderr until it is armed.
 
     After Ctrl-C or SIGTERM, follow it to its end. If the terminal closes before arming, stop the run, because the
     operator would never learn that it is running.
     """
-    null, run, signals_received = subprocess.DEVNULL, None, list[int]()
-    child = subprocess.Popen(argv, stdin=null, stdout=null, stderr=subprocess.PIPE, start_new_session=True)
+    run, signals_received = None, list[int]()
+    child = subprocess.Popen(
+        argv, stdin=subprocess.DEVNULL, stdout=stdout, stderr=subprocess.PIPE, start_new_session=True
+    )
 
     def forward_signal(number: int, _frame: object) -> None:
         signals_received.append(number)
@@ -80,17 +85,26 @@ def start_detached(argv: Sequence[str]) -> DetachResult:
 
 def run_detached(ctx: click.Context, *, as_json: bool) -> int:
     """Run the command of `ctx` in the background, print the run's name and return the exit code."""
-    args = rebuild_arguments(ctx, without=("detach", "output"))
-    result = start_detached((sys.executable, "-m", "stressor", *args))
+    args = list(rebuild_arguments(ctx, without=("detach", "output")))
+    if as_json:
+        # The child then prints the code of a refusal.
+        args.insert(args.index("--"), "--output=json")
+    with open(create_memory_file("stressor-run"), "r+b") as stdout:
+        result = start_detached((sys.executable, "-m", "stressor", *args), stdout)
+        refusal_code = None
+        if result.run is None:
+            stdout.seek(0)
+            refusal_code = parse_json_object(stdout.read()).get("code")
     with suppress(OSError):
-        _print_result(result, as_json)
+        _print_result(result, refusal_code, as_json)
     return result.exit_code
 
 
-def _print_result(result: DetachResult, as_json: bool) -> None:
+def _print_result(result: DetachResult, refusal_code: object, as_json: bool) -> None:
     next_command = None if result.run is None else f"stressor watch {result.run}"
     if as_json:
-        click.echo(render_json_document("unknown", result.exit_code, next_command, {"run": result.run}), nl=False)
+        fields = {"run": result.run, **({"code": refusal_code} if refusal_code else {})}
+        click.echo(render_json_document("unknown", result.exit_code, next_command, fields), nl=False)
     elif result.run is not None:
         click.echo(result.run)
     if next_command is not None:

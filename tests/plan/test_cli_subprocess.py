@@ -108,6 +108,16 @@ def test_refused_plan_is_not_written(workspace: Workspace) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("command", [("run",), ("run", "--detach"), ("nightly",)], ids=" ".join)
+def test_refused_run_prints_its_code_as_json(workspace: Workspace, command: tuple[str, ...]) -> None:
+    options = ("--inventory", str(workspace.inventory), "--max-duration", "3m", "-o", "json")
+    done = workspace.run_stressor(*command, str(workspace.phases), *options)
+    document = json.loads(done.stdout)
+    assert (done.returncode, document["exit_code"], document["code"]) == (3, 3, "max-duration-exceeded")
+    assert "REFUSED" in done.stderr
+
+
+@pytest.mark.slow
 def test_run_refuses_drifted_plan_without_side_effects(workspace: Workspace) -> None:
     assert workspace.run_plan("--out", str(workspace.plan)).returncode == 0
     text = workspace.inventory.read_text()
