@@ -11,8 +11,8 @@ from stressor.inventory.routes import ALL_HOST_VARIABLES
 from stressor.inventory.schema import load_inventory
 from stressor.model import Host, Inventory, Role, Route
 from stressor.plan.phase_file import load_suite
-from stressor.workloads.isolation.analysis import plan_pulse_rounds
 from tests.support.paths import ROOT
+from tests.support.pulses import plan_pulse_rounds
 
 LAB = Inventory(
     "lab",

@@ -10,7 +10,7 @@ from enum import StrEnum
 
 from stressor.common.results import Finding, PhaseResult
 from stressor.model import Verdict
-from stressor.stats.inference import ALPHA, PairedRatio, compare_pairs, count_pairs_needed, draw_permutations
+from stressor.stats.inference import ALPHA, PairedRatio, compare_pairs, count_pairs_needed
 from stressor.storage.isolation import Isolation, IsolationVerdict
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, find_invalid_reasons
 
@@ -18,8 +18,6 @@ from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEv
 # the median fsync faster and CPU work alone made the tail 3.6 times slower. So tails are compared, and a pulse must
 # also stand out from the sham.
 
-PULSE_ROUNDS = 6
-"""Enough for a two-sided p of 0.05. The test is one-sided, so one round may be lost."""
 _MIN_ROUNDS = count_pairs_needed(2 * ALPHA)
 MIN_EFFECT_RATIO = 2.0
 """The slowdown of the tail that counts as an effect. etcd's buckets are no finer."""
@@ -41,11 +39,6 @@ class FsyncTail:
 
 PulseRound = Mapping[PulseArm, FsyncTail | None]
 """None: unknown, or the arm did not run correctly."""
-
-
-def plan_pulse_rounds(seed: int, rounds: int = PULSE_ROUNDS) -> tuple[tuple[PulseArm, ...], ...]:
-    """Return the order of arms in each round, determined by `seed`."""
-    return draw_permutations(tuple(PulseArm), rounds, seed)
 
 
 def evaluate_pulse_rounds(rounds: Sequence[PulseRound], proof: str = "") -> IsolationVerdict:

@@ -6,9 +6,10 @@ import pytest
 
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence
-from stressor.workloads.isolation.analysis import PulseArm, plan_pulse_rounds
+from stressor.workloads.isolation.analysis import PulseArm
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase, build_series, build_step
+from tests.support.pulses import plan_pulse_rounds
 
 ARMS = [arm for arms in plan_pulse_rounds(7) for arm in arms]
 STEPS = [build_step(index, ["n1"], {"arm": str(arm)}) for index, arm in enumerate(ARMS)]

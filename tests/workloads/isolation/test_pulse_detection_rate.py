@@ -15,8 +15,9 @@ from bisect import bisect_left
 import pytest
 
 from stressor.storage.isolation import Isolation
-from stressor.workloads.isolation.analysis import FsyncTail, PulseArm, evaluate_pulse_rounds, plan_pulse_rounds
+from stressor.workloads.isolation.analysis import FsyncTail, PulseArm, evaluate_pulse_rounds
 from tests.support.histograms import EDGES_S
+from tests.support.pulses import plan_pulse_rounds
 
 SPAN_S = 4.5
 TRIALS = 20

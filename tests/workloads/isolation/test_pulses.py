@@ -8,13 +8,12 @@ from hypothesis import strategies as st
 
 from stressor.storage.isolation import Isolation
 from stressor.workloads.isolation.analysis import (
-    PULSE_ROUNDS,
     FsyncTail,
     PulseArm,
     PulseRound,
     evaluate_pulse_rounds,
-    plan_pulse_rounds,
 )
+from tests.support.pulses import PULSE_ROUNDS, plan_pulse_rounds
 
 FSYNC_S = 0.005
 CEPH_PROOF = "by Ceph's CRUSH rules"
