@@ -28,8 +28,8 @@ trap 'rm -rf -- "$work"' EXIT
 trap '' HUP
 limit_s=20 pause_s=2 return=$(printf '\r')
 
-# limited COMMAND...: run it and send SIGKILL after limit_s. Does not need timeout(1).
-limited() {
+# run_with_timeout COMMAND...: run it and send SIGKILL after limit_s. Does not need timeout(1).
+run_with_timeout() {
     "$@" &
     li_child=$!
     (
@@ -51,13 +51,13 @@ say() {
     printf '  %-14s %-12s %.34s\n' "$1" "$2" "$3"
 }
 
-# count TEXT: true for a plain number. Host output is untrusted and may be printed.
-count() {
+# is_count TEXT: true for a plain number. Host output is untrusted and may be printed.
+is_count() {
     case $1 in '' | *[!0-9]* | ???????????????????*) return 1 ;; esac
 }
 
-# proof WORD... -> STATE STOPPED: parse a proof line. Both are unchanged if it is invalid.
-proof() {
+# parse_proof WORD... -> STATE STOPPED: parse a proof line. Both are unchanged if it is invalid.
+parse_proof() {
     pr_state='' pr_stopped='' pr_scans='' pr_took=''
     for pr_word in "$@"; do
         case $pr_word in
@@ -67,25 +67,25 @@ proof() {
         took_ms=*) pr_took=${pr_word#*=} ;;
         esac
     done
-    count "$pr_stopped" && count "$pr_took" || return 1
+    is_count "$pr_stopped" && is_count "$pr_took" || return 1
     case $pr_state in
     SURVIVORS | UNVERIFIED) ;;
-    CLEAN | STOPPED) count "$pr_scans" && [ "$pr_scans" -ge 2 ] || return 1 ;;
+    CLEAN | STOPPED) is_count "$pr_scans" && [ "$pr_scans" -ge 2 ] || return 1 ;;
     *) return 1 ;;
     esac
     STATE=$pr_state STOPPED=$pr_stopped
 }
 
-# beside SURVIVORS: downgrade a clean state to UNVERIFIED if the host also reported survivors.
-beside() {
+# downgrade_for_survivors SURVIVORS: downgrade a clean state to UNVERIFIED if the host also reported survivors.
+downgrade_for_survivors() {
     case $STATE in CLEAN | STOPPED) [ "$1" -eq 0 ] || STATE=UNVERIFIED ;; esac
 }
 
-# answer OUTPUT -> STATE STOPPED SURVIVED STUCK LATE: parse the last proof line. STATE is empty if there is none.
-# Only a proof for this run with sequence number 0 counts, never an exit code or silence. STUCK counts the
+# parse_kill_output OUTPUT -> STATE STOPPED SURVIVED STUCK LATE: parse the last proof line. STATE is empty if there is
+# none. Only a proof for this run with sequence number 0 counts, never an exit code or silence. STUCK counts the
 # survivors in state D. LATE is how long the host keeps killing late-starting load, in seconds, or empty.
 # A test checks that this matches parse_kill_output in guard/protocol.py.
-answer() {
+parse_kill_output() {
     STATE='' STOPPED='' SURVIVED=0 STUCK=0 LATE='' an_survivors=0 an_stuck=0
     while read -r an_bang an_word an_order an_rest; do
         case "$an_bang $an_word $an_order" in
@@ -94,33 +94,33 @@ answer() {
             an_survivors=$((an_survivors + 1))
             case " $an_rest " in *' state=D '*) an_stuck=$((an_stuck + 1)) ;; esac
             ;;
-        '! late left_s='*) count "${an_order#*=}" && LATE=${an_order#*=} ;;
+        '! late left_s='*) is_count "${an_order#*=}" && LATE=${an_order#*=} ;;
         '! proof 0')
             # shellcheck disable=SC2086
-            proof $an_rest || continue
-            beside "$an_survivors"
+            parse_proof $an_rest || continue
+            downgrade_for_survivors "$an_survivors"
             SURVIVED=$an_survivors STUCK=$an_stuck an_survivors=0 an_stuck=0
             ;;
         esac
     done <"$1"
-    beside "$an_survivors"
+    downgrade_for_survivors "$an_survivors"
 }
 
-# way NUMBER CONFIG KNOWN_HOSTS PREFIX: try one route of host NUMBER. True if the host answered.
-way() {
+# try_route NUMBER CONFIG KNOWN_HOSTS PREFIX: try one route of host NUMBER. True if the host answered.
+try_route() {
     wa_at="$work/$1"
     printf '%s\n' "$2" "  UserKnownHostsFile \"$wa_at.known\"" >"$wa_at.config" &&
         printf '%s\n' "$3" >"$wa_at.known" || return 1
-    limited ssh -F "$wa_at.config" -o ConnectTimeout=8 stressor-target \
+    run_with_timeout ssh -F "$wa_at.config" -o ConnectTimeout=8 stressor-target \
         "$4 $run script $late" >"$wa_at.out" 2>"$wa_at.log" </dev/null
-    silent $?
-    answer "$wa_at.out"
-    [ -n "$STATE" ] || changed "$wa_at.log"
+    explain_missing_proof $?
+    parse_kill_output "$wa_at.out"
+    [ -n "$STATE" ] || is_key_changed "$wa_at.log"
 }
 
-# changed LOG: true, with STATE=KEY_CHANGED, if ssh rejected the host key. No command was sent, and no other route is
-# tried.
-changed() {
+# is_key_changed LOG: true, with STATE=KEY_CHANGED, if ssh rejected the host key. No command was sent, and no other
+# route is tried.
+is_key_changed() {
     while IFS= read -r ch_line; do
         case $ch_line in
         'Host key verification failed.'*) STATE=KEY_CHANGED && return 0 ;;
@@ -129,8 +129,9 @@ changed() {
     return 1
 }
 
-# silent CODE -> SILENT: why a host that may have been reached gave no proof. 255 means that ssh did not reach it.
-silent() {
+# explain_missing_proof CODE -> SILENT: why a host that may have been reached gave no proof. 255 means that ssh did not
+# reach it.
+explain_missing_proof() {
     case $1 in
     255) ;;
     137) SILENT="no proof; killed or $limit_s s timeout" ;;
@@ -138,15 +139,15 @@ silent() {
     esac
 }
 
-# here NUMBER PREFIX: run the kill on the local machine.
-here() {
-    limited sh -c "$2 $run script $late" >"$work/$1.out" 2>"$work/$1.log" </dev/null
-    silent $?
-    answer "$work/$1.out"
+# kill_locally NUMBER PREFIX: run the kill on the local machine.
+kill_locally() {
+    run_with_timeout sh -c "$2 $run script $late" >"$work/$1.out" 2>"$work/$1.log" </dev/null
+    explain_missing_proof $?
+    parse_kill_output "$work/$1.out"
 }
 
-# again: true if a retry may bring proof from a host that was reached. Saves the state in FIRST.
-again() {
+# should_retry: true if a retry may bring proof from a host that was reached. Saves the state in FIRST.
+should_retry() {
     FIRST=$STATE
     case $STATE in
     CLEAN | STOPPED | KEY_CHANGED) return 1 ;;
@@ -155,8 +156,8 @@ again() {
     sleep "$pause_s"
 }
 
-# why LOG -> WHY: the last line of LOG, with control characters replaced.
-why() {
+# read_last_error LOG -> WHY: the last line of LOG, with control characters replaced.
+read_last_error() {
     WHY=''
     while IFS= read -r wh_line; do [ -z "$wh_line" ] || WHY=$wh_line; done <"$1"
     WHY=${WHY%"$return"}
@@ -174,7 +175,7 @@ print_result() {
             say "$2" "$STATE" "$SILENT"
         else
             STATE=UNREACHABLE
-            why "$work/$1.log"
+            read_last_error "$work/$1.log"
             say "$2" "$STATE" "${WHY##*: }"
         fi
         ;;
@@ -191,8 +192,8 @@ print_result() {
     printf '%s\n' "$STATE ${LATE:-}" >"$work/$1.state"
 }
 
-# verdict COUNT
-verdict() {
+# print_verdict COUNT
+print_verdict() {
     ve_at=0 ve_bad=0 ve_staying=0 ve_least=''
     while [ "$ve_at" -lt "$1" ]; do
         ve_at=$((ve_at + 1)) ve_state='' ve_late=''

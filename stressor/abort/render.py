@@ -230,7 +230,7 @@ def _format_late_killers(summary: AbortSummary) -> Iterator[tuple[str, str]]:
     until = summary.late_until_unix_s
     if until is not None:
         coverage = f"{len(summary.late_killer_ends)} of {len(summary.proofs)}"
-        yield f"late     load is killed on {coverage} hosts until ", format_time_of_day(until, summary.now_unix_s)
+        yield f"late     load killed on {coverage} hosts until ", format_time_of_day(until, summary.now_unix_s)
     elif summary.late_unix_s:
         yield "late     load that starts later will not be killed", ""
     else:

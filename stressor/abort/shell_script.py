@@ -103,7 +103,7 @@ def _generate_body(lifeline: Lifeline) -> Iterator[str]:
     for number, (host, name) in enumerate(zip(lifeline.hosts, names, strict=True), 1):
         yield from _generate_host_job(number, host, name)
     yield "wait"
-    yield f"verdict {count}\n"
+    yield f"print_verdict {count}\n"
 
 
 def _list_display_names(hosts: tuple[Host, ...]) -> tuple[str, ...]:
@@ -124,11 +124,11 @@ def _generate_host_job(number: int, host: Host, name: str) -> Iterator[str]:
     yield "STATE='' STOPPED='' SILENT='' SURVIVED=0 STUCK=0"
     prefix = '"$kill_sudo"' if host.become else '"$kill_root"'
     if host.transport is Transport.LOCAL:
-        yield f"ways() {{ here {number} {prefix}; }}"
+        yield f"try_routes() {{ kill_locally {number} {prefix}; }}"
     else:
         attempts = " || ".join([*(_generate_route_attempt(number, route, prefix) for route in host.routes), ":"])
-        yield f"ways() {{ {attempts}; }}"
-    yield 'ways; if again; then ways; [ -n "$STATE" ] || STATE=$FIRST; fi'
+        yield f"try_routes() {{ {attempts}; }}"
+    yield 'try_routes; if should_retry; then try_routes; [ -n "$STATE" ] || STATE=$FIRST; fi'
     yield f"print_result {number} {shlex.quote(name)}"
     yield ") &"
 
@@ -157,7 +157,7 @@ def list_manual_abort_commands(host: Host) -> Iterator[str]:
 def _generate_route_attempt(number: int, route: Route, prefix: str) -> str:
     """Generate a command that tries the route, or that logs why it is unusable and fails."""
     try:
-        return f"way {number} {_format_route(route)} {prefix}"
+        return f"try_route {number} {_format_route(route)} {prefix}"
     except SshError as error:
         return f"{{ echo {shlex.quote(sanitize_ascii(error.detail))} >{_format_work_path(number, 'log')}; false; }}"
 

@@ -4,9 +4,9 @@
 # Arming. Afterwards, everything that the kill needs is in memory or under /run.
 # This is the only stage that may fork and use the disk freely.
 
-# clear_up: stop the host timer and remove the run's state, unless it has a tombstone. If no late-start loop could be
-# started after a kill, keep the timer as the only remaining backstop.
-clear_up() {
+# clean_up_run: stop the host timer and remove the run's state, unless it has a tombstone. If no late-start loop could
+# be started after a kill, keep the timer as the only remaining backstop.
+clean_up_run() {
     if [ "$TIMER" = ok ] && [ "$LATE_S" != none ] && can_fork; then
         # shellcheck disable=SC2086
         $LIMIT systemctl stop "stressor-$RUN.timer" >/dev/null 2>&1
@@ -19,13 +19,13 @@ clear_up() {
     fi
 }
 
-# held -> OTHER (run and user): true if another running guard owns the host. Each guard writes its claim before it
-# checks, so two simultaneous guards both refuse.
-held() {
+# is_host_held -> OTHER (run and user): true if another running guard owns the host. Each guard writes its claim before
+# it checks, so two simultaneous guards both refuse.
+is_host_held() {
     OTHER=''
     set +f
     for he_file in "$BASE"/*/guard.pid "$BASE"/*/claim.*; do
-        [ "$he_file" != "$DIR/claim.$ME" ] && alive_guard "$he_file" || continue
+        [ "$he_file" != "$DIR/claim.$ME" ] && is_pid_file_alive "$he_file" || continue
         OTHER=${he_file%/*}
         line "$OTHER/holder" || LINE=-
         token "$LINE"
@@ -37,8 +37,8 @@ held() {
     return 1
 }
 
-# limit -> LIMIT (a timeout prefix for forked commands) and TASKS_MAX. Forks.
-limit() {
+# detect_limits -> LIMIT (a timeout prefix for forked commands) and TASKS_MAX. Forks.
+detect_limits() {
     LIMIT=''
     tasks_max
     if command -v timeout >/dev/null 2>&1 && timeout -s KILL 3 true 2>/dev/null; then
@@ -46,9 +46,9 @@ limit() {
     fi
 }
 
-# host_timer: make systemd run the kill at the deadline, even if the guard dies. Uses sh because /run is often mounted
-# noexec.
-host_timer() {
+# start_host_timer: make systemd run the kill at the deadline, even if the guard dies. Uses sh because /run is often
+# mounted noexec.
+start_host_timer() {
     TIMER=missing LATE_S=''
     command -v systemd-run >/dev/null 2>&1 || return 0
     # shellcheck disable=SC2086
@@ -62,7 +62,7 @@ host_timer() {
     return 0
 }
 
-facts() {
+collect_facts() {
     FACTS=cgroup=v1 KILL_BY=freezer
     [ -n "$FREEZER_MNT" ] || FACTS=cgroup=v2
     if [ -n "$FREEZER_MNT" ]; then
@@ -82,20 +82,20 @@ facts() {
     FACTS="$FACTS shell=$STRESSOR_SHELL deadman=$fa_dead timer=$TIMER oom=$OOM boot=${LINE%% *}"
 }
 
-refuse() {
+refuse_arming() {
     say "$1 err arm $2"
     { rm -f -- "$DIR/claim.$ME" && rmdir -- "$DIR"; } 2>/dev/null
     return 1
 }
 
-# prepare: create the files that the kill needs in the run's directory.
-prepare() {
+# prepare_run_dir: create the files that the kill needs in the run's directory.
+prepare_run_dir() {
     printf '%s\n' "$STRESSOR_TEXT" >"$DIR/kill.sh" && chmod 700 "$DIR/kill.sh" || return 1
     [ -e "$DIR/armed" ] || put "$DIR/armed" "$NOW" || return 1
     line "$DIR/armed"
     case $LINE in '' | *[!0-9]*) LINE=0 ;; esac
     ARMED=$LINE
-    canary || return 1
+    create_canary || return 1
     rm -f -- "$DIR/events" "$DIR/jobs" "$DIR/idle" "$DIR/killed" "$DIR/proof" "$DIR/frozen"
     set +f
     rm -f -- "$DIR"/answer.[0-7]
@@ -113,14 +113,15 @@ prepare() {
 arm() {
     token "${5:-}"
     WHO=$TOKEN
-    [ "$#" -ge 4 ] && run_id "$2" && centis "$3" && LEFT=$CENTIS && centis "$4" && BEAT=$CENTIS &&
+    [ "$#" -ge 4 ] && is_run_id "$2" && parse_centiseconds "$3" && LEFT=$CENTIS &&
+        parse_centiseconds "$4" && BEAT=$CENTIS &&
         [ "$LEFT" -gt 0 ] && [ "$BEAT" -gt 0 ] || { say "$1 err arm usage"; return 1; }
     ar_seq=$1 RUN=$2
     shift 4
     [ "$#" -eq 0 ] || shift
     validate_limits "$@" || { say "$ar_seq err arm usage"; return 1; }
     set -- "$ar_seq" "$@"
-    [ -r /proc/1/environ ] && host_ns || { say "$1 err arm not-root"; return 1; }
+    [ -r /proc/1/environ ] && find_host_ns || { say "$1 err arm not-root"; return 1; }
     DIR=$BASE/$RUN
     now
     DEADLINE=$((NOW + LEFT)) BEAT_AT=$NOW
@@ -128,31 +129,31 @@ arm() {
     # shellcheck disable=SC3067
     { mkdir -p "$DIR" && [ ! -L "$BASE" ] && [ ! -L "$DIR" ] && [ -O "$BASE" ]; } 2>/dev/null ||
         { say "$1 err arm no-folder"; return 1; }
-    put "$DIR/claim.$ME" "$ME $ME_START" || { refuse "$1" no-folder || return 1; }
-    if held; then refuse "$1" "held $OTHER" || return 1; fi
-    prepare || { refuse "$1" no-folder || return 1; }
+    put "$DIR/claim.$ME" "$ME $ME_START" || { refuse_arming "$1" no-folder || return 1; }
+    if is_host_held; then refuse_arming "$1" "held $OTHER" || return 1; fi
+    prepare_run_dir || { refuse_arming "$1" no-folder || return 1; }
     rm -f -- "$DIR/claim.$ME"
-    [ ! -e "$DIR/tombstone" ] || { put "$DIR/guard.pid" '' && refuse "$1" tombstone || return 1; }
-    self_protection
-    host_timer
+    [ ! -e "$DIR/tombstone" ] || { put "$DIR/guard.pid" '' && refuse_arming "$1" tombstone || return 1; }
+    protect_from_oom
+    start_host_timer
     exec 7<>"$DIR/jobs" 8<>"$DIR/events" 9<>"$DIR/idle"
-    known_read
+    read_known_cgroups
     ARM_SEQ=$1
     shift
     enable_limits "$@"
     now
     BEAT_AT=$NOW ETCD_AT=$NOW
-    facts
+    collect_facts
 }
 
 # await_arm: read commands until armed. End of input exits, because there is nothing to guard yet.
 await_arm() {
-    whoami
-    mounts
-    limit
+    identify_self
+    find_cgroup_mounts
+    detect_limits
     now
     KNOWN='' KILLED='' TALLY='' REPS='' TRIPPED='' QUEUE='' JOBS=0 WORKER_FLOOR=0 REPORT_AT=''
-    NEXT_LATE=0 NEXT_LOOK=0
+    NEXT_LATE=0 NEXT_CHECK=0
     FROZEN='' FROZEN_V2='' GONE=no READER_GONE=0 TIMER=missing EVENT='' ARMED=0 KILLED_AT=0
     while IFS= read -r aw_line <&3; do
         # shellcheck disable=SC2086

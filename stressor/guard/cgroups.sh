@@ -3,8 +3,8 @@
 # shellcheck disable=SC2015,SC2094 # "A and B, else C" is meant; the files are the kernel's
 # cgroups: find their mounts, locate a process and kill a cgroup.
 
-# mounts -> FREEZER_MNT BLKIO_MNT PIDS_MNT CPU_MNT V2_MNT (empty if not mounted).
-mounts() {
+# find_cgroup_mounts -> FREEZER_MNT BLKIO_MNT PIDS_MNT CPU_MNT V2_MNT (empty if not mounted).
+find_cgroup_mounts() {
     FREEZER_MNT='' BLKIO_MNT='' PIDS_MNT='' CPU_MNT='' V2_MNT=''
     while read -r lib_x mo_at mo_type mo_opts lib_x; do
         case $mo_at in *\\*) continue ;; esac
@@ -18,9 +18,9 @@ mounts() {
     done </proc/self/mounts
 }
 
-# paths BASE -> IN_FREEZER IN_BLKIO IN_PIDS IN_V2 IN_ALL, read from /proc/PID/cgroup. Paths are never derived from a pod
-# UID: cgroup drivers differ, and a wrong guess would look like an empty cgroup.
-paths() {
+# read_cgroup_paths BASE -> IN_FREEZER IN_BLKIO IN_PIDS IN_V2 IN_ALL, read from /proc/PID/cgroup. Paths are never
+# derived from a pod UID: cgroup drivers differ, and a wrong guess would look like an empty cgroup.
+read_cgroup_paths() {
     IN_FREEZER='' IN_BLKIO='' IN_PIDS='' IN_V2='' IN_ALL=''
     {
         while IFS= read -r pt_line; do
@@ -36,22 +36,22 @@ paths() {
     [ -n "$IN_ALL" ]
 }
 
-# own_paths -> OWN_PIDS OWN_V2
-own_paths() {
-    paths /proc/self
+# read_own_cgroups -> OWN_PIDS OWN_V2
+read_own_cgroups() {
+    read_cgroup_paths /proc/self
     OWN_PIDS=$IN_PIDS OWN_V2=$IN_V2
 }
 
-# usable PATH: true if it is below the root, not deleted, inside this cgroup namespace and a single word.
-usable() {
+# is_usable_path PATH: true if it is below the root, not deleted, inside this cgroup namespace and a single word.
+is_usable_path() {
     # shellcheck disable=SC2221,SC2222
     case $1 in '' | / | *..* | *' '* | *'	'* | *[*?]* | *\[* | *\\*) return 1 ;; /*) return 0 ;; esac
     return 1
 }
 
-# listed DIR -> LISTED: the PIDs directly in DIR. Uses one read if possible: line by line, bash seeks after each line
-# and the kernel regenerates the file, which took 0.25 s for 1,000 PIDs.
-listed() {
+# list_cgroup_pids DIR -> LISTED: the PIDs directly in DIR. Uses one read if possible: line by line, bash seeks after
+# each line and the kernel regenerates the file, which took 0.25 s for 1,000 PIDs.
+list_cgroup_pids() {
     LISTED=''
     if [ "$READ_D" = yes ]; then
         # shellcheck disable=SC3045
@@ -65,36 +65,36 @@ listed() {
     return 0
 }
 
-# holds DIR PID: true if the kernel lists PID directly in DIR.
-holds() {
-    listed "$1"
+# has_cgroup_pid DIR PID: true if the kernel lists PID directly in DIR.
+has_cgroup_pid() {
+    list_cgroup_pids "$1"
     case " $LISTED " in *" $2 "*) return 0 ;; esac
     return 1
 }
 
 # cgroup_of BASE -> KIND (v1|v2) and CG (its directory), only if the kernel confirms membership. Confirmed paths are
-# cached in PLACES.
+# cached in CONFIRMED_CGROUPS.
 cgroup_of() {
     KIND='' CG=''
-    paths "$1" || return 1
+    read_cgroup_paths "$1" || return 1
     pid_of "$1"
-    if [ -n "$FREEZER_MNT" ] && usable "$IN_FREEZER" && confirmed "$FREEZER_MNT$IN_FREEZER"; then
+    if [ -n "$FREEZER_MNT" ] && is_usable_path "$IN_FREEZER" && is_confirmed_cgroup "$FREEZER_MNT$IN_FREEZER"; then
         KIND=v1 CG=$FREEZER_MNT$IN_FREEZER
-    elif [ -n "$V2_MNT" ] && usable "$IN_V2" && confirmed "$V2_MNT$IN_V2"; then
+    elif [ -n "$V2_MNT" ] && is_usable_path "$IN_V2" && is_confirmed_cgroup "$V2_MNT$IN_V2"; then
         KIND=v2 CG=$V2_MNT$IN_V2
     fi
     [ -n "$CG" ]
 }
 
-# confirmed DIR: true if DIR contains PID, or was already confirmed for another process.
-confirmed() {
-    case "${PLACES:-} " in *" $1 "*) return 0 ;; esac
-    holds "$1" "$PID" && PLACES="${PLACES:-} $1"
+# is_confirmed_cgroup DIR: true if DIR contains PID, or was already confirmed for another process.
+is_confirmed_cgroup() {
+    case "${CONFIRMED_CGROUPS:-} " in *" $1 "*) return 0 ;; esac
+    has_cgroup_pid "$1" "$PID" && CONFIRMED_CGROUPS="${CONFIRMED_CGROUPS:-} $1"
 }
 
-# tree DIR -> TREE (DIR and its descendants), PIDS (all their processes), ODD (yes if a descendant has an unusable name,
-# such as one escaped by systemd).
-tree() {
+# list_cgroup_tree DIR -> TREE (DIR and its descendants), PIDS (all their processes), ODD (yes if a descendant has an
+# unusable name, such as one escaped by systemd).
+list_cgroup_tree() {
     TREE=$1 PIDS='' ODD=no tr_level=$1
     while [ -n "$tr_level" ]; do
         tr_next=''
@@ -102,14 +102,14 @@ tree() {
             set +f
             for tr_sub in "$tr_dir"/*/ "$tr_dir"/.[!.]*/ "$tr_dir"/..?*/; do
                 [ -d "$tr_sub" ] || continue
-                if usable "$tr_sub"; then tr_next="$tr_next ${tr_sub%/}"; else ODD=yes; fi
+                if is_usable_path "$tr_sub"; then tr_next="$tr_next ${tr_sub%/}"; else ODD=yes; fi
             done
             set -f
         done
         TREE=$TREE$tr_next tr_level=$tr_next
     done
     for tr_dir in $TREE; do
-        listed "$tr_dir"
+        list_cgroup_pids "$tr_dir"
         PIDS="$PIDS $LISTED"
     done
 }
@@ -118,13 +118,13 @@ tree() {
 # process qualifies if it shares a mount namespace with a marked process (REPS), or if DIR is in a scope of the run. A
 # process outside this PID namespace is listed as 0 and never qualifies.
 is_load_only() {
-    tree "$1"
+    list_cgroup_tree "$1"
     LOOKED_AT=$1 QUALIFIED='' wh_all=yes
     [ "$ODD" = no ] || wh_all=no
     for wh_pid in $PIDS; do
         if [ "$wh_pid" = 0 ] || [ "$wh_pid" = 1 ] || [ "$wh_pid" = "$$" ] || [ "$wh_pid" = "$ME" ]; then
             wh_all=no
-        elif scope_named "$1" || of_load "/proc/$wh_pid"; then
+        elif is_run_scope "$1" || is_load_process "/proc/$wh_pid"; then
             QUALIFIED="$QUALIFIED $wh_pid"
         elif pstat "/proc/$wh_pid" && [ -e "/proc/$wh_pid/ns/mnt" ]; then
             wh_all=no
@@ -135,9 +135,9 @@ is_load_only() {
     [ "$WHOLE" = yes ]
 }
 
-# lift_v2, lift_v1 DIR...: remove I/O limits. fio throttled to 128 KiB/s took 16 s to die after SIGKILL, against 8 ms
-# without the limit.
-lift_v2() {
+# lift_io_limits_v2, lift_io_limits_v1 DIR...: remove I/O limits. fio throttled to 128 KiB/s took 16 s to die after
+# SIGKILL, against 8 ms without the limit.
+lift_io_limits_v2() {
     for li_dir in "$@"; do
         {
             while read -r li_dev lib_x; do
@@ -147,7 +147,7 @@ lift_v2() {
     done
 }
 
-lift_v1() {
+lift_io_limits_v1() {
     for li_dir in "$@"; do
         for li_what in read_bps write_bps read_iops write_iops; do
             li_file=$li_dir/blkio.throttle.${li_what}_device
@@ -156,13 +156,13 @@ lift_v1() {
     done
 }
 
-# lift_for BASE: on v1, blkio is a separate hierarchy, so that cgroup must also contain only load.
-lift_for() {
-    [ -n "$BLKIO_MNT" ] && paths "$1" && usable "$IN_BLKIO" || return 0
+# lift_blkio_limits BASE: on v1, blkio is a separate hierarchy, so that cgroup must also contain only load.
+lift_blkio_limits() {
+    [ -n "$BLKIO_MNT" ] && read_cgroup_paths "$1" && is_usable_path "$IN_BLKIO" || return 0
     pid_of "$1"
     lf_dir=$BLKIO_MNT$IN_BLKIO
     # shellcheck disable=SC2086
-    holds "$lf_dir" "$PID" && is_load_only "$lf_dir" && lift_v1 $TREE
+    has_cgroup_pid "$lf_dir" "$PID" && is_load_only "$lf_dir" && lift_io_limits_v1 $TREE
     return 0
 }
 
@@ -177,7 +177,7 @@ kill_pids() {
 
 # kill_if_same BASE START: kill it unless the PID has been reused.
 kill_if_same() {
-    same "$1" "$2" || return 0
+    is_same_process "$1" "$2" || return 0
     pid_of "$1"
     kill_pids "$PID"
 }
@@ -187,8 +187,8 @@ thaw() {
 }
 
 # kill_v1 DIR: freeze (to stop forks), SIGKILL, thaw (a frozen task ignores SIGKILL, runc #3217). Repeats until the
-# cgroup is empty, at most 5 times. The caller has just checked DIR. FROZEN serves the EXIT trap, and the ICE file
-# serves the parent if this shell gets SIGKILL.
+# cgroup is empty, at most 5 times. The caller has just checked DIR. FROZEN serves the EXIT trap, and the FROZEN_FILE
+# file serves the parent if this shell gets SIGKILL.
 kill_v1() {
     k1_round=0
     while [ "$k1_round" -lt 5 ]; do
@@ -209,7 +209,7 @@ kill_v1() {
         FROZEN=''
         [ "$k1_round" -lt 5 ] && [ "${QUICK:-no}" = no ] && pause 0.02
     done
-    tree "$1"
+    list_cgroup_tree "$1"
     # Thaw even if nothing was killed: an earlier freeze would keep dying processes alive.
     # shellcheck disable=SC2086
     thaw $TREE
@@ -218,7 +218,7 @@ kill_v1() {
 # kill_v2 DIR: use cgroup.kill (Linux 5.14), which handles racing forks. Otherwise freeze, SIGKILL, thaw.
 kill_v2() {
     # shellcheck disable=SC2086
-    lift_v2 $TREE
+    lift_io_limits_v2 $TREE
     k2_pids=$PIDS
     if put "$1/cgroup.kill" 1; then
         for k2_pid in $k2_pids; do
@@ -236,16 +236,16 @@ kill_v2() {
     FROZEN_V2=''
 }
 
-# record_frozen DIR: write the frozen cgroup to the file $ICE, if set. An empty DIR clears it.
+# record_frozen DIR: write the frozen cgroup to the file $FROZEN_FILE, if set. An empty DIR clears it.
 record_frozen() {
-    [ -z "${ICE:-}" ] || put "$ICE" "$1"
+    [ -z "${FROZEN_FILE:-}" ] || put "$FROZEN_FILE" "$1"
 }
 
 # thaw_recorded FILE: thaw the cgroup that a killed shell left frozen. Otherwise its processes and pod could never exit.
 thaw_recorded() {
     line "$1" && [ -n "$LINE" ] || return 0
     put "$1" ''
-    tree "$LINE"
+    list_cgroup_tree "$LINE"
     for me_dir in $TREE; do
         put "$me_dir/freezer.state" THAWED
         put "$me_dir/cgroup.freeze" 0
@@ -265,7 +265,7 @@ kill_cgroup() {
     [ "${3:-}" = looked ] || is_load_only "$2"
     if [ "$WHOLE" = yes ]; then
         for kc_pid in $QUALIFIED; do
-            lift_for "/proc/$kc_pid"
+            lift_blkio_limits "/proc/$kc_pid"
             break
         done
         [ "$LOOKED_AT" = "$2" ] || is_load_only "$2"
@@ -273,7 +273,7 @@ kill_cgroup() {
     else
         for kc_pid in $QUALIFIED; do
             pstat "/proc/$kc_pid" && kc_start=$P_START || continue
-            of_load "/proc/$kc_pid" && kill_if_same "/proc/$kc_pid" "$kc_start"
+            is_load_process "/proc/$kc_pid" && kill_if_same "/proc/$kc_pid" "$kc_start"
         done
     fi
 }

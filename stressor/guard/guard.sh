@@ -13,9 +13,9 @@ say() {
     echo "$1" 2>/dev/null
 }
 
-# watched PID: true if this child is alive. `kill -0` would accept a zombie, which dash does not reap while it runs only
-# builtins. A reused PID has a different parent.
-watched() {
+# is_child_alive PID: true if this child is alive. `kill -0` would accept a zombie, which dash does not reap while it
+# runs only builtins. A reused PID has a different parent.
+is_child_alive() {
     read_parent "$1" && [ "$P_PPID" = "$MAIN" ] && case $P_STATE in Z | X | x) false ;; esac
 }
 
@@ -43,7 +43,7 @@ ticker() {
     ti_wait='sleep'
     [ "$READ_T" = no ] || ti_wait=pause
     "$ti_wait" "$1"
-    while same "/proc/$MAIN" "$MAIN_START"; do
+    while is_same_process "/proc/$MAIN" "$MAIN_START"; do
         echo t >&"$2"
         "$ti_wait" 1 || break
     done
@@ -54,27 +54,27 @@ start_worker() {
     WORKER=$!
 }
 
-# order WHAT SEQ [ORDERED [ASKED]]: queue a job for the worker. QUEUE holds "ID:WHAT:SEQ:ORDERED:ASKED" entries.
-order() {
+# queue_job WHAT SEQ [ORDERED [ASKED]]: queue a job for the worker. QUEUE holds "ID:WHAT:SEQ:ORDERED:ASKED" entries.
+queue_job() {
     JOBS=$((JOBS + 1))
     QUEUE="$QUEUE $JOBS:$1:$2:${3:-$NOW}:${4:-$NOW}"
     echo "job $JOBS $1 ${3:-$NOW}" >&7
 }
 
-fields() {
+parse_queue_entry() {
     Q_ID=${1%%:*} fi_rest=${1#*:}
     Q_WHAT=${fi_rest%%:*} fi_rest=${fi_rest#*:}
     Q_SEQ=${fi_rest%%:*} fi_rest=${fi_rest#*:}
     Q_ORDERED=${fi_rest%%:*} Q_ASKED=${fi_rest#*:}
 }
 
-# answered ID: forward the worker's result. The worker may be several jobs ahead, so results rotate through eight files.
-# A file counts only if it ends with its job ID.
-answered() {
+# forward_job_result ID: forward the worker's result. The worker may be several jobs ahead, so results rotate through
+# eight files. A file counts only if it ends with its job ID.
+forward_job_result() {
     # shellcheck disable=SC2086
     set -- "$1" $QUEUE
     [ "$#" -ge 2 ] || return 0
-    fields "$2"
+    parse_queue_entry "$2"
     [ "$Q_ID" = "$1" ] || return 0
     shift 2
     QUEUE=$*
@@ -108,19 +108,19 @@ answered() {
                 ;;
             esac
         done
-        known_read
+        read_known_cgroups
     else
-        no_answer answer-cut
+        report_unknown answer-cut
     fi
     [ "$Q_WHAT" != kill ] || retry_kill "$an_state"
     # Restart the timeout of the next job, which was waiting for this one.
     # shellcheck disable=SC2086
     set -- $QUEUE
-    [ "$#" -eq 0 ] || { fields "$1" && shift && QUEUE="$Q_ID:$Q_WHAT:$Q_SEQ:$Q_ORDERED:$NOW $*"; }
+    [ "$#" -eq 0 ] || { parse_queue_entry "$1" && shift && QUEUE="$Q_ID:$Q_WHAT:$Q_SEQ:$Q_ORDERED:$NOW $*"; }
 }
 
-# no_answer WHY: report the result as unknown.
-no_answer() {
+# report_unknown WHY: report the result as unknown.
+report_unknown() {
     case $Q_WHAT in
     watch) say "! watch $Q_SEQ processes=- cgroups=- comms=-" ;;
     prove | kill)
@@ -135,9 +135,9 @@ retry_kill() {
     put "$DIR/proof" "$1"
     REPORT_AT='' REPORT_SEQ=$Q_SEQ REPORT_ORDERED=$Q_ORDERED
     case $1 in CLEAN | STOPPED) return 0 ;; esac
-    if [ $((NOW - Q_ORDERED)) -lt 100 ] && [ "${WENT_ON:-}" != "$Q_ORDERED" ]; then
-        WENT_ON=$Q_ORDERED
-        order kill "$Q_SEQ" "$Q_ORDERED"
+    if [ $((NOW - Q_ORDERED)) -lt 100 ] && [ "${RETRIED_AT:-}" != "$Q_ORDERED" ]; then
+        RETRIED_AT=$Q_ORDERED
+        queue_job kill "$Q_SEQ" "$Q_ORDERED"
     elif [ $((NOW - Q_ORDERED)) -lt 100 ]; then
         REPORT_AT=$((Q_ORDERED + 100))
     elif [ $((NOW - Q_ORDERED)) -lt 500 ]; then
@@ -145,32 +145,32 @@ retry_kill() {
     fi
 }
 
-# overdue: replace the worker if a scan takes 2 s and the host can still fork. The stuck worker dies when the kernel
-# releases it. Jobs younger than 2 s move to the new worker with their original times.
-overdue() {
+# replace_stuck_worker: replace the worker if a scan takes 2 s and the host can still fork. The stuck worker dies when
+# the kernel releases it. Jobs younger than 2 s move to the new worker with their original times.
+replace_stuck_worker() {
     # shellcheck disable=SC2086
     set -- $QUEUE
     [ "$#" -gt 0 ] || return 0
-    fields "$1"
+    parse_queue_entry "$1"
     [ $((NOW - Q_ASKED)) -ge 200 ] || return 0
     QUEUE='' WORKER_FLOOR=$JOBS
-    watched "$WORKER" && { kill -9 "$WORKER"; } 2>/dev/null
+    is_child_alive "$WORKER" && { kill -9 "$WORKER"; } 2>/dev/null
     thaw_recorded "$DIR/frozen"
     WORKER=0
     if can_fork; then start_worker; fi
     for ov_entry in "$@"; do
-        fields "$ov_entry"
+        parse_queue_entry "$ov_entry"
         if [ $((NOW - Q_ASKED)) -lt 200 ]; then
-            order "$Q_WHAT" "$Q_SEQ" "$Q_ORDERED" "$Q_ASKED"
+            queue_job "$Q_WHAT" "$Q_SEQ" "$Q_ORDERED" "$Q_ASKED"
         else
-            no_answer no-scan-answer
+            report_unknown no-scan-answer
             [ "$Q_WHAT" != kill ] || retry_kill UNVERIFIED
         fi
     done
 }
 
-# execute SEQ REASON: handle the kill command. Known cgroups are killed before anything else.
-execute() {
+# execute_kill SEQ REASON: handle the kill command. Known cgroups are killed before anything else.
+execute_kill() {
     now
     ex_from=$NOW
     KILLED='' QUICK=yes
@@ -181,7 +181,7 @@ execute() {
     [ -n "$TRIPPED" ] || TRIPPED=$2
     KILLED_AT=$ex_from
     put "$DIR/killed" "$KILLED"
-    order kill "$1" "$ex_from"
+    queue_job kill "$1" "$ex_from"
     NEXT_LATE=$((NOW + 500))
 }
 
@@ -189,7 +189,7 @@ execute() {
 trip() {
     [ -z "$TRIPPED" ] || return 0
     TRIPPED=$1
-    execute 0 "$1"
+    execute_kill 0 "$1"
     say "! tripped $1"
 }
 
@@ -209,33 +209,33 @@ check_timeouts() {
 # check_watchers: check the other processes and run periodic work. Client lines come first, because each process check
 # costs busybox 600 system calls. After a client line, this runs only if ticks have stopped.
 check_watchers() {
-    NEXT_LOOK=$((NOW + 60))
+    NEXT_CHECK=$((NOW + 60))
     put "$DIR/pulse" "$NOW ."
-    overdue
+    replace_stuck_worker
     if [ "$WORKER" = 0 ] && can_fork; then start_worker; fi
     if [ -z "$TRIPPED" ]; then
-        if ! { watched "$TICKER_A" && watched "$TICKER_B" && watched "$TICKER_C"; }; then
+        if ! { is_child_alive "$TICKER_A" && is_child_alive "$TICKER_B" && is_child_alive "$TICKER_C"; }; then
             trip watcher
-        elif ! watched "$READER" && [ "$EVENT" != e ]; then
+        elif ! is_child_alive "$READER" && [ "$EVENT" != e ]; then
             # Its last event, probably end of input, may still be in the FIFO.
             READER_GONE=$((READER_GONE + 1))
             [ "$READER_GONE" -lt 3 ] || trip eof
-        elif [ "$WORKER" != 0 ] && ! watched "$WORKER"; then
+        elif [ "$WORKER" != 0 ] && ! is_child_alive "$WORKER"; then
             WORKER=0
             trip watcher
-        elif etcd_due; then
+        elif is_etcd_overdue; then
             trip "$WHY"
         fi
         return 0
     fi
-    [ "$WORKER" = 0 ] || watched "$WORKER" || WORKER=0
+    [ "$WORKER" = 0 ] || is_child_alive "$WORKER" || WORKER=0
     if [ -n "$REPORT_AT" ] && [ "$NOW" -ge "$REPORT_AT" ]; then
         REPORT_AT=''
-        order kill "$REPORT_SEQ" "$REPORT_ORDERED"
+        queue_job kill "$REPORT_SEQ" "$REPORT_ORDERED"
     fi
     if [ "$NOW" -ge "$NEXT_LATE" ] && [ "$NOW" -lt "$DEADLINE" ] && [ -z "$QUEUE" ]; then
         NEXT_LATE=$((NOW + 500))
-        order late 0
+        queue_job late 0
     fi
 }
 
@@ -250,7 +250,7 @@ beat() {
 
 end_children() {
     for en_pid in "$READER" "$TICKER_A" "$TICKER_B" "$TICKER_C" "$WORKER" "$ETCD_READER"; do
-        watched "$en_pid" && { kill -9 "$en_pid"; } 2>/dev/null
+        is_child_alive "$en_pid" && { kill -9 "$en_pid"; } 2>/dev/null
     done
     thaw_recorded "$DIR/frozen"
 }
@@ -263,31 +263,31 @@ quit() {
     if [ -e "$DIR/tombstone" ]; then
         # Do this first, or the loop would inherit the guard's cgroup.
         restore_priority
-        STAY=''
-        leave_late_loop
+        LATE_MIN=''
+        ensure_late_loop
         say "$1 ok quit late_s=$LATE_S"
     else
         say "$1 ok quit"
     fi
-    clear_up
+    clean_up_run
     exit 0
 }
 
-# command_line LINE: handle one client command while armed.
-command_line() {
+# handle_command LINE: handle one client command while armed.
+handle_command() {
     # shellcheck disable=SC2086
     set -- $1
     case ${1:-x} in *[!0-9]*) return 0 ;; esac
     case ${2:-} in
     beat) beat "$1" ;;
     sample) sample "$1" ;;
-    watch) say "$1 ok watch" && order watch "$1" ;;
-    prove) say "$1 ok prove" && order prove "$1" ;;
+    watch) say "$1 ok watch" && queue_job watch "$1" ;;
+    prove) say "$1 ok prove" && queue_job prove "$1" ;;
     kill)
         say "$1 ok kill"
         token "${3:-unknown}"
         REPORT_AT=''
-        execute "$1" "$TOKEN"
+        execute_kill "$1" "$TOKEN"
         ;;
     quit) quit "$1" ;;
     arm) say "$1 err arm armed" ;;
@@ -298,8 +298,8 @@ command_line() {
     esac
 }
 
-# gone: the channel closed. Kill the load, and keep killing late-starting load until the deadline.
-gone() {
+# handle_channel_loss: the channel closed. Kill the load, and keep killing late-starting load until the deadline.
+handle_channel_loss() {
     GONE=yes
     exec 3<&- >/dev/null
     trip eof
@@ -321,10 +321,10 @@ guard_loop() {
     while :; do
         IFS= read -r EVENT <&8
         check_timeouts
-        case $EVENT in c\ *) command_line "${EVENT#c }" ;; *) NEXT_LOOK=0 ;; esac
-        [ "$NOW" -lt "$NEXT_LOOK" ] || check_watchers
+        case $EVENT in c\ *) handle_command "${EVENT#c }" ;; *) NEXT_CHECK=0 ;; esac
+        [ "$NOW" -lt "$NEXT_CHECK" ] || check_watchers
         case $EVENT in
-        r\ *) answered "${EVENT#r }" ;;
+        r\ *) forward_job_result "${EVENT#r }" ;;
         x*) trip watcher ;;
         o*) ETCD_AT=$NOW ;;
         m\ *)
@@ -332,12 +332,12 @@ guard_loop() {
             trip "$TOKEN"
             ;;
         t*) watch_limits ;;
-        e*) gone ;;
+        e*) handle_channel_loss ;;
         esac
         if [ "$GONE" = yes ] && [ "$NOW" -ge "$DEADLINE" ] && [ -z "$QUEUE$REPORT_AT" ]; then
             trap - EXIT
             end_children
-            clear_up
+            clean_up_run
             exit 0
         fi
     done
@@ -366,7 +366,7 @@ guard_main() {
         ETCD_READER=$!
     fi
     exec 3<&-
-    priority
+    raise_priority
     # Startup time does not count towards the heartbeat or etcd timeouts.
     now
     BEAT_AT=$NOW ETCD_AT=$NOW

@@ -3,8 +3,8 @@
 # The one-shot kill: RUN|all REASON [LEFT_S [UNSEEN...]]. Used by abort over a new SSH connection, by the host
 # timer, and from the console: sh /run/stressor/<run>/kill.sh
 
-# pass_on -> PROOF (the last state): print the child's result as protocol lines.
-pass_on() {
+# print_kill_result -> PROOF (the last state): print the child's result as protocol lines.
+print_kill_result() {
     PROOF=''
     { while IFS= read -r po_line; do
         case $po_line in
@@ -12,55 +12,55 @@ pass_on() {
         proof\ *)
             PROOF=${po_line#*state=}
             PROOF=${PROOF%% *}
-            [ "$PROOF" != CLEAN ] || never_armed
+            [ "$PROOF" != CLEAN ] || report_never_armed
             echo "! proof 0 ${po_line#* }"
             ;;
         esac
     done <"$ANSWER"; } 2>/dev/null
 }
 
-# finished: true if the child has written its last line.
-finished() {
+# has_child_finished: true if the child has written its last line.
+has_child_finished() {
     { while IFS= read -r fd_line; do [ "$fd_line" = end ] && return 0; done <"$ANSWER"; } 2>/dev/null
     return 1
 }
 
-unverified() {
+report_unverified() {
     now
     PROOF=UNVERIFIED
     echo "! proof 0 state=UNVERIFIED stopped=0 scans=0 took_ms=$(((NOW - ORDERED) * 10)) detail=$1"
 }
 
-# counted -> KILLED: the PIDs that the child killed, even if it was killed itself.
-counted() {
+# read_killed_pids -> KILLED: the PIDs that the child killed, even if it was killed itself.
+read_killed_pids() {
     line "$ANSWER.killed" && KILLED=$LINE
 }
 
-# attempt: kill and verify in a child, which may hang, for at most 2 s. Without a result file, the kill still runs but
-# proves nothing.
-attempt() {
+# attempt_kill: kill and verify in a child, which may hang, for at most 2 s. Without a result file, the kill still runs
+# but proves nothing.
+attempt_kill() {
     now
     at_until=$((NOW + 200)) at_out=$ANSWER at_why=no-scan-answer
     put "$ANSWER" '' || at_out=/dev/null at_why=no-folder
     if ! can_fork; then
         { job kill "$ORDERED" >"$at_out"; } 2>/dev/null
-        pass_on
-        [ -n "$PROOF" ] || unverified no-folder
+        print_kill_result
+        [ -n "$PROOF" ] || report_unverified no-folder
         return 0
     fi
     (
         trap unfreeze EXIT
-        whoami
-        TALLY=$ANSWER.killed ICE=$ANSWER.frozen
-        known_read
+        identify_self
+        TALLY=$ANSWER.killed FROZEN_FILE=$ANSWER.frozen
+        read_known_cgroups
         job kill "$ORDERED" >"$at_out"
     ) </dev/null >/dev/null 2>&1 &
     at_child=$!
     while now && [ "$NOW" -lt "$at_until" ]; do
-        if finished; then
-            pass_on
-            counted
-            [ -n "$PROOF" ] || unverified answer-cut
+        if has_child_finished; then
+            print_kill_result
+            read_killed_pids
+            [ -n "$PROOF" ] || report_unverified answer-cut
             return 0
         fi
         pause 0.05
@@ -70,13 +70,13 @@ attempt() {
         { kill -9 "$at_child"; } 2>/dev/null
         thaw_recorded "$ANSWER.frozen"
     fi
-    counted
-    unverified "$at_why"
+    read_killed_pids
+    report_unverified "$at_why"
 }
 
-# reports: kill and report. Without proof, keep killing until a report at 1 s, and try again at 5 s.
-reports() {
-    attempt
+# kill_and_report: kill and report. Without proof, keep killing until a report at 1 s, and try again at 5 s.
+kill_and_report() {
+    attempt_kill
     for rp_at in 100 500; do
         case $PROOF in CLEAN | STOPPED) return 0 ;; esac
         now
@@ -85,13 +85,13 @@ reports() {
             pause 0.2
             now
         done
-        attempt
+        attempt_kill
     done
 }
 
 # claim_late UNTIL: allow one late-start loop per run. Of two simultaneous claims, the later one wins.
 claim_late() {
-    alive_guard "$DIR/late.pid" && [ "$HOLDER" != "$ME" ] && return 1
+    is_pid_file_alive "$DIR/late.pid" && [ "$HOLDER" != "$ME" ] && return 1
     put "$DIR/late.until" "$1"
     put "$DIR/late.pid" "$ME $ME_START"
     pause 0.2
@@ -112,7 +112,7 @@ late_loop() {
         now
         ll_from=$NOW KILLED=''
         job late "$NOW" >/dev/null 2>&1
-        [ -z "$KILLED" ] || record LATE
+        [ -z "$KILLED" ] || store_proof LATE
         now
         ll_wait=$(((NOW - ll_from) * 4 / 100))
         [ "$ll_wait" -ge 5 ] || ll_wait=5
@@ -121,27 +121,27 @@ late_loop() {
     exit 0
 }
 
-# late_end -> UNTIL: the uptime until which late-starting load is killed: STAY from now, or the run's deadline if that
-# is later. 0 if STAY is 0 or no time is known.
-late_end() {
+# compute_late_end -> UNTIL: the uptime until which late-starting load is killed: LATE_MIN from now, or the run's
+# deadline if that is later. 0 if LATE_MIN is 0 or no time is known.
+compute_late_end() {
     now
     UNTIL=0
-    [ "$STAY" != 0 ] || return 0
+    [ "$LATE_MIN" != 0 ] || return 0
     line "$DIR/deadline"
     case $LINE in '' | *[!0-9]*) LINE=0 ;; esac
-    [ "$LINE" -gt $((NOW + ${STAY:-0})) ] || LINE=$((NOW + ${STAY:-0}))
+    [ "$LINE" -gt $((NOW + ${LATE_MIN:-0})) ] || LINE=$((NOW + ${LATE_MIN:-0}))
     [ "$LINE" -le "$NOW" ] || UNTIL=$LINE
 }
 
-# leave_late_loop -> LATE_S: the remaining seconds of a loop that is confirmed running, or "none".
-leave_late_loop() {
+# ensure_late_loop -> LATE_S: the remaining seconds of a loop that is confirmed running, or "none".
+ensure_late_loop() {
     LATE_S=none
-    late_end
-    if ! alive_guard "$DIR/late.pid"; then
+    compute_late_end
+    if ! is_pid_file_alive "$DIR/late.pid"; then
         [ "$UNTIL" -gt 0 ] && can_fork || return 0
         start_late_loop "$(((UNTIL - NOW + 99) / 100))"
         le_until=$((NOW + 100))
-        until alive_guard "$DIR/late.pid"; do
+        until is_pid_file_alive "$DIR/late.pid"; do
             pause 0.02
             now
             [ "$NOW" -lt "$le_until" ] || return 0
@@ -163,25 +163,25 @@ start_late_loop() {
     if command -v setsid >/dev/null 2>&1; then
         setsid /bin/sh "$DIR/kill.sh" --late "$RUN" "$1" </dev/null >/dev/null 2>&1 7>&- 8>&- 9>&- &
     else
-        (trap - EXIT && whoami && late_loop "$(($1 * 100))") </dev/null >/dev/null 2>&1 &
+        (trap - EXIT && identify_self && late_loop "$(($1 * 100))") </dev/null >/dev/null 2>&1 &
     fi
 }
 
 # start_late_killers: start the late-start loop if requested, and report its duration. For "all", each killed run gets a
 # separate loop and deadline, because a loop for all runs would kill the next run.
 start_late_killers() {
-    [ "$STAY" != 0 ] || return 0
-    if [ "$RUN" != all ] || [ -n "$STAY" ]; then
-        leave_late_loop
+    [ "$LATE_MIN" != 0 ] || return 0
+    if [ "$RUN" != all ] || [ -n "$LATE_MIN" ]; then
+        ensure_late_loop
     else
         st_longest=none
         set +f
         for st_file in "$BASE"/*/deadline; do
             set -f
             DIR=${st_file%/*} RUN=''
-            run_id "${DIR##*/}" && [ -e "$DIR/tombstone" ] || continue
+            is_run_id "${DIR##*/}" && [ -e "$DIR/tombstone" ] || continue
             RUN=${DIR##*/}
-            leave_late_loop
+            ensure_late_loop
             case $LATE_S in none) continue ;; esac
             [ "$st_longest" != none ] && [ "$st_longest" -ge "$LATE_S" ] || st_longest=$LATE_S
         done
@@ -191,7 +191,7 @@ start_late_killers() {
     echo "! late left_s=$LATE_S"
 }
 
-# parse_kill_args -> STAY: the minimum time to kill late-starting load (empty: until the stored deadline). Without
+# parse_kill_args -> LATE_MIN: the minimum time to kill late-starting load (empty: until the stored deadline). Without
 # arguments, the run is the script's directory name. --killed carries the PIDs over a re-exec and suppresses a second
 # hello.
 parse_kill_args() {
@@ -209,34 +209,34 @@ parse_kill_args() {
         kw_dir=${0%/*}
         set -- "${kw_dir##*/}"
     fi
-    RUN=${1:-} STAY=''
+    RUN=${1:-} LATE_MIN=''
     token "${2:-console}"
     REASON=$TOKEN
     LEFT_S=${3:--} POD_UIDS='' UNVERIFIED_FOR='' BAD_UNSEEN=no UNSEEN_ARGS=''
     [ "$#" -le 3 ] || { shift 3 && UNSEEN_ARGS=$* && parse_unseen "$@"; }
-    [ "$RUN" = all ] || run_id "$RUN" || return 1
-    [ "$LEFT_S" = - ] || { centis "$LEFT_S" && STAY=$CENTIS; }
+    [ "$RUN" = all ] || is_run_id "$RUN" || return 1
+    [ "$LEFT_S" = - ] || { parse_centiseconds "$LEFT_S" && LATE_MIN=$CENTIS; }
 }
 
-# kill_folder: set up state under /run. Without it the kill still runs, but there is no proof. If the host cannot fork,
-# the files from arming are enough.
-kill_folder() {
+# prepare_kill_dir: set up state under /run. Without it the kill still runs, but there is no proof. If the host cannot
+# fork, the files from arming are enough.
+prepare_kill_dir() {
     DIR=$BASE/$RUN ANSWER=$BASE/$RUN/cold.$ME ARMED=0
     if can_fork; then
-        { mkdir -p "$DIR" && canary; } 2>/dev/null
+        { mkdir -p "$DIR" && create_canary; } 2>/dev/null
         { [ -e "$DIR/cold" ] || mkfifo "$DIR/cold"; } 2>/dev/null
     fi
     if [ -p "$DIR/cold" ]; then exec 9<>"$DIR/cold"; else READ_T=no; fi
     if line "$DIR/armed"; then
         case $LINE in '' | *[!0-9]*) ;; *) ARMED=$LINE ;; esac
     fi
-    known_read
+    read_known_cgroups
     [ -z "$STRESSOR_TEXT" ] || [ -e "$DIR/kill.sh" ] ||
         { printf '%s\n' "$STRESSOR_TEXT" >"$DIR/kill.sh"; } 2>/dev/null
 }
 
-# killed_before: true if an earlier kill found load here, even if its caller timed out.
-killed_before() {
+# was_killed_before: true if an earlier kill found load here, even if its caller timed out.
+was_killed_before() {
     kb_found=no
     set +f
     for kb_file in "$DIR"/cold.*.killed; do
@@ -246,15 +246,15 @@ killed_before() {
     [ $kb_found = yes ]
 }
 
-# never_armed: if the run never had a guard or load here, its name may be wrong. List the runs that have a guard.
-never_armed() {
-    if [ "$RUN" = all ] || [ "$ARMED" != 0 ] || [ ! -d "$DIR" ] || killed_before; then return 0; fi
+# report_never_armed: if the run never had a guard or load here, its name may be wrong. List the runs that have a guard.
+report_never_armed() {
+    if [ "$RUN" = all ] || [ "$ARMED" != 0 ] || [ ! -d "$DIR" ] || was_killed_before; then return 0; fi
     na_guards=''
     set +f
     for na_file in "$BASE"/*/guard.pid; do
         na_run=${na_file%/*}
         na_run=${na_run##*/}
-        if run_id "$na_run" && alive_guard "$na_file" && [ "${#na_guards}" -lt 200 ]; then
+        if is_run_id "$na_run" && is_pid_file_alive "$na_file" && [ "${#na_guards}" -lt 200 ]; then
             na_guards=${na_guards:+$na_guards,}$na_run
         fi
     done
@@ -265,7 +265,7 @@ never_armed() {
 on_kill_exit() {
     unfreeze
     unboost_cpu
-    [ -n "$PROOF" ] || unverified kill-exit
+    [ -n "$PROOF" ] || report_unverified kill-exit
     exit 4
 }
 
@@ -276,17 +276,17 @@ kill_main() {
         echo "usage: kill.sh RUN|all [REASON [LEFT_S]]" >&2
         exit 2
     }
-    [ "$LATE" = no ] || better_shell "$0" "$@"
-    whoami
-    mounts
-    host_ns || :
+    [ "$LATE" = no ] || exec_shell_with_timeout "$0" "$@"
+    identify_self
+    find_cgroup_mounts
+    find_host_ns || :
     now
     ORDERED=$NOW
     [ $LATE$AGAIN != nono ] || echo "! hello kill $RUN boot=${now_u%% *}"
     trap on_kill_exit EXIT
     # Kill known cgroups before anything forks or touches a disk.
     DIR=$BASE/$RUN
-    known_read
+    read_known_cgroups
     QUICK=yes
     [ $LATE = yes ] || boost_cpu no
     [ $LATE = yes ] || kill_known
@@ -295,23 +295,23 @@ kill_main() {
     # argument holds at most 128 KiB.
     # shellcheck disable=SC2086
     [ -n "$STRESSOR_TEXT" ] || [ $LATE = yes ] || [ "${#KILLED}" -gt 100000 ] ||
-        better_shell "$0" --killed "$KILLED" "$RUN" "$REASON" "$LEFT_S" $UNSEEN_ARGS
+        exec_shell_with_timeout "$0" --killed "$KILLED" "$RUN" "$REASON" "$LEFT_S" $UNSEEN_ARGS
     if can_fork; then
-        limit
+        detect_limits
         [ $LATE = yes ] || boost_cpu yes
     fi
     [ $LATE = no ] || [ -d "$DIR" ] || exit 0
-    kill_folder
+    prepare_kill_dir
     if [ $LATE = yes ]; then
         trap unfreeze EXIT
-        late_loop "${STAY:-0}"
+        late_loop "${LATE_MIN:-0}"
     fi
     put "$DIR/proof" ''
     store_unseen
     if [ "$RUN" = all ]; then mark_all_killed; else mark_killed; fi
-    record ''
-    reports
-    record "$PROOF"
+    store_proof ''
+    kill_and_report
+    store_proof "$PROOF"
     unboost_cpu
     start_late_killers
     trap - EXIT
@@ -323,8 +323,8 @@ kill_main() {
     exit 4
 }
 
-# record STATE: store the result for every targeted run. A tombstone is written before the kill and proves nothing.
-record() {
+# store_proof STATE: store the result for every targeted run. A tombstone is written before the kill and proves nothing.
+store_proof() {
     put "$DIR/proof" "$1"
     [ "$RUN" = all ] || return 0
     set +f

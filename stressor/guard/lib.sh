@@ -30,8 +30,8 @@ now() {
     NOW=$((${now_u%.*} * 100 + 1${now_u#*.} - 100))
 }
 
-# centis TEXT -> CENTIS, or false when TEXT is not a plain number of seconds below 10^8.
-centis() {
+# parse_centiseconds TEXT -> CENTIS, or false when TEXT is not a plain number of seconds below 10^8.
+parse_centiseconds() {
     case $1 in '' | .* | *. | *[!0-9.]* | *.*.* | ?????????????*) return 1 ;; esac
     ce_i=${1%%.*} ce_f=00
     case $1 in *.*) ce_f=${1#*.}00 ;; esac
@@ -53,8 +53,8 @@ token() {
     [ -n "$TOKEN" ] || TOKEN=-
 }
 
-# run_id TEXT: true for a valid run ID, which is safe in paths and patterns.
-run_id() {
+# is_run_id TEXT: true for a valid run ID, which is safe in paths and patterns.
+is_run_id() {
     case $1 in '' | all | [!a-z0-9]* | *[!a-z0-9-]*) return 1 ;; esac
     [ "${#1}" -le 63 ]
 }
@@ -109,21 +109,21 @@ pid_of() {
     PID=${PID%%/*}
 }
 
-# same BASE START: true if the same process or thread is still alive and not a zombie.
-same() {
+# is_same_process BASE START: true if the same process or thread is still alive and not a zombie.
+is_same_process() {
     pstat "$1" && [ "$P_START" = "$2" ] && case $P_STATE in Z | X | x) false ;; esac
 }
 
-# alive_guard FILE -> HOLDER (its PID): true if "PID START" in FILE is a running process.
-alive_guard() {
+# is_pid_file_alive FILE -> HOLDER (its PID): true if "PID START" in FILE is a running process.
+is_pid_file_alive() {
     line "$1" || return 1
     HOLDER=${LINE%% *}
     case $HOLDER in '' | *[!0-9]*) return 1 ;; esac
-    same "/proc/$HOLDER" "${LINE##* }"
+    is_same_process "/proc/$HOLDER" "${LINE##* }"
 }
 
-# whoami -> ME, ME_START: the current process. In a background child, $$ is the parent's PID.
-whoami() {
+# identify_self -> ME, ME_START: the current process. In a background child, $$ is the parent's PID.
+identify_self() {
     line /proc/self/stat
     ME=${LINE%% *}
     pstat "/proc/$ME"
@@ -141,7 +141,7 @@ has_pid_headroom() {
 
 # can_fork: check before forking. A failed fork ends dash and ash at once, and bash after 15 s of retries.
 can_fork() {
-    own_paths
+    read_own_cgroups
     for cf_dir in ${PIDS_MNT:+"$PIDS_MNT$OWN_PIDS"} ${V2_MNT:+"$V2_MNT$OWN_V2"}; do
         while :; do
             has_pid_headroom "$cf_dir" || return 1
@@ -193,8 +193,8 @@ can_wait() {
     [ "$READ_T" = yes ] || can_fork
 }
 
-# better_shell SCRIPT ARG...: if read has no -t, exec a shell that has it. Returns if there is none.
-better_shell() {
+# exec_shell_with_timeout SCRIPT ARG...: if read has no -t, exec a shell that has it. Returns if there is none.
+exec_shell_with_timeout() {
     [ "$READ_T" = no ] && [ -r "$1" ] || return 0
     if command -v bash >/dev/null 2>&1; then exec bash "$@"; fi
     if command -v busybox >/dev/null 2>&1; then exec busybox ash "$@"; fi

@@ -4,13 +4,13 @@
 # child, which may hang, polls etcd. A limit is enabled only if it is readable during arming. After that, missing data
 # also trips the guard.
 
-# limit_split NAME=ABOVE:WINDOW_S[:URL] -> L_NAME L_ABOVE L_WINDOW (centiseconds) L_URL. False if invalid.
-limit_split() {
+# parse_limit NAME=ABOVE:WINDOW_S[:URL] -> L_NAME L_ABOVE L_WINDOW (centiseconds) L_URL. False if invalid.
+parse_limit() {
     case $1 in *=*:*) ;; *) return 1 ;; esac
     L_NAME=${1%%=*} L_URL='' ls_rest=${1#*=}
     L_ABOVE=${ls_rest%%:*} ls_rest=${ls_rest#*:}
     case $L_NAME in etcd_fsync) L_URL=${ls_rest#*:} ls_rest=${ls_rest%%:*} ;; esac
-    centis "$ls_rest" && L_WINDOW=$CENTIS && [ "$L_WINDOW" -ge 100 ] && [ "$L_WINDOW" -le 30000 ] ||
+    parse_centiseconds "$ls_rest" && L_WINDOW=$CENTIS && [ "$L_WINDOW" -ge 100 ] && [ "$L_WINDOW" -le 30000 ] ||
         return 1
     case $L_NAME in
     psi_cpu_some | psi_io_some | psi_io_full | psi_memory_some | psi_memory_full | flush)
@@ -33,7 +33,7 @@ limit_split() {
 validate_limits() {
     lw_seen=' '
     for lw_word in "$@"; do
-        limit_split "$lw_word" || return 1
+        parse_limit "$lw_word" || return 1
         case $lw_seen in *" $L_NAME "*) return 1 ;; esac
         lw_seen="$lw_seen$L_NAME "
     done
@@ -76,9 +76,9 @@ psi_over() {
     OVER=$((po_us / (100 * po_at)))
 }
 
-# flushes -> FLUSHES ("DISK/COUNT/MS" for each disk with completed flushes), FLUSH_WHY (why there are none). Reads
+# read_flushes -> FLUSHES ("DISK/COUNT/MS" for each disk with completed flushes), FLUSH_WHY (why there are none). Reads
 # columns 19 and 20 of diskstats, added in Linux 5.5 (admin-guide/iostats.rst).
-flushes() {
+read_flushes() {
     FLUSHES='' FLUSH_WHY=no-diskstats
     { while read -r lib_x lib_x fl_disk fl_rest; do
         # Skip devices that are removable or backed by another disk or by memory.
@@ -100,7 +100,7 @@ flushes() {
 flush_over() {
     [ $((NOW - FLUSH_AT)) -ge "$L_WINDOW" ] || return 0
     fo_before="$FLUSHES "
-    flushes || return 1
+    read_flushes || return 1
     FLUSH_AT=$NOW
     for fo_disk in $FLUSHES; do
         fo_ms=${fo_disk##*/} fo_name=${fo_disk%%/*} fo_n=${fo_disk#*/}
@@ -120,7 +120,7 @@ watch_limits() {
     [ -z "$TRIPPED" ] && [ -n "$LIMITS" ] && [ "$NOW" -ge "$NEXT_LIMITS" ] || return 0
     NEXT_LIMITS=$((NOW + 90)) wl_blind=''
     for wl_limit in $LIMITS; do
-        limit_split "$wl_limit"
+        parse_limit "$wl_limit"
         OVER=''
         case $L_NAME in
         psi_*) psi_over || wl_blind=$L_NAME ;;
@@ -128,21 +128,21 @@ watch_limits() {
         esac
         [ -z "$OVER" ] || { trip "$L_NAME:$OVER" && return 0; }
     done
-    BLIND_LOOKS=$((BLIND_LOOKS + 1))
-    [ -n "$wl_blind" ] || BLIND_LOOKS=0
-    [ "$BLIND_LOOKS" -lt 3 ] || trip "$wl_blind:unread"
+    FAILED_READS=$((FAILED_READS + 1))
+    [ -n "$wl_blind" ] || FAILED_READS=0
+    [ "$FAILED_READS" -lt 3 ] || trip "$wl_blind:unread"
 }
 
-# etcd_tool -> ETCD_TOOL: the first HTTP client that returns both counts, else ETCD_WHY. bash and grep are cheapest.
-# Forks.
-etcd_tool() {
+# find_etcd_client -> ETCD_TOOL: the first HTTP client that returns both counts, else ETCD_WHY. bash and grep are
+# cheapest. Forks.
+find_etcd_client() {
     ETCD_TOOL='' ETCD_WHY=no-tool
     [ -n "$LIMIT" ] || { ETCD_WHY=no-timeout && return 1; }
     for ETCD_TOOL in bash busybox curl wget; do
         command -v "$ETCD_TOOL" >/dev/null 2>&1 || continue
         [ "$ETCD_WHY" != no-tool ] || ETCD_WHY=no-answer
-        etcd_slow && return 0
-        [ -z "$ETCD_SAID" ] || ETCD_WHY=no-bucket
+        count_slow_fsyncs && return 0
+        [ -z "$ETCD_OUTPUT" ] || ETCD_WHY=no-bucket
     done
     return 1
 }
@@ -165,15 +165,15 @@ etcd_counts() {
     esac | grep -F -m 2 -e "$1" -e "$2"
 }
 
-# etcd_slow -> ETCD_SLOW: the number of WAL fsyncs slower than L_ABOVE (a bucket bound, in seconds) since etcd started.
-# False if unknown. ETCD_SAID holds the raw lines.
-etcd_slow() {
+# count_slow_fsyncs -> ETCD_SLOW: the number of WAL fsyncs slower than L_ABOVE (a bucket bound, in seconds) since etcd
+# started. False if unknown. ETCD_OUTPUT holds the raw lines.
+count_slow_fsyncs() {
     et_name=etcd_disk_wal_fsync_duration_seconds
-    ETCD_SAID=$(etcd_counts "${et_name}_bucket{le=\"$L_ABOVE\"} " "${et_name}_count " \
+    ETCD_OUTPUT=$(etcd_counts "${et_name}_bucket{le=\"$L_ABOVE\"} " "${et_name}_count " \
         2>/dev/null </dev/null)
-    case $ETCD_SAID in *_bucket*_count*) ;; *) return 1 ;; esac
-    whole_number "${ETCD_SAID##* }" || return 1
-    ETCD_SLOW=$WHOLE et_below=${ETCD_SAID%%"
+    case $ETCD_OUTPUT in *_bucket*_count*) ;; *) return 1 ;; esac
+    whole_number "${ETCD_OUTPUT##* }" || return 1
+    ETCD_SLOW=$WHOLE et_below=${ETCD_OUTPUT%%"
 "*}
     whole_number "${et_below##* }" || return 1
     ETCD_SLOW=$((ETCD_SLOW - WHOLE))
@@ -204,10 +204,10 @@ etcd_reader() {
     trap 'echo "m etcd_reader" >&8' EXIT
     er_wait='sleep'
     [ "$READ_T" = no ] || er_wait=pause
-    limit_split "$1"
-    while same "/proc/$MAIN" "$MAIN_START" && [ ! -e "$DIR/tombstone" ]; do
+    parse_limit "$1"
+    while is_same_process "/proc/$MAIN" "$MAIN_START" && [ ! -e "$DIR/tombstone" ]; do
         er_before=$ETCD_SLOW
-        if can_fork && etcd_slow; then
+        if can_fork && count_slow_fsyncs; then
             # A lower count means that etcd restarted.
             [ "$ETCD_SLOW" -le "$er_before" ] || echo "m etcd_fsync:$((ETCD_SLOW - er_before))" >&8
             echo o >&8
@@ -220,26 +220,26 @@ etcd_reader() {
     [ ! -e "$DIR/tombstone" ] || trap - EXIT
 }
 
-# etcd_due -> WHY: true if the etcd reader died or etcd has been silent for too long.
-etcd_due() {
+# is_etcd_overdue -> WHY: true if the etcd reader died or etcd has been silent for too long.
+is_etcd_overdue() {
     [ -n "$ETCD_LIMIT" ] || return 1
     WHY=etcd_reader
-    watched "$ETCD_READER" || return 0
+    is_child_alive "$ETCD_READER" || return 0
     WHY=etcd_silent
     [ $((NOW - ETCD_AT)) -gt "$ETCD_SILENT" ]
 }
 
 # enable_limits ARG... -> LIMITS, LIMIT_FACTS: enable each limit that is readable now, and take first readings. Forks.
 enable_limits() {
-    LIMITS='' LIMIT_FACTS='' SEEN='' FLUSHES='' FLUSH_AT=$NOW NEXT_LIMITS=0 BLIND_LOOKS=0 ETCD_LIMIT=''
+    LIMITS='' LIMIT_FACTS='' SEEN='' FLUSHES='' FLUSH_AT=$NOW NEXT_LIMITS=0 FAILED_READS=0 ETCD_LIMIT=''
     for pr_word in "$@"; do
-        limit_split "$pr_word"
+        parse_limit "$pr_word"
         pr_why=''
         case $L_NAME in
         psi_*) psi_total "$L_NAME" || pr_why=no-psi ;;
-        flush) flushes || pr_why=$FLUSH_WHY ;;
+        flush) read_flushes || pr_why=$FLUSH_WHY ;;
         etcd_fsync)
-            if etcd_tool; then
+            if find_etcd_client; then
                 ETCD_LIMIT=$pr_word ETCD_SILENT=$L_WINDOW
                 LIMIT_FACTS="$LIMIT_FACTS limit_etcd_fsync=$L_ABOVE:${L_WINDOW%??}:$ETCD_TOOL"
                 continue

@@ -4,9 +4,9 @@
 # Identifies the load processes of RUN ("all": any run) by their marks. A mark counts only in a mount namespace other
 # than the host's and the guard's, or in a transient scope of the run.
 
-# host_ns -> HOST_NS: a link to the host's mount namespace. Uses PID 1, or kthreadd if PID 1 has more capabilities
+# find_host_ns -> HOST_NS: a link to the host's mount namespace. Uses PID 1, or kthreadd if PID 1 has more capabilities
 # (which hides its links even from root). False if neither works: then only the guard's namespace is excluded.
-host_ns() {
+find_host_ns() {
     HOST_NS=/proc/1/ns/mnt
     [ -e "$HOST_NS" ] && return 0
     HOST_NS=/proc/2/ns/mnt
@@ -15,15 +15,15 @@ host_ns() {
     return 1
 }
 
-# own_ns BASE: true if the process has a separate mount namespace, or none (a zombie or an exiting process).
-own_ns() {
+# has_own_ns BASE: true if the process has a separate mount namespace, or none (a zombie or an exiting process).
+has_own_ns() {
     # shellcheck disable=SC3013
     ! [ "$1/ns/mnt" -ef "$HOST_NS" ] && ! [ "$1/ns/mnt" -ef /proc/self/ns/mnt ]
 }
 
-# named ID: true if ID is the targeted run.
-named() {
-    [ "$1" = "$RUN" ] || { [ "$RUN" = all ] && run_id "$1"; }
+# is_target_run ID: true if ID is the targeted run.
+is_target_run() {
+    [ "$1" = "$RUN" ] || { [ "$RUN" = all ] && is_run_id "$1"; }
 }
 
 # mount_mark ROOT POINT (mountinfo fields 4 and 5): true for the load's mount of the emptyDir volume stressor-<id>.
@@ -33,7 +33,7 @@ mount_mark() {
     case $2 in */volume-subpaths/* | *~empty-dir/*) return 1 ;; esac
     case $1 in *~empty-dir/stressor-*) ;; *) return 1 ;; esac
     mm_id=${1##*~empty-dir/stressor-}
-    named "${mm_id%%/*}"
+    is_target_run "${mm_id%%/*}"
 }
 
 # mountinfo_marked BASE: 0 marked, 1 not, 2 unreadable or empty.
@@ -57,7 +57,7 @@ environ_marked() {
             # shellcheck disable=SC3045
             while IFS= read -r -d '' em_entry || [ -n "$em_entry" ]; do
                 em_found=1
-                case $em_entry in STRESSOR_RUN=*) named "${em_entry#STRESSOR_RUN=}" && return 0 ;; esac
+                case $em_entry in STRESSOR_RUN=*) is_target_run "${em_entry#STRESSOR_RUN=}" && return 0 ;; esac
                 em_entry=''
             done <"$1/environ"
         } 2>/dev/null
@@ -73,9 +73,9 @@ environ_marked() {
     return $em_found
 }
 
-# scope_named PATH: true if it is in a scope that can only belong to this run. Run IDs may contain hyphens, so
+# is_run_scope PATH: true if it is in a scope that can only belong to this run. Run IDs may contain hyphens, so
 # stressor-a-b.scope is ambiguous and also needs the environ mark.
-scope_named() {
+is_run_scope() {
     [ "$RUN" != all ] || return 1
     case $1/ in
     */stressor-"$RUN".scope/* | */stressor-"$RUN"_*.scope/*) ;;
@@ -86,11 +86,11 @@ scope_named() {
     return 1
 }
 
-# of_load BASE: true if it has the mount mark or shares a mount namespace with a marked process. NEAR is tried first,
-# because REPS may hold hundreds. Builtins only, and never reads the process's memory.
-of_load() {
+# is_load_process BASE: true if it has the mount mark or shares a mount namespace with a marked process. NEAR is tried
+# first, because REPS may hold hundreds. Builtins only, and never reads the process's memory.
+is_load_process() {
     [ -e "$1/ns/mnt" ] || return 1
-    own_ns "$1" || return 1
+    has_own_ns "$1" || return 1
     for ol_rep in ${NEAR:-} $REPS; do
         # shellcheck disable=SC3013
         [ "$1/ns/mnt" -ef "$ol_rep/ns/mnt" ] && return 0
@@ -98,13 +98,13 @@ of_load() {
     mountinfo_marked "$1" && REPS="$REPS $1"
 }
 
-# candidates -> CAND: the /proc entries on which a mark would count. A process whose main thread exited looks like a
-# zombie while its other threads keep writing, so those threads are included.
-candidates() {
+# list_candidates -> CAND: the /proc entries on which a mark would count. A process whose main thread exited looks like
+# a zombie while its other threads keep writing, so those threads are included.
+list_candidates() {
     CAND=''
     set +f
     for ca_base in /proc/[0-9]*; do
-        [ "$ca_base" != /proc/1 ] && own_ns "$ca_base" || continue
+        [ "$ca_base" != /proc/1 ] && has_own_ns "$ca_base" || continue
         if [ -e "$ca_base/ns/mnt" ]; then
             CAND="$CAND $ca_base"
             continue
@@ -112,7 +112,7 @@ candidates() {
         pstat "$ca_base" || continue
         case $P_STATE in Z | X | x) ;; *) CAND="$CAND $ca_base" ;; esac
         for ca_task in "$ca_base"/task/[0-9]*; do
-            [ "${ca_task##*/}" != "${ca_base##*/}" ] && own_ns "$ca_task" && pstat "$ca_task" || continue
+            [ "${ca_task##*/}" != "${ca_base##*/}" ] && has_own_ns "$ca_task" && pstat "$ca_task" || continue
             case $P_STATE in Z | X | x) ;; *) CAND="$CAND $ca_task" ;; esac
         done
     done
@@ -121,10 +121,10 @@ candidates() {
 
 # in_scope BASE: 0 in a scope of the run by name, 1 not, 3 the environ mark decides.
 in_scope() {
-    paths "$1" || return 1
+    read_cgroup_paths "$1" || return 1
     is_maybe=1
     for is_path in $IN_ALL; do
-        scope_named "$is_path" && return 0
+        is_run_scope "$is_path" && return 0
         case $is_path/ in */stressor-*.scope/*) is_maybe=3 ;; esac
     done
     return $is_maybe
@@ -138,19 +138,19 @@ add_marked() {
     case $P_STATE in Z | X | x) return 0 ;; esac
     TAKEN=$1:$P_START
     MARKED="$MARKED $TAKEN"
-    own_ns "$1" && REPS="$REPS $1"
+    has_own_ns "$1" && REPS="$REPS $1"
     return 0
 }
 
 # kill_early: during a kill, kill each process and its cgroup as soon as it is found. A scan of 1,000 processes can
 # exceed the 2 s limit, and would otherwise kill nothing.
 kill_early() {
-    [ "${STRIKE_EARLY:-no}" = yes ] && [ -n "$TAKEN" ] || return 0
+    [ "${KILL_EARLY:-no}" = yes ] && [ -n "$TAKEN" ] || return 0
     # Skip the pause per cgroup, because there may be hundreds of pods.
     QUICK=yes
     kill_entry "$TAKEN"
     QUICK=no
-    tally
+    save_killed_pids
 }
 
 # check_unreadable BASE: classify a process with a separate namespace and an unreadable environ, as seen briefly during
@@ -176,10 +176,10 @@ root_mount() {
     [ -n "$ROOT_MOUNT" ] && [ "$rm_point" = / ]
 }
 
-# cleared BASE: true if this scan found no mark for a process with the same mount namespace and root mount. The same
-# root directory is not enough, because a bind mount of it shows fewer mounts. Newest first, because a container's
-# processes have neighbouring PIDs.
-cleared() {
+# is_known_unmarked BASE: true if this scan found no mark for a process with the same mount namespace and root mount.
+# The same root directory is not enough, because a bind mount of it shows fewer mounts. Newest first, because a
+# container's processes have neighbouring PIDs.
+is_known_unmarked() {
     for cl_entry in $CLEARED; do
         cl_base=${cl_entry%:*}
         # shellcheck disable=SC3013
@@ -191,7 +191,7 @@ cleared() {
 
 # check_mounts_cached BASE: mountinfo_marked, once per namespace and root.
 check_mounts_cached() {
-    cleared "$1" && return 1
+    is_known_unmarked "$1" && return 1
     mountinfo_marked "$1"
     ml_found=$?
     if [ $ml_found -eq 1 ] && root_mount "$1"; then CLEARED="$1:$ROOT_MOUNT $CLEARED"; fi
@@ -218,9 +218,9 @@ scan_with_builtins() {
     done
 }
 
-# hits FILE OPTION... PATTERN -> HITS: grep FILE of every entry in CAND. The exit code is useless, because a vanished
-# process also gives 2. Instead a canary file that must match comes last, and the scan fails without it.
-hits() {
+# grep_candidates FILE OPTION... PATTERN -> HITS: grep FILE of every entry in CAND. The exit code is useless, because a
+# vanished process also gives 2. Instead a canary file that must match comes last, and the scan fails without it.
+grep_candidates() {
     HITS='' hi_file=$1 hi_all=''
     [ -n "$CAND" ] || return 0
     shift
@@ -239,7 +239,7 @@ scan_with_grep() {
     for lg_base in /proc/[0-9]*; do lg_scoped="$lg_scoped $lg_base"; done
     set -f
     CAND=$lg_scoped lg_scoped=''
-    hits cgroup -l '/stressor-[^/]*\.scope' || return 1
+    grep_candidates cgroup -l '/stressor-[^/]*\.scope' || return 1
     for lg_hit in $HITS; do
         in_scope "${lg_hit%/cgroup}"
         case $? in
@@ -250,7 +250,7 @@ scan_with_grep() {
     CAND=$lg_own
     lg_id=$RUN
     [ "$RUN" = all ] && lg_id='[a-z0-9][a-z0-9-]*'
-    hits mountinfo -H "~empty-dir/stressor-${lg_id}[/ ]" || return 1
+    grep_candidates mountinfo -H "~empty-dir/stressor-${lg_id}[/ ]" || return 1
     lg_ifs=$IFS
     IFS='
 '
@@ -263,13 +263,13 @@ scan_with_grep() {
     done
     IFS=$lg_ifs
     CAND=$lg_own$lg_scoped
-    hits environ -zlx "STRESSOR_RUN=$lg_id" || return 1
+    grep_candidates environ -zlx "STRESSOR_RUN=$lg_id" || return 1
     for lg_hit in $HITS; do add_marked "${lg_hit%/environ}" && kill_early; done
-    hits environ -l '' || return 1
-    lg_spoke=$HITS
+    grep_candidates environ -l '' || return 1
+    lg_readable=$HITS
     for lg_base in $CAND; do
         case "
-$lg_spoke" in
+$lg_readable" in
         *"
 $lg_base/environ
 "*) ;;
@@ -281,8 +281,8 @@ $lg_base/environ
 # scan -> MARKED, UNCLEAR ("BASE:START" each), HOW (grep|builtin). mountinfo cannot block on a stuck process, so its
 # matches are killed before environ is read.
 scan() {
-    MARKED='' UNCLEAR='' REPS='' HOW=grep PLACES='' STRUCK=' '
-    candidates
+    MARKED='' UNCLEAR='' REPS='' HOW=grep CONFIRMED_CGROUPS='' KILLED_CGROUPS=' '
+    list_candidates
     sc_cand=$CAND
     if ! can_fork || ! scan_with_grep; then
         HOW=builtin CAND=$sc_cand UNCLEAR=''
@@ -290,10 +290,10 @@ scan() {
     fi
     # shellcheck disable=SC2086
     scan_pods $sc_cand
-    sc_doubts=$UNCLEAR UNCLEAR=''
-    [ -z "$sc_doubts" ] || pause 0.03
-    for sc_entry in $sc_doubts; do
-        same "${sc_entry%:*}" "${sc_entry##*:}" || continue
+    sc_unclear=$UNCLEAR UNCLEAR=''
+    [ -z "$sc_unclear" ] || pause 0.03
+    for sc_entry in $sc_unclear; do
+        is_same_process "${sc_entry%:*}" "${sc_entry##*:}" || continue
         environ_marked "${sc_entry%:*}"
         case $? in
         0) add_marked "${sc_entry%:*}" ;;
@@ -303,8 +303,8 @@ scan() {
     done
 }
 
-# canary: create the files that every scan must match.
-canary() {
+# create_canary: create the files that every scan must match.
+create_canary() {
     ca_id=$RUN
     [ "$RUN" = all ] && ca_id=canary
     mkdir -p "$DIR/canary" || return 1

@@ -3,9 +3,9 @@
 # shellcheck disable=SC2015,SC2094 # "A and B, else C" is meant; the files are the kernel's
 # Actions based on a scan: kill, watch report and proof. They run in a child, because a scan can block forever.
 
-# known_read -> KNOWN ("KIND:DIR:BASE:START" each): the load-only cgroups that earlier scans recorded, each with one
-# marked process.
-known_read() {
+# read_known_cgroups -> KNOWN ("KIND:DIR:BASE:START" each): the load-only cgroups that earlier scans recorded, each with
+# one marked process.
+read_known_cgroups() {
     KNOWN=''
     { while read -r kr_entry; do
         case $kr_entry in v[12]:/*:/proc/*:*[0-9]) KNOWN="$KNOWN $kr_entry" ;; esac
@@ -13,8 +13,8 @@ known_read() {
     return 0
 }
 
-# remember ENTRY: write it at once, because a scan of hundreds of pods may be killed before it finishes.
-remember() {
+# record_cgroup ENTRY: write it at once, because a scan of hundreds of pods may be killed before it finishes.
+record_cgroup() {
     KNOWN="$KNOWN $1"
     { printf '%s\n' "$1" >>"$DIR/known"; } 2>/dev/null
 }
@@ -24,29 +24,29 @@ prefer_rep() {
     case " $REPS " in *" $1 "*) NEAR=$1 ;; *) NEAR='' ;; esac
 }
 
-# learn -> CGROUPS (how many contain load): record the cgroups of MARKED.
-learn() {
-    CGROUPS=0 PLACES='' le_seen=' '
+# record_load_cgroups -> CGROUPS (how many contain load): record the cgroups of MARKED.
+record_load_cgroups() {
+    CGROUPS=0 CONFIRMED_CGROUPS='' le_seen=' '
     for le_entry in $MARKED; do
         cgroup_of "${le_entry%:*}" || continue
         case $le_seen in *" $CG "*) continue ;; esac
         le_seen="$le_seen$CG " CGROUPS=$((CGROUPS + 1))
         case "$KNOWN " in *":$CG:"*) continue ;; esac
         prefer_rep "${le_entry%:*}"
-        is_load_only "$CG" && remember "$KIND:$CG:$le_entry"
+        is_load_only "$CG" && record_cgroup "$KIND:$CG:$le_entry"
     done
 }
 
-# split ENTRY -> KIND CG REP REP_START
-split() {
+# parse_known_entry ENTRY -> KIND CG REP REP_START
+parse_known_entry() {
     KIND=${1%%:*} REP_START=${1##*:}
     sp_rest=${1#*:}
     sp_rest=${sp_rest%:*}
     REP=/proc/${sp_rest##*:/proc/} CG=${sp_rest%:/proc/*}
 }
 
-# tally: save KILLED, so that the count survives if a hung scan is killed.
-tally() {
+# save_killed_pids: save KILLED, so that the count survives if a hung scan is killed.
+save_killed_pids() {
     [ -z "$TALLY" ] || put "$TALLY" "$KILLED"
 }
 
@@ -54,34 +54,34 @@ tally() {
 kill_known() {
     REPS=''
     for kk_entry in $KNOWN; do
-        split "$kk_entry"
-        same "$REP" "$REP_START" && own_ns "$REP" && REPS="$REPS $REP"
+        parse_known_entry "$kk_entry"
+        is_same_process "$REP" "$REP_START" && has_own_ns "$REP" && REPS="$REPS $REP"
     done
     for kk_entry in $KNOWN; do
-        split "$kk_entry"
+        parse_known_entry "$kk_entry"
         prefer_rep "$REP"
         [ -d "$CG" ] && kill_cgroup "$KIND" "$CG"
     done
-    tally
+    save_killed_pids
     return 0
 }
 
 # kill_marked: kill everything that the scan found.
 kill_marked() {
-    PLACES='' STRUCK=' '
+    CONFIRMED_CGROUPS='' KILLED_CGROUPS=' '
     for st_entry in $MARKED; do kill_entry "$st_entry"; done
-    tally
+    save_killed_pids
 }
 
-# kill_entry ENTRY: kill a marked process and its cgroup. STRUCK ensures that each cgroup is killed once.
+# kill_entry ENTRY: kill a marked process and its cgroup. KILLED_CGROUPS ensures that each cgroup is killed once.
 kill_entry() {
-    same "${1%:*}" "${1##*:}" || return 0
+    is_same_process "${1%:*}" "${1##*:}" || return 0
     if cgroup_of "${1%:*}"; then
-        case $STRUCK in *" $CG "*) ;; *)
-            STRUCK="$STRUCK$CG "
+        case $KILLED_CGROUPS in *" $CG "*) ;; *)
+            KILLED_CGROUPS="$KILLED_CGROUPS$CG "
             prefer_rep "${1%:*}"
             if is_load_only "$CG"; then
-                case "$KNOWN " in *":$CG:"*) ;; *) remember "$KIND:$CG:$1" ;; esac
+                case "$KNOWN " in *":$CG:"*) ;; *) record_cgroup "$KIND:$CG:$1" ;; esac
             fi
             kill_cgroup "$KIND" "$CG" looked
             ;;
@@ -90,25 +90,25 @@ kill_entry() {
     kill_if_same "${1%:*}" "${1##*:}"
 }
 
-# known_left -> LEFT: the processes still in a recorded cgroup. BLIND=yes if a hierarchy is gone.
-known_left() {
+# list_remaining_pids -> LEFT: the processes still in a recorded cgroup. BLIND=yes if a hierarchy is gone.
+list_remaining_pids() {
     LEFT='' BLIND=no
     for kl_entry in $KNOWN; do
-        split "$kl_entry"
+        parse_known_entry "$kl_entry"
         case $KIND in v1) kl_mnt=$FREEZER_MNT ;; *) kl_mnt=$V2_MNT ;; esac
         [ -e "$kl_mnt/cgroup.procs" ] || BLIND=yes
         [ -d "$CG" ] || continue
-        tree "$CG"
+        list_cgroup_tree "$CG"
         for kl_pid in $PIDS; do
             # A host process that moved in later is not load. One without a namespace is still exiting.
-            [ -e "/proc/$kl_pid/ns/mnt" ] && ! scope_named "$CG" && ! own_ns "/proc/$kl_pid" && continue
+            [ -e "/proc/$kl_pid/ns/mnt" ] && ! is_run_scope "$CG" && ! has_own_ns "/proc/$kl_pid" && continue
             LEFT="$LEFT $kl_pid"
         done
     done
 }
 
-# describe BASE: print a survivor line, unless the process is gone.
-describe() {
+# print_survivor BASE: print a survivor line, unless the process is gone.
+print_survivor() {
     pstat "$1" || return 0
     case $P_STATE in Z | X | x) return 0 ;; esac
     pid_of "$1"
@@ -123,13 +123,13 @@ describe() {
         "$TOKEN" "$((de_age / 100))"
 }
 
-# describe_left PID: describe a process in a load cgroup, or its threads if the main thread has exited.
-describe_left() {
-    describe "/proc/$1"
+# print_remaining_pid PID: describe a process in a load cgroup, or its threads if the main thread has exited.
+print_remaining_pid() {
+    print_survivor "/proc/$1"
     set +f
     for dl_task in "/proc/$1"/task/[0-9]*; do
         case $DESCRIBED in *" $1 "*) break ;; esac
-        describe "$dl_task"
+        print_survivor "$dl_task"
     done
     set -f
 }
@@ -142,7 +142,7 @@ prove() {
         now
         SCANNED=$NOW
         scan
-        known_left
+        list_remaining_pids
         now
         if [ -z "$MARKED$UNCLEAR$LEFT" ] && [ "$BLIND" = no ]; then
             [ -n "$pr_quiet" ] && { QUIET=yes && return 0; }
@@ -173,8 +173,10 @@ is_root() {
 report() {
     now
     DESCRIBED=' ' COUNT=0
-    for re_entry in $MARKED; do same "${re_entry%:*}" "${re_entry##*:}" && describe "${re_entry%:*}"; done
-    for re_pid in $LEFT; do describe_left "$re_pid"; done
+    for re_entry in $MARKED; do
+        is_same_process "${re_entry%:*}" "${re_entry##*:}" && print_survivor "${re_entry%:*}"
+    done
+    for re_pid in $LEFT; do print_remaining_pid "$re_pid"; done
     re_killed=0
     for re_pid in $KILLED; do
         case $DESCRIBED in *" $re_pid "*) ;; *) re_killed=$((re_killed + 1)) ;; esac
@@ -209,7 +211,7 @@ report() {
 # watch_report: report the running load and record its cgroups.
 watch_report() {
     scan
-    learn
+    record_load_cgroups
     wa_pids=' ' wa_comms='' wa_n=0
     for wa_entry in $MARKED; do
         pid_of "${wa_entry%:*}"
@@ -244,7 +246,7 @@ job() {
         ;;
     kill)
         compute_report_due "$2"
-        STRIKE_EARLY=yes
+        KILL_EARLY=yes
         kill_known
         scan
         kill_marked
@@ -252,7 +254,7 @@ job() {
         prove yes "$DUE" && report "$2"
         ;;
     late)
-        STRIKE_EARLY=yes
+        KILL_EARLY=yes
         scan
         kill_marked
         # shellcheck disable=SC2086
@@ -260,6 +262,6 @@ job() {
         printf 'late n=%s\n' "$#"
         ;;
     esac
-    STRIKE_EARLY=no
+    KILL_EARLY=no
     printf '%s\n' "$jo_end"
 }

@@ -24,8 +24,8 @@ sshd_parents() {
     [ -n "$SSHDS" ] || SSHDS=${1:-}
 }
 
-# self_protection -> OOM, SSHD: ok or refused. SSHD is none if there is no sshd ancestor.
-self_protection() {
+# protect_from_oom -> OOM, SSHD: ok or refused. SSHD is none if there is no sshd ancestor.
+protect_from_oom() {
     OOM=refused SSHD=none
     sshd_parents
     put "/proc/$ME/oom_score_adj" -1000 && OOM=ok
@@ -35,23 +35,23 @@ self_protection() {
     done
 }
 
-# priority -> SCHED: let the guard run ahead of the load. Use SCHED_FIFO if the kill is one write to cgroup.kill. With
-# the freezer's busy loop that would starve the dying processes (51 ms against 24 ms), so use a cgroup with the maximum
-# CPU weight. Forks.
-priority() {
+# raise_priority -> SCHED: let the guard run ahead of the load. Use SCHED_FIFO if the kill is one write to cgroup.kill.
+# With the freezer's busy loop that would starve the dying processes (51 ms against 24 ms), so use a cgroup with the
+# maximum CPU weight. Forks.
+raise_priority() {
     SCHED='' WEIGHT_DIR='' MOVED=''
     if [ "$KILL_BY" = cgroup.kill ]; then
-        fifo && return 0
+        set_fifo_priority && return 0
         pr_why=$SCHED
     else
         pr_why=busy-kill
     fi
-    weight || SCHED=refused:$pr_why,$SCHED
+    raise_cpu_weight || SCHED=refused:$pr_why,$SCHED
 }
 
-# fifo: set the lowest SCHED_FIFO priority with reset-on-fork, so that scans and other children do not inherit it.
-# busybox chrt lacks that flag and is not used.
-fifo() {
+# set_fifo_priority: set the lowest SCHED_FIFO priority with reset-on-fork, so that scans and other children do not
+# inherit it. busybox chrt lacks that flag and is not used.
+set_fifo_priority() {
     SCHED=no-chrt
     command -v chrt >/dev/null 2>&1 || return 1
     SCHED=fifo-eperm
@@ -80,34 +80,34 @@ cpu_cgroup() {
 # boost_cpu FORK: move this shell, not its sshd, to the maximum-weight cgroup during a one-shot kill. FORK=no forbids
 # forking. On a saturated host a login gets almost no CPU: at 64 to 1, nothing was dead after a minute.
 boost_cpu() {
-    [ -z "${HURRY:-}" ] && cpu_cgroup || return 0
-    hu_dir=$WEIGHT_MNT/stressor-guard HURRY_TRIES=1
+    [ -z "${BOOST_DIR:-}" ] && cpu_cgroup || return 0
+    hu_dir=$WEIGHT_MNT/stressor-guard BOOST_RMDIR_TRIES=1
     if [ "$1" != no ] && [ ! -d "$hu_dir" ]; then
-        { mkdir "$hu_dir"; } 2>/dev/null && HURRY_TRIES=10
+        { mkdir "$hu_dir"; } 2>/dev/null && BOOST_RMDIR_TRIES=10
         put "$hu_dir/$WEIGHT_FILE" "$WEIGHT_TOP"
     fi
     weight_path "/proc/$ME"
     # The previous shell in this process already moved it.
     case $W_PATH in /stressor-guard) W_PATH=/ ;; esac
-    put "$hu_dir/cgroup.procs" "$ME" && HURRY=$hu_dir HURRIED_FROM=$WEIGHT_MNT$W_PATH
+    put "$hu_dir/cgroup.procs" "$ME" && BOOST_DIR=$hu_dir BOOSTED_FROM=$WEIGHT_MNT$W_PATH
 }
 
 # unboost_cpu: move back, so that the late-start loop does not keep the maximum weight for hours, and remove the cgroup.
 # Its creator waits for others to leave. A guard in it keeps it in place.
 unboost_cpu() {
-    [ -n "${HURRY:-}" ] || return 0
-    put "$HURRIED_FROM/cgroup.procs" "$ME" || put "$WEIGHT_MNT/cgroup.procs" "$ME"
-    while [ "$HURRY_TRIES" -gt 0 ] && can_fork; do
-        { rmdir "$HURRY"; } 2>/dev/null && break
-        HURRY_TRIES=$((HURRY_TRIES - 1))
-        [ "$HURRY_TRIES" -eq 0 ] || pause 0.05
+    [ -n "${BOOST_DIR:-}" ] || return 0
+    put "$BOOSTED_FROM/cgroup.procs" "$ME" || put "$WEIGHT_MNT/cgroup.procs" "$ME"
+    while [ "$BOOST_RMDIR_TRIES" -gt 0 ] && can_fork; do
+        { rmdir "$BOOST_DIR"; } 2>/dev/null && break
+        BOOST_RMDIR_TRIES=$((BOOST_RMDIR_TRIES - 1))
+        [ "$BOOST_RMDIR_TRIES" -eq 0 ] || pause 0.05
     done
-    HURRY=''
+    BOOST_DIR=''
 }
 
-# weight: move the guard to the host's maximum-weight cgroup. sshd moves only on v1: on v2 it would leave its login
-# scope, which would then end.
-weight() {
+# raise_cpu_weight: move the guard to the host's maximum-weight cgroup. sshd moves only on v1: on v2 it would leave its
+# login scope, which would then end.
+raise_cpu_weight() {
     SCHED=no-cpu-cgroup
     cpu_cgroup || return 1
     SCHED=weight-refused
@@ -141,11 +141,11 @@ weight_path() {
     return 0
 }
 
-# restore_priority: undo `priority`. Forks.
+# restore_priority: undo `raise_priority`. Forks.
 restore_priority() {
     if [ "${SCHED%%:*}" = fifo ] && can_fork; then
         for gb_entry in $SSHDS; do
-            same "/proc/${gb_entry%%:*}" "${gb_entry##*:}" || continue
+            is_same_process "/proc/${gb_entry%%:*}" "${gb_entry##*:}" || continue
             # shellcheck disable=SC2086
             $LIMIT chrt -o -p 0 "${gb_entry%%:*}" >/dev/null 2>&1
         done
@@ -153,7 +153,7 @@ restore_priority() {
     [ -n "${WEIGHT_DIR:-}" ] || return 0
     for gb_entry in $MOVED; do
         gb_pid=${gb_entry%%:*} gb_rest=${gb_entry#*:}
-        same "/proc/$gb_pid" "${gb_rest%%:*}" || continue
+        is_same_process "/proc/$gb_pid" "${gb_rest%%:*}" || continue
         put "$WEIGHT_MNT${gb_rest#*:}/cgroup.procs" "$gb_pid" || put "$WEIGHT_MNT/cgroup.procs" "$gb_pid"
     done
     # Killed children may still be exiting. Another guard's processes keep the cgroup in place.

@@ -1,7 +1,8 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
 # Load that the marks do not cover. A run reports it in a one-shot kill, and the run's directory keeps it for later
-# scans: `pods` lists pod UIDs, and `unverified` is the uptime until which a clean scan is not proof. Builtins only.
+# scans: `pods` lists pod UIDs, and `report_unverified` is the uptime until which a clean scan is not proof. Builtins
+# only.
 
 # parse_unseen ARG... -> POD_UIDS, UNVERIFIED_FOR (centiseconds). An invalid argument never stops the
 # kill: it sets BAD_UNSEEN, and the host is then not called clean.
@@ -10,7 +11,7 @@ parse_unseen() {
         case $pu_arg in
         pod=*[!0-9a-f-]* | pod=*-*-*-*-*-*) BAD_UNSEEN=yes ;;
         pod=????????-????-????-????-????????????) POD_UIDS="$POD_UIDS ${pu_arg#*=}" ;;
-        unverified=*) if centis "${pu_arg#*=}"; then UNVERIFIED_FOR=$CENTIS; else BAD_UNSEEN=yes; fi ;;
+        unverified=*) if parse_centiseconds "${pu_arg#*=}"; then UNVERIFIED_FOR=$CENTIS; else BAD_UNSEEN=yes; fi ;;
         *) BAD_UNSEEN=yes ;;
         esac
     done
@@ -55,7 +56,7 @@ scan_pods() {
     read_pods
     [ -n "$PODS" ] || return 0
     for sc_pod_base in "$@"; do
-        paths "$sc_pod_base" || continue
+        read_cgroup_paths "$sc_pod_base" || continue
         is_stored_pod "$IN_ALL" && add_marked "$sc_pod_base" && kill_early
     done
 }

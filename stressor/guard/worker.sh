@@ -12,45 +12,45 @@ write_only() {
 # a time. The next one resends any unsent IDs, and main ignores duplicates.
 notify_main() {
     if is_notifying; then
-        { kill -9 "$wo_teller"; } 2>/dev/null
-        wo_untold="$wo_untold $1"
+        { kill -9 "$wo_notifier"; } 2>/dev/null
+        wo_unsent="$wo_unsent $1"
     else
         # The child has exited, so this only frees the shell's job entry.
-        [ -z "$wo_teller" ] || wait "$wo_teller"
-        wo_untold=$1
+        [ -z "$wo_notifier" ] || wait "$wo_notifier"
+        wo_unsent=$1
     fi
-    wo_teller=''
+    wo_notifier=''
     if can_fork; then
         { trap - EXIT && write_notifications; } &
-        wo_teller=$!
+        wo_notifier=$!
     else
         write_notifications
     fi
 }
 
 write_notifications() {
-    for te_id in $wo_untold; do echo "r $te_id" >&8; done
+    for te_id in $wo_unsent; do echo "r $te_id" >&8; done
 }
 
 # is_notifying: true if the child is still writing.
 is_notifying() {
-    [ -n "$wo_teller" ] && pstat "/proc/$wo_teller" && [ "$P_PPID" = "$ME" ] &&
+    [ -n "$wo_notifier" ] && pstat "/proc/$wo_notifier" && [ "$P_PPID" = "$ME" ] &&
         case $P_STATE in Z | X | x) false ;; esac
 }
 
 worker_end() {
     unfreeze
-    is_notifying && { kill -9 "$wo_teller"; } 2>/dev/null
+    is_notifying && { kill -9 "$wo_notifier"; } 2>/dev/null
 }
 
 # worker: read jobs from the FIFO, write results to the run's directory, and notify main.
 worker() {
     exec 3<&- >/dev/null
     write_only
-    wo_teller='' ICE=$DIR/frozen
+    wo_notifier='' FROZEN_FILE=$DIR/frozen
     trap worker_end EXIT
-    whoami
-    known_read
+    identify_self
+    read_known_cgroups
     wo_alone=no
     while :; do
         wo_line=''
@@ -80,7 +80,7 @@ wait_without_main() {
     fi
     now
     [ "$NOW" -ge "$DEADLINE" ] ||
-        better_shell "$DIR/kill.sh" --late "$RUN" "$(((DEADLINE - NOW + 99) / 100))"
+        exec_shell_with_timeout "$DIR/kill.sh" --late "$RUN" "$(((DEADLINE - NOW + 99) / 100))"
     exit 4
 }
 
@@ -103,7 +103,7 @@ worker_watch() {
     now
     if [ "$wo_alone" = no ]; then
         pulse
-        same "/proc/$MAIN" "$MAIN_START" && [ $((NOW - LINE)) -lt 500 ] && return 0
+        is_same_process "/proc/$MAIN" "$MAIN_START" && [ $((NOW - LINE)) -lt 500 ] && return 0
         wo_alone=yes wo_next=0
         put "$DIR/proof" ''
         tombstone watcher
@@ -116,7 +116,7 @@ worker_watch() {
         now
         wo_next=$((NOW + 500))
     fi
-    same "/proc/$MAIN" "$MAIN_START" || { [ "$NOW" -lt "$DEADLINE" ] || exit 0; }
-    same "/proc/$MAIN" "$MAIN_START" && pulse && [ $((NOW - LINE)) -lt 200 ] && wo_alone=no
+    is_same_process "/proc/$MAIN" "$MAIN_START" || { [ "$NOW" -lt "$DEADLINE" ] || exit 0; }
+    is_same_process "/proc/$MAIN" "$MAIN_START" && pulse && [ $((NOW - LINE)) -lt 200 ] && wo_alone=no
     return 0
 }

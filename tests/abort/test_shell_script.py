@@ -203,7 +203,7 @@ def test_i5_script_and_python_parse_proofs_identically(tmp_path: Path, shell: li
         (tmp_path / f"{number}.out").write_text("\n".join(transcript) + "\n")
     head = build_script().partition("\nkill_root=")[0]
     loop = (
-        'n=0; while [ -e "$SAID/$n.out" ]; do answer "$SAID/$n.out"; '
+        'n=0; while [ -e "$SAID/$n.out" ]; do parse_kill_output "$SAID/$n.out"; '
         'printf "%s %s\\n" "${STATE:--}" "$STOPPED"; n=$((n + 1)); done'
     )
     argv, env = ((*shell, "-c", f"{head}\n{loop}", "abort", "r1"), {**os.environ, "SAID": str(tmp_path)})

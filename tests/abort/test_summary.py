@@ -132,7 +132,7 @@ def test_earlier_kill_reasons_are_reported() -> None:
 def test_earliest_late_killer_end_is_reported() -> None:
     late = {"mgmt-1": NOW + 75.0, "mgmt-2": NOW + 74.0, "work-2": NOW - 1.0}
     printed = render_lines(make_summary(*STATES, late_unix_s=late))
-    assert "late     load is killed on 2 of 5 hosts until 14:14:34Z (in 74 s)" in printed
+    assert "late     load killed on 2 of 5 hosts until 14:14:34Z (in 74 s)" in printed
     over = make_summary("mgmt-1", late_unix_s={"mgmt-1": NOW - 1.0})
     assert "late     load that starts later will not be killed" in render_lines(over)
 

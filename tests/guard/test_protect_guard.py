@@ -90,10 +90,10 @@ def test_one_shot_kill_is_not_starved_by_load(state: Path, shell: GuardShell) ->
 
 
 PRIORITY = """
-limit; mounts; whoami; SSHDS='' ETCD_READER=0 WORKER=0 KILL_BY=$1
+detect_limits; find_cgroup_mounts; identify_self; SSHDS='' ETCD_READER=0 WORKER=0 KILL_BY=$1
 MAIN=$2 READER=$2 TICKER_A=$2 TICKER_B=$2 TICKER_C=$3; MAIN_START=1
-weight() { SCHED=no-cpu-cgroup; return 1; }
-priority
+raise_cpu_weight() { SCHED=no-cpu-cgroup; return 1; }
+raise_priority
 echo "$SCHED"
 """
 
@@ -138,7 +138,7 @@ def test_busy_loop_kill_never_uses_fifo(shell: tuple[str, ...], how: str) -> Non
     ("before", "reason"), [("command() { return 1; }", "no-chrt"), ("chrt() { return 1; }; LIMIT=''", "fifo-eperm")]
 )
 def test_priority_refusal_is_reported(shell: tuple[str, ...], before: str, reason: str) -> None:
-    script = PRIORITY.replace("\npriority\n", f"\n{before}\npriority\n")
+    script = PRIORITY.replace("\nraise_priority\n", f"\n{before}\nraise_priority\n")
     with start_sleeper() as main:
         output = run_guard_functions(script, shell, "cgroup.kill", main, main)
     assert output == f"refused:{reason},no-cpu-cgroup\n"
@@ -153,7 +153,7 @@ def test_sshd_session_is_protected_but_not_listener(
     sshd, script_path = tmp_path / "sshd", tmp_path / "words"
     shutil.copy("/bin/dash", sshd)
     body, _, _ = build_guard_script("/nowhere").rpartition("case $0 in")
-    script_path.write_text(f'{body}\nwhoami; sshd_parents; for s in $SSHDS; do echo "${{s%%:*}}"; done\n')
+    script_path.write_text(f'{body}\nidentify_self; sshd_parents; for s in $SSHDS; do echo "${{s%%:*}}"; done\n')
     script = f"{' '.join(shell)} {script_path}; :"
     for level in range(depth):
         file = tmp_path / f"level{level}"

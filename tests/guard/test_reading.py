@@ -45,7 +45,7 @@ def test_the_hosts_task_limit_is_read_whole(shell: tuple[str, ...]) -> None:
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 @pytest.mark.parametrize(("limit", "answer"), [("20", "no"), ("4000000", "yes"), ("", "yes")])
 def test_can_fork_respects_host_task_limit(shell: tuple[str, ...], limit: str, answer: str) -> None:
-    script = f"mounts; TASKS_MAX={limit}; if can_fork; then echo yes; else echo no; fi"
+    script = f"find_cgroup_mounts; TASKS_MAX={limit}; if can_fork; then echo yes; else echo no; fi"
     assert run_guard_functions(script, shell) == f"{answer}\n"
 
 
@@ -57,7 +57,9 @@ def test_mount_cache_distinguishes_roots(shell: tuple[str, ...]) -> None:
     with start_process_tree(volume_run=run, script=script) as load:
         assert eventually(lambda: len(find_sleepers(load.pids)) == 2)
         inside, outside = find_sleepers(load.pids)["51"], find_sleepers(load.pids)["50"]
-        scan = 'RUN=$1 CAND="$2 $3" MARKED="" UNCLEAR="" REPS="" ARMED=0; host_ns; scan_with_builtins; echo $MARKED'
+        scan = (
+            'RUN=$1 CAND="$2 $3" MARKED="" UNCLEAR="" REPS="" ARMED=0; find_host_ns; scan_with_builtins; echo $MARKED'
+        )
         output = run_guard_functions(scan, shell, run, f"/proc/{inside}", f"/proc/{outside}")
         assert f"/proc/{outside}:" in output
         assert f"/proc/{inside}:" not in output
@@ -87,7 +89,7 @@ def test_i4_each_result_is_matched_to_its_command(shell: tuple[str, ...], tmp_pa
     """Four jobs finish before main reads. The second file is already overwritten, and the last is truncated."""
     for number, text in PENDING_RESULTS.items():
         (tmp_path / f"answer.{number}").write_text(f"{text}\n")
-    script = 'DIR=$1 QUEUE=$2 NOW=50 TRIPPED=""; for i in 1 1 9 2 3 4; do answered $i; done'
+    script = 'DIR=$1 QUEUE=$2 NOW=50 TRIPPED=""; for i in 1 1 9 2 3 4; do forward_job_result $i; done'
     assert run_guard_functions(script, shell, str(tmp_path), QUEUED).splitlines() == [
         "! survivor 21 pid=7 comm=x state=D wchan=w age_s=1",
         "! proof 21 state=SURVIVORS stopped=0",

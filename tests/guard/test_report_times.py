@@ -9,7 +9,7 @@ from tests.guard.test_reading import SHELLS, run_guard_functions
 pytestmark = pytest.mark.slow
 
 CLOCK = """
-T=$2 KNOWN='' KILLED='' STRIKE_EARLY=no
+T=$2 KNOWN='' KILLED='' KILL_EARLY=no
 now() { NOW=$T; }
 pause() { T=$((T + 5)); }
 scan() { T=$((T + 6)) MARKED='' UNCLEAR=/proc/none:1 HOW=grep; [ "$T" -lt "$DIES" ] || UNCLEAR=''; }
@@ -48,8 +48,8 @@ def test_kill_continues_immediately_after_first_report(
     """Otherwise load that dies at 300 ms would be proven dead only a second later."""
     (tmp_path / "answer.1").write_text("proof state=SURVIVORS stopped=0\nend 1\n")
     script = (
-        f"order() {{ echo order $*; }}; DIR=$1 QUEUE=1:kill:9:0:0 NOW={now} TRIPPED=x KILLED_AT=0; "
-        "answered 1; echo REPORT_AT=$REPORT_AT"
+        f"queue_job() {{ echo order $*; }}; DIR=$1 QUEUE=1:kill:9:0:0 NOW={now} TRIPPED=x KILLED_AT=0; "
+        "forward_job_result 1; echo REPORT_AT=$REPORT_AT"
     )
     assert run_guard_functions(script, shell, str(tmp_path)).splitlines()[1:] == expected
 
@@ -57,8 +57,8 @@ def test_kill_continues_immediately_after_first_report(
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 def test_unwritable_results_cause_no_busy_loop(shell: tuple[str, ...], tmp_path: Path) -> None:
     script = (
-        "order() { JOBS=$((JOBS + 1)) QUEUE=$JOBS:$1:$2:$3:$NOW; }; "
+        "queue_job() { JOBS=$((JOBS + 1)) QUEUE=$JOBS:$1:$2:$3:$NOW; }; "
         "DIR=$1/none JOBS=0 TRIPPED=x NOW=0; "
-        "order kill 9 0; NOW=30; answered 1; answered 2; answered 3; echo $JOBS $REPORT_AT"
+        "queue_job kill 9 0; NOW=30; for id in 1 2 3; do forward_job_result $id; done; echo $JOBS $REPORT_AT"
     )
     assert run_guard_functions(script, shell, str(tmp_path)).splitlines()[2:] == ["2 100"]

@@ -74,7 +74,10 @@ def test_every_limit_of_io_max_is_lifted(shell: tuple[str, ...], tmp_path: Path)
     for name in ("pod", "pod/container"):
         (tmp_path / name).mkdir()
         (tmp_path / name / "io.max").write_text(IO_MAX)
-    script = 'put() { printf "%s %s\\n" "${1#"$BASE"/}" "$2"; }; BASE=$1; lift_v2 "$1/pod" "$1/none" "$1/pod/container"'
+    script = (
+        'put() { printf "%s %s\\n" "${1#"$BASE"/}" "$2"; }; '
+        'BASE=$1; lift_io_limits_v2 "$1/pod" "$1/none" "$1/pod/container"'
+    )
     free = "rbps=max wbps=max riops=max wiops=max"
     assert run_guard_functions(script, shell, str(tmp_path)).splitlines() == [
         f"{name}/io.max {device} {free}" for name in ("pod", "pod/container") for device in ("8:0", "259:3")
