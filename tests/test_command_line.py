@@ -67,6 +67,13 @@ def test_help_imports_no_command(tmp_path: Path) -> None:
     assert imported == {"stressor", "stressor.errors", "stressor.main"}
 
 
+@pytest.mark.slow
+def test_abort_help_imports_no_network_or_crypto_module(tmp_path: Path) -> None:
+    imported = set(run_isolated(sys.executable, "-c", PRINT_IMPORTS, "abort", "--help", state=tmp_path).stderr.split())
+    assert "stressor.abort.cli" in imported
+    assert imported & {"socket", "hashlib", "decimal", "logging", "paramiko", "stressor.abort.service"} == set()
+
+
 def test_every_option_and_argument_has_help() -> None:
     assert [name for name, param in walk_parameters() if not param.help] == []
 

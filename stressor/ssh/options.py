@@ -1,7 +1,7 @@
 """Builds hosts from --host and related options, for machines without a lifeline file.
 
 Emergency commands use it, so it imports only SSH code and the standard library (I6). Host keys are always verified,
-against --host-key or known_hosts.
+against --host-key or known_hosts. The key modules are imported on use, to keep the start of `abort` fast.
 """
 
 import ipaddress
@@ -10,11 +10,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from stressor.common import userfile
 from stressor.errors import ConfigError
 from stressor.model import Host, Route
 from stressor.ssh.base import SshError, list_hops
-from stressor.ssh.host_keys import list_fingerprints, parse_pin
 
 _DEFAULT_KEY_NAMES = ("id_ed25519", "id_ecdsa", "id_rsa")
 _MAX_KEY_BYTES = 64 * 1024
@@ -76,7 +74,7 @@ def require_usable_keys(options: SshOptions, hosts: tuple[Host, ...]) -> None:
 
 
 def _find_key_problem(path: str) -> str | None:
-    # Imported late to keep `abort --help` fast.
+    from stressor.common import userfile
     from stressor.ssh.key_lifetime import parse_private_key_type
 
     try:
@@ -104,6 +102,8 @@ def _find_default_key(home: Path | None) -> str | None:
 
 def _join_fingerprints(options: SshOptions) -> str | None:
     """Return all --host-key values as space-separated fingerprints."""
+    from stressor.ssh.host_keys import parse_pin
+
     pins: list[str] = []
     for text in options.host_keys:
         try:
@@ -128,6 +128,8 @@ def _parse_jump(text: str, options: SshOptions) -> tuple[str, str, int]:
 
 
 def _build_route(address: str, user: str, port: int, key: str, pin: str | None, home: Path | None) -> Route:
+    from stressor.ssh.host_keys import list_fingerprints
+
     try:
         ipaddress.ip_address(address)
     except ValueError as error:
@@ -143,6 +145,8 @@ def _build_route(address: str, user: str, port: int, key: str, pin: str | None, 
 
 
 def _require_known_host_keys(options: SshOptions, routes: tuple[Route, ...]) -> None:
+    from stressor.ssh.host_keys import list_fingerprints
+
     unknown = [route.address for route in routes if not list_fingerprints(route)]
     if unknown:
         lines = (

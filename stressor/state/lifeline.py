@@ -5,7 +5,6 @@ addresses and key paths, never keys. Preflight writes it, and each run adds itse
 """
 
 import fcntl
-import hashlib
 import ipaddress
 import json
 import os
@@ -104,6 +103,8 @@ class Lifeline:
 
 def compute_access_digest(host: Host) -> str:
     """Return a short digest of a host's routes, keys, sudo setting and transport."""
+    import hashlib  # Not at the top: it would load OpenSSL before the first line of an abort.
+
     settings = (wire.to_dict(host)["routes"], host.become, str(host.transport))
     return hashlib.sha256(json.dumps(settings).encode()).hexdigest()[:16]
 
