@@ -8,11 +8,10 @@ from typing import Any
 
 import click
 
-from stressor.common.options import output_option
+from stressor.common.options import output_option, ssh_login_options
 from stressor.errors import ConfigError
 from stressor.etcd.cli.target import (
     cluster_option,
-    login_options,
     resolve_diagnosis_target,
     transport_options,
 )
@@ -30,7 +29,7 @@ from stressor.ssh.options import SshOptions
     help="Diagnose only this host. An IP address works without a lifeline file. Repeatable.",
 )
 @click.option("--prove", is_flag=True, help="Observe for up to 60 s to confirm that an unresponsive member is wedged.")
-@login_options
+@ssh_login_options
 @click.option(
     "--data-dir", metavar="DIR", help="Select the etcd by data directory if a host runs several (with --host)."
 )

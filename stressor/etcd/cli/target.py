@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import click
 
-from stressor.common.options import combine_options
+from stressor.common.options import combine_options, ssh_login_options
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import ConfigError
 from stressor.etcd.output import print_progress
@@ -26,19 +26,6 @@ transport_options = combine_options(
     click.option("--via", type=click.Choice(["ssh", "ansible"]), default="ssh", help="How to connect to the hosts."),
     click.option("--inventory", envvar="STRESSOR_INVENTORY", help="Inventory file (with --via ansible)."),
 )
-login_options = combine_options(
-    click.option("--user", default="root", show_default=True, help="SSH user (with --host)."),
-    click.option("--port", default=22, type=click.IntRange(1, 65535), help="SSH port (with --host)."),
-    click.option("--key", help="SSH private key file (with --host). Default: ~/.ssh/id_*."),
-    click.option(
-        "--host-key",
-        "host_keys",
-        multiple=True,
-        metavar="SHA256:...",
-        help="Accepted SSH host key fingerprint (with --host). Repeatable. Default: known_hosts.",
-    ),
-    click.option("--sudo", is_flag=True, help="Run commands with sudo -n (with --host)."),
-)
 host_options = combine_options(
     click.option(
         "--host",
@@ -47,7 +34,7 @@ host_options = combine_options(
         metavar="IP",
         help="etcd host, if there is no lifeline file. Repeat for each member.",
     ),
-    login_options,
+    ssh_login_options,
 )
 """The parameters of these options are fields of `SshOptions`."""
 
