@@ -14,7 +14,7 @@ set -f
 umask 077
 STATE=${0%/*}/recover
 
-end() {
+reply() {
     how=$1
     shift
     echo "stressor-recover $id $verb $how $*"
@@ -22,85 +22,86 @@ end() {
     exit 4
 }
 
-# now -> NOW: centiseconds since boot.
-now() {
+# read_clock -> NOW: centiseconds since boot.
+read_clock() {
     read -r no_u _ </proc/uptime
     NOW=$((${no_u%.*} * 100 + 1${no_u#*.} - 100))
 }
 
 pause() { sleep 0.1 2>/dev/null || sleep 1; }
 
-number() {
+require_numbers() {
     for nu_word; do
-        case $nu_word in '' | *[!0-9]* | ?????????????????????*) end refused "not a number: $nu_word" ;; esac
+        case $nu_word in '' | *[!0-9]* | ?????????????????????*) reply refused "not a number: $nu_word" ;; esac
     done
 }
 
 # Run one step at a time. The kernel releases the lock when the step's last process exits, so a step whose SSH
 # session broke still blocks others until it ends.
 lock_host() {
-    mkdir -p "$STATE" || end failed "cannot write to $STATE"
-    command -v flock >/dev/null || end refused "flock is missing"
+    mkdir -p "$STATE" || reply failed "cannot write to $STATE"
+    command -v flock >/dev/null || reply refused "flock is missing"
     exec 9>>"$STATE/turn"
-    now
+    read_clock
     tu_end=$((NOW + 1000))
     until flock -n 9; do
-        now
-        [ "$NOW" -lt "$tu_end" ] || end held "another step is running on this host"
+        read_clock
+        [ "$NOW" -lt "$tu_end" ] || reply held "another step is running on this host"
         pause
     done
 }
 
-# lease -> OWNER LEFT SPAN UNIT: the recovery that holds the host, seconds left, lease length, and the unit.
-lease() {
+# read_lease -> OWNER LEFT SPAN UNIT: the recovery that holds the host, seconds left, lease length, and the unit.
+read_lease() {
     OWNER='' SPAN='' UNIT='' le_until=''
     [ ! -s "$STATE/lease" ] || read -r OWNER le_until SPAN UNIT <"$STATE/lease"
-    now
+    read_clock
     LEFT=$((${le_until:-0} - NOW / 100))
 }
 
 # Refuse if another recovery holds the host.
-free() {
-    lease
+require_no_other_lease() {
+    read_lease
     [ -z "$OWNER" ] || [ "$OWNER" = "$id" ] || [ "$LEFT" -le 0 ] ||
-        end held "by recovery $OWNER, for $LEFT s more"
+        reply held "by recovery $OWNER, for $LEFT s more"
 }
 
 # Require and renew our lease. After the timer has fired the unit runs again, so the plan is out of date.
-ours() {
-    lease
-    [ "$OWNER" = "$id" ] || end refused "the host is not held by this recovery"
-    [ "$LEFT" -gt 0 ] || end refused "its timer has fired: the unit was started again"
-    put_off "$SPAN" "$UNIT"
-    in_time
+renew_lease() {
+    read_lease
+    [ "$OWNER" = "$id" ] || reply refused "the host is not held by this recovery"
+    [ "$LEFT" -gt 0 ] || reply refused "its timer has fired: the unit was started again"
+    arm_timer "$SPAN" "$UNIT"
+    require_not_delayed
 }
 
 # Refuse a step that has been delayed for 20 s: the controller may no longer wait for it.
-in_time() {
-    now
-    [ "$((NOW - BEGAN))" -lt 2000 ] || end refused "this step was delayed for more than 20 s"
+require_not_delayed() {
+    read_clock
+    [ "$((NOW - BEGAN))" -lt 2000 ] || reply refused "this step was delayed for more than 20 s"
 }
 
-# put_off SECONDS UNIT: renew the fail-safe timer. The new one is armed before the old one is cancelled.
-put_off() {
+# arm_timer SECONDS UNIT: renew the fail-safe timer. The new one is armed before the old one is cancelled.
+arm_timer() {
     old=''
     [ ! -s "$STATE/timer" ] || read -r old <"$STATE/timer"
     new=stressor-recover-$id-$NOW-$$
     systemd-run --quiet --unit="$new" --on-active="$1" --timer-property=AccuracySec=1s \
-        systemctl start --no-block "$2" >/dev/null 2>&1 9>&- || end failed "systemd-run could not arm the fail-safe timer"
-    keep timer "$new"
-    keep lease "$id $((NOW / 100 + $1)) $1 $2"
+        systemctl start --no-block "$2" >/dev/null 2>&1 9>&- ||
+        reply failed "systemd-run could not arm the fail-safe timer"
+    write_state timer "$new"
+    write_state lease "$id $((NOW / 100 + $1)) $1 $2"
     [ -z "$old" ] || systemctl stop "$old.timer" >/dev/null 2>&1
 }
 
-keep() {
+write_state() {
     if echo "$2" >"$STATE/$1.new" && mv -f "$STATE/$1.new" "$STATE/$1"; then return; fi
-    end failed "cannot write to $STATE"
+    reply failed "cannot write to $STATE"
 }
 
-# facts PID -> P_STATE P_PARENT P_START; false if unreadable. Uses only builtins: if the host cannot fork or its disk
-# hangs, an external program would make every process appear gone.
-facts() {
+# read_stat PID -> P_STATE P_PARENT P_START; false if unreadable. Uses only builtins: if the host cannot fork or its
+# disk hangs, an external program would make every process appear gone.
+read_stat() {
     P_STATE='' P_PARENT='' P_START=''
     { read -r fa_all <"/proc/$1/stat"; } 2>/dev/null || return 1
     # The process name may contain brackets and spaces. The numeric fields follow the last bracket.
@@ -110,17 +111,17 @@ facts() {
     P_STATE=$1 P_PARENT=$2 P_START=${20}
 }
 
-# same PID START EXE: true if the pid is still that process. Its executable may have been upgraded meanwhile.
-same() {
-    facts "$1" && [ "$P_START" = "$2" ] || return 1
+# is_same_process PID START EXE: true if the pid is still that process. Its executable may have been upgraded meanwhile.
+is_same_process() {
+    read_stat "$1" && [ "$P_START" = "$2" ] || return 1
     sa_exe=$(readlink "/proc/$1/exe" 2>/dev/null)
     [ "${sa_exe% (deleted)}" = "${3% (deleted)}" ]
 }
 
 # A killed process with threads in disk wait has a zombie main thread, but keeps its sockets and locks.
-gone() {
+has_exited() {
     [ -e "/proc/$1" ] || return 0
-    facts "$1" || return 1
+    read_stat "$1" || return 1
     [ "$P_START" = "$2" ] || return 0
     [ "$P_STATE" = Z ] || return 1
     # shellcheck disable=SC2046
@@ -128,23 +129,23 @@ gone() {
     [ "$#" -le 1 ]
 }
 
-# gone_within SECONDS PID START
-gone_within() {
-    now
+# wait_for_exit SECONDS PID START
+wait_for_exit() {
+    read_clock
     go_end=$((NOW + $1 * 100))
-    until gone "$2" "$3"; do
-        now
+    until has_exited "$2" "$3"; do
+        read_clock
         [ "$NOW" -lt "$go_end" ] || return 1
         pause
     done
 }
 
-# finish GRACE PID START EXE: send SIGTERM, then SIGKILL, verifying the process before each.
-finish() {
-    same "$2" "$3" "$4" && kill -TERM "$2" 2>/dev/null
-    gone_within "$1" "$2" "$3" && return
-    same "$2" "$3" "$4" && kill -KILL "$2" 2>/dev/null
-    gone_within 10 "$2" "$3"
+# kill_process GRACE PID START EXE: send SIGTERM, then SIGKILL, verifying the process before each.
+kill_process() {
+    is_same_process "$2" "$3" "$4" && kill -TERM "$2" 2>/dev/null
+    wait_for_exit "$1" "$2" "$3" && return
+    is_same_process "$2" "$3" "$4" && kill -KILL "$2" 2>/dev/null
+    wait_for_exit 10 "$2" "$3"
 }
 
 # holds_lock PID FILE: true if the process holds the lock on the file, rather than waiting for it.
@@ -155,28 +156,28 @@ holds_lock() {
         grep -q "^[0-9]*: FLOCK  *ADVISORY  *WRITE  *$1 [0-9a-f]*:[0-9a-f]*:$2 " /proc/locks
 }
 
-# listeners PORT: the inodes of the sockets that listen on it.
-listeners() {
+# list_listeners PORT: the inodes of the sockets that listen on it.
+list_listeners() {
     li_port=$(printf %04X "$1")
     grep -h ":$li_port [0-9A-F]*:0000 0A " /proc/net/tcp /proc/net/tcp6 2>/dev/null |
         while read -r _ _ _ _ _ _ _ _ _ li_inode _; do echo "$li_inode"; done
 }
 
-# owned_listeners PID PORT...: the inodes of the process's listening sockets on these ports. Other processes may use the
-# same port on another address.
-owned_listeners() {
+# list_owned_listeners PID PORT...: the inodes of the process's listening sockets on these ports. Other processes may
+# use the same port on another address.
+list_owned_listeners() {
     do_own=$(ls -l "/proc/$1/fd" 2>/dev/null)
     shift
     for do_port; do
-        for do_inode in $(listeners "$do_port"); do
+        for do_inode in $(list_listeners "$do_port"); do
             case $do_own in *"socket:[$do_inode]"*) echo "$do_inode" ;; esac
         done
     done
 }
 
-# waits PID HOW: the threads that are `stopped`, or blocked on a `disk` or `pipe`, each with its context switch count.
-# An unchanged entry in a later call is the same wait.
-waits() {
+# list_blocked_threads PID HOW: the threads that are `stopped`, or blocked on a `disk` or `pipe`, each with its context
+# switch count. An unchanged entry in a later call is the same wait.
+list_blocked_threads() {
     # shellcheck disable=SC2045
     for wa_tid in $(ls "/proc/$1/task" 2>/dev/null); do
         wa_state='' wa_count='' wa_where=''
@@ -195,8 +196,9 @@ waits() {
     done
 }
 
-# still HOW PID PEER_PORT: true if the evidence from the diagnosis is still present. A disk may have recovered.
-still() {
+# is_still_wedged HOW PID PEER_PORT: true if the evidence from the diagnosis is still present. A disk may have
+# recovered.
+is_still_wedged() {
     case $1 in
         # Repeating this proof would take three full-length reads.
         silence) return 0 ;;
@@ -206,36 +208,36 @@ still() {
             return
             ;;
     esac
-    st_first=$(waits "$2" "$1")
+    st_first=$(list_blocked_threads "$2" "$1")
     [ "$1" = stopped ] || sleep 2
     # shellcheck disable=SC2046
-    set -- $(waits "$2" "$1")
+    set -- $(list_blocked_threads "$2" "$1")
     for st_one in $st_first; do
         case " $* " in *" $st_one "*) return 0 ;; esac
     done
     return 1
 }
 
-# closed_within SECONDS INODE...: true once these sockets are closed. A child process may still hold them.
-closed_within() {
-    now
+# wait_for_close SECONDS INODE...: true once these sockets are closed. A child process may still hold them.
+wait_for_close() {
+    read_clock
     cl_end=$((NOW + $1 * 100))
     shift
     for cl_inode; do
         while grep -q "0000 0A .* $cl_inode " /proc/net/tcp /proc/net/tcp6 2>/dev/null; do
-            now
+            read_clock
             [ "$NOW" -lt "$cl_end" ] || return 1
             pause
         done
     done
 }
 
-# written: how many pages the kernel has written to disks, since boot.
-written() { grep -s '^nr_written ' /proc/vmstat; }
+# count_written_pages: how many pages the kernel has written to disks, since boot.
+count_written_pages() { grep -s '^nr_written ' /proc/vmstat; }
 
-# flushed FOLDER SECONDS MOST: true if a write to the folder's storage finished within SECONDS. The write may queue
+# probe_write FOLDER SECONDS MOST: true if a write to the folder's storage finished within SECONDS. The write may queue
 # behind others for up to MOST seconds while they progress; the caller then retries.
-flushed() {
+probe_write() {
     (
         # Write next to the data directory, on the same file system. If the directory is a mount point, touch and sync
         # it: a frozen file system with nothing to write would report success.
@@ -245,151 +247,154 @@ flushed() {
         touch -- "$1" && exec sync -f "$1"
     ) >/dev/null 2>&1 9>&- &
     fl_child=$!
-    now
-    fl_start=$NOW fl_next=$((NOW + $2 * 100)) fl_done=$(written)
+    read_clock
+    fl_start=$NOW fl_next=$((NOW + $2 * 100)) fl_done=$(count_written_pages)
     # A child in disk wait cannot be killed, so it is left behind.
-    while facts "$fl_child" && [ "$P_STATE" != Z ]; do
+    while read_stat "$fl_child" && [ "$P_STATE" != Z ]; do
         pause
-        now
+        read_clock
         [ "$NOW" -ge "$fl_next" ] || continue
-        fl_before=$fl_done fl_next=$((NOW + 100)) fl_done=$(written)
-        [ "$fl_done" != "$fl_before" ] || end failed "the storage of $1 did not respond within $2 s"
-        [ "$((NOW - BEGAN))" -lt "$(($3 * 100))" ] || end failed "the storage of $1 is busy for more than $3 s"
+        fl_before=$fl_done fl_next=$((NOW + 100)) fl_done=$(count_written_pages)
+        [ "$fl_done" != "$fl_before" ] || reply failed "the storage of $1 did not respond within $2 s"
+        [ "$((NOW - BEGAN))" -lt "$(($3 * 100))" ] || reply failed "the storage of $1 is busy for more than $3 s"
     done
-    now
-    wait "$fl_child" || end failed "the storage of $1 is not writable"
+    read_clock
+    wait "$fl_child" || reply failed "the storage of $1 is not writable"
     [ "$((NOW - fl_start))" -lt "$(($2 * 100))" ]
 }
 
 do_probe() {
-    number "$2" "$3"
+    require_numbers "$2" "$3"
     # With a trailing slash, the directory would be its own parent.
     set -- "${1%"${1##*[!/]}"}" "$2" "$3"
-    [ -d "$1" ] || end refused "no such directory: $1"
-    until flushed "$@"; do
-        [ "$((NOW - BEGAN))" -lt "$(($3 * 100))" ] || end failed "the storage of $1 is busy for more than $3 s"
+    [ -d "$1" ] || reply refused "no such directory: $1"
+    until probe_write "$@"; do
+        [ "$((NOW - BEGAN))" -lt "$(($3 * 100))" ] || reply failed "the storage of $1 is busy for more than $3 s"
     done
-    end "done" flushed
+    reply "done" flushed
 }
 
 do_hold() {
-    number "$1"
-    free
-    put_off "$1" "$2"
-    end "done" "held for $1 s at a time"
+    require_numbers "$1"
+    require_no_other_lease
+    arm_timer "$1" "$2"
+    reply "done" "held for $1 s at a time"
 }
 
 do_stop() {
-    number "$2"
-    ours
+    require_numbers "$2"
+    renew_lease
     if [ "$2" -eq 0 ]; then
         # The unit is etcd itself, and had no process during the diagnosis.
         st_main=$(systemctl show -p MainPID "$1" 2>/dev/null)
-        [ "$st_main" = MainPID=0 ] || end "done" "stopped nothing: it may run again, ${st_main:-no answer}"
-        systemctl stop --no-block "$1" >/dev/null 2>&1 || end failed "systemctl stop failed"
-        end "done" "stopped, or about to be"
+        [ "$st_main" = MainPID=0 ] || reply "done" "stopped nothing: it may run again, ${st_main:-no answer}"
+        systemctl stop --no-block "$1" >/dev/null 2>&1 || reply failed "systemctl stop failed"
+        reply "done" "stopped, or about to be"
     fi
     timeout "$2" systemctl stop "$1" >/dev/null 2>&1
     st_now=$(systemctl is-active "$1" 2>/dev/null)
-    case $st_now in inactive | failed) end "done" "stopped" ;; esac
-    end failed "the unit is ${st_now:-in an unknown state}"
+    case $st_now in inactive | failed) reply "done" "stopped" ;; esac
+    reply failed "the unit is ${st_now:-in an unknown state}"
 }
 
 # GRACE CLIENT_PORT PEER_PORT DB PID START EXE HOW [SHIM_PID SHIM_START SHIM_EXE]
 do_end() {
-    number "$1" "$2" "$3" "$5" "$6" ${9+"$9" "${10}"}
-    ours
+    require_numbers "$1" "$2" "$3" "$5" "$6" ${9+"$9" "${10}"}
+    renew_lease
     en_grace=$1 en_client=$2 en_peer=$3 en_db=$4 en_pid=$5 en_start=$6 en_exe=$7 en_how=$8
     shift 8
-    [ -e "/proc/$en_pid" ] || end "done" "ended before this step"
-    facts "$en_pid"
-    [ "$P_START" = "$en_start" ] || end refused "pid $en_pid is another process now"
+    [ -e "/proc/$en_pid" ] || reply "done" "ended before this step"
+    read_stat "$en_pid"
+    [ "$P_START" = "$en_start" ] || reply refused "pid $en_pid is another process now"
     en_parent=$P_PARENT
-    ! gone "$en_pid" "$en_start" || end "done" "ended before this step"
-    same "$en_pid" "$en_start" "$en_exe" || end refused "pid $en_pid does not run $en_exe"
-    holds_lock "$en_pid" "$en_db" || end refused "pid $en_pid does not hold the lock on $en_db"
-    en_sockets=$(owned_listeners "$en_pid" "$en_client" "$en_peer")
-    [ -n "$en_sockets" ] || end refused "pid $en_pid does not listen on etcd's ports"
-    still "$en_how" "$en_pid" "$en_peer" || end refused "pid $en_pid is not stuck any more"
-    in_time
+    ! has_exited "$en_pid" "$en_start" || reply "done" "ended before this step"
+    is_same_process "$en_pid" "$en_start" "$en_exe" || reply refused "pid $en_pid does not run $en_exe"
+    holds_lock "$en_pid" "$en_db" || reply refused "pid $en_pid does not hold the lock on $en_db"
+    en_sockets=$(list_owned_listeners "$en_pid" "$en_client" "$en_peer")
+    [ -n "$en_sockets" ] || reply refused "pid $en_pid does not listen on etcd's ports"
+    is_still_wedged "$en_how" "$en_pid" "$en_peer" || reply refused "pid $en_pid is not stuck any more"
+    require_not_delayed
     # If the unit is etcd itself, systemd would restart it immediately, ahead of the other members.
     [ "$(systemctl show -p MainPID "$UNIT" 2>/dev/null)" != "MainPID=$en_pid" ] ||
         systemctl stop --no-block "$UNIT" >/dev/null 2>&1
-    finish "$en_grace" "$en_pid" "$en_start" "$en_exe" ||
-        end failed "pid $en_pid survived SIGKILL, state $P_STATE: its storage hangs"
+    kill_process "$en_grace" "$en_pid" "$en_start" "$en_exe" ||
+        reply failed "pid $en_pid survived SIGKILL, state $P_STATE: its storage hangs"
     # shellcheck disable=SC2086
-    closed_within 5 $en_sockets || end failed "pid $en_pid has exited, but another process still holds its ports"
+    wait_for_close 5 $en_sockets || reply failed "pid $en_pid has exited, but another process still holds its ports"
     en_message="ended pid $en_pid"
-    if [ "$#" -eq 3 ] && [ "$1" = "$en_parent" ] && same "$1" "$2" "$3"; then
-        finish 1 "$1" "$2" "$3"
+    if [ "$#" -eq 3 ] && [ "$1" = "$en_parent" ] && is_same_process "$1" "$2" "$3"; then
+        kill_process 1 "$1" "$2" "$3"
         en_message="$en_message and its shim $1"
     fi
-    end "done" "$en_message"
+    reply "done" "$en_message"
 }
 
 # GRACE PID START EXE
 do_end_api() {
-    number "$1" "$2" "$3"
-    ours
-    ! gone "$2" "$3" || end "done" "ended before this step"
-    same "$2" "$3" "$4" || end refused "pid $2 does not run $4"
-    finish "$1" "$2" "$3" "$4" || end failed "pid $2 survived SIGKILL"
-    end "done" "ended pid $2"
+    require_numbers "$1" "$2" "$3"
+    renew_lease
+    ! has_exited "$2" "$3" || reply "done" "ended before this step"
+    is_same_process "$2" "$3" "$4" || reply refused "pid $2 does not run $4"
+    kill_process "$1" "$2" "$3" "$4" || reply failed "pid $2 survived SIGKILL"
+    reply "done" "ended pid $2"
 }
 
 do_socket() {
-    ours
-    [ -S "$1" ] || end "done" "socket is not there"
+    renew_lease
+    [ -S "$1" ] || reply "done" "socket is not there"
     while read -r _ _ _ so_flags _ _ _ so_path; do
         # 00010000: it listens (__SO_ACCEPTCON).
         [ "$so_flags" = 00010000 ] || continue
-        case $so_path in "$1" | "/var$1" | "${1#/var}") end "done" "socket is served, and left alone" ;; esac
+        case $so_path in "$1" | "/var$1" | "${1#/var}") reply "done" "socket is served, and left alone" ;; esac
     done </proc/net/unix
     so_aside=$1.stressor-$(date -u +%Y%m%dT%H%M%SZ)
-    mv -- "$1" "$so_aside" || end failed "cannot be moved"
-    end "done" "socket moved to $so_aside"
+    mv -- "$1" "$so_aside" || reply failed "cannot be moved"
+    reply "done" "socket moved to $so_aside"
 }
 
 do_start() {
-    free
+    require_no_other_lease
     # systemd refuses to start a unit that failed too often until it is reset.
     systemctl reset-failed "$1" >/dev/null 2>&1
-    systemctl start --no-block "$1" >/dev/null 2>&1 9>&- || end failed "systemctl start failed"
-    end "done" started
+    systemctl start --no-block "$1" >/dev/null 2>&1 9>&- || reply failed "systemctl start failed"
+    reply "done" started
 }
 
 do_release() {
-    lease
-    [ "$OWNER" = "$id" ] || end "done" "released before"
+    read_lease
+    [ "$OWNER" = "$id" ] || reply "done" "released before"
     re_now=$(systemctl is-active "$1" 2>/dev/null)
-    case $re_now in active | activating | reloading) ;; *) end refused "$1 is ${re_now:-unknown}: its timer stays" ;; esac
-    keep lease ''
+    case $re_now in
+        active | activating | reloading) ;;
+        *) reply refused "$1 is ${re_now:-unknown}: its timer stays" ;;
+    esac
+    write_state lease ''
     old=''
     [ ! -s "$STATE/timer" ] || read -r old <"$STATE/timer"
     [ -z "$old" ] || systemctl stop "$old.timer" >/dev/null 2>&1
-    keep timer ''
-    end "done" released
+    write_state timer ''
+    reply "done" released
 }
 
 do_continue() {
-    number "$1" "$2"
-    free
-    same "$1" "$2" "$3" || end refused "pid $1 is another process now"
-    kill -CONT "$1" || end failed "cannot signal pid $1"
-    end "done" "continued pid $1"
+    require_numbers "$1" "$2"
+    require_no_other_lease
+    is_same_process "$1" "$2" "$3" || reply refused "pid $1 is another process now"
+    kill -CONT "$1" || reply failed "cannot signal pid $1"
+    reply "done" "continued pid $1"
 }
 
 do_drain() {
-    number "$1" "$2"
-    free
-    same "$1" "$2" "$3" || end refused "pid $1 is another process now"
+    require_numbers "$1" "$2"
+    require_no_other_lease
+    is_same_process "$1" "$2" "$3" || reply refused "pid $1 is another process now"
     # Include the recovery id: the reader of an earlier recovery may still be exiting under its name.
     dr_unit=stressor-drain-$1-$2-$id
     if [ "$(systemctl is-active "$dr_unit" 2>/dev/null)" != active ]; then
         systemd-run --quiet --collect --unit="$dr_unit" sh "$0" read-log "$id" "$1" "$2" "$3" >/dev/null 2>&1 9>&- ||
-            end failed "systemd-run failed"
+            reply failed "systemd-run failed"
     fi
-    end "done" "draining into $STATE/etcd-$1-$2.log"
+    reply "done" "draining into $STATE/etcd-$1-$2.log"
 }
 
 # Runs in the transient unit: read until etcd closes the pipe. The first 16 MiB of each stream are saved, and the rest
@@ -398,7 +403,7 @@ read_log() {
     for rl_fd in 1 2; do
         [ -p "/proc/$1/fd/$rl_fd" ] || continue
         {
-            same "$1" "$2" "$3" || exit 3
+            is_same_process "$1" "$2" "$3" || exit 3
             head -c 16777216 >>"$STATE/etcd-$1-$2.log"
             exec cat >/dev/null
         } <"/proc/$1/fd/$rl_fd" &
@@ -406,9 +411,9 @@ read_log() {
     wait
 }
 
-# ask LIMIT GATEWAY CA CERT KEY PATH BODY -> ANSWER of etcd's JSON gateway; false when there is none.
-ask() {
-    number "${2##*:}"
+# call_gateway LIMIT GATEWAY CA CERT KEY PATH BODY -> ANSWER of etcd's JSON gateway; false when there is none.
+call_gateway() {
+    require_numbers "${2##*:}"
     ANSWER=$(curl -q -g -sS --noproxy '*' --max-time "$1" --cacert "$3" --cert "$4" --key "$5" \
         -d "$7" "https://$2$6" 2>/dev/null)
     # curl is not installed.
@@ -424,14 +429,14 @@ ask() {
 
 # GATEWAY CA CERT KEY: a linearizable read of the first key, if any.
 do_read() {
-    ask 3 "$@" /v3/kv/range '{"key":"AA==","range_end":"AA==","limit":"1","keys_only":true}' ||
-        end failed "the linearizable read failed"
-    end "done" "read"
+    call_gateway 3 "$@" /v3/kv/range '{"key":"AA==","range_end":"AA==","limit":"1","keys_only":true}' ||
+        reply failed "the linearizable read failed"
+    reply "done" "read"
 }
 
 # ADDRESS CA CERT KEY: check /readyz of this host's API server, under the name that all API server certificates have.
 do_ready() {
-    number "${1##*:}"
+    require_numbers "${1##*:}"
     ry_response=$(curl -q -sS --noproxy '*' --max-time 5 --resolve "kubernetes:${1##*:}:${1%:*}" \
         ${2:+--cacert "$2"} ${3:+--cert "$3" --key "$4"} "https://kubernetes:${1##*:}/readyz" 2>&1)
     # curl is not installed.
@@ -441,46 +446,46 @@ do_ready() {
                 ${3:+-cert "$3" -key "$4"} -connect "$1" 2>/dev/null)
     fi
     ry_last=$(echo "$ry_response" | tail -n 1)
-    [ "$ry_last" != ok ] || end "done" ready
+    [ "$ry_last" != ok ] || reply "done" ready
     ry_why=$(echo "$ry_response" | grep '^\[-]' | tr '\n' ' ')
-    end failed "${ry_why:-${ry_last:-no answer}}"
+    reply failed "${ry_why:-${ry_last:-no answer}}"
 }
 
 do_compact() {
-    free
-    ask 10 "$@" /v3/maintenance/status '{}' || end failed "the status request failed"
+    require_no_other_lease
+    call_gateway 10 "$@" /v3/maintenance/status '{}' || reply failed "the status request failed"
     co_revision=${ANSWER#*\"revision\":\"}
     co_revision=${co_revision%%\"*}
-    number "$co_revision"
-    ask 50 "$@" /v3/kv/compaction "{\"revision\":\"$co_revision\",\"physical\":true}" ||
-        case $ANSWER in *'has been compacted'*) ;; *) end failed "the compaction failed or timed out" ;; esac
-    end "done" "compacted at $co_revision"
+    require_numbers "$co_revision"
+    call_gateway 50 "$@" /v3/kv/compaction "{\"revision\":\"$co_revision\",\"physical\":true}" ||
+        case $ANSWER in *'has been compacted'*) ;; *) reply failed "the compaction failed or timed out" ;; esac
+    reply "done" "compacted at $co_revision"
 }
 
 do_defrag() {
-    free
-    ask 120 "$@" /v3/maintenance/defragment '{}' || end failed "the defragmentation failed or timed out"
-    end "done" defragmented
+    require_no_other_lease
+    call_gateway 120 "$@" /v3/maintenance/defragment '{}' || reply failed "the defragmentation failed or timed out"
+    reply "done" defragmented
 }
 
 # GATEWAY CA CERT KEY MEMBER...
 do_disarm() {
     di_at=$1 di_ca=$2 di_cert=$3 di_key=$4
     shift 4
-    number "$@"
+    require_numbers "$@"
     for di_member; do
         di_body="{\"action\":\"DEACTIVATE\",\"memberID\":\"$di_member\",\"alarm\":\"NOSPACE\"}"
-        ask 20 "$di_at" "$di_ca" "$di_cert" "$di_key" /v3/maintenance/alarm "$di_body" ||
-            end failed "cannot clear the alarm of member $di_member"
+        call_gateway 20 "$di_at" "$di_ca" "$di_cert" "$di_key" /v3/maintenance/alarm "$di_body" ||
+            reply failed "cannot clear the alarm of member $di_member"
     done
-    end "done" disarmed
+    reply "done" disarmed
 }
 
 # `load_recovery_script` inserts replace.sh here.
 verb=$1 id=$2
 case $id in '' | *[!a-z0-9-]*) echo "usage: recover.sh ACTION RECOVERY ARGS..." >&2; exit 2 ;; esac
 shift 2
-now
+read_clock
 BEGAN=$NOW
 case $verb in
     probe | hold | stop | end | end-api | socket | start | release | continue | drain) lock_host ;;
