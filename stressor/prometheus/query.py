@@ -16,6 +16,7 @@ from enum import StrEnum
 from typing import Any
 
 from stressor import wire
+from stressor.common.lenient_json import parse_json_object
 from stressor.common.results import MIN_READINGS_RATIO
 from stressor.common.units import format_number
 from stressor.stats.changepoint import WorseDirection
@@ -294,7 +295,7 @@ _STATUS_HINTS = {
 
 def parse_query_response(status: int, body: bytes) -> QueryResponse:
     """Parse a matrix, vector or scalar result. Raises ValueError for an error or an incomplete response."""
-    document = _parse_json_object(body)
+    document = parse_json_object(body)
     if document.get("status") == "success" and status == 200:
         messages, infos = (tuple(_read_messages(document.get(key))) for key in ("warnings", "infos"))
         warnings = tuple(text for text in messages if not text.startswith(_INFO_PREFIX))
@@ -314,14 +315,6 @@ def _explain_http_status(status: int) -> str:
     if 300 <= status < 400:
         return "redirects are not followed; give the final URL in --prometheus"
     return _STATUS_HINTS.get(status, "not a Prometheus API response")
-
-
-def _parse_json_object(body: bytes) -> Mapping[str, object]:
-    try:
-        data = json.loads(body)
-    except (ValueError, RecursionError):
-        return {}
-    return data if isinstance(data, dict) else {}
 
 
 def _read_messages(value: object) -> Iterator[str]:

@@ -89,9 +89,9 @@ PARSERS: Mapping[str, tuple[str, Callable[[str], object]]] = {
     "etcd-hash": (f"{PROBES}/member/hashkv.json", lambda s: probes_api.parse_hash(s.encode())),
     "etcd-flags": (f"{PROBES}/member/*.yaml", flags.parse_etcd_config),
     # It requires numbers where the kernel prints them; `diagnose` reports the error as a problem.
-    "proc": (f"{PROBES}/member/look*.txt", ignore_value_errors(probes_host.parse_process_scan)),
-    "site": (f"{PROBES}/member/site*.txt", discovery.parse_installation),
-    "place": (f"{PROBES}/member/place.txt", probes_host.parse_data_dir_info),
+    "proc": (f"{PROBES}/member/scan*.txt", ignore_value_errors(probes_host.parse_process_scan)),
+    "site": (f"{PROBES}/member/installation*.txt", discovery.parse_installation),
+    "place": (f"{PROBES}/member/data-dir.txt", probes_host.parse_data_dir_info),
     "etcd-log": (f"{PROBES}/member/log.txt", lambda s: probes_host.parse_log_tail(s, since_unix_s=1.0, now_unix_s=2e9)),
     "network": (f"{PROBES}/network/*.txt", lambda s: network_parse.parse_network_snapshot("n1", s)),
     "node-config": (f"{PROBES}/node_config/*.txt", parse_node_config_output),

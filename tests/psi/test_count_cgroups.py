@@ -5,8 +5,7 @@ import pytest
 from stressor.common.concurrency import Deadline
 from stressor.errors import KubeError
 from stressor.psi.cardinality import NodeCgroups
-from stressor.psi.collector import TIME_LIMIT_REACHED, count_node_cgroups, query_kubelets
-from stressor.psi.collector import fetch_cadvisor_page as page_of
+from stressor.psi.collector import TIME_LIMIT_REACHED, count_node_cgroups, fetch_cadvisor_page, query_kubelets
 from tests.support.cadvisor_metrics import render_cadvisor_metrics
 from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi
 
@@ -54,7 +53,7 @@ def test_not_ready_node_is_queried_last(api: MemoryApi) -> None:
 
 
 def test_i4_expired_deadline_is_reported_without_a_request(api: MemoryApi) -> None:
-    assert page_of(FakeKube(api), "w-1", Deadline.after(0.0)) == TIME_LIMIT_REACHED
+    assert fetch_cadvisor_page(FakeKube(api), "w-1", Deadline.after(0.0)) == TIME_LIMIT_REACHED
     assert not [item for item in api.requests if item.path.endswith("/cadvisor")]
 
 

@@ -165,11 +165,12 @@ def _check_raft_log(context: RuleInput) -> RuleMatch | None:
 
 
 def _check_down(context: RuleInput) -> RuleMatch | None:
-    if not (symptoms.is_absent(context.member) is True and symptoms.is_running(context.member) is False):
+    member = context.member
+    if not (symptoms.is_absent(member) is True and symptoms.is_running(member) is False):
         return None
-    has_unit_state = context.member.unit is not None and context.member.unit_state is not None
-    unit = f"unit {context.member.unit} is {context.member.unit_state}" if has_unit_state else ""
-    lines = ("no listener on its ports", "no etcd process", *_as_lines(unit), *_describe_exit(context.member))
+    has_unit_state = member.unit is not None and member.unit_state is not None
+    unit = f"unit {member.unit} is {member.unit_state}" if has_unit_state else ""
+    lines = ("no listener on its ports", "no etcd process", *_as_lines(unit), *_describe_exit(member))
     return RuleMatch(MemberState.DOWN, lines, excluded=("wedged: there is no process",))
 
 
@@ -209,22 +210,22 @@ def _describe_fsync_stall(member: MemberFacts) -> str:
 
 def _check_log_pipe(context: RuleInput) -> RuleMatch | None:
     """Detect a thread that is blocked on its log pipe. A member that still serves freezes at the next election."""
-    if symptoms.is_in_pipe_write(context.member) is not True:
+    member = context.member
+    if symptoms.is_in_pipe_write(member) is not True:
         return None
-    stuck = [t for t in symptoms.list_stuck_threads(context.member) if t.wchan.endswith("pipe_write")]
+    stuck = [t for t in symptoms.list_stuck_threads(member) if t.wchan.endswith("pipe_write")]
     lines = tuple(f"thread {t.tid} waits in {t.wchan}" for t in stuck[:4])
-    if symptoms.has_linearizable_read(context.member):
+    if symptoms.has_linearizable_read(member):
         serving_line = "linearizable reads succeed"
         return RuleMatch(MemberState.LATENT_LOG_PIPE, (*lines, serving_line), (WedgeEvidence.PIPE_WRITE,))
-    timeout_count = symptoms.count_read_timeouts(context.member)
+    timeout_count = symptoms.count_read_timeouts(member)
     is_frozen = (
-        symptoms.are_counters_frozen(context.member.counters) is True
-        and symptoms.get_longest_timeout_s(context.member) is not None
+        symptoms.are_counters_frozen(member.counters) is True and symptoms.get_longest_timeout_s(member) is not None
     )
     if timeout_count == 0 and not is_frozen:
         unknown_line = "unknown whether it serves requests"
         return RuleMatch(MemberState.WEDGED_UNPROVEN, (*lines, unknown_line), (WedgeEvidence.PIPE_WRITE,))
-    details = [_describe_read_timeouts(context.member)] + (["its counters do not advance"] if is_frozen else [])
+    details = [_describe_read_timeouts(member)] + (["its counters do not advance"] if is_frozen else [])
     return RuleMatch(MemberState.WEDGED_LOG_PIPE, (*lines, *details), (WedgeEvidence.PIPE_WRITE,))
 
 
@@ -247,14 +248,15 @@ def _check_accept_queue(context: RuleInput) -> RuleMatch | None:
 
     A runnable process is starved of CPU, and one that still does I/O is swapping. Both count as slow instead.
     """
-    is_working = symptoms.is_runnable(context.member) or symptoms.has_disk_io(context.member)
-    is_unresponsive = context.is_old and symptoms.is_unresponsive(context.member) and not is_working
-    if not (is_unresponsive and symptoms.is_accept_queue_growing(context.member)):
+    member = context.member
+    is_working = symptoms.is_runnable(member) or symptoms.has_disk_io(member)
+    is_unresponsive = context.is_old and symptoms.is_unresponsive(member) and not is_working
+    if not (is_unresponsive and symptoms.is_accept_queue_growing(member)):
         return None
-    later = {listener.port: listener.queued for listener in context.member.queued_again or ()}
+    later = {listener.port: listener.queued for listener in member.queued_again or ()}
     lines = tuple(
         f"port {listener.port}: Recv-Q {listener.queued}, then {later.get(listener.port, 0)}"
-        for listener in context.member.listeners or ()
+        for listener in member.listeners or ()
         if listener.queued
     )
     return RuleMatch(MemberState.WEDGED_STOPPED, (*lines, "no request gets a response"), (WedgeEvidence.QUEUE_GROWS,))
@@ -427,12 +429,13 @@ def _check_healthy(context: RuleInput) -> RuleMatch | None:
 
     A learner serves no such reads, and is healthy if it follows a leader.
     """
-    has_leader_and_alarm_list = context.member.alarms is not None and symptoms.has_leader(context.member) is True
-    if has_leader_and_alarm_list and context.member.is_learner:
+    member = context.member
+    has_leader_and_alarm_list = member.alarms is not None and symptoms.has_leader(member) is True
+    if has_leader_and_alarm_list and member.is_learner:
         return RuleMatch(MemberState.HEALTHY, ("a learner that follows a leader: it has no vote",))
-    if not (symptoms.has_linearizable_read(context.member) and has_leader_and_alarm_list):
+    if not (symptoms.has_linearizable_read(member) and has_leader_and_alarm_list):
         return None
-    took_s = max(attempt.took_s for attempt in context.member.linearizable if attempt.ok is True)
+    took_s = max(attempt.took_s for attempt in member.linearizable if attempt.ok is True)
     return RuleMatch(MemberState.HEALTHY, (f"a linearizable read took {took_s:.2f} s", "no alarm"))
 
 

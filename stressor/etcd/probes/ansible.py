@@ -41,7 +41,10 @@ _LOCAL_ADDRESSES = ("localhost", "0.0.0.0", "::")
 
 
 class PlaybookQuery(StrEnum):
-    """The playbook's queries, in order. Each may depend on the output of earlier ones."""
+    """The playbook's queries, in order. Each may depend on the output of earlier ones.
+
+    The values appear in copies of the playbook and in answers files, so they must not change.
+    """
 
     SCAN = "look"
     CONFIG = "config"

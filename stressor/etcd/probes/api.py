@@ -11,6 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
+from stressor.common.lenient_json import parse_json_object
 from stressor.etcd.model import (
     Alarm,
     KeyValueHash,
@@ -34,7 +35,7 @@ _ALARM = re.compile(r"(?:memberID:\s*(\d+)\s+)?alarm:\s*(\w+)")
 
 def parse_status(body: bytes) -> MemberStatus | None:
     """Return None if the body is not a valid status response."""
-    data = _parse_json_object(body)
+    data = parse_json_object(body)
     header = data.get("header")
     if not isinstance(header, dict) or "version" not in data:
         return None
@@ -69,7 +70,7 @@ def parse_alarms(member_status: MemberStatus) -> tuple[tuple[str, Alarm], ...] |
 
 def parse_member_list(body: bytes) -> tuple[ListedMember, ...] | None:
     """Return None if the body is not a valid member list."""
-    rows = _parse_json_object(body).get("members")
+    rows = parse_json_object(body).get("members")
     if not isinstance(rows, list) or not all(isinstance(row, dict) for row in rows):
         return None
     urls = (row.get(key) or [] for row in rows for key in ("peerURLs", "clientURLs"))
@@ -92,24 +93,16 @@ def parse_hash(body: bytes, requested_revision: int = 0) -> KeyValueHash | None:
 
     Before 3.6 etcd does not name the revision in its response. It is then the requested one.
     """
-    data = {"hash_revision": requested_revision, **_parse_json_object(body)}
+    data = {"hash_revision": requested_revision, **parse_json_object(body)}
     numbers = _parse_integers(data, "hash_revision", "hash", "compact_revision")
     return KeyValueHash(*numbers) if "hash" in data and numbers is not None and numbers[0] else None
 
 
 def parse_error_message(body: bytes) -> str:
     """Return the reason in an error response, as one short line."""
-    data = _parse_json_object(body)
+    data = parse_json_object(body)
     reason = data.get("message") or data.get("reason") or body.decode("utf-8", "replace")
     return " ".join(str(reason).split())[:120]
-
-
-def _parse_json_object(body: bytes) -> Mapping[str, Any]:
-    try:
-        data = json.loads(body)
-    except (ValueError, RecursionError):
-        return {}
-    return data if isinstance(data, dict) else {}
 
 
 def _parse_integers(data: Mapping[str, Any], *names: str) -> tuple[int, ...] | None:

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from types import MappingProxyType
 
 from stressor.etcd.model import Distro
 from stressor.etcd.recover.model import ManualCommand
@@ -23,28 +22,24 @@ class DistroLayout:
     has_embedded_runtime: bool
 
 
-DISTRO_LAYOUTS: Mapping[Distro, DistroLayout] = MappingProxyType(
-    {
-        Distro.KUBEADM: DistroLayout(("etcd",), is_unit_process=False, is_static_pod=True, has_embedded_runtime=False),
-        Distro.RKE2: DistroLayout(("etcd",), is_unit_process=False, is_static_pod=True, has_embedded_runtime=True),
-        Distro.K3S: DistroLayout(
-            ("k3s", "k3s-server"), is_unit_process=True, is_static_pod=False, has_embedded_runtime=True
-        ),
-        Distro.SYSTEMD: DistroLayout(("etcd",), is_unit_process=True, is_static_pod=False, has_embedded_runtime=False),
-    }
-)
+DISTRO_LAYOUTS: Mapping[Distro, DistroLayout] = {
+    Distro.KUBEADM: DistroLayout(("etcd",), is_unit_process=False, is_static_pod=True, has_embedded_runtime=False),
+    Distro.RKE2: DistroLayout(("etcd",), is_unit_process=False, is_static_pod=True, has_embedded_runtime=True),
+    Distro.K3S: DistroLayout(
+        ("k3s", "k3s-server"), is_unit_process=True, is_static_pod=False, has_embedded_runtime=True
+    ),
+    Distro.SYSTEMD: DistroLayout(("etcd",), is_unit_process=True, is_static_pod=False, has_embedded_runtime=False),
+}
 """The distributions that stressor can recover."""
 
-VENDOR_COMMANDS: Mapping[Distro, tuple[ManualCommand, ...]] = MappingProxyType(
-    {
-        Distro.OPENSHIFT: (
-            ManualCommand("any machine with oc", "oc get etcd cluster -o yaml"),
-            ManualCommand("each control-plane host", "sudo crictl ps -a --name etcd"),
-        ),
-        Distro.TALOS: (
-            ManualCommand("any machine with talosctl", "talosctl -n IP,IP,IP service etcd"),
-            ManualCommand("any machine with talosctl", "talosctl -n IP,IP,IP etcd status"),
-        ),
-    }
-)
+VENDOR_COMMANDS: Mapping[Distro, tuple[ManualCommand, ...]] = {
+    Distro.OPENSHIFT: (
+        ManualCommand("any machine with oc", "oc get etcd cluster -o yaml"),
+        ManualCommand("each control-plane host", "sudo crictl ps -a --name etcd"),
+    ),
+    Distro.TALOS: (
+        ManualCommand("any machine with talosctl", "talosctl -n IP,IP,IP service etcd"),
+        ManualCommand("any machine with talosctl", "talosctl -n IP,IP,IP etcd status"),
+    ),
+}
 """Read-only commands for the distributions on which stressor changes nothing."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
 
+from stressor.common.lenient_json import parse_json_object
 from stressor.workloads.control_plane.spec import KEY_BYTES, VALUE_BYTES, DbSize
 
 
@@ -129,7 +130,7 @@ def is_write_acknowledged(body: bytes) -> bool:
 
 def is_etcd_error(body: bytes) -> bool:
     """Whether the response is a gRPC error from etcd."""
-    return bool(_parse_uint(_load_json_object(body).get("code")))
+    return bool(_parse_uint(parse_json_object(body).get("code")))
 
 
 def parse_gateway_key_count(body: bytes) -> int | None:
@@ -151,17 +152,9 @@ def _encode_base64(data: bytes) -> str:
 
 
 def _parse_etcd_response(body: bytes) -> Mapping[str, object]:
-    data = _load_json_object(body)
+    data = parse_json_object(body)
     header = data.get("header")
     return data if isinstance(header, dict) and _parse_uint(header.get("revision")) else {}
-
-
-def _load_json_object(body: bytes) -> Mapping[str, object]:
-    try:
-        data = json.loads(body)
-    except (ValueError, RecursionError):
-        return {}
-    return data if isinstance(data, dict) else {}
 
 
 def _parse_uint(value: object) -> int | None:

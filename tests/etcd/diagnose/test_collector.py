@@ -24,12 +24,12 @@ RECORDED = FIXTURE_DIR / "member"
 LOOK = re.sub(
     "(?m)^argv:19027=--(cert|key|trusted|peer|client).*\n",
     "",
-    (RECORDED / "look-kubeadm.txt").read_text().replace("=https://", "=http://"),
+    (RECORDED / "scan-kubeadm.txt").read_text().replace("=https://", "=http://"),
 )
 FRAMES: Mapping[str, str] = {
     "process_scan": LOOK,
-    "installation": (RECORDED / "site-kubeadm.txt").read_text(),
-    "data_dir": (RECORDED / "place.txt").read_text(),
+    "installation": (RECORDED / "installation-kubeadm.txt").read_text(),
+    "data_dir": (RECORDED / "data-dir.txt").read_text(),
 }
 READ_BY_ALL = {"/v3/kv/range", "/health", "/livez", "/readyz"}
 

@@ -15,8 +15,7 @@ import pytest
 from stressor.etcd.diagnose.collector import EtcdDiagnoser
 from stressor.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.etcd.model import ClusterState, Diagnosis, MemberFacts, MemberFinding, MemberState, WedgeEvidence
-from stressor.etcd.probes.ansible import PlaybookQuery, build_query_command
-from stressor.etcd.probes.ansible import parse_playbook_member as played
+from stressor.etcd.probes.ansible import PlaybookQuery, build_query_command, parse_playbook_member
 from stressor.etcd.recover.model import RecoveryOptions, RecoveryRefusal
 from stressor.etcd.recover.planner import preview_recovery
 from stressor.lab.paths import resolve_lab_paths
@@ -230,7 +229,7 @@ def collect_via_playbook_commands(member: EtcdMember) -> MemberFacts:
     for question in PlaybookQuery:
         argv = ("sh", "-c", build_query_command(question, texts, data, ""))
         texts[question] = subprocess.run(argv, capture_output=True, text=True, check=True).stdout
-    return played(member.name, texts, (), data)
+    return parse_playbook_member(member.name, texts, (), data)
 
 
 def test_playbook_commands_give_the_same_diagnosis(start: Callable[..., EtcdCluster]) -> None:

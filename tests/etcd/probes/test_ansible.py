@@ -17,9 +17,9 @@ from tests.support.paths import FIXTURE_DIR
 
 RECORDED = FIXTURE_DIR / "member"
 METRICS = (RECORDED / "metrics.txt").read_text()
-SCAN = (RECORDED / "look-kubeadm.txt").read_text()
-SITE = (RECORDED / "site-kubeadm.txt").read_text()
-PLACE = (RECORDED / "place.txt").read_text()
+SCAN = (RECORDED / "scan-kubeadm.txt").read_text()
+SITE = (RECORDED / "installation-kubeadm.txt").read_text()
+PLACE = (RECORDED / "data-dir.txt").read_text()
 
 
 def build_curl_output(**results: str) -> str:

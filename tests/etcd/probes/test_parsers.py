@@ -170,7 +170,7 @@ def test_missing_log_is_unknown_instead_of_empty() -> None:
 
 
 def test_data_dir_info_is_parsed() -> None:
-    parsed = probes_host.parse_data_dir_info(read_fixture("place.txt").decode())
+    parsed = probes_host.parse_data_dir_info(read_fixture("data-dir.txt").decode())
     assert parsed is not None
     assert parsed.db is not None
     assert (parsed.storage.device, parsed.storage.free_inodes) == ("tmpfs", 3085399)

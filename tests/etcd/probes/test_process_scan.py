@@ -30,7 +30,7 @@ def read_fixture(name: str) -> str:
 
 
 def load_scan(name: str) -> probes_host.ProcessScan:
-    result = probes_host.parse_process_scan(read_fixture(f"look-{name}.txt"))
+    result = probes_host.parse_process_scan(read_fixture(f"scan-{name}.txt"))
     assert result is not None
     return result
 
@@ -71,7 +71,7 @@ def test_etcd_on_the_members_ports_with_another_data_dir_is_reported() -> None:
     assert (member.processes, member.listeners, member.health) == (None, None, None)
     assert member.addresses == ("a",)
     mute = replace(
-        responses, scan=probes_host.parse_process_scan(re.sub("(?m)^argv:.*\n", "", read_fixture("look-healthy.txt")))
+        responses, scan=probes_host.parse_process_scan(re.sub("(?m)^argv:.*\n", "", read_fixture("scan-healthy.txt")))
     )
     unread = build_member_facts("n2", mute)
     assert (unread.processes, unread.other_data_dir) == (None, None)
@@ -99,7 +99,7 @@ def test_unused_data_dir_has_no_process_and_no_listener() -> None:
 @pytest.mark.parametrize("line", ["", "user=root\nhidden=4711\n"])
 def test_incomplete_process_list_gives_unknown(line: str) -> None:
     """Without root, or as root in a container that cannot inspect other processes."""
-    scan = probes_host.parse_process_scan(read_fixture("look-healthy.txt").replace("user=root\n", line))
+    scan = probes_host.parse_process_scan(read_fixture("scan-healthy.txt").replace("user=root\n", line))
     assert build_member_facts("n9", HostResponses("/srv/etcd/n9", scan)).processes is None
 
 
@@ -115,7 +115,7 @@ def test_lock_holder_is_the_member_regardless_of_its_flags() -> None:
 
 def test_unread_command_line_gives_unknown_instead_of_absent() -> None:
     """The process memory may be locked or the host too busy, so only the first frame arrived."""
-    scan = probes_host.parse_process_scan(read_fixture("look-healthy.txt").partition("stressor-facts cmdlines")[0])
+    scan = probes_host.parse_process_scan(read_fixture("scan-healthy.txt").partition("stressor-facts cmdlines")[0])
     member = build_member_facts("n1", HostResponses("/srv/etcd/n1", scan))
     assert (member.processes, member.listeners) == (None, None)
     assert "command lines could not be read" in member.problem
@@ -135,7 +135,7 @@ def test_lock_on_another_device_counts_only_for_the_members_process() -> None:
 
 def test_kubeadm_node_is_identified_without_an_inventory() -> None:
     answers = HostResponses(
-        None, load_scan("kubeadm"), installation=discovery.parse_installation(read_fixture("site-kubeadm.txt"))
+        None, load_scan("kubeadm"), installation=discovery.parse_installation(read_fixture("installation-kubeadm.txt"))
     )
     member = build_member_facts("node1", answers)
     assert (member.distro, member.unit, member.unit_state) == (Distro.KUBEADM, "kubelet.service", "active")
@@ -153,10 +153,10 @@ def test_kubeadm_node_is_identified_without_an_inventory() -> None:
 
 def test_an_rke2_member_that_is_gone_is_known_by_its_manifest() -> None:
     path = "/var/lib/rancher/rke2/server/db/etcd/config"
-    gone = probes_host.parse_process_scan(re.sub("(?m)^(etcd|apiserver)=.*\n", "", read_fixture("look-kubeadm.txt")))
+    gone = probes_host.parse_process_scan(re.sub("(?m)^(etcd|apiserver)=.*\n", "", read_fixture("scan-kubeadm.txt")))
     configs = {path: parse_etcd_config(read_fixture("config-rke2.yaml"))}
     answers = HostResponses(
-        None, gone, installation=discovery.parse_installation(read_fixture("site-rke2.txt")), configs=configs
+        None, gone, installation=discovery.parse_installation(read_fixture("installation-rke2.txt")), configs=configs
     )
     member = build_member_facts("cp-1", answers)
     assert (member.distro, member.unit, member.kill_mode) == (Distro.RKE2, "rke2-server.service", "process")
@@ -168,7 +168,7 @@ def test_an_rke2_member_that_is_gone_is_known_by_its_manifest() -> None:
 
 def build_k3s_scan(cmdline: str) -> probes_host.ProcessScan:
     """Return the recorded node with etcd inside k3s, whose command line is `cmdline`."""
-    changed = read_fixture("look-kubeadm.txt").replace("/usr/local/bin/etcd", "/var/lib/rancher/k3s/bin/k3s")
+    changed = read_fixture("scan-kubeadm.txt").replace("/usr/local/bin/etcd", "/var/lib/rancher/k3s/bin/k3s")
     changed = re.sub("(?m)^argv:19027=.*\n", "", changed)
     argv = "".join(f"argv:19027={word}\n" for word in cmdline.split(" "))
     result = probes_host.parse_process_scan(
@@ -191,7 +191,7 @@ def test_the_containerd_of_k3s_is_the_same_file_and_no_etcd() -> None:
 
 def test_without_command_lines_the_threads_are_known_all_the_same() -> None:
     """The memory of a stuck process may be locked, so the second frame never ends."""
-    cut = read_fixture("look-stopped.txt").partition("stressor-facts cmdlines")[0]
+    cut = read_fixture("scan-stopped.txt").partition("stressor-facts cmdlines")[0]
     result = probes_host.parse_process_scan(cut)
     assert result is not None
     assert all(item.threads and not item.info.argv for item in result.etcds)
@@ -199,11 +199,11 @@ def test_without_command_lines_the_threads_are_known_all_the_same() -> None:
 
 @pytest.mark.parametrize("missing", ["end process_scan", "looked=yes"])
 def test_incomplete_scan_parses_to_none(missing: str) -> None:
-    assert probes_host.parse_process_scan(read_fixture("look-stopped.txt").replace(missing, "")) is None
+    assert probes_host.parse_process_scan(read_fixture("scan-stopped.txt").replace(missing, "")) is None
 
 
 def test_recycled_pid_does_not_match_in_the_rescan() -> None:
-    other = read_fixture("look-stopped-again.txt")
+    other = read_fixture("scan-stopped-again.txt")
     stat = re.search(r"(?m)^stat:812=.*$", other)
     assert stat is not None
     fields = stat[0].split(" ")
@@ -237,7 +237,7 @@ uncounted=/sys/block/nvme0n1/queue/iostats:0
 
 def test_only_devices_with_statistics_are_reported() -> None:
     """The rows are a partition, a device without busy time, and one with iostats off. The last two are unknown."""
-    raw = read_fixture("look-healthy.txt").replace("looked=yes\n", f"{DISKS}looked=yes\n")
+    raw = read_fixture("scan-healthy.txt").replace("looked=yes\n", f"{DISKS}looked=yes\n")
     first = probes_host.parse_process_scan(raw)
     again = probes_host.parse_process_scan(raw.replace("900 0 0 0 3", "907 0 0 0 2"))
     assert first is not None
