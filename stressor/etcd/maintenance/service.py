@@ -264,7 +264,8 @@ def save_snapshot(target: EtcdTarget, out: Path | None, as_json: bool) -> ExitCo
         record_snapshot(records_dir, saved)
     except OSError as error:
         print_progress(f"NOTE      preflight will not find this snapshot: cannot write {records_dir}: {error.strerror}")
-    document = render_json("taken and verified", 0, "", _get_cluster_name(target), **wire.to_dict(saved))
+    # Scripts match this released value.
+    document = render_json("taken and proven", 0, "", _get_cluster_name(target), **wire.to_dict(saved))
     sys.stdout.write(document if as_json else _render_snapshot(saved))
     return ExitCode.PASS
 

@@ -4,17 +4,21 @@ import json
 import sys
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from stressor.errors import ExitCode
+from stressor.etcd.maintenance import service
 from stressor.etcd.maintenance.planner import MaintenanceOperation, plan_maintenance, preview_maintenance
 from stressor.etcd.maintenance.render import render_maintenance_plans, render_status_json, render_status_text
 from stressor.etcd.maintenance.service import MaintenanceResult, evaluate_maintenance
+from stressor.etcd.maintenance.snapshot import EtcdSnapshot
 from stressor.etcd.model import FilesystemSpace
 from stressor.etcd.recover.executor import PlanResult
 from stressor.etcd.recover.model import NoActionNeeded, RecoveryDecision, RecoveryPlan
 from stressor.etcd.recover.render import WIDTH
+from stressor.etcd.recover.target import EtcdTarget
 from stressor.model import Host
 from tests.support import etcd_clusters
 from tests.support.child_process import run_isolated
@@ -42,6 +46,18 @@ def test_unreachable_cluster_refuses_snapshot_and_defrag(state: Path) -> None:
     assert (code, answer["exit_code"], answer["verdict"]) == (3, 3, "refused, nothing was done")
     assert answer["decision"]["Refusal"]["code"] == "cluster-unhealthy"
     assert (run_etcd(state, "status")[0], list((state / "snapshots").glob("*/*"))) == (6, [])
+
+
+def test_snapshot_json_keeps_the_released_verdict(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    out = tmp_path / "etcd.db"
+    diagnoser = SimpleNamespace(diagnose=lambda _: (etcd_clusters.diagnose_facts(*HEALTHY), HEALTHY))
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
+    monkeypatch.setattr(service, "create_diagnoser", lambda _: diagnoser)
+    monkeypatch.setattr(service, "_download_snapshot", lambda *_: EtcdSnapshot(str(out), "n2", 1.0, 4128, "ab", 7))
+    assert service.save_snapshot(EtcdTarget("c", HOSTS, ()), out, as_json=True) is ExitCode.PASS
+    assert json.loads(capsys.readouterr().out)["verdict"] == "taken and proven"
 
 
 def test_confirm_with_wrong_cluster_name_exits_2(state: Path) -> None:
