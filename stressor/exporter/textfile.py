@@ -26,8 +26,10 @@ TEXTFILE_SUFFIX = ".prom"
 
 def validate_textfile_path(path: Path) -> Path:
     """Return `path`, or raise ConfigError if node_exporter would not read it."""
-    if path.suffix != TEXTFILE_SUFFIX or path.name.startswith("."):
-        raise ConfigError((f"{path}: node_exporter only reads non-hidden files that end in {TEXTFILE_SUFFIX}",))
+    if path.name.startswith("."):
+        raise ConfigError((f"{path}: the file name must not start with a dot",))
+    if path.suffix != TEXTFILE_SUFFIX:
+        raise ConfigError((f"{path}: node_exporter only reads files that end in {TEXTFILE_SUFFIX}",))
     if not path.parent.is_dir():
         raise ConfigError((f"{path}: directory {path.parent} does not exist",))
     return path

@@ -49,7 +49,7 @@ def validate_turn_limits(
         yield f"`turns` compares nodes: it needs at least 2, but the phase has {nodes}"
         return
     if blocks > MAX_TURN_BLOCKS:
-        yield f"`turns` is {blocks} (limit {MAX_TURN_BLOCKS}): more blocks add no precision"
+        yield f"`turns` is {blocks} (limit {MAX_TURN_BLOCKS}): choose fewer blocks"
     steps = 2 * blocks * (nodes + 1)
     summary = f"`turns`: {blocks} blocks on {nodes} node{'s' if nodes > 1 else ''} are {steps} steps"
     transfer_s = leader_transfer.MAX_TRANSFER_S if move_leader else 0.0

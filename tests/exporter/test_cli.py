@@ -97,7 +97,7 @@ def test_a_file_that_cannot_be_written_leaves_the_old_one(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize(
-    ("name", "reason"), [("a.txt", "files that end in .prom"), (".a.prom", "end in"), ("no/a.prom", "does not exist")]
+    ("name", "reason"), [("a.txt", "files that end in .prom"), (".a.prom", "a dot"), ("no/a.prom", "does not exist")]
 )
 def test_a_file_that_node_exporter_would_not_read_is_refused(state: Path, name: str, reason: str) -> None:
     write_journal(state, build_passed_run())
