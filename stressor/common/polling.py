@@ -3,6 +3,8 @@
 Not for abort, diagnose, recover or the start of load, which import no retry library and never repeat a start (I6).
 """
 
+import operator
+import time
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -30,3 +32,11 @@ def poll_until(
         sleep=sleep,
         retry_error_callback=lambda state: state.outcome and state.outcome.result(),
     )(read)
+
+
+def poll_while(read: Callable[[], T], timeout_s: float, interval_s: float) -> T:
+    """Call `read` until its result is false or `timeout_s` has passed. Return the last result."""
+    end_s = time.monotonic() + timeout_s
+    return poll_until(
+        read, operator.not_, is_expired=lambda: time.monotonic() > end_s, interval_s=interval_s, sleep=time.sleep
+    )

@@ -6,12 +6,12 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
+from stressor.common.polling import poll_while
 from stressor.lab import host as lab_host
 from stressor.lab import kubeadm
 from stressor.lab.errors import LabError, LabUnhealthy
 from stressor.lab.kubeadm import MachineCapacity
 from stressor.lab.paths import LabHost, LabPaths, select_control_plane
-from stressor.lab.polling import poll_while
 from stressor.lab.presets import FlavourLayout
 from stressor.lab.process import run_checked, run_unchecked
 from stressor.lab.state import LabState, write_atomic

@@ -16,12 +16,12 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from stressor import wire
+from stressor.common.polling import poll_while
 from stressor.lab import cgroups, components, network, slow_disk
 from stressor.lab import host as lab_host
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.paths import LabHost, LabPaths, select_control_plane
-from stressor.lab.polling import poll_while
 from stressor.lab.process import run_checked, run_unchecked
 from stressor.lab.state import LabProcess, LabState, write_atomic
 

@@ -7,12 +7,12 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from stressor.common.polling import poll_while
 from stressor.lab import cgroups, host_files
 from stressor.lab.build import LabArtifacts
 from stressor.lab.errors import LabError
 from stressor.lab.launch import launch_recorded
 from stressor.lab.paths import ETCD_DATA, FREEZABLE_DIR, SCRATCH_DIR, LabHost, LabPaths
-from stressor.lab.polling import poll_while
 from stressor.lab.presets import FlavourLayout
 from stressor.lab.process import run_checked
 from stressor.lab.state import LabProcess, LabState, read_start_time

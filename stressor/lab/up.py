@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from stressor.common.polling import poll_while
 from stressor.lab import build as lab_build
 from stressor.lab import cluster, images, inventory, kubeadm, network, requirements, rke2, slow_disk
 from stressor.lab import host as lab_host
@@ -18,7 +19,6 @@ from stressor.lab.down import take_down
 from stressor.lab.errors import LabError, LabUnhealthy
 from stressor.lab.launch import launch_recorded
 from stressor.lab.paths import ETCD_VERSION, KUBERNETES_VERSION, LabHost, LabPaths, select_control_plane
-from stressor.lab.polling import poll_while
 from stressor.lab.presets import Flavour, ProfileName, get_profile
 from stressor.lab.state import LabRecord, LabState, is_alive, read_boot_id, write_atomic
 from stressor.state import known_clusters

@@ -17,12 +17,12 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
+from stressor.common.polling import poll_while
 from stressor.lab import host, host_files, images, rootfs
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.host import has_ssh_banner
 from stressor.lab.launch import launch_recorded, signal_process, wait_for_exit
 from stressor.lab.paths import CONTROL_ADDRESS, LabPaths
-from stressor.lab.polling import poll_while
 from stressor.lab.process import run_checked
 from stressor.lab.state import LabProcess, LabRecord, LabState, hold_lab_lock, is_alive, read_boot_id, read_start_time
 from stressor.model import Host, Route

@@ -1,6 +1,6 @@
 """A run's structured log: one entry per event, effect and stage change, with run, phase and node.
 
-It is written from the event loop, so it never blocks.
+It is written from the event loop, so it never blocks. Field names are released JSON keys of `--log-file`.
 """
 
 from dataclasses import dataclass
@@ -48,8 +48,8 @@ def _log_event(log: Logger, event: ev.Event) -> None:
             write(
                 "etcd leader transfer",
                 to=event.to,
-                previous=event.previous,
-                current=event.current,
+                was=event.previous,
+                now=event.current,
                 problem=event.problem,
             )
         case ev.HostProven():
@@ -102,7 +102,7 @@ def _log_proof(log: Logger, event: ev.HostProven) -> None:
         state=proof.state,
         stopped=proof.stopped,
         took_s=proof.took_s,
-        new_connection=event.over_new_connection,
+        cold=event.over_new_connection,
         detail=proof.detail,
     )
 
@@ -116,7 +116,7 @@ def _log_effect(log: Logger, effect: fx.Effect) -> None:
         case fx.MoveLeader():
             log.info("leader transfer requested", to=effect.to)
         case fx.SkipPhase():
-            log.warning("phase skipped", skipped=effect.phase, reason=effect.reason)
+            log.warning("phase skipped", skipped=effect.phase, why=effect.reason)
         case fx.WarnOperator():
             log.warning("gate warning", **_get_breach_fields(effect.breach))
         case fx.StopLoad():

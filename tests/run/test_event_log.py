@@ -47,15 +47,15 @@ def _capture_log(stage: Stage, event: ev.Event, *effects: fx.Effect, level: LogL
         (ev.CleanupDone(1.0, True, "gone"), 'info event="api cleaned" detail=gone'),
         (
             ev.LeaderMoved(1.0, "n1", "n2", "n1"),
-            'info event="etcd leader transfer" to=n1 previous=n2 current=n1 problem=',
+            'info event="etcd leader transfer" to=n1 was=n2 now=n1 problem=',
         ),
         (
             ev.LeaderMoved(1.0, "n1", "n2", None, "refused"),
-            'warning event="etcd leader transfer" to=n1 previous=n2 current=? problem=refused',
+            'warning event="etcd leader transfer" to=n1 was=n2 now=? problem=refused',
         ),
         (
             ev.HostProven(1.0, HostProof("n1", HostState.CLEAN, took_s=0.25)),
-            'info event="host proven" node=n1 state=CLEAN stopped=0 took_s=0.25 new_connection=false detail=',
+            'info event="host proven" node=n1 state=CLEAN stopped=0 took_s=0.25 cold=false detail=',
         ),
         (
             ev.HostProven(1.0, HostProof("n1", HostState.UNREACHABLE, detail="gone"), over_new_connection=True),
