@@ -13,7 +13,6 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
-import certifi
 import pytest
 from syrupy.assertion import SnapshotAssertion
 
@@ -48,18 +47,14 @@ VARYING = re.compile(
     re.MULTILINE,
 )
 PLACEHOLDERS = {
-    "PHASEFILE": "phases.yaml",
     "CLUSTER": "lab",
     "RUN": "r4f09c2",
     "URL": "http://127.0.0.1:9090",
-    "--start TIME --end TIME": "--start 2026-01-01T00:00Z --end 2026-01-01T01:00Z",
     "--before START/END": "--before 2026-01-01T00:00Z/2026-01-01T06:00Z",
     "--after START/END": "--after 2026-01-02T00:00Z/2026-01-02T06:00Z",
     r"\.\./kubespray/\S+": "inventory.yaml",
     "fsync_p99": "sync_iops",
-    "/media/usb/": "/tmp/",
     "--since 14d": "--since 99999d",
-    r"\S*\$\(oc .*": "https://192.0.2.1",
     "abort": "abort --budget 6",
 }
 
@@ -98,7 +93,7 @@ def workspace(tmp_path: Path) -> Path:
     return tmp_path
 
 
-def run_command_line(line: str, desk: Path) -> str:
+def run_command_line(line: str, workspace: Path) -> str:
     """Run without a network, and with only the workspace writable, mounted at /mnt."""
     for placeholder, value in PLACEHOLDERS.items():
         line = re.sub(rf"(?<!\S){placeholder}(?!\S)", value, line)
@@ -109,61 +104,54 @@ def run_command_line(line: str, desk: Path) -> str:
     env |= {"ANSIBLE_REMOTE_TMP": "/tmp", "PYTHONPATH": str(ROOT)}
     env["PATH"] = f"{Path(sys.executable).parent}:{os.defpath}"
     argv = (*unshare, "stressor", *shlex.split(line.replace("~", "/mnt")))
-    result = subprocess.run(argv, cwd=desk, env=env, input="", capture_output=True, text=True, check=False)
+    result = subprocess.run(argv, cwd=workspace, env=env, input="", capture_output=True, text=True, check=False)
     text = VARYING.sub("#", result.stdout.replace(str(ROOT), "."))
     return f"exit {result.returncode}\n{re.sub(r'(?m) +(?=#)| +$', ' ', text)}"
 
 
-def add_workers(desk: Path) -> None:
-    text = (desk / "inventory.yaml").read_text()
+def add_workers(workspace: Path) -> None:
+    text = (workspace / "inventory.yaml").read_text()
     more = "w1: {ansible_host: 192.0.2.4}, w2: {ansible_host: 192.0.2.5}, node1: {}"
-    (desk / "inventory.yaml").write_text(text.replace("node1: {}", more))
+    (workspace / "inventory.yaml").write_text(text.replace("node1: {}", more))
 
 
-def add_profiles(desk: Path) -> None:
+def add_profiles(workspace: Path) -> None:
     """Add the profiles of two runs, in October and November 2026."""
     recordings = (ProfileRecording(KubeComponent.KUBELET, "node1", RecordingState.RECORDED, "a.pb.gz"),)
     for at_s, name in ((1_791_000_000.0, "before"), (1_794_000_000.0, "mix")):
-        data = {"a.pb.gz": (desk / f"{name}.pb.gz").read_bytes()}
+        data = {"a.pb.gz": (workspace / f"{name}.pb.gz").read_bytes()}
         store_collection(
-            get_profiles_root(desk / "state", "lab"), ProfileCollection("lab", at_s, 30, "", "cpu", recordings), data
+            get_profiles_root(workspace / "state", "lab"),
+            ProfileCollection("lab", at_s, 30, "", "cpu", recordings),
+            data,
         )
 
 
-def add_interrupted_suite(desk: Path) -> None:
+def add_interrupted_suite(workspace: Path) -> None:
     remaining_step = replace(journals.STEP, index=1, phase="memory", kind="memory", params={})
     plan = replace(journals.PLAN, suite="staging-full", steps=(journals.STEP, remaining_step))
     raw = journals.encode_journal([(0.0, "note.Plan", plan), *journals.build_aborted_run()[1:]])
     raw = raw.replace(b'"demo"', b'"staging-full"').replace(b"7f3a", b"r4f09c2")
-    get_journal_path(desk / "state", "r4f09c2").write_bytes(raw)
+    get_journal_path(workspace / "state", "r4f09c2").write_bytes(raw)
 
 
-def prepare_workspace(line: str, desk: Path) -> None:
+def prepare_workspace(line: str, workspace: Path) -> None:
     """Create what the docs assume to exist for this command."""
-    if "sync_p99_s" in line:
-        path = get_journal_path(desk / "state", "r4f09c2")
-        more = '"write_p99_s": 0.01, "write_iops"'
-        path.write_text(path.read_text().replace('"write_iops"', more))
     if line.startswith("diagnose --host"):
-        key = (desk / ".ssh" / "id_ed25519.pub").read_text()
-        (desk / ".ssh" / "known_hosts").write_text(f"10.0.0.1 {key}")
-    if "--from-lab" in line:
-        (desk / "state" / "lab").mkdir()
-        shutil.copy(desk / "inventory.yaml", desk / "state" / "lab")
+        key = (workspace / ".ssh" / "id_ed25519.pub").read_text()
+        (workspace / ".ssh" / "known_hosts").write_text(f"10.0.0.1 {key}")
     if "--host w1" in line:
-        add_workers(desk)
+        add_workers(workspace)
     if line.startswith("profile since"):
-        add_profiles(desk)
-    if "ca-bundle.crt" in line:
-        shutil.copy(certifi.where(), desk / "ca-bundle.crt")
+        add_profiles(workspace)
     if "--resume" in line:
-        add_interrupted_suite(desk)
+        add_interrupted_suite(workspace)
     if line.startswith(("history show", "history list", "changepoints")):
-        run_command_line("history import", desk)
+        run_command_line("history import", workspace)
     if line == "run night.plan":
-        run_command_line("plan phases/nightly.yaml --phases cpu-ramp --out night.plan", desk)
+        run_command_line("plan phases/nightly.yaml --phases cpu-ramp --out night.plan", workspace)
     if line.startswith("init") and "--from-ansible" not in line:
-        (desk / "inventory.yaml").unlink()
+        (workspace / "inventory.yaml").unlink()
 
 
 @pytest.mark.parametrize("line", list_command_lines(), ids=lambda line: line[:100])
@@ -172,7 +160,7 @@ def test_command_output_matches_snapshot(line: str, workspace: Path, snapshot: S
     text = run_command_line(line, workspace)
     assert not text.startswith("exit 127\n"), "/tmp is hidden here: use a checkout outside it"
     assert text.startswith("exit 2\n") == (line in EXPECT_EXIT_2), text
-    assert not re.search("Traceback|unforeseen|No such (option|command)|Missing option", text), text
+    assert not re.search("Traceback|unexpected [A-Z]\\w+:|No such (option|command)|Missing option", text), text
     # Hosts respond, and drill methods finish, in any order.
     lines = dict.fromkeys(item[:160].rstrip() for item in text.splitlines())
     assert "\n".join((sorted(lines) if line.startswith("drill") else list(lines))[:SHOWN_LINES]) == snapshot
