@@ -116,7 +116,7 @@ def _read_burst(phase: PhaseEvidence, step: StepEvidence) -> _Burst:
 
 def _parse_startup(node: str, record: Mapping[str, object]) -> PodStartup:
     events = ("created", "scheduled", "networked", "started", "created_seen", "started_seen")
-    return PodStartup(node, **{f"{event}_s": get_number(record, f"{event}_unix_s") for event in events})
+    return PodStartup(node, *(get_number(record, f"{event}_unix_s") for event in events))
 
 
 def _find_invalid_reasons(phase: PhaseEvidence, step: StepEvidence, pods: tuple[PodStartup, ...]) -> Iterator[str]:
