@@ -9,7 +9,7 @@ Emergency commands never import this module, which is why the state directory ca
 import os
 import re
 import stat
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
@@ -428,7 +428,9 @@ def _get_cwd() -> Path | None:
         return None
 
 
-def _parse_layer(entries: list[tuple[SettingKey, object, SettingOrigin]], errors: list[str]) -> dict[str, SourcedValue]:
+def _parse_layer(
+    entries: Iterable[tuple[SettingKey, object, SettingOrigin]], errors: list[str]
+) -> dict[str, SourcedValue]:
     layer = {}
     for key, value, origin in entries:
         try:

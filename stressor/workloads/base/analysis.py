@@ -5,7 +5,7 @@ since the run's anchor.
 """
 
 from bisect import bisect_left, bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from statistics import median
@@ -123,11 +123,11 @@ def get_number(data: Mapping[str, object], key: str) -> float | None:
 
 def decode_record(cls: type[T], data: object) -> T:
     """Decode a dataclass from a fact, by its wire names. Raise ValueError if the fact is malformed."""
-    return cast(T, _build_adapter(cls).validate_python(data))
+    return cast(T, _build_adapter(cast(Hashable, cls)).validate_python(data))
 
 
 @cache
-def _build_adapter(cls: type) -> Any:
+def _build_adapter(cls: Any) -> Any:
     # Imported late: commands such as `status` and `cleanup` rarely need pydantic, and should start quickly.
     from pydantic import TypeAdapter
 
