@@ -20,6 +20,7 @@ ALLOWED_SCRIPTS = {
     ("psi/reboot/policy.py", "script"): "a literal, one line above",
     ("etcd/probes/scripts.py", "name"): "one of two literals",
     ("etcd/probes/scripts.py", "frame"): "the name of a preflight check",
+    ("preflight/host_collector.py", "self.NAME"): "the name of a preflight check",
     ("net/tunnel.py", "script"): "one of two constants",
     ("psi/reboot/policy.py", "_REQUIRE_SAME_BOOT + setting"): "a constant with 0 or 1 substituted",
     ("kubelet/parse.py", "prelude + load_scripts('stressor.kubelet', 'node_config')"): "a constant, and a file",

@@ -8,7 +8,7 @@ import shutil
 import signal
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import NoReturn
@@ -20,7 +20,7 @@ from stressor.cluster.identity import verify_cluster_identity
 from stressor.cluster.lifeline_update import list_findings, refuse_outdated_routes, update_lifeline
 from stressor.cluster.lock import get_lock_holder_id, verify_hosts_unlocked
 from stressor.common.clock import BootClock
-from stressor.common.process import print_stderr
+from stressor.common.process import handle_signals, print_stderr
 from stressor.common.text import wrap_hanging
 from stressor.config.settings import load_settings
 from stressor.controller.events import Event, StopRequested
@@ -231,21 +231,14 @@ def _start_maintenance(context: MaintenanceContext) -> Iterator[ActiveMaintenanc
         yield ActiveMaintenance(name, path.parent, context, session, permit, rolling)
 
 
-@contextmanager
-def _handle_signals(session: JournaledSession) -> Iterator[None]:
+def _handle_signals(session: JournaledSession) -> AbstractContextManager[None]:
     """Stop between steps on SIGINT or SIGTERM. Ignore SIGHUP, so that a lost terminal leaves no node half done."""
 
     def request_stop(number: int, _frame: object) -> None:
         reason = StopReason.TERMINATED if number == signal.SIGTERM else StopReason.OPERATOR
         session.stops.put(StopRequested(session.now_s(), reason, signal.Signals(number).name))
 
-    previous = {signum: signal.signal(signum, request_stop) for signum in (signal.SIGINT, signal.SIGTERM)}
-    previous[signal.SIGHUP] = signal.signal(signal.SIGHUP, lambda _number, _frame: None)
-    try:
-        yield
-    finally:
-        for signum, handler in previous.items():
-            signal.signal(signum, handler)
+    return handle_signals({signal.SIGINT: request_stop, signal.SIGTERM: request_stop, signal.SIGHUP: lambda *_: None})
 
 
 def _build_journal_header(name: str, context: MaintenanceContext, clock: BootClock) -> JournalHeader:
