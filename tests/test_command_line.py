@@ -11,7 +11,7 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from stressor.common.options import Duration, run_argument
+from stressor.common.parameters import Duration, run_argument
 from stressor.main import COMMAND_GROUPS, COMMANDS, stressor
 from stressor.manual import walk_commands
 from tests.support.child_process import run_isolated

@@ -21,7 +21,7 @@ from stressor.abort.target import (
     require_usable_hosts,
     resolve_target_hosts,
 )
-from stressor.common.options import Duration, run_argument, ssh_login_options
+from stressor.common.parameters import Duration, run_argument, ssh_login_options
 from stressor.errors import ConfigError, StressorError
 from stressor.ssh.options import SshOptions
 from stressor.state.lifeline import check_file_permissions, get_state_dir

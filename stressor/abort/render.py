@@ -255,6 +255,8 @@ def explain_host_state(proof: HostProof, summary: AbortSummary) -> Iterator[str]
         case HostState.KEY_CHANGED:
             yield "host reinstalled or connection intercepted: check the"
             yield "fingerprint on its console; no command was sent"
+        case HostState.UNREACHABLE:
+            pass
     yield from _format_backstops(backstops, summary.now_unix_s)
 
 

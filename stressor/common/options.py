@@ -2,7 +2,6 @@
 
 import io
 import json
-import re
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext, redirect_stdout, suppress
 from datetime import datetime
@@ -28,96 +27,6 @@ def parse_timestamp(text: str) -> float:
         if parsed.tzinfo is not None:
             return parsed.timestamp()
     raise click.UsageError(f"`{text}` is not a time with a time zone. Write it like 2026-08-31T10:00:00Z")
-
-
-def parse_option_duration(text: str) -> float:
-    """Parse `90s`, `1h30m` or `2d` to seconds. Unlike phase files, options accept days. Raises ValueError."""
-    from stressor.common.units import parse_duration
-
-    days = re.fullmatch(r"(\d{1,6})d(\d.*)?", text)
-    return int(days[1]) * 86400 + parse_duration(days[2] or 0) if days else parse_duration(text)
-
-
-class Duration(click.ParamType[float]):
-    """A duration with units, or a bare number of `unit`. The command receives a number of `unit`.
-
-    `number_type` validates that number, for example `click.IntRange(1, 60)`.
-    """
-
-    name = "duration"
-
-    def __init__(self, number_type: "click.ParamType[Any]" = click.FLOAT, unit: str = "s") -> None:
-        self.number_type, self.unit = number_type, unit
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
-        try:
-            number = float(value)
-        except ValueError:
-            try:
-                number = round(parse_option_duration(value) / parse_option_duration(f"1{self.unit}"), 9)
-            except ValueError as error:
-                self.fail(str(error), param, ctx)
-        if isinstance(self.number_type, click.IntRange) and not number.is_integer():
-            self.fail(f"`{value}` is not a multiple of 1{self.unit}", param, ctx)
-        try:
-            return cast(float, self.number_type.convert(number, param, ctx))
-        except click.BadParameter as error:
-            self.fail(f"{error.message.rstrip('.')} (in {self.unit})", param, ctx)
-
-
-CommandFunction = Callable[..., None]
-
-
-def combine_options(
-    *options: Callable[[CommandFunction], CommandFunction],
-) -> Callable[[CommandFunction], CommandFunction]:
-    """Combine option decorators into one. `--help` lists them in this order."""
-
-    def apply_options(command: CommandFunction) -> CommandFunction:
-        for option in reversed(options):
-            command = option(command)
-        return command
-
-    return apply_options
-
-
-ssh_login_options = combine_options(
-    click.option("--user", default="root", show_default=True, help="SSH user (with --host)."),
-    click.option("--port", default=22, type=click.IntRange(1, 65535), help="SSH port (with --host)."),
-    click.option("--key", help="SSH private key file (with --host). Default: ~/.ssh/id_*."),
-    click.option(
-        "--host-key",
-        "host_keys",
-        multiple=True,
-        metavar="SHA256:...",
-        help="Accepted SSH host key fingerprint (with --host). Repeatable. Default: known_hosts.",
-    ),
-    click.option("--sudo", is_flag=True, help="Run commands with sudo -n (with --host)."),
-)
-"""How the emergency commands log in to the hosts given with `--host`."""
-
-
-def run_argument(help_text: str, *, required: bool = False) -> Callable[[CommandFunction], CommandFunction]:
-    """Accept a run as the argument RUN or as `--run RUN`. The command receives it as `run`."""
-
-    def merge_run_parameters(command: CommandFunction) -> CommandFunction:
-        @wraps(command)
-        def run_command(*args: Any, run: str | None, run_option: str | None, **kwargs: Any) -> None:
-            if run is None:
-                run = run_option
-            elif run_option not in (None, run):
-                raise click.UsageError(f"two runs given, {run} and --run {run_option}. Give only one.")
-            if required and run is None:
-                raise click.UsageError("Missing argument 'RUN'.")
-            command(*args, run=run, **kwargs)
-
-        return run_command
-
-    return combine_options(
-        click.argument("run", required=False, metavar="RUN" if required else None, help=help_text),
-        click.option("--run", "run_option", metavar="RUN", help="The same as the argument RUN."),
-        merge_run_parameters,
-    )
 
 
 # The `-o` option. Commands print text or JSON; YAML and JSON lines are converted from the JSON here.

@@ -12,7 +12,7 @@ from typing import Any, TypeVar
 import click
 
 from stressor import wire
-from stressor.common.options import Duration
+from stressor.common.parameters import Duration
 from stressor.lab import faults as lab_faults
 from stressor.lab import incident
 from stressor.lab.errors import LabError, LabRefused

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 import click
 import yaml
 
-from stressor.common.options import Duration
+from stressor.common.parameters import Duration
 from stressor.common.text import WIDTH, wrap_command
 from stressor.common.units import parse_duration
 from stressor.errors import ConfigError

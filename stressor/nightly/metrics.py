@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from stressor.common.options import combine_options
+from stressor.common.parameters import combine_options
 from stressor.errors import COMPLETED_CODES, StressorError
 from stressor.history import service as history_service
 from stressor.history.model import PhaseQueryResult, get_query_problems, summarize_query

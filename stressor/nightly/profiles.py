@@ -19,7 +19,7 @@ from urllib.parse import quote
 import click
 
 from stressor.common.fs import create_memory_file, open_private
-from stressor.common.options import Duration, combine_options
+from stressor.common.parameters import Duration, combine_options
 from stressor.common.process import print_stderr
 from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import escape_to_ascii

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import click
 
-from stressor.common.options import Duration, output_option
+from stressor.common.options import output_option
+from stressor.common.parameters import Duration
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.plan.preview import preview_plan
 from stressor.plan.render import render_plan_json, render_plan_text

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import click
 
-from stressor.common.options import Duration, output_option_with
+from stressor.common.options import output_option_with
+from stressor.common.parameters import Duration
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.plan.service import PlanOptions
 from stressor.plan.suites import PHASE_FILE

@@ -8,7 +8,8 @@ from typing import Any
 import click
 
 from stressor import __version__
-from stressor.common.options import Duration, output_option, output_option_with, parse_timestamp
+from stressor.common.options import output_option, output_option_with, parse_timestamp
+from stressor.common.parameters import Duration
 from stressor.errors import ConfigError
 from stressor.profiling import render
 from stressor.profiling.diff import build_scale, format_folded_stacks, render_speedscope

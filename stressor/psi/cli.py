@@ -6,7 +6,8 @@ from typing import Any
 
 import click
 
-from stressor.common.options import Duration, output_option
+from stressor.common.options import output_option
+from stressor.common.parameters import Duration
 from stressor.plan.suites import PHASE_FILE
 from stressor.psi.options import (
     BOOT_LOADERS,

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 import click
 
-from stressor.common.options import CommandFunction, combine_options
+from stressor.common.parameters import CommandFunction, combine_options
 from stressor.common.units import parse_duration
 
 BOOT_LOADERS = ("grub", "grubby", "rpm-ostree")

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 import click
 
-from stressor.common.options import combine_options
+from stressor.common.parameters import combine_options
 from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
 from stressor.regression.acks import parse_acks

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from stressor.common.options import parse_option_duration
+from stressor.common.parameters import parse_option_duration
 from stressor.common.text import format_timestamp
 from stressor.errors import ConfigError
 from stressor.history.service import open_existing_store

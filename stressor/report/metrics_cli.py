@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stressor.common.options import Duration, output_option, parse_timestamp, run_argument
+from stressor.common.options import output_option, parse_timestamp
+from stressor.common.parameters import Duration, run_argument
 from stressor.errors import ConfigError
 
 if TYPE_CHECKING:

@@ -5,7 +5,8 @@ from typing import Any
 
 import click
 
-from stressor.common.options import Duration, output_option
+from stressor.common.options import output_option
+from stressor.common.parameters import Duration
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.plan.suites import PHASE_FILE
 from stressor.run.detach import run_detached

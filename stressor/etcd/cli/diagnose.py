@@ -8,7 +8,8 @@ from typing import Any
 
 import click
 
-from stressor.common.options import output_option, ssh_login_options
+from stressor.common.options import output_option
+from stressor.common.parameters import ssh_login_options
 from stressor.errors import ConfigError
 from stressor.etcd.cli.target import (
     cluster_option,

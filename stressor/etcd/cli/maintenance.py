@@ -8,7 +8,8 @@ from typing import Any
 
 import click
 
-from stressor.common.options import combine_options, output_option
+from stressor.common.options import output_option
+from stressor.common.parameters import combine_options
 from stressor.etcd.cli.target import (
     cluster_option,
     confirm_option,

@@ -10,7 +10,8 @@ from typing import Any
 
 import click
 
-from stressor.common.options import Duration, output_option
+from stressor.common.options import output_option
+from stressor.common.parameters import Duration
 from stressor.errors import ConfigError
 from stressor.etcd.cli.target import (
     cluster_option,

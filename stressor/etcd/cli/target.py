@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import click
 
-from stressor.common.options import combine_options, ssh_login_options
+from stressor.common.parameters import combine_options, ssh_login_options
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import ConfigError
 from stressor.etcd.output import print_progress

@@ -2,7 +2,8 @@
 
 import click
 
-from stressor.common.options import Duration, output_option, run_argument
+from stressor.common.options import output_option
+from stressor.common.parameters import Duration, run_argument
 from stressor.config.cli import start_logging_best_effort
 from stressor.run.cleanup import render, service
 from stressor.state.lookup import find_run_entry

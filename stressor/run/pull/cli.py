@@ -10,7 +10,8 @@ from rich.console import Console
 
 from stressor import wire
 from stressor.common.log import LogLevel
-from stressor.common.options import Duration, output_option
+from stressor.common.options import output_option
+from stressor.common.parameters import Duration
 from stressor.common.text import RULE, format_row, render_json_document
 from stressor.config.cli import get_global_flags, start_logging_best_effort
 from stressor.config.settings import load_settings
