@@ -55,7 +55,7 @@ def test_history_survives_bad_disk_and_accepts_runs_afterwards(disk: Path, fault
     db_path = str(disk / "history.db")
     with open_store(db_path) as store:
         store.save_run(build_run(1))
-    remedy = "Make room" if fault(disk) == errno.ENOSPC else "read-only.*copy it"
+    remedy = "Free disk space" if fault(disk) == errno.ENOSPC else "read-only.*copy it"
     with pytest.raises(HistoryError, match=f"{db_path}: .*{remedy}"), open_store(db_path) as store:
         store.save_run(build_run(2))
     repair_disk(disk)
