@@ -85,10 +85,10 @@ class RunOptions:
 def run_suite(options: RunOptions) -> int:
     """Return the run's exit code. Raises ConfigError, Refused or LockHeld before anything is started."""
     screen = NonBlockingStream(sys.stderr)
-    with _start_logging(sys.stderr) as log:
-        request, source = _prepare_request(options, screen, log)
+    with contextlib.ExitStack() as preparation_log:
+        request, source = _prepare_request(options, screen, preparation_log.enter_context(_start_logging(sys.stderr)))
+        finish, recovery = _execute_with_display(request, screen, preparation_log, plain=options.plain)
     name, length_s = request.plan.run, request.plan.deadline_s
-    finish, recovery = _execute_with_display(request, screen, plain=options.plain)
     finish, phases = evaluate_run(name, finish, length_s=length_s)
     journal = get_journal_path(get_state_dir(os.environ), name)
     if not record_verdict(journal, finish):
@@ -108,7 +108,7 @@ def _start_logging(screen: TextStream) -> contextlib.AbstractContextManager[Logg
 
 
 def _execute_with_display(
-    request: factory.RunRequest, screen: NonBlockingStream, *, plain: bool
+    request: factory.RunRequest, screen: NonBlockingStream, preparation_log: contextlib.ExitStack, *, plain: bool
 ) -> tuple[Finish, RecoveryFact | None]:
     with contextlib.ExitStack() as stack:
         stack.callback(screen.drain)
@@ -116,6 +116,8 @@ def _execute_with_display(
             journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
             screen = stack.enter_context(open_live_screen(journal, screen))
         log = stack.enter_context(_start_logging(screen))
+        # Not earlier: if the log file is a named pipe, its reader exits when the last writer closes.
+        preparation_log.close()
         return factory.execute_run(replace(request, screen=screen, log=log.bind(run=request.plan.run)))
 
 
