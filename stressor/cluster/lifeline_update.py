@@ -1,6 +1,6 @@
 """Update the lifeline file and the abort script from an inventory.
 
-A route in either file is replaced only after the new one has led to root (I11). The rules are in
+A route in either file is replaced only after the new one has given root access (I11). The rules are in
 `host_merge`.
 """
 
@@ -22,7 +22,7 @@ from stressor.state.lifeline import CLOCK_SLACK_S, Lifeline, lock_lifeline, read
 MAX_PARALLEL_LOGINS = 32
 
 VerifyLogin = Callable[[Host], str | None]
-"""Logs in to a host as an abort would. Returns None if that leads to root, else the reason."""
+"""Logs in to a host as an abort would. Returns None if that gives root access, else the reason."""
 
 
 @dataclass(frozen=True, slots=True)

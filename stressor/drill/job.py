@@ -27,7 +27,7 @@ from stressor.guard.cleanup import clean_up_host
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
-from stressor.kube.taints import fetch_node_tolerations
+from stressor.kube.node_tolerations import fetch_node_tolerations
 from stressor.model import PROVEN, Host, HostState, Inventory, Role, Step, Toleration
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect

@@ -2,7 +2,6 @@
 
 from collections.abc import Iterable, Sequence
 
-from stressor.kube.model import Kube
 from stressor.model import Step, Taint, Toleration
 
 EFFECTS = ("NoSchedule", "PreferNoSchedule", "NoExecute")
@@ -80,13 +79,3 @@ def _is_tolerated(toleration: Toleration, taint: Taint) -> bool:
         and toleration.effect in ("", taint.effect)
         and (toleration.operator == "Exists" or toleration.value == taint.value)
     )
-
-
-# The Jobs of `pull` and `drill` only sleep, but must reach every node that a phase might use. Each tolerates its
-# node's taints, except those for node conditions.
-
-
-def fetch_node_tolerations(kube: Kube, deadline_s: float) -> dict[str, tuple[Toleration, ...]]:
-    """The tolerations for each node, by its kubernetes.io/hostname label. Raises KubeError."""
-    nodes = kube.list_nodes(deadline_s=deadline_s)
-    return {node.hostname: build_tolerations(node.taints) for node in nodes}

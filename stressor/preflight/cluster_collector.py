@@ -28,7 +28,7 @@ from stressor.preflight.checks.storage import NO_PROVISIONER
 from stressor.ssh.connect import connect_with_fallback
 from stressor.storage import collector as storage_collector
 from stressor.storage import isolation
-from stressor.storage.collector import read_etcd_mounts, read_load_mounts
+from stressor.storage.mount_collector import read_etcd_mounts, read_load_mounts
 from stressor.storage.parse import CsiVolume, parse_persistent_volume, parse_storage_class
 from stressor.workloads.network import spec as network_spec
 from stressor.workloads.pod_startup import compute_free_capacity

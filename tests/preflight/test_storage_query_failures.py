@@ -219,8 +219,8 @@ class FakeStorage:
         )
         location = StorageLocation("load", "/data", self.layout.class_pool and "c")
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("stressor.storage.collector.build_supervised_argv", tuple)
-            patch.setattr("stressor.storage.collector.run_child", self.run_child)
+            patch.setattr("stressor.storage.clients.build_supervised_argv", tuple)
+            patch.setattr("stressor.storage.clients.run_child", self.run_child)
             patch.setattr(cluster_collector, "connect_with_fallback", self.connect)
             patch.setattr(cluster_collector, "open_cluster", lambda inventory: self)
             inventory = Inventory("c", hosts, ceph_conf_path="ceph.conf")

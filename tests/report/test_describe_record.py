@@ -3,7 +3,7 @@
 import pytest
 
 from stressor.journal.reader import JournalRecord
-from stressor.report.records import describe_record
+from stressor.report.record_text import describe_record
 
 
 @pytest.mark.parametrize(

@@ -59,8 +59,7 @@ def _capture_log(stage: Stage, event: ev.Event, *effects: fx.Effect, level: LogL
         ),
         (
             ev.HostProven(1.0, HostProof("n1", HostState.UNREACHABLE, detail="gone"), over_new_connection=True),
-            'error event="host not proven" node=n1 state=UNREACHABLE stopped=0 took_s=? '
-            "cold=true detail=gone",
+            'error event="host not proven" node=n1 state=UNREACHABLE stopped=0 took_s=? cold=true detail=gone',
         ),
     ],
 )

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from stressor.common.concurrency import Deadline
-from stressor.storage.collector import StorageQueryError, run_client_query
+from stressor.storage.clients import StorageQueryError, run_client_query
 from tests.support.fake_storage_clients import install_fake_programs
 
 

@@ -6,8 +6,8 @@ import pytest
 
 from stressor.model import Host, Transport
 from stressor.ssh.connect import connect_with_fallback
-from stressor.storage.collector import read_load_mounts
 from stressor.storage.isolation import Mount, StorageLocation
+from stressor.storage.mount_collector import read_load_mounts
 from tests.support.fake_storage_clients import install_fake_programs
 
 HERE = Host("cp1", (), transport=Transport.LOCAL)

@@ -16,9 +16,9 @@ from stressor.controller.thresholds import STALE_PERIODS
 from stressor.journal.reader import JournalRecord
 from stressor.model import Comparison, Gate, Plan
 from stressor.report.model import BreachFact
+from stressor.report.record_text import describe_record
 from stressor.report.records import (
     DEFAULT_PERIOD_S,
-    describe_record,
     get_mapping,
     get_number,
     get_text,

@@ -19,8 +19,8 @@ from stressor.journal.reader import JournalRecord
 from stressor.model import Gate, Plan, Sample, Step
 from stressor.report.model import BreachFact, ProofFact
 from stressor.report.proofs import ProofTracker
+from stressor.report.record_text import describe_record
 from stressor.report.records import (
-    describe_record,
     get_int,
     get_mapping,
     get_number,

@@ -24,9 +24,9 @@ from stressor.inventory.loader import open_inventory
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
+from stressor.kube.node_tolerations import fetch_node_tolerations
 from stressor.kube.nodes import match_nodes
 from stressor.kube.pod_causes import is_pull_failure
-from stressor.kube.taints import fetch_node_tolerations
 from stressor.model import Inventory, PendingPod, Role, Step, Toleration
 from stressor.run.pull.display import PullDisplay, PullResult
 from stressor.state.protection import refuse_protected

@@ -42,7 +42,7 @@ class NodeStepResult:
     """The evaluation of one step on one node. Among those with the same `label`, the scorecard shows the lowest
     `per_s`.
 
-    `reason` explains UNKNOWN. `pace_per_s` is a rate limit that was reached, so the disk can do more; it is None if the
+    `reason` explains UNKNOWN. `rate_limit_per_s` is a limit that was reached, so the disk can do more; None if the
     disk was the limit.
     """
 
@@ -53,7 +53,7 @@ class NodeStepResult:
     measurements: tuple[Measurement, ...]
     findings: tuple[Finding, ...] = ()
     reason: str = ""
-    pace_per_s: int | None = None
+    rate_limit_per_s: int | None = None
 
 
 def _format_rate(per_s: float) -> str:
@@ -292,7 +292,7 @@ def _evaluate_profile(profile: str, step: StepEvidence, result: LoadResult) -> N
         measured=f"{profile} {_format_rate(per_s)}",
         measurements=tuple(_measure_profile(profile, direction, step, result)),
         findings=tuple(_report_low_iops(profile, per_s, target, result.node)),
-        pace_per_s=None if is_disk_limited else target,
+        rate_limit_per_s=None if is_disk_limited else target,
     )
 
 
@@ -325,14 +325,14 @@ def _report_low_iops(profile: str, per_s: float, target: int | None, node: str) 
 def _summarize_profiles(parts: Sequence[NodeStepResult]) -> Iterator[str]:
     """Summarize the probe, then disk-limited profiles, then rate-limited ones."""
     yield from (part.measured for part in parts if part.label == "fsync")
-    disk_limited = [part for part in parts if part.label != "fsync" and part.pace_per_s is None]
+    disk_limited = [part for part in parts if part.label != "fsync" and part.rate_limit_per_s is None]
     if disk_limited:
         yield f"{', '.join(part.measured for part in disk_limited)} IOPS"
-    rate_limited = [part for part in parts if part.pace_per_s is not None]
+    rate_limited = [part for part in parts if part.rate_limit_per_s is not None]
     if rate_limited:
         subject = rate_limited[0].label if len(rate_limited) == 1 else f"{len(rate_limited)} profiles"
-        paces = {part.pace_per_s for part in rate_limited}
-        pace = f"{rate_limited[0].pace_per_s} IOPS" if len(paces) == 1 else "rates"
+        paces = {part.rate_limit_per_s for part in rate_limited}
+        pace = f"{rate_limited[0].rate_limit_per_s} IOPS" if len(paces) == 1 else "rates"
         yield f"{subject} reached the requested {pace}"
 
 

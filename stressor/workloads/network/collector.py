@@ -20,7 +20,7 @@ from stressor.kube.model import FelixFacts, Kube, KubeRefused, resolve_felix_con
 from stressor.model import Host, Plan, Step
 from stressor.ssh.base import Completed, Remote
 from stressor.ssh.dialer import try_start_thread
-from stressor.storage.collector import query_servers
+from stressor.storage.clients import query_servers
 from stressor.storage.parse import NovaServer
 from stressor.workloads.base.driver import FactRecorder, RunObserver
 from stressor.workloads.network import parse, spec
