@@ -73,7 +73,7 @@ def _derive_level(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> So
 
 
 def _exceeds_sustained_cpu(phase: Phase, sustained: SustainedLoad) -> bool:
-    """Whether the configured CPU load is higher. The default is one fully busy worker."""
+    """Return whether the configured CPU load is higher. The default is one fully busy worker."""
     workers, load = phase.params.get("workers", 1), try_parse_percent(phase.params.get("load")) or 1.0
     is_set_by_steps = _has_step_levels(phase, CPU)
     return sustained.kind == CPU and not is_set_by_steps and int(workers) * load > (sustained.amount or 0.0)

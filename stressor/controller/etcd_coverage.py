@@ -19,7 +19,7 @@ class EtcdProcess:
 
 
 def is_watched(host: Host) -> bool:
-    """Whether the host has a metrics URL that the gates can read."""
+    """Return whether the host has a metrics URL that the gates can read."""
     return host.etcd_metrics_url is not None and find_url_problem(host.etcd_metrics_url) is None
 
 
@@ -39,7 +39,7 @@ def find_coverage_gap(host: Host, inventory: Inventory) -> str | None:
 
 
 def is_assumed_member(host: Host, inventory: Inventory) -> bool:
-    """Whether `host` counts as an etcd member only because the inventory names none.
+    """Return whether `host` counts as an etcd member only because the inventory names none.
 
     Only its processes can tell: drafts of version 0.1.0 list external etcd under `bystanders`.
     """

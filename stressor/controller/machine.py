@@ -193,7 +193,7 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
 
 
 def _has_all_gate_samples(state: RunState) -> bool:
-    """Whether every stopping gate has a valid sample from each source. Load must not start before that."""
+    """Return whether every stopping gate has a valid sample from each source. Load must not start before that."""
     stopping = (monitor for monitor in state.monitors if monitor.gate.action is GateAction.STOP)
     return all(monitor.last_good_s is not None for monitor in stopping)
 

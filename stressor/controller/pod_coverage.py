@@ -21,7 +21,7 @@ _NOT_LISTED = (
 
 
 def has_pods(step: Step) -> bool:
-    """Whether the step's load passes through admission. API requests and etcd writes do not."""
+    """Return whether the step's load passes through admission. API requests and etcd writes do not."""
     return not rate_limit.is_request_load(step) and step.kind != _ETCD_WRITE_KIND
 
 

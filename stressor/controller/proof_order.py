@@ -29,7 +29,7 @@ class ScanTime:
         return cls(received_s - (proof.took_s or 0.0), received_s, proof.uptime_s)
 
     def is_after(self, other: "ScanTime") -> bool:
-        """Whether this scan is known to be the later one. False if the order is unknown.
+        """Return whether this scan is known to be the later one. False if the order is unknown.
 
         The host's uptime decides. If it is missing or does not fit the elapsed time, as after a
         reboot, the scan must have been requested after the other report arrived.
@@ -44,5 +44,5 @@ class ScanTime:
 
 
 def has_survivors(proof: HostProof) -> bool:
-    """Whether the host reported live load, even in an answer that is otherwise unusable."""
+    """Return whether the host reported live load, even in an answer that is otherwise unusable."""
     return proof.state is HostState.SURVIVORS or bool(proof.survivors)

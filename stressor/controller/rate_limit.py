@@ -36,7 +36,7 @@ def get_load_name(params: Mapping[str, object]) -> str:
 
 
 def is_gateway_client(params: Mapping[str, object]) -> bool:
-    """Whether the step uses the built-in client instead of etcdctl."""
+    """Return whether the step uses the built-in client instead of etcdctl."""
     return params.get("client") == GATEWAY
 
 
@@ -48,7 +48,7 @@ GRANT_LIFETIME_S = 1.0
 
 
 def is_request_load(step: Step) -> bool:
-    """Whether the step's load consists of granted requests, to either API."""
+    """Return whether the step's load consists of granted requests, to either API."""
     return is_apiserver_load(step) or is_gateway_client(step.params)
 
 

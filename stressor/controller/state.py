@@ -140,7 +140,7 @@ class RunState:
         return fresh and not self.is_outdated(proof, at_s)
 
     def is_outdated(self, proof: HostProof, at_s: float) -> bool:
-        """Whether a clean proof may have been observed before a report of survivors (I11)."""
+        """Return whether a clean proof may have been observed before a report of survivors (I11)."""
         scan, survivors = ScanTime.from_proof(proof, at_s), self.survivor_scans.get(proof.host, ())
         return proof.state in PROVEN and not all(map(scan.is_after, survivors))
 

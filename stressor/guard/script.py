@@ -58,7 +58,7 @@ def build_guard_command(shell: GuardShell = GuardShell.AUTO, *, state_dir: str =
 
 
 def is_pod_uid(text: str) -> bool:
-    """Whether `text` is a UID that the kill script accepts."""
+    """Return whether `text` is a UID that the kill script accepts."""
     return re.fullmatch(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", text) is not None
 
 

@@ -64,7 +64,7 @@ def read_regular_file(path: Path) -> bytes:
 
 
 def is_program(path: Path) -> bool:
-    """Whether this is a dynamic inventory: an executable script or binary."""
+    """Return whether this is a dynamic inventory: an executable script or binary."""
     if not os.access(path, os.R_OK | os.X_OK) or not path.is_file():
         return False
     with path.open("rb") as file:

@@ -91,12 +91,12 @@ class InventoryGroups:
 
 
 def is_range(name: str) -> bool:
-    """Whether Ansible would make several hosts of the name, like `node[1:3]`."""
+    """Return whether Ansible would make several hosts of the name, like `node[1:3]`."""
     return _RANGE.search(name) is not None
 
 
 def has_port(name: str) -> bool:
-    """Whether Ansible would split the name into host and port, like `node1:2222`."""
+    """Return whether Ansible would split the name into host and port, like `node1:2222`."""
     return _PORT.fullmatch(name) is not None
 
 

@@ -31,12 +31,12 @@ def describe_misspelling(name: str, value: object) -> str | None:
 
 
 def is_other_ansible_name(name: str) -> bool:
-    """Whether the name has Ansible's prefix and is more than a known one in another case."""
+    """Return whether the name has Ansible's prefix and is more than a known one in another case."""
     return name.startswith("ansible_") and _normalize_name(name) not in _index_known_variables()
 
 
 def means_protection(name: str, value: object) -> bool:
-    """Whether the variable is `protected` in any spelling. A related word such as `protection`
+    """Return whether the variable is `protected` in any spelling. A related word such as `protection`
     counts only with a true value."""
     if _find_intended(name) == PROTECTED:
         return True

@@ -100,12 +100,12 @@ def _choose_scheduling_remedy(message: str) -> str:
 
 
 def is_capacity_shortage(cause: PendingPod) -> bool:
-    """Whether the scheduler or the kubelet found the node full."""
+    """Return whether the scheduler or the kubelet found the node full."""
     return cause.remedy == _FIX_CAPACITY
 
 
 def is_pull_failure(cause: PendingPod) -> bool:
-    """Whether the kubelet could not get the image."""
+    """Return whether the kubelet could not get the image."""
     return cause.reason in _PULL_FAILURES
 
 

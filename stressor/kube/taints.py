@@ -57,7 +57,7 @@ def build_tolerations(taints: Iterable[Taint]) -> tuple[Toleration, ...]:
 
 
 def is_node_condition(key: str) -> bool:
-    """Whether Kubernetes itself manages taints with this key."""
+    """Return whether Kubernetes itself manages taints with this key."""
     return key.startswith(NODE_CONDITION_PREFIX)
 
 

@@ -107,7 +107,7 @@ class Scraper:
             stream.close()
 
     def _fetch_with(self, method: FetchMethod, deadline: Deadline, limit_bytes: int) -> FetchResult | None:
-        """Returns None if the method is not available on this host."""
+        """Return None if the method is not available on this host."""
         if method is FetchMethod.FORWARD:
             return self._fetch_via_tunnel(deadline, limit_bytes)
         outcome = self._remote.run(self._build_argv(method, deadline), deadline_s=deadline.remaining_s())
@@ -288,7 +288,7 @@ def fetch_peer_certificate(remote: Remote, endpoint: HostEndpoint, *, deadline_s
 def _request_via_tunnel(
     remote: Remote, endpoint: HostEndpoint, path: str, body: bytes | None, deadline: Deadline
 ) -> FetchResult | None:
-    """Returns None if sshd forbids forwarding."""
+    """Return None if sshd forbids forwarding."""
     stream = endpoint.open_tunnel(remote, deadline.remaining_s())
     if isinstance(stream, Unreachable | TimedOut):
         return _convert_tunnel_failure(stream)

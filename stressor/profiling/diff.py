@@ -84,7 +84,7 @@ would not do: it may be the very function that the other version no longer calls
 
 
 def is_truncated(stack: Sequence[str]) -> bool:
-    """Whether outer calls may be missing. A profile does not mark this."""
+    """Return whether outer calls may be missing. A profile does not mark this."""
     return len(stack) >= MAX_RECORDED_DEPTH
 
 

@@ -126,7 +126,7 @@ def find_run_collection(root: Path, run: str, phase: str) -> Path:
 
 
 def _read_phase(folder: Path) -> str | None:
-    """Returns None if the index cannot be read."""
+    """Return None if the index cannot be read."""
     with contextlib.suppress(ProfileError):
         return load_collection(folder).phase
     return None

@@ -252,7 +252,7 @@ def build_support_probe_argv() -> tuple[str, ...]:
 
 
 def parse_psi_support(text: str) -> HostPsiSupport | None:
-    """Returns None if the output is truncated."""
+    """Return None if the output is truncated."""
     facts = parse_facts(SUPPORT_PROBE_NAME, text)
     if facts is None:
         return None
@@ -269,7 +269,7 @@ def parse_psi_support(text: str) -> HostPsiSupport | None:
 
 
 def _is_config_enabled(facts: ScriptFacts, name: str) -> bool | None:
-    """Returns None if no kernel configuration was found."""
+    """Return None if no kernel configuration was found."""
     lines = facts.get_all("config")
     return f"{name}=y" in lines if lines else None
 

@@ -100,5 +100,5 @@ def infer_worse_direction(name: str, kind: str = "") -> WorseDirection | None:
 
 
 def is_spread_measurement(name: str, kind: str) -> bool:
-    """Whether the measurement's interval is the spread across hosts, not an uncertainty."""
+    """Return whether the measurement's interval is the spread across hosts, not an uncertainty."""
     return kind in WORKLOADS_BY_KIND and name in WORKLOADS_BY_KIND[kind].spread_measurements

@@ -131,7 +131,7 @@ def collect_isolation_proofs(findings: Iterable[IsolationFinding]) -> Mapping[st
 
 
 def is_isolation_proof(note: str) -> bool:
-    """Whether a note from `decide_storage_load` reports proven isolation rather than an override."""
+    """Return whether a note from `decide_storage_load` reports proven isolation rather than an override."""
     return note.partition(": ")[2].startswith(Isolation.DISJOINT)
 
 
@@ -150,7 +150,7 @@ def list_etcd_locations(inventory: Inventory) -> tuple[StorageLocation, ...]:
 
 
 def touches_storage(suite: Suite, storage_kinds: frozenset[str]) -> bool:
-    """Whether any phase of the suite writes to storage on purpose."""
+    """Return whether any phase of the suite writes to storage on purpose."""
     return any(phase.kind in storage_kinds for phase in suite.phases)
 
 
@@ -583,7 +583,7 @@ def _refine_finding(
 
 
 def _is_unreadable(location: StorageLocation, mount: Mount | None) -> bool:
-    """Whether the host did not report the mount, or the disks below its block device."""
+    """Return whether the host did not report the mount, or the disks below its block device."""
     if location.storage_class is not None:
         return False
     return mount is None or (mount.source.startswith("/dev/") and not mount.below)

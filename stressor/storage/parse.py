@@ -327,7 +327,7 @@ def parse_rbd_backends(text: str) -> Mapping[str, RbdPool | None] | None:
 
 
 def is_from_old_client(text: str) -> bool:
-    """Whether a list of backend pools lacks the `Capabilities` column."""
+    """Return whether a list of backend pools lacks the `Capabilities` column."""
     return bool(parse_json(text, lambda rows: any(row["Name"] and "Capabilities" not in row for row in rows)))
 
 

@@ -146,7 +146,7 @@ def _explain_width(cells: int, columns: int, delimiter: str) -> str:
 
 
 def _is_number_split(cells: Sequence[str], width: int) -> bool:
-    """Whether an unquoted `1,600` may have pushed a cell beyond the last named column. A header
+    """Return whether an unquoted `1,600` may have pushed a cell beyond the last named column. A header
     with a trailing comma has room for that cell, so the number of cells does not show it."""
     return any(cells[width:]) and any(
         re.fullmatch(r"[+-]?\d+,\d+(\.\d+)?", f"{left},{right}") for left, right in pairwise(cells)
@@ -167,7 +167,7 @@ def _is_units_row(cells: Sequence[str]) -> bool:
 
 
 def _is_summary(row: Row, others: Sequence[Row], required: Sequence[Sequence[str]]) -> bool:
-    """Whether the last row is a spreadsheet's totals row. A host, run or metric may be named
+    """Return whether the last row is a spreadsheet's totals row. A host, run or metric may be named
     `total`, so the word must be new, be the only cell that is not a number, and stand in the place
     of the time or host (the first of `required`) unless that is empty."""
     labels = [str(cell) for cell in row.cells.values() if re.search(r"[^\d\s.,eE+-]", str(cell))]

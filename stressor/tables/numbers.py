@@ -41,12 +41,12 @@ class ParsedNumbers:
 
 
 def is_missing(value: object) -> bool:
-    """Whether a cell says that nothing was measured."""
+    """Return whether a cell says that nothing was measured."""
     return value is None or (isinstance(value, str) and value.strip().lower() in MISSING)
 
 
 def is_numeric(value: object) -> bool:
-    """Whether a cell is meant as a number, even if it has a unit that must be removed."""
+    """Return whether a cell is meant as a number, even if it has a unit that must be removed."""
     return bool(list_readings(value)) or bool(_WITH_UNIT.fullmatch(str(value)))
 
 

@@ -45,7 +45,7 @@ def count_step_pods(steps: Iterable[Step]) -> int:
 
 
 def is_podless_step(step: Step) -> bool:
-    """Whether the step's load runs without a pod: a program on a host, or API requests."""
+    """Return whether the step's load runs without a pod: a program on a host, or API requests."""
     return get_workload(step.kind).get_requirements(step.params).on_host
 
 

@@ -167,7 +167,7 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
 
 
 def _should_serve_api(responses: HostResponses) -> bool | None:
-    """Whether this host should run an API server.
+    """Return whether this host should run an API server.
 
     An RKE2 or k3s server does unless its configuration disables it. The manifest proves nothing
     there: RKE2 deletes it at each start. Elsewhere the process or the manifest decides.

@@ -23,7 +23,7 @@ _ENABLE_METRICS = "add http://127.0.0.1:2381 to etcd's --listen-metrics-urls (ku
 
 
 def is_discovery_needed(host: Host) -> bool:
-    """Whether the result depends on the processes that run on `host`."""
+    """Return whether the result depends on the processes that run on `host`."""
     may_run_etcd = host.roles & {Role.CONTROL_PLANE, Role.ETCD, Role.BYSTANDER}
     return not is_watched(host) and bool(may_run_etcd or host.etcd_metrics_url)
 

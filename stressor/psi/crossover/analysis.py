@@ -360,7 +360,7 @@ class Benchmark:
     factor: float = 1.0
 
     def parse_output(self, text: str) -> float | None:
-        """Returns None unless the result is a finite number."""
+        """Return None unless the result is a finite number."""
         try:
             value = float(text.strip().rpartition("\n")[2]) * self.factor
         except ValueError:

@@ -210,7 +210,7 @@ def _limit_errors(errors: Sequence[FileError]) -> list[FileError]:
 def _build_pair(
     key: tuple[str, str], periods: tuple[_PeriodEntries, _PeriodEntries], baseline: str
 ) -> PeriodPair | None:
-    """Returns None if a period has no value."""
+    """Return None if a period has no value."""
     first, second = ([entry.value for entry in half if entry.value is not None] for half in periods)
     if not first or not second:
         return None

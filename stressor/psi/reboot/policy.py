@@ -227,7 +227,7 @@ def build_boot_probe_argv() -> tuple[str, ...]:
 
 
 def parse_boot_state(text: str) -> BootState | None:
-    """Returns None if the output is truncated or has no boot ID."""
+    """Return None if the output is truncated or has no boot ID."""
     facts, support = parse_facts("boot", text), status.parse_psi_support(text)
     if facts is None or support is None or not _BOOT_ID.fullmatch(boot_id := facts.get_last("boot_id") or ""):
         return None

@@ -246,7 +246,7 @@ class ApiLoadClient:
 
 
 def _may_object_exist(write: ApiVerb, reply: ApiReply | None) -> bool:
-    """Whether the client's object may exist after the write. A server error leaves that open."""
+    """Return whether the client's object may exist after the write. A server error leaves that open."""
     if write is ApiVerb.DELETE:
         return classify_reply(write, reply) is not RequestOutcome.SERVED
     return reply is None or reply.status >= 500 or classify_reply(write, reply) is RequestOutcome.SERVED

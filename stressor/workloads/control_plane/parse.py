@@ -124,12 +124,12 @@ def build_prefix_range(prefix: str) -> Mapping[str, str]:
 
 
 def is_write_acknowledged(body: bytes) -> bool:
-    """Whether etcd acknowledged the write."""
+    """Return whether etcd acknowledged the write."""
     return bool(_parse_etcd_response(body))
 
 
 def is_etcd_error(body: bytes) -> bool:
-    """Whether the response is a gRPC error from etcd."""
+    """Return whether the response is a gRPC error from etcd."""
     return bool(_parse_uint(parse_json_object(body).get("code")))
 
 

@@ -81,7 +81,7 @@ def evaluate_cpu_phase(phase: PhaseEvidence) -> PhaseResult:
 
 
 def is_ramp(phase: PhaseEvidence) -> bool:
-    """Whether the load, and nothing else, changes between steps."""
+    """Return whether the load, and nothing else, changes between steps."""
     steps = phase.steps
     same = len({step.nodes for step in steps}) == 1 and not any(step.leader for step in steps)
     return same and len({measure_busy_cores(step).requested for step in steps}) > 1
@@ -237,7 +237,7 @@ def get_ramp_latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]
 
 
 def is_ramp_result(result: PhaseResult) -> bool:
-    """Whether a CPU phase was evaluated as a ramp, whatever the outcome."""
+    """Return whether a CPU phase was evaluated as a ramp, whatever the outcome."""
     return result.measured.startswith(("knee: ", "no knee ")) or any(
         measurement.name == KNEE_CORES for measurement in result.measurements
     )

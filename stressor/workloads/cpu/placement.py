@@ -141,12 +141,12 @@ def _merge_half_block(half: Sequence[_StepLatency]) -> Iterator[ArmSample]:
 
 
 def has_enough_blocks(comparison: ArmComparison) -> bool:
-    """Whether there were enough blocks to detect a difference."""
+    """Return whether there were enough blocks to detect a difference."""
     return comparison.ratio is not None and comparison.ratio.pairs >= count_pairs_needed()
 
 
 def is_significantly_slower(comparison: ArmComparison) -> bool:
-    """Whether the first arm is significantly slower."""
+    """Return whether the first arm is significantly slower."""
     return comparison.is_significant and comparison.ratio is not None and comparison.ratio.ratio > 1.0
 
 
@@ -232,7 +232,7 @@ def _compare_leader_with_follower(steps: Sequence[StepEvidence], latencies_s: Se
 
 
 def _has_equal_idle_latency(idle: ArmComparison) -> bool:
-    """Whether no difference between the leaders was detected without load."""
+    """Return whether no difference between the leaders was detected without load."""
     return has_enough_blocks(idle) and not is_significantly_slower(idle)
 
 

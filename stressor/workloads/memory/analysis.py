@@ -85,7 +85,7 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
 
 
 def is_latency_compared(phase: PhaseEvidence) -> bool:
-    """Whether API latency is part of the verdict: it is unless every step opts out."""
+    """Return whether API latency is part of the verdict: it is unless every step opts out."""
     return any(step.params.get("compare_latency", True) for step in phase.steps)
 
 

@@ -183,7 +183,7 @@ def _explain_unknown_drift(result: LatencyDrift) -> str:
 
 
 def _has_readiness_gaps(phase: PhaseEvidence) -> bool:
-    """Whether any /readyz poll failed under load. If none did, no server restarted."""
+    """Return whether any /readyz poll failed under load. If none did, no server restarted."""
     loaded = [step.held for step in phase.steps if step.held is not None]
     gaps = (gap for series in phase.get_series("apiserver_ready") for gap in find_flaps(series))
     return bool(select_flaps_started_in(gaps, loaded))
