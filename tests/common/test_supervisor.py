@@ -30,7 +30,7 @@ PlaybookRunner(AnsibleInstallation(folder), folder).run_playbook("x", {}, 1, 60)
 from stressor.kube.drain import Kubectl
 Kubectl("kubectl", (), "c").drain("n", 60, lambda: None)""",
     "ceph": """
-from stressor.storage.collector import run_client_query
+from stressor.storage.clients import run_client_query
 from stressor.common.concurrency import Deadline
 run_client_query(("ceph",), str, Deadline.after(60))""",
     "credential-plugin": """
