@@ -70,7 +70,7 @@ def _scan_document(document: YamlDocument, data: Mapping[str, object]) -> Iterat
         if len(location) % 2 and last == "hosts" and all(part == "children" for part in above):
             yield from _scan_host_name(str(location[-1]), document.find_line(location))
     groups = read_groups(document)
-    for variables in (*(group.vars for group in groups.groups.values()), *groups.host_vars.values()):
+    for variables in (*(group.variables for group in groups.groups.values()), *groups.host_vars.values()):
         for name, variable in variables.items():
             yield from _scan_variable(name, variable)
 

@@ -106,7 +106,7 @@ def read_groups_with_ansible(path: Path, run_ansible: AnsibleRunner) -> Inventor
 
 
 def _lift_cluster_variables(groups: InventoryGroups) -> None:
-    global_vars = groups.groups.setdefault("all", InventoryGroup("all")).vars
+    global_vars = groups.groups.setdefault("all", InventoryGroup("all")).variables
     for name in CLUSTER_VARIABLES:
         values = [variables.get(name) for variables in groups.host_vars.values()]
         first = values[0] if values else None

@@ -28,7 +28,7 @@ class InventoryGroup:
     """A group, merged from all of its definitions."""
 
     name: str
-    vars: dict[str, InventoryVariable] = field(default_factory=dict)
+    variables: dict[str, InventoryVariable] = field(default_factory=dict)
     hosts: list[str] = field(default_factory=list)
     children: list[str] = field(default_factory=list)
 
@@ -49,7 +49,7 @@ class InventoryGroups:
 
     @property
     def global_vars(self) -> Mapping[str, InventoryVariable]:
-        return self.groups["all"].vars if "all" in self.groups else {}
+        return self.groups["all"].variables if "all" in self.groups else {}
 
     def list_members(self, name: str) -> frozenset[str]:
         """Return the hosts of a group and its descendants; empty for an unknown group."""
@@ -64,7 +64,7 @@ class InventoryGroups:
         above = _find_reachable(parents.get, (g.name for g in self.groups.values() if host in g.hosts))
         depths = _measure_depths({name: parents[name] for name in above})
         for name in ("all", *sorted(above - {"all"}, key=lambda n: (depths[n], n))):
-            merged.update(self.groups[name].vars if name in self.groups else {})
+            merged.update(self.groups[name].variables if name in self.groups else {})
         merged.update(self.host_vars.get(host, {}))
         return merged
 
@@ -159,7 +159,7 @@ class _GroupParser:
             inner = (*location, key)
             match key:
                 case "vars":
-                    group.vars.update(self._parse_variables(part, inner, f"vars of group `{name}`"))
+                    group.variables.update(self._parse_variables(part, inner, f"vars of group `{name}`"))
                 case "hosts":
                     self._parse_hosts(group, part, inner)
                 case "children":

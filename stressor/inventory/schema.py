@@ -223,7 +223,7 @@ def _validate_restricted(name: str, variable: InventoryVariable) -> Iterator[Fil
 
 
 def _find_misplaced_cluster_variables(groups: InventoryGroups) -> Iterator[FileError]:
-    scopes = [g.vars for name, g in groups.groups.items() if name != "all"]
+    scopes = [g.variables for name, g in groups.groups.items() if name != "all"]
     for variables in (*scopes, *groups.host_vars.values()):
         for name in CLUSTER_VARIABLES:
             if name in variables:

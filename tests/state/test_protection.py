@@ -34,7 +34,7 @@ READ_ONLY = {
     *("preflight", "profile collect", "psi compare", "psi estimate", "psi status"),
 }
 LOCAL_ONLY = {
-    *("changepoints", "compare", "completion", "config", "crossover", "demo", "examples"),
+    *("changepoints", "compare", "completion", "config", "crossover", "demo", "docs", "examples"),
     *("exit-codes", "exporter", "history", "lab", "man", "manifests", "profile diff"),
     *("profile show", "profile since", "psi relabel", "report", "status", "watch"),
 }

@@ -45,9 +45,11 @@ def start_ticks(pid: int) -> int:
 def is_alive(pid: int) -> bool:
     """Return whether any thread is still running. A thread blocked on a disk keeps the process's ports and locks."""
     states = list[str]()
-    for stat in Path(f"/proc/{pid}/task").glob("*/stat"):
-        with contextlib.suppress(OSError):
-            states.append(stat.read_text().rpartition(") ")[2][0])
+    # The process, or one of its threads, may exit at any point.
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+        for stat in Path(f"/proc/{pid}/task").glob("*/stat"):
+            with contextlib.suppress(OSError):
+                states.append(stat.read_text().rpartition(") ")[2][0])
     return any(state not in "ZX" for state in states)
 
 

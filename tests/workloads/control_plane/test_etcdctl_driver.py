@@ -157,16 +157,16 @@ def test_i2_load_runs_marked_in_time_limited_scope(harness: Harness) -> None:
     assert not any(line.startswith("ETCDCTL_ENDPOINTS=") for line in environment)
 
 
-@pytest.mark.parametrize(("run", "is_its"), [("r1", True), ("r", False), ("r1-0", False)])
-def test_i2_guard_matches_scope_only_for_the_same_run(harness: Harness, run: str, is_its: bool) -> None:
+@pytest.mark.parametrize(("run", "matches"), [("r1", True), ("r", False), ("r1-0", False)])
+def test_i2_guard_matches_scope_only_for_the_same_run(harness: Harness, run: str, matches: bool) -> None:
     """Uses the guard's function: a scope that it matches is killed without any other marker."""
     harness.run_step()
     (unit,) = (arg for arg in harness.read_arguments("systemd-run").split() if arg.startswith("--unit="))
     path = f"/system.slice/{unit.removeprefix('--unit=')}.scope"
     marks = files("stressor.guard").joinpath("marks.sh").read_text()
-    script = f'{marks}\nRUN=$1\nscope_named "$2"\n'
+    script = f'{marks}\nRUN=$1\nis_run_scope "$2"\n'
     done = subprocess.run(("sh", "-c", script, "sh", run, path), check=False)
-    assert (done.returncode == 0) is is_its
+    assert done.returncode == (0 if matches else 1)
 
 
 @pytest.mark.slow
