@@ -4,6 +4,7 @@ The scripts are the same as over SSH; etcd is queried with curl on its host. Dat
 clock offset are not collected.
 """
 
+import re
 import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
@@ -38,6 +39,12 @@ CURL_TIMEOUT_CODE = "28"
 """curl's exit code for a timeout."""
 _FILES_MARKER = "stressor-facts read_files\n"
 _LOCAL_ADDRESSES = ("localhost", "0.0.0.0", "::")
+_RENAMED_FRAMES = {
+    "look": "process_scan", "words": "cmdlines", "site": "installation", "place": "data_dir", "papers": "read_files",
+    "asks": "curl",
+}  # fmt: skip
+"""Frame names in answers files of version 0.1.0, and their current names."""
+_OLD_FRAME_MARKER = re.compile(rf"^(stressor-facts|end) ({'|'.join(_RENAMED_FRAMES)})(?=\r?$)", re.MULTILINE)
 
 
 class PlaybookQuery(StrEnum):
@@ -85,6 +92,7 @@ def parse_playbook_member(
 
 def parse_query_outputs(outputs: QueryOutputs, data_dir: str | None) -> HostResponses:
     """Parse the output that has arrived so far."""
+    outputs = {query: _update_frame_names(text) for query, text in outputs.items()}
     scan_output, member_output = outputs.get(PlaybookQuery.SCAN, ""), outputs.get(PlaybookQuery.MEMBER, "")
     scan, installation = parse_process_scan(scan_output), parse_installation(scan_output)
     responses = HostResponses(
@@ -108,6 +116,10 @@ def parse_query_outputs(outputs: QueryOutputs, data_dir: str | None) -> HostResp
         certificates=tuple(item for path, pem in pems.items() for item in parse_certificates(path, pem)),
         problems=() if scan is None or scan.sees_all else (HIDDEN_PROCESSES,),
     )
+
+
+def _update_frame_names(text: str) -> str:
+    return _OLD_FRAME_MARKER.sub(lambda match: f"{match[1]} {_RENAMED_FRAMES[match[2]]}", text)
 
 
 def _build_member_commands(responses: HostResponses, metrics_url: str) -> Iterator[tuple[str, ...]]:
