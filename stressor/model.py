@@ -49,13 +49,21 @@ class Transport(StrEnum):
     LOCAL = "local"
 
 
-@wire.names("address port user key_path host_key known_hosts_path jumps")
+@wire.names(
+    "address port user key_path host_key known_hosts_path jumps",
+    "name? host_key_alias? extra_key_paths? extra_known_hosts_paths? certificate_paths? agent_socket? proxy_command?",
+)
 @dataclass(frozen=True, slots=True)
 class Route:
     """SSH login details for a host. `address` is an IP address, because abort never uses DNS.
 
     `host_key` is the pinned public key ("ssh-ed25519 AAAA…"). Without it, `known_hosts_path` must list the host.
     `jumps` are ordered outermost first.
+
+    The remaining fields are pinned from ssh_config. `name` is the host name that was resolved to `address`, and
+    `host_key_alias` the name under which known_hosts files and host certificates list the host. `agent_socket` is set
+    only if the login needs an SSH agent. `proxy_command` is an argv, with its tokens expanded, that replaces the TCP
+    connection. `address` may be a name only where a jump host or the proxy command resolves it.
     """
 
     address: str
@@ -65,6 +73,13 @@ class Route:
     host_key: str | None = None
     known_hosts_path: str | None = None
     jumps: tuple["Route", ...] = ()
+    name: str | None = None
+    host_key_alias: str | None = None
+    extra_key_paths: tuple[str, ...] = ()
+    extra_known_hosts_paths: tuple[str, ...] = ()
+    certificate_paths: tuple[str, ...] = ()
+    agent_socket: str | None = None
+    proxy_command: tuple[str, ...] = ()
 
 
 @wire.names(
@@ -112,6 +127,7 @@ class Host:
 @wire.names(
     "cluster hosts kubeconfig_path context cluster_uid load_image disposable recover_unattended",
     "bystanders_none_reason ceph_conf_path ceph_user ceph_cluster_id source_path",
+    "workers_only?",
 )
 @dataclass(frozen=True, slots=True)
 class Inventory:
@@ -122,7 +138,7 @@ class Inventory:
     a run recover etcd automatically. `kubeconfig_path` and `context` select the API (None: kubectl's default).
     `cluster_uid`, the UID of the kube-system namespace, pins the cluster even if names or addresses are reused.
     `ceph_conf_path` and `ceph_user` give access to Ceph (None: do not query it), and `ceph_cluster_id` is its ID in
-    StorageClasses.
+    StorageClasses. `workers_only` declares a managed cluster, whose control plane and etcd cannot be reached.
     """
 
     cluster: str
@@ -138,6 +154,7 @@ class Inventory:
     ceph_user: str | None = None
     ceph_cluster_id: str | None = None
     source_path: str = ""
+    workers_only: bool = False
 
     def list_hosts_with_role(self, role: Role) -> tuple[Host, ...]:
         """Return the hosts with `role`, in inventory order."""
