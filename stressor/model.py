@@ -27,6 +27,8 @@ class PendingPod:
 ParamValue = str | int | float | bool
 RUN_ID_PATTERN = "[a-z0-9][a-z0-9-]{0,62}"
 """Must match `is_run_id` in guard/lib.sh."""
+API_ENDPOINT_SOURCE = "api-endpoint"
+"""The source of the API signals in workers-only mode, where they are read from the kubeconfig's endpoint."""
 
 
 class Role(StrEnum):
