@@ -16,6 +16,8 @@ all:
     disposable: false
     # Allows phase files to enable unattended recovery of etcd's quorum:
     # stressor_recover_unattended: true
+    # For managed clusters (EKS, GKE, AKS), without the group control_plane. Their etcd is not watched:
+    # stressor_workers_only: true
     # List bystanders below, or state why there are none:
     # stressor_bystanders_none: "dedicated storage, confirmed by the storage team"
     ansible_user: ops

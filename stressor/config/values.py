@@ -189,6 +189,7 @@ CLUSTER_VARIABLES: Mapping[str, ValueParser] = {
     "disposable": parse_bool,
     "protected": parse_bool,
     "stressor_recover_unattended": parse_bool,
+    "stressor_workers_only": parse_bool,
 }
 _KEYS_ONLY = "passwords are not supported: use an SSH key and passwordless sudo (`sudo -n`)"
 UNSUPPORTED_VARIABLES: Mapping[str, str] = {

@@ -26,6 +26,7 @@ from stressor.inventory.files import VARS_FOLDERS
 from stressor.inventory.parse import InventoryGroups, InventoryVariable, describe_unsafe_name, read_groups
 from stressor.inventory.routes import ALL_HOST_VARIABLES, CephPools
 from stressor.inventory.variables import KNOWN_VARIABLES, describe_misspelling
+from stressor.inventory.workers_only import WORKERS_ONLY, validate_cluster_roles
 from stressor.model import Host, Inventory, Role, Route, Transport
 
 ROLES: Mapping[str, Role] = {
@@ -72,6 +73,7 @@ def build_inventory(path: Path, groups: InventoryGroups, extra_errors: Iterable[
         ceph_user=_to_optional_str(cluster.get("stressor_ceph_user")),
         ceph_cluster_id=_to_optional_str(cluster.get("stressor_ceph_cluster_id")),
         source_path=str(path),
+        workers_only=cluster.get(WORKERS_ONLY) is True,
     )
 
 
@@ -235,8 +237,7 @@ def _validate_hosts(
     groups: InventoryGroups, hosts: tuple[Host, ...], cluster: Mapping[str, object]
 ) -> Iterator[FileError]:
     """Run the checks that span all hosts."""
-    if not any(Role.CONTROL_PLANE in host.roles for host in hosts):
-        yield FileError(groups.top_line, "no host is in group `control_plane`: add one, or nothing can be monitored")
+    yield from validate_cluster_roles(groups, hosts, is_workers_only=cluster.get(WORKERS_ONLY) is True)
     for name in groups.groups:
         if name not in ROLES and get_close_matches(name, _SPELL_CHECKED_GROUPS, n=1, cutoff=0.8):
             hint = did_you_mean(name, ROLES)
