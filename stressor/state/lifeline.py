@@ -23,12 +23,16 @@ from stressor.common.fs import path_exists, write_atomically
 from stressor.errors import ConfigError
 from stressor.model import Host, Role, Route, Transport
 
-SCHEMA = 1
+SCHEMA = 2
+"""Adds the route fields from ssh_config. A release that ignored them would connect to hosts in the wrong way."""
+FIRST_SCHEMA = 1
+"""Still written if no route needs more, so that the first release can abort with the file."""
 MAX_RUNS = 20
 MAX_DRILLS = 1000
 LOCK_WAIT_S = 2.0
 CLOCK_SLACK_S = 3600.0
 """A run may be active for this long after its deadline. The most common clock error is a one-hour time zone offset."""
+_ROUTE_LIST_KEYS = ("extra_key_paths", "extra_known_hosts_paths", "certificate_paths", "proxy_command")
 _CLUSTER_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")
 
 
@@ -105,8 +109,15 @@ def compute_access_digest(host: Host) -> str:
     """Return a short digest of a host's routes, keys, sudo setting and transport."""
     import hashlib  # Not at the top: it would load OpenSSL before the first line of an abort.
 
-    settings = (wire.to_dict(host)["routes"], host.become, str(host.transport))
+    routes = [wire.to_dict(mask_agent_socket(route)) for route in host.routes]
+    settings = (routes, host.become, str(host.transport))
     return hashlib.sha256(json.dumps(settings).encode()).hexdigest()[:16]
+
+
+def mask_agent_socket(route: Route) -> Route:
+    """Return the route without the path of its SSH agent, which changes with every login session."""
+    masked = None if route.agent_socket is None else "agent"
+    return replace(route, agent_socket=masked, jumps=tuple(map(mask_agent_socket, route.jumps)))
 
 
 def compute_route_digest(host: Host, number: int) -> str:
@@ -195,7 +206,9 @@ def write_lifeline(state: Path, lifeline: Lifeline) -> Path:
         raise ConfigError((f"{path}: {error}",)) from error
     # Keep the drills of removed hosts: each is tied to its routes, and the host may return.
     trimmed = replace(lifeline, runs=lifeline.runs[-MAX_RUNS:], drills=lifeline.drills[-MAX_DRILLS:])
-    document = {"schema": SCHEMA, **wire.to_dict(trimmed), "hosts": [*map(_encode_host, trimmed.hosts)]}
+    is_first_schema = all(_fits_first_schema(route) for host in trimmed.hosts for route in host.routes)
+    schema = FIRST_SCHEMA if is_first_schema else SCHEMA
+    document = {"schema": schema, **wire.to_dict(trimmed), "hosts": [*map(_encode_host, trimmed.hosts)]}
     text = json.dumps(document, indent=1, default=_encode_set)
     try:
         replace_file(path, text.encode("ascii") + b"\n")
@@ -315,13 +328,26 @@ def _encode_set(value: object) -> object:
     raise TypeError(f"a {type(value).__name__} cannot be stored in a lifeline file")
 
 
+def _is_ip_address(text: str) -> bool:
+    try:
+        ipaddress.ip_address(text)
+    except ValueError:
+        return False
+    return True
+
+
+def _fits_first_schema(route: Route) -> bool:
+    basic = Route(
+        route.address, route.port, route.user, route.key_path, route.host_key, route.known_hosts_path, route.jumps
+    )
+    return route == basic and _is_ip_address(route.address) and all(map(_fits_first_schema, route.jumps))
+
+
 def _check_addresses(name: str, routes: tuple[Route, ...]) -> None:
+    """Raise ValueError for a name that this machine would have to resolve."""
     for route in routes:
-        try:
-            ipaddress.ip_address(route.address)
-        except ValueError as error:
-            message = f"host {name}: `{route.address}` is not an IP address; abort must work without DNS"
-            raise ValueError(message) from error
+        if not (route.jumps or route.proxy_command or _is_ip_address(route.address)):
+            raise ValueError(f"host {name}: `{route.address}` is not an IP address; abort must work without DNS")
         _check_addresses(name, route.jumps)
 
 
@@ -331,8 +357,8 @@ def _build_damage_error(path: Path, problem: str) -> ConfigError:
 
 
 def _parse_lifeline(data: dict[str, object]) -> Lifeline:
-    if data["schema"] != SCHEMA:
-        raise ValueError(f"schema {data['schema']}, expected {SCHEMA}")
+    if data["schema"] not in (FIRST_SCHEMA, SCHEMA):
+        raise ValueError(f"schema {data['schema']}, expected {FIRST_SCHEMA} or {SCHEMA}")
     values = _select_known_fields(Lifeline, data, "cluster")
     hosts, runs = _require_list(values.pop("hosts")), _require_list(values.pop("runs", []))
     drills = tuple(map(_parse_drill, _require_list(values.pop("drills", []))))
@@ -359,8 +385,11 @@ def _parse_host(data: dict[str, object]) -> Host:
 
 
 def _parse_route(data: dict[str, object]) -> Route:
-    values = _select_known_fields(Route, data, *(field.key for field in wire.get_fields(Route) if field.key != "jumps"))
-    return wire.from_dict(Route, {**values, "jumps": tuple(map(_parse_route, _require_list(values.get("jumps", []))))})
+    scalars = (field.key for field in wire.get_fields(Route) if field.key not in ("jumps", *_ROUTE_LIST_KEYS))
+    values = _select_known_fields(Route, data, *scalars)
+    lists = {key: tuple(map(str, _require_list(values.get(key, [])))) for key in _ROUTE_LIST_KEYS}
+    jumps = tuple(map(_parse_route, _require_list(values.get("jumps", []))))
+    return wire.from_dict(Route, {**values, **lists, "jumps": jumps})
 
 
 def _parse_run(data: dict[str, object]) -> RunEntry:

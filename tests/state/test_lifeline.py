@@ -23,6 +23,13 @@ FULL_ROUTE = Route(
     "ssh-ed25519 AAAA",
     "/keys/known",
     (Route("192.0.2.1", 23, "jump", jumps=(Route("fd00::1"),)),),
+    name="node1.example",
+    host_key_alias="node1",
+    extra_key_paths=("/keys/second",),
+    extra_known_hosts_paths=("/etc/ssh/ssh_known_hosts",),
+    certificate_paths=("/keys/id-cert.pub",),
+    agent_socket="/run/agent.1",
+    proxy_command=("tunnel", "node1.example", "2222"),
 )
 FULL_HOST = Host(
     "node1",
@@ -72,6 +79,31 @@ def test_every_field_round_trips(tmp_path: Path) -> None:
     assert FULL.open_runs == (LIVE,)
 
 
+@pytest.mark.parametrize(
+    ("route", "schema"),
+    [
+        (Route("10.0.0.1", key_path="/k", jumps=(Route("10.0.0.2"),)), 1),
+        (Route("10.0.0.1", jumps=(Route("10.0.0.2", agent_socket="/a"),)), 2),
+        (Route("node1.example", jumps=(Route("10.0.0.2"),)), 2),
+        (Route("i-0abc", proxy_command=("tunnel", "i-0abc")), 2),
+    ],
+)
+def test_schema_2_is_written_only_if_a_route_needs_it(tmp_path: Path, route: Route, schema: int) -> None:
+    stored = Lifeline("lab", 1.0, (Host("node1", (route,)),))
+    path = lifeline.write_lifeline(tmp_path, stored)
+    assert json.loads(path.read_text())["schema"] == schema
+    assert lifeline.read_lifeline(path) == stored
+
+
+def test_access_digest_ignores_only_the_path_of_the_agent() -> None:
+    def compute_digest(agent: str | None) -> str:
+        route = Route("10.0.0.1", agent_socket=agent, jumps=(Route("10.0.0.2", agent_socket=agent),))
+        return lifeline.compute_access_digest(Host("node1", (route,)))
+
+    assert compute_digest("/run/agent.1") == compute_digest("/run/agent.2") != compute_digest(None)
+    assert compute_digest(None) == "82a73c564030f2d4"  # As the first release computed it.
+
+
 def test_write_sets_mode_0600_and_leaves_no_temporary_file(tmp_path: Path) -> None:
     path = lifeline.write_lifeline(tmp_path, FULL)
     path.chmod(0o644)
@@ -116,7 +148,9 @@ def test_a_new_preflight_keeps_the_runs(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("old", "new"),
     [
-        ('"schema": 1', '"schema": 2'),
+        ('"schema": 2', '"schema": 3'),
+        ('"agent_socket": "/run/agent.1"', '"agent_socket": 1'),
+        ('"proxy_command": [', '"proxy_command": "tunnel", "rest": ['),
         ('"hosts": [', '"host": ['),
         ('"address": "10.0.0.2"', '"address": "node1.example"'),
         ('"address": "fd00::1"', '"address": "jump.example"'),
