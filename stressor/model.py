@@ -441,7 +441,7 @@ class Step:
 @wire.names(
     "run cluster suite baseline_s steps guarded sources periods_s deadline_s namespace image",
     "storage_notes accepted beat_timeout_s limits recover_s needs storage_apart members later",
-    "levels",
+    "levels workers_only? omitted_gates?",
     tag="Plan",
 )
 @dataclass(frozen=True, slots=True)
@@ -459,6 +459,8 @@ class Plan:
     `members`: the etcd hosts, if a step sets the leader.
     `deferred`: the phases of the suite that have no steps in this run.
     `levels`: for each soak phase, the source of its load levels.
+    `workers_only`: the cluster's own etcd is not watched, and API signals come from its endpoint.
+    `omitted_gates`: the signals of the built-in gates that have no source in workers-only mode.
     """
 
     run: str
@@ -482,6 +484,8 @@ class Plan:
     members: tuple[str, ...] = ()
     deferred: tuple[DeferredPhase, ...] = ()
     levels: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    workers_only: bool = False
+    omitted_gates: tuple[str, ...] = ()
 
 
 class HostState(StrEnum):

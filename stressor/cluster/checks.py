@@ -69,11 +69,16 @@ def check_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> tuple[Che
     """Compare the cluster's nodes with the inventory.
 
     An unlisted control-plane node fails, because it is not monitored and abort cannot reach it. A listed node that is
-    not in the cluster fails, because load would never start on it. An unlisted worker only warns.
+    not in the cluster fails, because load would never start on it. An unlisted worker only warns. In workers-only mode,
+    any control-plane or etcd node fails: an etcd that can be watched must be watched.
     """
     if not nodes:
         reason, remedy = "the API lists no nodes", "kubectl get nodes"
         return (make_unknown_finding(NODES_CHECK, "", CheckLevel.FAIL, reason, remedy, code="no-nodes"),)
+    if inventory.workers_only and (names := [node.name for node in nodes if node.control_plane]):
+        text = f"stressor_workers_only is set, but the API lists control-plane or etcd nodes: {', '.join(names)}"
+        remedy = "remove stressor_workers_only and list these nodes in the group control_plane, so that etcd is watched"
+        return (CheckFinding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="workers-only-has-control-plane"),)
     findings = (
         *_find_unlisted_nodes(inventory, nodes),
         *_find_hosts_not_in_cluster(inventory, nodes),

@@ -137,15 +137,21 @@ class StrictModel(BaseModel):
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
 
-class PlacementEntry(StrictModel):
-    """Either `nodes`, or `role` narrowed by `count`, `max_count` and `avoid_etcd`. `turns` rotates
-    the load (or, with `move_leader`, the etcd leader) over them in an order drawn from `seed`."""
+class NodeSelectionEntry(StrictModel):
+    """Either `nodes`, or `role` narrowed by `count`, `max_count` and `avoid_etcd`."""
 
     nodes: list[str] | None = Field(default=None, min_length=1)
     role: str | None = None
     count: int | None = Field(default=None, ge=1)
     max_count: int | None = Field(default=None, ge=1)
     avoid_etcd: bool = False
+
+
+class PlacementEntry(NodeSelectionEntry):
+    """`turns` rotates the load (or, with `move_leader`, the etcd leader) over the selected nodes in an order drawn from
+    `seed`. On a cluster in workers-only mode, `workers_only` selects the nodes instead."""
+
+    workers_only: NodeSelectionEntry | None = None
     turns: int | None = Field(default=None, ge=1)
     seed: int | None = None
     move_leader: bool = False
@@ -210,6 +216,7 @@ _MODELS_BY_LOCATION: Mapping[tuple[str, ...], type[BaseModel]] = {
     (): SuiteEntry,
     ("phases",): PhaseEntry,
     ("phases", "placement"): PlacementEntry,
+    ("phases", "placement", "workers_only"): NodeSelectionEntry,
     ("phases", "tolerations"): TolerationEntry,
     ("phases", "gates"): GateEntry,
     ("guard",): GuardEntry,

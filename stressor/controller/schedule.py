@@ -5,7 +5,7 @@ All times are relative to the run's anchor.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import pairwise
+from itertools import chain, pairwise
 from types import MappingProxyType
 
 from stressor.common.units import format_number
@@ -14,6 +14,7 @@ from stressor.controller.arms import order_arms
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.stop import ABORT_BUDGET_S
 from stressor.model import (
+    API_ENDPOINT_SOURCE,
     Gate,
     GateAction,
     Host,
@@ -51,12 +52,15 @@ def build_plan(
     a gate with the same signal and action. `slow_fsync_s` is half of etcd's election timeout (default 1 s)."""
     specs = tuple(signals)
     members = tuple(host.name for host in list_etcd_hosts(inventory.hosts))
-    placements = ((phase, placement) for phase in suite.phases for placement in _list_placements(phase, members))
+    placements = [(phase, placement) for phase in suite.phases for placement in _list_placements(phase, members)]
+    guarded = list_guarded_hosts(inventory, (node for _, placement in placements for node in placement.nodes))
+    sources = map_signal_sources(specs, inventory, guarded)
+    built_in = {phase.kind: (*safety_gates, *kind_gates.get(phase.kind, ())) for phase in suite.phases}
+    omitted = _list_omitted_signals(chain(*built_in.values()), specs, sources) if inventory.workers_only else ()
     steps = tuple(
-        _build_step(index, phase, load, (*safety_gates, *kind_gates.get(phase.kind, ())))
+        _build_step(index, phase, load, tuple(gate for gate in built_in[phase.kind] if gate.signal not in omitted))
         for index, (phase, load) in enumerate(placements)
     )
-    guarded = list_guarded_hosts(inventory, (n for step in steps for n in step.nodes))
     steps = _extend_phase_cooldowns(steps, suite.baseline_s)
     return Plan(
         run=run,
@@ -65,7 +69,7 @@ def build_plan(
         baseline_s=suite.baseline_s,
         steps=steps,
         guarded=guarded,
-        sources=map_signal_sources(specs, inventory, guarded),
+        sources=sources,
         periods_s={spec.name: spec.period_s for spec in specs},
         deadline_s=compute_run_deadline_s(suite.baseline_s, steps),
         namespace=f"stressor-{run}",
@@ -76,7 +80,17 @@ def build_plan(
         recover_s=suite.recover_s,
         needs={phase.name: phase.needs for phase in suite.phases if phase.needs},
         members=members if any(step.leader for step in steps) else (),
+        workers_only=inventory.workers_only,
+        omitted_gates=omitted,
     )
+
+
+def _list_omitted_signals(
+    gates: Iterable[Gate], specs: Iterable[SignalSpec], sources: Mapping[str, tuple[str, ...]]
+) -> tuple[str, ...]:
+    """Return the etcd signals of `gates` that no host reports. A bystander's etcd keeps them in the plan."""
+    unreported = {spec.name for spec in specs if spec.subject is SignalSubject.ETCD and not sources[spec.name]}
+    return tuple(dict.fromkeys(gate.signal for gate in gates if gate.signal in unreported))
 
 
 def _extend_phase_cooldowns(steps: tuple[Step, ...], baseline_s: float) -> tuple[Step, ...]:
@@ -104,9 +118,13 @@ def list_guarded_hosts(inventory: Inventory, load_nodes: Iterable[str]) -> tuple
 def map_signal_sources(
     signals: Iterable[SignalSpec], inventory: Inventory, guarded: tuple[str, ...]
 ) -> Mapping[str, tuple[str, ...]]:
-    """Return the guarded hosts that must report each signal."""
+    """Return the guarded hosts that must report each signal. In workers-only mode, the API endpoint is a source too."""
     hosts = [host for host in inventory.hosts if host.name in guarded]
-    return {spec.name: tuple(h.name for h in hosts if _is_signal_source(h, spec.subject)) for spec in signals}
+    endpoints = {SignalSubject.APISERVER: (API_ENDPOINT_SOURCE,)} if inventory.workers_only else {}
+    return {
+        spec.name: (*endpoints.get(spec.subject, ()), *(h.name for h in hosts if _is_signal_source(h, spec.subject)))
+        for spec in signals
+    }
 
 
 def compute_run_deadline_s(baseline_s: float, steps: Iterable[Step]) -> float:
@@ -188,9 +206,12 @@ def _validate_gates(plan: Plan, step: Step) -> Iterable[str]:
     stops = [gate for gate in step.gates if gate.action is GateAction.STOP]
     if not stops:
         yield "no gate can stop it"
+    remedy = "set its URL on a host in the inventory"
+    if plan.workers_only:
+        remedy = "remove the gate, because etcd is not watched in workers-only mode"
     for gate in stops:
         if not plan.sources.get(gate.signal):
-            yield f"the stopping gate {gate.signal} has no source; set its URL on a host in the inventory"
+            yield f"the stopping gate {gate.signal} has no source; {remedy}"
     for gate in step.gates:
         if plan.sources.get(gate.signal) and gate.signal not in plan.periods_s:
             yield f"{gate.signal} has no sampling period"

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 
 from stressor.config.yaml_loader import FileError
 from stressor.inventory.parse import InventoryGroups
-from stressor.model import Host, Role
+from stressor.model import API_ENDPOINT_SOURCE, Host, Role
 
 WORKERS_ONLY = "stressor_workers_only"
 
@@ -35,6 +35,8 @@ def _validate_workers_only(groups: InventoryGroups, hosts: Sequence[Host]) -> It
 
 def _describe_conflict(host: Host) -> str | None:
     """A worker may have `etcd_metrics_url`: that is how an unrelated etcd on it gets gates."""
+    if host.name == API_ENDPOINT_SOURCE:
+        return "has the name that is reserved for the API endpoint"
     if Role.CONTROL_PLANE in host.roles:
         return "is in group `control_plane`"
     if Role.ETCD in host.roles:

@@ -14,8 +14,8 @@ from stressor.common.units import format_number, parse_duration, parse_signal_li
 from stressor.config.schema import (
     DEADLINE_LIMIT_S,
     GateEntry,
+    NodeSelectionEntry,
     PhaseEntry,
-    PlacementEntry,
     SuiteEntry,
     TolerationEntry,
     describe_recover_not_allowed,
@@ -50,12 +50,14 @@ from stressor.plan.includes import expand_includes
 from stressor.plan.placement import (
     LOAD_ROLES,
     PLACEMENT_ROLES,
+    get_node_selection,
     list_hosts,
     select_control_plane_nodes,
     select_nodes,
     validate_toleration,
 )
 from stressor.plan.turns import build_turns, validate_leader_nodes, validate_turn_limits
+from stressor.plan.workers_only import NO_CONTROL_PLANE, NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.registry import WORKLOADS
@@ -114,7 +116,7 @@ def _build_suite(entry: SuiteEntry, inventory: Inventory | None, selected: Colle
 
 
 def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
-    nodes = select_nodes(entry.placement, inventory)
+    nodes = select_nodes(get_node_selection(entry.placement, inventory), inventory)
     return Phase(
         name=entry.name,
         kind=entry.kind,
@@ -172,6 +174,10 @@ class _SuiteValidator:
     signals: set[str]
     workloads: Mapping[str, Workload]
 
+    @property
+    def _is_workers_only(self) -> bool:
+        return self.inventory is not None and self.inventory.workers_only
+
     def _make_error(self, location: YamlPath, message: str) -> FileError:
         return self.document.make_error(location, message)
 
@@ -187,6 +193,10 @@ class _SuiteValidator:
             yield from self._validate_kind(location, phase)
             is_selected = _is_selected(phase.get("name"), self.selected)
             host_validator = self if is_selected else replace(self, inventory=None)
+            if errors := tuple(host_validator._validate_workers_only(location, phase)):
+                yield from errors
+                # Errors about missing hosts would only repeat the cause.
+                host_validator = replace(self, inventory=None)
             yield from host_validator._validate_placement((*location, "placement"), phase)
             yield from self._validate_tolerations(location, phase)
             yield from self._validate_deadline(location, phase)
@@ -201,7 +211,9 @@ class _SuiteValidator:
             is_enabled = parse_recover_budget(value) is not None
         except ValueError:
             return  # Reported by the schema.
-        if is_enabled and self.inventory is not None and not can_recover_unattended(self.inventory):
+        if is_enabled and self._is_workers_only:
+            yield self._make_error(("recover",), NO_RECOVERY)
+        elif is_enabled and self.inventory is not None and not can_recover_unattended(self.inventory):
             yield self._make_error(("recover",), describe_recover_not_allowed(self.inventory.cluster))
 
     def _iter_items(self, data: object, location: YamlPath) -> Iterator[tuple[YamlPath, dict[str, object]]]:
@@ -255,13 +267,44 @@ class _SuiteValidator:
                 named = next((key for key in params if f"`{key}`" in summary), "")
                 yield self._make_error((*location, "params", named), text)
 
+    def _validate_workers_only(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
+        """Refuse a phase that needs the control plane, if the inventory has only workers."""
+        if problem := self._find_workers_only_problem(phase):
+            if others := self._list_other_phases(phase.get("name")):
+                problem += f", or leave it out with --phases {','.join(others)}"
+            yield self._make_error((*location, "placement"), problem)
+
+    def _find_workers_only_problem(self, phase: dict[str, object]) -> str | None:
+        placement = phase.get("placement")
+        if self.inventory is None or not self.inventory.workers_only or not isinstance(placement, dict):
+            return None
+        has_turns = placement.get("turns") is not None
+        if problem := describe_unsupported_phase(str(phase.get("kind")), self.inventory, has_turns=has_turns):
+            return problem
+        return NO_CONTROL_PLANE if self._get_selection(placement).get("role") == Role.CONTROL_PLANE else None
+
+    def _get_selection(self, placement: dict[str, object]) -> dict[str, object]:
+        """Return the mapping that selects the nodes on this cluster."""
+        alternative = placement.get("workers_only")
+        return alternative if self._is_workers_only and isinstance(alternative, dict) else placement
+
     def _validate_placement(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
+        """Validate both selections, but compare only the one that applies with the inventory."""
         placement = phase.get("placement")
         if not isinstance(placement, dict):
             return
+        selections = {location: placement, (*location, "workers_only"): placement.get("workers_only")}
+        for path, selection in selections.items():
+            if isinstance(selection, dict):
+                validator = self if selection is self._get_selection(placement) else replace(self, inventory=None)
+                yield from validator._validate_selection(path, selection, phase.get("name"))
+
+    def _validate_selection(
+        self, location: YamlPath, placement: dict[str, object], name: object
+    ) -> Iterator[FileError]:
         nodes, role = placement.get("nodes"), placement.get("role")
         if (nodes is None) == (role is None):
-            yield self._make_error(location, "`placement` needs either `nodes` or `role`")
+            yield self._make_error(location, f"`{location[-1]}` needs either `nodes` or `role`")
         for key in ("count", "max_count", "avoid_etcd"):
             if nodes is not None and placement.get(key) is not None:
                 yield self._make_error((*location, key), f"`{key}` requires `role` and cannot be used with `nodes`")
@@ -271,7 +314,7 @@ class _SuiteValidator:
         if isinstance(nodes, list):
             yield from self._validate_nodes((*location, "nodes"), nodes)
         if isinstance(role, str):
-            yield from self._validate_role(location, role, placement.get("count"), phase.get("name"))
+            yield from self._validate_role(location, role, placement.get("count"), name)
 
     def _validate_nodes(self, location: YamlPath, nodes: list[object]) -> Iterator[FileError]:
         hosts = {h.name: h for h in self.inventory.hosts} if self.inventory else None
@@ -312,12 +355,13 @@ class _SuiteValidator:
             if phase.get("name", name) != name
             and _is_selected(phase["name"], self.selected)
             and self._has_enough_hosts(phase.get("placement"))
+            and not self._find_workers_only_problem(phase)
         ]
 
     def _has_enough_hosts(self, placement: object) -> bool:
         if not isinstance(placement, dict):
             return False
-        count = placement.get("count")
+        count = self._get_selection(placement).get("count")
         return len(self._select_node_names(placement)) >= (count if isinstance(count, int) else 1)
 
     def _validate_tolerations(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
@@ -383,12 +427,13 @@ class _SuiteValidator:
 
     def _select_node_names(self, placement: dict[str, object]) -> tuple[str, ...]:
         """Return the selected node names; empty for a role without an inventory."""
+        placement = self._get_selection(placement)
         nodes = placement.get("nodes")
         if isinstance(nodes, list):
             return tuple(map(str, nodes))
         keys = ("role", "count", "max_count", "avoid_etcd")
         try:
-            entry = PlacementEntry.model_validate({k: placement[k] for k in keys if k in placement})
+            entry = NodeSelectionEntry.model_validate({k: placement[k] for k in keys if k in placement})
         except ValidationError:
             return ()  # Reported when the whole file is validated.
         return select_nodes(entry, self.inventory) if entry.role in PLACEMENT_ROLES else ()

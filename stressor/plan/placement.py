@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterator, Sequence
 
-from stressor.config.schema import PlacementEntry
+from stressor.config.schema import NodeSelectionEntry, PlacementEntry
 from stressor.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, is_node_condition
 from stressor.model import Host, Inventory, Role, Toleration
 
@@ -19,7 +19,13 @@ def list_hosts(role: str, inventory: Inventory) -> tuple[Host, ...]:
     return tuple(host for host in inventory.hosts if host.roles.intersection(roles))
 
 
-def select_nodes(placement: PlacementEntry, inventory: Inventory | None) -> tuple[str, ...]:
+def get_node_selection(placement: PlacementEntry, inventory: Inventory | None) -> NodeSelectionEntry:
+    """Return the selection that applies to this cluster."""
+    is_workers_only = inventory is not None and inventory.workers_only
+    return placement.workers_only if is_workers_only and placement.workers_only is not None else placement
+
+
+def select_nodes(placement: NodeSelectionEntry, inventory: Inventory | None) -> tuple[str, ...]:
     """The names of the hosts that carry the load. A role selects none without an inventory."""
     if placement.nodes is not None:
         return tuple(placement.nodes)

@@ -33,6 +33,7 @@ from stressor.model import Host, Inventory, Phase, Role
 from stressor.plan.drift import PlanInputs
 from stressor.plan.placement import LOAD_ROLES, validate_toleration
 from stressor.plan.turns import validate_phase_turns
+from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
@@ -154,11 +155,17 @@ def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
             *_validate_nodes(phase, hosts),
             *(text for toleration in phase.tolerations for _, text in validate_toleration(toleration)),
             *validate_phase_turns(phase, hosts.values()),
+            *filter(
+                None, (describe_unsupported_phase(phase.kind, inputs.inventory, has_turns=phase.turns is not None),)
+            ),
         )
         yield from (f"phase {phase.name}: {text}" for text in errors)
 
 
 def _validate_recover(budget_s: float | None, inventory: Inventory) -> Iterator[str]:
+    if budget_s is not None and inventory.workers_only:
+        yield NO_RECOVERY
+        return
     if budget_s is not None and not RECOVER_MIN_S <= budget_s <= RECOVER_MAX_S:
         yield f"the `recover` time limit is not between {RECOVER_MIN_S:g}s and {RECOVER_MAX_S:g}s"
     if budget_s is not None and not can_recover_unattended(inventory):

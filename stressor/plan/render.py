@@ -19,6 +19,7 @@ from stressor.kube.nodes import is_same_node
 from stressor.kube.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.model import Comparison, Gate, Host, Inventory, Plan, Step, Transport, Trip, TripLimit
 from stressor.plan.drift import PlannedCluster
+from stressor.plan.workers_only import describe_workers_only_plan
 from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
 from stressor.report.recovery import describe_recovery_policy
 from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
@@ -166,7 +167,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
         yield from format_item(LEADERSHIP_RESTORE_NOTE, 10)
     for warning in _list_cleanup_gaps(preview):
         yield from format_item(warning, 10)
-    yield from format_row("RECOVER", describe_recovery_policy(plan.recover_s))
+    yield from format_row("RECOVER", describe_recovery_policy(plan.recover_s, workers_only=plan.workers_only))
     if preview.storage:
         yield from format_row("STORAGE", "the run first checks whether the load shares storage with etcd")
     yield from _render_verdict(preview)
@@ -174,6 +175,8 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
 
 def _render_verdict(preview: PlanPreview) -> Iterator[str]:
     yield RULE
+    for text in describe_workers_only_plan(preview.plan):
+        yield from format_row("ETCD", text)
     for note in preview.notes:
         yield from format_row("NOTE", note)
     for finding in select_problems(preview.findings):

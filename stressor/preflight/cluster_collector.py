@@ -13,6 +13,7 @@ from stressor.cluster import checks as cluster_checks
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.connect import load_inventory_credentials, open_cluster
 from stressor.common.checks import Check, CheckFinding, CheckLevel
+from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError
@@ -150,6 +151,8 @@ class ClusterChecker:
         return rbac.check_permissions(kube.review_access(permissions, deadline_s=API_DEADLINE_S))
 
     def _check_failure_domains(self, kube: Kube) -> tuple[CheckFinding, ...]:
+        if self.inventory.workers_only:
+            return (Check(storage.FAILURE_DOMAIN_CHECK).skip(ETCD_NOT_WATCHED),)
         all_nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
         workers = match_nodes(self.inventory.list_hosts_with_role(Role.WORKER), all_nodes)
         names = {node.name: host for host, node in workers.items()}

@@ -19,6 +19,7 @@ from stressor.cluster.connect import load_inventory_credentials, load_inventory_
 from stressor.cluster.lifeline_update import list_findings, publish_lifeline, update_lifeline
 from stressor.common.checks import Check, CheckFinding, CheckLevel, render_finding, sort_by_host
 from stressor.common.text import format_row
+from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.settings import load_settings
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import resolve_trip_limits
@@ -54,6 +55,7 @@ from stressor.preflight.checks import (
     routes,
     ssh,
     storage,
+    workers_only,
 )
 from stressor.preflight.checks.registry import HOST_CHECKS
 from stressor.preflight.cluster_collector import (
@@ -95,6 +97,7 @@ CLUSTER_CHECK_NAMES = (
     capacity.JOURNAL_CHECK,
     guard.DRILL_CHECK,
     checks.BYSTANDERS_CHECK,
+    workers_only.NAME,
     storage.ISOLATION_CHECK,
     etcd.BASELINE_CHECK,
     etcd.PROBE_RATE_CHECK,
@@ -185,7 +188,11 @@ def collect_result(request: PreflightRequest, load: str, echo: Callable[[str], N
     took_s = time.monotonic() - started_s
     names = tuple(dict.fromkeys((*(host.name for host in hosts), *(f.host for f in findings if f.host))))
     commands = tuple(line for host in hosts for line in list_manual_abort_commands(host))
-    recover = "" if request.plan is None else describe_recovery_policy(request.plan.recover_s)
+    recover = (
+        ""
+        if request.plan is None
+        else describe_recovery_policy(request.plan.recover_s, workers_only=request.plan.workers_only)
+    )
     return PreflightResult(request.inventory.cluster, names, tuple(findings), took_s, load, commands, recover)
 
 
@@ -277,6 +284,7 @@ ACCEPTABLE_CHECKS = (
     capacity.JOURNAL_CHECK,
     etcd.PROBE_RATE_CHECK,
     credentials.NAME,
+    workers_only.NAME,
 )
 """Checks whose failure can be accepted with a reason. Abort and guards depend on all the others."""
 
@@ -319,6 +327,7 @@ def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterChec
         capacity.JOURNAL_CHECK: lambda: capacity.check_journal_space(request.plan, read_free_bytes(state)),
         guard.DRILL_CHECK: lambda: _check_drills(request),
         checks.BYSTANDERS_CHECK: lambda: checks.check_bystanders(inventory, required=has_soak_phase(request.suite)),
+        workers_only.NAME: lambda: workers_only.check_unwatched_etcd(inventory, request.suite),
         storage.ISOLATION_CHECK: lambda: _check_storage(request),
         etcd.BASELINE_CHECK: lambda: _check_baseline(request),
         etcd.PROBE_RATE_CHECK: lambda: _check_probe_rate(request),
@@ -410,6 +419,8 @@ def _check_probe_rate(request: PreflightRequest) -> tuple[CheckFinding, ...]:
 def _check_baseline(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     samples = _sample_idle_etcd(request)
     findings = (f for name, windows in samples.items() for f in etcd.check_etcd_baseline(name, windows))
+    if request.inventory.workers_only:
+        return (Check(etcd.BASELINE_CHECK).skip(ETCD_NOT_WATCHED), *findings)
     reason = "no host has an etcd_metrics_url"
     remedy = "set etcd_metrics_url: http://127.0.0.1:2381/metrics"
     return tuple(findings) or (
@@ -421,7 +432,11 @@ def _check_db_sizes(inventory: Inventory, record_settings: SettingsRecorder | No
     """Check the database size of all members that have a metrics URL, concurrently."""
     members = [host for host in list_etcd_hosts(inventory.hosts) if host.etcd_metrics_url]
     if not members:
-        return (Check(etcd.DB_SIZE_CHECK).skip("no host has an etcd_metrics_url"),)
+        return (
+            Check(etcd.DB_SIZE_CHECK).skip(
+                ETCD_NOT_WATCHED if inventory.workers_only else "no host has an etcd_metrics_url"
+            ),
+        )
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
         return tuple(
             pool.map(lambda host: etcd.check_etcd_db_size(host.name, _read_db_usage(host, record_settings)), members)
@@ -443,6 +458,8 @@ def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFind
     if not request.is_selected(etcd_snapshot.NAME):
         return ()
     suite, inventory = request.suite, request.inventory
+    if inventory.workers_only:
+        return (Check(etcd_snapshot.NAME).skip(ETCD_NOT_WATCHED),)
     writes = suite is not None and touches_storage(suite, list_storage_kinds())
     needed = writes and not inventory.disposable
     taken_unix_s = find_latest_snapshot_time(get_snapshot_dir(get_state_dir(os.environ), inventory.cluster))

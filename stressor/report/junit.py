@@ -5,6 +5,7 @@ from xml.etree import ElementTree
 
 from stressor.common.results import PhaseResult
 from stressor.common.text import escape_to_ascii
+from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.report.model import RunReport
@@ -40,7 +41,8 @@ def _build_run_case(report: RunReport) -> ElementTree.Element:
     """Load that may be alive is an error, not a test failure."""
     is_unproven = report.exit_code in (None, ExitCode.NOT_PROVEN_DEAD)
     verdict = Verdict.UNKNOWN if is_unproven else report.verdict
-    return _build_case("run", verdict, report.summary, f"run {report.run}; next: {report.next_command}")
+    note = f"{ETCD_NOT_WATCHED}; " if report.plan is not None and report.plan.workers_only else ""
+    return _build_case("run", verdict, report.summary, f"run {report.run}; {note}next: {report.next_command}")
 
 
 def _build_phase_case(phase: PhaseResult) -> ElementTree.Element:

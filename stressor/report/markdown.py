@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from stressor.common.results import Measurement, PhaseResult
 from stressor.common.text import escape_to_ascii, format_compact, format_sample_count, format_timestamp
+from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
 from stressor.report.model import RunReport
 from stressor.report.scorecard import (
@@ -51,6 +52,8 @@ def _render_markdown_lines(report: RunReport) -> Iterator[str]:
     yield f"Run {escape_markdown(report.run or '?')}, started {format_timestamp(report.started_unix_s)}."
     if report.continued is not None:
         yield f"Resumed from run {escape_markdown(report.continued.run)}."
+    if report.plan is not None and report.plan.workers_only:
+        yield from ("", f"{escape_markdown(describe_unwatched_etcd(report.plan.omitted_gates))}.")
     yield ""
     yield from render_markdown_table(
         [name.capitalize() for name in SCORECARD_COLUMNS], [build_scorecard_row(phase) for phase in phases]

@@ -158,7 +158,7 @@ class GateFact:
     action: str
 
 
-@wire.names("guarded steps deadline_s namespace storage_notes accepted gates")
+@wire.names("guarded steps deadline_s namespace storage_notes accepted gates workers_only? omitted_gates?")
 @dataclass(frozen=True, slots=True)
 class PlanFact:
     """The plan as recorded before any load started."""
@@ -170,6 +170,8 @@ class PlanFact:
     storage_notes: tuple[str, ...]
     accepted: tuple[str, ...]
     gates: tuple[GateFact, ...]
+    workers_only: bool = False
+    omitted_gates: tuple[str, ...] = ()
 
 
 @wire.names("ok detail")

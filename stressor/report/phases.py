@@ -76,6 +76,7 @@ class _EvidenceBuilder:
 
     periods_s: dict[str, float] = field(default_factory=dict)
     storage_isolation: dict[str, str] = field(default_factory=dict)
+    workers_only: bool = False
     steps: dict[int, StepEvidence] = field(default_factory=dict)
     step_info: dict[int, _StepInfo] = field(default_factory=dict)
     until_s: dict[int, float] = field(default_factory=dict)
@@ -93,6 +94,7 @@ class _EvidenceBuilder:
         self.periods_s = {name: value for name, value in periods.items() if value}
         isolation = records.get_mapping(record.data, "storage_apart")
         self.storage_isolation = {host: records.get_text(isolation, host) for host in isolation}
+        self.workers_only = record.data.get("workers_only") is True
 
     def on_armed(self, record: JournalRecord) -> None:
         if self.current_step is None:
@@ -220,7 +222,8 @@ def _build_phase_evidence(
     after = builder.idle_before.get(last + 1)
     if last == max(builder.steps) and builder.clean_s is not None:
         after = TimeWindow(builder.clean_s, min(end_s, builder.cleaning_s))
-    return PhaseEvidence(name, kind, steps, series, builder.idle_before.get(first), after, builder.storage_isolation)
+    before = builder.idle_before.get(first)
+    return PhaseEvidence(name, kind, steps, series, before, after, builder.storage_isolation, builder.workers_only)
 
 
 def _drop_open_window(step: StepEvidence) -> StepEvidence:

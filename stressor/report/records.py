@@ -108,6 +108,8 @@ def parse_plan_summary(data: RecordData) -> PlanFact:
         storage_notes=get_texts(data, "storage_notes"),
         accepted=get_texts(data, "accepted"),
         gates=tuple(gates),
+        workers_only=data.get("workers_only") is True,
+        omitted_gates=get_texts(data, "omitted_gates"),
     )
 
 
@@ -229,6 +231,8 @@ def parse_plan(data: RecordData) -> Plan:
         deadline_s=_get_duration(data, "deadline_s"),
         namespace=get_text(data, "namespace"),
         image=get_text(data, "image"),
+        workers_only=data.get("workers_only") is True,
+        omitted_gates=get_texts(data, "omitted_gates"),
         members=get_texts(data, "members"),
     )
 

@@ -11,8 +11,10 @@ _RECOVERY_UNFINISHED_NOTE = (
 )
 
 
-def describe_recovery_policy(recover_s: float | None) -> str:
+def describe_recovery_policy(recover_s: float | None, *, workers_only: bool = False) -> str:
     """Describe what a run may do if etcd loses quorum after a breach."""
+    if workers_only:
+        return "off: the provider runs this cluster's etcd, and only the provider can recover it"
     if recover_s is None:
         return "off: if etcd loses quorum after a breach, the recovery steps are only printed"
     return (

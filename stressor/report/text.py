@@ -19,6 +19,7 @@ from stressor.common.text import (
     wrap_command,
 )
 from stressor.common.verdict import exit_code_to_verdict
+from stressor.common.workers_only import ETCD_NOT_WATCHED, describe_unwatched_etcd
 from stressor.controller.effects import Finish
 from stressor.errors import ExitCode
 from stressor.model import Verdict
@@ -64,6 +65,8 @@ def _render_header(report: RunReport) -> Iterator[str]:
     if report.plan is None:
         yield from format_row("plan", "none in the journal")
         return
+    if report.plan.workers_only:
+        yield from format_row("ETCD", describe_unwatched_etcd(report.plan.omitted_gates))
     for note in report.plan.storage_notes:
         yield from format_row("STORAGE", note)
     for note in report.plan.accepted:
@@ -226,6 +229,8 @@ def _render_report_end(report: RunReport) -> Iterator[str]:
         yield from render_phase_lines(report.phases)
     if report.summary:
         yield from format_row("summary", report.summary)
+    if report.plan is not None and report.plan.workers_only:
+        yield from format_row("ETCD", ETCD_NOT_WATCHED)
     if report.recovery is not None:
         yield from render_recovery_outcome(report.recovery)
     code = "none" if report.exit_code is None else str(report.exit_code)
@@ -242,6 +247,8 @@ def render_run_summary(
     recovery: RecoveryFact | None = None,
     phases: Sequence[PhaseResult] = (),
     resume_command: str = "",
+    *,
+    workers_only: bool = False,
 ) -> Iterator[str]:
     """Render the phases, any etcd recovery, the verdict and the next command.
 
@@ -253,6 +260,8 @@ def render_run_summary(
         yield from render_short_scorecard(phases)
         yield RULE
     yield from format_row("summary", finish.summary)
+    if workers_only:
+        yield from format_row("ETCD", ETCD_NOT_WATCHED)
     if recovery is not None:
         yield from render_recovery_outcome(recovery)
     verdict = exit_code_to_verdict(finish.exit_code).upper()

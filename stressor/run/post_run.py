@@ -77,6 +77,10 @@ class PostRunRecovery:
 
     def check_quorum(self, finish: Finish, observer: EtcdHealthObserver) -> RecoveryFact | None:
         """Run `stressor recover` if a stopped run could not confirm quorum. Return None if that is not needed."""
+        if self.plan.workers_only:
+            if observer.stopped:
+                self.print_line("quorum was not checked: the provider runs this cluster's etcd (workers-only mode)")
+            return None
         members = [host.name for host in list_etcd_hosts(self.inventory.hosts)]
         assessment = assess_quorum(members, observer.latest, self.plan.periods_s, self.now_s())
         if not observer.stopped or assessment.quorum is QuorumStatus.HOLDS:

@@ -17,6 +17,7 @@ from stressor.cluster.lock import verify_hosts_unlocked
 from stressor.common.log import Logger, TextStream
 from stressor.common.process import print_stderr
 from stressor.common.text import format_row
+from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.cli import get_global_flags, start_logging
 from stressor.config.settings import resolve_settings
 from stressor.controller.dependencies import ResumedRun
@@ -97,7 +98,19 @@ def run_suite(options: RunOptions) -> int:
         with contextlib.suppress(OSError):
             click.echo(fetch_json_report(name, finish, length_s=length_s), nl=False)
     screen.write(
-        "\n".join([*render_run_summary(name, finish, recovery, phases, build_resume_command(name, source)), ""])
+        "\n".join(
+            [
+                *render_run_summary(
+                    name,
+                    finish,
+                    recovery,
+                    phases,
+                    build_resume_command(name, source),
+                    workers_only=request.plan.workers_only,
+                ),
+                "",
+            ]
+        )
     )
     screen.drain()
     return finish.exit_code
@@ -256,6 +269,8 @@ def _print_plan(plan: Plan, resumed_from: ResumedRun | None) -> None:
     for text in (*describe_soak_levels(plan), *describe_deferred_phases(plan)):
         print_stderr(f"  {text}")
     print_stderr(f"  guarded: {', '.join(plan.guarded)}; all load ends within {plan.deadline_s:.0f} s")
+    if plan.workers_only:
+        print_stderr(f"  {ETCD_NOT_WATCHED}")
     if plan.recover_s is not None:
         print_stderr("\n".join(format_row("  recover", describe_recovery_policy(plan.recover_s))))
     print_stderr(f"  abort from any terminal: stressor abort --run {plan.run}")

@@ -11,7 +11,7 @@ from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import ConfigError
 from stressor.etcd.output import print_progress
 from stressor.etcd.recover.target import EtcdTarget
-from stressor.model import Host
+from stressor.model import Host, Role
 from stressor.ssh.options import SshOptions, build_hosts_from_options, require_usable_keys
 from stressor.state.lifeline import Lifeline, check_file_permissions, get_state_dir
 from stressor.state.lookup import list_possibly_active_runs, select_lifeline
@@ -86,6 +86,14 @@ def resolve_diagnosis_target(
 def require_etcd_hosts(lifeline: Lifeline) -> tuple[Host, ...]:
     """Return the hosts that run this cluster's etcd. Raises ConfigError if there are none."""
     members = list_etcd_hosts(lifeline.hosts)
+    if not members and any(Role.WORKER in host.roles for host in lifeline.hosts):
+        # Only an inventory in workers-only mode can have workers and no control plane.
+        raise ConfigError(
+            (
+                f"the provider runs the etcd of {lifeline.cluster} (workers-only mode), so stressor cannot diagnose,"
+                " recover or maintain it. Stop any load with `stressor abort`, then contact the provider",
+            )
+        )
     if not members:
         line = f"the lifeline file of {lifeline.cluster} lists no control-plane host. Name the hosts:"
         raise ConfigError((line, "  stressor diagnose --host IP"))

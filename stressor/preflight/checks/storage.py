@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel
+from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.kube.model import StorageClassFacts
 from stressor.kube.taints import find_blocking_taints
 from stressor.model import Host, Inventory, Taint
@@ -116,7 +117,8 @@ def check_storage_isolation(
         for problem in check_bystanders_declared(inventory)
     )
     findings = (*findings, *_report_by_cause(pairs, inventory, level, unknown_reason))
-    return findings or (_ISOLATION.skip("no etcd and no load in the inventory"),)
+    reason = ETCD_NOT_WATCHED if inventory.workers_only else "no etcd and no load in the inventory"
+    return findings or (_ISOLATION.skip(reason),)
 
 
 def _report_by_cause(

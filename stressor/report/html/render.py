@@ -20,6 +20,7 @@ from stressor.common.text import (
     format_signal_value,
     format_timestamp,
 )
+from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.journal.reader import Journal
 from stressor.report import scorecard
 from stressor.report.builder import build_report
@@ -82,6 +83,7 @@ def _load_template() -> jinja2.Template:
     }
     environment.globals |= {
         "list_overrides": scorecard.list_overrides,
+        "describe_unwatched_etcd": describe_unwatched_etcd,
         "get_resume_hint": scorecard.get_resume_hint,
         "rank_findings": scorecard.rank_findings,
         "build_ramp_chart": figures.build_ramp_chart,

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.common.text import escape_to_ascii, format_elapsed, format_signal_value, format_timestamp
+from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.controller.machine import SILENCE_LIMIT_S
 from stressor.controller.state import STOPPED_STAGES, Stage
 from stressor.controller.thresholds import GateMonitor, GateState, evaluate_gate
@@ -175,6 +176,8 @@ def render_progress_line(header: JournalHeader, dashboard: DashboardState, now_s
         value, limit = (format_signal_value(row.gate.signal, number) for number in (row.value, row.gate.limit))
         worst = f"worst={row.gate.signal}@{row.source}:{value}/{limit}".replace(" ", "")
         fields += [worst, f"state={row.state}"]
+    if dashboard.plan.workers_only:
+        fields.append("etcd=not-watched")
     return escape_to_ascii(" ".join(fields))
 
 
@@ -200,6 +203,8 @@ def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: floa
     safety = _render_safety_state(dashboard, now_s)
     yield ScreenLine(_justify_pair(_format_phase(dashboard), safety.text, width), safety.style)
     yield _render_progress(header, dashboard, now_s, width)
+    if dashboard.plan.workers_only:
+        yield ScreenLine(ETCD_NOT_WATCHED, LineStyle.WARNING)
     current = dashboard.step.phase if dashboard.step else None
     done = [f"{name} {format_elapsed(span_s)}" for name, span_s in dashboard.timings.took_s.items() if name != current]
     if done:

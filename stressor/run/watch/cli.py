@@ -145,7 +145,8 @@ def _print_verdict(follower: RunFollower, *, as_json: bool) -> int:
     else:
         finish, phases = evaluate_run(str(follower.path), follower.dashboard.finish)
         code, summary = finish.exit_code, finish.summary
-        lines = list(render_run_summary(format_run_argument(follower.path), finish, None, phases))
+        run, workers_only = format_run_argument(follower.path), follower.dashboard.plan.workers_only
+        lines = list(render_run_summary(run, finish, None, phases, workers_only=workers_only))
     if as_json:
         _print_record("end", follower.now_s, summary, as_json, exit_code=code)
     else:

@@ -101,7 +101,8 @@ class StepEvidence:
 @dataclass(frozen=True, slots=True)
 class PhaseEvidence:
     """The evidence of one phase. `before` and `after` are the idle windows around it, if any. `series` covers the whole
-    run, by signal and source. `isolation_proofs` says, by etcd host, why no load shares its storage."""
+    run, by signal and source. `isolation_proofs` says, by etcd host, why no load shares its storage. With
+    `workers_only`, any etcd series is a bystander's, and the cluster's API is seen only through its endpoint."""
 
     phase: str
     kind: str
@@ -110,6 +111,7 @@ class PhaseEvidence:
     before: TimeWindow | None = None
     after: TimeWindow | None = None
     isolation_proofs: Mapping[str, str] = field(default_factory=dict)
+    workers_only: bool = False
 
     def get_series(self, signal: str) -> tuple[SignalSeries, ...]:
         """Return the series of a signal at all sources."""

@@ -29,6 +29,8 @@ class Workload:
     # Safety and planning
     touches_storage: bool = False
     """Whether it writes to storage on purpose, so that storage isolation must be proven."""
+    writes_to_etcd: bool = False
+    """Whether it writes to the cluster's etcd on purpose, directly or through the API."""
     gates: tuple[Gate, ...] = ()
     """Gates in addition to the safety gates."""
     is_soak: bool = False

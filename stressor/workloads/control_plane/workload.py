@@ -13,6 +13,7 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
+    writes_to_etcd=True,
     validate_plan=planning.validate_etcd_write_plan,
     describe_step=planning.describe_etcd_writes,
     evaluate=analysis.evaluate_control_plane_phase,

@@ -138,8 +138,15 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
             *_report_knee(phase, server, outcome),
             *_report_starvation(phase),
             *api_latency.report_unconfirmed_recovery(recoveries),
+            *_report_workers_only(phase),
         ),
     )
+
+
+def _report_workers_only(phase: PhaseEvidence) -> Iterator[Finding]:
+    if phase.workers_only:
+        text = "the load ran on workers, which host no API server: this does not measure the control plane's capacity"
+        yield Finding(Verdict.PASS, text, code="control-plane-not-loaded")
 
 
 def _format_load(load: float) -> str:

@@ -45,6 +45,8 @@ DRIFT_SIGNALS: Mapping[str, str] = {
 """The latencies that must not drift, with the source of their measurements."""
 SOAK_LIMIT_TEXT = f"no latency up by {SLO_RATIO:g}x, no flap, no restart, one leader"
 LONG_SOAK_LIMIT_TEXT = f"{SOAK_LIMIT_TEXT}, no leak, no rising pressure"
+WORKERS_ONLY_LIMIT_TEXT = f"no latency up by {SLO_RATIO:g}x, no flap"
+"""The provider's etcd leader, restarts and memory cannot be seen, so the verdict does not cover them."""
 EVENT_TTL_S = 3600.0
 """The default --event-ttl of the API server."""
 _STABILITY_BY_VERDICT = {Verdict.PASS: "stable", Verdict.FAIL: "not stable", Verdict.UNKNOWN: "inconclusive"}
@@ -95,7 +97,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         kind=phase.kind,
         verdict=verdict,
         measured=_summarize_stability(phase, verdict),
-        limit=LONG_SOAK_LIMIT_TEXT if any(entry.is_conclusive for entry in usage) else SOAK_LIMIT_TEXT,
+        limit=_describe_limit(phase, is_long=any(entry.is_conclusive for entry in usage)),
         bottleneck="; ".join((*drifted, *(bottleneck for entry in usage for bottleneck in entry.bottlenecks))),
         confidence=_format_confidence(drifts),
         measurements=(
@@ -106,6 +108,12 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         reasons=reasons,
         findings=sort_findings((*findings, *api_latency.report_unconfirmed_recovery(recoveries))),
     )
+
+
+def _describe_limit(phase: PhaseEvidence, *, is_long: bool) -> str:
+    if phase.workers_only:
+        return f"{WORKERS_ONLY_LIMIT_TEXT}, no rising pressure" if is_long else WORKERS_ONLY_LIMIT_TEXT
+    return LONG_SOAK_LIMIT_TEXT if is_long else SOAK_LIMIT_TEXT
 
 
 def _iter_drifts(phase: PhaseEvidence) -> Iterator[_SignalDrift]:
@@ -132,7 +140,7 @@ def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: Ti
         )
     leaking = (f"memory of {entry.subject}" for entry in memory_trends if entry.is_leak)
     findings = (
-        *trends.report_memory_trends(memory_trends),
+        *trends.report_memory_trends(memory_trends, needs_all_programs=not phase.workers_only),
         *trends.report_pressure_rises(pressure_rises, long_enough=True),
         *trends.report_unknown_pressure(phase, step.nodes, held),
     )
@@ -159,7 +167,8 @@ def _collect_reasons(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> It
     }
     yield from format_step_reasons(invalid)
     for signal, subject in DRIFT_SIGNALS.items():
-        if not phase.get_series(signal):
+        is_expected = not (phase.workers_only and signal == FSYNC_MEAN_SIGNAL)
+        if is_expected and not phase.get_series(signal):
             yield f"no readings for {subject.partition(' on ')[0]}"
     unknown: dict[tuple[str, str], list[str]] = {}
     for signal_drift in drifts:
@@ -168,7 +177,7 @@ def _collect_reasons(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> It
             unknown.setdefault((signal_drift.signal, reason), []).append(signal_drift.drift.source)
     for (signal, reason), sources in unknown.items():
         yield f"{DRIFT_SIGNALS[signal].format(', '.join(sources))}: {reason}"
-    if find_restarted_servers(phase) is None and _has_readiness_gaps(phase):
+    if not phase.workers_only and find_restarted_servers(phase) is None and _has_readiness_gaps(phase):
         yield "API servers were briefly unavailable, and it is unknown whether one restarted"
 
 
@@ -222,7 +231,10 @@ def _describe_drift(signal_drift: _SignalDrift) -> str:
 
 
 def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iterator[Finding]:
-    """Report drifts within the limit, and gaps in the eviction history."""
+    """Report drifts within the limit, and what could not be observed."""
+    if phase.workers_only:
+        text = "the provider's etcd, and restarts and memory leaks of its API servers, were not checked"
+        yield Finding(Verdict.PASS, text, "see the provider's monitoring", code="control-plane-not-watched")
     for entry in drifts:
         if entry.drift.has_increased and entry.drift.verdict is Verdict.PASS:
             yield Finding(Verdict.PASS, _describe_drift(entry), trends.LONGER_HOLD_ADVICE, code="latency-drift-minor")

@@ -12,7 +12,7 @@ from itertools import pairwise
 from statistics import median
 
 from stressor.common.results import Finding, Measurement
-from stressor.model import Verdict
+from stressor.model import API_ENDPOINT_SOURCE, Verdict
 from stressor.stats.inference import (
     ALPHA,
     PairedRatio,
@@ -255,8 +255,8 @@ def measure_memory_trends(step: StepEvidence, held: TimeWindow) -> tuple[MemoryT
     )
 
 
-def report_memory_trends(trends: Sequence[MemoryTrend]) -> Iterator[Finding]:
-    """Report leaks in a step that lasted at least MIN_LEAK_HOLD_S."""
+def report_memory_trends(trends: Sequence[MemoryTrend], *, needs_all_programs: bool = True) -> Iterator[Finding]:
+    """Report leaks in a step that lasted at least MIN_LEAK_HOLD_S, and the programs that could not be checked."""
     for trend in trends:
         if trend.is_leak:
             advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
@@ -265,7 +265,8 @@ def report_memory_trends(trends: Sequence[MemoryTrend]) -> Iterator[Finding]:
             yield Finding(Verdict.PASS, _describe_growth(trend), LONGER_HOLD_ADVICE, code="memory-growth-minor")
     unknown = [trend.subject for trend in trends if not trend.floors]
     unread = {trend.program for trend in trends}.symmetric_difference(_PROGRAM_SOURCES)
-    unknown += (_PROGRAM_SOURCES[program].format("any host") for program in sorted(unread))
+    if needs_all_programs:
+        unknown += (_PROGRAM_SOURCES[program].format("any host") for program in sorted(unread))
     if unknown:
         text = f"could not check {', '.join(unknown)} for memory leaks: metrics are missing"
         yield Finding(
@@ -282,10 +283,11 @@ def measure_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Measurement
 
 
 def _parse_resident_sizes(data: Mapping[str, object]) -> Iterator[tuple[tuple[str, str], float]]:
+    """The API endpoint is skipped: a load balancer may send each scrape to a different process."""
     for program in _PROGRAM_SOURCES:
         hosts = data.get(program)
         if isinstance(hosts, Mapping):
-            sizes = ((host, get_number(hosts, host) or 0.0) for host in hosts)
+            sizes = ((host, get_number(hosts, host) or 0.0) for host in hosts if host != API_ENDPOINT_SOURCE)
             yield from (((program, host), size) for host, size in sizes if size > 0)
 
 

@@ -1,0 +1,52 @@
+"""Decide which phases can run on a cluster in workers-only mode, and which need a written reason."""
+
+from collections.abc import Iterable, Iterator
+
+from stressor.common.workers_only import describe_unwatched_etcd
+from stressor.model import Inventory, Phase, Plan, Step
+from stressor.workloads.control_plane import spec as control_plane_spec
+from stressor.workloads.isolation import spec as isolation_spec
+from stressor.workloads.registry import get_workload
+
+UNWATCHED_ETCD_CHECK = "unwatched-etcd"
+ACCEPT_OPTION = f"--accept '{UNWATCHED_ETCD_CHECK}=REASON'"
+NO_CONTROL_PLANE = (
+    "the phase runs on role `control_plane`, but a workers-only cluster has no such nodes: use `role: worker`, or add"
+    " `workers_only: {role: worker}` to its `placement`"
+)
+NO_RECOVERY = "`recover`: the provider runs and recovers the etcd of a workers-only cluster: set `recover: off`"
+
+
+def describe_unsupported_phase(kind: str, inventory: Inventory, *, has_turns: bool = False) -> str | None:
+    """Return why a phase cannot work on this cluster, if it is in workers-only mode."""
+    if not inventory.workers_only:
+        return None
+    if has_turns:
+        need = "`turns` compares load on the etcd leader with load elsewhere"
+    elif kind == control_plane_spec.KIND:
+        need = f"a `{kind}` phase writes directly to an etcd member"
+    elif kind == isolation_spec.KIND and not any(host.etcd_metrics_url for host in inventory.hosts):
+        need = f"an `{kind}` phase measures etcd's fsyncs, and no bystander has an etcd"
+    else:
+        return None
+    return f"{need}, but the provider runs this cluster's etcd (workers-only mode): remove the phase"
+
+
+def needs_written_reason(kind: str) -> bool:
+    """Return whether this kind of load can harm an etcd, so that the operator must justify running it unwatched."""
+    workload = get_workload(kind)
+    return workload.touches_storage or workload.writes_to_etcd
+
+
+def list_phases_needing_reason(phases: Iterable[Phase | Step]) -> tuple[str, ...]:
+    names = (item.phase if isinstance(item, Step) else item.name for item in phases if needs_written_reason(item.kind))
+    return tuple(dict.fromkeys(names))
+
+
+def describe_workers_only_plan(plan: Plan) -> Iterator[str]:
+    """Describe what is not watched, and which phases need a written reason. Nothing for other clusters."""
+    if not plan.workers_only:
+        return
+    yield describe_unwatched_etcd(plan.omitted_gates)
+    if phases := list_phases_needing_reason(plan.steps):
+        yield f"the load of {', '.join(phases)} writes to storage or to etcd, so `run` needs {ACCEPT_OPTION}"
