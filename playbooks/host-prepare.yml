@@ -32,6 +32,9 @@
         owner: "65534"
         group: "65534"
         mode: "0700"
+        # Lets confined pods write here. Ignored on hosts without SELinux.
+        setype: container_file_t
+        selevel: s0
       when:
         - stressor_scratch | default(false) | bool
         - scratch_dir is defined

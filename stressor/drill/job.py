@@ -24,10 +24,11 @@ from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillRep
 from stressor.drill.workers import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.errors import ConfigError, KubeError, LockHeld, Refused
 from stressor.guard.cleanup import clean_up_host
-from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.kube.job import LoadRequirements, Manifest, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.kube.node_tolerations import fetch_node_tolerations
+from stressor.kube.pod_admission import PodAdmission
 from stressor.model import PROVEN, Host, HostState, Inventory, Role, Step, Toleration
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect
@@ -160,21 +161,25 @@ class JobDrill:
             run=run, namespace=f"stressor-{run}", jobs=2 * len(hosts), host_path=False
         )
         self.kube.apply_namespace(manifests, deadline_s=timeouts.api_s)
+        admission = PodAdmission(self.kube, timeouts.api_s)
         now_unix_s = int(self.clock.unix_s())
         ends = {KILLED_STEP: now_unix_s + int(timeouts.load_s), EXPIRING_STEP: now_unix_s + int(timeouts.entry_s)}
         for host in hosts:
             node_tolerations = tolerations.get(self.hostname[host.name], ())
             for index, end_by in ends.items():
-                self._create_job(index, host, now_unix_s, end_by, node_tolerations)
+                job = admission.adapt_job(self._build_job(index, host, now_unix_s, end_by, node_tolerations))
+                if index == KILLED_STEP:
+                    admission.dry_run_pod(job)
+                self.kube.create_job(job, deadline_s=timeouts.api_s)
         return ends[EXPIRING_STEP]
 
-    def _create_job(
+    def _build_job(
         self, index: int, host: Host, now_unix_s: int, end_by_unix_s: int, tolerations: tuple[Toleration, ...]
-    ) -> None:
+    ) -> Manifest:
         node = self.hostname[host.name]
         load_s = self.timeouts.load_s
         step = Step(index, "drill", "drill", (host.name,), {}, 0.0, load_s, 0.0, load_s, ())
-        manifest = build_job_manifest(
+        return build_job_manifest(
             run=self._run_id,
             namespace=f"stressor-{self._run_id}",
             image=self.image,
@@ -187,7 +192,6 @@ class JobDrill:
             needs=LoadRequirements(),
             tolerations=tolerations,
         )
-        self.kube.create_job(manifest, deadline_s=self.timeouts.api_s)
 
     def _wait_for_expiry(self, hosts: Sequence[Host], end_by_unix_s: int) -> Iterator[BackstopResult]:
         """Wait for the Jobs that their entry point must end, and yield their results."""

@@ -15,6 +15,7 @@ from stressor.model import Taint
 
 LOCK_NAMESPACE = "kube-system"
 OPENSHIFT_QUOTA_GROUP = "quota.openshift.io"
+RANCHER_GROUP = "management.cattle.io"
 CALICO_GROUP = "crd.projectcalico.org"
 FELIX_PATH = f"/apis/{CALICO_GROUP}/v1/felixconfigurations"
 _GO_BOOLEANS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}

@@ -531,6 +531,7 @@ def get_kind_path(kind: str, namespace: str) -> str:
         "ConfigMap": f"{namespace_path}/configmaps",
         "ResourceQuota": f"{namespace_path}/resourcequotas",
         "Job": f"/apis/batch/v1/namespaces/{namespace}/jobs",
+        "RoleBinding": f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/rolebindings",
     }
     if kind not in paths:
         raise ValueError(f"unsupported kind: {kind}")

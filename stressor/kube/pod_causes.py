@@ -32,7 +32,9 @@ _VOLUME_PENDING = re.compile(r"persistent ?volume|ephemeral volume|VolumeBinding
 _NO_CAPACITY = re.compile(r"Insufficient |Too many pods")
 _RUNTIME_BUSY = re.compile(r"deadline exceeded|failed to reserve container name")
 _PULL_THROTTLED = "pull QPS exceeded"
-_NAMESPACE_NOT_READY = re.compile(r"error looking up service account|status unknown for quota")
+NAMESPACE_NOT_READY = re.compile(
+    r"error looking up service account|status unknown for quota|unable to find annotation openshift\.io/sa\.scc"
+)
 
 _FIX_TAINT = (
     "add the node's taint to `tolerations` in the phase, or use another node (kubectl describe node lists taints)"
@@ -112,7 +114,7 @@ def is_pull_failure(cause: PendingPod) -> bool:
 def diagnose_failed_create(node: str, messages: Sequence[str]) -> PendingPod:
     """The cause in a Job's FailedCreate events. A new namespace refuses pods until it has its
     ServiceAccount and quota status; that alone does not count as blocked."""
-    lasting = [message for message in messages if not _NAMESPACE_NOT_READY.search(message)]
+    lasting = [message for message in messages if not NAMESPACE_NOT_READY.search(message)]
     if not lasting:
         remedy = "check that kube-controller-manager is healthy"
         return _build_cause(node, FAILED_CREATE, messages[-1], remedy, blocked=False)

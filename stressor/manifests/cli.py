@@ -38,8 +38,8 @@ _RBAC_HEADERS = {
     RbacProfile.RUN: """\
 # Permissions for `stressor run`, including cleanup. Each run creates a new
 # namespace, and RBAC cannot match a name prefix. This service account can
-# therefore create Jobs in every namespace, with any service account there, and
-# delete any namespace. Protect it like an administrator's credentials.
+# therefore create Jobs and pods in every namespace, with any service account
+# there, and delete any namespace. Protect it like an administrator's credentials.
 """,
 }
 
@@ -63,8 +63,13 @@ def manifests() -> None:
 @click.option("--namespace", default="stressor", show_default=True, help="Namespace of the service account.")
 @click.option("--api-load", is_flag=True, help="Add permissions for phases of kind api.")
 @click.option("--ceph", is_flag=True, help="Add permissions to query Ceph for the placement of volumes.")
-@click.option("--openshift", is_flag=True, help="Add permissions to read OpenShift cluster quotas.")
-def print_rbac(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: bool) -> None:
+@click.option(
+    "--openshift",
+    is_flag=True,
+    help="Add permissions to read OpenShift cluster quotas, and to bind SCCs for host_path and host network.",
+)
+@click.option("--rancher", is_flag=True, help="Add Rancher's permission to set a namespace's Pod Security level.")
+def print_rbac(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: bool, rancher: bool) -> None:
     """Print a service account with least-privilege roles.
 
     The `run` profile is close to administrator access. The header of the output explains why.
@@ -74,7 +79,7 @@ def print_rbac(profile: str, namespace: str, api_load: bool, ceph: bool, openshi
       stressor manifests rbac --profile run | kubectl apply -f -
     """
     _validate_namespace(namespace)
-    extras = ExtraPermissions(api_load=api_load, ceph=ceph, openshift=openshift)
+    extras = ExtraPermissions(api_load=api_load, ceph=ceph, openshift=openshift, rancher=rancher)
     rbac_profile = RbacProfile(profile)
     click.echo(
         _RBAC_HEADERS[rbac_profile] + dump_manifests(rbac.build_rbac_manifests(rbac_profile, extras, namespace)),

@@ -6,6 +6,7 @@ from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from stressor.kube.model import AccessQuery
+from stressor.kube.openshift import HOST_NETWORK_SCC, HOST_PATH_SCC, RBAC_GROUP
 from stressor.preflight.checks.rbac import (
     list_preflight_permissions,
     list_profiling_permissions,
@@ -13,7 +14,6 @@ from stressor.preflight.checks.rbac import (
 )
 
 Manifest = Mapping[str, object]
-_RBAC_GROUP = "rbac.authorization.k8s.io"
 
 
 class RbacProfile(StrEnum):
@@ -26,11 +26,12 @@ class RbacProfile(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ExtraPermissions:
-    """Optional permissions: for phases of kind api, Ceph placement queries, and OpenShift cluster quotas."""
+    """Optional permissions: for phases of kind api, Ceph placement queries, OpenShift and Rancher."""
 
     api_load: bool = False
     ceph: bool = False
     openshift: bool = False
+    rancher: bool = False
 
 
 def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[AccessQuery, ...]:
@@ -44,7 +45,10 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
         return list_preflight_permissions(storage_class=True, **optional)
     if profile is RbacProfile.PPROF:
         return list_profiling_permissions()
-    return list_run_permissions("", storage_class=True, api_load=extras.api_load, calico=True, **optional)
+    sccs = (HOST_PATH_SCC, HOST_NETWORK_SCC) if extras.openshift else ()
+    return list_run_permissions(
+        "", storage_class=True, api_load=extras.api_load, calico=True, rancher=extras.rancher, sccs=sccs, **optional
+    )
 
 
 def build_rbac_manifests(profile: RbacProfile, extras: ExtraPermissions, namespace: str) -> tuple[Manifest, ...]:
@@ -73,12 +77,12 @@ def _build_role(
         return
     kind = "Role" if namespace else "ClusterRole"
     metadata = {"name": name, **({"namespace": namespace} if namespace else {})}
-    yield {"apiVersion": f"{_RBAC_GROUP}/v1", "kind": kind, "metadata": metadata, "rules": list(_build_rules(scoped))}
+    yield {"apiVersion": f"{RBAC_GROUP}/v1", "kind": kind, "metadata": metadata, "rules": list(_build_rules(scoped))}
     yield {
-        "apiVersion": f"{_RBAC_GROUP}/v1",
+        "apiVersion": f"{RBAC_GROUP}/v1",
         "kind": f"{kind}Binding",
         "metadata": metadata,
-        "roleRef": {"apiGroup": _RBAC_GROUP, "kind": kind, "name": name},
+        "roleRef": {"apiGroup": RBAC_GROUP, "kind": kind, "name": name},
         "subjects": [account],
     }
 

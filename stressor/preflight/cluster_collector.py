@@ -17,11 +17,12 @@ from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError
-from stressor.kube import scheduling
+from stressor.kube import openshift, scheduling
 from stressor.kube.client import connect_cluster
 from stressor.kube.job import ENFORCE_LABEL, IMAGE_PULL_POLICY
-from stressor.kube.model import CALICO_GROUP, OPENSHIFT_QUOTA_GROUP, Kube, KubeRefused, NodeFacts
+from stressor.kube.model import CALICO_GROUP, OPENSHIFT_QUOTA_GROUP, RANCHER_GROUP, Kube, KubeRefused, NodeFacts
 from stressor.kube.nodes import match_nodes
+from stressor.kube.pod_admission import PodAdmission
 from stressor.model import Inventory, Plan, Role, Suite
 from stressor.plan.service import API_DEADLINE_S, list_pod_placements, list_storage_kinds
 from stressor.preflight.checks import admission, capacity, images, rbac, routes, storage
@@ -140,6 +141,7 @@ class ClusterChecker:
     def _check_rbac(self, kube: Kube) -> tuple[CheckFinding, ...]:
         plan, groups = self.plan, kube.list_api_groups(deadline_s=API_DEADLINE_S)
         kinds = () if plan is None else [step.kind for step in plan.steps]
+        sccs = openshift.list_extra_sccs(map(capacity.get_step_requirements, () if plan is None else plan.steps))
         permissions = rbac.list_run_permissions(
             "" if plan is None else plan.namespace,
             storage_class=plan is not None and bool(capacity.list_required_storage_classes(plan)),
@@ -147,6 +149,8 @@ class ClusterChecker:
             calico=CALICO_GROUP in groups and network_spec.KIND in kinds,
             api_load=plan is not None and any(map(is_apiserver_load, plan.steps)),
             ceph=self.inventory.ceph_conf_path is not None,
+            rancher=RANCHER_GROUP in groups,
+            sccs=sccs if openshift.SCC_GROUP in groups else (),
         )
         return rbac.check_permissions(kube.review_access(permissions, deadline_s=API_DEADLINE_S))
 
@@ -248,7 +252,8 @@ class ClusterChecker:
             return (Check(admission.ADMISSION_CHECK).skip(text),)
         taints = {host: node.taints for host, node in self._list_load_nodes(kube)}
         manifests = capacity.build_dry_run_manifests(self.plan, admission.SUBSTITUTE_NAMESPACE, taints)
-        results = kube.dry_run(manifests, deadline_s=API_DEADLINE_S)
+        jobs = map(PodAdmission(kube, API_DEADLINE_S).adapt_job, manifests[1:])
+        results = kube.dry_run((manifests[0], *jobs), deadline_s=API_DEADLINE_S)
         return admission.check_admission(_get_manifest_labels(manifests[0])[ENFORCE_LABEL], results)
 
     def _list_load_nodes(self, kube: Kube) -> tuple[tuple[str, NodeFacts], ...]:

@@ -53,6 +53,7 @@ from stressor.preflight.checks import (
     free_disk,
     guard,
     routes,
+    selinux,
     ssh,
     storage,
     workers_only,
@@ -88,6 +89,7 @@ HOST_CHECK_NAMES = (
     guard.GUARD_CHECK,
     ssh.LOGIN_CHECK,
     capacity.MEMORY_CHECK,
+    selinux.NAME,
     audit.NODE_CONFIG_CHECK,
     ssh.NAME,
 )
@@ -214,6 +216,7 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
             (
                 NodeConfigCheck(partial(_get_live_kubelet, kubelets), request.record_settings),
                 memory_check,
+                *selinux.build_checks(request.plan),
                 EtcdMetricsCheck(request.inventory),
             ),
         )

@@ -255,6 +255,7 @@ def _run_event_loop(
     )
     hostname = request.hostnames.__getitem__
     kube, on_hosts = request.api.kube, _build_host_loads(request, clock, events, journal)
+    note_and_print = _wrap_note_with_output(note, lambda text: printer.print_line(clock.now_s(), text))
     launcher = LoadLauncher(
         plan,
         clock,
@@ -266,6 +267,7 @@ def _run_event_loop(
         get_lock_holder_id(),
         host_load=on_hosts,
         taints=request.taints,
+        notify=partial(note_and_print, "admission"),
     )
     record_fact = _build_fact_recorder(clock, journal)
     requesting = build_api_driver(plan, request.inventory, request.api.login, clock, events, record_fact)
@@ -273,7 +275,6 @@ def _run_event_loop(
     launcher.etcd_write_load = GatewayLoadDriver(
         plan, clock, events, request.gateways, connect_with_fallback, record_fact
     )
-    note_and_print = _wrap_note_with_output(note, lambda text: printer.print_line(clock.now_s(), text))
     job_watcher = JobWatcher(plan, clock, events, kube, hostname, note_and_print, record_fact)
     hosts = {host.name: host for host in request.inventory.hosts}
     components = (guards, launcher, killer, partial(_build_cleanup_command, plan.run), printer.print_warning)
@@ -328,7 +329,7 @@ def _add_node_collectors(
 def _wrap_note_with_output(
     note: Callable[[str, str], None], print_line: Callable[[str], None]
 ) -> Callable[[str, str], None]:
-    """Also print the notes that explain why a run stalls: unreadable results (once) and pods that do not start."""
+    """Also print the notes on unreadable results (once), pods that do not start and skipped dry runs."""
     unreported = {"results"}
 
     def note_and_print(topic: str, text: str) -> None:
@@ -338,6 +339,8 @@ def _wrap_note_with_output(
             print_line(f"api    cannot read results, retrying: {text}")
         elif topic == "waiting":
             print_line(f"api    pod is not starting on {text}")
+        elif topic == "admission":
+            print_line(f"api    {text}")
 
     return note_and_print
 

@@ -31,6 +31,7 @@ from stressor.kube.job import (
     build_run_annotations,
 )
 from stressor.kube.model import Kube, KubeRefused, PodFacts
+from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.taints import list_tolerations
 from stressor.model import Plan, Step, Taint
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
@@ -95,10 +96,14 @@ class LoadLauncher:
     etcd_write_load: RequestLoadStarter | None = None
     taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
     """By hostname label."""
+    notify: Callable[[str], None] = lambda _: None
+    """Receives notes for the operator."""
     idle: threading.Event = field(default_factory=threading.Event, init=False)
     _has_namespace: bool = field(default=False, init=False)
+    _admission: PodAdmission = field(init=False)
 
     def __post_init__(self) -> None:
+        self._admission = PodAdmission(self.kube, API_DEADLINE_S, self.notify)
         self.idle.set()
 
     def start(self, effect: fx.StartLoad) -> None:
@@ -178,6 +183,7 @@ class LoadLauncher:
             pods=count_step_pods(steps),
             annotations=self._build_annotations(),
         )
+        manifests += self._admission.build_bindings(self.plan.run, self.plan.namespace, needs)
         self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
         self._has_namespace = True
 
@@ -218,7 +224,7 @@ class LoadLauncher:
             return ()
 
     def _dry_run_job(self, effect: fx.StartLoad) -> None:
-        """Dry-run the step's first Job, because load whose marks admission removes could not be found again.
+        """Dry-run the step's first Job and its pod. Load whose marks admission removes could not be found again.
 
         If a webhook does not support dry runs, only the stored Job can be checked. Raises StartAbandonedError.
         """
@@ -228,6 +234,7 @@ class LoadLauncher:
         (dry_run,) = self.kube.dry_run((first,), deadline_s=API_DEADLINE_S)
         if not dry_run.accepted and NO_DRY_RUN not in dry_run.message:
             raise StartAbandonedError(dry_run.message)
+        self._admission.dry_run_pod(first)
 
     def _create_load(self, effect: fx.StartLoad, node: str, peer: str) -> None:
         if is_podless_step(effect.step):
@@ -242,7 +249,7 @@ class LoadLauncher:
         step = effect.step
         needs = get_workload(step.kind).get_requirements(step.params)
         start_by, end_by = compute_load_bounds_unix_s(self._get_requested_unix_s(effect), step.deadline_s)
-        return build_job_manifest(
+        job = build_job_manifest(
             run=self.plan.run,
             namespace=self.plan.namespace,
             image=self.plan.image,
@@ -255,6 +262,7 @@ class LoadLauncher:
             needs=needs,
             tolerations=list_tolerations(step, node, self.taints.get(self.hostname(node))),
         )
+        return self._admission.adapt_job(job)
 
     def _start_on_host(self, step: Step, node: str, requested_unix_s: float) -> None:
         reason = "no driver is configured for this load"

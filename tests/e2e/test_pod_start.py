@@ -52,14 +52,28 @@ def test_missing_image(bed, launch):
     check_output(bed, run, detail)
 
 
-def test_failed_create(bed, launch):
-    """The namespace exists before the run creates it, with a second quota that admits no pod."""
-    run = launch("cpu", baseline=BASELINE)
+def create_namespace_with_quota(bed, run, pods):
+    """Create the run's namespace before the run does, with a second quota."""
     namespace = f"stressor-{run.name}"
     metadata = {"name": namespace, "labels": {"stressor.dev/run": run.name}}
     manifest = {"apiVersion": "v1", "kind": "Namespace", "metadata": metadata}
     bed.kubectl("create", "-f", "-", stdin=json.dumps(manifest))
-    bed.kubectl("create", "quota", "no-pods", "-n", namespace, "--hard=pods=0")
+    bed.kubectl("create", "quota", "few-pods", "-n", namespace, f"--hard=pods={pods}")
+    return namespace
+
+
+def test_pod_rejected_in_the_dry_run_creates_no_job(bed, launch):
+    run = launch("cpu", baseline=BASELINE)
+    create_namespace_with_quota(bed, run, 0)
+    assert run.wait_for_exit(120.0) != 0, run.read_output()
+    assert "admission rejects the load pods" in run.read_output()
+    assert "event.LoadCreated" not in run.list_kinds()
+
+
+def test_failed_create(bed, launch):
+    """The quota admits the dry run and the first Job's pod, but not the second Job's."""
+    run = launch("cpu", baseline=BASELINE)
+    namespace = create_namespace_with_quota(bed, run, 1)
 
     def get_start_time():
         path = "jsonpath={.items[*].status.startTime}"
@@ -68,5 +82,5 @@ def test_failed_create(bed, launch):
     # Where events are forbidden, a start time without pods is the only sign of the refusal.
     wait_for(get_start_time, 30.0, run.read_output)
     assert "effect.StopLoad" not in run.list_kinds()
-    detail = wait_for_stop(run, "FailedCreate", "exceeded quota: no-pods", "raise the ResourceQuota")
+    detail = wait_for_stop(run, "FailedCreate", "exceeded quota: few-pods", "raise the ResourceQuota")
     check_output(bed, run, detail)

@@ -20,7 +20,7 @@ from tests.support.fake_kube import FakeKube, MemoryApi, derive_access_attribute
 from tests.support.manifest_schema import keep_known_fields
 from tests.support.rbac_authorizer import ALL_EXTRAS, RbacApi, build_expected_access, find_access_mismatches
 
-OPTIONS = {ALL_EXTRAS: ("--api-load", "--ceph", "--openshift"), ExtraPermissions(): ()}
+OPTIONS = {ALL_EXTRAS: ("--api-load", "--ceph", "--openshift", "--rancher"), ExtraPermissions(): ()}
 INVENTORY = Inventory("c", (Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER})),), load_image="image:1")
 
 

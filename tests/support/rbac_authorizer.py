@@ -8,13 +8,12 @@ from stressor.kube.model import AccessQuery, Kube
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
 from tests.support.fake_kube import MemoryApi
 
-ALL_EXTRAS = ExtraPermissions(api_load=True, ceph=True, openshift=True)
+ALL_EXTRAS = ExtraPermissions(api_load=True, ceph=True, openshift=True, rancher=True)
 PROXY = AccessQuery("get", "nodes", subresource="proxy")
 """This allows running commands in pods, so only the pprof profile has it."""
 NEVER_GRANTED = (
     AccessQuery("get", "secrets"),
     AccessQuery("list", "secrets", namespace="kube-system"),
-    AccessQuery("create", "pods"),
     AccessQuery("create", "pods", subresource="exec"),
     PROXY,
     AccessQuery("patch", "nodes"),

@@ -18,6 +18,7 @@ SUBSTITUTE_NAMESPACE = "default"
 SECURITY_LEVELS = ("privileged", "baseline", "restricted")
 """Pod Security Admission levels, from least to most strict."""
 _MAX_MESSAGE_CHARS = 400
+_RANCHER_WEBHOOK = "rancher.cattle.io.namespaces"
 
 
 def check_admission(security_level: str, dry_runs: Sequence[DryRunResult]) -> tuple[CheckFinding, ...]:
@@ -54,6 +55,12 @@ def _check_dry_run(requested: str, dry_run: DryRunResult) -> Iterator[CheckFindi
     elif not dry_run.accepted and dry_run.namespace == SUBSTITUTE_NAMESPACE:
         reason = f"{subject} was rejected in a substitute namespace, and the run's may reject it too: {message}"
         yield _ADMISSION.warn_unknown(reason, test_hint, code="dry-run-rejected-in-substitute")
+    elif not dry_run.accepted and dry_run.kind == "Namespace" and _RANCHER_WEBHOOK in dry_run.message:
+        remedy = (
+            "Rancher allows Pod Security labels only with the verb updatepsa on projects.management.cattle.io: "
+            "see stressor manifests rbac --profile run --rancher"
+        )
+        yield _ADMISSION.fail(f"{subject} is rejected: {message}", remedy, code="admission-rejected")
     elif not dry_run.accepted:
         remedy = f"satisfy the policy or exempt stressor from it; to test, {test_hint}"
         yield _ADMISSION.fail(f"{subject} is rejected: {message}", remedy, code="admission-rejected")

@@ -9,10 +9,23 @@ from collections.abc import Iterator, Sequence
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.kube.job import LEASE_NAME
-from stressor.kube.model import CALICO_GROUP, LOCK_NAMESPACE, OPENSHIFT_QUOTA_GROUP, AccessQuery, AccessResult
+from stressor.kube.model import (
+    CALICO_GROUP,
+    LOCK_NAMESPACE,
+    OPENSHIFT_QUOTA_GROUP,
+    RANCHER_GROUP,
+    AccessQuery,
+    AccessResult,
+)
+from stressor.kube.openshift import RBAC_GROUP, SCC_GROUP
 
 RBAC_CHECK = "rbac"
 _RBAC = Check(RBAC_CHECK)
+_UPDATE_PSA = AccessQuery("updatepsa", "projects", RANCHER_GROUP, is_optional=True)
+"""Rancher's webhook requires it for a namespace with Pod Security labels. Optional, because the API group can exist
+without the webhook; the namespace's dry run decides."""
+_OPTION_BY_GROUP = {RANCHER_GROUP: "--rancher", SCC_GROUP: "--openshift", RBAC_GROUP: "--openshift"}
+"""The option of `manifests rbac` that adds the permissions of an API group."""
 
 
 def list_run_permissions(
@@ -23,10 +36,13 @@ def list_run_permissions(
     ceph: bool = False,
     api_load: bool = False,
     calico: bool = False,
+    rancher: bool = False,
+    sccs: Sequence[str] = (),
 ) -> tuple[AccessQuery, ...]:
     """List the permissions for a run in `namespace` (empty: any).
 
-    The flags add permissions for volumes, OpenShift cluster quotas, Ceph volume lookup, API load and Calico.
+    The flags add permissions for volumes, OpenShift cluster quotas, Ceph volume lookup, API load, Calico and Rancher.
+    `sccs` are the OpenShift SCCs that the run binds in its namespace.
     """
     return (
         *_list_cluster_permissions(),
@@ -37,6 +53,8 @@ def list_run_permissions(
         *_list_monitoring_permissions(),
         *_list_optional_permissions(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph),
         *((AccessQuery("list", "felixconfigurations", CALICO_GROUP, is_optional=True),) if calico else ()),
+        *((_UPDATE_PSA,) if rancher else ()),
+        *(_list_scc_permissions(namespace, sccs) if sccs else ()),
     )
 
 
@@ -83,6 +101,16 @@ def _list_job_permissions(namespace: str) -> Iterator[AccessQuery]:
         yield AccessQuery(verb, "jobs", "batch", namespace=namespace)
     yield AccessQuery("delete", "pods", namespace=namespace)
     yield AccessQuery("get", "pods", subresource="log", namespace=namespace)
+    # Used only for dry runs.
+    yield AccessQuery("create", "pods", namespace=namespace, is_optional=True)
+
+
+def _list_scc_permissions(namespace: str, sccs: Sequence[str]) -> Iterator[AccessQuery]:
+    """RBAC lets a user bind only a role whose permissions the user has."""
+    for verb in ("create", "get"):
+        yield AccessQuery(verb, "rolebindings", RBAC_GROUP, namespace=namespace)
+    for scc in sccs:
+        yield AccessQuery("use", "securitycontextconstraints", SCC_GROUP, namespace=namespace, name=scc)
 
 
 def _list_api_load_permissions(namespace: str) -> Iterator[AccessQuery]:
@@ -136,11 +164,17 @@ def _report_denied(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
                 permission.verb
             )
     for (resource, scope, level), verbs in groups.items():
-        verb_list, name = ",".join(verbs), resource.strip("/").replace("/", "-").split(".")[0]
-        flag = "non-resource-url" if resource.startswith("/") else "resource"
-        remedy = f"kubectl create clusterrole stressor-{name} --verb={verb_list} --{flag}={resource}"
-        text = f"not allowed to {', '.join(verbs)} {resource}{scope}"
-        yield _RBAC.report(level, text, f"{remedy}, and bind it to this user", code="permission-denied")
+        text = f"not allowed to {', '.join(dict.fromkeys(verbs))} {resource}{scope}"
+        yield _RBAC.report(level, text, _suggest_role(resource, verbs), code="permission-denied")
+
+
+def _suggest_role(resource: str, verbs: Sequence[str]) -> str:
+    if option := _OPTION_BY_GROUP.get(resource.partition(".")[2]):
+        return f"apply the role from `stressor manifests rbac --profile run {option}`, and bind it to this user"
+    name = resource.strip("/").replace("/", "-").split(".")[0]
+    flag = "non-resource-url" if resource.startswith("/") else "resource"
+    command = f"kubectl create clusterrole stressor-{name} --verb={','.join(verbs)} --{flag}={resource}"
+    return f"{command}, and bind it to this user"
 
 
 def _report_unknown(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:

@@ -26,6 +26,7 @@ from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.kube.node_tolerations import fetch_node_tolerations
 from stressor.kube.nodes import match_nodes
+from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.pod_causes import is_pull_failure
 from stressor.model import Inventory, PendingPod, Role, Step, Toleration
 from stressor.run.pull.display import PullDisplay, PullResult
@@ -100,6 +101,7 @@ class ImagePuller:
             needs=LoadRequirements(),
             tolerations=tolerations,
         )
+        manifest = PodAdmission(self.kube, API_DEADLINE_S).adapt_job(manifest)
         self.kube.create_job(manifest, deadline_s=API_DEADLINE_S)
         pod, cause = self._await_pod(host, build_job_name(self.run, 0, node), on_status)
         if cause is not None:

@@ -14,6 +14,7 @@ import stressor.kube
 from stressor.common.checks import CheckLevel
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
 from stressor.kube.model import AccessQuery, AccessResult, Kube
+from stressor.kube.pod_admission import build_pod_manifest
 from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb, Step
 from stressor.preflight.checks import rbac
@@ -86,7 +87,9 @@ CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "read_cadvisor": lambda kube, _: kube.read_cadvisor("w-1", deadline_s=1.0),
     "list_api_groups": lambda kube, _: kube.list_api_groups(deadline_s=1.0),
     "review_access": lambda kube, _: kube.review_access((AccessQuery("list", "pods"),), deadline_s=1.0),
-    "dry_run": lambda kube, _: kube.dry_run((*make_namespace(), make_job()), deadline_s=1.0),
+    "dry_run": lambda kube, _: kube.dry_run(
+        (*make_namespace(), make_job(), build_pod_manifest(make_job())), deadline_s=1.0
+    ),
     "list_node_images": lambda kube, _: kube.list_node_images(deadline_s=1.0),
     "list_node_requests": lambda kube, _: kube.list_node_requests(deadline_s=1.0),
     "list_storage_classes": lambda kube, _: kube.list_storage_classes(deadline_s=1.0),

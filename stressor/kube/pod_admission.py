@@ -1,0 +1,103 @@
+"""Get a run's pods through admission: adapt Jobs to the cluster, and dry-run a pod before its Job is created.
+
+Pod Security, SCCs, quotas and most policies judge pods, not Jobs. An accepted Job may therefore never get a pod.
+"""
+
+import re
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from stressor.errors import KubeError
+from stressor.kube import openshift
+from stressor.kube.api import NO_DRY_RUN
+from stressor.kube.job import LoadRequirements, Manifest
+from stressor.kube.model import AccessQuery, DryRunResult, Kube
+from stressor.kube.pod_causes import NAMESPACE_NOT_READY
+from stressor.kube.transport import RequestBudget
+
+_SCC_NOT_BOUND = re.compile(r"not usable by user or serviceaccount")
+"""Temporary, until the API server's RBAC cache has the new RoleBinding."""
+_PLACEHOLDER_UID = "00000000-0000-0000-0000-000000000000"
+
+
+@dataclass(slots=True)
+class PodAdmission:
+    """Prepares the Jobs of one run. Methods raise KubeError, and each takes at most `deadline_s` per operation.
+
+    `notify` is called once if the cluster or the credentials do not allow a pod's dry run.
+    """
+
+    kube: Kube
+    deadline_s: float
+    notify: Callable[[str], None] = lambda _: None
+    _has_sccs: bool | None = field(default=None, init=False)
+    _can_dry_run: bool = field(default=True, init=False)
+
+    def build_bindings(
+        self, run: str, namespace: str, requirements: Iterable[LoadRequirements]
+    ) -> tuple[Manifest, ...]:
+        """Build the RoleBindings that the run's namespace needs for this load."""
+        sccs = openshift.list_extra_sccs(requirements)
+        if not sccs or not self._is_openshift():
+            return ()
+        return tuple(openshift.build_scc_binding(run, namespace, scc) for scc in sccs)
+
+    def adapt_job(self, job: Manifest) -> Manifest:
+        """Return `job` as this cluster needs it."""
+        return openshift.fit_job_to_scc(job) if self._is_openshift() else job
+
+    def dry_run_pod(self, job: Manifest) -> None:
+        """Raise KubeError unless the cluster would admit a pod of the adapted `job`, whose namespace must exist."""
+        if not self._can_dry_run:
+            return
+        result = self._dry_run_when_ready(build_pod_manifest(job))
+        if result.accepted:
+            return
+        if NO_DRY_RUN in result.message:
+            self._skip_dry_runs("an admission webhook does not support dry runs")
+        elif result.accepted is None:
+            raise KubeError(f"the dry run of a load pod had no result: {result.message}")
+        elif self._is_pod_creation_denied(result.namespace):
+            self._skip_dry_runs("these credentials may not create pods (`stressor manifests rbac` has the rule)")
+        else:
+            remedy = "satisfy that policy, or exempt the stressor-* namespaces from it"
+            raise KubeError(f"admission rejects the load pods: {result.message}: {remedy}")
+
+    def _is_openshift(self) -> bool:
+        if self._has_sccs is None:
+            self._has_sccs = openshift.SCC_GROUP in self.kube.list_api_groups(deadline_s=self.deadline_s)
+        return self._has_sccs
+
+    def _dry_run_when_ready(self, pod: Manifest) -> DryRunResult:
+        """Retry while controllers are still setting up the new namespace."""
+        budget = RequestBudget("dry-run a pod", self.deadline_s)
+        while True:
+            (result,) = self.kube.dry_run((pod,), deadline_s=budget.get_remaining_s())
+            is_temporary = NAMESPACE_NOT_READY.search(result.message) or _SCC_NOT_BOUND.search(result.message)
+            if not is_temporary or not budget.wait_for_next_poll():
+                return result
+
+    def _is_pod_creation_denied(self, namespace: str) -> bool:
+        """RBAC and admission both answer 403, so ask the authorizer."""
+        query = AccessQuery("create", "pods", namespace=namespace)
+        (review,) = self.kube.review_access((query,), deadline_s=self.deadline_s)
+        return review.allowed is False
+
+    def _skip_dry_runs(self, reason: str) -> None:
+        self._can_dry_run = False
+        self.notify(f"no pod was dry-run, because {reason}; a rejected pod shows only after its Job is created")
+
+
+def build_pod_manifest(job: Mapping[str, Any]) -> Manifest:
+    """Build a pod as the Job controller would. It has an owner, because some policies reject pods without one."""
+    name, template = job["metadata"]["name"], job["spec"]["template"]
+    owner = {"apiVersion": "batch/v1", "kind": "Job", "name": name, "uid": _PLACEHOLDER_UID, "controller": True}
+    metadata = {
+        **template["metadata"],
+        "name": f"{name}-dry-run",
+        "namespace": job["metadata"]["namespace"],
+        "labels": {**template["metadata"]["labels"], "batch.kubernetes.io/job-name": name, "job-name": name},
+        "ownerReferences": [owner],
+    }
+    return {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template["spec"]}
