@@ -49,6 +49,7 @@ def build_stored_run(journal: Journal) -> StoredRun:
         config_snapshot=deserialize_snapshot(_get_first_record_data(journal, "note.Setup")),
         versions=tuple(_parse_versions(_get_first_record_data(journal, "note.Versions"))),
         phases=tuple(build_stored_phase(phase, plan, report, mask_hosts) for phase in report.phases),
+        workers_only=report.plan is not None and report.plan.workers_only,
     )
 
 

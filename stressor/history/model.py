@@ -63,13 +63,16 @@ class StoredPhase:
     measurements: tuple[StoredMeasurement, ...] = ()
 
 
-@wire.names("run cluster suite started_unix_s verdict exit_code plan version judged_by job versions", "phases setup")
+@wire.names(
+    "run cluster suite started_unix_s verdict exit_code plan version judged_by job versions",
+    "phases setup workers_only?",
+)
 @dataclass(frozen=True, slots=True)
 class StoredRun:
     """A stored run. `exit_code` is None if it did not finish.
 
     `plan` is the plan's digest, `version` the stressor that ran, and `evaluator_version` the stressor that evaluated
-    the journal. Unknown values are empty.
+    the journal. Unknown values are empty. With `workers_only`, the cluster's etcd was not watched.
     """
 
     run: str
@@ -85,6 +88,7 @@ class StoredRun:
     versions: tuple[ComponentVersion, ...] = ()
     phases: tuple[StoredPhase, ...] = ()
     config_snapshot: ConfigSnapshot = ()
+    workers_only: bool = False
 
 
 @wire.names("cluster suite phase name source")

@@ -182,6 +182,9 @@ NO_JOB = CiJob()
 _CONFIG_SNAPSHOT_KEY = ("", "setup")
 """Node and component of the `versions` row that holds a run's configuration snapshot as JSON. A row per node and
 setting would be half a million rows per run on a large cluster."""
+_WORKERS_ONLY_KEY = ("", "workers-only")
+"""Node and component of the `versions` row that marks a run in workers-only mode. A new column would lock older
+releases out of a shared database."""
 
 RowValues = dict[str, object]
 
@@ -236,8 +239,11 @@ class HistoryStore:
     def list_runs(self) -> tuple[StoredRun, ...]:
         """Return all runs by start time, without phases and versions."""
         with read_transaction(self.engine) as connection:
-            rows = connection.execute(select(RUNS).order_by(RUNS.c.started_unix_s, RUNS.c.run))
-            return tuple(_row_to_run(row) for row in rows)
+            node, component = _WORKERS_ONLY_KEY
+            marker = select(VERSIONS).filter_by(run_id=RUNS.c.id, node=node, component=component)
+            query = select(RUNS, marker.exists().label("workers_only")).order_by(RUNS.c.started_unix_s, RUNS.c.run)
+            rows = connection.execute(query)
+            return tuple(replace(_row_to_run(row), workers_only=bool(row.workers_only)) for row in rows)
 
     def get_run(self, name: str) -> StoredRun | None:
         """Return the latest run with this ID in full, or None."""
@@ -258,11 +264,13 @@ class HistoryStore:
                 for entry in connection.execute(_select_run_rows(VERSIONS, row.id))
             }
             config_snapshot = _parse_config_snapshot(versions.pop(_CONFIG_SNAPSHOT_KEY, ""))
+            workers_only = versions.pop(_WORKERS_ONLY_KEY, None) is not None
             return replace(
                 _row_to_run(row),
                 phases=tuple(_row_to_phase(entry, measurements.get(entry.phase, ())) for entry in phases),
                 versions=tuple(ComponentVersion(*key, version) for key, version in versions.items()),
                 config_snapshot=config_snapshot,
+                workers_only=workers_only,
             )
 
     def list_metrics(self) -> tuple[HistoryMetric, ...]:
@@ -381,6 +389,8 @@ def _records_to_rows(records: Iterable[object], table: Table) -> Iterator[RowVal
 
 def _list_versions_and_config(run: StoredRun) -> Iterator[ComponentVersion]:
     yield from run.versions
+    if run.workers_only:
+        yield ComponentVersion(*_WORKERS_ONLY_KEY, "true")
     if run.config_snapshot:
         yield ComponentVersion(
             *_CONFIG_SNAPSHOT_KEY, json.dumps(serialize_snapshot(run.config_snapshot), separators=(",", ":"))

@@ -124,6 +124,8 @@ def format_run_headline(nightly: NightlyResult) -> str:
     """Summarise the run in one line."""
     valid, total = nightly.measurement_counts
     summary = f"{valid} of {total} measurements valid" if valid else "nothing measured"
+    if nightly.run is not None and nightly.run.workers_only:
+        summary += ", etcd not watched (workers-only mode)"
     return _format_headline(nightly, summary)
 
 
@@ -191,6 +193,7 @@ def render_nightly_json(nightly: NightlyResult) -> str:
         "run": nightly.run_id or None,
         "run_exit_code": nightly.run_exit_code,
         **({"code": nightly.refusal_code} if nightly.refusal_code else {}),
+        **({"workers_only": True} if nightly.run is not None and nightly.run.workers_only else {}),
         "took_s": round(nightly.took_s, 3),
         "figures": total,
         "figures_that_count": valid,

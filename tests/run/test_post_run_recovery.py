@@ -124,6 +124,13 @@ def test_lost_quorum_is_only_diagnosed_by_default() -> None:
     assert "VERDICT  recovered" in harness.screen[-1]
 
 
+def test_quorum_is_left_to_the_provider_in_workers_only_mode() -> None:
+    scenario, harness = run_until_breach(replace(PLAN, workers_only=True)), RecoveryHarness()
+    assert harness.check_quorum(scenario, scenario.finish_run()) is None
+    assert (harness.started, harness.notes) == ([], [])
+    assert "the provider runs this cluster's etcd" in harness.screen[0]
+
+
 def test_allowed_recovery_runs_and_is_journaled() -> None:
     scenario, harness = run_until_breach(replace(PLAN, recover_s=600.0)), RecoveryHarness()
     finish = scenario.finish_run()

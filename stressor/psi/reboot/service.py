@@ -105,6 +105,13 @@ def open_maintenance_context(
     """
     resolved = load_settings(os.environ, inventory_flag=options.inventory)
     inventory = open_inventory(resolved.inventory_path)
+    if inventory.workers_only:
+        # A maintenance learns of an abort from another machine through the control-plane hosts.
+        raise Refused(
+            f"REFUSED: {inventory.cluster} is in workers-only mode, where stressor does not reboot nodes."
+            " Set kernel arguments in the provider's node pool or node image instead.",
+            code="workers-only-reboot",
+        )
     if options.confirm not in (None, inventory.cluster):
         raise ConfigError((f"--confirm {options.confirm}: the cluster is {inventory.cluster}",))
     if options.confirm is not None:

@@ -244,6 +244,9 @@ def evaluate_disk_phase(phase: PhaseEvidence) -> PhaseResult:
     ]
     slowdowns = tuple(report_etcd_slowdowns(phase))
     findings = dict.fromkeys([*(finding for part in parts for finding in part.findings), *slowdowns])
+    if phase.workers_only and not phase.get_series(FSYNC_MEAN_SIGNAL):
+        # No baseline would help: there is no etcd to read.
+        findings = dict.fromkeys(finding for finding in findings if finding.code != "fsync-probe-impact-unknown")
     verdict = merge_verdicts(
         [
             *(part.verdict for part in parts),

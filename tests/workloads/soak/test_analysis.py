@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import PhaseResult
+from stressor.model import API_ENDPOINT_SOURCE as ENDPOINT
 from stressor.model import LoadResult, Verdict
 from stressor.stats.inference import draw_uniform
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
@@ -89,6 +90,34 @@ def replace_step(evidence: PhaseEvidence, **changes: object) -> PhaseEvidence:
 
 def list_failure_texts(result: PhaseResult) -> list[str]:
     return [entry.text for entry in result.findings if entry.severity is Verdict.FAIL]
+
+
+def build_workers_only_soak(*changed: SignalSeries) -> PhaseEvidence:
+    """The only API series are the endpoint's, and no etcd or API server process is visible."""
+    endpoint = (build_noisy_series("apiserver_readyz_s", ENDPOINT, build_drift(1.0)), build_ready_series(ENDPOINT))
+    series = {(entry.signal, entry.source): entry for entry in (*endpoint, *changed)}
+    return replace(build_soak(facts=FACTS[:-2]), series=series, workers_only=True)
+
+
+def test_workers_only_soak_passes_without_etcd_and_claims_nothing_about_it() -> None:
+    evidence = build_workers_only_soak(build_ready_series(ENDPOINT, 100.0, value=None))
+    result = evaluate_phase(evidence)
+    assert (result.verdict, result.limit) == (Verdict.PASS, "no latency up by 1.5x, no flap")
+    assert "control-plane-not-watched" in [finding.code for finding in result.findings]
+    assert "no readings for fsyncs of the etcd" in evaluate_phase(replace(evidence, workers_only=False)).reasons
+
+
+@pytest.mark.parametrize(
+    "series",
+    [
+        build_noisy_series("apiserver_readyz_s", ENDPOINT, build_drift(4.0)),
+        build_ready_series(ENDPOINT, 100.0, 101.0, 102.0),
+        build_noisy_series("etcd_wal_fsync_mean_s", "bystander", build_drift(4.0, 0.002)),
+    ],
+    ids=["endpoint-drift", "endpoint-outage", "bystander-drift"],
+)
+def test_workers_only_soak_fails_on_what_it_can_see(series: SignalSeries) -> None:
+    assert evaluate_phase(build_workers_only_soak(series)).verdict is Verdict.FAIL
 
 
 def test_unchanged_cluster_is_stable() -> None:

@@ -1,0 +1,71 @@
+"""Preflight in workers-only mode."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.cluster.checks import NODES_CHECK, ClusterNode, check_nodes
+from stressor.common.checks import CheckLevel
+from stressor.common.workers_only import ETCD_NOT_WATCHED
+from stressor.errors import KubeError, Refused
+from stressor.model import Phase, Suite
+from stressor.preflight.checks import etcd, etcd_snapshot, workers_only
+from stressor.preflight.cluster_collector import ClusterChecker
+from stressor.preflight.service import (
+    ACCEPTABLE_CHECKS,
+    CHECKED_BY_RUN,
+    PreflightRequest,
+    parse_accept_options,
+    require_preflight,
+    run_preflight,
+)
+from stressor.state.lifeline import Lifeline
+from tests.support.workers_only import MANAGED
+
+NODES = (ClusterNode("w1", (), False, True), ClusterNode("w2", (), False, True))
+
+
+class NodesForbidden:
+    def get_cluster_uid(self, *, deadline_s):
+        return "uid"
+
+    def list_nodes(self, *, deadline_s):
+        raise KubeError("nodes is forbidden")
+
+
+def build_request(kind, *checks):
+    """The inventory has no hosts, so nothing is contacted."""
+    suite = Suite("s", 0.0, (Phase("p", kind, ("w1",), 5.0, 60.0),))
+    inventory = replace(MANAGED, hosts=(), disposable=True)
+    return PreflightRequest(inventory, Lifeline("managed", 0.0, ()), 0.5, frozenset(checks), suite)
+
+
+def test_cluster_of_workers_passes():
+    assert [finding.level for finding in check_nodes(MANAGED, NODES)] == [CheckLevel.PASS]
+
+
+@pytest.mark.parametrize("name", ["cp", "w2"], ids=["unlisted", "listed-as-worker"])
+def test_control_plane_node_is_refused(name):
+    (finding,) = check_nodes(MANAGED, (NODES[0], ClusterNode(name, (), True, True)))
+    assert (finding.level, finding.code) == (CheckLevel.FAIL, "workers-only-has-control-plane")
+    assert finding.check not in {*ACCEPTABLE_CHECKS, *CHECKED_BY_RUN}
+
+
+def test_i11_nodes_that_cannot_be_listed_are_refused():
+    (finding,) = ClusterChecker(MANAGED, None, NODES_CHECK.__eq__).check_cluster(NodesForbidden())
+    assert (finding.check, finding.level, finding.unknown) == (NODES_CHECK, CheckLevel.FAIL, True)
+
+
+def test_etcd_checks_skip_with_the_reason():
+    names = (etcd.BASELINE_CHECK, etcd.DB_SIZE_CHECK, etcd_snapshot.NAME, workers_only.NAME)
+    findings = [finding for _, findings in run_preflight(build_request("cpu", *names)) for finding in findings]
+    assert {(f.check, f.level, f.text) for f in findings} == {(n, CheckLevel.SKIP, ETCD_NOT_WATCHED) for n in names}
+
+
+@pytest.mark.parametrize("kind", ["disk", "soak_disk", "isolation", "api"])
+def test_storage_load_and_etcd_writes_need_a_reason_even_if_disposable(kind):
+    request = build_request(kind, workers_only.NAME)
+    with pytest.raises(Refused, match="unwatched-etcd=REASON"):
+        require_preflight(request, {}, print)
+    (note,) = require_preflight(request, parse_accept_options(["unwatched-etcd=agreed with the provider"]), print)
+    assert note.endswith("accepted: agreed with the provider")
