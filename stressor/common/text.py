@@ -8,7 +8,8 @@ import json
 import math
 import shlex
 import textwrap
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from stressor.common.units import format_duration, format_number
@@ -28,6 +29,28 @@ def escape_to_ascii(text: str) -> str:
 def format_row(label: str, text: str) -> list[str]:
     """Format a label of up to nine columns, followed by `text` wrapped in a column."""
     return _wrap_text(text, f"{label:<9} ", " " * 10) or [label]
+
+
+@dataclass(frozen=True, slots=True)
+class NextStep:
+    """The command that makes progress. `prerequisite` is what a person must do first, as an imperative."""
+
+    command: str
+    prerequisite: str = ""
+
+
+def format_next_step(step: NextStep) -> list[str]:
+    """Format the NEXT row. The command ends the last line and is never wrapped, so that it can be copied."""
+    if not step.prerequisite:
+        return [escape_to_ascii(f"{'NEXT':<9} {step.command}")]
+    return [*format_row("NEXT", f"{step.prerequisite}, then run:"), escape_to_ascii(f"{'':<9} {step.command}")]
+
+
+def format_name_list(names: Iterable[str], limit: int = 6) -> str:
+    """Join names with commas. Those beyond `limit` are only counted."""
+    listed = list(names)
+    rest = f" and {len(listed) - limit} more" if len(listed) > limit else ""
+    return ", ".join(listed[:limit]) + rest
 
 
 def wrap_hanging(text: str, indent: int) -> list[str]:

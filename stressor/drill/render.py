@@ -1,8 +1,9 @@
 """Text and JSON output of `stressor drill`."""
 
+import shlex
 from collections.abc import Sequence
 
-from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
+from stressor.common.text import RULE, NextStep, escape_to_ascii, format_next_step, format_row, render_json_document
 from stressor.drill.model import BackstopResult, CanaryIsolation, DrillVerdict, KillMethod, KillResult, get_backstop_key
 from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
@@ -52,7 +53,11 @@ def _describe_kill(kill: KillResult) -> str:
 
 
 def format_drill_summary(
-    inventory: Inventory, kills: Sequence[KillResult], backstops: Sequence[BackstopResult], code: ExitCode
+    inventory: Inventory,
+    kills: Sequence[KillResult],
+    backstops: Sequence[BackstopResult],
+    code: ExitCode,
+    inventory_option: str | None = None,
 ) -> str:
     """List the failures, the verdict and the next command."""
     failures = [kill for kill in kills if not kill.proven]
@@ -65,15 +70,29 @@ def format_drill_summary(
     count = len(kills) + len(backstops)
     proven_count = len(kills) - len(failures) + sum(o.verdict is DrillVerdict.PROVEN for o in backstops)
     lines += format_row(_VERDICT_LABELS[code][0], f"cluster {inventory.cluster}: {proven_count} of {count} proven")
-    return "\n".join([*lines, *format_row("NEXT", _suggest_next_command(code))])
+    return "\n".join([*lines, *format_next_step(_suggest_next_step(kills, backstops, code, inventory_option))])
 
 
-def _suggest_next_command(code: ExitCode) -> str:
-    return "stressor preflight --only login" if code is ExitCode.UNVERIFIED_HOSTS else "stressor preflight"
+def _suggest_next_step(
+    kills: Sequence[KillResult], backstops: Sequence[BackstopResult], code: ExitCode, inventory_option: str | None
+) -> NextStep:
+    option = "" if inventory_option is None else f" --inventory {shlex.quote(inventory_option)}"
+    if code is not ExitCode.UNVERIFIED_HOSTS:
+        return NextStep(f"stressor preflight --prepare{option}")
+    reached = {kill.host for kill in kills if kill.proven}
+    if not reached or any(kill.host not in reached for kill in kills):
+        # Every method failed on a host, which points to its login. Preflight gives the remedy for that.
+        return NextStep(f"stressor preflight --only login{option}")
+    flag = " --backstops" if any(result.verdict is DrillVerdict.FAILED for result in backstops) else ""
+    return NextStep(f"stressor drill{flag}{option}", "fix the failures above")
 
 
 def format_drill_json(
-    inventory: Inventory, kills: Sequence[KillResult], code: ExitCode, backstops: Sequence[BackstopResult] = ()
+    inventory: Inventory,
+    kills: Sequence[KillResult],
+    code: ExitCode,
+    backstops: Sequence[BackstopResult] = (),
+    inventory_option: str | None = None,
 ) -> str:
     """`hosts` holds the duration in seconds of every test on each host."""
     data = {
@@ -82,7 +101,8 @@ def format_drill_json(
         "rehearsals": [encode_value(result) for result in backstops],
         "hosts": _collect_durations(kills, backstops),
     }
-    return render_json_document(_VERDICT_LABELS[code][1], code, _suggest_next_command(code), data)
+    next_step = _suggest_next_step(kills, backstops, code, inventory_option)
+    return render_json_document(_VERDICT_LABELS[code][1], code, next_step.command, data)
 
 
 def _collect_durations(

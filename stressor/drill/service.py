@@ -7,9 +7,10 @@ import os
 import secrets
 import signal
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import click
@@ -52,11 +53,46 @@ class DrillOptions:
     output: str
 
 
+@dataclass(frozen=True, slots=True)
+class DrillOutcome:
+    exit_code: ExitCode
+    kills: tuple[KillResult, ...] = ()
+    backstops: tuple[BackstopResult, ...] = ()
+
+    @property
+    def is_interrupted(self) -> bool:
+        return self.exit_code in (ExitCode.INTERRUPTED, ExitCode.TERMINATED)
+
+
 def run_drill(options: DrillOptions) -> ExitCode:
     """Print each result as it arrives, then a summary. Raises ConfigError, Refused or LockHeld before any test."""
     config = load_settings(os.environ, inventory_flag=options.inventory)
     inventory = open_inventory(config.inventory_path)
     hosts, state_dir = _select_hosts(inventory, options.names), config.state_dir
+    echo = partial(click.echo, err=options.output != "text")
+    outcome = drill_hosts(inventory, hosts, state_dir, echo, with_backstops=options.backstops)
+    kills, backstops, code = outcome.kills, outcome.backstops, outcome.exit_code
+    if outcome.is_interrupted:
+        return code
+    if options.export_sh is not None:
+        written = export_script(state_dir, inventory.cluster, options.export_sh)
+        click.echo("\n".join(format_row("WRITTEN", str(written))), err=True)
+    if options.output == "json":
+        click.echo(render.format_drill_json(inventory, kills, code, backstops, options.inventory), nl=False)
+    else:
+        click.echo(render.format_drill_summary(inventory, kills, backstops, code, options.inventory))
+    return code
+
+
+def drill_hosts(
+    inventory: Inventory,
+    hosts: Sequence[Host],
+    state_dir: Path,
+    echo: Callable[[str], None],
+    *,
+    with_backstops: bool = False,
+) -> DrillOutcome:
+    """Test `hosts`, pass a line for each result to `echo`, and record the results. Raises Refused or LockHeld."""
     publish_lifeline(state_dir, inventory.cluster, inventory.hosts, time.time())
     refuse_protected(inventory.cluster, inventory.hosts)
     verify_hosts_unlocked(hosts, connect)
@@ -67,32 +103,26 @@ def run_drill(options: DrillOptions) -> ExitCode:
     handlers = dict.fromkeys((signal.SIGTERM, signal.SIGHUP), _raise_termination)
     with start_logging_best_effort() as base_log, handle_signals(handlers):
         log = base_log.bind(run=name)
-        log.info("drill started", cluster=inventory.cluster, hosts=[h.name for h in hosts], backstops=options.backstops)
+        log.info("drill started", cluster=inventory.cluster, hosts=[h.name for h in hosts], backstops=with_backstops)
         try:
-            for result in _run_tests(name, inventory, hosts, workers, state_dir, backstops=options.backstops):
+            for result in _run_tests(name, inventory, hosts, workers, state_dir, backstops=with_backstops):
                 _log_result(log, result)
                 if isinstance(result, KillResult):
                     kills.append(result)
-                    click.echo(render.format_kill_result(result), err=options.output != "text")
+                    echo(render.format_kill_result(result))
                 else:
                     backstops.append(result)
-                    click.echo(render.format_backstop_result(result), err=options.output != "text")
+                    echo(render.format_backstop_result(result))
         except KeyboardInterrupt as interrupt:
             _kill_canaries(workers)
             log.info("drill interrupted")
-            return ExitCode.TERMINATED if isinstance(interrupt, TerminationSignal) else ExitCode.INTERRUPTED
+            is_terminated = isinstance(interrupt, TerminationSignal)
+            return DrillOutcome(ExitCode.TERMINATED if is_terminated else ExitCode.INTERRUPTED)
         code = render.decide_drill_exit_code(hosts, kills, backstops)
         log.info("drill ended", exit_code=int(code))
     records = build_drill_entries(hosts, kills, backstops, time.time())
     record_drills(state_dir, inventory.cluster, records, collect_failed_backstops(backstops))
-    if options.export_sh is not None:
-        written = export_script(state_dir, inventory.cluster, options.export_sh)
-        click.echo("\n".join(format_row("WRITTEN", str(written))), err=True)
-    if options.output == "json":
-        click.echo(render.format_drill_json(inventory, kills, code, backstops), nl=False)
-    else:
-        click.echo(render.format_drill_summary(inventory, kills, backstops, code))
-    return code
+    return DrillOutcome(code, tuple(kills), tuple(backstops))
 
 
 def _store_routes(state_dir: Path, inventory: Inventory, drilled: Sequence[Host]) -> None:

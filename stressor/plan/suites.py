@@ -32,6 +32,12 @@ def resolve_phase_file(name: str, folder: Path = Path()) -> Path:
     return shipped.get_data_dir("phases") / f"{name}{_SUFFIX}"
 
 
+def format_phase_file_argument(path: Path) -> str:
+    """The shortest PHASEFILE argument for `path`: the name of a built-in suite, or else the path."""
+    is_builtin = path.parent == shipped.get_data_dir("phases") and resolve_phase_file(path.stem) == path
+    return path.stem if is_builtin else str(path)
+
+
 class PhaseFileType(click.Path):
     """Converts to the path of an existing file, or fails with the names of the built-in suites."""
 

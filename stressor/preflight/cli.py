@@ -1,25 +1,27 @@
 """`stressor preflight`: check that load can start safely and can be stopped."""
 
 import json
-import shlex
 import sys
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import click
 
 from stressor.common.options import output_option_with
 from stressor.common.parameters import Duration
+from stressor.common.text import format_row
 from stressor.config.settings import ELECTION_TIMEOUT_S
+from stressor.errors import ConfigError
 from stressor.plan.service import PlanOptions
-from stressor.plan.suites import PHASE_FILE
+from stressor.plan.suites import PHASE_FILE, format_phase_file_argument, resolve_phase_file
 from stressor.preflight import audit, render, service
 from stressor.preflight.checks.host_audit import build_audit_commands
+from stressor.preflight.next_step import DEFAULT_SUITE, Invocation
+from stressor.preflight.prepare import PreparationInterrupted, prepare_cluster
+from stressor.state.protection import refuse_protected
 
-_RENDERERS = {
-    "text": render.render_preflight_text,
-    "json": render.render_preflight_json,
-    "junit": render.render_preflight_junit,
-}
+_print_note = partial(click.echo, err=True)
 
 
 @click.command()
@@ -29,7 +31,10 @@ _RENDERERS = {
     type=PHASE_FILE,
     help="Phase file, saved plan, or the name of a built-in suite such as smoke or cpu.",
 )
+@click.option("--prepare", is_flag=True, help="Run the abort drill and load the image where they are missing.")
+@click.option("--all", "show_all", is_flag=True, help="Also show general advice, and each finding of each host.")
 @click.option("--inventory", help="Ansible inventory (YAML). Default: $STRESSOR_INVENTORY or stressor.yaml.")
+@click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
 @click.option("--phases", metavar="NAME,NAME", help="Check only these phases of PHASEFILE.")
 @click.option("--only", multiple=True, metavar="NAME", help="Run only this check. Can be repeated.")
 @click.option(
@@ -42,7 +47,10 @@ _RENDERERS = {
 @output_option_with("junit")
 def preflight(
     phasefile: Path | None,
+    prepare: bool,
+    show_all: bool,
     inventory: str | None,
+    image: str | None,
     phases: str | None,
     only: tuple[str, ...],
     election_timeout: float | None,
@@ -54,14 +62,20 @@ def preflight(
 
     With PHASEFILE, also check what its load needs: storage, quotas, images and taints.
 
-    No load is started. Only the local lifeline file and abort script are updated. The exit code is 3 if
-    any check fails; warnings do not affect it.
+    No load is started. Without --prepare, only the local lifeline file and abort script are updated. The
+    exit code is 3 if any check fails; warnings do not affect it.
+
+    --prepare runs the abort drill and loads the image where they are missing, then checks again. Without
+    PHASEFILE, it prepares every node for the built-in suites, and checks the suite cpu.
 
     \b
     Example:
+      stressor preflight --prepare
       stressor preflight cpu
       stressor preflight --only login --only clock
     """
+    if prepare and (only or script or answers is not None):
+        raise click.UsageError("--prepare needs every check: leave out --only, --script and --answers")
     if script:
         click.echo(json.dumps(build_audit_commands(audit.EXTRA_CHECKS), indent=1))
         return
@@ -69,9 +83,49 @@ def preflight(
         audited = audit.evaluate_playbook_output(answers)
         click.echo(render.render_audit_text(audited), nl=False)
         sys.exit(int(audited.exit_code))
-    options = PlanOptions(inventory, election_timeout_s=election_timeout, phases=phases)
-    request = service.load_request(phasefile, options, frozenset(only), lambda line: click.echo(line, err=True))
-    load = "PHASEFILE" if phasefile is None else shlex.join((str(phasefile), *PlanOptions(phases=phases).to_args()))
-    result = service.collect_result(request, load, lambda line: click.echo(line, err=output != "text"))
-    click.echo(_RENDERERS[output](result), nl=False)
+    options = PlanOptions(inventory, image, election_timeout_s=election_timeout, phases=phases)
+    argument = None if phasefile is None else format_phase_file_argument(phasefile)
+    invocation = Invocation(argument, options.to_args(), inventory, only)
+    echo = partial(click.echo, err=output != "text")
+    run_checks = partial(service.collect_result, echo=echo if show_all else lambda _line: None)
+    if prepare:
+        request = replace(_load_request_to_prepare(phasefile, options), invocation=invocation)
+        refuse_protected(request.inventory.cluster, request.inventory.hosts)
+        _announce_checks(request)
+        try:
+            result = prepare_cluster(request, run_checks, echo)
+        except PreparationInterrupted as interrupt:
+            sys.exit(int(interrupt.exit_code))
+    else:
+        request = replace(service.load_request(phasefile, options, frozenset(only), _print_note), invocation=invocation)
+        _announce_checks(request)
+        result = run_checks(request)
+    click.echo(_render_result(result, output, show_all=show_all), nl=False)
     sys.exit(int(result.exit_code))
+
+
+def _load_request_to_prepare(phasefile: Path | None, options: PlanOptions) -> service.PreflightRequest:
+    """Without a phase file, check the suite that will be suggested next."""
+    if phasefile is not None or options.phases is not None:
+        return service.load_request(phasefile, options, frozenset(), _print_note)
+    try:
+        return service.load_request(resolve_phase_file(DEFAULT_SUITE), options, frozenset(), _print_note)
+    except ConfigError as error:
+        # An invalid inventory raises again here. An incomplete one gets findings, which have remedies.
+        request = service.load_request(None, options, frozenset(), _print_note)
+        _print_note("\n".join(format_row("NOTE", f"the suite {DEFAULT_SUITE} cannot be planned: {error.problems[0]}")))
+        return request
+
+
+def _announce_checks(request: service.PreflightRequest) -> None:
+    """A host that does not answer can take a minute, so a person at a terminal gets a line at once."""
+    if sys.stderr.isatty():
+        _print_note(f"Checking cluster {request.inventory.cluster} ({len(request.inventory.hosts)} hosts)...")
+
+
+def _render_result(result: render.PreflightResult, output: str, *, show_all: bool) -> str:
+    if output == "json":
+        return render.render_preflight_json(result)
+    if output == "junit":
+        return render.render_preflight_junit(result)
+    return render.render_preflight_text(result, show_all=show_all)

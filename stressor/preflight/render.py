@@ -1,11 +1,11 @@
 """Render preflight findings as text, JSON or JUnit.
 
-The text has a line per host as it responds, then the problems with their remedies, the verdict and the next command.
+The text has a line per area, then the problems with their root cause first, the verdict and the next command.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from xml.etree import ElementTree
 
 from stressor.common.checks import (
@@ -16,9 +16,29 @@ from stressor.common.checks import (
     select_problems,
     sort_by_host,
 )
-from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document, wrap_command
+from stressor.common.text import (
+    RULE,
+    NextStep,
+    escape_to_ascii,
+    format_item,
+    format_name_list,
+    format_next_step,
+    format_row,
+    render_json_document,
+    wrap_command,
+)
 from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
+from stressor.preflight.next_step import Invocation, suggest_next_step
+from stressor.preflight.summary import (
+    AreaSummary,
+    Problem,
+    Topic,
+    group_problems,
+    is_advice,
+    is_always_shown,
+    summarize_areas,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,12 +49,16 @@ class PreflightResult:
     hosts: tuple[str, ...]
     findings: tuple[CheckFinding, ...]
     took_s: float
-    load: str = "PHASEFILE"
-    """The checked phase file or plan, quoted for a shell."""
-    manual_abort_commands: tuple[str, ...] = ()
-    """A manual abort command for each route with a known host key. It needs no local state."""
+    invocation: Invocation = field(default_factory=Invocation)
+    manual_abort_commands: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """By host, a manual abort command for each route with a known host key. It needs no local state."""
     recover: str = ""
     """The plan's automatic recovery policy; empty without a plan."""
+    recovers_automatically: bool = False
+    topics: frozenset[Topic] = frozenset()
+    """The kinds of planned load that decide which warnings are shown."""
+    jump_hosts: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    is_protected: bool = False
 
     @property
     def verdict(self) -> CheckLevel:
@@ -46,8 +70,13 @@ class PreflightResult:
         return ExitCode.REFUSED if self.verdict is CheckLevel.FAIL else ExitCode.PASS
 
     @property
-    def next_command(self) -> str:
-        return "stressor preflight" if self.verdict is CheckLevel.FAIL else f"stressor run {self.load}"
+    def next_step(self) -> NextStep:
+        if not self.findings:
+            return NextStep(self.invocation.format_preflight())
+        return suggest_next_step(self.list_problems(), self.invocation, is_protected=self.is_protected)
+
+    def list_problems(self) -> tuple[Problem, ...]:
+        return group_problems(self.sort_findings(), self.jump_hosts)
 
     def sort_findings(self) -> tuple[CheckFinding, ...]:
         """Return the findings in a stable order."""
@@ -61,26 +90,100 @@ def format_host_line(host: str, findings: Iterable[CheckFinding], elapsed_s: flo
     return f"{elapsed_s:6.1f}s {escape_to_ascii(host or '(cluster)')[:16]:<16} {summary}"
 
 
-def render_preflight_text(result: PreflightResult) -> str:
-    """Render the problems, the verdict and the next command."""
-    return "\n".join(_render_summary(result)) + "\n"
+def render_preflight_text(result: PreflightResult, *, show_all: bool = False) -> str:
+    """Render the areas, the problems, the verdict and the next command.
+
+    `show_all` adds general advice and the manual abort commands, and lists each finding separately.
+    """
+    return "\n".join(_render_summary(result, show_all=show_all)) + "\n"
 
 
-def _render_summary(result: PreflightResult) -> Iterator[str]:
-    if result.manual_abort_commands:
-        yield from format_row("BY HAND", "to abort from any machine that has the SSH key:")
-        for line in result.manual_abort_commands:
-            yield from wrap_command(line)
-    problems = select_problems(result.sort_findings())
-    if problems:
+def _render_summary(result: PreflightResult, *, show_all: bool) -> Iterator[str]:
+    # A check that was selected by name is never general advice.
+    hides_advice = not show_all and not result.invocation.only
+    advice = {finding for finding in result.findings if hides_advice and is_advice(finding, result.topics)}
+    for summary in summarize_areas([_mute(f) if f in advice else f for f in result.findings]):
+        yield _format_area_line(summary)
+    for finding in filter(is_always_shown, result.sort_findings()):
+        yield from format_row("ABORT", finding.text)
+    if show_all:
+        yield from _render_manual_abort_commands(result)
+    problems = result.list_problems()
+    shown = [problem for problem in problems if problem.first not in advice]
+    if shown:
         yield RULE
-    for finding in problems:
-        yield from render_finding(finding)
+    for problem in shown:
+        if show_all:
+            yield from (line for f in (*problem.findings, *problem.consequences) for line in render_finding(f))
+        else:
+            yield from render_problem(problem)
     yield RULE
-    if result.recover:
+    if result.recover and (show_all or result.recovers_automatically):
         yield from format_row("RECOVER", result.recover)
-    yield from format_row(result.verdict.upper(), f"cluster {result.cluster}: {format_level_counts(result.findings)}")
-    yield from format_row("NEXT", result.next_command)
+    if hidden := len(problems) - len(shown):
+        noun = "recommendation" if hidden == 1 else "recommendations"
+        yield from format_row("ADVICE", f"{hidden} general {noun} not shown; add --all to list them")
+    yield from _render_verdict(result, shown)
+    yield from format_next_step(result.next_step)
+
+
+def _mute(finding: CheckFinding) -> CheckFinding:
+    """Keep a hidden warning out of its area's status, without counting it as a pass."""
+    return CheckFinding(finding.check, finding.host, CheckLevel.SKIP, finding.text)
+
+
+def _format_area_line(summary: AreaSummary) -> str:
+    if summary.is_skipped:
+        return f"{'-':<9} {summary.area:<13} not needed or not checked"
+    statuses = (("FAIL", summary.has_failure), ("unknown", summary.unchecked), ("warn", summary.has_warning))
+    status = next((label for label, applies in statuses if applies), "ok")
+    unchecked = f", {summary.unchecked} not reached" if summary.unchecked else ""
+    return f"{status:<9} {summary.area:<13} {summary.passed}/{summary.total} {summary.unit}{unchecked}"
+
+
+def _render_manual_abort_commands(result: PreflightResult) -> Iterator[str]:
+    """Leave out the hosts with a failed login, whose commands may not work."""
+    failed = {f.host for f in result.findings if f.check == "login" and f.level is CheckLevel.FAIL}
+    commands = [line for host, lines in result.manual_abort_commands.items() if host not in failed for line in lines]
+    if commands:
+        yield from format_row("BY HAND", "to abort from any machine that has the SSH key:")
+    for line in commands:
+        yield from wrap_command(line)
+
+
+def render_problem(problem: Problem) -> Iterator[str]:
+    """Render a problem once for all its hosts, with its remedy and the names of the checks that it also affects."""
+    first, hosts = problem.first, problem.hosts
+    prefix = f"{format_name_list(hosts)}: " if hosts else ""
+    varies = any((finding.text, finding.remedy) != (first.text, first.remedy) for finding in problem.findings)
+    example = f" (shown for {first.host})" if varies and len(hosts) > 1 else ""
+    yield from format_row(first.level.upper(), f"{prefix}{first.check}: {first.text}{example}")
+    yield from format_item(f"-> {first.remedy}", 10)
+    counts = Counter(finding.check for finding in problem.consequences if finding.check != first.check)
+    if behind := {f.host: None for f in problem.consequences if f.check == first.check and f.host not in hosts}:
+        yield from format_item(f"also affects: {format_name_list(behind)}", 10)
+    if counts:
+        yield from format_item(f"as a result, these checks cannot pass: {', '.join(counts)}", 10)
+
+
+def _render_verdict(result: PreflightResult, shown: Sequence[Problem]) -> Iterator[str]:
+    counts = Counter(problem.first.level for problem in shown)
+    nouns = ((counts[CheckLevel.FAIL], "failure"), (counts[CheckLevel.WARN], "warning"))
+    details = [f"{count} {noun}{'' if count == 1 else 's'}" for count, noun in nouns if count]
+    if result.verdict is CheckLevel.FAIL:
+        label, state = "FAIL", "is not ready"
+    elif result.invocation.only:
+        label, state = "PASS", f"passed the selected checks only ({', '.join(result.invocation.only)})"
+    else:
+        label, state = "PASS", "is protected" if result.is_protected else "is ready"
+    yield from format_row(label, f"cluster {result.cluster} {state}{': ' if details else ''}{', '.join(details)}")
+
+
+def render_refusal(result: PreflightResult) -> str:
+    """Render why a run is refused: the failures with their root cause first, and the next command."""
+    failures = (problem for problem in result.list_problems() if problem.first.level is CheckLevel.FAIL)
+    lines = (line for problem in failures for line in render_problem(problem))
+    return "\n".join(("REFUSED: preflight failed. No load was started.", *lines, *format_next_step(result.next_step)))
 
 
 def render_audit_text(result: PreflightResult) -> str:
@@ -104,11 +207,12 @@ def render_preflight_json(result: PreflightResult) -> str:
     facts = {
         "cluster": result.cluster,
         "took_s": round(result.took_s, 3),
-        "by_hand": list(result.manual_abort_commands),
+        "by_hand": [line for lines in result.manual_abort_commands.values() for line in lines],
         "recover": result.recover,
+        "next_prerequisite": result.next_step.prerequisite or None,
         "findings": [encode_value(finding) for finding in result.sort_findings()],
     }
-    return render_json_document(result.verdict, result.exit_code, result.next_command, facts)
+    return render_json_document(result.verdict, result.exit_code, result.next_step.command, facts)
 
 
 def render_preflight_junit(result: PreflightResult) -> str:

@@ -7,7 +7,7 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -17,7 +17,7 @@ from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.config_snapshot import ConfigTopic
 from stressor.cluster.connect import load_inventory_credentials, load_inventory_kubeconfig, open_cluster
 from stressor.cluster.lifeline_update import list_findings, publish_lifeline, update_lifeline
-from stressor.common.checks import Check, CheckFinding, CheckLevel, render_finding, sort_by_host
+from stressor.common.checks import Check, CheckFinding, CheckLevel, sort_by_host
 from stressor.common.text import format_row
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.settings import load_settings
@@ -69,11 +69,14 @@ from stressor.preflight.etcd_baseline import BaselineSampler
 from stressor.preflight.host_collector import (
     EtcdMetricsCheck,
     HostInspector,
+    count_hosts_behind_jumps,
     read_free_bytes,
     read_local_machine,
     read_route_validities,
 )
-from stressor.preflight.render import PreflightResult, format_host_line, format_level_counts
+from stressor.preflight.next_step import Invocation
+from stressor.preflight.render import PreflightResult, format_host_line, format_level_counts, render_refusal
+from stressor.preflight.summary import Topic
 from stressor.report.recovery import describe_recovery_policy
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.ssh.connect import connect_with_fallback
@@ -81,6 +84,7 @@ from stressor.state.known_clusters import read_uid_unless_pinned
 from stressor.state.lifeline import Lifeline, compute_access_digest, get_state_dir
 from stressor.storage.isolation import touches_storage
 from stressor.workloads.base.spec import compute_slow_fsync_s
+from stressor.workloads.registry import SOAK_KINDS
 
 MAX_CONCURRENT_CHECKS = 16
 HOST_CHECK_NAMES = (
@@ -133,6 +137,7 @@ class PreflightRequest:
     plan: Plan | None = None
     config_collector: ConfigCollector | None = None
     updates_lifeline: bool = False
+    invocation: Invocation = field(default_factory=Invocation)
 
     @property
     def record_settings(self) -> SettingsRecorder | None:
@@ -170,6 +175,8 @@ def load_request(
             settings.election_timeout_s,
             settings.notes,
         )
+    if source is None and options.image is not None:
+        inventory = replace(inventory, load_image=options.image)
     for text in notes:
         echo(f"NOTE  {text}")
     # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes are replaced only
@@ -180,22 +187,44 @@ def load_request(
     return PreflightRequest(inventory, lifeline, slow_fsync_s, only, suite, plan, updates_lifeline=True)
 
 
-def collect_result(request: PreflightRequest, load: str, echo: Callable[[str], None]) -> PreflightResult:
-    """Run the checks and print a line for each host as it responds. `load` is the argument to suggest for `run`."""
-    started_s, findings, hosts = time.monotonic(), list[CheckFinding](), request.inventory.hosts
+def reload_lifeline(request: PreflightRequest) -> PreflightRequest:
+    """Return the request with the current lifeline file, which a drill changes."""
+    inventory = request.inventory
+    published = publish_lifeline(get_state_dir(os.environ), inventory.cluster, inventory.hosts, time.time())
+    return replace(request, lifeline=published.lifeline)
+
+
+def collect_result(request: PreflightRequest, echo: Callable[[str], None]) -> PreflightResult:
+    """Run the checks, and pass a line for each host to `echo` as it responds."""
+    started_s, findings = time.monotonic(), list[CheckFinding]()
     for name, host_findings in run_preflight(request):
         findings += host_findings
         if host_findings:
             echo(format_host_line(name, host_findings, time.monotonic() - started_s))
-    took_s = time.monotonic() - started_s
-    names = tuple(dict.fromkeys((*(host.name for host in hosts), *(f.host for f in findings if f.host))))
-    commands = tuple(line for host in hosts for line in list_manual_abort_commands(host))
-    recover = (
-        ""
-        if request.plan is None
-        else describe_recovery_policy(request.plan.recover_s, workers_only=request.plan.workers_only)
+    return _build_result(request, findings, time.monotonic() - started_s)
+
+
+def _build_result(request: PreflightRequest, findings: Sequence[CheckFinding], took_s: float) -> PreflightResult:
+    hosts, plan = request.inventory.hosts, request.plan
+    return PreflightResult(
+        request.inventory.cluster,
+        tuple(dict.fromkeys((*(host.name for host in hosts), *(f.host for f in findings if f.host)))),
+        tuple(findings),
+        took_s,
+        request.invocation,
+        manual_abort_commands={host.name: tuple(list_manual_abort_commands(host)) for host in hosts},
+        recover="" if plan is None else describe_recovery_policy(plan.recover_s),
+        recovers_automatically=plan is not None and plan.recover_s is not None,
+        topics=_list_topics(request.suite),
+        jump_hosts={host.name: tuple(jump.name for jump in count_hosts_behind_jumps((host,))) for host in hosts},
+        is_protected=any(host.protected for host in hosts),
     )
-    return PreflightResult(request.inventory.cluster, names, tuple(findings), took_s, load, commands, recover)
+
+
+def _list_topics(suite: Suite | None) -> frozenset[Topic]:
+    kinds = set() if suite is None else {phase.kind for phase in suite.phases}
+    kinds_by_topic = {Topic.STORAGE: list_storage_kinds(), Topic.MEMORY: {"memory", "density", *SOAK_KINDS}}
+    return frozenset(topic for topic, topic_kinds in kinds_by_topic.items() if kinds & topic_kinds)
 
 
 def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFinding, ...]]]:
@@ -312,13 +341,11 @@ def require_preflight(
     Raises Refused if any failure was not accepted.
     """
     findings = [finding for _, host_findings in run_preflight(request) for finding in host_findings]
-    echo("\n".join(format_row("preflight", f"{format_level_counts(findings)}; run stressor preflight for details")))
+    echo("\n".join(format_row("preflight", f"{format_level_counts(findings)}; details: stressor preflight --all")))
     failed = sort_by_host((f for f in findings if f.level is CheckLevel.FAIL), ())
     unaccepted = [finding for finding in failed if finding.check not in reasons]
     if unaccepted:
-        lines = [line for finding in unaccepted for line in render_finding(finding)]
-        head = "REFUSED: preflight failed. No load was started."
-        raise Refused("\n".join((head, *lines, *format_row("NEXT", "stressor preflight"))), code="preflight-failed")
+        raise Refused(render_refusal(_build_result(request, unaccepted, 0.0)), code="preflight-failed")
     return tuple(f"{f.host or 'cluster'}: {f.check}: {f.text}; accepted: {reasons[f.check]}" for f in failed)
 
 

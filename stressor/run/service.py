@@ -38,8 +38,10 @@ from stressor.plan.service import (
     make_plan,
     refuse_cluster_drift,
 )
+from stressor.plan.suites import format_phase_file_argument
 from stressor.preflight import cluster_collector
 from stressor.preflight.etcd_access import require_etcdctls, require_gateways
+from stressor.preflight.next_step import Invocation
 from stressor.preflight.service import (
     ALL_CHECK_NAMES,
     CHECKED_BY_RUN,
@@ -162,7 +164,15 @@ def _prepare_request(
     checks = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
     collector = ConfigCollector()
     preflight = PreflightRequest(
-        inventory, lifeline, slow_s, checks, suite, source.plan, collector, updates_lifeline=True
+        inventory,
+        lifeline,
+        slow_s,
+        checks,
+        suite,
+        source.plan,
+        collector,
+        updates_lifeline=True,
+        invocation=_build_invocation(options),
     )
     log.info("preflight started", hosts=len(inventory.hosts), checks=len(checks))
     accepted_failures = require_preflight(preflight, reasons, print_stderr)
@@ -208,6 +218,23 @@ def _prepare_request(
         taints={node.hostname: node.taints for node in nodes},
     )
     return request, source
+
+
+def _build_invocation(options: RunOptions) -> Invocation:
+    """Collect the arguments that the next command must repeat if preflight refuses the run."""
+    shared = PlanOptions(image=options.image, election_timeout_s=options.election_timeout, phases=options.phases)
+    given = {
+        "--reason": options.reason,
+        "--accept-unknown-storage": options.accept_unknown_storage,
+        "--resume": options.resume,
+    }
+    pairs = (*given.items(), *(("--accept", text) for text in options.accept))
+    run_options = (
+        *PlanOptions(max_duration=options.max_duration, levels_from=options.levels_from).to_args(),
+        *(arg for name, value in pairs if value for arg in (name, value)),
+    )
+    argument = format_phase_file_argument(options.phasefile)
+    return Invocation(argument, shared.to_args(), options.inventory, run_options=run_options)
 
 
 def _warn_about_lifeline_mode(path: Path) -> None:

@@ -42,7 +42,7 @@ def test_an_api_server_that_is_down_fails_on_its_host_alone(bed: LabHarness) -> 
 
 def test_a_host_whose_sshd_is_silent_delays_no_other(bed: LabHarness) -> None:
     assert bed.stressor("lab", "break", "sshd", "node3").returncode == 0
-    result = bed.stressor("preflight")
+    result = bed.stressor("preflight", "--all")
     assert result.returncode == 3
     order = re.findall(r"^ +[0-9.]+s (\S+)", result.stdout, re.MULTILINE)
     assert set(order[:3]) == {"node1", "node2", "bystander"}

@@ -135,5 +135,5 @@ def test_phases_option_leaves_out_a_phase_that_lacks_hosts(tmp_path, sshd):
     assert "leave the phase out with --phases a" in preflight(str(suite)).stderr
     result = preflight(str(suite), "--phases", "a")
     assert result.returncode == 0, result.stderr
-    assert result.stdout.rstrip().endswith("--phases a")
+    assert result.stdout.splitlines()[-1] == f"NEXT      stressor preflight {suite} --phases a --inventory {path}"
     assert "--phases needs a phase file" in preflight("--phases", "a").stderr

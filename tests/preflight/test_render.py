@@ -1,11 +1,11 @@
-"""Preflight output: the worst findings last with their remedies, in text, JSON and JUnit."""
+"""Preflight output: the areas, then the problems with their remedies, in text, JSON and JUnit."""
 
 import json
 from dataclasses import replace
 from xml.etree import ElementTree
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
-from stressor.common.text import WIDTH
+from stressor.common.text import RULE
 from stressor.preflight.render import (
     PreflightResult,
     format_host_line,
@@ -26,27 +26,36 @@ ALL = PreflightResult("c", ("n1", "n2"), FINDINGS, 1.25)
 GOOD = PreflightResult("c", ("n2",), FINDINGS[:1], 0.5)
 
 
-def test_failures_come_last_with_their_remedies_and_the_next_command() -> None:
-    lines = render_preflight_text(ALL).splitlines()
-    marks = [line.split()[0] for line in lines if line[:1].isupper()]
-    assert marks == ["WARN", "FAIL", "FAIL", "FAIL", "NEXT"]
-    assert lines[-2] == "FAIL      cluster c: 1 pass, 1 warn, 2 fail, 1 skip"
-    assert lines[-1] == "NEXT      stressor preflight"
-    after = lines.index("FAIL      n1: clock: 3.1 s ahead") + 1
-    assert lines[after].strip() == "-> chronyc makestep"
-    assert max(map(len, lines)) <= WIDTH
+def test_areas_come_first_then_failures_then_warnings():
+    assert render_preflight_text(ALL).splitlines() == [
+        "-         SSH and sudo  not needed or not checked",
+        "FAIL      cluster       0/1 checks",
+        "FAIL      hosts         1/2 hosts",
+        RULE,
+        "FAIL      nodes: unknown: the API names no node",
+        "          -> kubectl get nodes",
+        "FAIL      n1: clock: 3.1 s ahead",
+        "          -> chronyc makestep",
+        "WARN      n1: psi: pressure is off",
+        "          -> boot with psi=1",
+        RULE,
+        "FAIL      cluster c is not ready: 2 failures, 1 warning",
+        "NEXT      fix the failures above (nodes, clock), then run:",
+        "          stressor preflight",
+    ]
 
 
 def test_passing_preflight_suggests_the_run_command() -> None:
-    assert render_preflight_text(GOOD).splitlines()[-1] == "NEXT      stressor run PHASEFILE"
+    assert render_preflight_text(GOOD).splitlines()[-1] == "NEXT      stressor run cpu"
     assert (GOOD.exit_code, ALL.exit_code) == (0, 3)
 
 
-def test_recovery_policy_is_shown_only_with_a_plan() -> None:
-    output = render_preflight_text(replace(GOOD, recover=describe_recovery_policy(600.0)))
-    assert "RECOVER   auto: " in output
-    assert "600 s" in output
-    assert "RECOVER" not in render_preflight_text(GOOD)
+def test_recovery_policy_is_shown_if_automatic_or_with_all() -> None:
+    automatic = replace(GOOD, recover=describe_recovery_policy(600.0), recovers_automatically=True)
+    assert "RECOVER   auto: " in render_preflight_text(automatic)
+    off = replace(GOOD, recover=describe_recovery_policy(None))
+    assert "RECOVER" not in render_preflight_text(off)
+    assert "RECOVER   off: " in render_preflight_text(off, show_all=True)
 
 
 def test_i4_no_findings_exits_with_3() -> None:

@@ -16,6 +16,7 @@ from tests.support.paths import FIXTURE_DIR
 PHASES = "suite: s\nphases: [{name: p, kind: cpu, placement: {nodes: [node1]}, hold: 5s, deadline: 60s}]"
 MUTATING = {
     "run": "phases.yaml --image i",
+    "preflight": "--prepare",
     "pull": "",
     "drill": "",
     "drill abort": "",
@@ -31,7 +32,7 @@ VIA_RUN = {"nightly"}
 REMOVING_LOAD = {"abort", "cleanup", "unlock"}
 READ_ONLY = {
     *("diagnose", "drill lifeline", "etcd snapshot", "etcd status", "init", "metrics", "plan"),
-    *("preflight", "profile collect", "psi compare", "psi estimate", "psi status"),
+    *("profile collect", "psi compare", "psi estimate", "psi status"),
 }
 LOCAL_ONLY = {
     *("changepoints", "compare", "completion", "config", "crossover", "demo", "docs", "examples"),

@@ -1,0 +1,86 @@
+"""Choose the command that makes progress after preflight, and decide which failures `--prepare` can fix."""
+
+import shlex
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.common.text import NextStep
+from stressor.preflight.summary import PREPARATION_FAILURE_CODES, Area, Problem, get_area
+
+DEFAULT_SUITE = "cpu"
+"""The built-in suite to suggest if no phase file was given."""
+_MISSING_IMAGE_CODES = frozenset({"image-missing"})
+_COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}
+_AREAS_UNRELATED_TO_PREPARATION = (Area.WORKLOAD, Area.STORAGE, Area.IMAGE, Area.DRILL)
+_CHECKS_UNRELATED_TO_PREPARATION = frozenset({"rbac", "journal-room", "probe-pace", "api-credentials", "etcdctl"})
+
+
+@dataclass(frozen=True, slots=True)
+class Invocation:
+    """The arguments that a suggested command must repeat to mean the same cluster and load.
+
+    `options` are accepted by both `preflight` and `run`. `only` is the value of --only. `run_options` is None unless
+    the checks are part of `stressor run`, and then holds the options that only `run` accepts.
+    """
+
+    phasefile: str | None = None
+    options: tuple[str, ...] = ()
+    inventory: str | None = None
+    only: tuple[str, ...] = ()
+    run_options: tuple[str, ...] | None = None
+
+    def format_command(self, *args: str) -> str:
+        return shlex.join(("stressor", *args, *(("--inventory", self.inventory) if self.inventory else ())))
+
+    def format_preflight(self, *flags: str) -> str:
+        return self.format_command("preflight", *flags, *filter(None, [self.phasefile]), *self.options)
+
+    def format_run(self) -> str:
+        return self.format_command("run", self.phasefile or DEFAULT_SUITE, *self.options, *(self.run_options or ()))
+
+
+def needs_drill(finding: CheckFinding) -> bool:
+    """Return whether a finding reports a missing or stale drill."""
+    is_drill_failure = finding.check == "drill" and finding.level is CheckLevel.FAIL
+    return is_drill_failure and finding.code not in PREPARATION_FAILURE_CODES
+
+
+def is_preparable(finding: CheckFinding) -> bool:
+    """Return whether `--prepare` fixes a finding."""
+    return needs_drill(finding) or finding.code in _MISSING_IMAGE_CODES
+
+
+def list_preparation_blockers(findings: Iterable[CheckFinding]) -> tuple[CheckFinding, ...]:
+    """Return the failures that make a drill or an image import unsafe or pointless: all but the known harmless ones."""
+    return tuple(
+        finding
+        for finding in findings
+        if finding.level is CheckLevel.FAIL
+        and get_area(finding) not in _AREAS_UNRELATED_TO_PREPARATION
+        and finding.check not in _CHECKS_UNRELATED_TO_PREPARATION
+    )
+
+
+def suggest_next_step(problems: Sequence[Problem], invocation: Invocation, *, is_protected: bool = False) -> NextStep:
+    """Return the next command, and what a person must fix before it can succeed."""
+    failures = [problem.first for problem in problems if problem.first.level is CheckLevel.FAIL]
+    findings = [finding for problem in problems for finding in (*problem.findings, *problem.consequences)]
+    needs_preparation = any(map(is_preparable, findings)) or any(f.code in PREPARATION_FAILURE_CODES for f in findings)
+    manual = [f for f in failures if not is_preparable(f) and f.code not in _COMMAND_BY_CODE]
+    if manual:
+        checks = ", ".join(dict.fromkeys(finding.check for finding in manual))
+        fix = f"fix the {'failure' if len(manual) == 1 else 'failures'} above ({checks})"
+        if needs_preparation and not is_protected:
+            return NextStep(invocation.format_preflight("--prepare"), fix)
+        return NextStep(
+            invocation.format_preflight() if invocation.run_options is None else invocation.format_run(), fix
+        )
+    unprotect = "to load this cluster, remove `protected: true` from its inventory" if is_protected else ""
+    if needs_preparation:
+        return NextStep(invocation.format_preflight("--prepare"), unprotect)
+    if failures:
+        return NextStep(invocation.format_command(*_COMMAND_BY_CODE[failures[0].code]))
+    if invocation.only:
+        return NextStep(invocation.format_preflight())
+    return NextStep(invocation.format_run(), unprotect)
