@@ -13,7 +13,7 @@ DEFAULT_SUITE = "cpu"
 _MISSING_IMAGE_CODES = frozenset({"image-missing"})
 _COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}
 _AREAS_UNRELATED_TO_PREPARATION = (Area.WORKLOAD, Area.STORAGE, Area.IMAGE, Area.DRILL)
-_CHECKS_UNRELATED_TO_PREPARATION = frozenset({"rbac", "journal-room", "probe-pace", "api-credentials", "etcdctl"})
+_CHECKS_UNRELATED_TO_PREPARATION = frozenset({"rbac", "journal-room", "probe-pace", "etcdctl", "unwatched-etcd"})
 
 
 @dataclass(frozen=True, slots=True)

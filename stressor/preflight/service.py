@@ -213,7 +213,7 @@ def _build_result(request: PreflightRequest, findings: Sequence[CheckFinding], t
         took_s,
         request.invocation,
         manual_abort_commands={host.name: tuple(list_manual_abort_commands(host)) for host in hosts},
-        recover="" if plan is None else describe_recovery_policy(plan.recover_s),
+        recover="" if plan is None else describe_recovery_policy(plan.recover_s, workers_only=plan.workers_only),
         recovers_automatically=plan is not None and plan.recover_s is not None,
         topics=_list_topics(request.suite),
         jump_hosts={host.name: tuple(jump.name for jump in count_hosts_behind_jumps((host,))) for host in hosts},
