@@ -89,6 +89,7 @@ class Route:
     "fence hypervisor fence_check ceph_pools openstack_server openstack_cloud protected",
     "no_etcd_reason?",
     "ceph_secondary_pools?",
+    "etcd_ca_file? etcd_cert_file? etcd_key_file? election_timeout_s? lacks_tls_client? discovered_fields?",
 )
 @dataclass(frozen=True, slots=True)
 class Host:
@@ -99,6 +100,10 @@ class Host:
     hold only parent images, metadata, or disks without load or etcd. `openstack_server` is the server ID in
     `openstack_cloud`, an entry of clouds.yaml. `protected` forbids changes; it is stored per host because emergency
     commands know only the hosts. `no_etcd_reason` declares that the host runs no etcd, which preflight verifies.
+
+    `etcd_ca_file`, `etcd_cert_file` and `etcd_key_file` are the paths on the host for an https `etcd_metrics_url`.
+    `election_timeout_s` is that of the host's etcd. `lacks_tls_client` means that its guard cannot read an https URL.
+    `discovered_fields` names the fields whose values were read from the host and not from the inventory.
     """
 
     name: str
@@ -119,6 +124,12 @@ class Host:
     protected: bool = False
     no_etcd_reason: str | None = None
     ceph_secondary_pools: tuple[str, ...] = ()
+    etcd_ca_file: str | None = None
+    etcd_cert_file: str | None = None
+    etcd_key_file: str | None = None
+    election_timeout_s: float | None = None
+    lacks_tls_client: bool = False
+    discovered_fields: tuple[str, ...] = ()
 
     @property
     def is_dedicated_etcd(self) -> bool:

@@ -4,14 +4,14 @@ The inventory reader accepts any http or https URL, so that `abort` and `diagnos
 Commands that start load validate it here. Standard library only: this is on the abort path.
 """
 
+import ipaddress
 import re
 from urllib.parse import urlsplit
 
 DEFAULT_URL = "http://127.0.0.1:2381/metrics"
 """Where kubeadm, RKE2 and k3s serve etcd's metrics."""
 
-_LOOPBACK = ("127.0.0.1", "localhost")
-_GUARD_CHARACTERS = re.compile(r"[A-Za-z0-9.:/_-]+")
+_GUARD_URL = re.compile(r"https?://(\[[0-9A-Fa-f:.]+\])?[A-Za-z0-9.:/_-]+")
 """What guard/limits.sh accepts in a URL."""
 
 
@@ -23,17 +23,29 @@ def parse_port(url: str | None) -> int | None:
         return None
 
 
+def is_tls_url(url: str | None) -> bool:
+    return url is not None and url.startswith("https://")
+
+
 def find_url_problem(url: str) -> str | None:
     """Return why the metrics at `url` cannot be read, or None if they can."""
     parts = urlsplit(url)
-    if not url.startswith("http://"):
-        return "only http:// is supported"
-    if parts.hostname not in _LOOPBACK:
-        return "only the address 127.0.0.1 is supported"
+    if not url.startswith(("http://", "https://")):
+        return "it must start with http:// or https://"
+    if not _is_address(parts.hostname or ""):
+        return "its host must be an IP address"
     if parse_port(url) is None:
         return "it needs a port from 1 to 65535"
     if not parts.path:
         return "it needs a path, such as /metrics"
-    if not _GUARD_CHARACTERS.fullmatch(url):
+    if not _GUARD_URL.fullmatch(url):
         return "its path may contain only letters, digits and . / _ -"
     return None
+
+
+def _is_address(hostname: str) -> bool:
+    try:
+        ipaddress.ip_address(hostname)
+    except ValueError:
+        return hostname == "localhost"
+    return True

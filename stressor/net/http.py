@@ -217,7 +217,8 @@ def _load_client_certificate(tls_context: ssl.SSLContext, pem: bytes) -> None:
     with open(create_memory_file("stressor"), "wb") as file:
         file.write(pem)
         file.flush()
-        tls_context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
+        # Without a password, OpenSSL would prompt for that of an encrypted key.
+        tls_context.load_cert_chain(f"/proc/self/fd/{file.fileno()}", password="")
 
 
 class TlsStream:

@@ -8,7 +8,7 @@ import io
 import ssl
 from collections.abc import Generator
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from urllib.parse import urlsplit
 
@@ -20,7 +20,9 @@ from stressor.net.http import (
     HttpError,
     HttpResponse,
     PeerCertificate,
+    TlsError,
     TlsStream,
+    create_client_context,
     http_request,
     read_response,
     stream_post_lines,
@@ -28,18 +30,21 @@ from stressor.net.http import (
 from stressor.ssh.base import LOOPBACK, Completed, Remote, Stream, TimedOut, Unreachable, UnreachableReason
 
 _MAX_BODY_BYTES = 8 * 2**20
-_LOOPBACK_HOSTS = frozenset({"127.0.0.1", "localhost"})
+TLS_RELOAD_S = 30.0
+"""The shortest time between two reads of a host's certificates. Each starts a command there (I10)."""
 _COMMAND_NOT_FOUND_CODES = frozenset({126, 127})
 _CURL_SCRIPT = f"""\
-exec env -u http_proxy -u HTTP_PROXY \\
-    curl -q -sS --http1.0 -A {USER_AGENT} --max-time "$1" -w '\\n%{{http_code}}' "$2"
+max_time=$1 url=$2
+shift 2
+exec curl -q -g -sS --noproxy '*' --http1.0 -A {USER_AGENT} --max-time "$max_time" -w '\\n%{{http_code}}' "$@" "$url"
 """
+_READ_FILES_SCRIPT = """for path; do cat -- "$path" || exit; printf '\\000'; done"""
 _WGET_SCRIPT = f"""\
 exec env -u http_proxy -u HTTP_PROXY timeout "$1" wget -q -U {USER_AGENT} -T "$1" -O - "$2"
 """
 _BASH_SCRIPT = f"""\
-exec 3<>"/dev/tcp/127.0.0.1/$2" || exit 1
-printf 'GET %s HTTP/1.0\\r\\nHost: 127.0.0.1\\r\\nUser-Agent: {USER_AGENT}\\r\\n\\r\\n' "$3" >&3
+exec 3<>"/dev/tcp/$4/$2" || exit 1
+printf 'GET %s HTTP/1.0\\r\\nHost: %s\\r\\nUser-Agent: {USER_AGENT}\\r\\n\\r\\n' "$3" "$5" >&3
 exec timeout "$1" cat <&3
 """
 
@@ -73,19 +78,65 @@ class FetchFailed:
 FetchResult = FetchedPage | FetchFailed | Unreachable | TimedOut
 
 
+def describe_fetch_result(result: FetchResult) -> str:
+    """Describe a result in a few words, without the response body."""
+    match result:
+        case FetchedPage():
+            return f"HTTP {result.status}"
+        case FetchFailed():
+            return result.detail
+        case Unreachable():
+            return f"{result.reason}: {result.detail}"
+        case TimedOut():
+            return f"timed out after {result.after_s:.0f} s"
+
+
+@dataclass(frozen=True, slots=True)
+class TlsFilePaths:
+    """Paths of the CA certificate, client certificate and client key on the host. The last two may be empty."""
+
+    ca: str
+    cert: str
+    key: str
+
+
+def load_tls_context(
+    remote: Remote, files: TlsFilePaths, *, deadline_s: float
+) -> ssl.SSLContext | FetchFailed | Unreachable | TimedOut:
+    """Read `files` from the host into a client context. The key stays in memory and is in no returned value."""
+    paths = [path for path in (files.ca, files.cert, files.key) if path]
+    outcome = remote.run(("sh", "-c", _READ_FILES_SCRIPT, "sh", *paths), deadline_s=deadline_s)
+    if isinstance(outcome, TimedOut):
+        return TimedOut(outcome.host, outcome.after_s)
+    if isinstance(outcome, Unreachable):
+        return outcome
+    texts = outcome.stdout.decode("ascii", "ignore").split("\0")[:-1]
+    if len(texts) < len(paths):
+        return FetchFailed(f"{paths[len(texts)]} cannot be read")
+    try:
+        return create_client_context(*texts[: len(paths)])
+    except TlsError as error:
+        return FetchFailed(str(error))
+
+
 class Scraper:
-    """Scrapes one URL on a host's loopback and remembers the method that worked. Not thread-safe.
+    """Scrapes one URL as seen from a host, and remembers the method that worked. Not thread-safe.
 
     The forwarded stream stays open between scrapes, because one login per second would exceed the monitoring budget
     (I10). If sshd forbids forwarding, curl, wget or bash runs on the host.
     """
 
-    def __init__(self, remote: Remote, url: str) -> None:
-        """Raises ValueError unless `url` is plain HTTP to loopback."""
+    def __init__(self, remote: Remote, url: str, files: TlsFilePaths | None = None) -> None:
+        """Raises ValueError unless `url` is http, or https with `files`."""
         parts = urlsplit(url)
-        if parts.scheme != "http" or parts.hostname not in _LOOPBACK_HOSTS:
-            raise ValueError(f"not an http URL on the host's loopback: {url}")
-        self._remote, self._port = remote, parts.port or 80
+        if not parts.hostname or parts.scheme not in ("http", "https"):
+            raise ValueError(f"not an http or https URL: {url}")
+        if parts.scheme == "https" and files is None:
+            raise ValueError(f"no CA certificate to verify {url}")
+        self._remote, self._files = remote, files if parts.scheme == "https" else None
+        self._endpoint = HostEndpoint(parts.hostname, parts.port or (80 if self._files is None else 443))
+        self._tls: ssl.SSLContext | FetchFailed | None = None
+        self._tls_expiry = Deadline.after(0.0)
         self._path = (parts.path or "/") + (f"?{parts.query}" if parts.query else "")
         self._methods: tuple[FetchMethod, ...] = tuple(FetchMethod)
         self._stream: Stream | None = None
@@ -98,7 +149,8 @@ class Scraper:
                 return fetched
             self._methods = self._methods[1:]
         self._methods = tuple(FetchMethod)
-        return FetchFailed("forwarding is forbidden, and curl, wget and bash are missing")
+        missing = "curl, wget and bash are" if self._files is None else "curl is"
+        return FetchFailed(f"forwarding is forbidden, and {missing} missing")
 
     def close(self) -> None:
         """Close the stream that is kept open."""
@@ -110,6 +162,8 @@ class Scraper:
         """Return None if the method is not available on this host."""
         if method is FetchMethod.FORWARD:
             return self._fetch_via_tunnel(deadline, limit_bytes)
+        if self._files is not None and method is not FetchMethod.CURL:
+            return None
         outcome = self._remote.run(self._build_argv(method, deadline), deadline_s=deadline.remaining_s())
         if not isinstance(outcome, Completed):
             return outcome
@@ -124,11 +178,13 @@ class Scraper:
 
     def _build_argv(self, method: FetchMethod, deadline: Deadline) -> tuple[str, ...]:
         wait_s = str(max(1, round(deadline.remaining_s())))
-        url = f"http://127.0.0.1:{self._port}{self._path}"
+        endpoint, files = self._endpoint, self._files
         if method is FetchMethod.BASH:
-            return ("bash", "-c", _BASH_SCRIPT, "bash", wait_s, str(self._port), self._path)
+            target = (str(endpoint.port), self._path, endpoint.local_address, endpoint.netloc)
+            return ("bash", "-c", _BASH_SCRIPT, "bash", wait_s, *target)
+        url = f"{'http' if files is None else 'https'}://{endpoint.netloc}{self._path}"
         script = _CURL_SCRIPT if method is FetchMethod.CURL else _WGET_SCRIPT
-        return ("sh", "-c", script, "sh", wait_s, url)
+        return ("sh", "-c", script, "sh", wait_s, url, *_list_curl_tls_options(files))
 
     def _fetch_via_tunnel(self, deadline: Deadline, limit_bytes: int) -> FetchResult | None:
         was_reused = self._stream is not None
@@ -139,10 +195,12 @@ class Scraper:
         return fetched
 
     def _try_tunnel(self, deadline: Deadline, limit_bytes: int) -> FetchResult | None:
-        stream = self._stream or self._remote.forward(self._port, deadline_s=deadline.remaining_s())
+        stream = self._stream or self._open_stream(deadline)
+        if isinstance(stream, FetchFailed):
+            return stream
         if isinstance(stream, Unreachable | TimedOut):
             return _convert_tunnel_failure(stream)
-        self._stream, host = stream, f"{LOOPBACK}:{self._port}"
+        self._stream, host = stream, self._endpoint.netloc
         try:
             response = http_request(
                 stream, "GET", self._path, host=host, deadline_s=deadline.remaining_s(), limit_bytes=limit_bytes
@@ -153,6 +211,46 @@ class Scraper:
         if not response.reusable:
             self.close()
         return FetchedPage(response.status, response.body, FetchMethod.FORWARD, deadline.elapsed_s())
+
+    def _open_stream(self, deadline: Deadline) -> Stream | FetchFailed | Unreachable | TimedOut:
+        stream = self._endpoint.open_tunnel(self._remote, deadline.remaining_s())
+        if isinstance(stream, Unreachable | TimedOut) or self._files is None:
+            return stream
+        tls = self._get_tls_context(self._files, deadline)
+        if not isinstance(tls, ssl.SSLContext):
+            stream.close()
+            return tls
+        try:
+            return replace(self._endpoint, tls=tls).start_tls(stream, deadline.remaining_s())
+        except TimeoutError:
+            stream.close()
+            return TimedOut(self._remote.host.name, deadline.elapsed_s())
+        except RemoteError as error:
+            stream.close()
+            return FetchFailed(str(error))
+
+    def _get_tls_context(
+        self, files: TlsFilePaths, deadline: Deadline
+    ) -> ssl.SSLContext | FetchFailed | Unreachable | TimedOut:
+        """Read the certificates again for a new connection, because they may have been rotated.
+
+        A context that was loaded before stays in use if they cannot be read now.
+        """
+        if self._tls is not None and not self._tls_expiry.is_expired():
+            return self._tls
+        loaded = load_tls_context(self._remote, files, deadline_s=deadline.remaining_s())
+        if isinstance(loaded, ssl.SSLContext) or not isinstance(self._tls, ssl.SSLContext):
+            if isinstance(loaded, Unreachable | TimedOut):
+                return loaded
+            self._tls = loaded
+        self._tls_expiry = Deadline.after(TLS_RELOAD_S)
+        return self._tls
+
+
+def _list_curl_tls_options(files: TlsFilePaths | None) -> tuple[str, ...]:
+    if files is None:
+        return ()
+    return ("--cacert", files.ca, *(("--cert", files.cert, "--key", files.key) if files.cert else ()))
 
 
 def _convert_tunnel_failure(failure: Unreachable | TimedOut) -> FetchResult | None:
@@ -191,15 +289,6 @@ shift 3
 exec env -u http_proxy -u https_proxy -u HTTPS_PROXY -u ALL_PROXY \\
     curl -q -g -sS --http1.1 -A {USER_AGENT} --max-time "$max_time" -w "$trailer" "$@" "$url"
 """
-
-
-@dataclass(frozen=True, slots=True)
-class TlsFilePaths:
-    """Paths of the CA certificate, client certificate and client key on the host."""
-
-    ca: str
-    cert: str
-    key: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -336,6 +425,5 @@ def _build_curl_argv(endpoint: HostEndpoint, path: str, body: bytes | None, dead
     max_time = f"{max(0.5, deadline.remaining_s() - 0.3):.1f}"
     scheme = "http" if endpoint.tls is None else "https"
     url = f"{scheme}://{endpoint.netloc}{path}"
-    files = endpoint.files
-    options = () if files is None else ("--cacert", files.ca, "--cert", files.cert, "--key", files.key)
+    options = _list_curl_tls_options(endpoint.files)
     return ("sh", "-c", _CURL_REQUEST_SCRIPT, "sh", max_time, url, (body or b"").decode(), *options)

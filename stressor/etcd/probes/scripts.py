@@ -14,10 +14,13 @@ _PACKAGE = "stressor.etcd.probes"
 
 def build_scan_command() -> tuple[str, ...]:
     """Read processes, threads, sockets, locks and pressure, and in a separate frame the command lines."""
-    frames = (
-        build_script_argv(name, load_scripts(_PACKAGE, "processes", name)) for name in ("process_scan", "cmdlines")
-    )
-    return join_scripts(frames)
+    return join_scripts(list_scan_scripts())
+
+
+def list_scan_scripts() -> tuple[tuple[str, ...], ...]:
+    """Return the parts of `build_scan_command`, to be joined with other scripts."""
+    names = ("process_scan", "cmdlines")
+    return tuple(build_script_argv(name, load_scripts(_PACKAGE, "processes", name)) for name in names)
 
 
 def build_installation_command(units: Sequence[str] = ()) -> tuple[str, ...]:

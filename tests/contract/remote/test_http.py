@@ -69,9 +69,9 @@ def test_scrape_of_closed_port_fails(remote: Remote) -> None:
     assert isinstance(scraper.fetch(deadline_s=DEADLINE_S), FetchFailed)
 
 
-def test_only_plain_http_to_loopback_is_scraped(remote: Remote) -> None:
-    for bad in ("https://127.0.0.1:1/", "http://10.0.0.1/", "file:///etc/passwd"):
-        with pytest.raises(ValueError, match="loopback"):
+def test_scraper_rejects_other_schemes_and_https_without_a_ca(remote: Remote) -> None:
+    for bad in ("https://127.0.0.1:1/", "file:///etc/passwd"):
+        with pytest.raises(ValueError, match=r"not an http|no CA"):
             Scraper(remote, bad)
 
 

@@ -27,9 +27,8 @@ WITHOUT_ETCD = replace(BYSTANDER, no_etcd_reason="a worker")
 SECOND_CP = Host("cp2", (), CP.roles)
 RKE2 = EtcdProcess(41, "/var/lib/rancher/rke2/server/db/etcd", ("http://127.0.0.1:2381",))
 UNUSABLE_URLS = {
-    "https://127.0.0.1:9978/metrics": "only http://",
-    "http://[::1]:2381/metrics": "only the address 127.0.0.1",
-    "http://192.0.2.11:2381/metrics": "only the address 127.0.0.1",
+    "unix://127.0.0.1:9978/metrics": "must start with http",
+    "http://etcd.example:2381/metrics": "must be an IP address",
     "http://127.0.0.1:99999/metrics": "needs a port",
     "http://127.0.0.1:port/metrics": "needs a port",
     "http://127.0.0.1/metrics": "needs a port",
