@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 
 from stressor.common.workers_only import describe_unwatched_etcd
+from stressor.controller.rate_limit import is_apiserver_load
 from stressor.model import Inventory, Phase, Plan, Step
 from stressor.workloads.control_plane import spec as control_plane_spec
 from stressor.workloads.isolation import spec as isolation_spec
@@ -48,5 +49,7 @@ def describe_workers_only_plan(plan: Plan) -> Iterator[str]:
     if not plan.workers_only:
         return
     yield describe_unwatched_etcd(plan.omitted_gates)
+    if phases := tuple(dict.fromkeys(step.phase for step in plan.steps if is_apiserver_load(step))):
+        yield f"the requests of {', '.join(phases)} go to the kubeconfig's endpoint, not to the worker that is named"
     if phases := list_phases_needing_reason(plan.steps):
         yield f"the load of {', '.join(phases)} writes to storage or to etcd, so `run` needs {ACCEPT_OPTION}"

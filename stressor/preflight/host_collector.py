@@ -538,7 +538,7 @@ class EtcdMetricsCheck:
 
     def build_command(self, host: Host) -> tuple[str, ...]:
         """Return the discovery script, or an empty one if the inventory alone decides."""
-        if etcd_metrics.is_discovery_needed(host):
+        if etcd_metrics.is_discovery_needed(host, self.inventory):
             return build_discovery_command(self.NAME)
         return build_script_argv(self.NAME, ":")
 

@@ -96,6 +96,13 @@ def test_suite_that_needs_etcd_is_refused(name):
         load_built_in_suite(name)
 
 
+def test_api_phase_of_the_control_plane_suite_can_be_planned(tmp_path):
+    assert "--phases api-requests" in str(run_plan(tmp_path, "control-plane").exception)
+    result = run_plan(tmp_path, "control-plane", "--phases", "api-requests")
+    assert result.exit_code == 0
+    assert "go to the kubeconfig's endpoint" in " ".join(result.output.split())
+
+
 def test_automatic_recovery_is_refused_even_where_the_inventory_allows_it(tmp_path):
     with pytest.raises(ConfigError, match="the provider runs and recovers"):
         load_phase(tmp_path, "placement: {role: worker}", replace(MANAGED, disposable=True), "recover: {auto: 5m}\n")
@@ -112,6 +119,7 @@ def test_plan_says_that_etcd_is_not_watched_and_what_needs_a_reason(tmp_path):
 def test_saved_plan_is_out_of_date_once_the_mode_changes(tmp_path):
     saved, inventory = tmp_path / "plan.json", tmp_path / "inventory.yaml"
     assert run_plan(tmp_path, "cpu", "--out", str(saved)).exit_code == 0
+    assert json.loads(saved.read_text())["stressor_plan"] == 4
     source = load_plan_source(saved, PlanOptions(), {})
     assert (source.plan.workers_only, source.notes) == (True, ())
     control_plane = "control_plane: {hosts: {cp: {ansible_host: 192.0.2.11}}}\n"

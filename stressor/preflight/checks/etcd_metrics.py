@@ -22,9 +22,12 @@ _REACHABLE_LISTENER = re.compile(r"http://(?:127\.0\.0\.1|localhost|0\.0\.0\.0|\
 _ENABLE_METRICS = "add http://127.0.0.1:2381 to etcd's --listen-metrics-urls (kubespray: etcd_metrics_port: 2381)"
 
 
-def is_discovery_needed(host: Host) -> bool:
-    """Return whether the result depends on the processes that run on `host`."""
-    may_run_etcd = host.roles & {Role.CONTROL_PLANE, Role.ETCD, Role.BYSTANDER}
+def is_discovery_needed(host: Host, inventory: Inventory) -> bool:
+    """Return whether the result depends on the processes that run on `host`.
+
+    In workers-only mode every worker is searched, because a control-plane node without its labels looks like one.
+    """
+    may_run_etcd = inventory.workers_only or host.roles & {Role.CONTROL_PLANE, Role.ETCD, Role.BYSTANDER}
     return not is_watched(host) and bool(may_run_etcd or host.etcd_metrics_url)
 
 
@@ -32,7 +35,7 @@ def check_etcd_metrics_url(host: Host, inventory: Inventory, processes: Sequence
     """Return the finding for one host. `processes` is None if they could not be listed."""
     if is_watched(host):
         return _CHECK.ok(f"metrics URL {host.etcd_metrics_url}", host.name)
-    if not is_discovery_needed(host):
+    if not is_discovery_needed(host, inventory):
         return _CHECK.skip("not a control-plane, etcd or bystander host", host.name)
     gap = find_coverage_gap(host, inventory)
     # An etcd in a pod's network on one of this cluster's nodes is a workload, not its datastore.

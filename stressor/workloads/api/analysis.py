@@ -1,14 +1,14 @@
 """Evaluate an API load phase: failed requests, server-side latency, and API Priority and Fairness."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.rate_limit import DEFAULT_RATE_PER_S
-from stressor.model import ApiVerb, LoadResult, Verdict
+from stressor.model import API_ENDPOINT_SOURCE, ApiVerb, LoadResult, Verdict
 from stressor.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests
 from stressor.workloads.base import api_latency
 from stressor.workloads.base.analysis import (
@@ -79,14 +79,18 @@ MIN_QUEUE_WAIT_S = 0.005
 """The first bucket of the flow control histogram: shorter waits are not resolved."""
 
 
-def measure_api_step(step: StepEvidence, server_stats: Sequence[ApiServerStats]) -> Iterator[Measurement]:
-    """Yield all measurements of a step."""
+def _measure_request_count(step: StepEvidence) -> Measurement:
     made, planned = (
         int(sum(result.metrics.get(f"requests_{kind}_count", 0.0) for result in step.results))
         for kind in ("made", "asked")
     )
     source = f"this run's clients, step {step.index}"
-    yield Measurement("requests_made_count", float(made), source, made, planned)
+    return Measurement("requests_made_count", float(made), source, made, planned)
+
+
+def measure_api_step(step: StepEvidence, server_stats: Sequence[ApiServerStats]) -> Iterator[Measurement]:
+    """Yield all measurements of a step."""
+    yield _measure_request_count(step)
     for verb in ApiVerb:
         yield from _measure_server_latency(step, server_stats, verb)
         yield from _measure_client_latency(step, verb)
@@ -205,10 +209,17 @@ _WRITE_VERBS = (ApiVerb.CREATE, ApiVerb.DELETE)
 
 @dataclass(frozen=True, slots=True)
 class ApiStep:
-    """A step, with the statistics of each API server."""
+    """A step, with the statistics of each API server. `via_endpoint`: only the clients' statistics exist."""
 
     step: StepEvidence
     server_stats: tuple[ApiServerStats, ...]
+    via_endpoint: bool = False
+
+    @property
+    def client_write_p99_s(self) -> float | None:
+        """The p99 of the slowest write verb, as the clients saw it."""
+        names = [f"client_{verb}_p99_s" for verb in _WRITE_VERBS]
+        return max((r.metrics[name] for r in self.step.results for name in names if name in r.metrics), default=None)
 
     @property
     def rate_per_s(self) -> int:
@@ -222,10 +233,12 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
     server stayed ready.
 
     An invalid step or missing server metrics give UNKNOWN. Failed requests count even if timeouts left the step short
-    of its request count.
+    of its request count. In workers-only mode, write latency is measured at the clients instead.
     """
+    if phase.workers_only:
+        phase = replace(phase, steps=tuple(map(_attribute_to_endpoint, phase.steps)))
     invalid = {step.index: find_invalid_reasons(phase, step, guard_visible=False) for step in phase.steps}
-    steps = [ApiStep(step, tuple(read_server_stats(step))) for step in phase.steps]
+    steps = [ApiStep(step, tuple(read_server_stats(step)), phase.workers_only) for step in phase.steps]
     valid_steps = [entry for entry in steps if not invalid[entry.step.index]]
     ready = evaluate_readiness(phase)
     completed_steps = [
@@ -235,7 +248,7 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
     ]
     failed_steps = [(entry, lines) for entry in completed_steps if (lines := tuple(_describe_failures(entry)))]
     throttling = tuple(_report_throttling(valid_steps))
-    missing_metrics = tuple(_describe_missing_metrics(valid_steps))
+    missing_metrics = () if phase.workers_only else tuple(_describe_missing_metrics(valid_steps))
     validity = Verdict.PASS if len(valid_steps) == len(phase.steps) and not missing_metrics else Verdict.UNKNOWN
     sustained = Verdict.FAIL if failed_steps else Verdict.PASS
     return PhaseResult(
@@ -257,8 +270,24 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
     )
 
 
+def _attribute_to_endpoint(step: StepEvidence) -> StepEvidence:
+    """Name the endpoint in place of the step's worker, which got no requests, and drop the server's metrics: a load
+    balancer may have sent the scrapes before and after the load to different servers."""
+    overrides = {"server": API_ENDPOINT_SOURCE, "served": None, "inqueue": None}
+    return replace(
+        step,
+        nodes=(API_ENDPOINT_SOURCE,),
+        results=tuple(replace(result, node=API_ENDPOINT_SOURCE) for result in step.results),
+        facts=tuple(replace(f, data={**f.data, **overrides}) for f in step.facts if f.topic == API_SERVED_TOPIC),
+    )
+
+
 def _measure_step_and_verbs(phase: PhaseEvidence, api_step: ApiStep) -> Iterator[Measurement]:
     """Yield measurements of this run's requests, then of all clients' requests."""
+    if api_step.via_endpoint:
+        yield _measure_request_count(api_step.step)
+        yield from (entry for verb in ApiVerb for entry in _measure_client_latency(api_step.step, verb))
+        return
     yield from measure_api_step(api_step.step, api_step.server_stats)
     if api_step.step.held is not None:
         yield from api_latency.measure_verb_latencies(
@@ -271,9 +300,10 @@ def _summarize_best_rate(sustained: Sequence[ApiStep]) -> str:
         return "no step was sustained"
     best = max(sustained, key=lambda api_step: api_step.rate_per_s)
     writes_s = (stats.verbs[verb].p99_s for stats in best.server_stats for verb in _WRITE_VERBS if verb in stats.verbs)
-    slowest = max(writes_s, default=None)
+    slowest = best.client_write_p99_s if best.via_endpoint else max(writes_s, default=None)
     within = "" if slowest is None else f", write p99 {format_duration(slowest)}"
-    return f"{best.rate_per_s} requests/s to each API server{within}"
+    target = "the API endpoint" if best.via_endpoint else "each API server"
+    return f"{best.rate_per_s} requests/s to {target}{within}"
 
 
 def _describe_failures(api_step: ApiStep) -> Iterator[str]:
@@ -285,6 +315,8 @@ def _describe_failures(api_step: ApiStep) -> Iterator[str]:
         if failed := result.metrics.get("requests_failed_count"):
             statuses = _format_error_statuses(api_step.server_stats, result.node)
             yield f"{failed:.0f} of {made:.0f} requests to {result.node} failed{statuses}"
+    if api_step.via_endpoint and (p99_s := api_step.client_write_p99_s or 0.0) >= WRITE_LIMIT_S:
+        yield f"writes took {format_duration(p99_s)} at the client (p99, limit {WRITE_LIMIT_S:g} s)"
     for stats in api_step.server_stats:
         for verb, latencies in stats.verbs.items():
             if verb in _WRITE_VERBS and latencies.above_s >= WRITE_LIMIT_S:

@@ -202,6 +202,8 @@ def build_api_driver(
     tls_credentials = load_credentials(login)
 
     def get_url(node: str) -> str:
+        if inventory.workers_only:
+            return str(login.cluster.get("server", ""))
         return inventory.get_host(node).apiserver_url or ""
 
     def make_connector(node: str) -> Callable[[], ApiConnection]:

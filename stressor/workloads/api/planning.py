@@ -18,7 +18,9 @@ def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
         label = f"step {step.index} ({step.phase}):"
         if step.warm_up_s:
             yield f"{label} API load does not support `warm_up`: remove it"
-        for node in step.nodes:
+        if inventory.workers_only and len(step.nodes) != 1:
+            yield f"{label} API load goes to the one API endpoint in workers-only mode: set `count: 1` in the placement"
+        for node in () if inventory.workers_only else step.nodes:
             if inventory.get_host(node).apiserver_url is None:
                 yield f"{label} {node} has no API server: place it on `role: control_plane`"
         # Metrics are read from each server in turn before the load, and the last responses may be late.

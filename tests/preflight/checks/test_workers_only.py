@@ -7,9 +7,10 @@ import pytest
 from stressor.cluster.checks import NODES_CHECK, ClusterNode, check_nodes
 from stressor.common.checks import CheckLevel
 from stressor.common.workers_only import ETCD_NOT_WATCHED
+from stressor.controller.etcd_coverage import EtcdProcess
 from stressor.errors import KubeError, Refused
 from stressor.model import Phase, Suite
-from stressor.preflight.checks import etcd, etcd_snapshot, workers_only
+from stressor.preflight.checks import etcd, etcd_metrics, etcd_snapshot, workers_only
 from stressor.preflight.cluster_collector import ClusterChecker
 from stressor.preflight.service import (
     ACCEPTABLE_CHECKS,
@@ -54,6 +55,20 @@ def test_control_plane_node_is_refused(name):
 def test_i11_nodes_that_cannot_be_listed_are_refused():
     (finding,) = ClusterChecker(MANAGED, None, NODES_CHECK.__eq__).check_cluster(NodesForbidden())
     assert (finding.check, finding.level, finding.unknown) == (NODES_CHECK, CheckLevel.FAIL, True)
+
+
+@pytest.mark.parametrize(
+    ("processes", "level"),
+    [
+        ((), CheckLevel.PASS),
+        ((EtcdProcess(7, in_host_network=False),), CheckLevel.PASS),
+        ((EtcdProcess(7),), CheckLevel.FAIL),
+        (None, CheckLevel.FAIL),
+    ],
+    ids=["no-etcd", "etcd-in-a-pod", "etcd-of-the-host", "unknown"],
+)
+def test_worker_with_an_unwatched_etcd_of_its_own_is_refused(processes, level):
+    assert etcd_metrics.check_etcd_metrics_url(MANAGED.hosts[0], MANAGED, processes).level is level
 
 
 def test_etcd_checks_skip_with_the_reason():

@@ -79,6 +79,22 @@ def test_rejected_failed_or_slow_requests_fail(changes: Mapping[str, object], te
     assert result.findings[0].code == "api-rate-not-sustained"
 
 
+@pytest.mark.parametrize(
+    ("metrics", "verdict", "text"),
+    [
+        ({"client_create_p99_s": 0.03}, Verdict.PASS, "10 requests/s to the API endpoint, write p99 30 ms"),
+        ({"client_create_p99_s": 2.0}, Verdict.FAIL, "writes took 2 s at the client"),
+        ({"requests_refused_count": 7.0}, Verdict.FAIL, "api-endpoint rejected 7 of 200"),
+    ],
+)
+def test_workers_only_verdict_comes_from_the_clients(metrics: Mapping[str, float], verdict: Verdict, text: str) -> None:
+    step = build_step(0, ("w1",), {"requests_per_s": 10}, {**ALL, **metrics})
+    step = replace(step, facts=(build_fact("w1", None),))
+    result = evaluate_api_phase(replace(build_phase("api", (step,), READY), workers_only=True))
+    assert result.verdict is verdict
+    assert text in " ".join((result.measured, *(finding.text for finding in result.findings)))
+
+
 def test_a_slow_list_is_not_held_to_the_limit_of_writes() -> None:
     slow = replace(HEALTHY, verbs={**HEALTHY.verbs, "list": SLOW})
     assert evaluate_steps(build_api_step(served=slow)).verdict is Verdict.PASS
