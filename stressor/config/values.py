@@ -16,6 +16,7 @@ _CLUSTER = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")
 _FINGERPRINT = re.compile(r"SHA256:[A-Za-z0-9+/]{43}")
 _UID = re.compile(r"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _NAME = re.compile(r"[A-Za-z0-9_.][-A-Za-z0-9_.]*")
+_HOST_NAME = re.compile(r"(?![\d.]+$)\w[-\w.]{0,252}", re.ASCII)
 INLINE_COMMENT = re.compile(r"\s[#;]")
 _TRUE, _FALSE = frozenset({"true", "yes", "on", "1"}), frozenset({"false", "no", "off", "0"})
 
@@ -67,6 +68,17 @@ def parse_ip_address(value: object) -> str:
     except ValueError as error:
         remedy = "must be an IP address, because abort must work without DNS"
         raise ValueError(f"`{value}` {remedy}") from error
+
+
+def parse_host_address(value: object) -> str:
+    """Parse an IP address, or a name for DNS or ssh_config. The result is safe as an argument of ssh."""
+    value = parse_text(value)
+    if _HOST_NAME.fullmatch(value):
+        return value
+    try:
+        return str(ipaddress.ip_address(value))
+    except ValueError as error:
+        raise ValueError(f"`{value}` must be an IP address or a host name (letters, digits, -, _ and .)") from error
 
 
 def parse_port(value: object) -> int:
@@ -159,7 +171,7 @@ def parse_transport(value: object) -> Transport:
 
 
 HOST_VARIABLES: Mapping[str, ValueParser] = {
-    "ansible_host": parse_ip_address,
+    "ansible_host": parse_host_address,
     "ansible_port": parse_port,
     "ansible_user": parse_user_name,
     "ansible_become": parse_bool,
@@ -180,6 +192,7 @@ CLUSTER_VARIABLES: Mapping[str, ValueParser] = {
     "stressor_cluster": parse_cluster_name,
     "stressor_kubeconfig": parse_text,
     "stressor_context": parse_text,
+    "stressor_ssh_config": parse_text,
     "stressor_cluster_uid": parse_cluster_uid,
     "stressor_load_image": parse_text,
     "stressor_bystanders_none": parse_text,

@@ -13,14 +13,17 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from stressor.common.process import print_stderr
 from stressor.config.values import CLUSTER_VARIABLES
 from stressor.config.yaml_loader import FileError, TaggedValue, raise_if_errors, read_yaml
 from stressor.errors import ConfigError
 from stressor.inventory.ansible_features import RESOLVED_VARIABLES, find_ansible_requirements, is_unresolved
+from stressor.inventory.host_routes import InventorySshSettings
 from stressor.inventory.lint import find_ignored_protection, find_inline_comments, find_misspellings
 from stressor.inventory.outline import InventoryOutline, outline_inventory
 from stressor.inventory.parse import InventoryGroup, InventoryGroups, InventoryVariable, read_groups
-from stressor.inventory.schema import build_inventory, find_unread_variables
+from stressor.inventory.resolution import resolve_inventory
+from stressor.inventory.schema import build_inventory_with_ssh_settings, find_unread_variables
 from stressor.model import Inventory
 from stressor.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, ProgramOutput, find_ansible
 
@@ -51,11 +54,17 @@ _VAULT, _UNSAFE = "__ansible_vault", "__ansible_unsafe"
 
 
 def read_inventory(path: Path, run_ansible: AnsibleRunner | None, working_folder: Path | None = None) -> Inventory:
-    """Load the inventory at `path`. Raises ConfigError with every error.
+    """Load the inventory at `path` without resolving its routes. Raises ConfigError with every error.
 
     `run_ansible` is None if ansible-core is not installed. Ansible also looks for group_vars and host_vars in
     `working_folder` (default: the current directory).
     """
+    return _read_inventory(path, run_ansible, working_folder)[0]
+
+
+def _read_inventory(
+    path: Path, run_ansible: AnsibleRunner | None, working_folder: Path | None
+) -> tuple[Inventory, InventorySshSettings]:
     outline, groups, is_plain = _read_sources(path, run_ansible, working_folder)
     misspellings = [
         replace(error, path="") if error.path == str(path) else error for error in find_misspellings(outline)
@@ -64,9 +73,9 @@ def read_inventory(path: Path, run_ansible: AnsibleRunner | None, working_folder
         # Ansible reports no lines, and would repeat each of these for every host.
         raise_if_errors(str(path), misspellings)
     unread = find_unread_variables(path) if is_plain else ()
-    inventory = build_inventory(path, groups, (*misspellings, *unread))
+    inventory, settings = build_inventory_with_ssh_settings(path, groups, (*misspellings, *unread))
     raise_if_errors(str(path), find_ignored_protection(path, outline, groups))
-    return inventory
+    return inventory, settings
 
 
 def read_foreign_groups(path: Path, run_ansible: AnsibleRunner | None) -> InventoryGroups:
@@ -292,7 +301,11 @@ def _require_name_list(body: Mapping[str, object], key: str) -> list[str]:
     return names
 
 
-def open_inventory(path: Path) -> Inventory:
-    """Load the inventory at `path`, using Ansible if it is installed and needed. Raises ConfigError."""
+def open_inventory(path: Path, ssh_config: str | None = None) -> Inventory:
+    """Load the inventory at `path`, using Ansible if it is installed and needed, and resolve its routes.
+
+    `ssh_config` is the value of `--ssh-config`. Raises ConfigError.
+    """
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
-    return read_inventory(path, None if ansible is None else ansible.run_program)
+    inventory, settings = _read_inventory(path, None if ansible is None else ansible.run_program, None)
+    return resolve_inventory(inventory, settings, os.environ, lambda note: print_stderr(f"NOTE  {note}"), ssh_config)

@@ -1,8 +1,8 @@
 """Parse the structured host variables: fallback routes, jump hosts, fence commands and Ceph pools.
 
-`stressor_routes` is a list of mappings; `stressor_jumps` also accepts `USER@IP:PORT`. Omitted fields are inherited from
-the host, except the host key. A plain ProxyJump in `ansible_ssh_common_args` or `ansible_ssh_extra_args` is supported;
-anything else there is an error.
+`stressor_routes` is a list of mappings; `stressor_jumps` also accepts `USER@HOST:PORT`. In `ansible_ssh_common_args`
+and `ansible_ssh_extra_args`, ProxyJump, ProxyCommand and -F are read; any other option that affects the login is an
+error.
 """
 
 import re
@@ -16,18 +16,18 @@ from stressor.config.values import (
     MultipleValueErrors,
     ValueParser,
     list_error_messages,
+    parse_host_address,
     parse_host_key,
-    parse_ip_address,
     parse_plain_name,
     parse_port,
     parse_text,
     require_literal,
 )
 from stressor.config.yaml_loader import did_you_mean
-from stressor.model import Route
+from stressor.inventory.ssh_arguments import IGNORED_OPTIONS, PROXY_OPTIONS
 
 _HOP_PARSERS: Mapping[str, ValueParser] = {
-    "address": parse_ip_address,
+    "address": parse_host_address,
     "port": parse_port,
     "user": values.parse_user_name,
     "key": parse_text,
@@ -51,6 +51,15 @@ class RouteSpec:
 
     endpoint: Hop
     jumps: tuple[Hop, ...] | None
+
+
+@dataclass(frozen=True, slots=True)
+class ProxyArguments:
+    """The ProxyJump, ProxyCommand and -F of Ansible's ssh arguments; None if absent."""
+
+    jumps: tuple[Hop, ...] | None = None
+    command: str | None = None
+    config_path: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,57 +123,63 @@ def _format_as_list(command: str) -> str:
         return command
 
 
-def parse_proxy_jump(value: object) -> tuple[Hop, ...]:
-    """Parse ssh arguments that hold only a ProxyJump.
+def parse_proxy_arguments(value: object) -> ProxyArguments:
+    """Parse Ansible's ssh arguments.
 
-    Raises ValueError for any other option, because stressor connects by itself and would ignore it.
+    Raises ValueError for an option that would change the login, because stressor connects by itself.
     """
     raw = parse_text(value)
     try:
         options = tuple(_split_ssh_options(shlex.split(raw)))
     except ValueError as error:
         raise ValueError(f"`{raw}`: {error}") from error
-    jump_lists = [jumps for jumps, _ in options if jumps is not None]
-    others = [option for jumps, option in options if jumps is None]
+    others = [text for name, _, text in options if name not in (*PROXY_OPTIONS, "-F", *IGNORED_OPTIONS)]
     if others:
-        remedy = "only -J or -o ProxyJump is read here: use stressor_jumps and the ansible_* variables"
+        remedy = "only -J, -F, ProxyJump and ProxyCommand are read here: move it to an ssh_config file"
         raise ValueError(f"`{' '.join(others)}` is not supported: {remedy}")
-    if len(jump_lists) != 1:
-        raise ValueError(f"`{raw}` names jump hosts {len(jump_lists)} times: give one comma-separated list")
-    if jump_lists[0].lower() == "none":
-        return ()
-    return _parse_items("jump", jump_lists[0].split(","), _parse_hop)
+    config_path = next((argument for name, argument, _ in reversed(options) if name == "-F"), None)
+    proxies = [(name, argument) for name, argument, _ in options if name in PROXY_OPTIONS]
+    if len(proxies) > 1:
+        raise ValueError(f"`{raw}` names jump hosts {len(proxies)} times: give one comma-separated list")
+    if not proxies:
+        return ProxyArguments(config_path=config_path)
+    ((name, argument),) = proxies
+    if argument.lower() == "none":
+        return ProxyArguments((), config_path=config_path)
+    if name == "proxycommand":
+        return ProxyArguments(command=argument, config_path=config_path)
+    return ProxyArguments(_parse_items("jump", argument.split(","), _parse_hop), config_path=config_path)
 
 
-def _split_ssh_options(argv: Sequence[str]) -> Iterator[tuple[str | None, str]]:
-    """Yield each option's jump hosts (None for other options) and its original text."""
+def _split_ssh_options(argv: Sequence[str]) -> Iterator[tuple[str, str, str]]:
+    """Yield each option's lower-case name or flag, its value and its original text."""
     remaining = list(argv)
     while remaining:
         argument = remaining.pop(0)
-        if argument in ("-J", "-o") and remaining:
+        if argument in ("-J", "-F", "-o") and remaining:
             argument += remaining.pop(0)
-        option = _SSH_OPTION.fullmatch(argument.removeprefix("-o"))
-        if argument.startswith("-J") and len(argument) > 2:
-            yield argument[2:], argument
-        elif argument.startswith("-o") and option and option["name"].lower() == "proxyjump":
-            yield option["value"].strip(), argument
+        flag, value = argument[:2], argument[2:]
+        if flag in ("-J", "-F") and value:
+            yield "proxyjump" if flag == "-J" else flag, value, argument
+        elif flag == "-o" and (option := _SSH_OPTION.fullmatch(value)):
+            yield option["name"].lower(), option["value"].strip(), f"-o {value}"
         else:
-            yield None, f"{argument[:2]} {argument[2:]}" if argument.startswith("-o") else argument
+            yield argument if argument in IGNORED_OPTIONS else "", "", argument
 
 
-_JUMP_VARIABLES = ("stressor_jumps", "ansible_ssh_common_args", "ansible_ssh_extra_args")
-
-
-def get_jumps(variables: Mapping[str, object]) -> object:
-    """Return a host's jumps from whichever variable sets them."""
-    return next((variables[name] for name in _JUMP_VARIABLES if name in variables), ())
+SSH_ARGUMENT_VARIABLES = ("ansible_ssh_common_args", "ansible_ssh_extra_args")
 
 
 def find_conflicting_variable(variables: Mapping[str, object]) -> tuple[str, str] | None:
     """Return (variable, message) if jump variables disagree, or if the fence check equals the fence command."""
-    present = [name for name in _JUMP_VARIABLES if name in variables]
+    proxies = {"stressor_jumps": variables["stressor_jumps"]} if "stressor_jumps" in variables else {}
+    for name in SSH_ARGUMENT_VARIABLES:
+        arguments = variables.get(name)
+        if isinstance(arguments, ProxyArguments) and (arguments.command or arguments.jumps is not None):
+            proxies[name] = arguments.command or arguments.jumps
+    present = list(proxies)
     for name in present[1:]:
-        if variables[name] != variables[present[0]]:
+        if proxies[name] != proxies[present[0]]:
             return name, f"`{name}` and `{present[0]}` name different jump hosts: keep one of them"
     check = variables.get("stressor_fence_check")
     if check is not None and check == variables.get("stressor_fence"):
@@ -175,8 +190,8 @@ def find_conflicting_variable(variables: Mapping[str, object]) -> tuple[str, str
 
 ALL_HOST_VARIABLES: Mapping[str, ValueParser] = {
     **values.HOST_VARIABLES,
-    "ansible_ssh_common_args": parse_proxy_jump,
-    "ansible_ssh_extra_args": parse_proxy_jump,
+    "ansible_ssh_common_args": parse_proxy_arguments,
+    "ansible_ssh_extra_args": parse_proxy_arguments,
     "stressor_routes": parse_routes,
     "stressor_jumps": parse_jumps,
     "stressor_fence": parse_argv,
@@ -184,21 +199,6 @@ ALL_HOST_VARIABLES: Mapping[str, ValueParser] = {
     "stressor_ceph_pools": parse_ceph_pools,
 }
 """Every host variable that stressor reads, with its parser."""
-
-
-def build_route(endpoint: Hop, default: Route, resolve_path: PathResolver, jumps: Iterable[Route]) -> Route:
-    """Convert a hop to a route. Omitted fields come from `default`, except the pinned host key."""
-    hop_port = endpoint.get("port", default.port)
-    known_hosts_path = resolve_path(endpoint["known_hosts"]) if "known_hosts" in endpoint else default.known_hosts_path
-    return Route(
-        address=str(endpoint.get("address", default.address)),
-        port=hop_port if isinstance(hop_port, int) else default.port,
-        user=str(endpoint.get("user", default.user)),
-        key_path=resolve_path(endpoint["key"]) if "key" in endpoint else default.key_path,
-        host_key=str(endpoint["host_key"]) if "host_key" in endpoint else None,
-        known_hosts_path=known_hosts_path,
-        jumps=tuple(jumps),
-    )
 
 
 def _require_list(value: object, example: str) -> list[object]:
@@ -245,7 +245,7 @@ def _parse_hop(value: object) -> Hop:
     raw = parse_text(value)
     match = _JUMP_PATTERN.fullmatch(raw)
     if match is None:
-        raise ValueError(f"`{raw}` is not a jump host: use USER@IP:PORT, or a mapping")
+        raise ValueError(f"`{raw}` is not a jump host: use USER@HOST:PORT, or a mapping")
     fields = {"address": match["six"] or match["four"], "user": match["user"], "port": match["port"]}
     return _parse_hop_mapping({key: item for key, item in fields.items() if item is not None})
 

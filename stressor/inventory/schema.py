@@ -17,17 +17,18 @@ from stressor.config.values import (
     UNSUPPORTED_VARIABLES,
     ValueParser,
     list_error_messages,
-    parse_ip_address,
+    parse_host_address,
     require_literal,
 )
 from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors, read_yaml
-from stressor.inventory import routes
+from stressor.inventory import host_routes, routes
 from stressor.inventory.files import VARS_FOLDERS
 from stressor.inventory.parse import InventoryGroups, InventoryVariable, describe_unsafe_name, read_groups
+from stressor.inventory.route_settings import RouteSettings, build_literal_routes
 from stressor.inventory.routes import ALL_HOST_VARIABLES, CephPools
 from stressor.inventory.variables import KNOWN_VARIABLES, describe_misspelling
 from stressor.inventory.workers_only import WORKERS_ONLY, validate_cluster_roles
-from stressor.model import Host, Inventory, Role, Route, Transport
+from stressor.model import Host, Inventory, Role, Transport
 
 ROLES: Mapping[str, Role] = {
     "control_plane": Role.CONTROL_PLANE,
@@ -44,7 +45,8 @@ _SPELL_CHECKED_GROUPS = tuple(name for name in ROLES if name != "etcd")
 def load_inventory(path: Path) -> Inventory:
     """Load a plain YAML inventory. Raises ConfigError with every error.
 
-    `ansible_user` defaults to root. Local paths may start with `~` or be relative to the inventory.
+    Names are not resolved, and `ansible_user` defaults to root.
+    Local paths may start with `~` or be relative to the inventory.
     """
     document = read_yaml(path)
     groups = read_groups(document)
@@ -53,13 +55,23 @@ def load_inventory(path: Path) -> Inventory:
 
 def build_inventory(path: Path, groups: InventoryGroups, extra_errors: Iterable[FileError] = ()) -> Inventory:
     """Build the inventory from `groups`. Raises ConfigError with their errors, `extra_errors` and its own."""
+    return build_inventory_with_ssh_settings(path, groups, extra_errors)[0]
+
+
+def build_inventory_with_ssh_settings(
+    path: Path, groups: InventoryGroups, extra_errors: Iterable[FileError] = ()
+) -> tuple[Inventory, host_routes.InventorySshSettings]:
+    """Like `build_inventory`, but also return the settings from which its routes can be resolved."""
     builder = _InventoryBuilder(path, groups)
     errors = [*groups.errors, *extra_errors]
     cluster = builder.parse_cluster_variables(errors)
-    hosts = tuple(builder.build_host(name, errors) for name in groups.host_lines)
+    variables = {name: builder.parse_host_variables(name, errors) for name in groups.host_lines}
+    settings = builder.build_route_settings(variables)
+    hosts = tuple(builder.build_host(name, variables[name], settings[name]) for name in settings)
     errors += _validate_hosts(groups, hosts, cluster)
     raise_if_errors(str(path), errors)
-    return Inventory(
+    config_path = host_routes.resolve_config_path(cluster.get(host_routes.SSH_CONFIG_VARIABLE), builder.resolve_path)
+    inventory = Inventory(
         cluster=str(cluster["stressor_cluster"]),
         hosts=tuple(replace(host, protected=cluster.get("protected") is True) for host in hosts),
         kubeconfig_path=builder.resolve_path(cluster.get("stressor_kubeconfig")),
@@ -75,6 +87,7 @@ def build_inventory(path: Path, groups: InventoryGroups, extra_errors: Iterable[
         source_path=str(path),
         workers_only=cluster.get(WORKERS_ONLY) is True,
     )
+    return inventory, host_routes.InventorySshSettings(settings, config_path)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +106,7 @@ class _InventoryBuilder:
         errors += _find_misplaced_cluster_variables(self.groups)
         return parsed
 
-    def build_host(self, name: str, errors: list[FileError]) -> Host:
+    def parse_host_variables(self, name: str, errors: list[FileError]) -> dict[str, object]:
         variables = self.groups.merge_variables(name)
         host_errors = list(_find_unsupported_variables(variables))
         parsed = dict(_parse_variables(variables, ALL_HOST_VARIABLES, host_errors))
@@ -103,13 +116,23 @@ class _InventoryBuilder:
         errors += (_prefix_host_name(name, error) for error in host_errors)
         if "ansible_host" not in variables:
             parsed["ansible_host"] = self._parse_name_as_address(name, errors)
+        return {"ansible_host": "", **parsed}
+
+    def build_route_settings(self, variables: Mapping[str, Mapping[str, object]]) -> host_routes.HostRouteSettings:
+        settings = {
+            name: host_routes.build_route_settings(name, variables[name], self.resolve_path) for name in variables
+        }
+        candidates = (self.groups.list_members(host_routes.BASTION) | {host_routes.BASTION}) & settings.keys()
+        return host_routes.route_through_bastion(settings, [n for n in candidates if not self._resolve_roles(n)])
+
+    def build_host(self, name: str, parsed: Mapping[str, object], settings: tuple[RouteSettings, ...]) -> Host:
         transport = parsed.get("stressor_transport", Transport.PARAMIKO)
         fence, check = parsed.get("stressor_fence", ()), parsed.get("stressor_fence_check", ())
         declared = parsed.get("stressor_ceph_pools")
         pools = declared if isinstance(declared, CephPools) else CephPools()
         return Host(
             name=name,
-            routes=self._build_routes(parsed),
+            routes=build_literal_routes(settings),
             roles=self._resolve_roles(name),
             become=parsed.get("ansible_become") is True,
             transport=transport if isinstance(transport, Transport) else Transport.PARAMIKO,
@@ -144,41 +167,12 @@ class _InventoryBuilder:
         folder = self.path if self.path.is_dir() else self.path.parent
         return os.path.abspath(folder / os.path.expanduser(str(value)))
 
-    def _build_routes(self, parsed: Mapping[str, object]) -> tuple[Route, ...]:
-        """Return the route from Ansible's variables, then the fallback routes in order."""
-        primary = self._build_primary_route(parsed)
-        primary = replace(primary, jumps=self._build_jumps(routes.get_jumps(parsed), primary))
-        fallbacks = parsed.get("stressor_routes", ())
-        assert isinstance(fallbacks, tuple)
-        return (primary, *(self._build_fallback_route(spec, primary) for spec in fallbacks))
-
-    def _build_fallback_route(self, spec: routes.RouteSpec, primary: Route) -> Route:
-        jumps = primary.jumps if spec.jumps is None else self._build_jumps(spec.jumps, primary)
-        return routes.build_route(spec.endpoint, replace(primary, port=22), self.resolve_path, jumps)
-
-    def _build_jumps(self, hops: object, primary: Route) -> tuple[Route, ...]:
-        assert isinstance(hops, tuple)
-        # The port and the host key are specific to a machine, so they are not inherited.
-        default = replace(primary, port=22)
-        return tuple(routes.build_route(hop, default, self.resolve_path, ()) for hop in hops)
-
-    def _build_primary_route(self, parsed: Mapping[str, object]) -> Route:
-        port = parsed.get("ansible_port", 22)
-        return Route(
-            address=str(parsed.get("ansible_host", "")),
-            port=port if isinstance(port, int) else 22,
-            user=str(parsed.get("ansible_user", "root")),
-            key_path=self.resolve_path(parsed.get("ansible_ssh_private_key_file")),
-            host_key=_to_optional_str(parsed.get("stressor_host_key")),
-            known_hosts_path=self.resolve_path(parsed.get("stressor_known_hosts")),
-        )
-
     def _parse_name_as_address(self, name: str, errors: list[FileError]) -> str:
         try:
-            return parse_ip_address(name)
+            return parse_host_address(name)
         except ValueError:
             line = self.groups.host_lines[name]
-            errors.append(FileError(line, f"host `{name}` needs `ansible_host`, an IP address"))
+            errors.append(FileError(line, f"host `{name}` needs `ansible_host`, an IP address or a host name"))
             return ""
 
 
