@@ -176,7 +176,7 @@ def estimate_remaining_time(state: RunState, at_s: float) -> RemainingTime | Non
     current_s = _estimate_step_remaining_s(state, at_s)
     later_steps = state.plan.steps[state.next_step_index :]
     same_phase = (step for step in later_steps if step.phase == state.step.phase)
-    return RemainingTime(current_s + _sum_planned_s(same_phase), current_s + _sum_planned_s(later_steps))
+    return RemainingTime(current_s + sum_planned_s(same_phase), current_s + sum_planned_s(later_steps))
 
 
 def _estimate_step_remaining_s(state: RunState, at_s: float) -> float:
@@ -185,9 +185,9 @@ def _estimate_step_remaining_s(state: RunState, at_s: float) -> float:
     load_s = step.warm_up_s + step.hold_s
     match state.stage:
         case Stage.BASELINE:
-            return max(0.0, state.plan.baseline_s - elapsed_s) + _sum_planned_s((step,))
+            return max(0.0, state.plan.baseline_s - elapsed_s) + sum_planned_s((step,))
         case Stage.MOVING:  # A restore comes after the step.
-            return 0.0 if state.leader_state.is_restoring else _sum_planned_s((step,))
+            return 0.0 if state.leader_state.is_restoring else sum_planned_s((step,))
         case Stage.LOADING:
             return max(0.0, load_s - elapsed_s) + step.cool_down_s
         case Stage.PROVING:
@@ -198,7 +198,8 @@ def _estimate_step_remaining_s(state: RunState, at_s: float) -> float:
             return load_s + step.cool_down_s
 
 
-def _sum_planned_s(steps: Iterable[Step]) -> float:
+def sum_planned_s(steps: Iterable[Step]) -> float:
+    """Return the planned duration of `steps`, without the time to start and to verify their load."""
     return sum(
         step.warm_up_s + step.hold_s + step.cool_down_s + (LEADER_SETTLE_S if step.leader else 0.0) for step in steps
     )

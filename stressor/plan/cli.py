@@ -10,7 +10,7 @@ from stressor.common.options import output_option
 from stressor.common.parameters import Duration
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.plan.preview import preview_plan
-from stressor.plan.render import render_plan_json, render_plan_text
+from stressor.plan.render import render_plan_json, render_plan_summary, render_plan_text
 from stressor.plan.service import PlanOptions, load_plan_source
 from stressor.plan.suites import PHASE_FILE
 
@@ -32,6 +32,7 @@ from stressor.plan.suites import PHASE_FILE
 @click.option("--dry-run", type=click.Choice(["server"]), help="Also check the plan against the API (read-only).")
 @click.option("--out", type=click.Path(path_type=Path), help="Save the plan to a file for `stressor run`.")
 @click.option("--force", is_flag=True, help="Let --out replace an existing plan file.")
+@click.option("-v", "--verbose", is_flag=True, help="Show every step, with its command, limits, gates and objects.")
 @output_option
 def plan(
     phasefile: Path,
@@ -44,9 +45,10 @@ def plan(
     dry_run: str | None,
     out: Path | None,
     force: bool,
+    verbose: bool,
     output: str,
 ) -> None:
-    """Show what a run would do: objects, nodes, resource limits, privileges, gates and deadlines.
+    """Show what a run would do: its phases, nodes, risks and duration.
 
     No host is contacted, and only --dry-run=server reads the API. If a run would be refused, the exit
     code is 3 and no plan file is written. Storage isolation is checked later, by `stressor run`.
@@ -58,5 +60,6 @@ def plan(
     options = PlanOptions(inventory, image, election_timeout, phases, max_duration, levels_from)
     source = load_plan_source(phasefile, options, os.environ)
     preview = preview_plan(source, options, use_api=dry_run is not None, out=out, force=force)
-    click.echo((render_plan_json if output == "json" else render_plan_text)(preview), nl=False)
+    render_text = render_plan_text if verbose else render_plan_summary
+    click.echo((render_plan_json if output == "json" else render_text)(preview), nl=False)
     sys.exit(int(preview.exit_code))

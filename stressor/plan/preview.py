@@ -31,8 +31,9 @@ from stressor.plan.service import (
     list_pod_placements,
     list_storage_kinds,
 )
+from stressor.plan.suites import format_phase_file_argument
 from stressor.state.known_clusters import read_uid_unless_pinned
-from stressor.state.lifeline import get_state_dir
+from stressor.state.lifeline import compute_access_digest, get_lifeline_path, get_state_dir, read_lifeline
 from stressor.state.protection import describe_protection
 from stressor.storage import isolation
 from stressor.workloads.registry import WORKLOADS, get_workload
@@ -58,11 +59,25 @@ def preview_plan(
         cluster=cluster,
         notes=source.notes,
         error_code=next(iter(errors.values()), None),
+        argument=format_phase_file_argument(Path(source.path)),
+        inventory_option=options.inventory,
+        needs_drill=_has_undrilled_host(source.inventory),
+        phase_gates=tuple(gate for phase in source.suite.phases for gate in phase.gates),
     )
     if out is None or preview.is_refused:
         return preview
     write_plan(out, build_plan_file(source, cluster), force=force)
     return replace(preview, written_to=str(out))
+
+
+def _has_undrilled_host(inventory: Inventory) -> bool:
+    """Return whether a host lacks a drill with its current SSH settings. Only preflight evaluates a drill's age."""
+    try:
+        drills = read_lifeline(get_lifeline_path(get_state_dir(os.environ), inventory.cluster)).drills
+    except ConfigError:
+        return True
+    drilled = {(drill.host, drill.access) for drill in drills}
+    return any((host.name, compute_access_digest(host)) not in drilled for host in inventory.hosts)
 
 
 def _find_errors(source: PlanSource, cluster: PlannedCluster | None) -> dict[str, str]:

@@ -8,7 +8,16 @@ from types import MappingProxyType
 
 from stressor import wire
 from stressor.common.checks import CheckFinding, CheckLevel, render_finding, select_problems
-from stressor.common.text import RULE, escape_to_ascii, format_compact, format_item, format_row, render_json_document
+from stressor.common.text import (
+    RULE,
+    NextStep,
+    format_compact,
+    format_item,
+    format_name_list,
+    format_next_step,
+    format_row,
+    render_json_document,
+)
 from stressor.common.units import format_number
 from stressor.controller.schedule import compute_step_deadlines_s
 from stressor.errors import ExitCode
@@ -19,7 +28,8 @@ from stressor.kube.nodes import is_same_node
 from stressor.kube.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.model import Comparison, Gate, Host, Inventory, Plan, Step, Transport, Trip, TripLimit
 from stressor.plan.drift import PlannedCluster
-from stressor.plan.workers_only import describe_workers_only_plan
+from stressor.plan.overview import describe_total, render_phase_table, render_risks
+from stressor.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
 from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
 from stressor.report.recovery import describe_recovery_policy
 from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
@@ -38,6 +48,9 @@ def describe_deferred_phases(plan: Plan) -> Iterator[str]:
         yield f"not in this run: {names}; continue with --resume once {prerequisites} can be evaluated"
 
 
+_RUN_ONLY = ("--max-duration", "--levels-from")
+"""Plan options that `preflight` does not accept."""
+_STORAGE_NOTE = "the run first checks whether the load shares storage with etcd"
 _STALLS = MappingProxyType({"cpu": "CPU", "io": "I/O", "memory": "memory"})
 
 
@@ -61,7 +74,8 @@ class PlanPreview:
     `source` is the file that was read, and `args` are the options needed to run the same plan. `errors` are offline
     reasons to refuse it. `findings` and `cluster` come from the API and are empty if it was not queried. `storage`
     means that the load writes to disk, so a run checks isolation first. `written_to` is the saved plan file.
-    `error_code` identifies the first of `errors`.
+    `error_code` identifies the first of `errors`. `argument` is the shortest PHASEFILE argument for `source`, and
+    `inventory_option` the value of --inventory. `phase_gates` are the gates that the phase file sets itself.
     """
 
     plan: Plan
@@ -75,6 +89,10 @@ class PlanPreview:
     written_to: str | None = None
     notes: tuple[str, ...] = ()
     error_code: str | None = None
+    argument: str | None = None
+    inventory_option: str | None = None
+    needs_drill: bool = False
+    phase_gates: tuple[Gate, ...] = ()
 
     @property
     def is_refused(self) -> bool:
@@ -92,6 +110,24 @@ class PlanPreview:
             return shlex.join(("stressor", "run", self.written_to))
         command = "plan" if self.is_refused else "run"
         return shlex.join(("stressor", command, self.source, *self.args))
+
+
+def _suggest_next_step(preview: PlanPreview) -> NextStep:
+    """Unlike `next_command`, which JSON keeps as released, consider --inventory and a missing drill."""
+    inventory = ("--inventory", preview.inventory_option) if preview.inventory_option else ()
+    source = preview.argument or preview.source
+    if preview.is_refused:
+        dry_run = ("--dry-run=server",) if preview.findings else ()
+        command = shlex.join(("stressor", "plan", source, *preview.args, *dry_run, *inventory))
+        return NextStep(command, "fix the reason for the refusal")
+    args = (source, *preview.args, *inventory) if preview.written_to is None else (preview.written_to,)
+    if preview.needs_drill:
+        options = [arg for pair in zip(args[1::2], args[2::2], strict=True) if pair[0] not in _RUN_ONLY for arg in pair]
+        return NextStep(shlex.join(("stressor", "preflight", "--prepare", args[0], *options)))
+    needs_reason = preview.plan.workers_only and list_phases_needing_reason(preview.plan.steps)
+    return NextStep(
+        shlex.join(("stressor", "run", *args)), f"add {ACCEPT_OPTION} to this command" if needs_reason else ""
+    )
 
 
 def render_plan_json(preview: PlanPreview) -> str:
@@ -119,15 +155,50 @@ def render_plan_json(preview: PlanPreview) -> str:
     return render_json_document(verdict, preview.exit_code, preview.next_command, facts)
 
 
+def render_plan_summary(preview: PlanPreview) -> str:
+    """Render a row per phase, the facts that matter for safety, the total and the next command."""
+    return "\n".join(_render_summary_lines(preview)) + "\n"
+
+
+def _render_summary_lines(preview: PlanPreview) -> Iterator[str]:
+    plan = preview.plan
+    yield from _render_heading(preview)
+    yield from format_row("guarded", format_name_list(plan.guarded))
+    yield ""
+    yield from render_phase_table(plan)
+    yield ""
+    for text in describe_soak_levels(plan):
+        yield from format_row("LEVEL", text)
+    for text in describe_deferred_phases(plan):
+        yield from format_row("LATER", text)
+    yield from render_risks(plan, preview.inventory)
+    if gates := dict.fromkeys(f"{_format_gate(gate)} ({gate.action})" for gate in preview.phase_gates):
+        yield from format_row("GATES", f"set by the phase file: {format_name_list(gates)}")
+    for warning in _list_cleanup_gaps(preview):
+        yield from format_row("CAUTION", warning)
+    if plan.recover_s is not None:
+        yield from format_row("RECOVER", describe_recovery_policy(plan.recover_s))
+    if preview.storage:
+        yield from format_row("STORAGE", _STORAGE_NOTE)
+    yield from format_row("STOP", "when a gate fires, or with stressor abort from any terminal")
+    yield from format_row("DETAILS", "add --verbose for commands, limits, gates and objects")
+    yield from _render_verdict(preview)
+
+
+def _render_heading(preview: PlanPreview) -> Iterator[str]:
+    plan = preview.plan
+    yield from format_row("PLAN", f"suite {plan.suite}  cluster {plan.cluster}  ({preview.argument or preview.source})")
+    yield from format_row("image", plan.image)
+
+
 def render_plan_text(preview: PlanPreview) -> str:
-    """Render the plan for a terminal, with the verdict and next command last."""
+    """Render the whole plan for --verbose, with the verdict and next command last."""
     return "\n".join(_render_lines(preview)) + "\n"
 
 
 def _render_lines(preview: PlanPreview) -> Iterator[str]:
     plan = preview.plan
-    yield from format_row("PLAN", f"suite {plan.suite}  cluster {plan.cluster}  ({preview.source})")
-    yield from format_row("image", plan.image)
+    yield from _render_heading(preview)
     yield from format_row("guarded", ", ".join(plan.guarded))
     yield from format_row("baseline", f"{format_number(plan.baseline_s)} s of monitoring without load")
     for step, end_s in zip(plan.steps, compute_step_deadlines_s(plan.baseline_s, plan.steps), strict=True):
@@ -169,7 +240,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
         yield from format_item(warning, 10)
     yield from format_row("RECOVER", describe_recovery_policy(plan.recover_s, workers_only=plan.workers_only))
     if preview.storage:
-        yield from format_row("STORAGE", "the run first checks whether the load shares storage with etcd")
+        yield from format_row("STORAGE", _STORAGE_NOTE)
     yield from _render_verdict(preview)
 
 
@@ -191,8 +262,8 @@ def _render_verdict(preview: PlanPreview) -> Iterator[str]:
         yield from format_row("PLANNED", "nothing was started; the API was read, no host was contacted")
     elif not preview.is_refused:
         yield from format_row("PLANNED", "nothing was started; no host or API was contacted")
-    # Not wrapped, so that it can be copied.
-    yield escape_to_ascii(f"{'NEXT':<9} {preview.next_command}")
+    yield from format_row("TOTAL", describe_total(preview.plan))
+    yield from format_next_step(_suggest_next_step(preview))
 
 
 def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str]:

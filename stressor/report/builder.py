@@ -15,7 +15,7 @@ from stressor.controller.dependencies import ResumedRun
 from stressor.controller.events import LeaderMoved
 from stressor.controller.leader_transfer import LeaderState
 from stressor.errors import ExitCode
-from stressor.journal.reader import Journal, JournalRecord
+from stressor.journal.reader import Journal, JournalHeader, JournalRecord
 from stressor.model import HostState, Plan, Verdict
 from stressor.report import records
 from stressor.report.model import (
@@ -33,6 +33,7 @@ from stressor.report.model import (
 )
 from stressor.report.phases import NOT_RUN, evaluate_phases, list_inherited_phases
 from stressor.report.proofs import ProofTracker
+from stressor.report.resume_command import build_resume_command
 from stressor.report.verdict import RULES_KIND, VERDICT_KIND, RunVerdict, evaluate_run, prefer_recorded, read_verdict
 
 # etcd leadership: what a plan does to it, and who leads after a run that died.
@@ -371,7 +372,7 @@ def _finish_report(journal: Journal, builder: _ReportBuilder) -> RunReport:
         verdict=end.verdict if end else merge_verdicts((Verdict.UNKNOWN, *so_far)),
         exit_code=end.exit_code if end else None,
         summary="; ".join(filter(None, summary)),
-        next_command=_choose_next_command(header.run if header else None, builder, started, proofs, phases),
+        next_command=_choose_next_command(header, builder, started, proofs, phases),
         is_truncated=journal.is_truncated,
         last_s=journal.records[-1].t if journal.records else None,
         plan=builder.plan,
@@ -410,24 +411,24 @@ def _list_evidence(steps: tuple[StepFact, ...], proofs: tuple[ProofFact, ...]) -
 
 
 def _choose_next_command(
-    run: str | None,
+    header: JournalHeader | None,
     builder: _ReportBuilder,
     started: bool,
     proofs: tuple[ProofFact, ...],
     phases: tuple[PhaseResult, ...],
 ) -> str:
     proven = bool(proofs) and all(proof.proven for proof in proofs)
-    if run is None or (started and not proven) or builder.exit_code == ExitCode.NOT_PROVEN_DEAD:
+    if header is None or (started and not proven) or builder.exit_code == ExitCode.NOT_PROVEN_DEAD:
         return "stressor abort"
     if builder.recovery is not None and builder.recovery.next_command:
         return builder.recovery.next_command
     cleaned = builder.cleanup is not None and builder.cleanup.ok and not builder.suspend_only
     if started and not cleaned:
-        return f"stressor cleanup --run {run}"
+        return f"stressor cleanup --run {header.run}"
     completed = builder.stop is None and builder.exit_code is not None and started
     if completed and any(phase.measured == NOT_RUN for phase in phases):
-        return f"stressor run PHASEFILE --resume {run}"
-    return f"stressor report {run}"
+        return build_resume_command(header.run, header.suite, header.argv)
+    return f"stressor report {header.run}"
 
 
 def _add_host_timings(builder: _ReportBuilder) -> StopFact | None:

@@ -9,6 +9,7 @@ from stressor.common.text import WIDTH, escape_to_ascii, format_item, format_row
 from stressor.model import Verdict
 from stressor.report.model import RunReport
 from stressor.report.phases import NOT_RUN, list_inherited_phases
+from stressor.report.resume_command import build_resume_command
 from stressor.storage.isolation import is_isolation_proof
 
 SCORECARD_COLUMNS = ("phase", "measured", "limit", "verdict", "bottleneck", "confidence")
@@ -89,7 +90,11 @@ def get_resume_hint(report: RunReport) -> tuple[tuple[str, ...], str]:
     """Return the phases that were not run and the command to resume; nothing while running or unproven."""
     has_ended = report.exit_code is not None and all(proof.proven for proof in report.proofs)
     remaining = tuple(phase.phase for phase in report.phases if phase.measured == NOT_RUN)
-    return (remaining, f"stressor run PHASEFILE --resume {report.run}") if has_ended and remaining else ((), "")
+    return (
+        (remaining, build_resume_command(report.run, report.suite, report.argv))
+        if has_ended and remaining
+        else ((), "")
+    )
 
 
 def _build_invalid_finding(phase: PhaseResult) -> Iterator[Finding]:

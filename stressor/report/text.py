@@ -9,9 +9,11 @@ from stressor.common.results import Measurement, PhaseResult
 from stressor.common.text import (
     RULE,
     WIDTH,
+    NextStep,
     escape_to_ascii,
     format_compact,
     format_item,
+    format_next_step,
     format_row,
     format_sample_count,
     format_seconds,
@@ -235,7 +237,14 @@ def _render_report_end(report: RunReport) -> Iterator[str]:
         yield from render_recovery_outcome(report.recovery)
     code = "none" if report.exit_code is None else str(report.exit_code)
     yield from format_row("VERDICT", f"{report.verdict.upper()}  exit code {code}")
-    yield from format_row("NEXT", report.next_command)
+    yield from format_next_step(NextStep(_suggest_command_after_report(report)))
+
+
+def _suggest_command_after_report(report: RunReport) -> str:
+    """If the run needs no action, the next step is the report with charts, not this one again."""
+    if report.next_command != f"stressor report {report.run}":
+        return report.next_command
+    return f"{report.next_command} -o html > stressor-{report.run}.html"
 
 
 # The final summary does not read the journal, so that a hung disk cannot delay the verdict.

@@ -116,7 +116,7 @@ class ProgressPrinter:
             self._status_s = at_s
             if state.stage is Stage.LOADING:
                 running = f"phase {state.step.phase} runs on {', '.join(state.seen)}"
-                self.print_line(at_s, f"LOAD   {running}{_format_remaining_time(state, at_s)}")
+                self.print_line(at_s, f"LOAD   {running}{_format_progress(state, at_s)}")
             if state.stage is Stage.ABORTING and state.arrivals_until_s is not None:
                 wait_s = max(0.0, state.arrivals_until_s - at_s)
                 self.print_line(at_s, f"abort  Jobs may still start: final check in {wait_s:.0f} s")
@@ -128,17 +128,17 @@ class ProgressPrinter:
         elif self._is_status_due(state, at_s) and state.stop is None and state.stage not in _FINAL_STAGES:
             self._status_s = at_s
             self.print_line(
-                at_s, f"       {state.stage}: {_describe_worst_gate(state, at_s)}{_format_remaining_time(state, at_s)}"
+                at_s, f"       {state.stage}: {_describe_worst_gate(state, at_s)}{_format_progress(state, at_s)}"
             )
 
 
-def _format_remaining_time(state: RunState, at_s: float) -> str:
+def _format_progress(state: RunState, at_s: float) -> str:
     remaining = estimate_remaining_time(state, at_s)
     if remaining is None:
         return ""
-    return (
-        f"; {format_elapsed(remaining.phase_s)} left in {state.step.phase}, {format_elapsed(remaining.run_s)} in total"
-    )
+    position = f"step {state.plan.steps.index(state.step) + 1} of {len(state.plan.steps)}"
+    phase_left = f"{format_elapsed(remaining.phase_s)} left in {state.step.phase}"
+    return f"; {position}, {phase_left}, {format_elapsed(remaining.run_s)} in total"
 
 
 def describe_late_load_killers(late_s: Mapping[str, float], now_unix_s: float) -> Iterator[str]:

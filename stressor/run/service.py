@@ -16,7 +16,7 @@ from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.cluster.lock import verify_hosts_unlocked
 from stressor.common.log import Logger, TextStream
 from stressor.common.process import print_stderr
-from stressor.common.text import format_row
+from stressor.common.text import format_name_list, format_row
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.cli import get_global_flags, start_logging
 from stressor.config.settings import resolve_settings
@@ -27,6 +27,7 @@ from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
 from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Inventory, Plan, Suite
+from stressor.plan.overview import describe_total, render_phase_table, render_risks
 from stressor.plan.render import describe_deferred_phases, describe_soak_levels
 from stressor.plan.resume import build_resume_command, resume_run
 from stressor.plan.service import (
@@ -198,7 +199,7 @@ def _prepare_request(
     )
     etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
-    _print_plan(plan, resumed_from)
+    _print_plan(plan, inventory, resumed_from)
     api = factory.ApiConnection(kube, login, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
     request = factory.RunRequest(
         plan,
@@ -255,7 +256,7 @@ def _check_storage_isolation(
         cluster_collector.list_load_locations(suite), inventory, unknown_reason
     )
     for note in result.decision.notes:
-        print_stderr("\n".join(format_row("STORAGE", note)))
+        _print_row("STORAGE", note)
     if result.decision.refusals:
         lines = "\n".join(f"  {refusal}" for refusal in result.decision.refusals)
         raise Refused(
@@ -282,22 +283,23 @@ def _check_load_nodes(suite: Suite, inventory: Inventory, kube: Kube) -> tuple[d
     return names, nodes
 
 
-def _print_plan(plan: Plan, resumed_from: ResumedRun | None) -> None:
+def _print_plan(plan: Plan, inventory: Inventory, resumed_from: ResumedRun | None) -> None:
     print_stderr(f"RUN {plan.run}  suite {plan.suite}  cluster {plan.cluster}")
     if resumed_from is not None:
         print_stderr(f"  continues run {resumed_from.run}")
         for skip in resumed_from.skipped:
             print_stderr(f"  skipped: phase {skip.phase}: {skip.reason}")
-    for step in plan.steps:
-        print_stderr(
-            f"  step {step.index}: {step.phase} ({step.kind}) on {', '.join(step.nodes)}, "
-            f"{step.hold_s:g} s, deadline {step.deadline_s:g} s, {len(step.gates)} gates"
-        )
+    print_stderr("\n".join((*render_phase_table(plan), *render_risks(plan, inventory))))
     for text in (*describe_soak_levels(plan), *describe_deferred_phases(plan)):
-        print_stderr(f"  {text}")
-    print_stderr(f"  guarded: {', '.join(plan.guarded)}; all load ends within {plan.deadline_s:.0f} s")
+        _print_row("NOTE", text)
+    _print_row("guarded", format_name_list(plan.guarded))
     if plan.workers_only:
-        print_stderr(f"  {ETCD_NOT_WATCHED}")
+        _print_row("ETCD", ETCD_NOT_WATCHED)
     if plan.recover_s is not None:
-        print_stderr("\n".join(format_row("  recover", describe_recovery_policy(plan.recover_s))))
-    print_stderr(f"  abort from any terminal: stressor abort --run {plan.run}")
+        _print_row("RECOVER", describe_recovery_policy(plan.recover_s))
+    _print_row("TOTAL", describe_total(plan))
+    _print_row("STOP", f"Ctrl-C, or from any terminal: stressor abort --run {plan.run}")
+
+
+def _print_row(label: str, text: str) -> None:
+    print_stderr("\n".join(format_row(label, text)))

@@ -138,7 +138,7 @@ def find_journal(run: str | None) -> Path:
         return path
     journals = [path for path in (get_journal_path(state, name) for name in names) if path.exists()]
     if not journals:
-        raise ConfigError((f"no run in {runs} yet. Start one with `stressor run PHASEFILE`.",))
+        raise ConfigError((f"no run in {runs} yet. Start one with `stressor run cpu`.",))
     return max(journals, key=lambda path: path.stat().st_mtime)
 
 

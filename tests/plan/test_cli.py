@@ -79,7 +79,7 @@ def run_plan(tmp_path: Path, phases: str, *args: str, inventory: str = INVENTORY
     (tmp_path / "inventory.yaml").write_text(inventory)
     argv = (sys.executable, "-m", "stressor", "plan", str(tmp_path / "phases.yaml"))
     inventory_args = ("--inventory", str(tmp_path / "inventory.yaml"))
-    done = run_isolated(*argv, *inventory_args, *args, state=tmp_path)
+    done = run_isolated(*argv, *inventory_args, "--verbose", *args, state=tmp_path)
     return done.returncode, done.stdout + done.stderr
 
 
@@ -95,10 +95,13 @@ def test_a_plan_is_complete_and_ends_with_the_next_command(tmp_path: Path) -> No
     assert "stop: etcd_has_leader < 1 for 3 s at n1\n" in output
     assert "2 Jobs in it, one per step and node" in " ".join(output.split())
     assert "Namespace stressor-RUN (restricted)" in output
-    *_, verdict, next_command = output.splitlines()
+    *_, verdict, _total, next_command = output.splitlines()
     assert verdict == "PLANNED   nothing was started; no host or API was contacted"
     # Never wrapped, so that it can be copied.
-    assert next_command == f"NEXT      stressor run {tmp_path / 'phases.yaml'}"
+    assert (
+        next_command
+        == f"NEXT      stressor preflight --prepare {tmp_path}/phases.yaml --inventory {tmp_path}/inventory.yaml"
+    )
 
 
 def test_host_path_is_shown_with_privileged_level(tmp_path: Path) -> None:
@@ -185,7 +188,7 @@ def test_disk_load_without_configured_bystanders_is_refused(tmp_path: Path, phas
     assert code == 3
     assert output.count("REFUSED   no bystanders are listed") == 1
     assert "PLANNED" not in output
-    assert "NEXT      stressor plan " in output
+    assert "NEXT      fix the reason for the refusal, then run:\n          stressor plan " in output
 
 
 @pytest.mark.slow

@@ -87,7 +87,7 @@ def test_plan_file_is_private_and_not_overwritten(workspace: Workspace) -> None:
     done = workspace.run_plan("--out", str(workspace.plan))
     assert done.returncode == 0, done.stderr
     assert "WRITTEN " in done.stdout
-    assert done.stdout.splitlines()[-1] == f"NEXT      stressor run {workspace.plan}"
+    assert done.stdout.splitlines()[-1] == f"NEXT      stressor preflight --prepare {workspace.plan}"
     assert workspace.plan.stat().st_mode & 0o777 == 0o600
     again = workspace.run_plan("--out", str(workspace.plan))
     assert again.returncode == 2

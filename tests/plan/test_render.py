@@ -87,7 +87,7 @@ def test_text(name: str, snapshot: SnapshotAssertion) -> None:
     assert output.isascii()
     *lines, last = output.splitlines()
     assert max(map(len, lines)) <= WIDTH
-    assert last.startswith("NEXT      stressor ")
+    assert last.removeprefix("NEXT").lstrip().startswith("stressor ")
 
 
 @pytest.mark.parametrize("name", ["sound", "refused"])

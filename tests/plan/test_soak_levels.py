@@ -203,7 +203,7 @@ def test_run_with_deferred_phase_is_inconclusive_and_suggests_resume() -> None:
     report = build_level_report(plan, build_passed_run())
     assert (report.exit_code, report.phases[-1].measured) == (6, "not run")
     assert report.summary.endswith("what was measured: pass; still to be run: soak")
-    assert report.next_command == "stressor run PHASEFILE --resume 7f3a"
+    assert report.next_command == "stressor run phases/demo.yaml --resume 7f3a"
     assert list(render_run_summary("7f3a", Finish(6, ""), None, report.phases, "go on"))[-1].endswith("go on")
     stopped = build_level_report(plan, build_aborted_run())
     assert stopped.phases[-1].measured == "skipped: disk failed"

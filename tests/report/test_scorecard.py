@@ -172,7 +172,7 @@ def summarize_phases(report: RunReport) -> list[tuple[str, Verdict, str]]:
 def test_unreached_phase_is_listed_and_can_be_resumed() -> None:
     report = build_report(build_journal(use_longer_plan(build_aborted_run())))
     assert summarize_phases(report)[1] == ("late", UNKNOWN, "not run")
-    assert "      stressor run PHASEFILE --resume 7f3a" in render_scorecard(report)
+    assert "      stressor run phases/demo.yaml --resume 7f3a" in render_scorecard(report)
     still_on = build_report(build_journal(use_longer_plan(build_loading_run())))
     assert summarize_phases(still_on)[1] == ("late", UNKNOWN, "not run")
     assert not [line for line in render_scorecard(still_on) if "--resume" in line]

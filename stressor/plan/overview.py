@@ -1,0 +1,80 @@
+"""Describe a plan in one screen: a table with a row per phase, the facts that matter for safety, and a total."""
+
+import textwrap
+from collections.abc import Iterator, Sequence
+
+from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
+from stressor.controller.state import sum_planned_s
+from stressor.model import Inventory, Plan, Role, Step
+from stressor.report.builder import describe_leader_moves
+from stressor.workloads.registry import get_workload, is_podless_step
+
+_HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")
+_MAX_PHASE_WIDTH = 24
+
+
+def format_span(span_s: float) -> str:
+    """Format as `45s`, `2m19s` or `8h05m`."""
+    minutes, seconds = divmod(round(span_s), 60)
+    hours, minutes = divmod(minutes, 60)
+    if hours:
+        return f"{hours}h{minutes:02}m"
+    return f"{minutes}m{seconds:02}s" if minutes else f"{seconds}s"
+
+
+def render_phase_table(plan: Plan) -> Iterator[str]:
+    """Render a row per phase. Nodes that do not fit the line are counted."""
+    rows = [(_HEADINGS[:-1], _HEADINGS[-1:])]
+    for phase in dict.fromkeys(step.phase for step in plan.steps):
+        steps = [step for step in plan.steps if step.phase == phase]
+        cells = (escape_to_ascii(phase), steps[0].kind, str(len(steps)), format_span(sum_planned_s(steps)))
+        rows.append((cells, _list_nodes(steps)))
+    widths = [max(len(cells[column]) for cells, _ in rows) for column in range(len(_HEADINGS) - 1)]
+    widths[0] = min(widths[0], _MAX_PHASE_WIDTH)
+    for (phase, kind, count, span), nodes in rows:
+        is_too_long = len(phase) > widths[0]
+        if is_too_long:
+            yield from textwrap.wrap(phase, WIDTH)
+        name = "" if is_too_long else phase
+        start = f"{name:<{widths[0]}}  {kind:<{widths[1]}}  {count:>{widths[2]}}  {span:>{widths[3]}}  "
+        yield start + _fit_nodes(nodes, WIDTH - len(start))
+
+
+def _list_nodes(steps: Sequence[Step]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(node for step in steps for node in step.nodes))
+
+
+def _fit_nodes(nodes: Sequence[str], width: int) -> str:
+    lists = (escape_to_ascii(format_name_list(nodes, limit)) for limit in range(min(len(nodes), width), 0, -1))
+    return next((text for text in lists if len(text) <= width), _format_count(len(nodes), "node"))
+
+
+def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
+    """Render what the load does beyond unprivileged pods on workers."""
+    etcd_roles = {Role.CONTROL_PLANE, Role.ETCD}
+    if nodes := [name for name in _list_nodes(plan.steps) if inventory.get_host(name).roles & etcd_roles]:
+        yield from format_row("CAUTION", f"load runs on the control plane: {format_name_list(nodes)}")
+    needs = ((step.phase, get_workload(step.kind).get_requirements(step.params)) for step in plan.steps)
+    features = dict.fromkeys(f"the {n.privileged_feature} of {phase}" for phase, n in needs if n.privileged_feature)
+    if features:
+        yield from format_row("CAUTION", f"the namespace is privileged, for {', '.join(features)}")
+    if writers := dict.fromkeys(step.phase for step in plan.steps if get_workload(step.kind).writes_to_etcd):
+        yield from format_row("CAUTION", f"load writes to etcd in {', '.join(writers)}")
+    if plan.members:
+        yield from format_row("LEADER", describe_leader_moves(plan))
+
+
+def describe_total(plan: Plan) -> str:
+    """Describe the size of a plan, its expected duration and its worst case."""
+    jobs = sum(len(step.nodes) for step in plan.steps if not is_podless_step(step))
+    counts = (
+        _format_count(len({step.phase for step in plan.steps}), "phase"),
+        _format_count(len(plan.steps), "step"),
+        _format_count(jobs, "Job"),
+    )
+    expected_s = plan.baseline_s + sum_planned_s(plan.steps)
+    return f"{', '.join(counts)}; about {format_span(expected_s)}, at most {format_span(plan.deadline_s)}"
+
+
+def _format_count(count: int, noun: str) -> str:
+    return f"{count} {noun}{'' if count == 1 else 's'}"

@@ -1,0 +1,16 @@
+"""Build the command that resumes a run from the command line in its journal."""
+
+import shlex
+from collections.abc import Iterator, Sequence
+
+
+def build_resume_command(run: str, suite: str, argv: Sequence[str]) -> str:
+    """Repeat the arguments of `stressor run`. If another command started the run, name its suite."""
+    args = tuple(_drop_resume_option(argv[argv.index("run") + 1 :])) if "run" in argv else ()
+    return shlex.join(("stressor", "run", *(args or (suite,)), "--resume", run))
+
+
+def _drop_resume_option(args: Sequence[str]) -> Iterator[str]:
+    for previous, arg in zip(("", *args), args, strict=False):
+        if "--resume" not in (previous, arg.partition("=")[0]):
+            yield arg
