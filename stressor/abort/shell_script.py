@@ -16,7 +16,7 @@ from stressor.common.fs import write_atomically
 from stressor.errors import ConfigError
 from stressor.guard.script import STATE_DIR, build_kill_command
 from stressor.model import Host, Route, Transport
-from stressor.ssh.base import SshError, UnreachableReason, list_hops, require_ip_addresses
+from stressor.ssh.base import SshError, UnreachableReason, list_hops, require_usable_addresses
 from stressor.ssh.command import wrap_with_sudo
 from stressor.ssh.host_keys import list_fingerprints, require_trusted_keys
 from stressor.ssh.openssh_config import format_known_hosts, format_portable_config
@@ -165,11 +165,11 @@ def _generate_route_attempt(number: int, route: Route, prefix: str) -> str:
 def _format_route(route: Route) -> str:
     """The route's ssh_config and known_hosts as two shell words. Raises SshError if it has neither."""
     chain = list_hops(route)
-    require_ip_addresses(hop.address for hop in chain)
+    require_usable_addresses(chain)
     trusts = tuple(require_trusted_keys(hop) for hop in chain)
     if not all(trust.keys for trust in trusts):
         raise SshError(UnreachableReason.KEY_UNKNOWN, "only a fingerprint of its host key is known")
-    config, known_hosts = format_portable_config(chain), format_known_hosts(trusts)
+    config, known_hosts = format_portable_config(chain), format_known_hosts(chain, trusts)
     return f"{shlex.quote(config.rstrip())} {shlex.quote(known_hosts.rstrip())}"
 
 

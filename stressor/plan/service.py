@@ -173,7 +173,8 @@ def _read_host_keys(route: Route) -> tuple[str, ...]:
     except SshError:
         return ()
     revoked = (f"revoked {key.kind} {key.blob}" for key in trust.revoked)
-    return (*(f"{key.kind} {key.blob}" for key in trust.keys), *revoked)
+    authorities = (f"authority {key.kind} {key.blob}" for key in trust.authorities)
+    return (*(f"{key.kind} {key.blob}" for key in trust.keys), *revoked, *authorities)
 
 
 API_DEADLINE_S = 5.0

@@ -6,8 +6,9 @@ The paramiko, OpenSSH, local and fake backends pass the same suite in tests/cont
 
 import errno
 import ipaddress
+import re
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import StrEnum
@@ -23,6 +24,7 @@ LOOPBACK = "127.0.0.1"
 MAX_SESSIONS = 8
 """Concurrent sessions per connection. sshd's MaxSessions defaults to 10."""
 NO_ROUTE_ERRNOS = frozenset({errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EHOSTDOWN, errno.ENETDOWN})
+_HOST_NAME = re.compile(r"[A-Za-z0-9_:][A-Za-z0-9_.:-]*")
 
 
 class UnreachableReason(StrEnum):
@@ -173,14 +175,29 @@ def list_hops(route: Route) -> tuple[Route, ...]:
     return (*(hop for jump in route.jumps for hop in list_hops(jump)), route)
 
 
-def require_ip_addresses(addresses: Iterable[str]) -> None:
-    """Raise SshError unless every address is an IP literal: abort never uses DNS (I6)."""
-    for address in addresses:
-        try:
-            ipaddress.ip_address(address)
-        except ValueError:
-            detail = f"address {address!r} is not an IP address; DNS names are not resolved here"
-            raise SshError(UnreachableReason.PROTOCOL, detail) from None
+def is_ip_address(text: str) -> bool:
+    try:
+        ipaddress.ip_address(text)
+    except ValueError:
+        return False
+    return True
+
+
+def is_host_name(text: str) -> bool:
+    """Return whether `text` is safe as a host name in ssh_config, in known_hosts and on ssh's command line."""
+    return _HOST_NAME.fullmatch(text) is not None
+
+
+def require_usable_addresses(hops: Sequence[Route]) -> None:
+    """Raise SshError for a name that this machine would have to resolve: abort never uses DNS (I6)."""
+    for index, hop in enumerate(hops):
+        if is_ip_address(hop.address):
+            continue
+        if index == 0 and not hop.proxy_command:
+            detail = f"address {hop.address!r} is not an IP address; DNS names are not resolved here"
+            raise SshError(UnreachableReason.PROTOCOL, detail)
+        if not is_host_name(hop.address):
+            raise SshError(UnreachableReason.PROTOCOL, f"address {hop.address!r} is not a valid host name")
 
 
 UNSENT_LIMIT_BYTES = 64 * 1024

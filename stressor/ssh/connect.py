@@ -12,6 +12,7 @@ from typing import assert_never
 
 from stressor.common.concurrency import Deadline
 from stressor.model import Host, Transport
+from stressor.ssh.backend_choice import select_transport
 from stressor.ssh.base import (
     LOOPBACK,
     Channel,
@@ -132,8 +133,12 @@ _ABORT_MODULES = (
 
 
 def connect(host: Host, *, route: int = 0) -> Remote:
-    """Return the backend for the host's route with index `route`. It connects on first use. Raises IndexError."""
-    match host.transport:
+    """Return the backend for the host's route with index `route`. It connects on first use. Raises IndexError.
+
+    A route that paramiko cannot serve gets the OpenSSH backend.
+    """
+    transport = _get_transport(host, route)
+    match transport:
         case Transport.LOCAL:
             from stressor.ssh.local import LocalRemote
 
@@ -147,12 +152,16 @@ def connect(host: Host, *, route: int = 0) -> Remote:
 
             return ParamikoRemote(host, host.routes[route])
         case _:
-            assert_never(host.transport)
+            assert_never(transport)
+
+
+def _get_transport(host: Host, route: int) -> Transport:
+    return host.transport if host.transport is Transport.LOCAL else select_transport(host.transport, host.routes[route])
 
 
 def connect_with_fallback(host: Host, *, route: int = 0) -> Remote:
     """Like `connect`, but use OpenSSH if paramiko cannot log in."""
-    if host.transport is not Transport.PARAMIKO:
+    if _get_transport(host, route) is not Transport.PARAMIKO:
         return connect(host, route=route)
 
     openssh_host = replace(host, transport=Transport.OPENSSH)

@@ -117,8 +117,10 @@ class HandshakeLimiter:
 
     def _get_limiters(self, route: Route) -> tuple[ConcurrencyLimiter, ...]:
         """Return the limiters for `route`, sorted so that two jump chains cannot deadlock."""
-        *jumps, _ = list_hops(route)
-        endpoints = sorted({(jump.address, jump.port) for jump in jumps})
+        *jumps, _ = hops = list_hops(route)
+        # A proxy program counts as a jump host: it is often an ssh to a bastion, or slow to start.
+        proxies = {(hop.proxy_command[0], 0) for hop in hops if hop.proxy_command}
+        endpoints = sorted({(jump.address, jump.port) for jump in jumps} | proxies)
         if not endpoints:
             return (self._direct,)
         with self._lock:

@@ -2,17 +2,18 @@
 
 A pin is a public key (`ssh-ed25519 AAAA…`) or one or more fingerprints (`SHA256:…`, as printed by `ssh-keygen -l`).
 
-known_hosts is parsed as in sshd(8): plain and `[host]:port` names, lists, `*` and `?`, negation, hashed names and
-`@revoked`. `@cert-authority` lines are not trusted, because neither backend verifies host certificates.
+known_hosts is parsed as in sshd(8): plain and `[host]:port` names, lists, `*` and `?`, negation, hashed names,
+`@revoked` and `@cert-authority`. Only the OpenSSH backend verifies host certificates.
 """
 
 import base64
 import binascii
+import errno
 import fnmatch
 import hashlib
 import hmac
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from stressor.common import userfile
 from stressor.model import Route
@@ -45,8 +46,12 @@ class TrustedKeys:
     keys: tuple[HostKey, ...]
     revoked: tuple[HostKey, ...] = ()
     pinned_fingerprints: tuple[str, ...] = ()
-    has_authority: bool = False
-    """known_hosts has a `@cert-authority` line for the host. It is reported, but not trusted."""
+    authorities: tuple[HostKey, ...] = ()
+    """The certificate authorities that may sign the host's key."""
+
+    @property
+    def has_authority(self) -> bool:
+        return bool(self.authorities)
 
     @property
     def fingerprints(self) -> tuple[str, ...]:
@@ -62,59 +67,82 @@ class TrustedKeys:
             raise SshError(UnreachableReason.KEY_CHANGED, f"{address} presented untrusted key {description}")
 
 
-def build_unknown_key_error(address: str, *, only_authority: bool = False) -> SshError:
-    """Build the error for a host without a known key. `only_authority`: known_hosts has only a CA for it."""
-    if only_authority:
-        reason = "host certificates (@cert-authority) are not supported"
-        return SshError(UnreachableReason.KEY_UNKNOWN, f"{reason}: set stressor_host_key for {address}")
+def build_unknown_key_error(address: str) -> SshError:
+    """Build the error for a host without a known key."""
     detail = f"unknown host key for {address}: set stressor_host_key or stressor_known_hosts"
     return SshError(UnreachableReason.KEY_UNKNOWN, detail)
 
 
-def load_trusted_keys(route: Route) -> TrustedKeys:
-    """Return a hop's trusted keys: the pin if there is one, else the known_hosts entries.
+def list_known_hosts_paths(route: Route) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(filter(None, (route.known_hosts_path, *route.extra_known_hosts_paths))))
 
-    Raises SshError: PROTOCOL for an invalid pin, KEY_UNKNOWN for an unreadable file.
+
+def load_trusted_keys(route: Route) -> TrustedKeys:
+    """Return a hop's trusted keys: the pin if there is one, else the entries of all its known_hosts files.
+
+    The first of the hop's names that has entries counts. A key that is revoked under any of them is revoked. Raises
+    SshError: PROTOCOL for an invalid pin, KEY_UNKNOWN for an unreadable file.
     """
     if route.host_key is not None:
         return parse_pin(route.host_key)
-    if route.known_hosts_path is None:
-        return TrustedKeys(())
-    try:
-        content = userfile.read_bytes(route.known_hosts_path, _MAX_BYTES, timeout_s=_PIPE_TIMEOUT_S)
-        text = userfile.decode_text(content, "replace")
-        return parse_known_hosts(text, route.address, route.port)
-    except OSError as error:
-        detail = f"cannot read {route.known_hosts_path}: {error.strerror}"
-        raise SshError(UnreachableReason.KEY_UNKNOWN, detail) from error
+    text = _read_known_hosts(list_known_hosts_paths(route))
+    matches = [_parse_entries(text, name) for name in _list_lookup_names(route)]
+    trust = next((match for match in matches if match.keys or match.authorities), matches[0])
+    return replace(trust, revoked=tuple(dict.fromkeys(key for match in matches for key in match.revoked)))
+
+
+def _read_known_hosts(paths: tuple[str, ...]) -> str:
+    """Join the files. Some may be missing, as ssh's defaults are. An unreadable one may hide a revocation."""
+    texts: list[str] = []
+    errors: list[tuple[str, OSError]] = []
+    for path in paths:
+        try:
+            content = userfile.read_bytes(path, _MAX_BYTES, timeout_s=_PIPE_TIMEOUT_S)
+            texts.append(userfile.decode_text(content, "replace"))
+        except OSError as error:
+            errors.append((path, error))
+    for path, cause in errors:
+        if not texts or cause.errno != errno.ENOENT:
+            raise SshError(UnreachableReason.KEY_UNKNOWN, f"cannot read {path}: {cause.strerror}") from cause
+    return "\n".join(texts)
+
+
+def _list_lookup_names(route: Route) -> tuple[str, ...]:
+    """Return the names under which known_hosts may list the hop. As in ssh, an alias is used without the port."""
+    if route.host_key_alias is not None:
+        return (route.host_key_alias.lower(),)
+    by_address = _format_lookup_name(route.address, route.port)
+    if route.name is None:
+        return (by_address,)
+    return tuple(dict.fromkeys((_format_lookup_name(route.name.lower(), route.port), by_address, route.name.lower())))
+
+
+def _format_lookup_name(host: str, port: int) -> str:
+    return host if port == 22 else f"[{host}]:{port}"
 
 
 def require_trusted_keys(route: Route) -> TrustedKeys:
-    """Like `load_trusted_keys`, but raise SshError (KEY_UNKNOWN) if there are none."""
+    """Like `load_trusted_keys`, but raise SshError (KEY_UNKNOWN) if there is neither a key nor an authority."""
     trust = load_trusted_keys(route)
-    if not trust.fingerprints:
-        raise build_unknown_key_error(route.address, only_authority=trust.has_authority)
+    if not (trust.fingerprints or trust.authorities):
+        raise build_unknown_key_error(route.host_key_alias or route.name or route.address)
     return trust
 
 
 def parse_known_hosts(text: str, address: str, port: int) -> TrustedKeys:
     """Return the known_hosts entries for this address and port."""
-    name = address if port == 22 else f"[{address}]:{port}"
+    return _parse_entries(text, _format_lookup_name(address, port))
+
+
+def _parse_entries(text: str, name: str) -> TrustedKeys:
     lines = [line.split() for line in text.splitlines() if not line.lstrip().startswith("#")]
-    revoked = [
-        _parse_key(fields[2:])
-        for fields in lines
-        if fields[:1] == ["@revoked"] and fields[3:] and _matches_host_field(fields[1], name)
-    ]
-    keys = [
-        _parse_key(fields[1:])
-        for fields in lines
-        if fields[2:] and not fields[0].startswith("@") and _matches_host_field(fields[0], name)
-    ]
-    has_authority = any(
-        fields[:1] == ["@cert-authority"] and fields[3:] and _matches_host_field(fields[1], name) for fields in lines
-    )
-    return TrustedKeys(tuple(filter(None, keys)), tuple(filter(None, revoked)), (), has_authority)
+    marked = [fields if fields[0].startswith("@") else ["", *fields] for fields in lines if fields]
+
+    def list_keys(marker: str) -> tuple[HostKey, ...]:
+        entries = (fields for fields in marked if fields[0] == marker and fields[3:])
+        return tuple(filter(None, (_parse_key(entry[2:]) for entry in entries if _matches_host_field(entry[1], name))))
+
+    return TrustedKeys(list_keys(""), list_keys("@revoked"), (), list_keys("@cert-authority"))
 
 
 def parse_pin(text: str) -> TrustedKeys:
@@ -160,7 +188,7 @@ def _matches_host_field(field: str, name: str) -> bool:
 
 def _matches_pattern(pattern: str, name: str) -> bool:
     translated = re.sub(r"([\[\]])", lambda match: f"[{match[1]}]", pattern)
-    return fnmatch.fnmatchcase(name, translated)
+    return fnmatch.fnmatchcase(name.lower(), translated.lower())
 
 
 def _matches_hashed_name(field: str, name: str) -> bool:

@@ -93,11 +93,11 @@ def parse_private_key_type(private: str) -> PrivateKeyType | None:
 
 def _parse_openssh_key(blob: bytes) -> PrivateKeyType:
     """Parse a decoded OpenSSH private key. Raises ValueError if it is truncated."""
-    cipher, rest = _read_string(blob[len(_MAGIC) :])
+    cipher, rest = read_string(blob[len(_MAGIC) :])
     for _ in range(2):  # kdf, its options
-        _, rest = _read_string(rest)
-    public, rest = _read_string(rest[4:])
-    name = _read_string(public)[0].decode("ascii")
+        _, rest = read_string(rest)
+    public, rest = read_string(rest[4:])
+    name = read_string(public)[0].decode("ascii")
     if not name.startswith("sk-"):
         return PrivateKeyType(name, locked=cipher != b"none")
     # The flags are in the encrypted part, so assume the default.
@@ -107,11 +107,11 @@ def _parse_openssh_key(blob: bytes) -> PrivateKeyType:
 
 
 def _read_hardware_flags(rest: bytes, name: str) -> int:
-    secret, _ = _read_string(rest)
+    secret, _ = read_string(rest)
     secret = secret[8:]  # Skip the two check integers, which detect a wrong passphrase.
     fields = 1 + _KEY_FIELDS[name.removesuffix("@openssh.com")]  # type, public key, application
     for _ in range(fields):
-        _, secret = _read_string(secret)
+        _, secret = read_string(secret)
     if not secret:
         raise ValueError("truncated")
     return secret[0]
@@ -129,10 +129,10 @@ def parse_certificate_validity(text: str) -> tuple[int, int]:
     except binascii.Error as error:
         raise ValueError("not base64") from error
     for _ in range(2 + fields):  # Skip the type, nonce and public key fields.
-        _, rest = _read_string(rest)
+        _, rest = read_string(rest)
     rest, kind = rest[8 + 4 :], rest[8 : 8 + 4]  # after the serial number
     for _ in range(2):  # key id, principals
-        _, rest = _read_string(rest)
+        _, rest = read_string(rest)
     if len(rest) < 16:
         raise ValueError("truncated")
     if int.from_bytes(kind, "big") != _USER_CERTIFICATE:
@@ -141,7 +141,7 @@ def parse_certificate_validity(text: str) -> tuple[int, int]:
     return int(after), int(before)
 
 
-def _read_string(data: bytes) -> tuple[bytes, bytes]:
+def read_string(data: bytes) -> tuple[bytes, bytes]:
     """Split a length-prefixed field (RFC 4251, section 5) from the remaining data."""
     if len(data) < 4:
         raise ValueError("truncated")

@@ -1,15 +1,16 @@
 """Generates the ssh_config and known_hosts files of one route. User and system configuration is not read.
 
-DNS, prompts, the agent and other keys are disabled. Each hop has a host key alias, so hashed names and ports do not
-matter.
+DNS, prompts and agent forwarding are disabled. A hop uses only its own keys, and an agent only if it names one. Each
+hop has a host key alias, so hashed names and ports do not matter.
 """
 
 import re
+import shlex
 from collections.abc import Mapping
 from pathlib import Path
 
 from stressor.model import Route
-from stressor.ssh.base import SshError, UnreachableReason
+from stressor.ssh.base import SshError, UnreachableReason, is_host_name
 from stressor.ssh.host_keys import TrustedKeys
 
 TARGET_ALIAS = "stressor-target"
@@ -67,6 +68,33 @@ _OPTIONS: Mapping[str, str] = {
 }
 
 _QUOTABLE = re.compile(r"[^\"\\\x00-\x1f\x7f]+")
+_NAME_WITH_PORT = re.compile(r"\[(.+)\]:\d+")
+
+
+def get_agent_variable(index: int) -> str:
+    """Return the environment variable with a hop's agent socket, which is chosen anew for each login."""
+    return f"_STRESSOR_AGENT_{index}"
+
+
+def list_key_paths(hop: Route) -> tuple[str, ...]:
+    return tuple(filter(None, (hop.key_path, *hop.extra_key_paths)))
+
+
+def get_certificate_principal(hop: Route) -> str:
+    """Return the name that the hop's host certificate must list. Raises SshError (PROTOCOL) if it is invalid."""
+    name = hop.host_key_alias or hop.name or hop.address
+    name = match[1] if (match := _NAME_WITH_PORT.fullmatch(name)) else name
+    if not is_host_name(name):
+        raise SshError(UnreachableReason.PROTOCOL, f"{name!r} is not a valid name for a host certificate")
+    return name.lower()
+
+
+def format_proxy_command(argv: tuple[str, ...]) -> str:
+    """Quote `argv` for ssh, which expands `%` and then runs it with sh. Raises SshError (PROTOCOL)."""
+    command = shlex.join(argv)
+    if not command.isprintable():
+        raise SshError(UnreachableReason.PROTOCOL, f"the proxy command {command!r} has a control character")
+    return command.replace("%", "%%")
 
 
 def get_hop_alias(index: int, count: int) -> str:
@@ -87,14 +115,30 @@ def format_portable_config(hops: tuple[Route, ...]) -> str:
     return "".join(blocks) + "Host *\n" + common
 
 
-def format_known_hosts(trusts: tuple[TrustedKeys, ...]) -> str:
-    """Generate a known_hosts file that lists each hop under its alias."""
+def format_authority_config(hops: tuple[Route, ...], trusts: tuple[TrustedKeys, ...]) -> str:
+    """Generate the blocks that go first for hops with a certificate authority.
+
+    ssh looks for the host key alias among the certificate's principals, so these hops need their real names.
+    """
+    return "".join(
+        f"Host {get_hop_alias(index, len(hops))}\n  HostKeyAlias {get_certificate_principal(hop)}\n"
+        for index, hop in enumerate(hops)
+        if trusts[index].authorities
+    )
+
+
+def format_known_hosts(hops: tuple[Route, ...], trusts: tuple[TrustedKeys, ...]) -> str:
+    """Generate a known_hosts file that lists each hop under its host key alias."""
     lines: list[str] = []
-    for index, trust in enumerate(trusts):
-        name = get_hop_alias(index, len(trusts))
-        lines += [f"{name} {key.kind} {key.blob}\n" for key in trust.keys]
-        lines += [f"@revoked {name} {key.kind} {key.blob}\n" for key in trust.revoked]
-    return "".join(lines)
+    for index, (hop, trust) in enumerate(zip(hops, trusts, strict=True)):
+        name = get_certificate_principal(hop) if trust.authorities else get_hop_alias(index, len(hops))
+        lines += list_known_hosts_lines(name, trust)
+    return "".join(f"{line}\n" for line in lines)
+
+
+def list_known_hosts_lines(name: str, trust: TrustedKeys) -> list[str]:
+    groups = (("", trust.keys), ("@revoked ", trust.revoked), ("@cert-authority ", trust.authorities))
+    return [f"{marker}{name} {key.kind} {key.blob}" for marker, keys in groups for key in keys]
 
 
 KNOWN_HOSTS_SCRIPT = """\
@@ -122,16 +166,17 @@ def format_fingerprint_config(trusts: tuple[TrustedKeys, ...], folder: Path) -> 
 
 def _format_host_block(hops: tuple[Route, ...], index: int) -> str:
     hop, name = hops[index], get_hop_alias(index, len(hops))
-    key = "none" if hop.key_path is None else _quote_value(hop.key_path)
-    values = {
-        "HostName": hop.address,
-        "Port": str(hop.port),
-        "User": _quote_value(hop.user),
-        "HostKeyAlias": name,
-        "IdentityFile": key,
-        "ProxyJump": get_hop_alias(index - 1, len(hops)) if index else "none",
-    }
-    return f"Host {name}\n" + "".join(f"  {option} {value}\n" for option, value in values.items())
+    lines = [f"HostName {hop.address}", f"Port {hop.port}", f"User {_quote_value(hop.user)}", f"HostKeyAlias {name}"]
+    lines += [f"IdentityFile {_quote_value(path)}" for path in list_key_paths(hop)] or ["IdentityFile none"]
+    lines += [f"CertificateFile {_quote_value(path)}" for path in hop.certificate_paths]
+    if hop.agent_socket is not None:
+        # The agent's keys that match a key file are offered first.
+        lines += [f"IdentityAgent ${get_agent_variable(index)}", "IdentitiesOnly no"]
+    if hop.proxy_command:
+        lines.append(f"ProxyCommand {format_proxy_command(hop.proxy_command)}")
+    else:
+        lines.append(f"ProxyJump {get_hop_alias(index - 1, len(hops)) if index else 'none'}")
+    return f"Host {name}\n" + "".join(f"  {line}\n" for line in lines)
 
 
 def _quote_value(value: str) -> str:

@@ -25,7 +25,7 @@ from stressor.ssh.base import (
     UnreachableReason,
     hold_lock,
     list_hops,
-    require_ip_addresses,
+    require_usable_addresses,
 )
 from stressor.ssh.command import (
     FileTransferMixin,
@@ -55,7 +55,7 @@ class _Credentials:
 
     def __init__(self, route: Route) -> None:
         chain = list_hops(route)
-        require_ip_addresses(hop.address for hop in chain)
+        require_usable_addresses(chain)
         self.trusts: tuple[TrustedKeys, ...] = tuple(require_trusted_keys(hop) for hop in chain)
         self.keys: PrivateKeys = load_keys(route)
 

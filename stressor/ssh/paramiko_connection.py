@@ -20,6 +20,7 @@ from stressor.common import userfile
 from stressor.common.concurrency import Deadline
 from stressor.model import Route
 from stressor.ssh.base import NO_ROUTE_ERRNOS, SshError, UnreachableReason, hold_lock, list_hops
+from stressor.ssh.credentials import describe_expired_certificate
 from stressor.ssh.host_keys import HostKey, TrustedKeys
 
 if TYPE_CHECKING:
@@ -349,7 +350,10 @@ def _log_in(transport: paramiko.Transport, hop: Route, keys: PrivateKeys, deadli
     try:
         further_methods = transport.auth_publickey(hop.user, keys[hop.key_path])
     except PARAMIKO_ERRORS as error:
-        raise _classify_auth_error(error, login, transport, deadline) from error
+        failure = _classify_auth_error(error, login, transport, deadline)
+        if failure.reason is UnreachableReason.AUTH and (expiry := describe_expired_certificate(hop)):
+            failure = SshError(failure.reason, f"{expiry} ({failure.detail})")
+        raise failure from error
     if further_methods:
         raise SshError(UnreachableReason.AUTH, f"{login}: further authentication is required ({further_methods})")
 

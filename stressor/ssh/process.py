@@ -6,7 +6,7 @@ import selectors
 import signal
 import subprocess
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import IO
 
@@ -32,18 +32,20 @@ _TAIL_BYTES = 4096
 _REAP_S = 0.05
 
 
-def start_child(argv: Sequence[str]) -> ChildProcess:
+def start_child(argv: Sequence[str], env: Mapping[str, str] | None = None) -> ChildProcess:
     """Start a child with non-blocking pipes, in a new session so that Ctrl-C does not reach it. Raises OSError."""
     pipe = subprocess.PIPE
-    child = subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True, bufsize=0)
+    child = subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=pipe, start_new_session=True, bufsize=0, env=env)
     for child_pipe in _list_pipes(child):
         os.set_blocking(child_pipe.fileno(), False)
     return child
 
 
-def run_child(argv: Sequence[str], stdin: bytes, deadline: Deadline) -> ProcessResult:
+def run_child(
+    argv: Sequence[str], stdin: bytes, deadline: Deadline, env: Mapping[str, str] | None = None
+) -> ProcessResult:
     """Run a child to completion, or kill its process group at the deadline. Raises OSError."""
-    child = start_child(argv)
+    child = start_child(argv, env)
     try:
         pump = _PipePump(child, stdin)
         in_time = pump.run(deadline) and _wait_for_exit(child, deadline)
@@ -140,10 +142,10 @@ def read_available(fd: int, size: int = _CHUNK_BYTES) -> bytes | None:
 
 
 class PipeChannel:
-    """A Channel over the pipes of a child process."""
+    """A Channel over the pipes of a child process. `release` closes the connection that the child uses."""
 
-    def __init__(self, child: ChildProcess, *, kill: bool) -> None:
-        self._child, self._kill = child, kill
+    def __init__(self, child: ChildProcess, *, kill: bool, release: Callable[[], None] | None = None) -> None:
+        self._child, self._kill, self._release = child, kill, release
         self._stdin, self._stdout, self._stderr = (pipe.fileno() for pipe in _list_pipes(child))
         self._buffer, self._unsent, self._tail = LineBuffer(), b"", b""
         self._lock = threading.Lock()
@@ -178,6 +180,8 @@ class PipeChannel:
             if self._closed:
                 return
             self._closed = True
+        if self._release is not None:
+            self._release()
         if self._kill:
             kill_child(self._child)
             return

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from stressor.model import Host, Route, Transport
+from stressor.ssh.backend_choice import select_transport
 from stressor.ssh.base import UnreachableReason
 from stressor.ssh.connect import FALLBACK_REASONS
 
@@ -40,6 +41,12 @@ class RouteCandidate:
     via: str = ""
     fallback_reason: str = ""
 
+    def select_transport(self) -> Transport:
+        """Return the transport that `connect` uses for this route."""
+        if self.host.transport is Transport.LOCAL:
+            return Transport.LOCAL
+        return select_transport(self.host.transport, self.host.routes[self.route])
+
     def to_single_route_host(self) -> Host:
         """Return the host with only this route."""
         return replace(self.host, routes=self.host.routes[self.route : self.route + 1])
@@ -57,7 +64,7 @@ class RouteCandidate:
         """Return the transport, route and fallback reason for the journal."""
         if self.host.transport is Transport.LOCAL:
             return ("transport=local",)
-        route_facts = (f"transport={self.host.transport}", f"route={self.route + 1}")
+        route_facts = (f"transport={self.select_transport()}", f"route={self.route + 1}")
         return (*route_facts, f"fell-back={self.fallback_reason}") if self.fallback_reason else route_facts
 
 
@@ -73,7 +80,7 @@ def list_direct_routes(host: Host, known_good: RouteCandidate | None = None) -> 
 
 def get_openssh_fallback(candidate: RouteCandidate, reason: UnreachableReason) -> RouteCandidate | None:
     """Return the same route over OpenSSH, if OpenSSH may avoid paramiko's failure."""
-    if candidate.via or candidate.host.transport is not Transport.PARAMIKO or reason not in FALLBACK_REASONS:
+    if candidate.via or reason not in FALLBACK_REASONS or candidate.select_transport() is not Transport.PARAMIKO:
         return None
     host = replace(candidate.host, transport=Transport.OPENSSH)
     return replace(candidate, host=host, fallback_reason=reason.value)
@@ -103,8 +110,8 @@ def _is_usable_jump_host(candidate: RouteCandidate, host: Host) -> bool:
 
 
 def _list_endpoints(host: Host) -> tuple[Route, ...]:
-    """Return the host's distinct endpoints, without their jump hosts."""
-    return tuple(dict.fromkeys(replace(route, jumps=()) for route in host.routes))
+    """Return the host's distinct endpoints, without their jump hosts and proxy commands."""
+    return tuple(dict.fromkeys(replace(route, jumps=(), proxy_command=()) for route in host.routes))
 
 
 def _build_detour(host: Host, candidate: RouteCandidate, endpoint: Route) -> RouteCandidate:

@@ -12,8 +12,13 @@ _LIMIT_BYTES = 8192
 
 
 def probe_ssh_banner(route: Route, deadline_s: float) -> UnreachableReason | None:
-    """Return None if the route's first hop sends an SSH banner within `deadline_s`, else the failure reason."""
+    """Return None if the route's first hop sends an SSH banner within `deadline_s`, else the failure reason.
+
+    A hop behind a proxy command cannot be probed, so the result is None and the login decides.
+    """
     first, end_s = list_hops(route)[0], time.monotonic() + deadline_s
+    if first.proxy_command:
+        return None
     try:
         with socket.create_connection((first.address, first.port), timeout=deadline_s) as stream:
             return _read_banner(stream, end_s)

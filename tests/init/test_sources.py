@@ -9,7 +9,6 @@ from stressor.init.service import generate_files
 from stressor.inventory.schema import load_inventory
 from stressor.model import Route
 from stressor.playbooks import find_ansible
-from stressor.ssh.base import SshError
 from stressor.ssh.host_keys import require_trusted_keys
 
 AUTHORITY = "@cert-authority 192.0.2.* ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA== ca\n"
@@ -117,8 +116,7 @@ def test_a_certificate_authority_is_reported_and_not_trusted(tmp_path):
     inventory, notes = draft(tmp_path, MASTERS + "workers: {hosts: {198.51.100.1: }}\n")
     assert inventory.get_host("cp1").routes[0].known_hosts_path is None
     assert "has a @cert-authority line for cp1, but host certificates are not supported" in notes
-    with pytest.raises(SshError, match="@cert-authority"):
-        require_trusted_keys(Route("192.0.2.11", known_hosts_path=str(known_hosts)))
+    assert require_trusted_keys(Route("192.0.2.11", known_hosts_path=str(known_hosts))).has_authority
 
 
 @pytest.mark.parametrize("newline", ["\r", "\r\n"])

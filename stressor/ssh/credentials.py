@@ -1,0 +1,138 @@
+"""What a login needs besides the network: key files, an agent, certificates and a proxy command.
+
+These are checked before `ssh` starts, because sshd penalises failed logins, and named when a login fails.
+"""
+
+import shutil
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+from stressor.common import userfile
+from stressor.model import Route
+from stressor.ssh.agent import AGENT_TIMEOUT_S, Agent, select_agent
+from stressor.ssh.base import SshError, UnreachableReason, list_hops
+from stressor.ssh.key_lifetime import parse_certificate_validity, parse_private_key_type
+from stressor.ssh.openssh_config import get_agent_variable, list_key_paths
+
+_MAX_KEY_BYTES = 64 * 1024
+_NO_PROMPT_ENV = {"SSH_ASKPASS": "false", "SSH_ASKPASS_REQUIRE": "never", "SHELL": "/bin/sh"}
+"""ssh runs a ProxyCommand with $SHELL, and its arguments are quoted for sh."""
+
+
+@dataclass(frozen=True, slots=True)
+class LoginContext:
+    """The environment for the `ssh` processes of one login, and the agents that it uses.
+
+    `agent_error` is set if an agent is missing, so that only key files can be offered.
+    """
+
+    route: Route
+    env: Mapping[str, str] = field(repr=False)
+    agents: tuple[Agent, ...] = ()
+    agent_error: SshError | None = None
+
+    def explain_failure(self, error: SshError, output: str = "") -> SshError:
+        """Add the likely cause and its remedy to a failed login. `output` is the proxy command's last message."""
+        if error.reason is UnreachableReason.AUTH:
+            return self._explain_refusal(error)
+        proxies = [hop.proxy_command[0] for hop in list_hops(self.route) if hop.proxy_command]
+        causes = []
+        if proxies and error.reason in (UnreachableReason.SILENT, UnreachableReason.LOST):
+            message = f" ({output})" if output else ""
+            causes.append(f"check that the proxy command {proxies[0]} is logged in and needs no prompt{message}")
+        if self.agents and error.reason is UnreachableReason.SILENT:
+            causes.append(f"the SSH agent at {self.agents[0].socket_path} may be waiting for a touch or confirmation")
+        return SshError(error.reason, "; ".join((error.detail, *causes)))
+
+    def _explain_refusal(self, error: SshError) -> SshError:
+        if self.agent_error is not None:
+            return self.agent_error
+        expiry = describe_expired_certificate(self.route, self.agents)
+        if expiry is not None:
+            return SshError(error.reason, f"{expiry} ({error.detail})")
+        if self.agents:
+            remedy = f"no key in the SSH agent at {self.agents[0].socket_path} was accepted: load it with ssh-add"
+            return SshError(error.reason, f"{error.detail.removesuffix('.')}; {remedy}")
+        return error
+
+
+def build_ssh_env(env: Mapping[str, str]) -> dict[str, str]:
+    """Return `env` for an `ssh` that can open no passphrase dialog."""
+    return {**env, **_NO_PROMPT_ENV}
+
+
+def prepare_login(route: Route, env: Mapping[str, str], remaining_s: float) -> LoginContext:
+    """Choose each hop's agent. Raises SshError if a hop lacks its proxy program, or has nothing to log in with."""
+    ssh_env, agent_error = build_ssh_env(env), None
+    selections: dict[str, Agent | SshError] = {}
+    for index, hop in enumerate(list_hops(route)):
+        _require_proxy_program(hop)
+        if hop.agent_socket is None:
+            continue
+        if hop.agent_socket not in selections:
+            selections[hop.agent_socket] = _try_select_agent(hop.agent_socket, env, remaining_s)
+        selection = selections[hop.agent_socket]
+        if isinstance(selection, Agent):
+            ssh_env[get_agent_variable(index)] = selection.socket_path
+        elif any(map(is_unlocked_key, list_key_paths(hop))):
+            agent_error = selection
+        else:
+            raise selection
+    agents = tuple(selection for selection in selections.values() if isinstance(selection, Agent))
+    return LoginContext(route, ssh_env, agents, agent_error)
+
+
+def _try_select_agent(pinned_socket: str, env: Mapping[str, str], remaining_s: float) -> Agent | SshError:
+    try:
+        return select_agent(pinned_socket, env, min(AGENT_TIMEOUT_S, remaining_s / 3))
+    except SshError as error:
+        return error
+
+
+def _require_proxy_program(hop: Route) -> None:
+    if hop.proxy_command and shutil.which(hop.proxy_command[0]) is None:
+        detail = f"the proxy command {hop.proxy_command[0]} was not found: install it, or add its directory to PATH"
+        raise SshError(UnreachableReason.NO_ROUTE, detail)
+
+
+def is_unlocked_key(path: str) -> bool:
+    """Return whether `path` is a private key without a passphrase."""
+    key_type = parse_private_key_type(_read_key_file(path))
+    return key_type is not None and not key_type.locked
+
+
+def list_certificate_paths(hop: Route) -> tuple[str, ...]:
+    """Return the hop's certificate files, or else those that ssh looks for beside its keys."""
+    return hop.certificate_paths or tuple(f"{path}-cert.pub" for path in list_key_paths(hop))
+
+
+def describe_expired_certificate(route: Route, agents: Sequence[Agent] = ()) -> str | None:
+    """Describe the first expired user certificate in the route's files or in `agents`, with the remedy."""
+    paths = dict.fromkeys(path for hop in list_hops(route) for path in list_certificate_paths(hop))
+    in_files = [(path, _read_key_file(path)) for path in paths]
+    in_agents = [(f"in the SSH agent at {agent.socket_path}", key) for agent in agents for key in agent.keys]
+    return find_expired_certificate((*in_files, *in_agents), time.time())
+
+
+def find_expired_certificate(certificates: Iterable[tuple[str, str]], now_unix_s: float) -> str | None:
+    """Describe the first expired one of (location, text). Text that is not a user certificate is skipped."""
+    for location, text in certificates:
+        try:
+            _, ends_unix_s = parse_certificate_validity(text)
+        except ValueError:
+            continue
+        if ends_unix_s <= now_unix_s:
+            expiry = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(ends_unix_s))
+            return f"the SSH certificate {location} expired at {expiry}: renew it and retry"
+    return None
+
+
+def _read_key_file(path: str) -> str:
+    """Return the file's text, or "" if it is not a readable regular file. A named pipe would block."""
+    try:
+        userfile.check_regular_file(path)
+        with open(path, "rb") as file:
+            return file.read(_MAX_KEY_BYTES).decode("utf-8", "replace")
+    except OSError:
+        return ""
