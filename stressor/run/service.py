@@ -59,6 +59,7 @@ from stressor.run.progress import NonBlockingStream
 from stressor.run.tui import open_live_screen
 from stressor.run.watch.terminal import is_interactive_terminal
 from stressor.ssh.connect import connect_with_fallback as connect
+from stressor.ssh.standby import keep_standby_connections
 from stressor.state.lifeline import check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
 from stressor.state.protection import refuse_protected
 from stressor.storage import isolation as storage_isolation
@@ -134,6 +135,8 @@ def _execute_with_display(
         log = stack.enter_context(_start_logging(screen))
         # Not earlier: if the log file is a named pipe, its reader exits when the last writer closes.
         preparation_log.close()
+        guarded = (host for host in request.inventory.hosts if host.name in request.plan.guarded)
+        stack.enter_context(keep_standby_connections(guarded, log.warning))
         return factory.execute_run(replace(request, screen=screen, log=log.bind(run=request.plan.run)))
 
 
