@@ -1,12 +1,35 @@
-# The image of the load pods. Build it from the parent folder:
+# The image of the load pods. `stressor image build` builds it. By hand, from the parent folder:
 #   podman build -f containers/load.Containerfile -t REGISTRY/stressor-load:1 image
-# Debian 12: stressor reads the output of its fio, stress-ng and iperf3 (`stressor docs signals`).
-ARG BASE=debian:12-slim
-FROM ${BASE}
+# Debian 13 has iperf3 3.18, which runs each stream in its own thread.
+ARG BASE=docker.io/library/debian:13-slim
+FROM ${BASE} AS tools
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends \
         busybox-static curl fio iperf3 stress-ng \
     && rm -rf /var/lib/apt/lists/*
-COPY --chmod=755 entrypoint.sh /usr/local/bin/stressor-entry
+# Keep only the programs and their libraries. The packages also bring Python and a graphics stack, and every byte of
+# the image is written to a disk that etcd may use. status.d lists the packages for vulnerability scanners.
+RUN set -eu; \
+    mkdir -p /out/usr/bin /out/usr/lib /out/usr/lib64 /out/usr/local/bin /out/etc /out/var/lib/dpkg/status.d; \
+    mkdir -m 1777 /out/tmp /out/var/tmp; \
+    for dir in bin lib lib64; do ln -s "usr/$dir" "/out/$dir"; done; \
+    cd /usr/bin; \
+    programs='fio stress-ng iperf3 busybox curl dash timeout sleep cat date mkdir env test [ printf echo rm ls head \
+        tail wc sync dd df stat id nproc sort tr cut seq touch true false cp mv mktemp tee grep sed'; \
+    set -f; \
+    libraries=$(ldd $programs | sed -n 's|.*[[:space:]]\(/[^ ]*\) (0x.*|\1|p' | sort -u); \
+    files="$(printf '/usr/bin/%s ' $programs) $libraries"; \
+    for file in $files; do mkdir -p "/out${file%/*}"; cp -L "$file" "/out$file"; done; \
+    ln -s dash /out/usr/bin/sh; \
+    cp /etc/passwd /etc/group /etc/os-release /etc/debian_version /out/etc/; \
+    for package in $(dpkg-query -S $(realpath $files) | grep -v '^diversion' | cut -d: -f1 | sort -u); do \
+        dpkg-query -s "$package" >"/out/var/lib/dpkg/status.d/$package"; \
+        cp --parents -L "/usr/share/doc/$package/copyright" /out || true; \
+    done
+COPY --chmod=755 entrypoint.sh /out/usr/local/bin/stressor-entry
+
+FROM scratch
+COPY --from=tools /out /
+ENV PATH=/usr/local/bin:/usr/bin
 USER 65534:65534
 ENTRYPOINT ["/usr/local/bin/stressor-entry"]

@@ -26,7 +26,7 @@ memory_mib=$(awk '/^MemAvailable:/ { print int($2 / 1024) }' /proc/meminfo)
 
 packages="python3 python3-venv ca-certificates git make gcc libc6-dev debootstrap systemd-container
 iproute2 iptables procps kmod e2fsprogs util-linux fuse3 busybox dash openssh-client openssh-server
-sudo curl wget fio stress-ng iperf3 $*"
+sudo curl wget fio stress-ng iperf3 buildah docker-registry $*"
 missing=
 for package in $packages; do
     state=$(dpkg-query -W -f '${db:Status-Status}' "$package" 2>/dev/null || true)
@@ -35,7 +35,7 @@ for package in $packages; do
 done
 if [ -n "$missing" ]; then
     say "Debian packages (usually 1-2 min):$missing"
-    # Tests need the sshd binary but no running service, so the packages' services are not started.
+    # Tests need the sshd and registry binaries but no running service, so the packages' services are not started.
     policy=/usr/sbin/policy-rc.d
     if [ ! -e "$policy" ]; then
         trap 'rm -f /usr/sbin/policy-rc.d' EXIT INT TERM

@@ -50,6 +50,7 @@ COMMAND_GROUPS: Mapping[str, Mapping[str, tuple[str, str]]] = {
         "docs": ("stressor.manual:docs", "Read the manual"),
         "demo": ("stressor.lab.demo:demo", "Run a demo on the local lab, or --simulated in 20 s"),
         "lab": ("stressor.lab.cli:lab", "Run a local Kubernetes cluster and inject faults"),
+        "image": ("stressor.image.cli:image_group", "Build the load image, push it, or load it onto the nodes"),
         "pull": ("stressor.run.pull.cli:pull", "Pull the load image onto the nodes and time it"),
         "psi": ("stressor.psi.cli:psi", "Check kubelet PSI metrics and measure their overhead"),
         "crossover": ("stressor.psi.crossover.cli:crossover", "Analyse an A/B test of a host setting"),

@@ -41,6 +41,23 @@ def has_image(image: str, names: Sequence[str]) -> bool:
     return any(reference.is_satisfied_by(parse_reference(name)) for name in names)
 
 
+def is_local_image(image: str) -> bool:
+    """Return whether the name refers to an image that exists only on the nodes, and in no registry."""
+    return parse_reference(image).registry == "localhost"
+
+
+def select_pull_policy(image: str) -> str:
+    """A local image is never pulled: whatever answers at the node's localhost is not its source."""
+    return "Never" if is_local_image(image) else "IfNotPresent"
+
+
+def normalize_image_name(image: str) -> str:
+    """Return the full name under which a container runtime stores the image."""
+    reference = parse_reference(image)
+    version = f"@{reference.digest}" if reference.digest else f":{reference.tag}"
+    return f"{reference.registry}/{reference.repository}{version}"
+
+
 def parse_reference(image: str) -> ImageReference:
     """Parse a reference as containerd does.
 

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from stressor import wire
+from stressor.kube.images import select_pull_policy
 from stressor.model import Step, Toleration
 
 MIB = 1024 * 1024
@@ -85,7 +86,6 @@ ENTRY_POINT = "/usr/local/bin/stressor-entry"
 MARK_MOUNT = "/stressor"
 SCRATCH_MOUNT = "/scratch"
 SCRATCH_VOLUME = "scratch"
-IMAGE_PULL_POLICY = "IfNotPresent"
 CONTAINER = "load"
 LEASE_NAME = "stressor"
 UNPRIVILEGED_UID = 65534
@@ -328,7 +328,7 @@ def _build_container(
     return {
         "name": CONTAINER,
         "image": image,
-        "imagePullPolicy": IMAGE_PULL_POLICY,
+        "imagePullPolicy": select_pull_policy(image),
         "command": [ENTRY_POINT, *argv],
         "env": [{"name": name, "value": value} for name, value in environment.items()],
         "resources": _build_resources(needs),

@@ -39,7 +39,7 @@ def find_apt_mirror() -> str | None:
     return None
 
 
-def _unmount_inside(root: Path) -> None:
+def unmount_inside(root: Path) -> None:
     """Unmount the /proc and /sys that an interrupted debootstrap leaves behind."""
     points = [line.split()[4] for line in Path("/proc/self/mountinfo").read_text().splitlines()]
     for point in reversed(points):
@@ -66,12 +66,12 @@ def build_rootfs(paths: LabPaths, progress: Callable[[str], None]) -> Path:
     progress("root filesystem of the hosts (debootstrap): usually 2-3 min")
     partial = target.with_name(f".{target.name}.part")
     partial.parent.mkdir(parents=True, exist_ok=True)
-    _unmount_inside(partial)
+    unmount_inside(partial)
     shutil.rmtree(partial, ignore_errors=True)
     argv = ["debootstrap", "--variant=minbase", f"--include={','.join(PACKAGES)}", SUITE]
     source = find_apt_mirror()
     run_checked([*argv, str(partial), *([source] if source else [])], timeout_s=_LIMIT_S, cwd=Path("/"))
-    _unmount_inside(partial)
+    unmount_inside(partial)
     _finalize_rootfs(partial)
     partial.rename(target)
     return target

@@ -11,6 +11,7 @@ from pathlib import Path
 from stressor import __version__
 from stressor.common.text import escape_to_ascii
 from stressor.common.units import format_number, parse_duration
+from stressor.config.load_image import select_load_image
 from stressor.config.settings import ELECTION_TIMEOUT_S, Settings, load_settings
 from stressor.config.yaml_loader import did_you_mean
 from stressor.controller import schedule
@@ -63,17 +64,14 @@ def make_plan(
 ) -> Plan:
     """Plan `suite` up to the first phase that needs an earlier phase's result.
 
-    Raises ConfigError if no load image is set, or if client-server load does not have exactly two nodes.
+    Raises ConfigError if client-server load does not have exactly two nodes.
     """
-    load_image = image or inventory.load_image
-    if load_image is None:
-        raise ConfigError(("no load image: use --image, or set stressor_load_image in the inventory",))
     immediate, deferred = split_deferred_phases(suite.phases, SOAK_KINDS)
     plan = schedule.build_plan(
         replace(suite, phases=immediate),
         inventory,
         run=run,
-        image=load_image,
+        image=select_load_image(image, inventory),
         signals=SIGNALS,
         safety_gates=build_safety_gates(election_timeout_s),
         kind_gates={workload.kind: workload.gates for workload in WORKLOADS},

@@ -19,7 +19,8 @@ from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError
 from stressor.kube import openshift, scheduling
 from stressor.kube.client import connect_cluster
-from stressor.kube.job import ENFORCE_LABEL, IMAGE_PULL_POLICY
+from stressor.kube.images import select_pull_policy
+from stressor.kube.job import ENFORCE_LABEL
 from stressor.kube.model import CALICO_GROUP, OPENSHIFT_QUOTA_GROUP, RANCHER_GROUP, Kube, KubeRefused, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.kube.pod_admission import PodAdmission
@@ -178,7 +179,7 @@ class ClusterChecker:
             return (Check(images.IMAGES_CHECK).skip("the plan creates no pods"),)
         hosts = {node.name: host for host, node in self._list_load_nodes(kube)}
         listed = {hosts[n.node]: n for n in kube.list_node_images(deadline_s=API_DEADLINE_S) if n.node in hosts}
-        findings = images.check_images(image, IMAGE_PULL_POLICY, listed)
+        findings = images.check_images(image, select_pull_policy(image), listed)
         workers = {host.name for host in self.inventory.list_hosts_with_role(Role.WORKER)}
         if self.plan is not None or not workers:
             return findings

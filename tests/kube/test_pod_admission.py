@@ -4,6 +4,7 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+from stressor.run.pull.service import ImagePuller
 
 from stressor.common.checks import CheckLevel
 from stressor.controller import events as ev
@@ -16,7 +17,6 @@ from stressor.lab.simulation.scenarios import make_plan
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile, build_rbac_manifests
 from stressor.model import Step
 from stressor.preflight.cluster_collector import ClusterChecker
-from stressor.run.pull.service import ImagePuller
 from tests.manifests.test_rbac import INVENTORY
 from tests.preflight.checks.test_rbac import make_job, make_namespace
 from tests.run.test_launcher import STEP, LauncherHarness

@@ -232,8 +232,8 @@ def test_json_carries_the_verdict_and_the_whole_plan(tmp_path: Path) -> None:
     assert document["plan"]["guarded"] == ["n1", "n2"]
 
 
-def test_missing_load_image_is_a_config_error(tmp_path: Path) -> None:
+def test_without_an_image_setting_the_plan_uses_the_default_image(tmp_path: Path) -> None:
     bare = INVENTORY.replace("    stressor_load_image: image:1\n", "")
-    code, output = run_plan(tmp_path, CPU, inventory=bare)
-    assert code == 2
-    assert "no load image" in output
+    code, output = run_plan(tmp_path, CPU, "-o", "json", inventory=bare)
+    assert code == 0
+    assert json.loads(output)["plan"]["image"].startswith("localhost/stressor-load:")

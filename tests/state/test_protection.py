@@ -18,6 +18,7 @@ MUTATING = {
     "run": "phases.yaml --image i",
     "preflight": "--prepare",
     "pull": "",
+    "image load": "",
     "drill": "",
     "drill abort": "",
     "recover": "--confirm c",
@@ -106,7 +107,7 @@ def test_every_command_is_classified() -> None:
         for ctx in walk_commands(stressor)
         if not isinstance(ctx.command, click.Group) or ctx.command.invoke_without_command
     }
-    known = {"stressor", *MUTATING, *VIA_RUN, *REMOVING_LOAD, *READ_ONLY, *LOCAL_ONLY}
+    known = {"stressor", "image build", "image push", *MUTATING, *VIA_RUN, *REMOVING_LOAD, *READ_ONLY, *LOCAL_ONLY}
     assert {command for command in command_names - known if command.split()[0] not in LOCAL_ONLY} == set()
 
 

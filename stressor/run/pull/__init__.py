@@ -1,1 +1,1 @@
-"""`stressor pull`: pulls the load image onto nodes before a run, and times each pull."""
+"""The `stressor pull` command. Its logic is in `stressor.image.pull`, which preflight uses too."""

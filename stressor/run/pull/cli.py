@@ -16,21 +16,21 @@ from stressor.common.text import RULE, format_row, render_json_document
 from stressor.config.cli import get_global_flags, start_logging_best_effort
 from stressor.config.settings import load_settings
 from stressor.errors import ExitCode
-from stressor.run.pull.display import PullDisplay
-from stressor.run.pull.service import prepare_pull, pull_under_lock
+from stressor.image.pull.display import PullDisplay
+from stressor.image.pull.service import DEFAULT_LIMIT_S, prepare_pull, pull_under_lock
 from stressor.run.watch.terminal import is_interactive_terminal
 
 
 @click.command()
 @click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY.")
-@click.option("--image", help="Load image. Default: the inventory's stressor_load_image.")
+@click.option("--image", help="Load image. Default: the one that a run would use.")
 @click.option(
     "--host", multiple=True, metavar="NAME", help="Inventory host to pull on. Repeatable. Default: all workers."
 )
 @click.option(
     "--timeout",
     type=Duration(click.IntRange(1, 3600)),
-    default=300,
+    default=DEFAULT_LIMIT_S,
     show_default=True,
     help="Time limit per node, in seconds or like 5m; at most 1h.",
 )

@@ -15,11 +15,13 @@ from stressor.cluster.connect import open_cluster
 from stressor.cluster.identity import verify_cluster_identity
 from stressor.cluster.lock import ClusterLock, get_lock_holder_id
 from stressor.common.clock import BootClock, Clock
-from stressor.common.log import Logger
+from stressor.common.log import Logger, NullLogger
 from stressor.common.polling import poll_until
+from stressor.config.load_image import select_load_image
 from stressor.config.settings import Settings
 from stressor.controller.pod_start import GRACE_S, describe_cause
-from stressor.errors import ConfigError, KubeError, Refused
+from stressor.errors import KubeError, Refused
+from stressor.image.pull.display import PullDisplay, PullResult
 from stressor.inventory.loader import open_inventory
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
@@ -29,11 +31,11 @@ from stressor.kube.nodes import match_nodes
 from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.pod_causes import is_pull_failure
 from stressor.model import Inventory, PendingPod, Role, Step, Toleration
-from stressor.run.pull.display import PullDisplay, PullResult
 from stressor.state.protection import refuse_protected
 from stressor.workloads.density.startup_latency import PULLED, classify_pulled_event, parse_pull_duration_s
 
 API_DEADLINE_S = 10.0
+DEFAULT_LIMIT_S = 300
 DELETE_S = 60.0
 POLL_INTERVAL_S = 0.5
 EVENT_WAIT_S = 3.0
@@ -177,9 +179,7 @@ def prepare_pull(
     """Return a puller and the selected nodes, without creating anything. Raises ConfigError, Refused or KubeError."""
     inventory = open_inventory(config.inventory_path)
     refuse_protected(inventory.cluster, inventory.hosts)
-    image = image or inventory.load_image
-    if image is None:
-        raise ConfigError(("no load image: pass --image, or set stressor_load_image in the inventory",))
+    image = select_load_image(image or config.image, inventory)
     kube = open_cluster(inventory)
     verify_cluster_identity(config.state_dir, inventory, kube)
     nodes = select_pull_nodes(inventory, hosts, kube)
@@ -226,3 +226,13 @@ def pull_under_lock(
         log.info("api cleaned", namespace=puller.namespace, left=leftovers)
         display.finish(puller.namespace, leftovers)
     return tuple(results), leftovers
+
+
+def pull_missing_image(
+    inventory: Inventory, kube: Kube, image: str, nodes: Mapping[str, str], echo: Callable[[str], None]
+) -> list[str]:
+    """Pull with the default time limit, and return the problems. Raises as `pull_under_lock`."""
+    puller = ImagePuller(f"p{secrets.token_hex(3)}", kube, image, DEFAULT_LIMIT_S, BootClock.start())
+    results, leftovers = pull_under_lock(puller, nodes, PullDisplay(len(nodes), echo), NullLogger())
+    problems = [f"{result.host}: {result.problem}" for result in results if result.problem]
+    return problems + [f"left in the cluster: {leftover}" for leftover in leftovers]

@@ -1,0 +1,39 @@
+"""Select the load image: the `image` setting, the inventory's, or a local name derived from the shipped build files."""
+
+import hashlib
+import re
+from functools import cache
+from pathlib import Path
+
+from stressor import shipped
+from stressor.model import Inventory
+
+DEFAULT_REPOSITORY = "localhost/stressor-load"
+"""podman and buildah use localhost/ for images that come from no registry."""
+
+
+def get_containerfile_path() -> Path:
+    return shipped.get_data_dir("containers") / "load.Containerfile"
+
+
+def get_build_context_dir() -> Path:
+    return shipped.get_data_dir("image")
+
+
+@cache
+def compute_default_image() -> str:
+    """Return the default name. Its tag changes with the Containerfile and the entry point."""
+    files = (get_containerfile_path(), get_build_context_dir() / "entrypoint.sh")
+    digest = hashlib.sha256(b"\0".join(path.read_bytes() for path in files))
+    return f"{DEFAULT_REPOSITORY}:{digest.hexdigest()[:12]}"
+
+
+def select_load_image(setting: str | None, inventory: Inventory) -> str:
+    """Return the image of load pods. `setting` comes from --image, STRESSOR_IMAGE or the settings file."""
+    return setting or inventory.load_image or compute_default_image()
+
+
+def read_default_base() -> str:
+    """Return the base image that the Containerfile uses without --base."""
+    (name,) = re.findall(r"^ARG BASE=(\S+)$", get_containerfile_path().read_text(), re.MULTILINE)
+    return str(name)

@@ -1,0 +1,1 @@
+"""The load image: build it, push it, and deliver it to the nodes."""

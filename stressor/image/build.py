@@ -1,0 +1,56 @@
+"""Build the load image unless the builder's store already has it."""
+
+import platform
+import time
+from collections.abc import Callable
+
+from stressor.config.load_image import compute_default_image, read_default_base
+from stressor.errors import ConfigError
+from stressor.image.builder import Builder, compute_base_name, find_local_base
+from stressor.image.model import ImageError
+from stressor.image.parse import normalize_architecture
+from stressor.kube.images import is_valid_image_name, parse_reference
+
+
+def get_local_architecture() -> str:
+    return normalize_architecture(platform.machine())
+
+
+def require_tagged_name(image: str) -> None:
+    """Raise ConfigError unless an image can be built, pushed or imported under this name."""
+    if not is_valid_image_name(image):
+        raise ConfigError((f"{image!r} is not a valid image name: use REGISTRY/NAME:TAG",))
+    if parse_reference(image).digest:
+        raise ConfigError((f"{image}: only a registry assigns a digest: use REGISTRY/NAME:TAG",))
+
+
+def build_if_needed(
+    builder: Builder,
+    image: str,
+    architecture: str,
+    echo: Callable[[str], None],
+    *,
+    base: str | None = None,
+    force: bool = False,
+) -> bool:
+    """Return whether a build was needed. Without `base`, an image on any base is up to date.
+
+    Raises ConfigError or ImageError.
+    """
+    root = None if base is None else find_local_base(base)
+    base_image = base if root is None else compute_base_name(root, architecture)
+    recipe, stored = parse_reference(compute_default_image()).tag, builder.inspect_image(image)
+    is_current = stored is not None and (stored.architecture, stored.recipe) == (architecture, recipe)
+    if stored is not None and is_current and base_image in (None, stored.base) and not force:
+        return False
+    started_s = time.monotonic()
+    echo(f"building {image} for {architecture} with {builder.program}; the first build takes a few minutes")
+    base_image = base_image or read_default_base()
+    if root is not None and (force or builder.inspect_image(base_image) is None):
+        builder.import_base(root, base_image, architecture)
+    builder.build_image(image, base_image, architecture, recipe, use_cache=not force)
+    built = builder.inspect_image(image)
+    if built is None or built.architecture != architecture:
+        raise ImageError(f"{builder.program} did not store {image} for {architecture}: use a base of that architecture")
+    echo(f"built {image} in {time.monotonic() - started_s:.0f} s")
+    return True

@@ -1,0 +1,182 @@
+"""The `stressor image` commands."""
+
+import os
+import signal
+import sys
+from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+import click
+
+from stressor import wire
+from stressor.cluster.connect import open_cluster
+from stressor.cluster.identity import verify_cluster_identity
+from stressor.common.options import output_option
+from stressor.common.process import handle_signals, print_stderr
+from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
+from stressor.config.load_image import compute_default_image, select_load_image
+from stressor.config.settings import load_settings
+from stressor.errors import ConfigError, ExitCode, Refused
+from stressor.image.build import build_if_needed, get_local_architecture, require_tagged_name
+from stressor.image.builder import BUILDERS, find_local_base, select_builder
+from stressor.image.load import DEFAULT_RATE_BYTES, ImageLoader
+from stressor.image.model import LoadResult, LoadStatus
+from stressor.image.parse import MIB
+from stressor.image.service import fetch_load_nodes, list_load_hosts
+from stressor.inventory.loader import open_inventory
+from stressor.kube.images import is_local_image, parse_reference
+from stressor.plan.service import PlanOptions, load_plan_source
+from stressor.plan.suites import PHASE_FILE
+from stressor.state.protection import refuse_protected
+
+_builder_option = click.option(
+    "--builder", type=click.Choice(BUILDERS), help="Program that builds and stores images. Default: one that works."
+)
+
+
+@click.group("image")
+def image_group() -> None:
+    """Build the load image and deliver it to the nodes, with or without a registry.
+
+    `stressor preflight --prepare` builds and loads it if necessary.
+
+    \b
+    Example:
+      stressor image load
+    """
+
+
+@image_group.command()
+@click.option("--image", help="Name of the result. Default: the local name that runs use if no image is set.")
+@click.option("--base", help="Debian base: an image name, or a root filesystem as a directory or tarball.")
+@click.option(
+    "--arch",
+    type=click.Choice(("amd64", "arm64", "ppc64le", "s390x")),
+    help="Architecture of the nodes. Default: this machine's.",
+)
+@click.option("--force", is_flag=True, help="Build even if the image is up to date, without cached layers.")
+@_builder_option
+def build(image: str | None, base: str | None, arch: str | None, force: bool, builder: str | None) -> None:
+    """Build the load image on this machine, and print its name.
+
+    \b
+    Example:
+      stressor image build --base ./trixie-rootfs
+    """
+    name = image or compute_default_image()
+    require_tagged_name(name)
+    if base is not None:
+        find_local_base(base)
+    architecture = arch or get_local_architecture()
+    if not build_if_needed(select_builder(builder, name), name, architecture, print_stderr, base=base, force=force):
+        print_stderr(f"{name} is up to date")
+    click.echo(name)
+
+
+@image_group.command()
+@click.argument("target", help="Name in the registry: REGISTRY/NAME:TAG.")
+@click.option("--image", help="Local image to push. Default: the default image, which is built if necessary.")
+@click.option(
+    "--authfile",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Docker config file with the registry's password. Default: the builder's own login.",
+)
+@click.option("--no-tls-verify", is_flag=True, help="Allow plain HTTP and unverified certificates.")
+@_builder_option
+def push(target: str, image: str | None, authfile: Path | None, no_tls_verify: bool, builder: str | None) -> None:
+    """Push the load image to a registry as TARGET, and print that name.
+
+    \b
+    Example:
+      stressor image push registry.example/stressor-load:1
+    """
+    name = image or compute_default_image()
+    require_tagged_name(name)
+    require_tagged_name(target)
+    if parse_reference(target).is_short or is_local_image(target):
+        raise ConfigError((f"{target} names no registry: use REGISTRY/NAME:TAG",))
+    selected = select_builder(builder, name)
+    if selected.inspect_image(name) is None:
+        if name != compute_default_image():
+            message = f"REFUSED: {selected.program} has no image {name}. Run: stressor image build --image {name}"
+            raise Refused(message, code="image-not-built")
+        build_if_needed(selected, name, get_local_architecture(), print_stderr)
+    selected.push_image(name, target, auth_file=authfile, verify_tls=not no_tls_verify)
+    print_stderr(f"pushed {name}; to use it, set stressor_load_image: {target}")
+    click.echo(target)
+
+
+@image_group.command()
+@click.argument("phasefile", required=False, type=PHASE_FILE, help="Phase file, saved plan, or a built-in suite.")
+@click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY.")
+@click.option("--image", help="Image to load. Default: the one that a run would use.")
+@click.option("--host", multiple=True, metavar="NAME", help="Inventory host to load it on. Repeatable.")
+@click.option(
+    "--rate",
+    type=click.IntRange(1, 10_000),
+    default=DEFAULT_RATE_BYTES // MIB,
+    show_default=True,
+    metavar="MIB",
+    help="Limit of the stream into a node's runtime, in MiB per second.",
+)
+@_builder_option
+@output_option
+def load(
+    phasefile: Path | None,
+    inventory: str | None,
+    image: str | None,
+    host: tuple[str, ...],
+    rate: int,
+    builder: str | None,
+    output: str,
+) -> None:
+    """Import the load image into each node's container runtime over SSH.
+
+    It goes to the load nodes of PHASEFILE, or else to the workers, one at a time. A breach of etcd's gates stops it.
+    The default image is built first if necessary.
+
+    Exit codes: 0 every node has the image; 99 a gate stopped the import; 4 a node failed.
+
+    \b
+    Example:
+      stressor image load cpu
+    """
+    if phasefile is not None and host:
+        raise click.UsageError("PHASEFILE and --host cannot be used together")
+    settings = load_settings(os.environ, inventory_flag=inventory, flags={"image": image})
+    if phasefile is None:
+        cluster, plan, timeout_s = open_inventory(settings.inventory_path), None, settings.election_timeout_s
+    else:
+        source = load_plan_source(phasefile, PlanOptions(inventory, image), os.environ)
+        cluster, plan, timeout_s = source.inventory, source.plan, source.election_timeout_s
+    refuse_protected(cluster.cluster, cluster.hosts)
+    name = select_load_image(settings.image, cluster) if plan is None else plan.image
+    require_tagged_name(name)
+    hosts = host or list_load_hosts(cluster, plan)
+    if not hosts and plan is None:
+        raise Refused("REFUSED: the inventory has no worker; name nodes with --host", code="no-worker-nodes")
+    kube = open_cluster(cluster)
+    verify_cluster_identity(settings.state_dir, cluster, kube)
+    nodes = fetch_load_nodes(cluster, hosts, kube)
+    loader = ImageLoader(cluster, kube, nodes, name, timeout_s, print_stderr, builder, rate * MIB)
+    echo, results = partial(click.echo, err=output != "text"), list[LoadResult]()
+    with handle_signals(dict.fromkeys((signal.SIGTERM, signal.SIGHUP), signal.default_int_handler)):
+        for result in loader.load_on_nodes():
+            results.append(result)
+            label = "PASS" if result.has_image else "SKIP" if result.status is LoadStatus.SKIPPED else "FAIL"
+            echo("\n".join(format_row(label, escape_to_ascii(f"{result.host}: {result.detail}"))))
+    sys.exit(int(_print_summary(name, results, output)))
+
+
+def _print_summary(image: str, results: Sequence[LoadResult], output: str) -> ExitCode:
+    present = sum(result.has_image for result in results)
+    verdict, code = ("pass", ExitCode.PASS) if present == len(results) else ("unknown", ExitCode.UNVERIFIED_HOSTS)
+    if any(result.status is LoadStatus.STOPPED for result in results):
+        verdict, code = "stopped", ExitCode.BREACH
+    if output == "text":
+        click.echo("\n".join((RULE, *format_row("IMAGE", f"{image} is on {present} of {len(results)} nodes"))))
+    else:
+        fields = {"image": image, "nodes": [wire.to_dict(result) for result in results]}
+        click.echo(render_json_document(verdict, code, None, fields), nl=False)
+    return code

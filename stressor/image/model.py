@@ -1,0 +1,63 @@
+"""Records and errors of the load image commands."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from stressor import wire
+from stressor.errors import ExitCode, StressorError
+
+
+class ImageError(StressorError):
+    """A builder failed, or an image could not be delivered."""
+
+    exit_code = ExitCode.FAILED
+
+
+@dataclass(frozen=True, slots=True)
+class RuntimeState:
+    """What a node's container runtime reports about one image.
+
+    `image_id` is empty if the runtime does not have the image. Sizes describe the filesystem of the image store, and
+    are None if unknown. `tool_versions` maps each load tool to the first line of its `--version`, and is empty unless
+    the tools were run.
+    """
+
+    architecture: str
+    image_id: str
+    free_bytes: int | None = None
+    total_bytes: int | None = None
+    tool_versions: Mapping[str, str] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class RuntimeUnknown:
+    """The runtime could not be queried, so it may or may not have the image."""
+
+    reason: str
+
+
+class LoadStatus(StrEnum):
+    """The outcome of an import on one node."""
+
+    LOADED = "loaded"
+    PRESENT = "present"
+    FAILED = "failed"
+    STOPPED = "stopped"
+    """An etcd gate fired or went stale."""
+    SKIPPED = "skipped"
+    """Not tried, because an earlier node failed."""
+
+
+@wire.names("host status detail")
+@dataclass(frozen=True, slots=True)
+class LoadResult:
+    """One node's result of `image load`."""
+
+    host: str
+    status: LoadStatus
+    detail: str
+
+    @property
+    def has_image(self) -> bool:
+        return self.status in (LoadStatus.LOADED, LoadStatus.PRESENT)

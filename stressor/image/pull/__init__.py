@@ -1,0 +1,1 @@
+"""Pull the load image onto nodes before a run, and time each pull."""

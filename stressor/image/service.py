@@ -1,0 +1,79 @@
+"""Find the load nodes that lack the image, and deliver it to them. `preflight --prepare` uses both."""
+
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from stressor.cluster.connect import API_DEADLINE_S, open_cluster
+from stressor.cluster.identity import verify_cluster_identity
+from stressor.errors import Refused
+from stressor.image.load import ImageLoader, query_runtimes
+from stressor.image.model import ImageError, RuntimeState
+from stressor.image.pull.service import pull_missing_image
+from stressor.kube.images import has_image, is_local_image
+from stressor.kube.model import Kube, NodeFacts
+from stressor.kube.nodes import match_nodes
+from stressor.model import Inventory, Plan, Role
+from stressor.state.protection import refuse_protected
+from stressor.workloads.registry import is_podless_step
+
+
+def list_load_hosts(inventory: Inventory, plan: Plan | None) -> tuple[str, ...]:
+    """Return the hosts that will run load pods: those of the plan, or else the workers."""
+    if plan is None:
+        return tuple(host.name for host in inventory.list_hosts_with_role(Role.WORKER))
+    names = {name for step in plan.steps if not is_podless_step(step) for name in step.nodes}
+    return tuple(host.name for host in inventory.hosts if host.name in names)
+
+
+def fetch_load_nodes(inventory: Inventory, hosts: Sequence[str], kube: Kube) -> dict[str, NodeFacts]:
+    """Return the Node of each host. Raises Refused for a host that is not a node, or KubeError."""
+    nodes = match_nodes(inventory.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
+    if unknown := [name for name in hosts if name not in nodes]:
+        raise Refused(f"REFUSED: not nodes of the cluster: {', '.join(unknown)}", code="node-not-found")
+    return {name: nodes[name] for name in hosts}
+
+
+def list_hosts_missing_image(inventory: Inventory, image: str, plan: Plan | None = None) -> tuple[str, ...]:
+    """Return the load hosts that are not known to have `image`. Changes nothing.
+
+    `image` is `plan.image`, or without a plan the result of `config.load_image.select_load_image`.
+    Raises ConfigError, Refused or KubeError.
+    """
+    kube = open_cluster(inventory)
+    nodes = fetch_load_nodes(inventory, list_load_hosts(inventory, plan), kube)
+    listed = {entry.node for entry in kube.list_node_images(deadline_s=API_DEADLINE_S) if has_image(image, entry.names)}
+    return tuple(
+        host
+        for host, state in query_runtimes(inventory, nodes, image).items()
+        if not (state.image_id if isinstance(state, RuntimeState) else nodes[host].name in listed)
+    )
+
+
+def deliver_image(
+    inventory: Inventory,
+    image: str,
+    hosts: Sequence[str],
+    *,
+    state_dir: Path,
+    election_timeout_s: float,
+    echo: Callable[[str], None],
+) -> None:
+    """Put `image` on `hosts`: build and import a local image, or have the nodes pull one from its registry.
+
+    Takes the cluster lock. `echo` receives progress lines. Raises a StressorError unless every host has the image.
+    """
+    refuse_protected(inventory.cluster, inventory.hosts)
+    kube = open_cluster(inventory)
+    verify_cluster_identity(state_dir, inventory, kube)
+    nodes = fetch_load_nodes(inventory, hosts, kube)
+    if is_local_image(image):
+        problems = []
+        for result in ImageLoader(inventory, kube, nodes, image, election_timeout_s, echo).load_on_nodes():
+            if result.has_image:
+                echo(f"{result.host}: {result.detail}")
+            else:
+                problems.append(f"{result.host}: {result.detail}")
+    else:
+        problems = pull_missing_image(inventory, kube, image, {host: n.hostname for host, n in nodes.items()}, echo)
+    if problems:
+        raise ImageError("\n  ".join((f"{image} is not on every load node:", *problems)))
