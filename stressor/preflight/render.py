@@ -31,6 +31,7 @@ from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
 from stressor.preflight.next_step import Invocation, suggest_next_step
 from stressor.preflight.summary import (
+    Area,
     AreaSummary,
     Problem,
     Topic,
@@ -59,6 +60,7 @@ class PreflightResult:
     """The kinds of planned load that decide which warnings are shown."""
     jump_hosts: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     is_protected: bool = False
+    workers_only: bool = False
 
     @property
     def verdict(self) -> CheckLevel:
@@ -103,7 +105,8 @@ def _render_summary(result: PreflightResult, *, show_all: bool) -> Iterator[str]
     hides_advice = not show_all and not result.invocation.only
     advice = {finding for finding in result.findings if hides_advice and is_advice(finding, result.topics)}
     for summary in summarize_areas([_mute(f) if f in advice else f for f in result.findings]):
-        yield _format_area_line(summary)
+        is_unwatched = result.workers_only and summary.area is Area.ETCD
+        yield _format_unwatched_etcd_line(summary) if is_unwatched else _format_area_line(summary)
     for finding in filter(is_always_shown, result.sort_findings()):
         yield from format_row("ABORT", finding.text)
     if show_all:
@@ -139,6 +142,12 @@ def _format_area_line(summary: AreaSummary) -> str:
     status = next((label for label, applies in statuses if applies), "ok")
     unchecked = f", {summary.unchecked} not reached" if summary.unchecked else ""
     return f"{status:<9} {summary.area:<13} {summary.passed}/{summary.total} {summary.unit}{unchecked}"
+
+
+def _format_unwatched_etcd_line(summary: AreaSummary) -> str:
+    """Never say "ok": the checks that passed were of workers and bystanders, not of this cluster's etcd."""
+    status = "FAIL" if summary.has_failure else "warn" if summary.has_warning else "-"
+    return f"{status:<9} {summary.area:<13} not watched: the provider runs it (workers-only mode)"
 
 
 def _render_manual_abort_commands(result: PreflightResult) -> Iterator[str]:

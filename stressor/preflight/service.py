@@ -218,6 +218,7 @@ def _build_result(request: PreflightRequest, findings: Sequence[CheckFinding], t
         topics=_list_topics(request.suite),
         jump_hosts={host.name: tuple(jump.name for jump in count_hosts_behind_jumps((host,))) for host in hosts},
         is_protected=any(host.protected for host in hosts),
+        workers_only=request.inventory.workers_only,
     )
 
 

@@ -12,6 +12,7 @@ from stressor.errors import KubeError, Refused
 from stressor.model import Phase, Suite
 from stressor.preflight.checks import etcd, etcd_metrics, etcd_snapshot, workers_only
 from stressor.preflight.cluster_collector import ClusterChecker
+from stressor.preflight.render import PreflightResult, render_preflight_text
 from stressor.preflight.service import (
     ACCEPTABLE_CHECKS,
     CHECKED_BY_RUN,
@@ -69,6 +70,12 @@ def test_i11_nodes_that_cannot_be_listed_are_refused():
 )
 def test_worker_with_an_unwatched_etcd_of_its_own_is_refused(processes, level):
     assert etcd_metrics.check_etcd_metrics_url(MANAGED.hosts[0], MANAGED, processes).level is level
+
+
+def test_summary_never_shows_etcd_as_ok():
+    findings = (etcd_metrics.check_etcd_metrics_url(MANAGED.hosts[0], MANAGED, ()),)
+    text = render_preflight_text(PreflightResult("managed", ("w1",), findings, 1.0, workers_only=True))
+    assert text.split()[:4] == ["-", "etcd", "not", "watched:"]
 
 
 def test_etcd_checks_skip_with_the_reason():
