@@ -100,7 +100,7 @@ def drill_hosts(
     _store_routes(state_dir, inventory, hosts)
     name, workers = f"d{secrets.token_hex(3)}", DrillWorkers()
     kills, backstops = list[KillResult](), list[BackstopResult]()
-    handlers = dict.fromkeys((signal.SIGTERM, signal.SIGHUP), _raise_termination)
+    handlers = dict.fromkeys((signal.SIGTERM, signal.SIGHUP), raise_termination)
     with start_logging_best_effort() as base_log, handle_signals(handlers):
         log = base_log.bind(run=name)
         log.info("drill started", cluster=inventory.cluster, hosts=[h.name for h in hosts], backstops=with_backstops)
@@ -171,7 +171,7 @@ class TerminationSignal(KeyboardInterrupt):
     """SIGTERM or SIGHUP, handled like Ctrl-C, so that the drill kills what it started."""
 
 
-def _raise_termination(_signal: int, _frame: object) -> None:
+def raise_termination(_signal: int, _frame: object) -> None:
     raise TerminationSignal
 
 

@@ -19,7 +19,6 @@ from stressor.preflight import audit, render, service
 from stressor.preflight.checks.host_audit import build_audit_commands
 from stressor.preflight.next_step import DEFAULT_SUITE, Invocation
 from stressor.preflight.prepare import PreparationInterrupted, prepare_cluster
-from stressor.state.protection import refuse_protected
 
 _print_note = partial(click.echo, err=True)
 
@@ -90,10 +89,9 @@ def preflight(
     run_checks = partial(service.collect_result, echo=echo if show_all else lambda _line: None)
     if prepare:
         request = replace(_load_request_to_prepare(phasefile, options), invocation=invocation)
-        refuse_protected(request.inventory.cluster, request.inventory.hosts)
         _announce_checks(request)
         try:
-            result = prepare_cluster(request, run_checks, echo)
+            result = prepare_cluster(request, run_checks, echo, for_builtin_suites=phasefile is None)
         except PreparationInterrupted as interrupt:
             sys.exit(int(interrupt.exit_code))
     else:

@@ -14,6 +14,7 @@ from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.connect import load_inventory_credentials, open_cluster
 from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.common.workers_only import ETCD_NOT_WATCHED
+from stressor.config.load_image import select_load_image
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError
@@ -172,21 +173,20 @@ class ClusterChecker:
         return storage.check_failure_domains(voters, nodes)
 
     def _check_images(self, kube: Kube) -> tuple[CheckFinding, ...]:
-        image = self.inventory.load_image if self.plan is None else self.plan.image
-        if image is None:
-            return (Check(images.IMAGES_CHECK).skip("no load image is configured"),)
+        image = select_load_image(None, self.inventory) if self.plan is None else self.plan.image
         if self.plan is not None and not capacity.list_step_demands(self.plan):
             return (Check(images.IMAGES_CHECK).skip("the plan creates no pods"),)
         hosts = {node.name: host for host, node in self._list_load_nodes(kube)}
         listed = {hosts[n.node]: n for n in kube.list_node_images(deadline_s=API_DEADLINE_S) if n.node in hosts}
         findings = images.check_images(image, select_pull_policy(image), listed)
         workers = {host.name for host in self.inventory.list_hosts_with_role(Role.WORKER)}
-        if self.plan is not None or not workers:
+        is_default = self.inventory.load_image is None
+        if self.plan is not None or not (workers or is_default):
             return findings
-        # Only some suites place pods on the control plane, so a missing image there is a warning.
+        # Only some suites place pods on the control plane, and `run --image` replaces the default: these only warn.
         return tuple(
             replace(finding, level=CheckLevel.WARN)
-            if finding.level is CheckLevel.FAIL and finding.host and finding.host not in workers
+            if finding.level is CheckLevel.FAIL and finding.host and (is_default or finding.host not in workers)
             else finding
             for finding in findings
         )

@@ -10,7 +10,6 @@ from stressor.preflight.summary import PREPARATION_FAILURE_CODES, Area, Problem,
 
 DEFAULT_SUITE = "cpu"
 """The built-in suite to suggest if no phase file was given."""
-_MISSING_IMAGE_CODES = frozenset({"image-missing"})
 _COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}
 _AREAS_UNRELATED_TO_PREPARATION = (Area.WORKLOAD, Area.STORAGE, Area.IMAGE, Area.DRILL)
 _CHECKS_UNRELATED_TO_PREPARATION = frozenset({"rbac", "journal-room", "probe-pace", "etcdctl", "unwatched-etcd"})
@@ -46,9 +45,14 @@ def needs_drill(finding: CheckFinding) -> bool:
     return is_drill_failure and finding.code not in PREPARATION_FAILURE_CODES
 
 
+def lacks_image(finding: CheckFinding) -> bool:
+    """Return whether a finding reports a node that has no load image and cannot pull it."""
+    return finding.code == "image-missing"
+
+
 def is_preparable(finding: CheckFinding) -> bool:
     """Return whether `--prepare` fixes a finding."""
-    return needs_drill(finding) or finding.code in _MISSING_IMAGE_CODES
+    return needs_drill(finding) or lacks_image(finding)
 
 
 def list_preparation_blockers(findings: Iterable[CheckFinding]) -> tuple[CheckFinding, ...]:

@@ -1,28 +1,41 @@
 """`stressor preflight --prepare`: run the drill and load the image where they are missing, then check again."""
 
 import os
+import signal
+import time
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from stressor.common.checks import Check, CheckFinding
+from stressor.common.process import handle_signals
 from stressor.common.text import format_name_list, format_row
+from stressor.config.load_image import select_load_image
 from stressor.drill.model import DrillVerdict, get_backstop_key
-from stressor.drill.service import drill_hosts
-from stressor.errors import ExitCode
+from stressor.drill.service import TerminationSignal, drill_hosts, raise_termination
+from stressor.errors import ExitCode, LockHeld, StressorError
+from stressor.image.service import deliver_image, list_hosts_missing_image
 from stressor.model import Inventory
 from stressor.preflight.checks.guard import DRILL_CHECK
-from stressor.preflight.next_step import list_preparation_blockers, needs_drill
+from stressor.preflight.checks.images import IMAGES_CHECK
+from stressor.preflight.next_step import lacks_image, list_preparation_blockers, needs_drill
 from stressor.preflight.render import PreflightResult
 from stressor.preflight.service import PreflightRequest, reload_lifeline
 from stressor.state.lifeline import get_state_dir
+from stressor.state.protection import refuse_protected
 
 _DRILL = Check(DRILL_CHECK)
+_IMAGES = Check(IMAGES_CHECK)
+IMAGE_REPORT_POLLS = 12
+IMAGE_REPORT_INTERVAL_S = 5.0
+"""The kubelet lists its images every 30 s, and updates the Node's status every 10 s."""
 
 Echo = Callable[[str], None]
+RunChecks = Callable[[PreflightRequest], PreflightResult]
 
 
 class PreparationInterrupted(Exception):
-    """A signal ended the drill, which has killed its canaries."""
+    """A signal ended the drill or the image import, which have cleaned up."""
 
     def __init__(self, exit_code: ExitCode) -> None:
         super().__init__(exit_code.name)
@@ -30,22 +43,33 @@ class PreparationInterrupted(Exception):
 
 
 def prepare_cluster(
-    request: PreflightRequest, run_checks: Callable[[PreflightRequest], PreflightResult], echo: Echo
+    request: PreflightRequest, run_checks: RunChecks, echo: Echo, *, for_builtin_suites: bool = False
 ) -> PreflightResult:
-    """Return the result of the checks after preparation. The caller must have refused a protected cluster.
+    """Return the result of the checks after preparation. `for_builtin_suites` also loads the image on every worker.
 
-    Raises LockHeld or Refused if a run holds a host, and PreparationInterrupted.
+    Raises Refused for a protected cluster, LockHeld or Refused if a run holds a host, and PreparationInterrupted.
     """
+    refuse_protected(request.inventory.cluster, request.inventory.hosts)
     before = run_checks(request)
     if blockers := list_preparation_blockers(before.findings):
         checks = format_name_list(dict.fromkeys(finding.check for finding in blockers))
         _announce(echo, f"nothing was done, because these checks must pass first: {checks}")
         return before
     undrilled = tuple(dict.fromkeys(finding.host for finding in before.findings if needs_drill(finding)))
-    if not undrilled:
-        _announce(echo, "nothing is missing")
-        return before
-    failures = _run_drill(request.inventory, undrilled, echo)
+    failures = _run_drill(request.inventory, undrilled, echo) if undrilled else ()
+    try:
+        has_loaded = _load_image(request, echo, for_builtin_suites=for_builtin_suites)
+    except LockHeld:
+        raise
+    except StressorError as error:
+        remedy = "fix the cause; nodes that already have the image are skipped next time"
+        failures += (_IMAGES.fail(" ".join(str(error).split()), remedy, code="image-preparation-failed"),)
+    else:
+        if has_loaded or any(map(lacks_image, before.findings)):
+            _wait_until_image_is_reported(request, run_checks, echo)
+        elif not undrilled:
+            _announce(echo, "nothing is missing")
+            return before
     after = run_checks(reload_lifeline(request))
     return replace(after, findings=(*after.findings, *failures))
 
@@ -74,3 +98,42 @@ def _run_drill(inventory: Inventory, names: Sequence[str], echo: Echo) -> tuple[
         )
         for host, test, detail in errors
     )
+
+
+def _load_image(request: PreflightRequest, echo: Echo, *, for_builtin_suites: bool) -> bool:
+    """Deliver the image to the load nodes that lack it, and return whether any did."""
+    inventory, plan = request.inventory, request.plan
+    image = select_load_image(None, inventory) if plan is None else plan.image
+    # Without a plan, the load nodes are the workers.
+    plans = (plan, None) if for_builtin_suites and plan is not None else (plan,)
+    missing = tuple(
+        dict.fromkeys(host for scope in plans for host in list_hosts_missing_image(inventory, image, scope))
+    )
+    if not missing:
+        return False
+    _announce(echo, f"image {image} is missing on {format_name_list(missing)}: loading it, one node at a time")
+    try:
+        with handle_signals(dict.fromkeys((signal.SIGTERM, signal.SIGHUP), raise_termination)):
+            deliver_image(
+                inventory,
+                image,
+                missing,
+                state_dir=get_state_dir(os.environ),
+                election_timeout_s=request.election_timeout_s,
+                echo=partial(_announce, echo),
+            )
+    except KeyboardInterrupt as interrupt:
+        is_terminated = isinstance(interrupt, TerminationSignal)
+        raise PreparationInterrupted(ExitCode.TERMINATED if is_terminated else ExitCode.INTERRUPTED) from interrupt
+    return True
+
+
+def _wait_until_image_is_reported(request: PreflightRequest, run_checks: RunChecks, echo: Echo) -> None:
+    """Wait for about a minute at most. If a node still does not report the image, the final checks say so."""
+    image_request = replace(request, only=frozenset({IMAGES_CHECK}), updates_lifeline=False)
+    for poll in range(IMAGE_REPORT_POLLS):
+        if not any(map(lacks_image, run_checks(image_request).findings)):
+            return
+        if poll == 0:
+            _announce(echo, "waiting for the kubelets to report the image")
+        time.sleep(IMAGE_REPORT_INTERVAL_S)

@@ -20,7 +20,7 @@ from stressor.cluster.lifeline_update import list_findings, publish_lifeline, up
 from stressor.common.checks import Check, CheckFinding, CheckLevel, sort_by_host
 from stressor.common.text import format_row
 from stressor.common.workers_only import ETCD_NOT_WATCHED
-from stressor.config.settings import load_settings
+from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import resolve_trip_limits
 from stressor.drill.records import list_expected_backstops
@@ -137,6 +137,7 @@ class PreflightRequest:
     plan: Plan | None = None
     config_collector: ConfigCollector | None = None
     updates_lifeline: bool = False
+    election_timeout_s: float = ELECTION_TIMEOUT_S
     invocation: Invocation = field(default_factory=Invocation)
 
     @property
@@ -168,15 +169,14 @@ def load_request(
     elif options.phases is not None:
         raise ConfigError(("--phases needs a phase file: add PHASEFILE to the command",))
     else:
-        flags = {"election_timeout": options.election_timeout_s}
+        flags = {"election_timeout": options.election_timeout_s, "image": options.image}
         source, settings = None, load_settings(os.environ, inventory_flag=options.inventory, flags=flags)
         inventory, timeout_s, notes = (
             open_inventory(settings.inventory_path),
             settings.election_timeout_s,
             settings.notes,
         )
-    if source is None and options.image is not None:
-        inventory = replace(inventory, load_image=options.image)
+        inventory = replace(inventory, load_image=settings.image or inventory.load_image)
     for text in notes:
         echo(f"NOTE  {text}")
     # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes are replaced only
@@ -184,7 +184,9 @@ def load_request(
     lifeline = publish_lifeline(get_state_dir(os.environ), inventory.cluster, inventory.hosts, time.time()).lifeline
     suite, plan = (None, None) if source is None else (source.suite, source.plan)
     slow_fsync_s = compute_slow_fsync_s(timeout_s)
-    return PreflightRequest(inventory, lifeline, slow_fsync_s, only, suite, plan, updates_lifeline=True)
+    return PreflightRequest(
+        inventory, lifeline, slow_fsync_s, only, suite, plan, updates_lifeline=True, election_timeout_s=timeout_s
+    )
 
 
 def reload_lifeline(request: PreflightRequest) -> PreflightRequest:

@@ -1,0 +1,158 @@
+"""`preflight --prepare` does only what is missing. The checks, the drill and the image service are imitated."""
+
+import json
+from dataclasses import dataclass, field
+from xml.etree import ElementTree
+
+import pytest
+from click.testing import CliRunner
+
+from stressor.common.checks import Check
+from stressor.drill.model import KillMethod, KillResult
+from stressor.drill.service import DrillOutcome
+from stressor.errors import ExitCode
+from stressor.image.model import ImageError
+from stressor.image.service import list_load_hosts
+from stressor.model import HostState
+from stressor.preflight import prepare, service
+from stressor.preflight.cli import preflight
+from tests.plan.test_overview import INVENTORY
+
+HOSTS = ("cp1", "cp2", "cp3", "w1", "w2")
+
+
+@dataclass
+class FakeCluster:
+    undrilled: set = field(default_factory=lambda: set(HOSTS))
+    without_image: set = field(default_factory=lambda: set(HOSTS))
+    findings: tuple = ()
+    drill_outcome: DrillOutcome | None = None
+    import_error: BaseException | None = None
+    stale_reports: int = 0
+    """How many checks still miss the image after its import."""
+    actions: list = field(default_factory=list)
+    check_count: int = 0
+
+    def run_preflight(self, request):
+        self.check_count += 1
+        is_stale = not self.without_image and self.stale_reports > 0
+        self.stale_reports -= is_stale
+        loaded = list_load_hosts(request.inventory, request.plan)
+        missing = [host for host in loaded if is_stale or host in self.without_image]
+        drills = (Check("drill").fail("never", "drill", host, code="drill-missing") for host in sorted(self.undrilled))
+        images = (Check("images").fail("absent", "load it", host, code="image-missing") for host in missing)
+        yield "", (Check("pin").ok("matches"), *self.findings, *drills, *images)
+
+    def drill_hosts(self, _inventory, hosts, _state_dir, _echo):
+        self.actions.append(("drill", [host.name for host in hosts]))
+        if self.drill_outcome is None:
+            self.undrilled -= {host.name for host in hosts}
+        return self.drill_outcome or DrillOutcome(ExitCode.PASS)
+
+    def list_hosts_missing_image(self, inventory, _image, plan):
+        return tuple(host for host in list_load_hosts(inventory, plan) if host in self.without_image)
+
+    def deliver_image(self, _inventory, _image, hosts, **_options):
+        self.actions.append(("image", list(hosts)))
+        if self.import_error is not None:
+            raise self.import_error
+        self.without_image -= set(hosts)
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    (tmp_path / "inventory.yaml").write_text(INVENTORY)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
+    monkeypatch.setenv("STRESSOR_INVENTORY", "inventory.yaml")
+    fake = FakeCluster()
+    monkeypatch.setattr(service, "run_preflight", fake.run_preflight)
+    for name in ("drill_hosts", "list_hosts_missing_image", "deliver_image"):
+        monkeypatch.setattr(prepare, name, getattr(fake, name))
+    monkeypatch.setattr(prepare, "IMAGE_REPORT_INTERVAL_S", 0.0)
+    return fake
+
+
+def run_prepare(*args):
+    return CliRunner().invoke(preflight, ("--prepare", *args), catch_exceptions=False)
+
+
+def test_everything_is_prepared_once_for_the_builtin_suites(cluster):
+    first = run_prepare()
+    assert (first.exit_code, first.stdout.splitlines()[-1]) == (0, "NEXT      stressor run cpu")
+    assert cluster.actions == [("drill", list(HOSTS)), ("image", list(HOSTS))]
+    cluster.check_count = 0
+    second = run_prepare()
+    assert (second.exit_code, len(cluster.actions), cluster.check_count) == (0, 2, 1)
+    assert "PREPARE   nothing is missing" in second.stdout
+
+
+def test_only_undrilled_hosts_and_the_load_nodes_of_a_phase_file_are_prepared(cluster):
+    cluster.undrilled = {"cp2"}
+    assert run_prepare("memory").stdout.splitlines()[-1] == "NEXT      stressor run memory"
+    assert cluster.actions == [("drill", ["cp2"]), ("image", ["w1", "w2"])]
+
+
+@pytest.mark.parametrize("check", ["login", "pin", "nodes", "etcd-baseline", "novel"])
+def test_i11_nothing_is_done_while_a_failure_makes_it_unsafe(cluster, check):
+    cluster.findings = (Check(check).fail("broken", "repair it", code="broken"),)
+    result = run_prepare()
+    assert (result.exit_code, cluster.actions) == (3, [])
+    assert f"must pass first: {check}" in result.stdout
+
+
+def test_a_failure_that_only_concerns_the_load_does_not_stop_preparation(cluster):
+    cluster.findings = (Check("quotas").fail("too small", "raise it", code="quota-exceeded"),)
+    result = run_prepare()
+    assert (result.exit_code, len(cluster.actions)) == (3, 2)
+    assert result.stdout.endswith("fix the failure above (quotas), then run:\n          stressor preflight\n")
+
+
+def test_machine_formats_keep_progress_off_stdout(cluster):
+    result = run_prepare("-o", "json")
+    assert (json.loads(result.stdout)["verdict"], "PREPARE" in result.stderr) == ("pass", True)
+    cluster.undrilled = {"w1"}
+    assert ElementTree.fromstring(run_prepare("-o", "junit").stdout).tag == "testsuites"
+
+
+def test_failed_preparation_is_reported_as_the_root_cause(cluster):
+    cluster.undrilled = {"w1"}
+    kill = KillResult(
+        "w1",
+        KillMethod.GUARD,
+        state=HostState.SURVIVORS,
+        proven=False,
+        took_s=None,
+        stopped=0,
+        detail="the canary survived",
+    )
+    cluster.drill_outcome = DrillOutcome(ExitCode.UNVERIFIED_HOSTS, (kill,))
+    cluster.import_error = ImageError("cp1: the disk is full")
+    result = run_prepare()
+    assert result.exit_code == 3
+    assert [line for line in result.stdout.splitlines() if line.startswith("FAIL") and ": " in line] == [
+        "FAIL      images: cp1: the disk is full",
+        "FAIL      w1: drill: the guard test failed: the canary survived",
+        "FAIL      cluster c is not ready: 2 failures",
+    ]
+    assert "fix the failures above (images, drill), then run:" in result.stdout
+
+
+@pytest.mark.parametrize(("stale_reports", "exit_code"), [(3, 0), (1000, 3)])
+def test_the_wait_for_the_kubelets_image_list_is_bounded(cluster, stale_reports, exit_code):
+    cluster.stale_reports = stale_reports
+    assert run_prepare().exit_code == exit_code
+
+
+def test_an_interrupted_drill_loads_no_image(cluster):
+    cluster.drill_outcome = DrillOutcome(ExitCode.TERMINATED)
+    assert (run_prepare().exit_code, len(cluster.actions)) == (143, 1)
+
+
+def test_an_interrupted_import_exits_with_130(cluster):
+    cluster.import_error = KeyboardInterrupt()
+    assert run_prepare().exit_code == 130
+
+
+def test_prepare_cannot_skip_checks(cluster):
+    assert (run_prepare("--only", "drill").exit_code, cluster.check_count) == (2, 0)
