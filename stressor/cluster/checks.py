@@ -4,7 +4,7 @@ Context names and addresses get reused, but the UID of the kube-system namespace
 it in the inventory prevents a wrong context from sending load to another cluster.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
@@ -41,7 +41,6 @@ def check_cluster_uid(
 
 
 NODES_CHECK = "nodes"
-API_CHECK = "api"
 BYSTANDERS_CHECK = "bystanders"
 
 
@@ -53,16 +52,6 @@ class ClusterNode:
     addresses: tuple[str, ...]
     control_plane: bool
     ready: bool | None
-
-
-@dataclass(frozen=True, slots=True)
-class ReadyzResult:
-    """An API server's /readyz response. `status` is None if there was none; `problem` gives the reason."""
-
-    host: str
-    status: int | None
-    took_s: float | None = None
-    problem: str = ""
 
 
 def check_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> tuple[CheckFinding, ...]:
@@ -119,26 +108,6 @@ def _find_unready_nodes(nodes: Sequence[ClusterNode]) -> Iterator[CheckFinding]:
         elif not node.ready:
             text = f"node {node.name} is not ready"
             yield CheckFinding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="node-not-ready")
-
-
-def check_api_servers(endpoints: Iterable[ReadyzResult]) -> tuple[CheckFinding, ...]:
-    """Check that every API server that a gate monitors is ready before load starts."""
-    findings = tuple(map(_check_api_server, endpoints))
-    reason, remedy = "no inventory host has an apiserver_url", "set apiserver_url: https://ADDRESS:6443"
-    return findings or (
-        make_unknown_finding(API_CHECK, "", CheckLevel.FAIL, reason, remedy, code="apiserver-url-missing"),
-    )
-
-
-def _check_api_server(endpoint: ReadyzResult) -> CheckFinding:
-    remedy = "run crictl ps -a | grep kube-apiserver on the host and read the container's log"
-    if endpoint.status is None:
-        text, code = f"/readyz: {endpoint.problem}", "apiserver-unreachable"
-        return make_unknown_finding(API_CHECK, endpoint.host, CheckLevel.FAIL, text, remedy, code=code)
-    if endpoint.status != 200:
-        text = f"/readyz returned HTTP {endpoint.status}"
-        return CheckFinding(API_CHECK, endpoint.host, CheckLevel.FAIL, text, remedy, code="apiserver-not-ready")
-    return CheckFinding(API_CHECK, endpoint.host, CheckLevel.PASS, f"ready in {endpoint.took_s or 0.0:.2f} s")
 
 
 def check_bystanders(inventory: Inventory, *, required: bool = False) -> tuple[CheckFinding, ...]:

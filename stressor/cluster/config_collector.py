@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from http import HTTPStatus
 
 from stressor.cluster import config_snapshot
+from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_snapshot import (
     CLUSTER_SCOPE,
     ConfigSnapshot,
@@ -19,10 +20,10 @@ from stressor.cluster.config_snapshot import (
     limit_snapshot_size,
     normalize_settings,
 )
-from stressor.cluster.connect import API_DEADLINE_S, load_inventory_credentials
+from stressor.cluster.connect import API_DEADLINE_S
 from stressor.common.concurrency import Deadline
 from stressor.errors import ConfigError, KubeError
-from stressor.kube.apiserver import ApiServerCredentials, load_credentials, open_response, stream_metrics
+from stressor.kube.apiserver import fetch_path
 from stressor.kube.model import NodeFacts, NodeRequests
 from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory
@@ -61,19 +62,14 @@ class ConfigCollector:
         images = {name: " and ".join(sorted(versions)) for name, versions in images_by_name.items()}
         self.record_settings(ConfigTopic.IMAGES, CLUSTER_SCOPE, images)
 
-    def query_api_servers(self, inventory: Inventory) -> None:
-        """Query the API servers in background threads, which finish within API_DEADLINE_S."""
-        try:
-            login = load_credentials(load_inventory_credentials(inventory))
-        except (ConfigError, KubeError):
-            return
-        for host in inventory.hosts:
-            if host.apiserver_url:
-                args = (host.name, host.apiserver_url, login)
-                thread = threading.Thread(target=self._query_api_server, args=args, name="config-snapshot", daemon=True)
-                with suppress(RuntimeError):
-                    thread.start()
-                    self._threads.append(thread)
+    def query_api_servers(self, servers: ApiServers) -> None:
+        """Query the API servers in background threads. Each finishes within API_DEADLINE_S of selecting its access."""
+        for source in servers.sources:
+            args = (servers, source)
+            thread = threading.Thread(target=self._query_api_server, args=args, name="config-snapshot", daemon=True)
+            with suppress(RuntimeError):
+                thread.start()
+                self._threads.append(thread)
 
     def close(self, inventory: Inventory, nodes: Sequence[NodeFacts]) -> ConfigSnapshot:
         """Return the snapshot collected so far. Hosts that are nodes appear under their node name."""
@@ -93,17 +89,20 @@ class ConfigCollector:
                 for (topic, settings), hosts in self._hosts_by_settings.items()
             )
 
-    def _query_api_server(self, host: str, url: str, login: ApiServerCredentials) -> None:
-        """Read /version, which needs no permissions, and /metrics, which the run reads anyway."""
-        deadline = Deadline.after(API_DEADLINE_S)
-        with suppress(KubeError):
-            with open_response(url, "/version", login, deadline.remaining_s(), "application/json") as response:
-                body = response.read(_VERSION_BYTES) if response.status == HTTPStatus.OK else b""
-            self.record_settings(ConfigTopic.API_SERVER, host, config_snapshot.parse_apiserver_version(body))
+    def _query_api_server(self, servers: ApiServers, source: str) -> None:
+        """Read /version, which needs the kubeconfig's identity, and /metrics, which the run reads anyway."""
+        with suppress(ConfigError, KubeError):
+            access, deadline = servers.select_access(source), Deadline.after(API_DEADLINE_S)
+            if access.target is not None:
+                status, body = fetch_path(
+                    access.target, "/version", deadline_s=API_DEADLINE_S, limit_bytes=_VERSION_BYTES
+                )
+                version = config_snapshot.parse_apiserver_version(body if status == HTTPStatus.OK else b"")
+                self.record_settings(ConfigTopic.API_SERVER, source, version)
             if not self._closed.is_set():
-                with closing(stream_metrics(url, login, deadline.remaining_s())) as lines:
+                with closing(access.probe.stream_metrics(deadline.remaining_s())) as lines:
                     gates = config_snapshot.parse_feature_gates(self._read_until_closed(lines))
-                    self.record_settings(ConfigTopic.API_GATES, host, gates)
+                    self.record_settings(ConfigTopic.API_GATES, source, gates)
 
     def _read_until_closed(self, lines: Iterable[bytes]) -> Iterator[bytes]:
         """Stop reading a long response once the run has started to measure."""

@@ -1,30 +1,20 @@
-"""Read /readyz and /metrics from a single API server within a wall-clock deadline.
+"""Read /readyz and /metrics from a single API server within a wall-clock deadline."""
 
-Each request opens a new connection, which also proves that the server still accepts them. One TLS handshake per second
-costs it a few milliseconds of CPU. The server is always verified against the kubeconfig's CA.
-"""
-
-import base64
 import http.client
-import io
-import socket
-import ssl
-import tempfile
-import time
-from collections.abc import Generator, Iterator, Mapping
+from collections.abc import Generator, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
-from pathlib import Path
-from typing import Any, NamedTuple
-from urllib.parse import urlsplit
+from typing import NamedTuple
 
-from stressor import USER_AGENT
-from stressor.errors import KubeError
-from stressor.kube.model import KubeLogin
+from stressor.common.concurrency import Deadline
+from stressor.errors import KubeError, RemoteError
+from stressor.kube.connection import ApiTarget, HttpsConnection
+from stressor.kube.model import KubeRefused
 
 _BODY_LIMIT = 64 * 1024
-# X509_V_ERR_HOSTNAME_MISMATCH and X509_V_ERR_IP_ADDRESS_MISMATCH (OpenSSL, x509_vfy.h)
-_NAME_MISMATCHES = frozenset({62, 64})
+_CHUNK_BYTES = 64 * 1024
+_LINE_BYTES = 64 * 1024
+"""Longer lines are not valid Prometheus exposition lines."""
+ACCESS_DENIED_STATUSES = frozenset({401, 403})
 
 
 class ReadyzResponse(NamedTuple):
@@ -35,193 +25,97 @@ class ReadyzResponse(NamedTuple):
     took_s: float
 
 
-@dataclass(frozen=True, slots=True)
-class ApiServerCredentials:
-    """TLS context and token from a kubeconfig.
+class HealthProbe:
+    """Sends GET /readyz and GET /metrics, and nothing else. Credentials from a host exist only inside a probe.
 
-    `server_name` is the kubeconfig's cluster address. API server certificates carry it, but not always the address of
-    the individual server.
+    By default each request opens a new connection, which also proves that the server still accepts them. With
+    `keeps_connections` each path has a persistent one: a new SSH tunnel every second would cost the host too much
+    (I10), and a load balancer would send each scrape to a different server. Thread-safe.
     """
 
-    context: ssl.SSLContext
-    server_name: str
-    name_is_fixed: bool = False
-    token: str | None = None
+    def __init__(self, target: ApiTarget, *, keeps_connections: bool = False) -> None:
+        self.__target = target
+        self.__idle: dict[str, HttpsConnection] = {}
+        self._keeps_connections = keeps_connections
+
+    def fetch_readyz(self, deadline_s: float) -> ReadyzResponse:
+        """Return the response, whatever its status.
+
+        Raises KubeError if it is not complete within `deadline_s`, even if bytes are still arriving.
+        """
+        deadline = Deadline.after(deadline_s)
+        with self.__open_response("/readyz", deadline_s) as response:
+            body = response.read(_BODY_LIMIT)
+            if response.length and len(body) < _BODY_LIMIT:
+                raise http.client.IncompleteRead(body, response.length)
+        return ReadyzResponse(response.status, body, deadline.elapsed_s())
+
+    def stream_metrics(self, deadline_s: float) -> Generator[bytes, None, None]:
+        """Stream the lines of /metrics, which can be many megabytes. Compression is not requested, to save server CPU.
+
+        Raises KubeRefused if the status is not 200, and KubeError if the response is incomplete after `deadline_s`,
+        even after some lines were yielded.
+        """
+        with self.__open_response("/metrics", deadline_s) as response:
+            if response.status != 200:
+                is_denied = response.status in ACCESS_DENIED_STATUSES
+                hint = ": these credentials are not authorized to read it" if is_denied else ""
+                raise KubeRefused(f"/metrics returned HTTP {response.status}{hint}", response.status)
+            rest = b""
+            while chunk := response.read(_CHUNK_BYTES):
+                *lines, rest = (rest + chunk).split(b"\n")
+                yield from lines
+                if len(rest) > _LINE_BYTES:
+                    raise ValueError(f"a line exceeds {_LINE_BYTES} bytes")
+            if rest or response.length:
+                raise ValueError("the response was truncated")
+
+    def close(self) -> None:
+        """Close the persistent connections."""
+        self._keeps_connections = False
+        for path in tuple(self.__idle):
+            if (connection := self.__idle.pop(path, None)) is not None:
+                connection.close()
+
+    @contextmanager
+    def __open_response(self, path: str, deadline_s: float) -> Iterator[http.client.HTTPResponse]:
+        connection = self.__idle.pop(path, None) or HttpsConnection(self.__target)
+        is_kept = False
+        try:
+            with connection.convert_errors(f"GET {self.__target.url}{path}", deadline_s):
+                with _send_get(connection, path, Deadline.after(deadline_s), self._keeps_connections) as response:
+                    yield response
+                    is_reusable = self._keeps_connections and response.isclosed() and not response.will_close
+                is_kept = is_reusable and self.__idle.setdefault(path, connection) is connection
+        finally:
+            if not is_kept:
+                connection.close()
 
 
-def load_credentials(login: KubeLogin) -> ApiServerCredentials:
-    """Load the CA and any static client certificate or token.
+def _send_get(connection: HttpsConnection, path: str, deadline: Deadline, keep: bool) -> http.client.HTTPResponse:
+    headers = (("Accept", "text/plain"), ("Connection", "keep-alive" if keep else "close"))
+    if connection.connect(deadline):
+        try:
+            return connection.send("GET", path, headers, deadline)
+        except (ConnectionError, RemoteError):
+            # The server has closed the idle connection.
+            connection.close()
+            connection.connect(deadline)
+    return connection.send("GET", path, headers, deadline)
 
-    Credential plugins are not run, because /readyz allows anonymous requests by default. Raises KubeError if the login
-    is unusable or disables server verification.
-    """
+
+def fetch_path(target: ApiTarget, path: str, *, deadline_s: float, limit_bytes: int) -> tuple[int, bytes]:
+    """GET `path` on a new connection and return status and body. Raises KubeError without a complete response."""
+    connection, deadline = HttpsConnection(target), Deadline.after(deadline_s)
     try:
-        return _build_credentials(login)
-    except (OSError, ValueError, KeyError, IndexError, TypeError, AttributeError) as error:
-        raise KubeError(f"read credentials: {login.description} cannot be used: {error!r}") from error
-
-
-def fetch_readyz(endpoint_url: str, credentials: ApiServerCredentials, deadline_s: float) -> ReadyzResponse:
-    """GET /readyz from `endpoint_url` (https://address:port) and return the response, whatever its status.
-
-    Raises KubeError if the response is not complete within `deadline_s`, even if bytes are still arriving.
-    """
-    started_s = time.monotonic()
-    with open_response(endpoint_url, "/readyz", credentials, deadline_s) as response:
-        body = response.read(_BODY_LIMIT)
-        if response.length and len(body) < _BODY_LIMIT:
-            raise http.client.IncompleteRead(body, response.length)
-    return ReadyzResponse(response.status, body, time.monotonic() - started_s)
-
-
-@contextmanager
-def open_response(
-    endpoint_url: str, path: str, credentials: ApiServerCredentials, deadline_s: float, accept: str = "text/plain"
-) -> Iterator[http.client.HTTPResponse]:
-    """GET `path` and yield the response. The connection closes when the block ends.
-
-    Raises KubeError if the request or a read fails, or `deadline_s` after connecting began.
-    """
-    end_s = time.monotonic() + deadline_s
-    headers = {"Connection": "close", "Accept": accept, "User-Agent": USER_AGENT}
-    if credentials.token is not None:
-        headers["Authorization"] = f"Bearer {credentials.token}"
-    try:
-        url = urlsplit(endpoint_url)
-        if url.scheme != "https" or url.hostname is None:
-            raise ValueError("not an https:// address")
-        host, port = url.hostname, url.port or 443
-        with connect_tls(host, port, credentials, end_s) as stream:
-            connection = http.client.HTTPConnection(host, port)
-            connection.sock = DeadlineSocket(stream, end_s)
-            connection.request("GET", path, headers=headers)
-            yield connection.getresponse()
-    except (OSError, ValueError, http.client.HTTPException) as error:
-        reason = str(error) or type(error).__name__
-        request = f"GET {endpoint_url}{path}"
-        raise KubeError(f"{request}: {reason} (deadline {deadline_s:g} s)") from error
-
-
-class DeadlineSocket(io.RawIOBase):
-    """A socket wrapper for http.client whose operations share one deadline."""
-
-    def __init__(self, stream: socket.socket, end_s: float) -> None:
-        self._stream = stream
-        self._end_s = end_s
-
-    def sendall(self, data: bytes) -> None:
-        self._stream.settimeout(_get_remaining_s(self._end_s))
-        self._stream.sendall(data)
-
-    def makefile(self, mode: str) -> io.BufferedReader:
-        assert mode == "rb"
-        # Use a second wrapper: http.client closes the socket right after creating the file.
-        return io.BufferedReader(DeadlineSocket(self._stream, self._end_s))
-
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: Any) -> int:
-        self._stream.settimeout(_get_remaining_s(self._end_s))
-        return self._stream.recv_into(buffer)
-
-
-def _get_remaining_s(end_s: float) -> float:
-    remaining_s = end_s - time.monotonic()
-    if remaining_s <= 0:
-        raise TimeoutError("timed out")
-    return remaining_s
-
-
-def connect_tls(host: str, port: int, credentials: ApiServerCredentials, end_s: float) -> ssl.SSLSocket:
-    """Open a verified TLS connection by monotonic time `end_s`.
-
-    A certificate that lacks the server's address must carry the kubeconfig's server name.
-    """
-    if credentials.name_is_fixed:
-        return _open_tls_socket(host, port, credentials.server_name, credentials, end_s)
-    try:
-        return _open_tls_socket(host, port, host, credentials, end_s)
-    except ssl.SSLCertVerificationError as error:
-        if error.verify_code not in _NAME_MISMATCHES or credentials.server_name == host:
-            raise
-    return _open_tls_socket(host, port, credentials.server_name, credentials, end_s)
-
-
-def _open_tls_socket(host: str, port: int, name: str, credentials: ApiServerCredentials, end_s: float) -> ssl.SSLSocket:
-    plain = socket.create_connection((host, port), timeout=_get_remaining_s(end_s))
-    try:
-        plain.settimeout(_get_remaining_s(end_s))
-        return credentials.context.wrap_socket(plain, server_hostname=name)
-    except BaseException:
-        plain.close()
-        raise
-
-
-def _build_credentials(login: KubeLogin) -> ApiServerCredentials:
-    cluster, user = login.cluster, login.user
-    if cluster.get("insecure-skip-tls-verify"):
-        raise ValueError("insecure-skip-tls-verify is set; set certificate-authority instead")
-    fixed_name = cluster.get("tls-server-name")
-    return ApiServerCredentials(
-        context=_build_tls_context(cluster, user),
-        server_name=fixed_name or urlsplit(cluster["server"]).hostname or "",
-        name_is_fixed=bool(fixed_name),
-        token=_read_token(user),
-    )
-
-
-def _build_tls_context(cluster: Mapping[str, Any], user: Mapping[str, Any]) -> ssl.SSLContext:
-    authority = _read_pem(cluster, "certificate-authority")
-    tls = ssl.create_default_context(cadata=None if authority is None else authority.decode())
-    certificate, key = _read_pem(user, "client-certificate"), _read_pem(user, "client-key")
-    if certificate is not None and key is not None:
-        # The ssl module takes a client certificate from a file only.
-        with tempfile.NamedTemporaryFile() as pem_file:
-            pem_file.write(certificate + b"\n" + key)
-            pem_file.flush()
-            tls.load_cert_chain(pem_file.name)
-    return tls
-
-
-def _read_pem(entry: Mapping[str, Any], key: str) -> bytes | None:
-    """Return the inline base64 value of `key`, or else the content of the file that it names."""
-    if entry.get(f"{key}-data"):
-        return base64.b64decode(entry[f"{key}-data"])
-    return Path(entry[key]).read_bytes() if entry.get(key) else None
-
-
-def _read_token(user: Mapping[str, Any]) -> str | None:
-    if user.get("tokenFile"):
-        return Path(user["tokenFile"]).read_text().strip()
-    token = user.get("token")
-    return None if token is None else str(token)
-
-
-_METRICS_PATH = "/metrics"
-_CHUNK_BYTES = 64 * 1024
-_LINE_BYTES = 64 * 1024
-"""Longer lines are not valid Prometheus exposition lines."""
-_NOT_ALLOWED = frozenset({401, 403})
-
-
-def stream_metrics(
-    endpoint_url: str, credentials: ApiServerCredentials, deadline_s: float
-) -> Generator[bytes, None, None]:
-    """Stream the lines of /metrics, which can be many megabytes. Compression is not requested, to save server CPU.
-
-    Raises KubeError if the status is not 200, or if the response is incomplete after `deadline_s`, even after some
-    lines were yielded.
-    """
-    with open_response(endpoint_url, _METRICS_PATH, credentials, deadline_s) as response:
-        if response.status != 200:
-            hint = ": these credentials are not authorized to read it" if response.status in _NOT_ALLOWED else ""
-            raise KubeError(f"{_METRICS_PATH} returned HTTP {response.status}{hint}")
-        rest = b""
-        while chunk := response.read(_CHUNK_BYTES):
-            *lines, rest = (rest + chunk).split(b"\n")
-            yield from lines
-            if len(rest) > _LINE_BYTES:
-                raise ValueError(f"a line exceeds {_LINE_BYTES} bytes")
-        if rest or response.length:
-            raise ValueError("the response was truncated")
+        with connection.convert_errors(f"GET {target.url}{path}", deadline_s):
+            connection.connect(deadline)
+            with connection.send("GET", path, (("Accept", "application/json, */*"),), deadline) as response:
+                body = response.read(limit_bytes + 1)
+                if len(body) > limit_bytes:
+                    raise KubeError(f"GET {target.url}{path}: the body is longer than {limit_bytes} bytes")
+                if response.length:
+                    raise http.client.IncompleteRead(body, response.length)
+                return response.status, body
+    finally:
+        connection.close()

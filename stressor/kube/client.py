@@ -1,29 +1,35 @@
 """Connect to a real API server through the Kubernetes client's connection pool.
 
-The client (36 and 37) runs credential plugins, renews tokens and sets up TLS and proxies. Its generated calls are not
-used: they differ between versions, 37 rejects bodies that 36 sends, both reject objects that servers return, and hidden
-retries stretch a 2 s timeout to 8 s.
+The client (36 and 37) sets up TLS and proxies. Its generated calls are not used: they differ between versions, 37
+rejects bodies that 36 sends, both reject objects that servers return, and hidden retries stretch a 2 s timeout to 8 s.
+Nor does it get the credentials: it runs a plugin without a deadline, and continues anonymously if the plugin fails.
 """
 
 import json
 import queue
 import re
-import sys
+import ssl
 import threading
+import weakref
 from collections.abc import Iterable
+from contextlib import ExitStack
 from email.utils import parsedate_to_datetime
+from http import HTTPStatus
 from typing import Any
 from urllib.parse import urlencode
+from urllib.request import getproxies
 
 import urllib3
 from urllib3.exceptions import HTTPError
 
 from stressor import USER_AGENT
-from stressor.common.supervisor import build_prefix
+from stressor.common.concurrency import Deadline
+from stressor.common.fs import create_memory_file
 from stressor.common.units import format_number
 from stressor.errors import KubeError
 from stressor.kube.api import ApiKube
-from stressor.kube.model import Kube, KubeLogin
+from stressor.kube.credentials import FIRST_FETCH_S, CredentialSource, open_credential_source
+from stressor.kube.model import Credential, Kube, KubeLogin, UntrustedServerError
 from stressor.kube.transport import KubeRequest, KubeResponse
 
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
@@ -31,20 +37,29 @@ _CLIENT_LOCK = threading.Lock()
 """Serializes client creation. The client shares certificate files across the process and returns a file's name before
 writing it (`kube_config._create_temp_file_with_content`)."""
 CLIENT_LOCK_TIMEOUT_S = 5.0
-"""Maximum wait for that lock, so that a slow credential plugin does not block other threads."""
+"""Maximum wait for that lock, so that a hung disk does not block other threads."""
 
 
 def connect_cluster(login: KubeLogin) -> Kube:
     """Create a client for `login`. Runs any credential plugin but sends no request. Raises KubeError."""
-    return ApiKube(PoolTransport(_create_client(login), login.headers))
+    try:
+        source = open_credential_source(login)
+    except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:
+        raise KubeError(f"connect: {login.description} cannot be used: {error}") from error
+    return ApiKube(PoolTransport(login, source))
 
 
-def get_auth_headers(login: KubeLogin) -> tuple[tuple[str, str], ...]:
-    """Return the current token and impersonation headers, for requests that bypass the client. Raises KubeError."""
-    return (*_get_authorization_header(_create_client(login).configuration).items(), *login.headers)
+def find_proxy_url(login: KubeLogin) -> str | None:
+    """Return the proxy that the client uses, given proxy-url, $HTTPS_PROXY and $NO_PROXY. Raises KubeError."""
+    if not login.cluster.get("proxy-url") and not getproxies().keys() & {"http", "https", "all"}:
+        return None
+    client = _create_client(login)
+    is_direct = type(client.rest_client.pool_manager) is urllib3.PoolManager
+    return None if is_direct else str(client.configuration.proxy)
 
 
-def _create_client(login: KubeLogin) -> Any:
+def _create_client(login: KubeLogin, client_pem: bytes = b"") -> Any:
+    """Create a client whose only credential is the certificate and key in `client_pem`, which stay in memory."""
     # The import takes about 1 s and 100 MiB, so do it only when needed.
     from kubernetes import config
 
@@ -52,7 +67,17 @@ def _create_client(login: KubeLogin) -> Any:
     open_client: Any = config.new_client_from_config_dict
     locked = _CLIENT_LOCK.acquire(timeout=CLIENT_LOCK_TIMEOUT_S)
     try:
-        return open_client(config_dict=_supervise_plugin(login), persist_config=False)
+        with ExitStack() as stack:
+            user = {}
+            if client_pem:
+                file = stack.enter_context(open(create_memory_file("client"), "wb", buffering=0))
+                file.write(client_pem)
+                user = dict.fromkeys(("client-certificate", "client-key"), f"/proc/self/fd/{file.fileno()}")
+            users = [{**entry, "user": user} for entry in login.document.get("users") or ()]
+            client = open_client(config_dict={**login.document, "users": users}, persist_config=False)
+            # The pool reads the file again for each new connection.
+            weakref.finalize(client, stack.pop_all().close)
+            return client
     except (config.ConfigException, OSError, ValueError, TypeError, AssertionError) as error:
         raise KubeError(f"connect: {login.description} cannot be used: {error}") from error
     except ImportError as error:
@@ -63,58 +88,69 @@ def _create_client(login: KubeLogin) -> Any:
             _CLIENT_LOCK.release()
 
 
-def _supervise_plugin(login: KubeLogin) -> dict[str, Any]:
-    """The kubeconfig, with a credential plugin that cannot outlive this process."""
-    document, plugin = dict(login.document), login.user.get("exec")
-    if plugin:
-        # At a terminal the plugin may have opened the user's browser, which must stay open.
-        interactive = sys.stdout is not None and sys.stdout.isatty()
-        command, *prefix = build_prefix(keep_on_success=interactive)
-        args = [*prefix, plugin["command"], *(plugin.get("args") or ())]
-        user = {**login.user, "exec": {**plugin, "command": command, "args": args}}
-        document["users"] = [{**document["users"][0], "user": user}]
-    return document
-
-
 class PoolTransport:
     """Requests over a kubernetes ApiClient's connection pool. Thread-safe, as the pool is."""
 
-    def __init__(self, client: Any, headers: Iterable[tuple[str, str]] = ()) -> None:
-        self._client = client
-        self._headers = tuple(headers)
+    def __init__(self, login: KubeLogin, source: CredentialSource) -> None:
+        self._login, self._source = login, source
+        client_pem = source.get_credential(FIRST_FETCH_S).client_pem
+        self._pool = client_pem, _create_client(login, client_pem)
 
     def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse:
         """Send a request with a wall-clock deadline.
 
-        A worker thread makes the request, because socket timeouts do not bound a slow peer, a silent DNS server or a
-        hung credential plugin. After the deadline the thread is abandoned.
+        A worker thread makes the request, because socket timeouts do not bound a slow peer or a silent DNS server.
+        After the deadline the thread is abandoned. A request that gets 401 had no effect, so it is sent once more if a
+        refresh gives another credential.
         """
+        deadline = Deadline.after(deadline_s)
+        credential = self._source.get_credential(deadline_s)
+        response = self._send_in_thread(request, credential, deadline)
+        if response.status != HTTPStatus.UNAUTHORIZED:
+            return response
+        refreshed = self._source.replace_rejected(credential, deadline.remaining_s())
+        return response if refreshed is None else self._send_in_thread(request, refreshed, deadline)
+
+    def _send_in_thread(self, request: KubeRequest, credential: Credential, deadline: Deadline) -> KubeResponse:
+        limit = f"{format_number(deadline.at_s - deadline.started_s, 3)} s"
+        remaining_s = deadline.remaining_s()
+        if remaining_s <= 0:
+            raise KubeError(f"{request}: no response within {limit}")
         results: queue.SimpleQueue[KubeResponse | Exception] = queue.SimpleQueue()
 
         def send_in_thread() -> None:
             try:
-                results.put(self._send_request(request, deadline_s))
+                results.put(self._send_request(request, credential, remaining_s))
             except Exception as error:  # noqa: BLE001 - raised again by the thread that waits
                 results.put(error)
 
         threading.Thread(target=send_in_thread, name=f"kube {request.method}", daemon=True).start()
         try:
-            result = results.get(timeout=deadline_s)
+            result = results.get(timeout=remaining_s)
         except queue.Empty as error:
-            raise KubeError(f"{request}: no response within {format_number(deadline_s, 3)} s") from error
+            raise KubeError(f"{request}: no response within {limit}") from error
         if isinstance(result, KubeResponse):
             return result
+        if any(isinstance(cause, ssl.SSLCertVerificationError) for cause in result.args):
+            raise UntrustedServerError(f"{request}: {result}") from result
         if isinstance(result, HTTPError | OSError):
-            raise KubeError(f"{request}: {result} (deadline {format_number(deadline_s, 3)} s)") from result
+            raise KubeError(f"{request}: {result} (deadline {limit})") from result
         raise result
 
-    def _send_request(self, request: KubeRequest, deadline_s: float) -> KubeResponse:
-        settings = self._client.configuration
-        response = self._client.rest_client.pool_manager.request(
+    def _get_client(self, credential: Credential) -> Any:
+        """A new client certificate needs a new pool, because open connections keep the old one."""
+        pool = self._pool
+        if pool[0] != credential.client_pem:
+            pool = self._pool = credential.client_pem, _create_client(self._login, credential.client_pem)
+        return pool[1]
+
+    def _send_request(self, request: KubeRequest, credential: Credential, deadline_s: float) -> KubeResponse:
+        client = self._get_client(credential)
+        response = client.rest_client.pool_manager.request(
             request.method,
-            settings.host.rstrip("/") + request.path + _encode_query(request),
+            client.configuration.host.rstrip("/") + request.path + _encode_query(request),
             body=None if request.body is None else json.dumps(request.body).encode(),
-            headers=self._build_headers(request),
+            headers=self._build_headers(request, credential),
             timeout=urllib3.Timeout(connect=deadline_s, read=deadline_s),
             retries=False,
             redirect=False,
@@ -123,25 +159,18 @@ class PoolTransport:
         warnings = _parse_warnings(headers.getlist("Warning"))
         return KubeResponse(response.status, response.data, _parse_date(headers.get("Date")), warnings)
 
-    def _build_headers(self, request: KubeRequest) -> urllib3.HTTPHeaderDict:
+    def _build_headers(self, request: KubeRequest, credential: Credential) -> urllib3.HTTPHeaderDict:
         """Build the request headers. A name can repeat, as Impersonate-Group does."""
         headers = urllib3.HTTPHeaderDict({"Accept": "application/json", "User-Agent": USER_AGENT})
         if request.body is not None:
             headers["Content-Type"] = request.content_type
-        headers.update(_get_authorization_header(self._client.configuration))
-        for name, value in self._headers:
+        for name, value in (*credential.headers, *self._login.headers):
             headers.add(name, value)
         return headers
 
 
 def _encode_query(request: KubeRequest) -> str:
     return "?" + urlencode(request.query) if request.query else ""
-
-
-def _get_authorization_header(settings: Any) -> dict[str, str]:
-    """Return the bearer token header, renewing an expired token. Empty with client certificates."""
-    entries = settings.auth_settings().values()
-    return {entry["key"]: entry["value"] for entry in entries if entry["in"] == "header" and entry["value"]}
 
 
 def _parse_warnings(headers: Iterable[str]) -> tuple[str, ...]:

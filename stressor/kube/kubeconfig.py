@@ -31,6 +31,8 @@ from stressor.kube.model import KubeLogin
 T = TypeVar("T")
 _INTERACTIVE_MODES = ("Never", "IfAvailable", "Always")
 _PROXY_SCHEMES = ("http", "https", "socks5")
+SERVICE_ACCOUNT_DIR = "/var/run/secrets/kubernetes.io/serviceaccount"
+IN_CLUSTER_CONTEXT = "in-cluster"
 
 
 @dataclass(frozen=True, slots=True)
@@ -52,16 +54,24 @@ class Kubeconfig:
         """False if the server is not https, in which case kubectl drops all credentials."""
         return _is_https(self.cluster.server)
 
+    @property
+    def is_in_cluster(self) -> bool:
+        """Whether this is a pod's service account, and not a file."""
+        return not self.paths
+
 
 def load_kubeconfig(explicit_path: str | None, env: Mapping[str, str], *, context: str | None = None) -> Kubeconfig:
     """Load what kubectl would use with `--kubeconfig explicit_path --context context` in `env`.
 
     An explicit path must exist. Otherwise the files in KUBECONFIG are merged (the first definition wins), or
     ~/.kube/config is read. "" is treated as None. Raises ConfigError (`file:line: message`) for anything that kubectl
-    would reject, and for a missing server, where kubectl would try localhost:8080.
+    would reject, and for a missing server, where kubectl would try localhost:8080. In a pod without any kubeconfig,
+    the service account is used.
     """
     paths = _list_kubeconfig_paths(explicit_path, env)
     files, missing = _read_all(paths, must_exist=bool(explicit_path))
+    if not files and context in (None, "", IN_CLUSTER_CONTEXT) and (in_cluster := _load_service_account(env)):
+        return in_cluster
     if not files:
         tried = ", ".join(missing) or "$KUBECONFIG lists no files"
         raise ConfigError((f"no kubeconfig: {tried}: specify one with --kubeconfig or $KUBECONFIG",))
@@ -82,6 +92,22 @@ def load_kubeconfig(explicit_path: str | None, env: Mapping[str, str], *, contex
         contexts=tuple(contexts[name] for name in sorted(contexts)),
         paths=tuple(file.path for file in files),
     )
+
+
+def _load_service_account(env: Mapping[str, str]) -> Kubeconfig | None:
+    """Return the in-cluster configuration, or None outside a pod or without a mounted token."""
+    host, port = env.get("KUBERNETES_SERVICE_HOST"), env.get("KUBERNETES_SERVICE_PORT")
+    token_path, ca_path = (os.path.join(SERVICE_ACCOUNT_DIR, name) for name in ("token", "ca.crt"))
+    if not (host and port and os.path.isfile(token_path)):
+        return None
+    name, server = IN_CLUSTER_CONTEXT, f"https://[{host}]:{port}" if ":" in host else f"https://{host}:{port}"
+    cluster = KubeconfigCluster(name, SERVICE_ACCOUNT_DIR, server=server, ca_path=ca_path)
+    user = KubeconfigUser(name, SERVICE_ACCOUNT_DIR, token_path=token_path)
+    if errors := (*_validate_cluster(cluster), *_validate_user(user, https=True)):
+        raise ConfigError(errors)
+    namespace = _read_or_empty(os.path.join(SERVICE_ACCOUNT_DIR, "namespace")).decode("ascii", "replace").strip()
+    context = KubeconfigContext(name, SERVICE_ACCOUNT_DIR, name, name, namespace)
+    return Kubeconfig(context, cluster, user, namespace or "default", (context,), paths=())
 
 
 def _list_kubeconfig_paths(explicit_path: str | None, env: Mapping[str, str]) -> tuple[str, ...]:
@@ -261,9 +287,19 @@ def build_login(kubeconfig: Kubeconfig) -> KubeLogin:
             "clusters": [{"name": _ENTRY_NAME, "cluster": _render_cluster(kubeconfig.cluster)}],
             "users": [{"name": _ENTRY_NAME, "user": _render_user(user) if sends_credentials else {}}],
         },
-        description=f"context {kubeconfig.context.name} of {', '.join(kubeconfig.paths)}",
+        description=f"context {kubeconfig.context.name} of {', '.join(kubeconfig.paths) or SERVICE_ACCOUNT_DIR}",
         headers=tuple(_iter_impersonation_headers(user.impersonation)) if sends_credentials else (),
     )
+
+
+def read_pem(entry: Mapping[str, Any], key: str) -> bytes | None:
+    """Return the inline value of `key` in a login's cluster or user, or else the content of the file that it names.
+
+    Raises OSError or ValueError.
+    """
+    if entry.get(f"{key}-data"):
+        return base64.b64decode(entry[f"{key}-data"])
+    return userfile.read_bytes(entry[key]) if entry.get(key) else None
 
 
 def _check_proxy(cluster: KubeconfigCluster) -> None:

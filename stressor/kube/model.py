@@ -157,6 +157,14 @@ class KubeRefused(KubeError):
         self.status = status
 
 
+class CredentialError(KubeError):
+    """A credential plugin or token file gave no valid credential, so no request was sent."""
+
+
+class UntrustedServerError(KubeError):
+    """The server's certificate failed verification, so no request was sent."""
+
+
 @dataclass(frozen=True, slots=True)
 class NodeFacts:
     """A Node. `hostname` is the kubernetes.io/hostname label, which load uses as its node selector.
@@ -547,3 +555,23 @@ class KubeLogin:
         """The user's fields; empty for an anonymous user."""
         users = self.document.get("users") or [{}]
         return users[0].get("user") or {}
+
+
+@dataclass(frozen=True, slots=True)
+class Credential:
+    """An Authorization header value, and a client certificate with its key. Either may be empty.
+
+    Raises ValueError, without quoting it, if the header value is invalid.
+    """
+
+    authorization: str = field(default="", repr=False)
+    client_pem: bytes = field(default=b"", repr=False)
+    expires_unix_s: float | None = None
+
+    def __post_init__(self) -> None:
+        if not (self.authorization.isascii() and self.authorization.isprintable()):
+            raise ValueError("the token contains characters that an HTTP header cannot carry")
+
+    @property
+    def headers(self) -> tuple[tuple[str, str], ...]:
+        return (("Authorization", self.authorization),) if self.authorization else ()

@@ -224,10 +224,10 @@ def _load_client_certificate(tls_context: ssl.SSLContext, pem: bytes) -> None:
 class TlsStream:
     """A TLS Stream on top of another Stream. Raises TimeoutError or RemoteError."""
 
-    def __init__(self, stream: Stream, tls_context: ssl.SSLContext) -> None:
+    def __init__(self, stream: Stream, tls_context: ssl.SSLContext, server_name: str | None = None) -> None:
         self._stream = stream
         self._in, self._out = ssl.MemoryBIO(), ssl.MemoryBIO()
-        self._tls = tls_context.wrap_bio(self._in, self._out)
+        self._tls = tls_context.wrap_bio(self._in, self._out, server_hostname=server_name)
 
     def do_handshake(self) -> PeerCertificate:
         """Perform the handshake. With TLS 1.3, a client certificate may still be rejected later."""

@@ -7,8 +7,8 @@ cause gives one finding.
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
-from http import HTTPStatus
 
+from stressor.cluster import api_checks
 from stressor.cluster import checks as cluster_checks
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.connect import load_inventory_credentials, open_cluster
@@ -22,7 +22,15 @@ from stressor.kube import openshift, scheduling
 from stressor.kube.client import connect_cluster
 from stressor.kube.images import select_pull_policy
 from stressor.kube.job import ENFORCE_LABEL
-from stressor.kube.model import CALICO_GROUP, OPENSHIFT_QUOTA_GROUP, RANCHER_GROUP, Kube, KubeRefused, NodeFacts
+from stressor.kube.model import (
+    CALICO_GROUP,
+    OPENSHIFT_QUOTA_GROUP,
+    RANCHER_GROUP,
+    CredentialError,
+    Kube,
+    KubeRefused,
+    NodeFacts,
+)
 from stressor.kube.nodes import match_nodes
 from stressor.kube.pod_admission import PodAdmission
 from stressor.model import Inventory, Plan, Role, Suite
@@ -76,6 +84,8 @@ class ClusterChecker:
             login = load_inventory_credentials(self.inventory)
             server = str(login.cluster.get("server", ""))
             kube = connect_cluster(login)
+        except CredentialError as error:
+            return (_report_unreadable_uid(error),)
         except (ConfigError, KubeError) as error:
             return (
                 Check(cluster_checks.PIN_CHECK).fail_unknown(
@@ -268,9 +278,7 @@ class ClusterChecker:
 
 def _report_unreadable_uid(error: KubeError) -> CheckFinding:
     """Report that the cluster UID could not be read."""
-    refused = isinstance(error, KubeRefused) and error.status == HTTPStatus.UNAUTHORIZED
-    remedy = "the token or certificate is expired or invalid: log in again" if refused else _KUBECONFIG_REMEDY
-    code = "api-unauthorized" if refused else "api-unreachable"
+    code, remedy = api_checks.explain_client_error(error)
     return Check(cluster_checks.PIN_CHECK).fail_unknown(f"cannot read the cluster UID: {error}", remedy, code=code)
 
 

@@ -7,15 +7,17 @@ import os
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
 from stressor.abort.shell_script import list_manual_abort_commands
-from stressor.cluster import checks, config_snapshot, stored_routes
+from stressor.cluster import api_checks, checks, config_snapshot, stored_routes
+from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.config_snapshot import ConfigTopic
-from stressor.cluster.connect import load_inventory_credentials, load_inventory_kubeconfig, open_cluster
+from stressor.cluster.connect import load_inventory_kubeconfig, open_cluster
 from stressor.cluster.lifeline_update import list_findings, publish_lifeline, update_lifeline
 from stressor.common.checks import Check, CheckFinding, CheckLevel, sort_by_host
 from stressor.common.text import format_row
@@ -29,8 +31,6 @@ from stressor.etcd.maintenance.snapshot import find_latest_snapshot_time, get_sn
 from stressor.etcd.model import DbUsage, get_db_usage
 from stressor.etcd.probes import api as probes_api
 from stressor.inventory.loader import open_inventory
-from stressor.kube.apiserver import ApiServerCredentials, fetch_readyz, load_credentials
-from stressor.kube.kubeconfig import list_credential_expiries
 from stressor.kubelet import audit
 from stressor.kubelet.audit import KubeletConfig
 from stressor.kubelet.collector import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
@@ -44,6 +44,7 @@ from stressor.plan.service import (
     load_plan_source,
 )
 from stressor.preflight import cluster_collector, etcd_access
+from stressor.preflight.api_credentials import check_api_credentials
 from stressor.preflight.checks import (
     capacity,
     credentials,
@@ -109,7 +110,7 @@ CLUSTER_CHECK_NAMES = (
     etcd.PROBE_RATE_CHECK,
     etcd.DB_SIZE_CHECK,
     etcd_access.ETCDCTL_CHECK,
-    checks.API_CHECK,
+    api_checks.API_CHECK,
     credentials.NAME,
     stored_routes.LIFELINE_CHECK,
     *cluster_collector.API_CHECK_NAMES,
@@ -139,6 +140,8 @@ class PreflightRequest:
     updates_lifeline: bool = False
     election_timeout_s: float = ELECTION_TIMEOUT_S
     invocation: Invocation = field(default_factory=Invocation)
+    api_servers: ApiServers | None = None
+    """The connections of the run that follows, so that it uses the access that was checked."""
 
     @property
     def record_settings(self) -> SettingsRecorder | None:
@@ -233,8 +236,8 @@ def _list_topics(suite: Suite | None) -> frozenset[Topic]:
 def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFinding, ...]]]:
     """Yield each host's name and findings as they arrive, then the cluster's under an empty name."""
     machine = read_local_machine(get_state_dir(os.environ), os.environ)
-    if request.config_collector is not None:
-        request.config_collector.query_api_servers(request.inventory)
+    if request.config_collector is not None and request.api_servers is not None:
+        request.config_collector.query_api_servers(request.api_servers)
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS, thread_name_prefix="cluster") as pool:
         is_enabled = request.is_selected(audit.NODE_CONFIG_CHECK)
         kubelets = pool.submit(_read_live_kubelets, request.inventory, request.record_settings, is_enabled=is_enabled)
@@ -366,7 +369,7 @@ def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterChec
         etcd.PROBE_RATE_CHECK: lambda: _check_probe_rate(request),
         etcd.DB_SIZE_CHECK: lambda: _check_db_sizes(inventory, request.record_settings),
         etcd_access.ETCDCTL_CHECK: lambda: etcd_access.check_etcd_access(request.plan, inventory),
-        checks.API_CHECK: lambda: checks.check_api_servers(_probe_api_servers(inventory)),
+        api_checks.API_CHECK: lambda: _check_api_servers(request),
         credentials.NAME: lambda: _check_api_credentials(request),
     }
 
@@ -377,15 +380,7 @@ def _check_api_credentials(request: PreflightRequest) -> tuple[CheckFinding, ...
     except ConfigError as error:
         remedy = "check stressor_kubeconfig and stressor_context"
         return (Check(credentials.NAME).warn_unknown(str(error), remedy, code="kubeconfig-unusable"),)
-    expiries = list_credential_expiries(kubeconfig)
-    is_final = len(expiries) == 1 and not kubeconfig.user.token_path
-    run_s = 0.0 if request.plan is None else request.plan.deadline_s
-    findings = tuple(
-        credentials.check_expiry(expiry.kind, expiry.at_s, now_unix_s=time.time(), run_s=run_s, is_final=is_final)
-        for expiry in expiries
-    )
-    skipped = Check(credentials.NAME).skip("the kubeconfig sends no credential")
-    return findings or (skipped,)
+    return check_api_credentials(kubeconfig, 0.0 if request.plan is None else request.plan.deadline_s)
 
 
 def _check_routes(request: PreflightRequest) -> tuple[CheckFinding, ...]:
@@ -499,20 +494,8 @@ def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFind
     return etcd_snapshot.check_cluster_snapshot(host_findings, taken_unix_s, time.time(), needed=needed)
 
 
-def _probe_api_servers(inventory: Inventory) -> tuple[checks.ReadyzResult, ...]:
-    """Probe all API servers concurrently."""
-    urls = {host.name: host.apiserver_url for host in inventory.hosts if host.apiserver_url}
-    try:
-        login = load_credentials(load_inventory_credentials(inventory))
-    except (ConfigError, KubeError) as error:
-        return tuple(checks.ReadyzResult(name, None, problem=str(error)) for name in urls)
-    with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
-        return tuple(pool.map(lambda name: _probe_api_server(name, urls[name], login), urls))
-
-
-def _probe_api_server(name: str, url: str, login: ApiServerCredentials) -> checks.ReadyzResult:
-    try:
-        response = fetch_readyz(url, login, API_DEADLINE_S)
-    except KubeError as error:
-        return checks.ReadyzResult(name, None, problem=str(error))
-    return checks.ReadyzResult(name, response.status, response.took_s)
+def _check_api_servers(request: PreflightRequest) -> tuple[CheckFinding, ...]:
+    if request.api_servers is not None:
+        return api_checks.check_api_servers(request.api_servers.probe_all())
+    with closing(ApiServers(request.inventory)) as servers:
+        return api_checks.check_api_servers(servers.probe_all())

@@ -7,46 +7,45 @@ their host and are reached over SSH. A failure is reported and does not affect t
 import json
 import ssl
 import threading
-import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
-from urllib.parse import quote, urlsplit
+from urllib.parse import quote
 
+from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.routes import Connect, connect_first_route
 from stressor.common.concurrency import Deadline
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import KubeError, RemoteError
 from stressor.etcd.diagnose.collector import EtcdDiagnoser
 from stressor.etcd.tls import load_client_tls, resolve_host_paths
-from stressor.kube.apiserver import ApiServerCredentials, connect_tls, load_credentials
-from stressor.kube.client import get_auth_headers
-from stressor.kube.model import Kube, KubeLogin, NodeFacts
+from stressor.kube.apiserver import fetch_path
+from stressor.kube.connection import ApiTarget
+from stressor.kube.credentials import FIRST_FETCH_S
+from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
-from stressor.model import Host, Role
+from stressor.model import API_ENDPOINT_SOURCE, Host, Role
 from stressor.net.http import Headers, HttpResponse, TlsStream, http_request
 from stressor.net.tunnel import FetchedPage, FetchFailed, HostEndpoint, TlsFilePaths, request_endpoint
 from stressor.profiling import model
 from stressor.profiling.model import KubeComponent, ProfileProblem, explain_http_error
 from stressor.profiling.pprof import MAX_GZIP_BYTES
-from stressor.ssh.base import CommandOutcome, Completed, SocketStream, Stream, TimedOut, Unreachable
+from stressor.ssh.base import CommandOutcome, Completed, Stream, TimedOut, Unreachable
 
 LIST_NODES_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True, slots=True)
 class ApiAccess:
-    """Credentials and node names for direct requests to API servers.
+    """The API servers and node names. Profiles are requested with the kubeconfig's identity only.
 
-    Profiles are requested from each server with the kubeconfig's full credentials (plugin token, impersonation).
-    `url` is the kubeconfig's server. `nodes` maps host names to nodes, or is the reason why they are unknown.
-    `unverified_tls` presents the same client certificate without verifying the server.
+    `nodes` maps host names to nodes, or is the reason why they are unknown. `unverified_tls` presents the kubeconfig's
+    client certificate without verifying the server, and `headers` carry its token.
     """
 
-    url: str
-    credentials: ApiServerCredentials = field(repr=False)
+    servers: ApiServers
     unverified_tls: ssl.SSLContext
     headers: Headers = field(repr=False)
     nodes: Mapping[str, NodeFacts] | str
@@ -61,46 +60,19 @@ class ApiAccess:
         return None if isinstance(self.nodes, str) else self.nodes.get(host.name)
 
 
-def build_api_access(login: KubeLogin, kube: Kube, hosts: Sequence[Host]) -> ApiAccess:
-    """Build the access for `login`. Raises KubeError if the credentials cannot be used."""
-    unverified_tls = load_credentials(login).context
-    unverified_tls.check_hostname = False
-    unverified_tls.verify_mode = ssl.CERT_NONE
+def build_api_access(servers: ApiServers, kube: Kube, hosts: Sequence[Host]) -> ApiAccess:
+    """Raises ConfigError or KubeError if the credentials cannot be used."""
     nodes: Mapping[str, NodeFacts] | str
     try:
         nodes = match_nodes(hosts, kube.list_nodes(deadline_s=LIST_NODES_TIMEOUT_S))
     except KubeError as error:
         nodes = str(error)
-    url = str(login.cluster.get("server", ""))
-    return ApiAccess(url, load_credentials(login), unverified_tls, get_auth_headers(login), nodes)
-
-
-def fetch_api_path(api: ApiAccess, url: str, path: str, *, deadline_s: float, limit_bytes: int) -> HttpResponse:
-    """GET `path` from the API server at `url`. Raises KubeError if no complete response arrives."""
-    deadline = Deadline.after(deadline_s)
-    try:
-        parts = urlsplit(url)
-        if parts.scheme != "https" or parts.hostname is None:
-            raise ValueError("not an https:// address")
-        end_s = time.monotonic() + deadline_s
-        connection = connect_tls(parts.hostname, parts.port or 443, api.credentials, end_s)
-        stream = SocketStream(connection, lambda: None)
-        try:
-            return http_request(
-                stream,
-                "GET",
-                parts.path.rstrip("/") + path,
-                host=parts.netloc,
-                deadline_s=deadline.remaining_s(),
-                limit_bytes=limit_bytes,
-                headers=api.headers,
-            )
-        finally:
-            stream.close()
-    except TimeoutError as error:
-        raise KubeError(f"{url}: no complete response within {deadline_s:.0f} s") from error
-    except (RemoteError, OSError, ValueError) as error:
-        raise KubeError(f"{url}: {error}") from error
+    _, credentials = servers.load_identity()
+    credential = credentials.source.get_credential(FIRST_FETCH_S)
+    unverified_tls = credentials.create_tls_context(credential)
+    unverified_tls.check_hostname = False
+    unverified_tls.verify_mode = ssl.CERT_NONE
+    return ApiAccess(servers, unverified_tls, credentials.list_headers(credential), nodes)
 
 
 PPROF_PATH = "/debug/pprof/profile"
@@ -159,6 +131,17 @@ def select_targets(
         for host in hosts_by_component.get(component, control_plane)
         if not names or host.name in names
     )
+
+
+def redirect_to_endpoint(targets: Sequence[ProfileTarget], servers: ApiServers) -> tuple[ProfileTarget, ...]:
+    """Replace the API servers that do not accept the kubeconfig's identity with one target, its endpoint.
+
+    The endpoint chooses the server, so the profile cannot be filed under a host.
+    """
+    names = [t.host.name for t in targets if t.component is KubeComponent.API_SERVER and t.host.apiserver_url]
+    redirected = {name for name, access in servers.select_all(names).items() if access.target is None}
+    kept = tuple(t for t in targets if not (t.component is KubeComponent.API_SERVER and t.host.name in redirected))
+    return (*kept, ProfileTarget(KubeComponent.API_SERVER, Host(API_ENDPOINT_SOURCE, ()))) if redirected else kept
 
 
 @dataclass(frozen=True, slots=True)
@@ -230,19 +213,25 @@ class ProfileRecorder:
             reason = api.nodes if isinstance(api.nodes, str) else "this host is not a node of the cluster"
             raise _ProfileUnavailable(reason)
         path = f"/api/v1/nodes/{quote(node.name, safe='')}/proxy{self._request_path}"
-        response = self._fetch_profile(api, api.url, path)
+        response = self._fetch_profile(api.servers.get_endpoint_target(), path)
         return RawProfile(_require_profile_body(KubeComponent.KUBELET, response), node.kubelet_version)
 
     def _record_api_server(self, api: ApiAccess, host: Host) -> RawProfile:
-        if host.apiserver_url is None:
+        if host.name == API_ENDPOINT_SOURCE:
+            target: ApiTarget | None = api.servers.get_endpoint_target()
+        elif host.apiserver_url is None:
             reason = "the inventory has no apiserver_url for this host"
             raise _ProfileUnavailable(reason, "set apiserver_url; see `stressor docs inventory`")
-        response = self._fetch_profile(api, host.apiserver_url, self._request_path)
-        data = _require_profile_body(KubeComponent.API_SERVER, response)
-        return RawProfile(data, _fetch_api_version(api, host.apiserver_url))
+        else:
+            target = api.servers.select_access(host.name).target
+        if target is None:
+            raise _ProfileUnavailable("this server does not accept the kubeconfig's identity")
+        data = _require_profile_body(KubeComponent.API_SERVER, self._fetch_profile(target, self._request_path))
+        return RawProfile(data, _fetch_api_version(target))
 
-    def _fetch_profile(self, api: ApiAccess, url: str, path: str) -> HttpResponse:
-        return fetch_api_path(api, url, path, deadline_s=self._limit_s, limit_bytes=MAX_GZIP_BYTES)
+    def _fetch_profile(self, target: ApiTarget, path: str) -> HttpResponse:
+        status, body = fetch_path(target, path, deadline_s=self._limit_s, limit_bytes=MAX_GZIP_BYTES)
+        return HttpResponse(status, body, reusable=False)
 
     def _record_etcd(self, host: Host) -> RawProfile:
         """Authenticate with a client certificate from etcd's host, such as the one for health checks."""
@@ -316,11 +305,11 @@ def _decode_listeners(outcome: CommandOutcome) -> str:
     return outcome.stdout.decode("ascii", "replace")
 
 
-def _fetch_api_version(api: ApiAccess, url: str) -> str:
+def _fetch_api_version(target: ApiTarget) -> str:
     """Return the API server's version, or empty if unknown. Any user may read /version."""
     try:
-        response = fetch_api_path(api, url, "/version", deadline_s=VERSION_TIMEOUT_S, limit_bytes=MAX_VERSION_BYTES)
-        return str(json.loads(response.body)["gitVersion"])
+        _, body = fetch_path(target, "/version", deadline_s=VERSION_TIMEOUT_S, limit_bytes=MAX_VERSION_BYTES)
+        return str(json.loads(body)["gitVersion"])
     except (KubeError, ValueError, KeyError, TypeError):
         return ""
 

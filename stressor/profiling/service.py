@@ -4,12 +4,13 @@ import os
 import shlex
 import time
 from collections.abc import Collection, Sequence
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import quote, unquote
 
-from stressor.cluster.connect import load_inventory_credentials, open_pinned_cluster
+from stressor.cluster.api_servers import ApiServers
+from stressor.cluster.connect import open_pinned_cluster
 from stressor.common.text import format_timestamp
 from stressor.config.settings import load_settings
 from stressor.config.yaml_loader import did_you_mean
@@ -24,6 +25,7 @@ from stressor.profiling.collector import (
     ProfileTarget,
     RawProfile,
     build_api_access,
+    redirect_to_endpoint,
     select_targets,
 )
 from stressor.profiling.diff import build_scale
@@ -89,9 +91,11 @@ def collect_profiles(inventory: str | None, options: CollectOptions) -> CollectR
     root = store.get_profiles_root(state, hosts.cluster).absolute()
     _create_root_dir(root)
     where = (state, hosts.cluster)
-    with wait_for_phase_load(options.phase, *where) if options.phase else nullcontext(find_active_run(*where)) as run:
+    load = wait_for_phase_load(options.phase, *where) if options.phase else nullcontext(find_active_run(*where))
+    with load as run, closing(ApiServers(hosts)) as servers:
+        selected, api = _open_api(hosts, servers, selected)
         started_unix_s = time.time()
-        recordings, files = _record_targets(selected, _open_api(hosts), options.seconds, started_unix_s)
+        recordings, files = _record_targets(selected, api, options.seconds, started_unix_s)
     collection = ProfileCollection(hosts.cluster, started_unix_s, options.seconds, run, options.phase, recordings)
     if not files:
         # An empty collection would only displace a useful one.
@@ -141,12 +145,15 @@ def _create_root_dir(root: Path) -> None:
         raise ConfigError((f"{root}: {error.strerror}",)) from error
 
 
-def _open_api(hosts: Inventory) -> ApiAccess | str:
-    """Return the API access, or the reason why it is unavailable. etcd can be profiled without it."""
+def _open_api(
+    hosts: Inventory, servers: ApiServers, targets: tuple[ProfileTarget, ...]
+) -> tuple[tuple[ProfileTarget, ...], ApiAccess | str]:
+    """Return the targets to record, and the API access or the reason why it is unavailable. etcd needs no API."""
     try:
-        return build_api_access(load_inventory_credentials(hosts), open_pinned_cluster(hosts), hosts.hosts)
+        kube = open_pinned_cluster(hosts)
+        return redirect_to_endpoint(targets, servers), build_api_access(servers, kube, hosts.hosts)
     except (ConfigError, KubeError) as error:
-        return str(error)
+        return targets, str(error)
 
 
 def _build_file_name(target: ProfileTarget, started_unix_s: float) -> str:

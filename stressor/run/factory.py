@@ -7,6 +7,7 @@ import secrets
 import socket
 import sys
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -15,6 +16,7 @@ from stressor import __version__
 from stressor.abort.control_client import get_socket_path
 from stressor.abort.factory import create_ssh_killer, describe_origin
 from stressor.abort.shell_script import list_manual_abort_commands
+from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_snapshot import ConfigSnapshot, serialize_snapshot
 from stressor.cluster.lock import ClusterLock, get_lock_holder_id
 from stressor.common.ci import detect_ci_job
@@ -29,8 +31,7 @@ from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command
 from stressor.journal.reader import JournalHeader
 from stressor.journal.writer import JournalWriter
-from stressor.kube.apiserver import load_credentials
-from stressor.kube.model import Kube, KubeLogin
+from stressor.kube.model import Kube
 from stressor.model import Inventory, Plan, Taint
 from stressor.report.model import RecoveryFact
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
@@ -63,10 +64,10 @@ CONTROL_CLOSE_S = 0.5
 
 @dataclass(frozen=True, slots=True)
 class ApiConnection:
-    """The API client, its credentials, and the kubeconfig files and context that they came from."""
+    """The API client, the individual API servers, and the kubeconfig files and context that they came from."""
 
     kube: Kube
-    login: KubeLogin
+    servers: ApiServers
     kubeconfig_paths: str
     context: str
 
@@ -106,6 +107,13 @@ def generate_run_name() -> str:
 
 def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
     """Run to completion. Return the final effect, and the etcd recovery outcome if quorum was in doubt."""
+    with closing(request.api.servers) as servers:
+        # This may log in to hosts, so it comes before the run's clock starts.
+        servers.prepare(request.plan)
+        return _execute_with_journal(request)
+
+
+def _execute_with_journal(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
     state_path = get_state_dir(os.environ)
     clock = BootClock.start()
     started_unix_s = clock.unix_s()
@@ -270,7 +278,7 @@ def _run_event_loop(
         notify=partial(note_and_print, "admission"),
     )
     record_fact = _build_fact_recorder(clock, journal)
-    requesting = build_api_driver(plan, request.inventory, request.api.login, clock, events, record_fact)
+    requesting = build_api_driver(plan, request.api.servers, clock, events, record_fact)
     launcher.api_load = requesting
     launcher.etcd_write_load = GatewayLoadDriver(
         plan, clock, events, request.gateways, connect_with_fallback, record_fact
@@ -295,8 +303,8 @@ def _run_event_loop(
     install_signal_handlers(clock, events, printer.leave_screen)
     guards.start()
     monitored = (host for host in hosts.values() if host.name in plan.guarded)
-    login = load_credentials(request.api.login)
-    start_monitors(monitored, login, request.slow_fsync_s, sampler, recorder, requesting.observe_queues)
+    probes = request.api.servers.get_probes(plan)
+    start_monitors(monitored, probes, request.slow_fsync_s, sampler, recorder, requesting.observe_queues)
     job_watcher.start()
     try:
         finish = loop.run()

@@ -10,7 +10,7 @@ from functools import partial
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
-from stressor.kube.apiserver import ApiServerCredentials, fetch_readyz, stream_metrics
+from stressor.kube.apiserver import HealthProbe
 from stressor.model import Host
 from stressor.signals import apiserver_metrics, etcd
 from stressor.signals.apiserver_metrics import ApiScrape
@@ -125,41 +125,32 @@ class ServerStatsRecorder:
 
 def start_monitors(
     hosts: Iterable[Host],
-    login: ApiServerCredentials,
+    probes: Mapping[str, HealthProbe],
     slow_fsync_s: float,
     sampler: Sampler,
     recorder: ServerStatsRecorder,
     on_queue_lengths: Callable[[str, Mapping[str, int]], None],
 ) -> None:
-    """`on_queue_lengths` receives each API server's queued requests by priority level."""
+    """`probes` are by source. `on_queue_lengths` receives each API server's queued requests by priority level."""
     for host in hosts:
         if host.etcd_metrics_url is not None:
             fetch_etcd = recorder.wrap_etcd_scraper(host.name, build_etcd_scraper(host))
             reader = EtcdReader(host.name, fetch_etcd, slow_fsync_s)
             sampler.start(f"etcd-{host.name}", reader.read)
-        if host.apiserver_url is not None:
-            slots = RequestSlots()
-            api = ReadyzReader(host.name, _build_readyz_probe(host.apiserver_url, login), slots)
-            sampler.start(f"api-{host.name}", api.read)
-            scrape_api = _build_apiserver_scraper(host.apiserver_url, login, partial(on_queue_lengths, host.name))
-            metrics_reader = ApiMetricsReader(host.name, recorder.wrap_apiserver_scraper(host.name, scrape_api), slots)
-            sampler.start(f"api-metrics-{host.name}", metrics_reader.read)
-
-
-def _build_readyz_probe(url: str, login: ApiServerCredentials) -> Callable[[float], tuple[int, bytes, float]]:
-    def probe_readyz(deadline_s: float) -> tuple[int, bytes, float]:
-        response = fetch_readyz(url, login, deadline_s)
-        return response.status, response.body, response.took_s
-
-    return probe_readyz
+    for source, probe in probes.items():
+        slots = RequestSlots()
+        sampler.start(f"api-{source}", ReadyzReader(source, probe.fetch_readyz, slots).read)
+        scrape_api = _build_apiserver_scraper(probe, partial(on_queue_lengths, source))
+        metrics_reader = ApiMetricsReader(source, recorder.wrap_apiserver_scraper(source, scrape_api), slots)
+        sampler.start(f"api-metrics-{source}", metrics_reader.read)
 
 
 def _build_apiserver_scraper(
-    url: str, login: ApiServerCredentials, on_queue_lengths: Callable[[Mapping[str, int]], None]
+    probe: HealthProbe, on_queue_lengths: Callable[[Mapping[str, int]], None]
 ) -> Callable[[float], ApiScrape | str]:
     def scrape_api(deadline_s: float) -> ApiScrape | str:
         queues = list[bytes]()
-        with closing(stream_metrics(url, login, deadline_s)) as lines:
+        with closing(probe.stream_metrics(deadline_s)) as lines:
             parsed = apiserver_metrics.parse_apiserver_metrics(api_parse.tee_queue_lines(lines, queues))
         on_queue_lengths(api_parse.parse_queue_lengths(queues))
         return parsed

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.connect import fetch_hostname_labels, load_inventory_kubeconfig
 from stressor.cluster.identity import verify_cluster_identity
@@ -166,7 +167,7 @@ def _prepare_request(
     verify_hosts_unlocked(inventory.hosts, connect)
     slow_s = compute_slow_fsync_s(source.election_timeout_s)
     checks = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
-    collector = ConfigCollector()
+    collector, api_servers = ConfigCollector(), ApiServers(inventory)
     preflight = PreflightRequest(
         inventory,
         lifeline,
@@ -177,6 +178,7 @@ def _prepare_request(
         collector,
         updates_lifeline=True,
         invocation=_build_invocation(options),
+        api_servers=api_servers,
     )
     log.info("preflight started", hosts=len(inventory.hosts), checks=len(checks))
     accepted_failures = require_preflight(preflight, reasons, print_stderr)
@@ -203,7 +205,7 @@ def _prepare_request(
     etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     _print_plan(plan, inventory, resumed_from)
-    api = factory.ApiConnection(kube, login, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
+    api = factory.ApiConnection(kube, api_servers, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
     request = factory.RunRequest(
         plan,
         inventory,

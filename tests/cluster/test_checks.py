@@ -2,7 +2,8 @@
 
 import pytest
 
-from stressor.cluster.checks import ClusterNode, ReadyzResult, check_api_servers, check_bystanders, check_nodes
+from stressor.cluster.api_checks import ReadyzResult, check_api_servers
+from stressor.cluster.checks import ClusterNode, check_bystanders, check_nodes
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.model import Host, Inventory, Role, Route
 

@@ -12,6 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.cluster import config_collector
+from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.config_snapshot import (
     CLUSTER_SCOPE,
@@ -74,11 +75,10 @@ def test_images_come_from_long_running_system_pods() -> None:
     assert images == {(CLUSTER_SCOPE,): {"kube-system/Node": "i:1", "cni/DaemonSet": "i:1"}}
 
 
-def collect_from_server(respond: Responder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> ConfigSnapshot:
-    monkeypatch.setattr(config_collector, "load_inventory_credentials", lambda _: login(GOOD))
+def collect_from_server(respond: Responder, tmp_path: Path) -> ConfigSnapshot:
     with serve_tls(GOOD, tmp_path, respond) as url:
         collector, inventory = ConfigCollector(), Inventory("c", (Host("cp", (), apiserver_url=url),))
-        collector.query_api_servers(inventory)
+        collector.query_api_servers(ApiServers(inventory, login(GOOD)))
         return collector.close(inventory, ())
 
 
@@ -99,7 +99,7 @@ def test_version_is_read_and_gates_only_from_a_complete_response(
         stream.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%b" % (size, body))
 
     monkeypatch.setattr(config_collector, "COLLECTION_GRACE_S", 30.0)
-    snapshot = collect_from_server(respond, tmp_path, monkeypatch)
+    snapshot = collect_from_server(respond, tmp_path)
     assert get_topic(snapshot, ConfigTopic.API_SERVER) == {("cp",): {"version": "v1.34.4"}}
     assert get_topic(snapshot, ConfigTopic.API_GATES) == ({} if missing_bytes else {("cp",): {"WatchList": "true"}})
 
@@ -111,7 +111,7 @@ def test_silent_api_server_does_not_delay_the_run(tmp_path: Path, monkeypatch: p
     def silent(_: ssl.SSLSocket) -> None:
         finished.wait(30.0)
 
-    snapshot = collect_from_server(silent, tmp_path, monkeypatch)
+    snapshot = collect_from_server(silent, tmp_path)
     finished.set()
     assert time.monotonic() - began_s < config_collector.API_DEADLINE_S
     assert not get_topic(snapshot, ConfigTopic.API_SERVER)

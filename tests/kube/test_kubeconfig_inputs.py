@@ -5,7 +5,8 @@ import os
 import pytest
 
 from stressor.errors import ConfigError
-from stressor.kube import client, kubeconfig
+from stressor.kube import kubeconfig
+from stressor.kube.credentials import open_credential_source
 from stressor.kube.kubeconfig import load_kubeconfig
 from tests.common.test_userfile import nest_aliases
 
@@ -36,7 +37,7 @@ def test_credential_plugin_gets_the_exec_extension(tmp_path):
     (tmp_path / "plugin").chmod(0o700)
     user = """exec: {apiVersion: v1, command: ./plugin, args: [good], interactiveMode: Never,
       provideClusterInfo: true}"""
-    headers = dict(client.get_auth_headers(load_login(tmp_path, EXTENSIONS, user)))
+    headers = dict(open_credential_source(load_login(tmp_path, EXTENSIONS, user)).get_credential(0.0).headers)
     assert list(headers.values()) == ["Bearer good"]
 
 

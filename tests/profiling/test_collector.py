@@ -10,7 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from stressor.model import Host, Role, Route, Transport
+from stressor.cluster.api_servers import ApiServers
+from stressor.model import Host, Inventory, Role, Route, Transport
 from stressor.profiling.collector import (
     ApiAccess,
     ProfileRecorder,
@@ -76,7 +77,8 @@ class LocalHostWithUids(LocalRemote):
 def build_access(url: str, **user: str) -> ApiAccess:
     memory = MemoryApi()
     memory.add_node("w-1")
-    return build_api_access(login(GOOD, server=url, user=user), FakeKube(memory), (HOST,))
+    servers = ApiServers(Inventory("c", (replace(HOST, apiserver_url=url),)), login(GOOD, server=url, user=user))
+    return build_api_access(servers, FakeKube(memory), (HOST,))
 
 
 def build_recorder(access: ApiAccess | str, uid: int = 0, port: int = 1) -> ProfileRecorder:
@@ -104,7 +106,7 @@ def test_kubelet_is_profiled_via_proxy_and_api_server_directly(tmp_path: Path) -
         api_server = record.record_target(ProfileTarget(KubeComponent.API_SERVER, replace(HOST, apiserver_url=url)))
     assert kubelet == RawProfile(PROFILE, "v1.36.0")
     assert api_server == RawProfile(PROFILE, "v1.36.2")
-    assert pages.paths == [KUBELET_PATH, PPROF_PATH, "/version"]
+    assert pages.paths == [KUBELET_PATH, "/readyz", PPROF_PATH, "/version"]
     assert all(b"Bearer open\r\n" in request for request in pages.requests)
 
 

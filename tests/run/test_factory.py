@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from stressor import __version__
+from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup, deserialize_snapshot
 from stressor.errors import ExitCode, LockHeld
 from stressor.journal.reader import read_journal
@@ -42,7 +43,7 @@ def build_request(step: Step) -> RunRequest:
     return RunRequest(
         plan=make_plan(step, members=members),
         inventory=Inventory("c", hosts),
-        api=ApiConnection(FakeKube(), login(GOOD, server=NOWHERE), "k", "c"),
+        api=ApiConnection(FakeKube(), ApiServers(Inventory("c", hosts), login(GOOD, server=NOWHERE)), "k", "c"),
         hostnames={name: name for name in HOSTS},
         slow_fsync_s=0.5,
         reason="",

@@ -1,10 +1,11 @@
-"""Check that the kubeconfig's credentials outlast the run.
+"""Check that the kubeconfig's credentials outlast the run, or are refreshed during it.
 
 Abort does not need them. Starting Jobs, watching the API servers and cleaning up do.
 """
 
 from datetime import UTC, datetime
 
+from stressor.cluster.api_checks import CREDENTIAL_REMEDY
 from stressor.common.checks import Check, CheckFinding, CheckLevel
 
 NAME = "api-credentials"
@@ -39,3 +40,21 @@ def check_expiry(
     return _CHECK.warn(
         f"{text}, possibly before clean-up has finished", _REMEDY, code="credential-expires-before-cleanup"
     )
+
+
+def report_no_credential() -> CheckFinding:
+    return _CHECK.skip("the kubeconfig sends no credential")
+
+
+def report_rotated_token() -> CheckFinding:
+    return _CHECK.ok("the kubelet rotates the service account's token, which is read again before it expires")
+
+
+def report_working_plugin(command: str) -> CheckFinding:
+    return _CHECK.ok(f"credential plugin {command} works, and runs again before its credential expires")
+
+
+def report_failed_plugin(problem: str, install_hint: str) -> CheckFinding:
+    """The kubeconfig's `installHint` applies only to a plugin that is missing."""
+    hint = " ".join(install_hint.split()) if "cannot be started" in problem else ""
+    return _CHECK.fail(problem, hint or CREDENTIAL_REMEDY, code="api-credential-failed")

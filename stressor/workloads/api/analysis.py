@@ -209,7 +209,8 @@ _WRITE_VERBS = (ApiVerb.CREATE, ApiVerb.DELETE)
 
 @dataclass(frozen=True, slots=True)
 class ApiStep:
-    """A step, with the statistics of each API server. `via_endpoint`: only the clients' statistics exist."""
+    """A step, with the statistics of each API server. `via_endpoint`: the load went to the kubeconfig's
+    endpoint, which chose the servers."""
 
     step: StepEvidence
     server_stats: tuple[ApiServerStats, ...]
@@ -233,12 +234,15 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
     server stayed ready.
 
     An invalid step or missing server metrics give UNKNOWN. Failed requests count even if timeouts left the step short
-    of its request count. In workers-only mode, write latency is measured at the clients instead.
+    of its request count. Through the kubeconfig's endpoint, write latency is measured at the clients.
     """
     if phase.workers_only:
         phase = replace(phase, steps=tuple(map(_attribute_to_endpoint, phase.steps)))
     invalid = {step.index: find_invalid_reasons(phase, step, guard_visible=False) for step in phase.steps}
-    steps = [ApiStep(step, tuple(read_server_stats(step)), phase.workers_only) for step in phase.steps]
+    steps = [
+        ApiStep(step, tuple(read_server_stats(step)), phase.workers_only or bool(_list_redirected_servers(step)))
+        for step in phase.steps
+    ]
     valid_steps = [entry for entry in steps if not invalid[entry.step.index]]
     ready = evaluate_readiness(phase)
     completed_steps = [
@@ -248,7 +252,8 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
     ]
     failed_steps = [(entry, lines) for entry in completed_steps if (lines := tuple(_describe_failures(entry)))]
     throttling = tuple(_report_throttling(valid_steps))
-    missing_metrics = () if phase.workers_only else tuple(_describe_missing_metrics(valid_steps))
+    per_server_steps = [entry for entry in valid_steps if not entry.via_endpoint]
+    missing_metrics = tuple(_describe_missing_metrics(per_server_steps))
     validity = Verdict.PASS if len(valid_steps) == len(phase.steps) and not missing_metrics else Verdict.UNKNOWN
     sustained = Verdict.FAIL if failed_steps else Verdict.PASS
     return PhaseResult(
@@ -265,7 +270,13 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
         ),
         reasons=(*format_step_reasons(invalid), *missing_metrics, *ready.reasons),
         findings=sort_findings(
-            (*_report_failures(failed_steps), *_report_exemption(valid_steps), *throttling, *ready.findings)
+            (
+                *_report_failures(failed_steps),
+                *_report_exemption(per_server_steps),
+                *_report_redirection(phase),
+                *throttling,
+                *ready.findings,
+            )
         ),
     )
 
@@ -284,7 +295,7 @@ def _attribute_to_endpoint(step: StepEvidence) -> StepEvidence:
 
 def _measure_step_and_verbs(phase: PhaseEvidence, api_step: ApiStep) -> Iterator[Measurement]:
     """Yield measurements of this run's requests, then of all clients' requests."""
-    if api_step.via_endpoint:
+    if phase.workers_only:
         yield _measure_request_count(api_step.step)
         yield from (entry for verb in ApiVerb for entry in _measure_client_latency(api_step.step, verb))
         return
@@ -303,7 +314,8 @@ def _summarize_best_rate(sustained: Sequence[ApiStep]) -> str:
     slowest = best.client_write_p99_s if best.via_endpoint else max(writes_s, default=None)
     within = "" if slowest is None else f", write p99 {format_duration(slowest)}"
     target = "the API endpoint" if best.via_endpoint else "each API server"
-    return f"{best.rate_per_s} requests/s to {target}{within}"
+    rate_per_s = best.rate_per_s * (len(best.step.nodes) if best.via_endpoint else 1)
+    return f"{rate_per_s} requests/s to {target}{within}"
 
 
 def _describe_failures(api_step: ApiStep) -> Iterator[str]:
@@ -365,6 +377,20 @@ def _report_exemption(api_steps: Sequence[ApiStep]) -> Iterator[Finding]:
         text = f"these credentials are exempt from flow control on {names}, so flow control was not tested"
         advice = "use a kubeconfig whose user is not in the group system:masters"
         yield Finding(Verdict.UNKNOWN, text, advice, code="api-flow-control-exempt")
+
+
+def _list_redirected_servers(step: StepEvidence) -> list[str]:
+    return [str(data.get("server")) for data in step.get_facts(API_SERVED_TOPIC) if data.get("through_endpoint")]
+
+
+def _report_redirection(phase: PhaseEvidence) -> Iterator[Finding]:
+    if servers := sorted({server for step in phase.steps for server in _list_redirected_servers(step)}):
+        text = (
+            f"the load for {', '.join(servers)} went through the kubeconfig's endpoint, because the servers do not "
+            "accept its identity; the endpoint chose the server for each request, and adds to the client latency"
+        )
+        advice = "to load each API server separately, use a context that points at the API servers"
+        yield Finding(Verdict.PASS, text, advice, code="api-load-through-endpoint")
 
 
 def _report_throttling(api_steps: Sequence[ApiStep]) -> Iterator[Finding]:

@@ -6,23 +6,20 @@ time, and never retries.
 """
 
 import contextlib
-import http.client
 import json
-import socket
-import ssl
 import threading
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import StrEnum
 from http import HTTPStatus
 from typing import NamedTuple, Protocol, assert_never
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import urlencode
 
-from stressor import USER_AGENT
+from stressor.common.concurrency import Deadline
 from stressor.errors import KubeError
-from stressor.kube.apiserver import ApiServerCredentials, DeadlineSocket, connect_tls
+from stressor.kube.connection import ApiTarget, HttpsConnection
 from stressor.kube.parse import get_collection_path, get_object_path
 from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb
@@ -34,8 +31,6 @@ from stressor.workloads.base.driver import RequestGrants
 
 WATCH_TIMEOUT_S = 1
 """The shortest timeoutSeconds that a watch can request."""
-MAX_IDLE_S = 30.0
-"""Reconnect well before the API server's idle timeout of 90 s."""
 _CHUNK_BYTES = 64 * 1024
 
 
@@ -63,90 +58,45 @@ def build_request(verb: ApiVerb, resource: Mapping[str, object]) -> KubeRequest:
             assert_never(verb)
 
 
-@dataclass(slots=True)
 class HttpsApiConnection:
-    """A connection to `url` (https://address:port), for one thread. `headers` authenticate the client if no certificate
-    does."""
+    """A connection to `target`, for one thread. Every request carries the current credential."""
 
-    url: str
-    credentials: ApiServerCredentials
-    headers: Sequence[tuple[str, str]] = field(default=(), repr=False)
-    _stream: ssl.SSLSocket | None = field(default=None, init=False)
-    _last_used_s: float = field(default=0.0, init=False)
-    _is_aborted: bool = field(default=False, init=False)
-    _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
+    def __init__(self, target: ApiTarget) -> None:
+        self._connection = HttpsConnection(target)
 
     def send(self, request: KubeRequest, deadline_s: float) -> ApiReply:
         """Send once, and return any HTTP status. Raise KubeError if no complete response arrives within `deadline_s`,
         including the connect; the request may still have taken effect."""
-        end_s = time.monotonic() + deadline_s
-        try:
-            return self._send_and_read(request, end_s)
-        except (OSError, ValueError, http.client.HTTPException) as error:
-            self.close()
-            detail = str(error) or type(error).__name__
-            raise KubeError(f"{request} at {self.url}: {detail} ({deadline_s:g} s)") from error
+        with self._connection.convert_errors(f"{request} at {self._connection.target.url}", deadline_s):
+            return self._send_and_read(request, Deadline.after(deadline_s))
 
     def close(self) -> None:
         """Close the connection, if it is open."""
-        with self._lock, contextlib.suppress(OSError):
-            stream, self._stream = self._stream, None
-            if stream is not None:
-                stream.close()
+        self._connection.close()
 
     def abort(self) -> None:
         """Cut the connection from any thread, and send nothing more. A pending `send` raises KubeError, and the server
         cancels its request."""
-        # Hold the lock: the descriptor of a socket that was just closed may have been reused.
-        with self._lock, contextlib.suppress(OSError):
-            self._is_aborted = True
-            if self._stream is not None:
-                # Bypass TLS, whose state belongs to the reading thread.
-                socket.socket.shutdown(self._stream, socket.SHUT_RDWR)
+        self._connection.abort()
 
-    def _send_and_read(self, request: KubeRequest, end_s: float) -> ApiReply:
-        stream = self._ensure_connected(end_s)
+    def _send_and_read(self, request: KubeRequest, deadline: Deadline) -> ApiReply:
+        headers, body = [("Accept", "application/json")], None
+        if request.body is not None:
+            headers.append(("Content-Type", request.content_type))
+            body = json.dumps(request.body).encode()
+        path = request.path + (f"?{urlencode(request.query)}" if request.query else "")
+        self._connection.connect(deadline)
         started_s = time.monotonic()
-        response = self._write_request(stream, request, end_s)
-        answered_s = time.monotonic()
-        while response.read(_CHUNK_BYTES):
-            pass
+        with self._connection.send(request.method, path, headers, deadline, body) as response:
+            answered_s = time.monotonic()
+            while response.read(_CHUNK_BYTES):
+                pass
+        finished_s = answered_s if "watch" in request.query else time.monotonic()
         if response.length:
             raise ValueError("the response was truncated")
         if response.will_close:
             self.close()
-        self._last_used_s = time.monotonic()
-        finished_s = answered_s if "watch" in request.query else self._last_used_s
         return ApiReply(response.status, finished_s - started_s)
-
-    def _ensure_connected(self, end_s: float) -> ssl.SSLSocket:
-        if time.monotonic() - self._last_used_s > MAX_IDLE_S:
-            self.close()
-        if self._stream is None:
-            url = urlsplit(self.url)
-            if url.scheme != "https" or url.hostname is None:
-                raise ValueError("not an https:// address")
-            self._stream = connect_tls(url.hostname, url.port or 443, self.credentials, end_s)
-        if self._is_aborted:
-            raise ValueError("the run was stopped")
-        return self._stream
-
-    def _write_request(self, stream: ssl.SSLSocket, request: KubeRequest, end_s: float) -> http.client.HTTPResponse:
-        url = urlsplit(self.url)
-        connection = http.client.HTTPConnection(url.hostname or "", url.port)
-        connection.sock = DeadlineSocket(stream, end_s)
-        query = f"?{urlencode(request.query)}" if request.query else ""
-        connection.putrequest(request.method, request.path + query)
-        connection.putheader("User-Agent", USER_AGENT)
-        # A header may repeat, as Impersonate-Group does.
-        for name, value in (("Accept", "application/json"), *self.headers):
-            connection.putheader(name, value)
-        body = None if request.body is None else json.dumps(request.body).encode()
-        if body is not None:
-            connection.putheader("Content-Type", request.content_type)
-            connection.putheader("Content-Length", str(len(body)))
-        connection.endheaders(body)
-        return connection.getresponse()
 
 
 class ApiConnection(Protocol):

@@ -11,16 +11,14 @@ from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
 
+from stressor.cluster.api_servers import ApiServers
 from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.controller.rate_limit import count_step_requests
 from stressor.errors import KubeError
-from stressor.kube.apiserver import load_credentials, stream_metrics
-from stressor.kube.client import get_auth_headers
-from stressor.kube.model import KubeLogin
-from stressor.model import Inventory, LoadResult, Plan, Step, Verdict
+from stressor.model import LoadResult, Plan, Step, Verdict
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.workloads.api import parse, spec
 from stressor.workloads.api.analysis import API_SERVED_TOPIC
@@ -44,8 +42,8 @@ class _QueuePeaks:
 class ApiLoadDriver:
     """Runs the API load of one plan.
 
-    `make_connector` is called once per step and node, because tokens may be short-lived. It and `fetch_metrics` raise
-    KubeError.
+    `make_connector` is called once per step and node. It and `fetch_metrics` raise KubeError. `uses_endpoint` says
+    whether a node's requests go to the kubeconfig's endpoint instead of its own server.
     """
 
     plan: Plan
@@ -54,6 +52,7 @@ class ApiLoadDriver:
     make_connector: Callable[[str], Callable[[], ApiConnection]]
     fetch_metrics: Callable[[str], ApiMetricsScrape | str]
     record_fact: FactRecorder
+    uses_endpoint: Callable[[str], bool] = lambda _: False
     _grants: dict[tuple[int, str], RequestGrants] = field(default_factory=dict, init=False)
     _queues: dict[str, _QueuePeaks] = field(default_factory=dict, init=False)
 
@@ -114,7 +113,8 @@ class ApiLoadDriver:
             return
         queues = self._queues[node]
         served = parse.diff_api_metrics(before, self._read_metrics(node))
-        self.record_fact(step.index, API_SERVED_TOPIC, _build_fact(node, served, stats, queues))
+        route = {"through_endpoint": True} if self.uses_endpoint(node) else {}
+        self.record_fact(step.index, API_SERVED_TOPIC, {**_build_fact(node, served, stats, queues), **route})
         self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, build_api_result(step, node, stats)))
 
 
@@ -196,21 +196,19 @@ def _compute_quantile(times: Counter[float], quantile: float) -> float:
 
 
 def build_api_driver(
-    plan: Plan, inventory: Inventory, login: KubeLogin, clock: Clock, events: EventQueue, record_fact: FactRecorder
+    plan: Plan, servers: ApiServers, clock: Clock, events: EventQueue, record_fact: FactRecorder
 ) -> ApiLoadDriver:
-    """Build the driver, which connects to each API server directly. Raise KubeError for unusable credentials."""
-    tls_credentials = load_credentials(login)
-
-    def get_url(node: str) -> str:
-        if inventory.workers_only:
-            return str(login.cluster.get("server", ""))
-        return inventory.get_host(node).apiserver_url or ""
+    """Build the driver, which sends load with the kubeconfig's identity."""
 
     def make_connector(node: str) -> Callable[[], ApiConnection]:
-        return partial(HttpsApiConnection, get_url(node), tls_credentials, get_auth_headers(login))
+        return partial(HttpsApiConnection, servers.get_load_target(node))
 
     def fetch_metrics(node: str) -> ApiMetricsScrape | str:
-        with closing(stream_metrics(get_url(node), tls_credentials, spec.METRICS_TIMEOUT_S)) as response:
+        probe = servers.select_access(servers.get_load_source(node)).probe
+        with closing(probe.stream_metrics(spec.METRICS_TIMEOUT_S)) as response:
             return parse.parse_api_metrics(response)
 
-    return ApiLoadDriver(plan, clock, events, make_connector, fetch_metrics, record_fact)
+    def uses_endpoint(node: str) -> bool:
+        return servers.select_access(servers.get_load_source(node)).target is None
+
+    return ApiLoadDriver(plan, clock, events, make_connector, fetch_metrics, record_fact, uses_endpoint)

@@ -6,14 +6,15 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from stressor.errors import KubeError
-from stressor.kube.apiserver import load_credentials
+from stressor.kube import connection as kube_connection
+from stressor.kube.connection import ApiTarget, load_credentials
 from stressor.model import ApiVerb
-from stressor.workloads.api import client as api_client
 from stressor.workloads.api.client import HttpsApiConnection, build_request
 from tests.contract.kube.test_kube_client import ANSWER_S, read_request
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
@@ -40,9 +41,11 @@ def open_connection(
             requests.append(text)
             respond(stream)
 
-    headers = (("Authorization", "Bearer t"), ("Impersonate-Group", "a"), ("Impersonate-Group", "b"))
+    headers = (("Impersonate-Group", "a"), ("Impersonate-Group", "b"))
     with serve_tls(GOOD, tmp_path, serve) as url:
-        connection = HttpsApiConnection(url, load_credentials(login(GOOD)), headers)
+        connection = HttpsApiConnection(
+            ApiTarget(url, load_credentials(replace(login(GOOD, user={"token": "t"}), headers=headers)))
+        )
         try:
             yield connection, connections
         finally:
@@ -146,14 +149,16 @@ def test_a_connection_that_has_failed_is_replaced_by_the_next_request(tmp_path: 
     assert [len(item) for item in connections] == [1, 1]
 
 
-def test_long_idle_connection_is_replaced(tmp_path: Path) -> None:
+def test_long_idle_connection_is_replaced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(kube_connection, "MAX_IDLE_S", 0.0)
     with open_connection(tmp_path, lambda stream: stream.sendall(OK)) as (connection, connections):
         connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
-        connection._last_used_s -= api_client.MAX_IDLE_S + 1
         connection.send(build_request(ApiVerb.LIST, CONFIG_MAP), ANSWER_S)
     assert [len(item) for item in connections] == [1, 1]
 
 
 def test_empty_address_is_an_error() -> None:
     with pytest.raises(KubeError, match="not an https"):
-        HttpsApiConnection("", load_credentials(login(GOOD))).send(build_request(ApiVerb.LIST, CONFIG_MAP), 0.2)
+        HttpsApiConnection(ApiTarget("", load_credentials(login(GOOD)))).send(
+            build_request(ApiVerb.LIST, CONFIG_MAP), 0.2
+        )

@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from stressor.errors import KubeError
-from stressor.kube.apiserver import load_credentials, stream_metrics
+from stressor.kube.apiserver import HealthProbe
+from stressor.kube.connection import ApiTarget, load_credentials
 from tests.contract.kube.test_kube_client import ANSWER_S, SOON_S, read_request, repeat_send
 from tests.contract.kube.test_readyz import GOOD, keep_silent, login, respond_with, serve_tls
 
@@ -22,7 +23,7 @@ def encode_chunk(data: bytes) -> bytes:
 def read_metrics(tmp_path: Path, response: bytes, deadline_s: float = ANSWER_S) -> list[bytes]:
     server_credentials = load_credentials(login(GOOD))
     with serve_tls(GOOD, tmp_path, respond_with(response)) as url:
-        return list(stream_metrics(url, server_credentials, deadline_s))
+        return list(HealthProbe(ApiTarget(url, server_credentials)).stream_metrics(deadline_s))
 
 
 def test_lines_are_reassembled_across_chunks(tmp_path: Path) -> None:
@@ -64,7 +65,7 @@ def test_endless_response_fails_at_the_deadline(tmp_path: Path, response: Callab
     with serve_tls(GOOD, tmp_path, response) as url:
         started_s = time.monotonic()
         with pytest.raises(KubeError, match=r"/metrics: .*deadline 0\.2 s"):
-            list(stream_metrics(url, server_credentials, 0.2))
+            list(HealthProbe(ApiTarget(url, server_credentials)).stream_metrics(0.2))
         assert time.monotonic() - started_s < SOON_S
 
 
@@ -77,7 +78,7 @@ def test_the_login_is_used(tmp_path: Path) -> None:
 
     server_credentials = load_credentials(login(GOOD, user={"token": "open"}))
     with serve_tls(GOOD, tmp_path, listen) as url:
-        assert list(stream_metrics(url, server_credentials, ANSWER_S)) == []
+        assert list(HealthProbe(ApiTarget(url, server_credentials)).stream_metrics(ANSWER_S)) == []
     assert requests[0].startswith(b"GET /metrics HTTP/1.1\r\n")
     assert b"\r\nAuthorization: Bearer open\r\n" in requests[0]
     assert b"\r\nAccept-Encoding: identity\r\n" in requests[0]

@@ -20,7 +20,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from stressor.errors import KubeError
-from stressor.kube.apiserver import fetch_readyz, load_credentials
+from stressor.kube.apiserver import HealthProbe, ReadyzResponse
+from stressor.kube.connection import ApiServerCredentials, ApiTarget, load_credentials
 from stressor.kube.model import KubeLogin
 from tests.contract.kube.test_kube_client import ANSWER_S, LONG_S, SOON_S, read_request, repeat_send
 
@@ -108,6 +109,10 @@ def login(authority: KeyPair, *, server: str = "https://127.0.0.1:6443", **more:
         },
         "context c of k",
     )
+
+
+def fetch_readyz(url: str, credentials: ApiServerCredentials, deadline_s: float) -> ReadyzResponse:
+    return HealthProbe(ApiTarget(url, credentials)).fetch_readyz(deadline_s)
 
 
 def respond_with(text: bytes) -> Callable[[ssl.SSLSocket], None]:
@@ -256,7 +261,7 @@ def test_authority_and_token_are_read_from_their_files(tmp_path: Path) -> None:
     (tmp_path / "token").write_text("open\n")
     by_file = {"certificate-authority-data": None, "certificate-authority": str(tmp_path / "ca.pem")}
     server_credentials = load_credentials(login(GOOD, cluster=by_file, user={"tokenFile": str(tmp_path / "token")}))
-    assert server_credentials.token == "open"
+    assert server_credentials.source.get_credential(0.0).authorization == "Bearer open"
     with serve_tls(GOOD, tmp_path, respond_with(OK)) as url:
         assert fetch_readyz(url, server_credentials, ANSWER_S).status == 200
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from stressor.cluster.api_servers import ApiServers
 from stressor.common.clock import BootClock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
@@ -54,7 +55,7 @@ def test_driver_authenticates_and_records_server_metrics(tmp_path: Path) -> None
         host = Host("cp", (Route("127.0.0.1", 1),), apiserver_url=url)
         inventory = Inventory("c", (host,))
         credentials = login(GOOD, server=url, user={"token": "secret"})
-        adapters = (inventory, credentials, clock, events, lambda step, topic, data: facts.append(data))
+        adapters = (ApiServers(inventory, credentials), clock, events, lambda step, topic, data: facts.append(data))
         driver = build_api_driver(make_plan(STEP), *adapters)
         assert driver.start(STEP, "cp", threading.Event(), clock.unix_s()) is None
         driver.grant(fx.GrantRequests(0, 20, clock.now_s() + 30.0, last=True))

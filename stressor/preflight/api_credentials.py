@@ -1,0 +1,36 @@
+"""Collect the facts for the `api-credentials` check. This runs the kubeconfig's credential plugin, if it has one."""
+
+import time
+
+from stressor.common.checks import CheckFinding
+from stressor.errors import ConfigError
+from stressor.kube.credentials import open_credential_source
+from stressor.kube.kubeconfig import Kubeconfig, build_login, list_credential_expiries
+from stressor.kube.model import CredentialError
+from stressor.preflight.checks import credentials
+
+
+def check_api_credentials(kubeconfig: Kubeconfig, run_s: float) -> tuple[CheckFinding, ...]:
+    """Check that the credentials outlast a run of at most `run_s`, or are refreshed during it."""
+    expiries = list_credential_expiries(kubeconfig)
+    if not expiries:
+        return (credentials.report_no_credential(),)
+    if [expiry.kind for expiry in expiries] == ["exec"]:
+        return (_check_plugin(kubeconfig),)
+    is_final, now_unix_s = len(expiries) == 1 and not kubeconfig.user.token_path, time.time()
+    return tuple(
+        credentials.report_rotated_token()
+        if kubeconfig.is_in_cluster and (expiry.at_s is None or expiry.at_s > now_unix_s)
+        else credentials.check_expiry(expiry.kind, expiry.at_s, now_unix_s=now_unix_s, run_s=run_s, is_final=is_final)
+        for expiry in expiries
+    )
+
+
+def _check_plugin(kubeconfig: Kubeconfig) -> CheckFinding:
+    try:
+        login = build_login(kubeconfig)
+        open_credential_source(login)
+    except (ConfigError, CredentialError) as error:
+        plugin = kubeconfig.user.exec
+        return credentials.report_failed_plugin(str(error), plugin.install_hint if plugin else "")
+    return credentials.report_working_plugin(login.user["exec"]["command"])
