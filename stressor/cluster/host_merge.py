@@ -61,6 +61,8 @@ def _find_logins_to_verify(stored: Sequence[Host], wanted: Sequence[Host], runs:
         old = by_name.get(host.name, host)
         if list_logins(old) == list_logins(host):
             yield from list_logins(host) if is_removing else ()
+        elif _differs_only_in_agent_socket(old, host):
+            yield from list_logins(host)
         elif host.name in runs.expired:
             yield from (*list_logins(old), *list_logins(host))
         elif host.name not in runs.active or is_removing:
@@ -76,7 +78,8 @@ def merge_hosts(
 
     - A new host is added untried: an abort must report it as unreachable, not leave it out.
     - A changed route is stored only if it works. Until all of them do, the old routes stay too.
-    - The routes of an open run stay. Those of an expired run are replaced once none of them works,
+    - The routes of an open run stay, except for a new agent socket that works.
+      Those of an expired run are replaced once none of them works,
       because otherwise no abort could ever close that run.
     - A host that the inventory no longer has may have been renamed. It is dropped once a host at
       its address, or else every inventory host, is reachable. Until then it stands in for the host
@@ -103,6 +106,16 @@ def merge_hosts(
     return MergedHosts((*hosts, *of_runs, *postponed), keep_reasons)
 
 
+def _differs_only_in_agent_socket(old: Host, new: Host) -> bool:
+    """Each login session has its own agent socket. The hosts behind the routes are the same."""
+
+    def mask(route: Route) -> Route:
+        return replace(route, agent_socket=route.agent_socket and "agent", jumps=tuple(map(mask, route.jumps)))
+
+    old_logins, new_logins = ([replace(x, route=mask(x.route)) for x in list_logins(host)] for host in (old, new))
+    return old_logins == new_logins
+
+
 def _shares_address(host: Host, others: Sequence[Host]) -> bool:
     addresses = {(route.address, route.port) for other in others for route in other.routes}
     return any((route.address, route.port) in addresses for route in host.routes)
@@ -116,6 +129,8 @@ def _merge_host(old: Host, new: Host, runs: RunHosts, working: Collection[SshLog
     old_logins, new_logins = list_logins(old), list_logins(new)
     if old_logins == new_logins:
         return new, None
+    if _differs_only_in_agent_socket(old, new):
+        return new if _is_reachable(new, working) else replace(new, routes=old.routes), None
     # The fence command and etcd's paths belong to the machine behind the stored routes.
     unchanged = replace(old, protected=old.protected or new.protected)
     if old.name in runs.active or (old.name in runs.expired and _is_reachable(old, working)):

@@ -15,7 +15,8 @@ from stressor.abort.shell_script import list_hosts_with_changed_keys, write_scri
 from stressor.cluster.host_merge import KeepReason, RunHosts, SshLogin, list_logins, list_logins_to_verify, merge_hosts
 from stressor.cluster.stored_routes import check_stored_routes
 from stressor.common.checks import CheckFinding, CheckLevel, render_finding
-from stressor.errors import Refused
+from stressor.errors import ConfigError, Refused
+from stressor.inventory.route_settings import list_unresolved_names
 from stressor.model import Host, Inventory
 from stressor.state.lifeline import CLOCK_SLACK_S, Lifeline, lock_lifeline, read_or_create_lifeline, write_lifeline
 
@@ -48,6 +49,7 @@ def publish_lifeline(
         stored = read_or_create_lifeline(state, cluster)
         runs = _list_run_hosts(stored, now_unix_s)
         merged = merge_hosts(stored.hosts, hosts, runs, working)
+        _require_resolved_routes(merged.hosts)
         lifeline = replace(stored, written_unix_s=now_unix_s, hosts=merged.hosts)
         path = write_lifeline(state, lifeline)
         routes = {host.name: host.routes for host in merged.hosts}
@@ -63,6 +65,14 @@ def publish_lifeline(
         if not blockers:
             write_script(state, lifeline)
     return LifelineUpdate(path, lifeline, merged.keep_reasons, blockers)
+
+
+def _require_resolved_routes(hosts: Sequence[Host]) -> None:
+    remedy = "check DNS, add a HostName to ssh_config, or set ansible_host to an IP address"
+    unresolved = {name: host.name for host in reversed(hosts) for name in list_unresolved_names(host.routes)}
+    if unresolved:
+        problems = (f"host `{host}`: `{name}` has no known address: {remedy}" for name, host in unresolved.items())
+        raise ConfigError(tuple(sorted(problems)))
 
 
 def verify_and_publish(

@@ -22,7 +22,7 @@ from stressor.inventory.host_routes import InventorySshSettings
 from stressor.inventory.lint import find_ignored_protection, find_inline_comments, find_misspellings
 from stressor.inventory.outline import InventoryOutline, outline_inventory
 from stressor.inventory.parse import InventoryGroup, InventoryGroups, InventoryVariable, read_groups
-from stressor.inventory.resolution import resolve_inventory
+from stressor.inventory.resolution import DEFAULT_RESOLVE_OPTIONS, ResolveOptions, resolve_inventory
 from stressor.inventory.schema import build_inventory_with_ssh_settings, find_unread_variables
 from stressor.model import Inventory
 from stressor.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, ProgramOutput, find_ansible
@@ -301,11 +301,11 @@ def _require_name_list(body: Mapping[str, object], key: str) -> list[str]:
     return names
 
 
-def open_inventory(path: Path, ssh_config: str | None = None) -> Inventory:
+def open_inventory(path: Path, options: ResolveOptions = DEFAULT_RESOLVE_OPTIONS) -> Inventory:
     """Load the inventory at `path`, using Ansible if it is installed and needed, and resolve its routes.
 
-    `ssh_config` is the value of `--ssh-config`. Raises ConfigError.
+    Raises ConfigError.
     """
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
     inventory, settings = _read_inventory(path, None if ansible is None else ansible.run_program, None)
-    return resolve_inventory(inventory, settings, os.environ, lambda note: print_stderr(f"NOTE  {note}"), ssh_config)
+    return resolve_inventory(inventory, settings, os.environ, lambda note: print_stderr(f"NOTE  {note}"), options)

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from stressor.common import userfile
 from stressor.errors import ConfigError
+from stressor.inventory.agent_use import drop_unneeded_agents, probe_login
 from stressor.inventory.host_routes import SSH_CONFIG_VARIABLE, InventorySshSettings
-from stressor.inventory.identities import read_key_file
 from stressor.inventory.route_settings import SSH_CONFIG_WORDS, RouteSettings, is_ip_address, list_unresolved_names
 from stressor.inventory.ssh_client import ResolutionError
 from stressor.inventory.ssh_config import RouteResolver, normalize_config_path
@@ -24,22 +24,34 @@ USE_INVENTORY_SETTING = "inventory"
 Notify = Callable[[str], None]
 
 
+@dataclass(frozen=True, slots=True)
+class ResolveOptions:
+    """`ssh_config` is the value of `--ssh-config`. `probes_logins` allows logins that show if the agent is needed."""
+
+    ssh_config: str | None = None
+    probes_logins: bool = False
+
+
+DEFAULT_RESOLVE_OPTIONS = ResolveOptions()
+
+
 def resolve_inventory(
     inventory: Inventory,
     settings: InventorySshSettings,
     env: Mapping[str, str],
     notify: Notify,
-    ssh_config: str | None = None,
+    options: ResolveOptions = DEFAULT_RESOLVE_OPTIONS,
 ) -> Inventory:
-    """Return the inventory with resolved routes. `ssh_config` is the value of `--ssh-config`. Raises ConfigError.
+    """Return the inventory with resolved routes. Raises ConfigError.
 
     A host that cannot be resolved keeps its pinned routes. If it has none and only DNS failed, the name stays in its
     route: planning works, but the route can be neither used nor stored.
     """
     state = get_state_dir(env)
-    config_path = _select_config_path(state, inventory.cluster, settings.config_path, ssh_config, env, notify)
+    config_path = _select_config_path(state, inventory.cluster, settings.config_path, options.ssh_config, env, notify)
     pins = _read_pins(state, inventory.cluster)
-    hops = (hop for routes in pins.values() for route in routes for hop in list_hops(route))
+    pinned_routes = [route for routes in pins.values() for route in routes]
+    hops = (hop for route in pinned_routes for hop in list_hops(route))
     resolver = RouteResolver(config_path, env, {hop.name: hop.address for hop in hops if hop.name})
 
     def resolve(host: Host) -> _ResolvedHost:
@@ -56,7 +68,8 @@ def resolve_inventory(
         raise ConfigError(tuple(f"{inventory.source_path}: {error}" for error in errors))
     for note in _list_notes(results):
         notify(note)
-    return replace(inventory, hosts=tuple(result.host for result in results))
+    probe = probe_login if options.probes_logins else None
+    return replace(inventory, hosts=drop_unneeded_agents([result.host for result in results], pinned_routes, probe))
 
 
 def _is_literal(route: RouteSettings) -> bool:
@@ -87,30 +100,7 @@ def _resolve_host(
     problem = next((resolver.dns_errors[name] for name in names if name in resolver.dns_errors), None)
     if list_unresolved_names(routes):
         return _ResolvedHost(replace(host, routes=pinned or routes), problem, bool(pinned))
-    pinned_hops = {hop for route in pinned for hop in _list_single_hops(route)}
-    routes = tuple(_drop_unneeded_agents(route, pinned_hops) for route in routes)
     return _ResolvedHost(replace(host, routes=routes), problem, is_pinned=True)
-
-
-def _list_single_hops(route: Route) -> tuple[Route, ...]:
-    return (*route.jumps, replace(route, jumps=()))
-
-
-def _drop_unneeded_agents(route: Route, pinned_hops: set[Route]) -> Route:
-    """Follow preflight, which has pinned a hop without the agent if a key file is accepted too."""
-    *jumps, last = (
-        replace(hop, agent_socket=None)
-        if hop.agent_socket and replace(hop, agent_socket=None) in pinned_hops and has_usable_key_file(hop)
-        else hop
-        for hop in _list_single_hops(route)
-    )
-    return replace(last, jumps=tuple(jumps))
-
-
-def has_usable_key_file(hop: Route) -> bool:
-    """Return whether the hop has a key that signs without an agent, a passphrase or a touch."""
-    keys = map(read_key_file, filter(None, (hop.key_path, *hop.extra_key_paths)))
-    return any(key is not None and not key.is_locked and not key.needs_touch for key in keys)
 
 
 def _read_pins(state: Path, cluster: str) -> dict[str, tuple[Route, ...]]:

@@ -64,6 +64,9 @@ def nightly_command(
     kept (98, 99, 3, ...). Otherwise: 8 confirmed regression, 7 failed run, 6 inconclusive (for example, fewer than
     10 runs in the history), 0 pass.
 
+    Each host needs an SSH route that works without an agent. Otherwise give a reason, which the report shows:
+    --accept 'ssh-agent=REASON'.
+
     \b
     Example:
       stressor nightly phases/smoke.yaml --junit nightly.xml

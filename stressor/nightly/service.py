@@ -24,6 +24,7 @@ from stressor.nightly.profiles import NightlyProfileOptions, add_profile_diffs, 
 from stressor.nightly.rerun import RerunOptions, rerun_suspects
 from stressor.nightly.result import NightlyResult, render_nightly_json, render_nightly_text
 from stressor.nightly.textfile import export_nightly_metrics
+from stressor.preflight.checks.cold_abort import NIGHTLY_VARIABLE
 from stressor.regression import sources
 from stressor.regression.detect import Ack, evaluate_regressions
 from stressor.regression.options import RuleOverrides
@@ -58,7 +59,7 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
         pass
     silence = ExitStack()
     silence.enter_context(notifier.silence_alerts())
-    env = {**os.environ, **_build_logging_env()}
+    env = {**os.environ, **_build_logging_env(), NIGHTLY_VARIABLE: "1"}
     query_metrics = partial(query_run_metrics, request.queries, env)
     # Ending the silence can block. An interrupt during that wait still exits with the run's code.
     with (

@@ -11,8 +11,8 @@ from enum import Enum
 from stressor import wire
 from stressor.model import Inventory, Step, Suite
 
-IGNORED_FIELDS = frozenset({"source_path"})
-"""Fields that are not compared: a file's location is not part of its content."""
+IGNORED_FIELDS = frozenset({"source_path", "agent_socket"})
+"""Fields that are not compared: a file's location is not part of its content, and each session has its own agent."""
 ABSENT = "(none)"
 EMPTY = "(empty)"
 _ITEM_PREFIXES = {"inventory hosts": "", "suite phases": "phase ", "cluster nodes": "cluster node "}

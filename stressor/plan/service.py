@@ -25,6 +25,7 @@ from stressor.controller.dependencies import (
 from stressor.controller.schedule import validate_plan_duration
 from stressor.errors import ConfigError, KubeError, Refused
 from stressor.inventory.loader import open_inventory
+from stressor.inventory.resolution import DEFAULT_RESOLVE_OPTIONS, ResolveOptions
 from stressor.journal.reader import read_journal
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
@@ -260,6 +261,7 @@ class PlanOptions:
     phases: str | None = None
     max_duration: str | None = None
     levels_from: tuple[str, ...] = ()
+    resolve: ResolveOptions = DEFAULT_RESOLVE_OPTIONS
 
     def to_args(self) -> tuple[str, ...]:
         """Return the options that affect the plan as command-line arguments."""
@@ -320,7 +322,7 @@ def load_plan_source(
     if is_plan_file(path):
         return _load_saved_plan(path, options, env, on_inventory)
     config = _load_plan_settings(options, env)
-    inventory = open_inventory(config.inventory_path)
+    inventory = open_inventory(config.inventory_path, options.resolve)
     on_inventory(inventory)
     phase_names = parse_phase_names(options.phases)
     suite = select_phases(load_suite(path, inventory=inventory, selected=phase_names), phase_names)
@@ -404,7 +406,7 @@ def _load_saved_plan(
     plan = read_plan(path)
     planned = plan.inputs
     # A saved plan is self-contained, so no config file is read.
-    inventory = open_inventory(Path(options.inventory or plan.inventory_path))
+    inventory = open_inventory(Path(options.inventory or plan.inventory_path), options.resolve)
     on_inventory(inventory)
     limits = (parse_max_duration(options.max_duration), plan.max_duration_s)
     lowest_s = min((limit for limit in limits if limit is not None), default=None)

@@ -13,6 +13,7 @@ from stressor.common.parameters import Duration
 from stressor.common.text import format_row
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.errors import ConfigError
+from stressor.inventory.resolution import ResolveOptions
 from stressor.plan.service import PlanOptions
 from stressor.plan.suites import PHASE_FILE, format_phase_file_argument, resolve_phase_file
 from stressor.preflight import audit, render, service
@@ -33,6 +34,12 @@ _print_note = partial(click.echo, err=True)
 @click.option("--prepare", is_flag=True, help="Run the abort drill and load the image where they are missing.")
 @click.option("--all", "show_all", is_flag=True, help="Also show general advice, and each finding of each host.")
 @click.option("--inventory", help="Ansible inventory (YAML). Default: $STRESSOR_INVENTORY or stressor.yaml.")
+@click.option(
+    "--ssh-config",
+    metavar="FILE",
+    help="ssh_config for all hosts: a file, default (your own) or none. Later commands use it too, until you pass "
+    "the value inventory. Default: stressor_ssh_config in the inventory.",
+)
 @click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
 @click.option("--phases", metavar="NAME,NAME", help="Check only these phases of PHASEFILE.")
 @click.option("--only", multiple=True, metavar="NAME", help="Run only this check. Can be repeated.")
@@ -49,6 +56,7 @@ def preflight(
     prepare: bool,
     show_all: bool,
     inventory: str | None,
+    ssh_config: str | None,
     image: str | None,
     phases: str | None,
     only: tuple[str, ...],
@@ -82,7 +90,8 @@ def preflight(
         audited = audit.evaluate_playbook_output(answers)
         click.echo(render.render_audit_text(audited), nl=False)
         sys.exit(int(audited.exit_code))
-    options = PlanOptions(inventory, image, election_timeout_s=election_timeout, phases=phases)
+    resolve = ResolveOptions(ssh_config, probes_logins=True)
+    options = PlanOptions(inventory, image, election_timeout_s=election_timeout, phases=phases, resolve=resolve)
     argument = None if phasefile is None else format_phase_file_argument(phasefile)
     invocation = Invocation(argument, options.to_args(), inventory, only)
     echo = partial(click.echo, err=output != "text")

@@ -40,7 +40,6 @@ from stressor.preflight.checks import clock_skew, etcd_metrics, guard, routes, s
 from stressor.preflight.checks.registry import HOST_CHECKS
 from stressor.preflight.checks.routes import (
     LocalMachine,
-    RouteValidity,
     SshEndpoint,
     check_routes_through_cluster,
     find_inventory_host,
@@ -48,7 +47,6 @@ from stressor.preflight.checks.routes import (
 )
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason, list_hops
 from stressor.ssh.command import extract_command_output, get_last_line, wrap_with_begin_marker
-from stressor.ssh.key_lifetime import UNKNOWN_VALIDITY, KeyValidity, parse_key_validity
 from stressor.ssh.tcp_probe import probe_ssh_banner
 
 # sshd penalizes connections that close without a login: it drops new ones above MaxStartups, and from OpenSSH 9.8
@@ -82,51 +80,6 @@ class SshProbeCache:
             return result.result(deadline_s)
         except TimeoutError:
             return UnreachableReason.SILENT
-
-
-MAX_KEY_FILE_BYTES = 64 * 1024
-
-
-def read_route_validities(host: Host) -> tuple[RouteValidity, ...]:
-    """Return the validity of each route, including its jump hosts' keys."""
-    return tuple(_read_route_validity(route) for route in host.routes)
-
-
-def _read_route_validity(route: Route) -> RouteValidity:
-    validities = tuple(_read_key_validity(hop.key_path) for hop in list_hops(route))
-    ends = [validity.ends_unix_s for validity in validities if validity.ends_unix_s is not None]
-    begins = [validity.begins_unix_s for validity in validities if validity.begins_unix_s is not None]
-    return RouteValidity(
-        route,
-        ends_unix_s=min(ends, default=None),
-        needs_touch=any(validity.needs_touch for validity in validities),
-        known=all(validity.known for validity in validities),
-        begins_unix_s=max(begins, default=None),
-        locked=any(validity.locked for validity in validities),
-    )
-
-
-def has_locked_key(route: Route) -> bool:
-    """Return whether any key on the route has a passphrase, in which case it was never offered."""
-    return _read_route_validity(route).locked
-
-
-def _read_key_validity(path: str | None) -> KeyValidity:
-    if path is None:
-        return UNKNOWN_VALIDITY
-    certificate = Path(f"{path}-cert.pub")
-    text = _read_key_file(certificate)
-    if text is None and certificate.exists():
-        return UNKNOWN_VALIDITY
-    return parse_key_validity(_read_key_file(Path(path)), text)
-
-
-def _read_key_file(path: Path) -> str | None:
-    try:
-        with path.open("rb") as file:
-            return file.read(MAX_KEY_FILE_BYTES).decode("utf-8", "replace")
-    except OSError:
-        return None
 
 
 SCRIPT_DEADLINE_S = 8.0
@@ -214,6 +167,7 @@ class HostInspector:
     login_slots: ConcurrencyLimiter = field(
         default_factory=lambda: ConcurrencyLimiter(MAX_CONCURRENT_LOGINS, LOGIN_SLOT_TIMEOUT_S)
     )
+    explain_failure: Callable[[ssh.LoginAttempt, Route], ssh.LoginAttempt] = lambda attempt, _route: attempt
     failed_logins: set[SshLogin] = field(default_factory=set, init=False)
     _boot_ids: dict[Host, str] = field(default_factory=dict, init=False)
     _probe_cache: SshProbeCache = field(init=False)
@@ -298,17 +252,15 @@ class HostInspector:
         )
         failure = self._probe_route(host, route_info, budget)
         if failure is not None:
-            return RouteResult(replace(attempt_template, reason=failure.value))
+            return RouteResult(self.explain_failure(replace(attempt_template, reason=failure.value), route_info))
         # Log in without sudo, so that the login and sudo are timed separately.
         with (
             self.login_slots.acquire_slot() as report_progress,
             closing(self.connect(replace(host, become=False), route)) as remote,
         ):
             attempt = _time_login(remote, attempt_template, budget)
-            if attempt.reason == UnreachableReason.AUTH and has_locked_key(route_info):
-                return RouteResult(replace(attempt, reason=ssh.KEY_LOCKED))
             if attempt.reason is not None:
-                return RouteResult(attempt)
+                return RouteResult(self.explain_failure(attempt, route_info))
             report_progress()
             return RouteResult(attempt, tuple(on_login(HostSession(self, host, remote, budget))) if on_login else ())
 

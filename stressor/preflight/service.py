@@ -47,6 +47,7 @@ from stressor.preflight import cluster_collector, etcd_access
 from stressor.preflight.api_credentials import check_api_credentials
 from stressor.preflight.checks import (
     capacity,
+    cold_abort,
     credentials,
     etcd,
     etcd_metrics,
@@ -73,8 +74,8 @@ from stressor.preflight.host_collector import (
     count_hosts_behind_jumps,
     read_free_bytes,
     read_local_machine,
-    read_route_validities,
 )
+from stressor.preflight.login_collector import LoginCollector
 from stressor.preflight.next_step import Invocation
 from stressor.preflight.render import PreflightResult, format_host_line, format_level_counts, render_refusal
 from stressor.preflight.summary import Topic
@@ -100,6 +101,8 @@ HOST_CHECK_NAMES = (
 )
 CLUSTER_CHECK_NAMES = (
     routes.ROUTES_CHECK,
+    cold_abort.NAME,
+    cold_abort.AGENT_CHECK,
     routes.ORCHESTRATOR_CHECK,
     capacity.JOURNAL_CHECK,
     guard.DRILL_CHECK,
@@ -175,7 +178,7 @@ def load_request(
         flags = {"election_timeout": options.election_timeout_s, "image": options.image}
         source, settings = None, load_settings(os.environ, inventory_flag=options.inventory, flags=flags)
         inventory, timeout_s, notes = (
-            open_inventory(settings.inventory_path),
+            open_inventory(settings.inventory_path, options.resolve),
             settings.election_timeout_s,
             settings.notes,
         )
@@ -254,6 +257,7 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
                 *selinux.build_checks(request.plan),
                 EtcdMetricsCheck(request.inventory),
             ),
+            explain_failure=LoginCollector(os.environ).explain_failure,
         )
         futures = [
             pool.submit(check) for name, check in _build_cluster_checks(request).items() if request.is_selected(name)
@@ -322,6 +326,7 @@ ACCEPTABLE_CHECKS = (
     capacity.JOURNAL_CHECK,
     etcd.PROBE_RATE_CHECK,
     credentials.NAME,
+    cold_abort.AGENT_CHECK,
     workers_only.NAME,
 )
 """Checks whose failure can be accepted with a reason. Abort and guards depend on all the others."""
@@ -357,8 +362,14 @@ def require_preflight(
 
 def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterCheck]:
     inventory, state = request.inventory, get_state_dir(os.environ)
+    remote = [host for host in inventory.hosts if host.transport is not Transport.LOCAL]
+    logins, is_nightly = LoginCollector(os.environ), cold_abort.NIGHTLY_VARIABLE in os.environ
     return {
-        routes.ROUTES_CHECK: lambda: _check_routes(request),
+        routes.ROUTES_CHECK: lambda: _check_routes(request, logins),
+        cold_abort.NAME: lambda: cold_abort.describe_dependencies(
+            [v for h in remote for v in logins.read_validities(h)]
+        ),
+        cold_abort.AGENT_CHECK: lambda: cold_abort.check_agent_use(remote, is_nightly=is_nightly),
         routes.ORCHESTRATOR_CHECK: lambda: _check_orchestrator(inventory),
         capacity.JOURNAL_CHECK: lambda: capacity.check_journal_space(request.plan, read_free_bytes(state)),
         guard.DRILL_CHECK: lambda: _check_drills(request),
@@ -383,7 +394,7 @@ def _check_api_credentials(request: PreflightRequest) -> tuple[CheckFinding, ...
     return check_api_credentials(kubeconfig, 0.0 if request.plan is None else request.plan.deadline_s)
 
 
-def _check_routes(request: PreflightRequest) -> tuple[CheckFinding, ...]:
+def _check_routes(request: PreflightRequest, logins: LoginCollector) -> tuple[CheckFinding, ...]:
     """Check that SSH routes stay valid for a day after the load ends or, without a plan, from now."""
     hosts = [h for h in request.inventory.hosts if h.transport is not Transport.LOCAL]
     load_s = 0.0 if request.plan is None else request.plan.deadline_s
@@ -392,7 +403,7 @@ def _check_routes(request: PreflightRequest) -> tuple[CheckFinding, ...]:
         finding
         for host in hosts
         for finding in routes.check_route_validity(
-            host.name, read_route_validities(host), worst_case_end_unix_s=now_unix_s + load_s, now_unix_s=now_unix_s
+            host.name, logins.read_validities(host), worst_case_end_unix_s=now_unix_s + load_s, now_unix_s=now_unix_s
         )
     ]
     return (*routes.check_shared_dependencies(hosts), *findings)

@@ -189,15 +189,14 @@ def test_program_that_cannot_start_is_an_error(tmp_path: Path) -> None:
 
 def test_invalid_values_are_reported_with_their_host(tmp_path: Path) -> None:
     text = """{"_meta": {"hostvars": {
-        "n1": {"stressor_cluster": "a", "ansible_host": "n1.example", "ansible_password": "x"},
+        "n1": {"stressor_cluster": "a", "ansible_host": "n1/example", "ansible_password": "x"},
         "n2": {"stressor_cluster": "b", "ansible_port": 0}}},
         "control_plane": {"hosts": ["n1", "n2"]}}"""
     assert collect_errors(tmp_path, make_result(text)) == [
         "site.ini: `stressor_cluster` applies to the whole cluster: set it in the vars of `all`",
-        "site.ini: host `n1`: `ansible_host`: `n1.example` must be an IP address, because abort must work without DNS",
+        "site.ini: host `n1`: `ansible_host`: `n1/example` must be an IP address or a host name (letters, digits, -, _ and .)",
         "site.ini: host `n1`: `ansible_password` passwords are not supported: use an SSH key and "
         "passwordless sudo (`sudo -n`)",
-        "site.ini: host `n2` needs `ansible_host`, an IP address",
         "site.ini: host `n2`: `ansible_port`: `0` is not a valid port: use 1 to 65535",
         "site.ini: missing `stressor_cluster` in the vars of `all`",
     ]
@@ -221,8 +220,8 @@ def test_plain_yaml_is_read_here_and_keeps_its_lines(tmp_path: Path) -> None:
     path = tmp_path / "inv.yaml"
     path.write_text(PLAIN)
     assert [host.name for host in read_inventory(path, FakeAnsible([]).run_program, tmp_path).hosts] == ["n1"]
-    path.write_text(PLAIN.replace("10.0.0.1", "n1.example"))
-    with pytest.raises(ConfigError, match=r"inv\.yaml:2: `ansible_host`: `n1\.example`"):
+    path.write_text(PLAIN.replace("10.0.0.1", "n1/example"))
+    with pytest.raises(ConfigError, match=r"inv\.yaml:2: `ansible_host`: `n1/example`"):
         read_inventory(path, FakeAnsible([]).run_program, tmp_path)
     path.write_text("all: [\n")
     with pytest.raises(ConfigError, match=r"inv\.yaml:2: not valid YAML"):

@@ -133,9 +133,9 @@ def test_all_route_and_jump_errors_are_reported_together(tmp_path: Path) -> None
         load_host(
             tmp_path,
             "stressor_routes:",
-            "  - {address: node9, port: 0, usr: x}",
+            "  - {address: node/9, port: 0, usr: x}",
             "  - 10.0.0.2",
-            "  - {address: 10.0.0.3, jumps: [gate, 'x@10.0.0.9']}",
+            "  - {address: 10.0.0.3, jumps: [gate/1, 'x@10.0.0.9']}",
             "stressor_jumps: [{user: x}, 'ops@10.0.0.8:x']",
         )
     messages = [line.partition("inv.yaml:")[2] for line in str(caught.value).splitlines()]
@@ -143,11 +143,11 @@ def test_all_route_and_jump_errors_are_reported_together(tmp_path: Path) -> None
         ["17", "`stressor_jumps`"]
     ] * 2
     for part in (
-        "route 1: address: `node9` must be an IP",
+        "route 1: address: `node/9` must be an IP",
         "route 1: port: `0` is not a valid port",
         "route 1: unknown key `usr` (did you mean `user`?)",
         "route 2: each route must be a mapping",
-        "route 3: jump 1: address: `gate` must be an IP",
+        "route 3: jump 1: address: `gate/1` must be an IP",
         "jump 1: a route or jump needs an `address`",
         "jump 2: `ops@10.0.0.8:x` is not a jump host",
     ):

@@ -122,9 +122,9 @@ def test_home_and_relative_paths_become_absolute(tmp_path: Path) -> None:
         ("node1:\n", '"{{ n }}":\n', "inv.yaml:20: host name `{{ n }}` is a Jinja template"),
         ("10.0.0.1\n", '"{{ ip }}"\n', "inv.yaml:21: `ansible_host`: `{{ ip }}` is a Jinja"),
         ("10.0.0.1\n", "!vault x\n", "inv.yaml:21: `ansible_host`: a value tagged `!vault`"),
-        ("10.0.0.1\n", "n1.example\n", "inv.yaml:21: `ansible_host`: `n1.example` must be an IP"),
+        ("10.0.0.1\n", "n1/example\n", "inv.yaml:21: `ansible_host`: `n1/example` must be an IP"),
         ("10.0.0.1\n", "10.0.0.2\n              ansible_port: 2224\n", "inv.yaml:23: duplicate"),
-        ("              ansible_host: 10.0.0.1\n", "", "inv.yaml:20: host `node1` needs `ansible_h"),
+        ("node1:\n              ansible_host: 10.0.0.1\n", "node/1:\n", "inv.yaml:20: host `node/1` needs `ansible_h"),
         ("ansible_host: 10.0.0.1", "ansible_hots: 10.0.0.1", "inv.yaml:21: unknown variable `ans"),
         ("stressor_known_hosts: k", "stressor_nown: k", "inv.yaml:26: unknown variable `stressor_no"),
         ("ansible_port: 2225", "ansible_port: 70000", "inv.yaml:22: `ansible_port`: `70000` is not a valid p"),
@@ -163,10 +163,10 @@ def test_invalid_value_is_reported_with_its_line(tmp_path: Path, old: str, new: 
 
 
 def test_all_errors_are_reported_together(tmp_path: Path) -> None:
-    text = GOOD.replace("ansible_user: ops", "ansible_user: 7").replace("fd00::1", "far.example")
+    text = GOOD.replace("ansible_user: ops", "ansible_user: 7").replace("fd00::1", "far/example")
     assert collect_errors(tmp_path, text) == [
         "inv.yaml:7: `ansible_user`: `7` must be text (put it in quotes if it is)",
-        "inv.yaml:34: `ansible_host`: `far.example` must be an IP address, because abort must work without DNS",
+        "inv.yaml:34: `ansible_host`: `far/example` must be an IP address or a host name (letters, digits, -, _ and .)",
     ]
 
 

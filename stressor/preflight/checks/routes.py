@@ -13,7 +13,7 @@ from stressor.model import Host, Role, Route
 ROUTES_CHECK = "routes"
 _ROUTES = Check(ROUTES_CHECK)
 RESERVE_S = 24 * 3600.0
-"""How long a route must stay valid after a run's worst-case end, to allow recovery the next day."""
+"""How long a route should stay valid after a run's worst-case end, to allow recovery the next day."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,11 +35,11 @@ class RouteValidity:
 def check_route_validity(
     host: str, validities: Sequence[RouteValidity], *, worst_case_end_unix_s: float, now_unix_s: float | None = None
 ) -> tuple[CheckFinding, ...]:
-    """FAIL if no route works unattended from `now_unix_s` (None: not checked) until the worst-case end + 24 h.
+    """FAIL if no route works unattended from `now_unix_s` (None: not checked) until the run's worst-case end.
 
-    WARN if only some routes fall short, or if their validity is unknown.
+    WARN if only some routes fall short, if a certificate expires within a day of that, or if validity is unknown.
     """
-    until_unix_s = worst_case_end_unix_s + RESERVE_S
+    until_unix_s = worst_case_end_unix_s
     problems = [(validity, _find_validity_problem(validity, until_unix_s, now_unix_s)) for validity in validities]
     unusable = [(validity, text) for validity, text in problems if text is not None]
     if not validities:
@@ -49,6 +49,11 @@ def check_route_validity(
     if not any(validity.known for validity, text in problems if text is None):
         return (_report_unknown_validity(host, "a route's key"),)
     findings = tuple(_report_unusable_route(host, CheckLevel.WARN, validity, text) for validity, text in unusable)
+    findings += tuple(
+        _report_short_reserve(host, validity.route, validity.ends_unix_s - until_unix_s)
+        for validity, text in problems
+        if text is None and validity.ends_unix_s is not None and validity.ends_unix_s < until_unix_s + RESERVE_S
+    )
     unknown_count = len([validity for validity in validities if not validity.known])
     if unknown_count:
         findings = (*findings, _report_unknown_validity(host, f"{unknown_count} of {len(validities)} routes"))
@@ -69,6 +74,11 @@ def _find_validity_problem(validity: RouteValidity, until_unix_s: float, now_uni
     return None
 
 
+def _report_short_reserve(host: str, route: Route, reserve_s: float) -> CheckFinding:
+    text = f"{route.user}@{route.address}: the certificate expires {reserve_s / 3600:.1f} h after the run ends"
+    return _ROUTES.warn(text, "renew it if you need abort or recover after that", host, code="certificate-expires-soon")
+
+
 def _report_missing_route(host: str) -> CheckFinding:
     return _ROUTES.fail("no route is configured", "set ansible_host in the inventory", host, code="route-missing")
 
@@ -80,7 +90,7 @@ def _report_unknown_validity(host: str, subject: str) -> CheckFinding:
 
 def _report_unusable_route(host: str, level: CheckLevel, validity: RouteValidity, text: str) -> CheckFinding:
     destination = f"{validity.route.user}@{validity.route.address}"[:32]
-    remedy = "add a route with a plain key, or renew the certificate"
+    remedy = "renew the certificate, load the key with ssh-add, or add a route whose key needs no touch or passphrase"
     return _ROUTES.report(level, f"{destination}: {text}", remedy, host, code="key-unusable")
 
 
@@ -163,7 +173,7 @@ def find_inventory_host(jump: Route, hosts: Sequence[Host]) -> Host | None:
 def _find_shared_dependencies(routes: Sequence[Route]) -> Iterator[tuple[str, str]]:
     keys = {route.key_path for route in routes}
     if len(keys) == 1:
-        name = (keys.pop() or "the default key")[-32:]
+        name = (keys.pop() or ("the agent's" if routes[0].agent_socket else "the default key"))[-32:]
         yield f"one key for all routes: {name}", "add a second key to each host"
     users = {route.user for route in routes}
     if len(users) == 1:

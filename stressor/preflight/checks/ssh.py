@@ -18,7 +18,7 @@ from stressor.common.checks import (
     parse_reading,
 )
 from stressor.common.framing import parse_unsigned_int
-from stressor.model import Host
+from stressor.model import Host, Route
 
 LOGIN_CHECK = "login"
 _LOGIN = Check(LOGIN_CHECK)
@@ -28,8 +28,17 @@ LOGIN_WARN_S = 2.0
 """A new login takes 0.13 s on a LAN and 0.9 s with a 100 ms round trip."""
 KEY_LOCKED = "locked"
 """Failure reason for a key with a passphrase, which was never offered to the host."""
+AGENT_PROMPT = "prompt"
+"""Failure reason for an agent that does not sign until a person responds."""
 _LOGIN_FAILURES = {
-    KEY_LOCKED: ("the key has a passphrase, and no agent is used", "use a key without a passphrase, or a hardware key"),
+    KEY_LOCKED: (
+        "the key has a passphrase, and no agent holds it",
+        "load it with ssh-add and export SSH_AUTH_SOCK, or use a key without a passphrase",
+    ),
+    AGENT_PROMPT: (
+        "the SSH agent signs only after a touch or a confirmation, which an abort cannot wait for",
+        "add the key without ssh-add -c, or use a hardware key made with -O no-touch-required",
+    ),
     "refused": ("nothing listens on the port", "check that sshd is running and that the port is correct"),
     "no_route": ("no route to the address", "check the address and VPN; for a jump host, set stressor_jumps"),
     "silent": ("no answer in time", "check whether the host is down, a firewall drops SSH, or sshd hangs"),
@@ -49,7 +58,7 @@ class LoginAttempt:
 
     `login_s` runs from connecting to the end of the first command. `command_s` times a no-op on that connection, and
     `sudo_s` the same under `sudo -n`. `noise_bytes` is output before the command's own. `reason` is an
-    UnreachableReason value or KEY_LOCKED if the attempt failed.
+    UnreachableReason value, KEY_LOCKED or AGENT_PROMPT if the attempt failed. `remedy` replaces the reason's usual one.
     """
 
     host: str
@@ -60,6 +69,27 @@ class LoginAttempt:
     noise_bytes: int | None = None
     reason: str | None = None
     become: bool = False
+    remedy: str = ""
+
+
+def suggest_remedy(reason: str | None, route: Route) -> str:
+    """Return a remedy for a route that uses a name, an agent or a proxy command. Empty if the usual one fits."""
+    hops = (*route.jumps, route)
+    is_named = route.name or route.host_key_alias or route.extra_known_hosts_paths or route.agent_socket
+    if reason == "key_unknown" and (is_named or route.jumps or route.proxy_command):
+        return "log in once with ssh and verify the fingerprint, or set stressor_host_key or stressor_known_hosts"
+    if reason == "auth" and any(hop.agent_socket for hop in hops):
+        return "check the user, and that ssh-add -l lists a key or an unexpired certificate that the host accepts"
+    if reason == "auth" and not route.key_path:
+        return (
+            "no key was offered: set ansible_ssh_private_key_file, or load a key with ssh-add "
+            "and set stressor_ssh_config: default"
+        )
+    if reason == "auth" and is_named:
+        return "check User and IdentityFile in ssh_config, or load the key with ssh-add and export SSH_AUTH_SOCK"
+    if reason in ("silent", "lost", "protocol", "no_route") and hops[0].proxy_command:
+        return f"check that the proxy command {hops[0].proxy_command[0]} is logged in and needs no prompt"
+    return ""
 
 
 def check_login(attempt: LoginAttempt) -> tuple[CheckFinding, ...]:
@@ -117,7 +147,9 @@ def _report_failure(attempt: LoginAttempt, reason: str) -> CheckFinding:
     if reason not in _LOGIN_FAILURES:
         return _report_unknown(attempt, f"failed with {reason[:20]}", "try the login with ssh -v")
     text, remedy = _LOGIN_FAILURES[reason]
-    return _LOGIN.fail(f"{attempt.route}: {text}", remedy, attempt.host, code=f"login-{reason.replace('_', '-')}")
+    return _LOGIN.fail(
+        f"{attempt.route}: {text}", attempt.remedy or remedy, attempt.host, code=f"login-{reason.replace('_', '-')}"
+    )
 
 
 def _report_unknown(attempt: LoginAttempt, reason: str, remedy: str) -> CheckFinding:

@@ -10,7 +10,7 @@ import pytest
 from stressor.common.checks import CheckLevel
 from stressor.model import Host, Route
 from stressor.preflight.checks import routes
-from stressor.preflight.host_collector import read_route_validities
+from stressor.preflight.login_collector import LoginCollector
 from stressor.ssh.key_lifetime import (
     FOREVER,
     KeyValidity,
@@ -20,6 +20,8 @@ from stressor.ssh.key_lifetime import (
     parse_private_key_type,
 )
 from tests.support.sshd import make_key
+
+read_route_validities = LoginCollector({}).read_validities
 
 
 def run_keygen(*args: object) -> None:
@@ -136,7 +138,7 @@ def test_route_expires_with_its_earliest_key(tmp_path: Path) -> None:
     assert (through.ends_unix_s, through.known) == (1801627506.0, True)
     assert (through.begins_unix_s, bare.begins_unix_s) == (1767225600.0, None)
     assert not bare.known
-    end_unix_s = 1801627506.0 - 3600
+    end_unix_s = 1801627506.0 + 3600
     findings = routes.check_route_validity("n", (through,), worst_case_end_unix_s=end_unix_s)
     assert [finding.level for finding in findings] == [CheckLevel.FAIL]
     findings = routes.check_route_validity("n", (through, bare), worst_case_end_unix_s=end_unix_s)
