@@ -45,6 +45,7 @@ from stressor.preflight.checks.routes import (
     find_inventory_host,
     find_mount,
 )
+from stressor.preflight.login_collector import LoginCollector
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason, list_hops
 from stressor.ssh.command import extract_command_output, get_last_line, wrap_with_begin_marker
 from stressor.ssh.tcp_probe import probe_ssh_banner
@@ -167,7 +168,9 @@ class HostInspector:
     login_slots: ConcurrencyLimiter = field(
         default_factory=lambda: ConcurrencyLimiter(MAX_CONCURRENT_LOGINS, LOGIN_SLOT_TIMEOUT_S)
     )
-    explain_failure: Callable[[ssh.LoginAttempt, Route], ssh.LoginAttempt] = lambda attempt, _route: attempt
+    explain_failure: Callable[[ssh.LoginAttempt, Route], ssh.LoginAttempt] = field(
+        default_factory=lambda: LoginCollector({}).explain_failure
+    )
     failed_logins: set[SshLogin] = field(default_factory=set, init=False)
     _boot_ids: dict[Host, str] = field(default_factory=dict, init=False)
     _probe_cache: SshProbeCache = field(init=False)

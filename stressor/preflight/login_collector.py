@@ -108,8 +108,8 @@ class LoginCollector:
 
     def _suggest_ssh_config(self, route: Route) -> str:
         """Name the user's ssh_config options for an IP address that the route does not use."""
-        user_config = os.path.join(ssh_client.get_home(self._env), ".ssh", "config")
-        if route.name or route.host_key_alias or not is_ip_address(route.address) or not os.path.isfile(user_config):
+        has_config = "HOME" in self._env and os.path.isfile(os.path.join(self._env["HOME"], ".ssh", "config"))
+        if route.name or route.host_key_alias or not is_ip_address(route.address) or not has_config:
             return ""
         try:
             configured, defaults = (

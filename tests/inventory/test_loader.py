@@ -194,7 +194,8 @@ def test_invalid_values_are_reported_with_their_host(tmp_path: Path) -> None:
         "control_plane": {"hosts": ["n1", "n2"]}}"""
     assert collect_errors(tmp_path, make_result(text)) == [
         "site.ini: `stressor_cluster` applies to the whole cluster: set it in the vars of `all`",
-        "site.ini: host `n1`: `ansible_host`: `n1/example` must be an IP address or a host name (letters, digits, -, _ and .)",
+        "site.ini: host `n1`: `ansible_host`: `n1/example` must be an IP address or a host name "
+        "(letters, digits, -, _ and .)",
         "site.ini: host `n1`: `ansible_password` passwords are not supported: use an SSH key and "
         "passwordless sudo (`sudo -n`)",
         "site.ini: host `n2`: `ansible_port`: `0` is not a valid port: use 1 to 65535",

@@ -176,7 +176,7 @@ def test_i4_empty_sshd_output_is_unknown() -> None:
 END, DAY = 1.8e9, 86400.0
 ROUTE = Route("10.0.0.1", user="ops", key_path="/k/a")
 PLAIN = RouteValidity(ROUTE)
-EXPIRING = RouteValidity(ROUTE, ends_unix_s=END + DAY - 3600)
+EXPIRING = RouteValidity(ROUTE, ends_unix_s=END - 3600)
 TOUCH = RouteValidity(ROUTE, needs_touch=True)
 UNREAD = RouteValidity(ROUTE, known=False)
 
@@ -186,6 +186,7 @@ UNREAD = RouteValidity(ROUTE, known=False)
     [
         ((PLAIN,), [PASS]),
         ((RouteValidity(ROUTE, ends_unix_s=END + DAY),), [PASS]),
+        ((RouteValidity(ROUTE, ends_unix_s=END + DAY - 1),), [WARN]),
         ((EXPIRING,), [FAIL]),
         ((TOUCH,), [FAIL]),
         ((RouteValidity(ROUTE, needs_touch=True, known=False),), [FAIL]),
@@ -197,7 +198,7 @@ UNREAD = RouteValidity(ROUTE, known=False)
         ((), [FAIL]),
     ],
 )
-def test_host_needs_a_route_valid_for_a_day_after_the_run(
+def test_host_needs_a_route_that_outlasts_the_run(
     validities: tuple[RouteValidity, ...], levels: list[CheckLevel]
 ) -> None:
     findings = assert_concise(check_route_validity("cp-1", validities, worst_case_end_unix_s=END))
