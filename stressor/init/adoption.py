@@ -22,9 +22,9 @@ from stressor.config.values import (
 from stressor.config.yaml_loader import did_you_mean, raise_if_errors
 from stressor.errors import ConfigError
 from stressor.init.hosts import HostEntry
-from stressor.init.jump_hosts import JumpConverter
+from stressor.init.jump_hosts import JumpConverter, find_copy_problem
 from stressor.inventory.parse import InventoryGroups, InventoryVariable
-from stressor.inventory.routes import ALL_HOST_VARIABLES, CephPools
+from stressor.inventory.routes import ALL_HOST_VARIABLES, CephPools, ProxyArguments
 from stressor.model import Role
 
 _CONTROL_PLANE_GROUPS = (
@@ -155,10 +155,10 @@ class _InventoryImporter:
             data_dir = imported.pop("etcd_data_dir", None)
             if data_dir is not None:
                 self._record_omission("etcd_data_dir", "not in the group etcd", name)
-        address = imported.pop("ansible_host", None) if "ansible_host" in variables else _try_parse_ip(name)
+        address = _try_parse_ip(str(imported.pop("ansible_host", raw_address)))
         return HostEntry(
             name=name,
-            address=None if address is None else str(address),
+            address=address,
             roles=roles,
             etcd=has_etcd,
             variables=imported,
@@ -180,8 +180,11 @@ class _InventoryImporter:
                 if name != "ansible_host":
                     self._record_omission(name, str(error), owner)
                 continue
+            if isinstance(parsed, ProxyArguments) and (problem := find_copy_problem(parsed)):
+                self._record_omission(name, problem, owner)
+                continue
             # Lists and mappings keep their original form; scalars use the parsed value.
-            result = value if isinstance(parsed, tuple | CephPools) else parsed
+            result = value if isinstance(parsed, tuple | CephPools | ProxyArguments) else parsed
             result = str(result) if isinstance(result, str) else result
             yield name, self._absolutize_paths(name, result)
 

@@ -6,7 +6,8 @@ from dataclasses import dataclass, field, replace
 
 from stressor.init.hosts import HostEntry
 from stressor.inventory.parse import InventoryGroups
-from stressor.inventory.routes import parse_jumps
+from stressor.inventory.route_settings import NO_SSH_CONFIG, is_ip_address
+from stressor.inventory.routes import ProxyArguments, parse_jumps
 from stressor.inventory.ssh_arguments import PROXY_OPTIONS, Jump, parse_destination, parse_ssh_forward, split_options
 
 
@@ -16,6 +17,18 @@ class SshArguments:
 
     jumps: tuple[Jump, ...]
     ignored: tuple[str, ...]
+
+
+def find_copy_problem(arguments: ProxyArguments) -> str | None:
+    """Return why the ssh arguments are not copied to the draft as they are, or None. Their jumps may be converted."""
+    if arguments.command is not None:
+        return "a ProxyCommand may contain a secret: copy it to the draft yourself"
+    if arguments.config_path is not None:
+        is_absolute = arguments.config_path.startswith(("/", "~")) or arguments.config_path == NO_SSH_CONFIG
+        return None if is_absolute else "its -F path is relative: set stressor_ssh_config to that file"
+    if arguments.jumps is None:
+        return "its options have no effect on stressor"
+    return None if all(is_ip_address(str(jump["address"])) for jump in arguments.jumps) else "it names a jump host"
 
 
 def parse_ssh_arguments(arguments: str) -> SshArguments:
@@ -65,7 +78,7 @@ _JUMP_KEYS = {
     "stressor_host_key": "host_key",
     "stressor_known_hosts": "known_hosts",
 }
-_REMEDY = "the draft connects directly; set stressor_jumps: [USER@HOST]"
+_REMEDY = "the draft connects directly; set stressor_jumps: [USER@HOST], or a ProxyCommand in ansible_ssh_common_args"
 
 
 @dataclass(slots=True)

@@ -50,6 +50,7 @@ def test_the_kubespray_bastion_becomes_a_jump_host(tmp_path, template):
         (f'-o ProxyCommand="ssh -W %h:%p -q hop@{GATE}"', [f"hop@{GATE}:22"]),
         (f"-o 'ProxyCommand /usr/bin/ssh {GATE} -l hop -p2222 -qW [%h]:%p'", [f"hop@{GATE}:2222"]),
         (f'-oproxycommand="ssh %r@{GATE} nc %h %p"', [f"ops@{GATE}:22"]),
+        ('-o ProxyCommand="ssh -W %h:%p gate.example.com"', ["ops@gate.example.com:22"]),
         ('-o ProxyCommand="ssh -W %h:%p hop@gate"', [f"hop@{GATE}:22"]),
         ('-o ProxyCommand="ssh -W %h:%p hop@2001:db8::9"', ["hop@2001:db8::9:22"]),
         (f"-o StrictHostKeyChecking=no -J hop@{GATE}:2222", [f"hop@{GATE}:2222"]),
@@ -71,9 +72,8 @@ def test_the_key_of_a_proxy_command_is_kept_and_ignored_options_are_named(tmp_pa
     "text",
     [
         with_arguments(f'-o ProxyCommand="sshpass -p hunter2 ssh -W %h:%p {GATE}"'),
-        with_arguments('-o ProxyCommand="ssh -W %h:%p gate.example.com"'),
         with_arguments(f'-o ProxyCommand="ssh -W 192.0.2.99:22 {GATE}"'),
-        MASTERS + "all: {hosts: {bastion: {ansible_host: gate.example.com}}}\n",
+        MASTERS + "all: {hosts: {bastion: {ansible_host: gate/1}}}\n",
     ],
 )
 def test_a_proxy_that_cannot_be_converted_is_reported_with_the_remedy(tmp_path, text):
