@@ -453,6 +453,7 @@ class Step:
     "run cluster suite baseline_s steps guarded sources periods_s deadline_s namespace image",
     "storage_notes accepted beat_timeout_s limits recover_s needs storage_apart members later",
     "levels workers_only? omitted_gates?",
+    "election_timeout_s? member_timeouts_s?",
     tag="Plan",
 )
 @dataclass(frozen=True, slots=True)
@@ -472,6 +473,8 @@ class Plan:
     `levels`: for each soak phase, the source of its load levels.
     `workers_only`: the cluster's own etcd is not watched, and API signals come from its endpoint.
     `omitted_gates`: the signals of the built-in gates that have no source in workers-only mode.
+    `election_timeout_s`: the setting that the gates and `limits` are derived from.
+    `member_timeouts_s`: the etcd members for which another election timeout is used.
     """
 
     run: str
@@ -497,6 +500,8 @@ class Plan:
     levels: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     workers_only: bool = False
     omitted_gates: tuple[str, ...] = ()
+    election_timeout_s: float = 1.0
+    member_timeouts_s: Mapping[str, float] = field(default_factory=dict)
 
 
 class HostState(StrEnum):

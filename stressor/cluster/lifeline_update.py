@@ -15,6 +15,7 @@ from stressor.abort.shell_script import list_hosts_with_changed_keys, write_scri
 from stressor.cluster.host_merge import KeepReason, RunHosts, SshLogin, list_logins, list_logins_to_verify, merge_hosts
 from stressor.cluster.stored_routes import check_stored_routes
 from stressor.common.checks import CheckFinding, CheckLevel, render_finding
+from stressor.common.discovered import strip_discovered
 from stressor.errors import ConfigError, Refused
 from stressor.inventory.route_settings import list_unresolved_names
 from stressor.model import Host, Inventory
@@ -48,7 +49,8 @@ def publish_lifeline(
     with lock_lifeline(state, cluster):
         stored = read_or_create_lifeline(state, cluster)
         runs = _list_run_hosts(stored, now_unix_s)
-        merged = merge_hosts(stored.hosts, hosts, runs, working)
+        # Emergency commands discover etcd themselves, because stored values may be out of date by then.
+        merged = merge_hosts(stored.hosts, tuple(map(strip_discovered, hosts)), runs, working)
         _require_resolved_routes(merged.hosts)
         lifeline = replace(stored, written_unix_s=now_unix_s, hosts=merged.hosts)
         path = write_lifeline(state, lifeline)

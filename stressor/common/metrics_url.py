@@ -8,6 +8,8 @@ import ipaddress
 import re
 from urllib.parse import urlsplit
 
+from stressor.model import Host
+
 DEFAULT_URL = "http://127.0.0.1:2381/metrics"
 """Where kubeadm, RKE2 and k3s serve etcd's metrics."""
 
@@ -41,6 +43,16 @@ def find_url_problem(url: str) -> str | None:
     if not _GUARD_URL.fullmatch(url):
         return "its path may contain only letters, digits and . / _ -"
     return None
+
+
+def find_metrics_problem(host: Host) -> str | None:
+    """Return why the host's metrics URL cannot be read with its certificates. None if it can, or if it has no URL."""
+    if host.etcd_metrics_url is None:
+        return None
+    problem = find_url_problem(host.etcd_metrics_url)
+    if problem is None and is_tls_url(host.etcd_metrics_url) and host.etcd_ca_file is None:
+        return "its CA certificate is unknown"
+    return problem
 
 
 def _is_address(hostname: str) -> bool:

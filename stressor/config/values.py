@@ -8,6 +8,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from urllib.parse import urlsplit
 
+from stressor.common.units import parse_duration
 from stressor.config.yaml_loader import TaggedValue
 from stressor.model import Transport
 
@@ -107,6 +108,14 @@ def parse_host_path(value: object) -> str:
     return value
 
 
+def parse_timeout(value: object) -> float:
+    """Parse a duration above 0 into seconds."""
+    seconds = parse_duration(require_literal(value))
+    if seconds <= 0:
+        raise ValueError(f"timeout is {seconds:g} s: it must be above 0")
+    return seconds
+
+
 def parse_url(value: object) -> str:
     """Parse an HTTP(S) URL whose host is an IP address."""
     value = parse_text(value)
@@ -182,6 +191,10 @@ HOST_VARIABLES: Mapping[str, ValueParser] = {
     "etcd_metrics_url": parse_url,
     "etcd_data_dir": parse_host_path,
     "stressor_etcd_none": parse_text,
+    "stressor_etcd_ca_file": parse_host_path,
+    "stressor_etcd_cert_file": parse_host_path,
+    "stressor_etcd_key_file": parse_host_path,
+    "stressor_election_timeout": parse_timeout,
     "scratch_dir": parse_host_path,
     "apiserver_url": parse_url,
     "stressor_hypervisor": parse_text,

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from stressor.common.metrics_url import DEFAULT_URL, find_url_problem
+from stressor.common.metrics_url import DEFAULT_URL, find_metrics_problem, is_tls_url
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.model import Host, Inventory, Role
 
@@ -20,14 +20,14 @@ class EtcdProcess:
 
 def is_watched(host: Host) -> bool:
     """Return whether the host has a metrics URL that the gates can read."""
-    return host.etcd_metrics_url is not None and find_url_problem(host.etcd_metrics_url) is None
+    return host.etcd_metrics_url is not None and find_metrics_problem(host) is None
 
 
 def find_coverage_gap(host: Host, inventory: Inventory) -> str | None:
     """Return why no gate would read an etcd that `host` has or may have. None: there is no gap."""
     url = host.etcd_metrics_url
     if url is not None:
-        problem = find_url_problem(url)
+        problem = find_metrics_problem(host)
         return problem and f"etcd_metrics_url {url} cannot be read: {problem}"
     if host.no_etcd_reason is not None:
         return None
@@ -55,6 +55,8 @@ def _is_member(host: Host, inventory: Inventory) -> bool:
 
 def suggest_variables(host: Host) -> str:
     """Return the remedy for a coverage gap when nothing is known from the host itself."""
+    if is_tls_url(host.etcd_metrics_url) and host.etcd_ca_file is None:
+        return "set stressor_etcd_ca_file, stressor_etcd_cert_file and stressor_etcd_key_file"
     remedy = f"set etcd_metrics_url, usually {DEFAULT_URL}"
     if Role.ETCD not in host.roles and host.etcd_metrics_url is None:
         return f'{remedy}; if the host runs no etcd, set stressor_etcd_none: "REASON"'
@@ -71,4 +73,4 @@ def list_coverage_gaps(inventory: Inventory, *, has_preflight: bool = True) -> I
         if not has_preflight and is_assumed_member(host, inventory):
             gap = "the control-plane host may run etcd, and has no etcd_metrics_url"
         if gap:
-            yield f"{host.name}: {gap}; {suggest_variables(host)}"
+            yield f"{host.name}: {gap}; run stressor preflight to discover it, or {suggest_variables(host)}"

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
+from stressor.common.discovered import strip_discovered
 from stressor.controller.thresholds import STALE_PERIODS
 from stressor.model import Host, Inventory, Role, Sample
 
@@ -38,14 +39,18 @@ def list_etcd_hosts(hosts: Iterable[Host]) -> tuple[Host, ...]:
     With external etcd, these are the hosts with the etcd role and the control-plane hosts with a
     metrics URL; a data directory does not count, because kubespray sets it for all hosts. With
     stacked etcd, they are the control-plane hosts that have either variable, or else all of them.
+    Discovered values only add members: a host on which discovery failed must not drop out (I11).
     """
     candidates = [host for host in hosts if host.roles & {Role.CONTROL_PLANE, Role.ETCD}]
     if any(Role.ETCD in host.roles for host in candidates):
         return tuple(host for host in candidates if Role.ETCD in host.roles or host.etcd_metrics_url)
-    declared = [
-        host for host in candidates if host.etcd_metrics_url or (host.etcd_data_dir and not host.no_etcd_reason)
-    ]
-    return tuple(declared or candidates)
+    if any(_has_etcd_settings(strip_discovered(host)) for host in candidates):
+        return tuple(filter(_has_etcd_settings, candidates))
+    return tuple(candidates)
+
+
+def _has_etcd_settings(host: Host) -> bool:
+    return bool(host.etcd_metrics_url or (host.etcd_data_dir and not host.no_etcd_reason))
 
 
 def assess_quorum(

@@ -206,7 +206,7 @@ def _validate_gates(plan: Plan, step: Step) -> Iterable[str]:
     stops = [gate for gate in step.gates if gate.action is GateAction.STOP]
     if not stops:
         yield "no gate can stop it"
-    remedy = "set its URL on a host in the inventory"
+    remedy = "run stressor preflight, or set its URL on a host in the inventory"
     if plan.workers_only:
         remedy = "remove the gate, because etcd is not watched in workers-only mode"
     for gate in stops:

@@ -3,7 +3,9 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from functools import partial
 
+from stressor.controller.election_timeout import adjust_gate
 from stressor.controller.events import PodsChecked
 from stressor.controller.leader_transfer import LEADER_SETTLE_S, LeaderState
 from stressor.controller.proof_order import ScanTime, has_survivors
@@ -123,7 +125,8 @@ class RunState:
     def monitor_gates(self, gates: tuple[Gate, ...], at_s: float) -> "RunState":
         """Switch to these gates. Gates that were already monitored keep their history."""
         sources, periods_s = dict(self.plan.sources), dict(self.plan.periods_s)
-        return replace(self, monitors=build_monitors(gates, sources, periods_s, at_s, self.monitors))
+        adjust = partial(adjust_gate, self.plan)
+        return replace(self, monitors=build_monitors(gates, sources, periods_s, at_s, self.monitors, adjust))
 
     def list_silent_hosts(self, since_s: float) -> tuple[str, ...]:
         """Return the hosts whose guards have not answered since `since_s`."""

@@ -5,7 +5,7 @@ missing data counts as a breach (I4).
 """
 
 import math
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
@@ -45,16 +45,17 @@ def build_monitors(
     periods_s: dict[str, float],
     at_s: float,
     existing: tuple[GateMonitor, ...] = (),
+    adjust: Callable[[Gate, str], Gate] = lambda gate, _: gate,
 ) -> tuple[GateMonitor, ...]:
     """Return a monitor for each gate and source, reusing those in `existing` with their history.
 
-    A gate without sources gets no monitor; `validate_plan` rejects that for stopping gates.
+    A gate without sources gets no monitor; `validate_plan` rejects that for stopping gates. `adjust` returns a gate as
+    it applies to one source.
     """
     old = {(monitor.gate, monitor.source): monitor for monitor in existing}
+    pairs = ((adjust(gate, source), source) for gate in gates for source in sources.get(gate.signal, ()))
     return tuple(
-        old.get((gate, source), GateMonitor(gate, source, periods_s[gate.signal], at_s))
-        for gate in gates
-        for source in sources.get(gate.signal, ())
+        old.get((gate, source), GateMonitor(gate, source, periods_s[gate.signal], at_s)) for gate, source in pairs
     )
 
 

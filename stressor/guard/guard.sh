@@ -25,7 +25,7 @@ reader() {
     write_only
     re_line=''
     while IFS= read -r re_line || [ -n "$re_line" ]; do
-        [ "${#re_line}" -le 500 ] || re_line='0 too-long'
+        [ "${#re_line}" -le 2000 ] || re_line='0 too-long'
         printf 'c %s\n' "$re_line" >&8 || exit 1
         re_line=''
     done <&3

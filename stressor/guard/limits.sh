@@ -4,7 +4,7 @@
 # child, which may hang, polls etcd. A limit is enabled only if it is readable during arming. After that, missing data
 # also trips the guard.
 
-# parse_limit NAME=ABOVE:WINDOW_S[:URL] -> L_NAME L_ABOVE L_WINDOW (centiseconds) L_URL. False if invalid.
+# parse_limit NAME=ABOVE:WINDOW_S[:SOURCE] -> L_NAME L_ABOVE L_WINDOW (centiseconds) L_URL. False if invalid.
 parse_limit() {
     case $1 in *=*:*) ;; *) return 1 ;; esac
     L_NAME=${1%%=*} L_URL='' ls_rest=${1#*=}
@@ -18,15 +18,39 @@ parse_limit() {
         ;;
     etcd_fsync)
         case $L_ABOVE in '' | ????????* | *[!0-9.]*) return 1 ;; esac
-        # Plain HTTP with a port: http://ADDRESS:PORT/PATH
-        case $L_URL in http://*[!a-zA-Z0-9.:/_-]*) return 1 ;; http://?*:[1-9]*/*) ;; *) return 1 ;; esac
-        et_place=${L_URL#http://}
-        et_path=/${et_place#*/} et_place=${et_place%%/*}
-        et_host=${et_place%:*} et_port=${et_place##*:}
-        case $et_host,$et_port in *:* | *,*[!0-9]*) return 1 ;; esac
+        parse_etcd_source "$L_URL"
         ;;
     *) return 1 ;;
     esac
+}
+
+# parse_etcd_source SOURCE -> L_URL, its parts, and et_ca, et_cert and et_key. False if invalid. SOURCE is
+# http://ADDRESS:PORT/PATH or https://ADDRESS:PORT/PATH,CA[,CERTIFICATE,KEY].
+parse_etcd_source() {
+    L_URL=${1%%,*} et_ca='' et_cert='' et_key=''
+    et_files=${1#"$L_URL"}
+    case $et_files in *[!a-zA-Z0-9.,/_@+-]* | *,*,*,*,*) return 1 ;; esac
+    case ${L_URL%%://*}$et_files in
+    http) ;;
+    https,/*,/*,/*)
+        et_key=${et_files##*,} et_files=${et_files%,*}
+        et_cert=${et_files##*,} et_files=${et_files%,*}
+        et_ca=${et_files#,}
+        ;;
+    https,*,*) return 1 ;;
+    https,/*) et_ca=${et_files#,} ;;
+    *) return 1 ;;
+    esac
+    case $L_URL in *://?*:[1-9]*/*) ;; *) return 1 ;; esac
+    et_place=${L_URL#*://}
+    et_path=/${et_place#*/} et_place=${et_place%%/*}
+    et_host=${et_place%:*} et_port=${et_place##*:}
+    case $et_host in
+    '['*']') et_host=${et_host#?} && et_host=${et_host%?} ;;
+    *:*) return 1 ;;
+    esac
+    case $et_port in '' | *[!0-9]*) return 1 ;; esac
+    case $et_host$et_path in /* | *[!a-zA-Z0-9.:/_-]*) return 1 ;; esac
 }
 
 # validate_limits ARG...: true if all are valid limits, without duplicates.
@@ -136,11 +160,14 @@ watch_limits() {
 # find_etcd_client -> ETCD_TOOL: the first HTTP client that returns both counts, else ETCD_WHY. bash and grep are
 # cheapest. Forks.
 find_etcd_client() {
-    ETCD_TOOL='' ETCD_WHY=no-tool
+    ETCD_TOOL='' ETCD_WHY=no-tool et_tools='bash busybox curl wget'
+    [ -z "$et_ca" ] || ETCD_WHY=no-tls-tool et_tools='curl wget openssl'
     [ -n "$LIMIT" ] || { ETCD_WHY=no-timeout && return 1; }
-    for ETCD_TOOL in bash busybox curl wget; do
+    for ETCD_TOOL in $et_tools; do
         command -v "$ETCD_TOOL" >/dev/null 2>&1 || continue
-        [ "$ETCD_WHY" != no-tool ] || ETCD_WHY=no-answer
+        # busybox's wget cannot verify a server.
+        [ "$ETCD_TOOL${et_ca:+s}" != wgets ] || wget --help 2>&1 </dev/null | grep -q -e --ca-certificate || continue
+        case $ETCD_WHY in *-tool) ETCD_WHY=no-answer ;; esac
         count_slow_fsyncs && return 0
         [ -z "$ETCD_OUTPUT" ] || ETCD_WHY=no-bucket
     done
@@ -154,14 +181,25 @@ etcd_counts() {
     case $ETCD_TOOL in
     bash)
         # shellcheck disable=SC2016
-        $et_limit bash -c 'exec 3<>"/dev/tcp/$1/$2" && printf "GET %s HTTP/1.0\r\nUser-Agent: stressor\r\nHost: %s:%s\r\n\r\n" \
-            "$3" "$1" "$2" >&3 && exec grep -F -m 2 -e "$4" -e "$5" <&3' \
-            counts "$et_host" "$et_port" "$et_path" "$1" "$2"
+        $et_limit bash -c 'exec 3<>"/dev/tcp/$1/$2" && printf "GET %s HTTP/1.0\r\nUser-Agent: stressor\r\nHost: %s\r\n\r\n" \
+            "$3" "$6" >&3 && exec grep -F -m 2 -e "$4" -e "$5" <&3' \
+            counts "$et_host" "$et_port" "$et_path" "$1" "$2" "$et_place"
         return
         ;;
     busybox) $et_limit busybox wget -q -O - "$L_URL" ;;
-    curl) $et_limit curl -sf --noproxy '*' "$L_URL" ;;
-    wget) $et_limit wget -q --no-proxy -O - "$L_URL" ;;
+    curl)
+        $et_limit curl -q -gsf --noproxy '*' ${et_ca:+--cacert "$et_ca"} \
+            ${et_cert:+--cert "$et_cert" --key "$et_key"} "$L_URL"
+        ;;
+    wget)
+        $et_limit wget -q --no-proxy ${et_ca:+"--ca-certificate=$et_ca"} \
+            ${et_cert:+"--certificate=$et_cert" "--private-key=$et_key"} -O - "$L_URL"
+        ;;
+    openssl)
+        printf 'GET %s HTTP/1.0\r\nUser-Agent: stressor\r\nHost: %s\r\n\r\n' "$et_path" "$et_place" |
+            $et_limit openssl s_client -quiet -verify_return_error -partial_chain -no-CApath -CAfile "$et_ca" \
+                ${et_cert:+-cert "$et_cert" -key "$et_key" -pass pass:} -connect "$et_place"
+        ;;
     esac | grep -F -m 2 -e "$1" -e "$2"
 }
 

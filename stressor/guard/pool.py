@@ -18,6 +18,7 @@ from typing import assert_never
 from stressor.common.clock import Clock
 from stressor.common.concurrency import WakeupPipe
 from stressor.controller import events as ev
+from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S, adjust_limits
 from stressor.controller.events import EventQueue
 from stressor.errors import ChannelClosed
 from stressor.guard import protocol
@@ -210,15 +211,23 @@ class GuardPool:
         threading.Thread(target=self._run_reader, name="guards", daemon=True).start()
 
     def arm(
-        self, hosts: Iterable[Host], *, left_s: float, heartbeat_timeout_s: float, limits: tuple[TripLimit, ...] = ()
+        self,
+        hosts: Iterable[Host],
+        *,
+        left_s: float,
+        heartbeat_timeout_s: float,
+        limits: tuple[TripLimit, ...] = (),
+        election_timeout_s: float = DEFAULT_TIMEOUT_S,
     ) -> None:
         """Verify and arm each host in a separate thread.
 
         Results arrive as GuardArmed, which lists the `limits` that the host can enforce, or GuardRefused.
+        `election_timeout_s` is the setting that `limits` were derived from.
         """
         args = ("arm", self.run, f"{left_s:.0f}", f"{heartbeat_timeout_s:.0f}", self.holder)
         for host in hosts:
-            command = " ".join((*args, *protocol.format_limit_args(limits, host.etcd_metrics_url)))
+            host_limits = adjust_limits(limits, host, election_timeout_s)
+            command = " ".join((*args, *protocol.format_limit_args(host_limits, protocol.format_etcd_source(host))))
             if not try_start_thread(partial(self._arm_host, host, command), f"arm-{host.name}"):
                 self.events.put(ev.GuardRefused(self.clock.now_s(), host.name, NO_THREAD))
 

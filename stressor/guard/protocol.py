@@ -8,8 +8,8 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 
-from stressor.common.metrics_url import find_url_problem
-from stressor.model import PROVEN, RUN_ID_PATTERN, HostProof, HostState, Survivor, Trip, TripLimit
+from stressor.common.metrics_url import find_metrics_problem, is_tls_url
+from stressor.model import PROVEN, RUN_ID_PATTERN, Host, HostProof, HostState, Survivor, Trip, TripLimit
 
 PROOF_STATES = frozenset({HostState.CLEAN, HostState.STOPPED, HostState.SURVIVORS, HostState.UNVERIFIED})
 _ANSWER = re.compile(r"(\d{1,9}) (ok|err) ([a-z-]+)(?: (.*))?")
@@ -278,22 +278,35 @@ FSYNC_BUCKETS_S = tuple(0.001 * 2**n for n in range(14))
 """The bounds of etcd's fsync histogram: 1 ms to 8.192 s, doubling (etcd's wal/metrics.go)."""
 
 
-def format_limit_args(limits: Iterable[TripLimit], etcd_metrics_url: str | None) -> tuple[str, ...]:
+_CERTIFICATE_PATH = re.compile(r"/[A-Za-z0-9./_@+-]{1,400}")
+"""What limits.sh accepts. Three such paths fit in a command line."""
+
+
+def format_etcd_source(host: Host) -> str | None:
+    """Return the metrics URL and its certificates as the guard takes them, or None if it cannot use them."""
+    url = host.etcd_metrics_url
+    if url is None or find_metrics_problem(host) is not None:
+        return None
+    paths = [path for path in (host.etcd_ca_file, host.etcd_cert_file, host.etcd_key_file) if path and is_tls_url(url)]
+    return ",".join((url, *paths)) if all(map(_CERTIFICATE_PATH.fullmatch, paths)) else None
+
+
+def format_limit_args(limits: Iterable[TripLimit], etcd_source: str | None) -> tuple[str, ...]:
     """Format the limits as `arm` arguments for one host.
 
-    The etcd fsync limit needs a usable metrics URL, and is rounded up to the next histogram bucket bound.
+    The etcd fsync limit needs the result of `format_etcd_source`, and is rounded up to the next histogram bucket bound.
     """
-    return tuple(arg for limit in limits for arg in _format_limit(limit, etcd_metrics_url))
+    return tuple(arg for limit in limits for arg in _format_limit(limit, etcd_source))
 
 
-def _format_limit(limit: TripLimit, url: str | None) -> Iterator[str]:
+def _format_limit(limit: TripLimit, source: str | None) -> Iterator[str]:
     if limit.above is None:
         return
     if limit.trip is Trip.FLUSH:
         yield f"flush={limit.above * 1000:.0f}:{limit.window_s:g}"
     elif limit.trip is not Trip.ETCD_FSYNC:
         yield f"{limit.trip}={limit.above * 100:.0f}:{limit.window_s:g}"
-    elif url is not None and find_url_problem(url) is None:
+    elif source is not None:
         bound = next((bucket_s for bucket_s in FSYNC_BUCKETS_S if bucket_s >= limit.above), None)
         if bound is not None:
-            yield f"etcd_fsync={bound:g}:{limit.window_s:g}:{url}"
+            yield f"etcd_fsync={bound:g}:{limit.window_s:g}:{source}"

@@ -7,6 +7,7 @@ from contextlib import contextmanager, suppress
 
 from stressor.common.clock import BootClock, Clock
 from stressor.common.units import format_number
+from stressor.controller.election_timeout import compute_slow_fsync_s, resolve_member_timeout_s
 from stressor.controller.etcd_coverage import list_coverage_gaps
 from stressor.controller.events import EventQueue, SampleTaken
 from stressor.controller.thresholds import GateState, apply_sample_to_all, build_monitors, detect_breach, evaluate_gate
@@ -14,7 +15,7 @@ from stressor.errors import ExitCode, Refused, StressorError
 from stressor.model import Breach, Gate, Host, Inventory
 from stressor.signals.etcd import ETCD_SIGNALS
 from stressor.signals.sampler import EtcdReader, Sampler, build_etcd_scraper
-from stressor.workloads.base.spec import build_safety_gates, compute_slow_fsync_s
+from stressor.workloads.base.spec import build_safety_gates
 
 FIRST_SAMPLE_S = 20.0
 """Time for the logins and the first two scrapes."""
@@ -94,12 +95,14 @@ def list_watched_members(inventory: Inventory) -> tuple[Host, ...]:
 def watch_etcd(members: Sequence[Host], election_timeout_s: float) -> Iterator[EtcdWatch]:
     """Sample `members` in the background for the duration of the block."""
     clock, events = BootClock.start(), EventQueue()
-    gates = [gate for gate in build_safety_gates(election_timeout_s) if gate.signal in _PERIODS_S]
+    gates = dict[str, list[Gate]]()
     sampler = Sampler(clock, events)
     try:
         for host in members:
-            reader = EtcdReader(host.name, build_etcd_scraper(host), compute_slow_fsync_s(election_timeout_s))
+            timeout_s = resolve_member_timeout_s(host, election_timeout_s)
+            gates[host.name] = [gate for gate in build_safety_gates(timeout_s) if gate.signal in _PERIODS_S]
+            reader = EtcdReader(host.name, build_etcd_scraper(host), compute_slow_fsync_s(timeout_s))
             sampler.start(f"etcd-{host.name}", reader.read)
-        yield EtcdWatch({host.name: gates for host in members}, events, clock)
+        yield EtcdWatch(gates, events, clock)
     finally:
         sampler.stop()

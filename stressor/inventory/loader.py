@@ -18,6 +18,7 @@ from stressor.config.values import CLUSTER_VARIABLES
 from stressor.config.yaml_loader import FileError, TaggedValue, raise_if_errors, read_yaml
 from stressor.errors import ConfigError
 from stressor.inventory.ansible_features import RESOLVED_VARIABLES, find_ansible_requirements, is_unresolved
+from stressor.inventory.discovered import apply_discovered
 from stressor.inventory.host_routes import InventorySshSettings
 from stressor.inventory.lint import find_ignored_protection, find_inline_comments, find_misspellings
 from stressor.inventory.outline import InventoryOutline, outline_inventory
@@ -26,6 +27,8 @@ from stressor.inventory.resolution import DEFAULT_RESOLVE_OPTIONS, ResolveOption
 from stressor.inventory.schema import build_inventory_with_ssh_settings, find_unread_variables
 from stressor.model import Inventory
 from stressor.playbooks import INVENTORY_PROGRAM, TEMPLATE_PROGRAM, ProgramOutput, find_ansible
+from stressor.state.discovered_members import read_members
+from stressor.state.lifeline import get_state_dir
 
 AnsibleRunner = Callable[[str, tuple[str, ...], float], ProgramOutput]
 """Runs an ansible-core program with arguments and a timeout in seconds."""
@@ -304,8 +307,9 @@ def _require_name_list(body: Mapping[str, object], key: str) -> list[str]:
 def open_inventory(path: Path, options: ResolveOptions = DEFAULT_RESOLVE_OPTIONS) -> Inventory:
     """Load the inventory at `path`, using Ansible if it is installed and needed, and resolve its routes.
 
-    Raises ConfigError.
+    The last discovery fills in missing etcd settings. Raises ConfigError.
     """
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
     inventory, settings = _read_inventory(path, None if ansible is None else ansible.run_program, None)
-    return resolve_inventory(inventory, settings, os.environ, lambda note: print_stderr(f"NOTE  {note}"), options)
+    resolved = resolve_inventory(inventory, settings, os.environ, lambda note: print_stderr(f"NOTE  {note}"), options)
+    return apply_discovered(resolved, read_members(get_state_dir(os.environ), resolved.cluster))

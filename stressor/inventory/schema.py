@@ -128,7 +128,7 @@ class _InventoryBuilder:
     def build_host(self, name: str, parsed: Mapping[str, object], settings: tuple[RouteSettings, ...]) -> Host:
         transport = parsed.get("stressor_transport", Transport.PARAMIKO)
         fence, check = parsed.get("stressor_fence", ()), parsed.get("stressor_fence_check", ())
-        declared = parsed.get("stressor_ceph_pools")
+        declared, timeout_s = parsed.get("stressor_ceph_pools"), parsed.get("stressor_election_timeout")
         pools = declared if isinstance(declared, CephPools) else CephPools()
         return Host(
             name=name,
@@ -148,6 +148,10 @@ class _InventoryBuilder:
             openstack_server=_to_optional_str(parsed.get("stressor_openstack_server")),
             openstack_cloud=_to_optional_str(parsed.get("stressor_openstack_cloud")),
             no_etcd_reason=_to_optional_str(parsed.get("stressor_etcd_none")),
+            etcd_ca_file=_to_optional_str(parsed.get("stressor_etcd_ca_file")),
+            etcd_cert_file=_to_optional_str(parsed.get("stressor_etcd_cert_file")),
+            etcd_key_file=_to_optional_str(parsed.get("stressor_etcd_key_file")),
+            election_timeout_s=timeout_s if isinstance(timeout_s, float) else None,
         )
 
     def _resolve_roles(self, name: str) -> frozenset[Role]:
@@ -241,6 +245,9 @@ def _validate_hosts(
             yield FileError(groups.host_lines[host.name], f"host name `{host.name}` {problem}")
         if Role.BYSTANDER in host.roles and len(host.roles) > 1:
             message = f"host `{host.name}` is a bystander and part of the cluster: choose one"
+            yield FileError(groups.host_lines[host.name], message)
+        if (host.etcd_cert_file is None) != (host.etcd_key_file is None):
+            message = f"host `{host.name}`: set both `stressor_etcd_cert_file` and `stressor_etcd_key_file`, or neither"
             yield FileError(groups.host_lines[host.name], message)
         if host.no_etcd_reason and (host.etcd_metrics_url or Role.ETCD in host.roles):
             conflict = "has `etcd_metrics_url`" if host.etcd_metrics_url else "is in group `etcd`"

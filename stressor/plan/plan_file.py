@@ -39,7 +39,8 @@ from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 SCHEMAS = (1, 2, 3, 4)
 """Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
-`ceph_secondary_pools`; version 4 adds workers-only mode. A plan is written with the lowest version that can hold it."""
+`ceph_secondary_pools`; version 4 adds workers-only mode and a host's etcd certificates and election timeout.
+A plan is written with the lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
 _PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
@@ -117,6 +118,9 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
 
 def _choose_schema(plan: PlanFile) -> int:
     if plan.inputs.inventory.workers_only:
+        return 4
+    hosts = plan.inputs.inventory.hosts
+    if any(host.etcd_ca_file or host.etcd_cert_file or host.election_timeout_s for host in hosts):
         return 4
     if any(
         Role.ETCD in host.roles or host.no_etcd_reason or host.ceph_secondary_pools

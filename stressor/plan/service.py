@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor import __version__
+from stressor.common.discovered import strip_discovered_hosts
 from stressor.common.text import escape_to_ascii
 from stressor.common.units import format_number, parse_duration
 from stressor.config.load_image import select_load_image
@@ -22,7 +23,9 @@ from stressor.controller.dependencies import (
     select_level_sources,
     split_deferred_phases,
 )
+from stressor.controller.election_timeout import compute_slow_fsync_s, map_member_timeouts_s
 from stressor.controller.schedule import validate_plan_duration
+from stressor.discovery.render import describe_member_limits
 from stressor.errors import ConfigError, KubeError, Refused
 from stressor.inventory.loader import open_inventory
 from stressor.inventory.resolution import DEFAULT_RESOLVE_OPTIONS, ResolveOptions
@@ -50,7 +53,7 @@ from stressor.signals.registry import SIGNALS
 from stressor.ssh.base import SshError, list_hops
 from stressor.ssh.host_keys import load_trusted_keys
 from stressor.state.lookup import find_journal
-from stressor.workloads.base.spec import build_safety_gates, compute_slow_fsync_s
+from stressor.workloads.base.spec import build_safety_gates
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload, is_podless_step
 
 
@@ -81,8 +84,11 @@ def make_plan(
     )
     if errors := tuple(dict.fromkeys(_validate_node_pairs(plan))):
         raise ConfigError(tuple(f"{suite.source_path}: {text}" for text in errors))
+    timeouts_s = map_member_timeouts_s(inventory.hosts, election_timeout_s)
     levels = {phase.name: tuple(level.explanation for level in phase.levels) for phase in immediate if phase.levels}
-    return replace(plan, deferred=deferred, levels=levels)
+    return replace(
+        plan, deferred=deferred, levels=levels, election_timeout_s=election_timeout_s, member_timeouts_s=timeouts_s
+    )
 
 
 def _validate_node_pairs(plan: Plan) -> Iterator[str]:
@@ -144,12 +150,15 @@ def parse_max_duration(text: str | None) -> float | None:
 def collect_plan_inputs(
     suite: Suite, inventory: Inventory, plan: Plan, *, election_timeout_s: float, cluster: PlannedCluster | None = None
 ) -> PlanInputs:
-    """Collect everything that `plan` depends on. Reads known_hosts files."""
+    """Collect everything that `plan` depends on. Reads known_hosts files.
+
+    Discovered values are left out: they are read again before each run, and count only if they change the steps.
+    """
     return PlanInputs(
         stressor_version=__version__,
         election_timeout_s=election_timeout_s,
         image=plan.image,
-        inventory=inventory,
+        inventory=strip_discovered_hosts(inventory),
         known_hosts=_read_known_hosts(inventory),
         suite=suite,
         steps=plan.steps,
@@ -329,7 +338,7 @@ def load_plan_source(
     suite = apply_levels_from_runs(options.levels_from, suite, inventory.cluster)
     limit, timeout_s = parse_max_duration(options.max_duration), config.election_timeout_s
     source = _build_source(path, suite, inventory, config.image, timeout_s, limit, phase_names)
-    return replace(source, notes=config.notes, levels_from=options.levels_from)
+    return replace(source, notes=(*config.notes, *source.notes), levels_from=options.levels_from)
 
 
 def restrict_to_phases(source: PlanSource, phase_names: tuple[str, ...]) -> PlanSource:
@@ -390,6 +399,7 @@ def _build_source(
         max_duration_s=max_duration_s,
         plan=plan,
         inputs=collect_plan_inputs(suite, inventory, plan, election_timeout_s=election_timeout_s),
+        notes=describe_member_limits(plan, inventory),
     )
 
 
@@ -417,7 +427,7 @@ def _load_saved_plan(
     source = replace(source, is_saved_plan=True, levels_from=plan.levels_from)
     differences = detect_drift(replace(planned, cluster=None), source.inputs)
     _refuse_drift(str(path), _build_replan_command(str(path), source), differences)
-    return replace(source, notes=tuple(_describe_phase_file_changes(plan, inventory)))
+    return replace(source, notes=(*_describe_phase_file_changes(plan, inventory), *source.notes))
 
 
 def _reject_fixed_options(path: Path, options: PlanOptions) -> None:

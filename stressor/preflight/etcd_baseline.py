@@ -4,6 +4,7 @@ import time
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from types import MappingProxyType
 
 from stressor.model import Sample
 from stressor.preflight.checks.etcd import is_window_healthy
@@ -26,17 +27,23 @@ class BaselineSampler:
     sleep: Callable[[float], None] = time.sleep
     now_s: Callable[[], float] = time.monotonic
 
-    def read(self, scrapes: Mapping[str, Scrape]) -> dict[str, tuple[tuple[Sample, ...], ...]]:
+    def read(
+        self, scrapes: Mapping[str, Scrape], slow_above_by_member_s: Mapping[str, float] = MappingProxyType({})
+    ) -> dict[str, tuple[tuple[Sample, ...], ...]]:
         """Sample all members concurrently, each until its first healthy window.
 
         If a scrape raises StressorError, that window's samples have no value and carry the reason.
+        `slow_above_by_member_s` overrides `slow_above_s`.
         """
         with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_SCRAPES) as pool:
-            windows = pool.map(lambda item: self._sample_member(*item), scrapes.items())
+            readers = (
+                EtcdReader(name, scrape, slow_above_by_member_s.get(name, self.slow_above_s))
+                for name, scrape in scrapes.items()
+            )
+            windows = pool.map(self._sample_member, readers)
             return dict(zip(scrapes, windows, strict=True))
 
-    def _sample_member(self, name: str, scrape: Scrape) -> tuple[tuple[Sample, ...], ...]:
-        reader = EtcdReader(name, scrape, self.slow_above_s)
+    def _sample_member(self, reader: EtcdReader) -> tuple[tuple[Sample, ...], ...]:
         reader.read(self.now_s())
         windows: list[tuple[Sample, ...]] = []
         while len(windows) < MAX_WINDOWS and not (windows and is_window_healthy(windows[-1])):

@@ -30,6 +30,8 @@ from stressor.common.checks import (
     parse_reading,
 )
 from stressor.common.concurrency import ConcurrencyLimiter
+from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S
+from stressor.discovery.model import HostDiscovery
 from stressor.etcd.probes.discovery import parse_etcd_servers
 from stressor.etcd.probes.scripts import build_discovery_command
 from stressor.guard import protocol
@@ -37,6 +39,7 @@ from stressor.guard.protocol import format_limit_args
 from stressor.guard.script import build_guard_command
 from stressor.model import Host, Inventory, Route, Transport, TripLimit
 from stressor.preflight.checks import clock_skew, etcd_metrics, guard, routes, ssh
+from stressor.preflight.checks.etcd_limits import check_etcd_limits
 from stressor.preflight.checks.registry import HOST_CHECKS
 from stressor.preflight.checks.routes import (
     LocalMachine,
@@ -326,7 +329,7 @@ class HostSession:
 
     def _test_guard(self) -> tuple[CheckFinding, ...]:
         """Start a guard as a run does, ask which limits it can enforce, and stop it."""
-        limits = " ".join(format_limit_args(self.inspector.limits, self.host.etcd_metrics_url))
+        limits = " ".join(format_limit_args(self.inspector.limits, protocol.format_etcd_source(self.host)))
         host, commands = self.host.name, f"1 beat\n3 limits {limits}\n2 quit\n".encode()
         outcome, took_s = self._run_as_root(build_guard_command(), SCRIPT_DEADLINE_S, commands)
         if not isinstance(outcome, Completed):
@@ -489,6 +492,8 @@ class EtcdMetricsCheck:
     """The `etcd-metrics` host check, which also needs the inventory."""
 
     inventory: Inventory
+    discoveries: Mapping[str, HostDiscovery] = field(default_factory=dict)
+    election_timeout_s: float = DEFAULT_TIMEOUT_S
     NAME: str = etcd_metrics.NAME
 
     def build_command(self, host: Host) -> tuple[str, ...]:
@@ -499,4 +504,7 @@ class EtcdMetricsCheck:
 
     def evaluate_reading(self, reading: HostReading) -> tuple[CheckFinding, ...]:
         host = self.inventory.get_host(reading.host)
-        return (etcd_metrics.check_etcd_metrics_url(host, self.inventory, parse_etcd_servers(reading.facts)),)
+        discovery = self.discoveries.get(host.name)
+        problem = "" if discovery is None else discovery.problem
+        coverage = etcd_metrics.check_etcd_metrics_url(host, self.inventory, parse_etcd_servers(reading.facts), problem)
+        return (coverage, *check_etcd_limits(host, discovery, self.election_timeout_s))

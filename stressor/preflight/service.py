@@ -23,6 +23,7 @@ from stressor.common.checks import Check, CheckFinding, CheckLevel, sort_by_host
 from stressor.common.text import format_row
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
+from stressor.controller.election_timeout import compute_slow_fsync_s, resolve_slow_fsync_s
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import resolve_trip_limits
 from stressor.drill.records import list_expected_backstops
@@ -75,17 +76,16 @@ from stressor.preflight.host_collector import (
     read_free_bytes,
     read_local_machine,
 )
+from stressor.preflight.host_discovery import DiscoverySession
 from stressor.preflight.login_collector import LoginCollector
 from stressor.preflight.next_step import Invocation
 from stressor.preflight.render import PreflightResult, format_host_line, format_level_counts, render_refusal
 from stressor.preflight.summary import Topic
 from stressor.report.recovery import describe_recovery_policy
 from stressor.signals.sampler import build_etcd_scraper
-from stressor.ssh.connect import connect_with_fallback
 from stressor.state.known_clusters import read_uid_unless_pinned
 from stressor.state.lifeline import Lifeline, compute_access_digest, get_state_dir
 from stressor.storage.isolation import touches_storage
-from stressor.workloads.base.spec import compute_slow_fsync_s
 from stressor.workloads.registry import SOAK_KINDS
 
 MAX_CONCURRENT_CHECKS = 16
@@ -121,6 +121,13 @@ CLUSTER_CHECK_NAMES = (
 ALL_CHECK_NAMES = (*HOST_CHECK_NAMES, *CLUSTER_CHECK_NAMES)
 CHECKED_BY_RUN = frozenset({etcd.BASELINE_CHECK, etcd_access.ETCDCTL_CHECK, storage.ISOLATION_CHECK})
 """Checks that `run` always performs itself: storage and etcdctl before starting, etcd during its baseline."""
+NEEDS_DISCOVERY = frozenset(
+    {
+        *(etcd_metrics.NAME, etcd.BASELINE_CHECK, etcd.PROBE_RATE_CHECK, etcd.DB_SIZE_CHECK, etcd_snapshot.NAME),
+        *(guard.GUARD_CHECK, checks.BYSTANDERS_CHECK, storage.ISOLATION_CHECK, free_disk.NAME),
+    }
+)
+"""Checks that use the hosts' etcd settings."""
 
 ClusterCheck = Callable[[], tuple[CheckFinding, ...]]
 
@@ -145,6 +152,7 @@ class PreflightRequest:
     invocation: Invocation = field(default_factory=Invocation)
     api_servers: ApiServers | None = None
     """The connections of the run that follows, so that it uses the access that was checked."""
+    discovery: DiscoverySession = field(default_factory=DiscoverySession)
 
     @property
     def record_settings(self) -> SettingsRecorder | None:
@@ -183,15 +191,29 @@ def load_request(
             settings.notes,
         )
         inventory = replace(inventory, load_image=settings.image or inventory.load_image)
-    for text in notes:
-        echo(f"NOTE  {text}")
     # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes are replaced only
     # after the checks.
     lifeline = publish_lifeline(get_state_dir(os.environ), inventory.cluster, inventory.hosts, time.time()).lifeline
+    discovery = DiscoverySession()
+    if not only or only & NEEDS_DISCOVERY:
+        stored, inventory = inventory, discovery.refresh(inventory, get_state_dir(os.environ))
+        if phasefile is not None and inventory != stored:
+            source = load_plan_source(phasefile, options, os.environ)
+            inventory, notes = source.inventory, source.notes
+    for text in notes:
+        echo(f"NOTE  {text}")
     suite, plan = (None, None) if source is None else (source.suite, source.plan)
     slow_fsync_s = compute_slow_fsync_s(timeout_s)
     return PreflightRequest(
-        inventory, lifeline, slow_fsync_s, only, suite, plan, updates_lifeline=True, election_timeout_s=timeout_s
+        inventory,
+        lifeline,
+        slow_fsync_s,
+        only,
+        suite,
+        plan,
+        updates_lifeline=True,
+        election_timeout_s=timeout_s,
+        discovery=discovery,
     )
 
 
@@ -246,7 +268,7 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
         kubelets = pool.submit(_read_live_kubelets, request.inventory, request.record_settings, is_enabled=is_enabled)
         memory_check = capacity.MemoryCheck(capacity.get_peak_memory_by_host(request.plan))
         inspector = HostInspector(
-            lambda host, route: connect_with_fallback(host, route=route),
+            request.discovery.connect,
             _select_host_checks(request),
             machine,
             request.inventory.disposable,
@@ -255,9 +277,10 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
                 NodeConfigCheck(partial(_get_live_kubelet, kubelets), request.record_settings),
                 memory_check,
                 *selinux.build_checks(request.plan),
-                EtcdMetricsCheck(request.inventory),
+                EtcdMetricsCheck(request.inventory, request.discovery.hosts, 2 * request.slow_fsync_s),
             ),
             explain_failure=LoginCollector(os.environ).explain_failure,
+            probe=request.discovery.probes.probe,
         )
         futures = [
             pool.submit(check) for name, check in _build_cluster_checks(request).items() if request.is_selected(name)
@@ -446,7 +469,8 @@ def _sample_idle_etcd(request: PreflightRequest) -> Mapping[str, etcd.SampleWind
     """Sample every etcd with a metrics URL, including bystanders."""
     members = [host for host in request.inventory.hosts if host.etcd_metrics_url]
     sampler = BaselineSampler(request.slow_fsync_s)
-    return sampler.read({host.name: build_etcd_scraper(host) for host in members})
+    slow_above_s = {host.name: resolve_slow_fsync_s(host, request.slow_fsync_s) for host in members}
+    return sampler.read({host.name: build_etcd_scraper(host) for host in members}, slow_above_s)
 
 
 def _check_probe_rate(request: PreflightRequest) -> tuple[CheckFinding, ...]:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
+from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S
 from stressor.model import Comparison, DeferredPhase, Gate, GateAction, HostState, Plan, Step, Verdict
 from stressor.report.model import BreachFact, GateFact, PlanFact, ProofFact, RecordData, RecoveryFact, ResultFact
 
@@ -219,6 +220,7 @@ DEFAULT_PERIOD_S = 1.0
 def parse_plan(data: RecordData) -> Plan:
     """Parse steps, hosts and signals. Missing durations are 0. Never raises."""
     sources, periods_s = get_mapping(data, "sources"), get_mapping(data, "periods_s")
+    timeouts_s = get_mapping(data, "member_timeouts_s")
     return Plan(
         run=get_text(data, "run"),
         cluster=get_text(data, "cluster"),
@@ -234,6 +236,8 @@ def parse_plan(data: RecordData) -> Plan:
         workers_only=data.get("workers_only") is True,
         omitted_gates=get_texts(data, "omitted_gates"),
         members=get_texts(data, "members"),
+        election_timeout_s=_get_duration(data, "election_timeout_s") or DEFAULT_TIMEOUT_S,
+        member_timeouts_s={name: _get_duration(timeouts_s, name) for name in timeouts_s},
     )
 
 

@@ -91,7 +91,13 @@ class EffectExecutor:
         hosts = tuple(self.hosts[name] for name in names)
         remaining_s = self.plan.deadline_s - self.clock.now_s()
         heartbeat_s, limits = self.plan.beat_timeout_s, self.plan.limits
-        self.guards.arm(hosts, left_s=remaining_s, heartbeat_timeout_s=heartbeat_s, limits=limits)
+        self.guards.arm(
+            hosts,
+            left_s=remaining_s,
+            heartbeat_timeout_s=heartbeat_s,
+            limits=limits,
+            election_timeout_s=self.plan.election_timeout_s,
+        )
 
     def _dispatch_load(self, effect: fx.StartLoad | fx.GrantRequests) -> None:
         if isinstance(effect, fx.StartLoad):

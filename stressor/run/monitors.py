@@ -9,6 +9,7 @@ from functools import partial
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller.election_timeout import resolve_slow_fsync_s
 from stressor.controller.state import RunState, Stage
 from stressor.kube.apiserver import HealthProbe
 from stressor.model import Host
@@ -135,7 +136,7 @@ def start_monitors(
     for host in hosts:
         if host.etcd_metrics_url is not None:
             fetch_etcd = recorder.wrap_etcd_scraper(host.name, build_etcd_scraper(host))
-            reader = EtcdReader(host.name, fetch_etcd, slow_fsync_s)
+            reader = EtcdReader(host.name, fetch_etcd, resolve_slow_fsync_s(host, slow_fsync_s))
             sampler.start(f"etcd-{host.name}", reader.read)
     for source, probe in probes.items():
         slots = RequestSlots()

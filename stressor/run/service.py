@@ -23,6 +23,7 @@ from stressor.config.cli import get_global_flags, start_logging
 from stressor.config.settings import resolve_settings
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
+from stressor.controller.election_timeout import compute_slow_fsync_s
 from stressor.errors import Refused
 from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
@@ -43,6 +44,7 @@ from stressor.plan.service import (
 from stressor.plan.suites import format_phase_file_argument
 from stressor.preflight import cluster_collector
 from stressor.preflight.etcd_access import require_etcdctls, require_gateways
+from stressor.preflight.host_discovery import DiscoverySession
 from stressor.preflight.next_step import Invocation
 from stressor.preflight.service import (
     ALL_CHECK_NAMES,
@@ -59,12 +61,10 @@ from stressor.run.evaluation import evaluate_run, fetch_json_report, record_verd
 from stressor.run.progress import NonBlockingStream
 from stressor.run.tui import open_live_screen
 from stressor.run.watch.terminal import is_interactive_terminal
-from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.ssh.standby import keep_standby_connections
 from stressor.state.lifeline import check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
 from stressor.state.protection import refuse_protected
 from stressor.storage import isolation as storage_isolation
-from stressor.workloads.base.spec import compute_slow_fsync_s
 from stressor.workloads.network import collector as network_collector
 
 API_DEADLINE_S = 10.0
@@ -155,16 +155,21 @@ def _prepare_request(
         os.environ,
         lambda inventory: _warn_about_lifeline_mode(get_lifeline_path(state_dir, inventory.cluster)),
     )
-    source, resumed_from = resume_run(options.resume, source)
-    enforce_max_duration(source)
-    for text in source.notes:
-        print_stderr(f"NOTE  {text}")
+    source, resumed_from = _select_remaining_phases(options, source)
     inventory, suite = source.inventory, source.suite
     log.info("suite loaded", suite=suite.name, cluster=inventory.cluster, phases=[phase.name for phase in suite.phases])
     # From now on `stressor abort` works on this machine, even against another operator's run.
     lifeline = publish_lifeline(state_dir, inventory.cluster, inventory.hosts, time.time()).lifeline
     refuse_protected(inventory.cluster, inventory.hosts)
-    verify_hosts_unlocked(inventory.hosts, connect)
+    discovery = DiscoverySession()
+    if discovery.refresh(inventory, state_dir) != inventory:
+        source, resumed_from = _select_remaining_phases(
+            options, load_plan_source(options.phasefile, plan_options, os.environ)
+        )
+        inventory, suite = source.inventory, source.suite
+    for text in source.notes:
+        print_stderr(f"NOTE  {text}")
+    verify_hosts_unlocked(inventory.hosts, discovery.connect)
     slow_s = compute_slow_fsync_s(source.election_timeout_s)
     checks = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
     collector, api_servers = ConfigCollector(), ApiServers(inventory)
@@ -179,6 +184,7 @@ def _prepare_request(
         updates_lifeline=True,
         invocation=_build_invocation(options),
         api_servers=api_servers,
+        discovery=discovery,
     )
     log.info("preflight started", hosts=len(inventory.hosts), checks=len(checks))
     accepted_failures = require_preflight(preflight, reasons, print_stderr)
@@ -224,6 +230,13 @@ def _prepare_request(
         taints={node.hostname: node.taints for node in nodes},
     )
     return request, source
+
+
+def _select_remaining_phases(options: RunOptions, source: PlanSource) -> tuple[PlanSource, ResumedRun | None]:
+    """Apply --resume, then raise Refused if the plan can exceed --max-duration."""
+    source, resumed_from = resume_run(options.resume, source)
+    enforce_max_duration(source)
+    return source, resumed_from
 
 
 def _build_invocation(options: RunOptions) -> Invocation:

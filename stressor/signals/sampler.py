@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 
 from stressor.common.clock import Clock
-from stressor.common.metrics_url import find_url_problem
+from stressor.common.metrics_url import find_metrics_problem
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.errors import RemoteError, StressorError
@@ -40,8 +40,10 @@ SampleReader = Callable[[float], tuple[Sample, ...]]
 def build_etcd_scraper(host: Host) -> Callable[[float], bytes]:
     """Return a function that fetches this host's etcd metrics within a deadline, or raises RemoteError."""
     assert host.etcd_metrics_url is not None
-    problem = find_url_problem(host.etcd_metrics_url)
-    scraper = None if problem else tunnel.Scraper(connect_with_fallback(host), host.etcd_metrics_url)
+    problem = find_metrics_problem(host)
+    client_files = (host.etcd_cert_file or "", host.etcd_key_file or "")
+    files = None if host.etcd_ca_file is None else tunnel.TlsFilePaths(host.etcd_ca_file, *client_files)
+    scraper = None if problem else tunnel.Scraper(connect_with_fallback(host), host.etcd_metrics_url, files)
 
     def fetch_metrics(deadline_s: float) -> bytes:
         if scraper is None:

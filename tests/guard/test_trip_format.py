@@ -19,7 +19,7 @@ def test_limits_are_formatted_as_arm_arguments() -> None:
     )
 
 
-@pytest.mark.parametrize(("above", "url"), [(0.5, None), (0.5, "https://x:1/"), (9.0, URL)])
+@pytest.mark.parametrize(("above", "url"), [(0.5, None), (9.0, URL)])
 def test_unusable_etcd_limit_is_omitted(above: float, url: str | None) -> None:
     assert format_limit_args((TripLimit(Trip.ETCD_FSYNC, above, 10.0),), url) == ()
 

@@ -166,6 +166,7 @@ def test_counts_are_read_as_go_writes_them(shell: tuple[str, ...], text: str, nu
         "flush=500:5 flush=600:5",
         "etcd_fsync=0.512:10",
         "etcd_fsync=0.512:10:https://127.0.0.1:2379/metrics",
+        "etcd_fsync=0.512:10:https://127.0.0.1:2379/metrics,/ca,/cert",
         "etcd_fsync=0.512:10:http://127.0.0.1/metrics",
         "etcd_fsync=0.512:10:http://$(x):1/metrics",
     ],

@@ -32,6 +32,8 @@ def test_project_file_supplies_defaults_and_is_noted(folder: PlanDirectory) -> N
         f"election_timeout 5s (from {config}:3)",
         f"image file:1 (from {config}:2)",
         f"inventory {folder.inventory} (from {config}:1)",
+        "n1: limits use an election timeout of 1 s (etcd's default, until stressor preflight has read the real one), "
+        "not 5 s",
     )
 
 
@@ -43,7 +45,7 @@ def test_options_override_variables_which_override_the_file(folder: PlanDirector
     options = PlanOptions(image="option:1", election_timeout_s=3.0)
     source = load_source(folder, variables, options)
     assert (source.plan.image, source.election_timeout_s) == ("option:1", 3.0)
-    assert source.notes == (f"inventory {folder.inventory} (from {folder.path}/stressor.yaml:1)",)
+    assert source.notes[:-1] == (f"inventory {folder.inventory} (from {folder.path}/stressor.yaml:1)",)
 
 
 def test_saved_plan_ignores_config_files_and_variables(folder: PlanDirectory) -> None:

@@ -10,12 +10,13 @@ from collections.abc import Iterator
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller import schedule
+from stressor.controller.election_timeout import compute_slow_fsync_s
 from stressor.journal.reader import JournalRecord
 from stressor.journal.writer import encode_value, get_record_kind
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.model import Host, Inventory, Phase, Plan, Role, Suite
 from stressor.signals.registry import SIGNALS
-from stressor.workloads.base.spec import build_safety_gates, compute_slow_fsync_s
+from stressor.workloads.base.spec import build_safety_gates
 
 NEIGHBOUR = "mgmt-1"
 WORKERS = ("work-1", "work-2")

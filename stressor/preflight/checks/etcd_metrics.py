@@ -7,6 +7,7 @@ import re
 from collections.abc import Sequence
 
 from stressor.common.checks import Check, CheckFinding
+from stressor.common.metrics_url import is_tls_url
 from stressor.controller.etcd_coverage import (
     EtcdProcess,
     find_coverage_gap,
@@ -31,10 +32,13 @@ def is_discovery_needed(host: Host, inventory: Inventory) -> bool:
     return not is_watched(host) and bool(may_run_etcd or host.etcd_metrics_url)
 
 
-def check_etcd_metrics_url(host: Host, inventory: Inventory, processes: Sequence[EtcdProcess] | None) -> CheckFinding:
+def check_etcd_metrics_url(
+    host: Host, inventory: Inventory, processes: Sequence[EtcdProcess] | None, discovery_problem: str = ""
+) -> CheckFinding:
     """Return the finding for one host. `processes` is None if they could not be listed."""
     if is_watched(host):
-        return _CHECK.ok(f"metrics URL {host.etcd_metrics_url}", host.name)
+        origin = " (discovered)" if "etcd_metrics_url" in host.discovered_fields else ""
+        return _CHECK.ok(f"metrics URL {host.etcd_metrics_url}{origin}", host.name)
     if not is_discovery_needed(host, inventory):
         return _CHECK.skip("not a control-plane, etcd or bystander host", host.name)
     gap = find_coverage_gap(host, inventory)
@@ -43,6 +47,7 @@ def check_etcd_metrics_url(host: Host, inventory: Inventory, processes: Sequence
     if servers:
         server = min(servers, key=lambda process: not process.in_host_network)
         text = gap or _describe_unexpected_etcd(host, server)
+        text += f"; discovery failed: {discovery_problem}" if discovery_problem else ""
         return _CHECK.fail(text, _suggest_discovered_variables(host, server), host.name, code="etcd-not-monitored")
     if gap is not None:
         text = gap if processes is None else f"{gap}; no etcd process runs there now"
@@ -68,6 +73,8 @@ def _describe_unexpected_etcd(host: Host, server: EtcdProcess) -> str:
 
 def _suggest_discovered_variables(host: Host, server: EtcdProcess) -> str:
     """Return the inventory variables for `server`, and what must change before they work."""
+    if is_tls_url(host.etcd_metrics_url):
+        return suggest_variables(host)
     ports = [match[1] for url in server.metrics_urls if (match := _REACHABLE_LISTENER.fullmatch(url))]
     steps = []
     if not server.in_host_network:

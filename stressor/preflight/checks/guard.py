@@ -23,7 +23,8 @@ _LIMIT_PROBLEMS = MappingProxyType(
         "no-diskstats": ("/proc/diskstats has no disk", "run cat /proc/diskstats as root"),
         "no-timeout": ("timeout is not installed", "install coreutils or busybox"),
         "no-tool": ("no bash, busybox, curl or wget", "install curl"),
-        "no-answer": ("etcd returned no metrics", "set etcd_metrics_url in the inventory"),
+        "no-tls-tool": ("etcd's metrics need TLS, and curl, GNU wget and openssl are missing", "install curl"),
+        "no-answer": ("etcd returned no metrics", "check etcd_metrics_url: curl it on the host"),
         "no-bucket": ("etcd has no matching histogram bucket", "set etcd_fsync: off under guard: limits:"),
     }
 )

@@ -6,9 +6,11 @@ It makes no decisions. Gates are evaluated with the controller's functions, on t
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from stressor.controller import leader_transfer
 from stressor.controller.effects import Finish
+from stressor.controller.election_timeout import adjust_gate
 from stressor.controller.events import LeaderMoved
 from stressor.controller.leader_transfer import LEADER_SETTLE_S
 from stressor.controller.machine import ARMING_LIMIT_S
@@ -163,7 +165,8 @@ class DashboardState:
         gates: dict[Gate, None] = dict.fromkeys(gate for step in steps for gate in step.gates)
         existing = tuple(watch for group in self.watched.values() for watch in group)
         self.watched = {}
-        for gate_watch in build_monitors(gates, dict(self.plan.sources), dict(self.plan.periods_s), at_s, existing):
+        sources, periods_s = dict(self.plan.sources), dict(self.plan.periods_s)
+        for gate_watch in build_monitors(gates, sources, periods_s, at_s, existing, partial(adjust_gate, self.plan)):
             self.watched.setdefault((gate_watch.gate.signal, gate_watch.source), []).append(gate_watch)
 
     def on_plan(self, record: JournalRecord) -> None:

@@ -4,6 +4,7 @@ import difflib
 from collections.abc import Callable, Iterable, Mapping
 
 from stressor.common import units
+from stressor.controller.election_timeout import ELECTION_MARGIN_S
 from stressor.model import Comparison, Gate, GateAction, ParamValue
 
 # Parameters arrive as written (`40%`, `64MiB`). Every error names its parameter in backticks, so that the phase file
@@ -93,11 +94,6 @@ FSYNC_P99_LIMIT_S = 0.128
 and 0.1 lies inside the 64 to 128 ms bucket, where slow but healthy disks fall."""
 
 
-def compute_slow_fsync_s(election_timeout_s: float) -> float:
-    """Return half the election timeout. A leader that waits longer for its disk is close to losing its followers."""
-    return election_timeout_s / 2
-
-
 def build_safety_gates(election_timeout_s: float) -> tuple[Gate, ...]:
     """Return the gates that stop a run before etcd loses quorum, and two that only warn.
 
@@ -107,7 +103,7 @@ def build_safety_gates(election_timeout_s: float) -> tuple[Gate, ...]:
     return (
         Gate("etcd_wal_fsync_slow_count", above, 0.0),
         Gate("etcd_wal_fsync_p99_s", above, FSYNC_P99_LIMIT_S, hold_s=10.0),
-        Gate("etcd_has_leader", below, 1.0, hold_s=election_timeout_s + 2.0),
+        Gate("etcd_has_leader", below, 1.0, hold_s=election_timeout_s + ELECTION_MARGIN_S),
         Gate("etcd_leader_changes_count", above, 1.0, window_s=300.0),
         Gate("apiserver_ready", below, 1.0, hold_s=3.0),
         Gate("psi_io_full_ratio", above, 0.4, hold_s=20.0, action=GateAction.WARN),

@@ -12,8 +12,8 @@ from stressor.common.metrics_url import DEFAULT_URL, parse_port
 from stressor.controller.etcd_coverage import EtcdProcess, list_coverage_gaps
 from stressor.errors import Refused, RemoteError
 from stressor.etcd.probes.discovery import parse_etcd_servers
-from stressor.guard.protocol import format_limit_args
-from stressor.model import Host, Inventory, Role, Route, Transport, Trip, TripLimit
+from stressor.guard.protocol import format_etcd_source
+from stressor.model import Host, Inventory, Role, Route, Transport
 from stressor.preflight.checks import etcd_metrics
 from stressor.preflight.host_collector import EtcdMetricsCheck
 from stressor.preflight.service import ACCEPTABLE_CHECKS, CHECKED_BY_RUN, PreflightRequest, require_preflight
@@ -99,7 +99,7 @@ def test_i11_an_unusable_url_is_a_clear_failure(url, problem):
     finding = evaluate(host, ())
     assert (finding.level, problem in finding.text) == (CheckLevel.FAIL, True)
     assert [f.level for f in checks.check_bystanders(Inventory("c", (host,)))] == [CheckLevel.FAIL]
-    assert format_limit_args((TripLimit(Trip.ETCD_FSYNC, 0.5, 5.0),), url) == ()
+    assert format_etcd_source(host) is None
     with pytest.raises(RemoteError, match=problem):
         build_etcd_scraper(host)(1.0)
 

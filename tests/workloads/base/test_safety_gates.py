@@ -1,8 +1,9 @@
 """The gates that every step has."""
 
+from stressor.controller.election_timeout import compute_slow_fsync_s
 from stressor.model import GateAction
 from stressor.signals.registry import SIGNALS
-from stressor.workloads.base.spec import build_safety_gates, compute_slow_fsync_s
+from stressor.workloads.base.spec import build_safety_gates
 from stressor.workloads.registry import WORKLOADS
 
 
