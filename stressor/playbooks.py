@@ -8,6 +8,7 @@ import contextlib
 import json
 import os
 import re
+import shlex
 import shutil
 import signal
 import subprocess
@@ -111,12 +112,16 @@ class AnsibleInstallation:
 
 @dataclass(frozen=True, slots=True)
 class PlaybookRunner:
-    """Runs the playbooks in `folder` with ansible-runner, which gets `cancel_s` to stop Ansible."""
+    """Runs the playbooks in `folder` with ansible-runner, which gets `cancel_s` to stop Ansible.
+
+    `write_extra_inventory` may write a second inventory source into a temporary directory.
+    """
 
     ansible: AnsibleInstallation
     inventory: Path
     folder: Path = PLAYBOOK_DIR
     cancel_s: float = CANCEL_TIMEOUT_S
+    write_extra_inventory: Callable[[Path], Path | None] | None = None
 
     def run_playbook(self, name: str, variables: Mapping[str, str], hosts: int, deadline_s: float) -> str:
         """Run the playbook `name` on `hosts` hosts in parallel, and return a one-line summary.
@@ -133,7 +138,12 @@ class PlaybookRunner:
             timeout_s = max(1, round(deadline_s))
             (env / "settings").write_text(json.dumps({"job_timeout": timeout_s}))
             started_s = time.monotonic()
-            project_args = ("--project-dir", str(Path.cwd()), "--inventory", str(self.inventory.absolute()))
+            inventory = self.inventory.absolute()
+            extra_inventory = self.write_extra_inventory and self.write_extra_inventory(Path(private_dir))
+            if extra_inventory is not None:
+                # ansible-runner takes one inventory, and passes it after the arguments in this file.
+                (env / "cmdline").write_text(shlex.join(("-i", str(inventory))))
+            project_args = ("--project-dir", str(Path.cwd()), "--inventory", str(extra_inventory or inventory))
             playbook_args = ("-p", str(self.folder / f"{name}.yml"), "--forks", str(max(5, hosts)))
             returncode, stdout = self._invoke_runner(("run", private_dir, *project_args, *playbook_args), deadline_s)
         output = stdout.decode("utf-8", "replace")

@@ -3,6 +3,7 @@
 # Stops all stressor load on the hosts below over SSH, and verifies that it is gone. Needs only sh and
 # OpenSSH: no Python, lifeline file, Kubernetes API, DNS or prompt. It is safe to repeat and starts no load.
 # It contains addresses, users, key paths and host keys, but no secrets. The private keys must be at those paths.
+# A route that needs an SSH agent uses the pinned one, or else the one at $SSH_AUTH_SOCK.
 #
 #   sh abort-CLUSTER.sh [RUN] [SECONDS]
 #
@@ -13,8 +14,8 @@
 set -uf
 unset ENV BASH_ENV CDPATH TMOUT
 umask 077
-LC_ALL=C
-export LC_ALL
+LC_ALL=C SHELL=/bin/sh SSH_ASKPASS=false SSH_ASKPASS_REQUIRE=never
+export LC_ALL SHELL SSH_ASKPASS SSH_ASKPASS_REQUIRE
 run=${1:-all} late=${2:--}
 case $run in '' | *[!a-z0-9-]*) echo "usage: sh $0 [RUN] [SECONDS]" >&2; exit 2 ;; esac
 case $late in -) ;; *[!0-9]*) echo "usage: sh $0 [RUN] [SECONDS]" >&2; exit 2 ;; esac
@@ -26,7 +27,9 @@ done
 # Remove only the directory that mktemp created.
 trap 'rm -rf -- "$work"' EXIT
 trap '' HUP
-limit_s=20 pause_s=2 return=$(printf '\r')
+limit_s=20 pause_s=2 return=$(printf '\r') NO_AGENT='' PROXY=''
+detach=''
+! command -v setsid >/dev/null || detach=setsid
 
 # run_with_timeout COMMAND...: run it and send SIGKILL after limit_s. Does not need timeout(1).
 run_with_timeout() {
@@ -44,6 +47,27 @@ run_with_timeout() {
     li_code=$?
     kill "$li_dog" 2>/dev/null
     return $li_code
+}
+
+# run_ssh ARGUMENT...: run ssh with a timeout. With setsid(1), its proxy command has no terminal and ends with it.
+run_ssh() {
+    run_with_timeout ${detach:+"$detach"} ssh "$@"
+    rs_code=$?
+    [ -z "$detach" ] || kill -9 "-$li_child" 2>/dev/null
+    return $rs_code
+}
+
+# select_agent VARIABLE SOCKET: export the first of SOCKET and $SSH_AUTH_SOCK that lists a key within 2 s. ssh would
+# wait for a frozen agent forever. Sets NO_AGENT if neither does.
+select_agent() {
+    for sa_socket in "$2" "${SSH_AUTH_SOCK:-}"; do
+        if (limit_s=2 && run_with_timeout env "SSH_AUTH_SOCK=$sa_socket" ssh-add -l) >/dev/null 2>&1; then
+            export "$1=$sa_socket"
+            return 0
+        fi
+    done
+    unset "$1"
+    NO_AGENT=$2
 }
 
 # say HOST STATE DETAIL: print one line of at most 64 columns, unless the name is long.
@@ -111,7 +135,7 @@ try_route() {
     wa_at="$work/$1"
     printf '%s\n' "$2" "  UserKnownHostsFile \"$wa_at.known\"" >"$wa_at.config" &&
         printf '%s\n' "$3" >"$wa_at.known" || return 1
-    run_with_timeout ssh -F "$wa_at.config" -o ConnectTimeout=8 stressor-target \
+    run_ssh -F "$wa_at.config" -o ConnectTimeout=8 stressor-target \
         "$4 $run script $late" >"$wa_at.out" 2>"$wa_at.log" </dev/null
     explain_missing_proof $?
     parse_kill_output "$wa_at.out"
@@ -177,6 +201,9 @@ print_result() {
             STATE=UNREACHABLE
             read_last_error "$work/$1.log"
             say "$2" "$STATE" "${WHY##*: }"
+            [ -z "$NO_AGENT" ] || printf '    %s\n' "no key in the SSH agent at $NO_AGENT" \
+                'start an agent, run ssh-add, and retry with SSH_AUTH_SOCK set'
+            [ -z "$PROXY" ] || printf '    %s\n' "check that the proxy command works: $PROXY"
         fi
         ;;
     SURVIVORS)

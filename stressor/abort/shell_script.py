@@ -1,26 +1,29 @@
-"""Shell equivalents of `stressor abort`: the `abort-CLUSTER.sh` script and the output of --print-commands.
+"""The shell equivalent of `stressor abort`: the `abort-CLUSTER.sh` script.
 
 The script is for machines without Python. It is stored beside the lifeline file, is regenerated with it, and embeds the
 kill script and each route's ssh_config and host keys. All data is quoted with `shlex`.
 """
 
-import itertools
-import re
 import shlex
 from collections.abc import Iterator
 from importlib.resources import files
 from pathlib import Path
 
-from stressor.common.framing import format_host_port
+from stressor.abort.manual_commands import list_manual_abort_commands, sanitize_ascii
 from stressor.common.fs import write_atomically
 from stressor.errors import ConfigError
-from stressor.guard.script import STATE_DIR, build_kill_command
+from stressor.guard.script import build_kill_command
 from stressor.model import Host, Route, Transport
 from stressor.ssh.base import SshError, UnreachableReason, list_hops, require_usable_addresses
 from stressor.ssh.command import wrap_with_sudo
-from stressor.ssh.host_keys import list_fingerprints, require_trusted_keys
-from stressor.ssh.openssh_config import format_known_hosts, format_portable_config
-from stressor.ssh.options import SshOptions, format_command_line
+from stressor.ssh.credentials import get_proxy_program
+from stressor.ssh.host_keys import require_trusted_keys
+from stressor.ssh.openssh_config import (
+    format_authority_config,
+    format_known_hosts,
+    format_portable_config,
+    get_agent_variable,
+)
 from stressor.state.lifeline import Lifeline, get_lifeline_path
 
 _KILL_ARGS_TAIL = ("all", "script", "0.00")
@@ -50,7 +53,8 @@ def list_hosts_with_changed_keys(state: Path, lifeline: Lifeline) -> tuple[Host,
 
 def _has_changed_keys(route: Route, script: str) -> bool:
     try:
-        config = shlex.quote(format_portable_config(list_hops(route)).rstrip())
+        # Without the opening quote, because the aliases for host certificates may come first.
+        config = shlex.quote(format_portable_config(list_hops(route)).rstrip())[1:]
     except SshError:
         return False  # No script has ever had this route.
     try:
@@ -133,33 +137,23 @@ def _generate_host_job(number: int, host: Host, name: str) -> Iterator[str]:
     yield ") &"
 
 
-def list_manual_abort_commands(host: Host) -> Iterator[str]:
-    """Yield a `stressor abort --host` command for each route with known host keys and at most one jump key."""
-    for route in host.routes:
-        chain = list_hops(route)
-        hop_fingerprints = [list_fingerprints(hop) for hop in chain]
-        keys = {hop.key_path for hop in chain[:-1]}
-        if not all(hop_fingerprints) or len(keys) > 1:
-            continue
-        options = SshOptions(
-            (route.address,),
-            route.user,
-            route.port,
-            route.key_path,
-            host_keys=tuple(dict.fromkeys(itertools.chain(*hop_fingerprints))),
-            sudo=host.become,
-            jumps=tuple(f"{hop.user}@{format_host_port(hop.address, hop.port)}" for hop in chain[:-1]),
-            jump_key=next(iter(keys - {route.key_path}), None),
-        )
-        yield format_command_line(options)
+def _generate_route_setup(route: Route) -> Iterator[str]:
+    """Generate the commands that choose the route's agents, and that name its proxy command for an error message."""
+    for index, hop in enumerate(list_hops(route)):
+        if hop.proxy_command:
+            yield f"PROXY={shlex.quote(sanitize_ascii(get_proxy_program(hop.proxy_command)))};"
+        if hop.agent_socket is not None:
+            yield f"select_agent {get_agent_variable(index)} {shlex.quote(hop.agent_socket)};"
 
 
 def _generate_route_attempt(number: int, route: Route, prefix: str) -> str:
     """Generate a command that tries the route, or that logs why it is unusable and fails."""
     try:
-        return f"try_route {number} {_format_route(route)} {prefix}"
+        attempt = f"try_route {number} {_format_route(route)} {prefix}"
     except SshError as error:
         return f"{{ echo {shlex.quote(sanitize_ascii(error.detail))} >{_format_work_path(number, 'log')}; false; }}"
+    setup = " ".join(_generate_route_setup(route))
+    return f"{{ {setup} {attempt}; }}" if setup else attempt
 
 
 def _format_route(route: Route) -> str:
@@ -167,84 +161,12 @@ def _format_route(route: Route) -> str:
     chain = list_hops(route)
     require_usable_addresses(chain)
     trusts = tuple(require_trusted_keys(hop) for hop in chain)
-    if not all(trust.keys for trust in trusts):
+    if not all(trust.keys or trust.authorities for trust in trusts):
         raise SshError(UnreachableReason.KEY_UNKNOWN, "only a fingerprint of its host key is known")
-    config, known_hosts = format_portable_config(chain), format_known_hosts(chain, trusts)
+    config = format_authority_config(chain, trusts) + format_portable_config(chain)
+    known_hosts = format_known_hosts(chain, trusts)
     return f"{shlex.quote(config.rstrip())} {shlex.quote(known_hosts.rstrip())}"
 
 
 def _format_work_path(number: int, name: str) -> str:
     return f'"$work/{number}.{name}"'
-
-
-def sanitize_ascii(text: str) -> str:
-    """Replace control characters and non-ASCII characters."""
-    return re.sub(r"[^ -~]", "?", text)
-
-
-# --print-commands: one OpenSSH command per route, which runs the kill script installed during arming.
-#
-# A pinned host key is passed with KnownHostsCommand (OpenSSH 8.5 or later). If only a fingerprint is known, ssh prompts
-# for confirmation.
-
-_KILL_ALL_SCRIPT = f'set -- {STATE_DIR}/*/kill.sh; exec sh "$1" all'
-"""Given `all`, the kill script of any run kills the load of every run."""
-
-
-def format_ssh_commands(host: Host, run: str, left_s: float | None) -> Iterator[str]:
-    """Yield a comment and one command per route of `host`. `run` may be `all`."""
-    yield f"# {sanitize_ascii(host.name)}"
-    command = shlex.join(wrap_with_sudo(host, _build_kill_command(run, left_s)))
-    if host.transport is Transport.LOCAL:
-        yield command
-        return
-    if not host.routes:
-        yield "#   no route is known"
-    for route in host.routes:
-        try:
-            yield shlex.join(build_ssh_command(route, command))
-        except SshError as error:
-            yield f"#   {route.address}: {sanitize_ascii(error.detail)}"
-
-
-def _build_kill_command(run: str, left_s: float | None) -> tuple[str, ...]:
-    if run == "all":
-        return ("sh", "-c", _KILL_ALL_SCRIPT)
-    duration = () if left_s is None else (f"{left_s:.0f}",)
-    return ("sh", f"{STATE_DIR}/{run}/kill.sh", run, "console", *duration)
-
-
-def build_ssh_command(route: Route, command: str) -> tuple[str, ...]:
-    """Build the ssh command that runs `command` over `route`. Raises if a host key is unknown."""
-    chain = list_hops(route)
-    argv = _build_login_args(chain[0])
-    for previous, hop in itertools.pairwise(chain):
-        proxy = (*argv, "-W", f"[{hop.address}]:{hop.port}", f"{previous.user}@{previous.address}")
-        # ssh expands % in this option (ssh_config(5), TOKENS).
-        argv = (*_build_login_args(hop), "-o", "ProxyCommand=" + shlex.join(proxy).replace("%", "%%"))
-    return (*argv, f"{route.user}@{route.address}", command)
-
-
-def _build_login_args(hop: Route) -> tuple[str, ...]:
-    key = () if hop.key_path is None else ("-i", hop.key_path, "-o", "IdentitiesOnly=yes")
-    port = () if hop.port == 22 else ("-p", str(hop.port))
-    return ("ssh", *port, *key, "-o", "ConnectTimeout=8", *_build_host_key_args(hop))
-
-
-def _build_host_key_args(hop: Route) -> tuple[str, ...]:
-    trust = require_trusted_keys(hop)
-    if not trust.keys:
-        return ("-o", "StrictHostKeyChecking=ask")
-    # ssh reads only one line from this command, so use the first pinned key.
-    key = trust.keys[0]
-    known_hosts_option = f"KnownHostsCommand=/bin/echo %H {key.kind} {key.blob}"
-    return (
-        *("-o", "BatchMode=yes", "-o", "StrictHostKeyChecking=yes"),
-        *("-o", "UserKnownHostsFile=/dev/null", "-o", "GlobalKnownHostsFile=/dev/null"),
-        *("-o", known_hosts_option, "-o", f"HostKeyAlgorithms={_get_key_algorithms(key.kind)}"),
-    )
-
-
-def _get_key_algorithms(kind: str) -> str:
-    """RSA keys are negotiated under newer algorithm names (RFC 8332)."""
-    return "rsa-sha2-512,rsa-sha2-256" if kind == "ssh-rsa" else kind

@@ -78,7 +78,7 @@ def load_abort_target(
         lifeline = Lifeline("--host", 0.0, build_hosts_from_options(options, os.environ))
         return None, AbortTarget(lifeline, None, run or "all", reason, budget_s, None, fence)
     if options != SshOptions((), run=run):
-        raise ConfigError(("--user, --port, --key, --host-key, --sudo and --jump require --host",))
+        raise ConfigError(("--user, --port, --key, --host-key, --sudo, --jump and --proxy-command require --host",))
     selection = select_lifeline(get_state_dir(os.environ), cluster, run, time.time())
     return selection, select_abort_target(selection.lifeline, run, reason, budget_s, fence)
 

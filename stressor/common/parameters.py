@@ -65,7 +65,7 @@ def combine_options(
 ssh_login_options = combine_options(
     click.option("--user", default="root", show_default=True, help="SSH user (with --host)."),
     click.option("--port", default=22, type=click.IntRange(1, 65535), help="SSH port (with --host)."),
-    click.option("--key", help="SSH private key file (with --host). Default: ~/.ssh/id_*."),
+    click.option("--key", help="SSH private key file (with --host). Default: the SSH agent and ~/.ssh/id_*."),
     click.option(
         "--host-key",
         "host_keys",
@@ -74,6 +74,13 @@ ssh_login_options = combine_options(
         help="Accepted SSH host key fingerprint (with --host). Repeatable. Default: known_hosts.",
     ),
     click.option("--sudo", is_flag=True, help="Run commands with sudo -n (with --host)."),
+    click.option("--jump", "jumps", multiple=True, metavar="USER@IP:PORT", help="SSH jump host (with --host)."),
+    click.option("--jump-key", help="Private key for the jump hosts (with --jump). Default: the same as --key."),
+    click.option(
+        "--proxy-command",
+        metavar="COMMAND",
+        help="SSH ProxyCommand to the host or first jump host (with --host). Expands %h, %p and %r; uses no shell.",
+    ),
 )
 """How the emergency commands log in to the hosts given with `--host`."""
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from stressor.abort.kill import SshKiller
-from stressor.abort.shell_script import sanitize_ascii
+from stressor.abort.manual_commands import sanitize_ascii
 from stressor.common.clock import Clock
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue

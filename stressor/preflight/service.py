@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from stressor.abort.shell_script import list_manual_abort_commands
+from stressor.abort.manual_commands import list_manual_abort_commands
 from stressor.cluster import api_checks, checks, config_snapshot, stored_routes
 from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_collector import ConfigCollector

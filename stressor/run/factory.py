@@ -15,7 +15,7 @@ from pathlib import Path
 from stressor import __version__
 from stressor.abort.control_client import get_socket_path
 from stressor.abort.factory import create_ssh_killer, describe_origin
-from stressor.abort.shell_script import list_manual_abort_commands
+from stressor.abort.manual_commands import list_manual_abort_commands
 from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_snapshot import ConfigSnapshot, serialize_snapshot
 from stressor.cluster.lock import ClusterLock, get_lock_holder_id

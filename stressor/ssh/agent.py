@@ -52,6 +52,14 @@ def select_agent(pinned_socket: str, env: Mapping[str, str], timeout_s: float = 
     raise SshError(UnreachableReason.AUTH, f"{', and '.join(problems)}: {remedy}")
 
 
+def select_agent_or_pinned(pinned_socket: str, env: Mapping[str, str]) -> str:
+    """Return the socket for an ssh command that someone else runs. Without a usable agent, that ssh reports it."""
+    try:
+        return select_agent(pinned_socket, env).socket_path
+    except SshError:
+        return pinned_socket
+
+
 def _list_keys(path: str, deadline: Deadline) -> tuple[str, ...]:
     """Raises OSError, or ValueError for an invalid response."""
     with socket.socket(socket.AF_UNIX) as stream:

@@ -36,7 +36,7 @@ class LoginContext:
         """Add the likely cause and its remedy to a failed login. `output` is the proxy command's last message."""
         if error.reason is UnreachableReason.AUTH:
             return self._explain_refusal(error)
-        proxies = [hop.proxy_command[0] for hop in list_hops(self.route) if hop.proxy_command]
+        proxies = [get_proxy_program(hop.proxy_command) for hop in list_hops(self.route) if hop.proxy_command]
         causes = []
         if proxies and error.reason in (UnreachableReason.SILENT, UnreachableReason.LOST):
             message = f" ({output})" if output else ""
@@ -55,6 +55,12 @@ class LoginContext:
             remedy = f"no key in the SSH agent at {self.agents[0].socket_path} was accepted: load it with ssh-add"
             return SshError(error.reason, f"{error.detail.removesuffix('.')}; {remedy}")
         return error
+
+
+def get_proxy_program(argv: tuple[str, ...]) -> str:
+    """Return the program of a proxy command, also if it is wrapped in `sh -c "exec PROGRAM ..."`."""
+    words = argv[2].split() if argv[1:2] == ("-c",) and argv[2:] else []
+    return words[1] if words[:1] == ["exec"] and words[1:] else argv[0]
 
 
 def build_ssh_env(env: Mapping[str, str]) -> dict[str, str]:
@@ -100,6 +106,13 @@ def is_unlocked_key(path: str) -> bool:
     """Return whether `path` is a private key without a passphrase."""
     key_type = parse_private_key_type(_read_key_file(path))
     return key_type is not None and not key_type.locked
+
+
+def is_agent_key(path: str) -> bool:
+    """Return whether `path` can only identify a key in an agent: it has a passphrase, or is a public key."""
+    text = _read_key_file(path)
+    key_type = parse_private_key_type(text)
+    return text.startswith(("ssh-", "ecdsa-", "sk-")) if key_type is None else key_type.locked
 
 
 def list_certificate_paths(hop: Route) -> tuple[str, ...]:

@@ -167,6 +167,15 @@ def list_fingerprints(route: Route) -> tuple[str, ...]:
     return tuple(fingerprint for fingerprint in trust.fingerprints if fingerprint not in revoked)
 
 
+def has_trusted_key(route: Route) -> bool:
+    """Return whether an unrevoked key or certificate authority is known for the route's last hop."""
+    try:
+        trust = load_trusted_keys(route)
+    except SshError:
+        return False
+    return bool(trust.pinned_fingerprints or {*trust.keys, *trust.authorities} - set(trust.revoked))
+
+
 def _parse_key(fields: list[str]) -> HostKey | None:
     if len(fields) < 2:
         return None

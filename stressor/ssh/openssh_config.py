@@ -6,11 +6,11 @@ hop has a host key alias, so hashed names and ports do not matter.
 
 import re
 import shlex
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 from stressor.model import Route
-from stressor.ssh.base import SshError, UnreachableReason, is_host_name
+from stressor.ssh.base import SshError, UnreachableReason, is_host_name, list_hops
 from stressor.ssh.host_keys import TrustedKeys
 
 TARGET_ALIAS = "stressor-target"
@@ -104,7 +104,7 @@ def get_hop_alias(index: int, count: int) -> str:
 
 def format_ssh_config(hops: tuple[Route, ...], folder: Path) -> str:
     """Generate the route's ssh_config. Raises SshError (PROTOCOL) for a value that cannot be quoted."""
-    known_hosts_line = f"  UserKnownHostsFile {_quote_value(str(folder / 'known_hosts'))}\n"
+    known_hosts_line = f"  UserKnownHostsFile {quote_config_value(str(folder / 'known_hosts'))}\n"
     return _KEX_PREFERENCE + format_portable_config(hops) + known_hosts_line
 
 
@@ -113,6 +113,17 @@ def format_portable_config(hops: tuple[Route, ...]) -> str:
     common = "".join(f"  {name} {value}\n" for name, value in _OPTIONS.items())
     blocks = [_format_host_block(hops, index) for index in range(len(hops))]
     return "".join(blocks) + "Host *\n" + common
+
+
+def format_standalone_config(config: str, route: Route, choose_agent: Callable[[str], str]) -> str:
+    """Adapt a route's ssh_config for a program that names the target in its own way and sets no agent variables."""
+    config = config.replace(f"Host {TARGET_ALIAS}\n", "Host * !stressor-hop-*\n")
+    for index, hop in enumerate(list_hops(route)):
+        if hop.agent_socket is not None:
+            socket_path = quote_config_value(choose_agent(hop.agent_socket))
+            config = config.replace(f"IdentityAgent ${get_agent_variable(index)}\n", f"IdentityAgent {socket_path}\n")
+    # Such a program shows what ssh logs, and waits for slow hosts.
+    return "LogLevel ERROR\nServerAliveInterval 15\n" + config
 
 
 def format_authority_config(hops: tuple[Route, ...], trusts: tuple[TrustedKeys, ...]) -> str:
@@ -158,7 +169,7 @@ def format_fingerprint_config(trusts: tuple[TrustedKeys, ...], folder: Path) -> 
     for index, trust in enumerate(trusts):
         if trust.pinned_fingerprints:
             paths = (folder / "known.sh", folder / get_fingerprint_file_name(index))
-            quoted = " ".join(_quote_value(str(path)) for path in paths)
+            quoted = " ".join(quote_config_value(str(path)) for path in paths)
             lines += [f"Host {get_hop_alias(index, len(trusts))}\n"]
             lines += [f"  KnownHostsCommand /bin/sh {quoted} %f %t %K %H\n"]
     return "".join(lines)
@@ -166,9 +177,14 @@ def format_fingerprint_config(trusts: tuple[TrustedKeys, ...], folder: Path) -> 
 
 def _format_host_block(hops: tuple[Route, ...], index: int) -> str:
     hop, name = hops[index], get_hop_alias(index, len(hops))
-    lines = [f"HostName {hop.address}", f"Port {hop.port}", f"User {_quote_value(hop.user)}", f"HostKeyAlias {name}"]
-    lines += [f"IdentityFile {_quote_value(path)}" for path in list_key_paths(hop)] or ["IdentityFile none"]
-    lines += [f"CertificateFile {_quote_value(path)}" for path in hop.certificate_paths]
+    lines = [
+        f"HostName {hop.address}",
+        f"Port {hop.port}",
+        f"User {quote_config_value(hop.user)}",
+        f"HostKeyAlias {name}",
+    ]
+    lines += [f"IdentityFile {quote_config_value(path)}" for path in list_key_paths(hop)] or ["IdentityFile none"]
+    lines += [f"CertificateFile {quote_config_value(path)}" for path in hop.certificate_paths]
     if hop.agent_socket is not None:
         # The agent's keys that match a key file are offered first.
         lines += [f"IdentityAgent ${get_agent_variable(index)}", "IdentitiesOnly no"]
@@ -179,7 +195,7 @@ def _format_host_block(hops: tuple[Route, ...], index: int) -> str:
     return f"Host {name}\n" + "".join(f"  {line}\n" for line in lines)
 
 
-def _quote_value(value: str) -> str:
+def quote_config_value(value: str) -> str:
     if not _QUOTABLE.fullmatch(value):
         detail = f"{value!r} cannot be written into an ssh_config"
         raise SshError(UnreachableReason.PROTOCOL, detail)

@@ -16,7 +16,7 @@ from stressor.common.concurrency import Deadline
 from stressor.model import Route
 from stressor.ssh.base import SshError, UnreachableReason, list_hops, require_usable_addresses
 from stressor.ssh.credentials import LoginContext, build_ssh_env
-from stressor.ssh.host_keys import TrustedKeys, require_trusted_keys
+from stressor.ssh.host_keys import require_trusted_keys
 from stressor.ssh.openssh_config import (
     CONNECT_TIMEOUT_S,
     KNOWN_HOSTS_SCRIPT,
@@ -57,17 +57,12 @@ class SshWorkDir:
     """The temporary directory of one route: config, known_hosts, control socket and logs."""
 
     def __init__(self, route: Route) -> None:
-        chain = list_hops(route)
-        require_usable_addresses(chain)
-        self.trusts: tuple[TrustedKeys, ...] = tuple(require_trusted_keys(hop) for hop in chain)
-        authority_config = format_authority_config(chain, self.trusts)
         self.path = Path(tempfile.mkdtemp(prefix="stressor-ssh-", dir=find_tmpfs_dir()))
-        fingerprint_config = format_fingerprint_config(self.trusts, self.path)
-        self._write("config", authority_config + fingerprint_config + format_ssh_config(chain, self.path))
-        self._write("known_hosts", format_known_hosts(chain, self.trusts))
-        self._write("known.sh", KNOWN_HOSTS_SCRIPT)
-        for index, trust in enumerate(self.trusts):
-            self._write(get_fingerprint_file_name(index), "".join(f"{pin}\n" for pin in trust.pinned_fingerprints))
+        try:
+            write_route_files(route, self.path)
+        except SshError:
+            self.remove()
+            raise
 
     def create_log(self) -> Path:
         """Create an empty log file for one ssh process."""
@@ -78,10 +73,25 @@ class SshWorkDir:
     def remove(self) -> None:
         shutil.rmtree(self.path, ignore_errors=True)
 
-    def _write(self, name: str, text: str) -> None:
-        descriptor = os.open(self.path / name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+
+def write_route_files(route: Route, folder: Path) -> Path:
+    """Write the route's ssh_config and host keys into an empty `folder`. Return the config's path. Raises SshError."""
+    chain = list_hops(route)
+    require_usable_addresses(chain)
+    trusts = tuple(require_trusted_keys(hop) for hop in chain)
+    overrides = format_authority_config(chain, trusts) + format_fingerprint_config(trusts, folder)
+    texts = {
+        "config": overrides + format_ssh_config(chain, folder),
+        "known_hosts": format_known_hosts(chain, trusts),
+        "known.sh": KNOWN_HOSTS_SCRIPT,
+    }
+    for index, trust in enumerate(trusts):
+        texts[get_fingerprint_file_name(index)] = "".join(f"{pin}\n" for pin in trust.pinned_fingerprints)
+    for name, text in texts.items():
+        descriptor = os.open(folder / name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         with open(descriptor, "w", encoding="utf-8") as file:
             file.write(text)
+    return folder / "config"
 
 
 class ControlMaster:

@@ -4,15 +4,16 @@ Emergency commands use it, so it imports only SSH code and the standard library 
 against --host-key or known_hosts. The key modules are imported on use, to keep the start of `abort` fast.
 """
 
-import ipaddress
+import re
 import shlex
+import shutil
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.errors import ConfigError
 from stressor.model import Host, Route
-from stressor.ssh.base import SshError, list_hops
+from stressor.ssh.base import SshError, is_host_name, is_ip_address, list_hops
 
 _DEFAULT_KEY_NAMES = ("id_ed25519", "id_ecdsa", "id_rsa")
 _MAX_KEY_BYTES = 64 * 1024
@@ -37,23 +38,63 @@ class SshOptions:
     run: str | None = None
     jump_key: str | None = None
     command: str = "abort"
+    proxy_command: str | None = None
 
 
 def build_hosts_from_options(options: SshOptions, env: Mapping[str, str]) -> tuple[Host, ...]:
     """Build hosts named by address. Raises ConfigError for an invalid address or key, or an unknown host key."""
     home = Path(env["HOME"]) / ".ssh" if env.get("HOME") else None
-    key = options.key or _find_default_key(home)
-    if key is None:
-        raise ConfigError(
-            ("no private key found in ~/.ssh. Specify one:", _format_retry_command(options, "--key", "KEY"))
-        )
+    login = _select_login(options.key, home, env)
+    if login.key_path is None and login.agent_socket is None:
+        problem = "no private key found in ~/.ssh, and SSH_AUTH_SOCK is not set. Start an agent, or specify a key:"
+        raise ConfigError((problem, _format_retry_command(options, "--key", "KEY")))
     pin = _join_fingerprints(options)
-    jump_key = options.jump_key or key
-    jumps = tuple(_build_route(*_parse_jump(jump, options), jump_key, pin, home) for jump in options.jumps)
-    addresses = dict.fromkeys(options.hosts)
-    routes = tuple(_build_route(a, options.user, options.port, key, pin, home) for a in addresses)
-    _require_known_host_keys(options, (*jumps, *routes))
-    return tuple(Host(route.address, (replace(route, jumps=jumps),), become=options.sudo) for route in routes)
+    login = replace(login, user=options.user, port=options.port, host_key=pin)
+    jump_login = replace(_select_login(options.jump_key, home, env), host_key=pin) if options.jump_key else login
+    jumps = tuple(_add_known_hosts(_parse_jump(jump, jump_login, options.user), home) for jump in options.jumps)
+    targets = tuple(_add_known_hosts(replace(login, address=address), home) for address in dict.fromkeys(options.hosts))
+    hosts = tuple(Host(hop.address, (_link_hops((*jumps, hop), options),), become=options.sudo) for hop in targets)
+    _require_known_host_keys(options, (*jumps, *targets))
+    return hosts
+
+
+def _select_login(key: str | None, home: Path | None, env: Mapping[str, str]) -> Route:
+    """Return a route with only its credentials. A named key uses the agent only if the file alone cannot log in."""
+    from stressor.ssh.credentials import is_agent_key
+
+    # Only OpenSSH can use the agent.
+    agent = env.get("SSH_AUTH_SOCK") or None if shutil.which("ssh") else None
+    if key:
+        return Route("", key_path=key, agent_socket=agent if agent and is_agent_key(key) else None)
+    return Route("", key_path=_find_default_key(home), agent_socket=agent)
+
+
+def _link_hops(hops: tuple[Route, ...], options: SshOptions) -> Route:
+    """Return the route to the last hop. Only a jump host or the proxy command may resolve a name."""
+    first = hops[0]
+    if options.proxy_command is None and not is_ip_address(first.address):
+        message = f"`{first.address}` is not an IP address. Use an IP address, so that this works when DNS is down."
+        raise ConfigError((message,))
+    for hop in hops:
+        if not (is_ip_address(hop.address) or is_host_name(hop.address)):
+            raise ConfigError((f"`{hop.address}` is neither an IP address nor a host name",))
+    if options.proxy_command is not None:
+        first = replace(first, proxy_command=_parse_proxy_command(options.proxy_command, first))
+    *jumps, target = (first, *hops[1:])
+    return replace(target, jumps=tuple(jumps))
+
+
+def _parse_proxy_command(text: str, hop: Route) -> tuple[str, ...]:
+    tokens = {"%h": hop.address, "%p": str(hop.port), "%r": hop.user, "%%": "%"}
+    try:
+        argv = tuple(re.sub(r"%.?", lambda match: tokens[match[0]], word) for word in shlex.split(text))
+    except ValueError as error:
+        raise ConfigError((f"--proxy-command {text}: {error}",)) from error
+    except KeyError as error:
+        raise ConfigError((f"--proxy-command {text}: unknown token {error}. Use %h, %p, %r or %%",)) from error
+    if not argv:
+        raise ConfigError(("--proxy-command is empty. Name a program, or omit the option",))
+    return argv
 
 
 def require_usable_keys(options: SshOptions, hosts: tuple[Host, ...]) -> None:
@@ -61,7 +102,8 @@ def require_usable_keys(options: SshOptions, hosts: tuple[Host, ...]) -> None:
 
     Unrecognised formats are accepted, because OpenSSH reads some that paramiko does not.
     """
-    paths = (hop.key_path for host in hosts for hop in list_hops(host.routes[0]) if hop.key_path)
+    hops = (hop for host in hosts for hop in list_hops(host.routes[0]))
+    paths = (hop.key_path for hop in hops if hop.key_path and hop.agent_socket is None)
     for path in dict.fromkeys(paths):
         problem = _find_key_problem(path)
         if problem is None:
@@ -90,7 +132,7 @@ def _find_key_problem(path: str) -> str | None:
         return f"cannot use the key {path}: it has no END line; copy the whole file again"
     kind = parse_private_key_type(text)
     if kind is not None and kind.locked:
-        return f"{path} has a passphrase, and stressor never prompts for one"
+        return f"{path} has a passphrase, and stressor never prompts for one: load it with ssh-add"
     return None
 
 
@@ -113,8 +155,8 @@ def _join_fingerprints(options: SshOptions) -> str | None:
     return " ".join(pins) or None
 
 
-def _parse_jump(text: str, options: SshOptions) -> tuple[str, str, int]:
-    """Parse [USER@]ADDRESS[:PORT] into (address, user, port). An IPv6 address with a port needs brackets."""
+def _parse_jump(text: str, login: Route, default_user: str) -> Route:
+    """Parse [USER@]ADDRESS[:PORT] into a hop with the credentials of `login`. An IPv6 address with a port needs brackets."""
     user, _, rest = text.rpartition("@")
     address, port = rest, "22"
     if rest.startswith("["):
@@ -124,30 +166,25 @@ def _parse_jump(text: str, options: SshOptions) -> tuple[str, str, int]:
         address, _, port = rest.partition(":")
     if not (port.isascii() and port.isdigit() and 0 < int(port) < 65536):
         raise ConfigError((f"--jump {text}: `{port}` is not a valid port. Use USER@ADDRESS:PORT",))
-    return address, user or options.user, int(port)
+    return replace(login, address=address, user=user or default_user, port=int(port))
 
 
-def _build_route(address: str, user: str, port: int, key: str, pin: str | None, home: Path | None) -> Route:
-    from stressor.ssh.host_keys import list_fingerprints
+def _add_known_hosts(hop: Route, home: Path | None) -> Route:
+    """Give a hop without a pinned key the first known_hosts file that lists it."""
+    from stressor.ssh.host_keys import has_trusted_key
 
-    try:
-        ipaddress.ip_address(address)
-    except ValueError as error:
-        message = f"`{address}` is not an IP address. Use an IP address, so that this works when DNS is down."
-        raise ConfigError((message,)) from error
-    route = Route(address, port, user, key, host_key=pin)
-    if pin is not None:
-        return route
+    if hop.host_key is not None:
+        return hop
     known_hosts_paths = [Path("/etc/ssh/ssh_known_hosts")]
     known_hosts_paths = [home / "known_hosts", *known_hosts_paths] if home is not None else known_hosts_paths
-    candidates = (replace(route, known_hosts_path=str(path)) for path in known_hosts_paths)
-    return next((candidate for candidate in candidates if list_fingerprints(candidate)), route)
+    candidates = (replace(hop, known_hosts_path=str(path)) for path in known_hosts_paths)
+    return next(filter(has_trusted_key, candidates), hop)
 
 
 def _require_known_host_keys(options: SshOptions, routes: tuple[Route, ...]) -> None:
-    from stressor.ssh.host_keys import list_fingerprints
+    from stressor.ssh.host_keys import has_trusted_key
 
-    unknown = [route.address for route in routes if not list_fingerprints(route)]
+    unknown = [route.address for route in routes if not has_trusted_key(route)]
     if unknown:
         lines = (
             f"unknown host key for {', '.join(unknown)}.",
@@ -163,6 +200,13 @@ def _format_retry_command(options: SshOptions, *extra: str) -> str:
     return "  " + format_command_line(options, *extra)
 
 
+def list_proxy_args(options: SshOptions) -> list[str]:
+    """Return the arguments that select the jump hosts and the proxy command."""
+    args = [arg for jump in options.jumps for arg in ("--jump", jump)]
+    args += ["--jump-key", options.jump_key] if options.jump_key else []
+    return args + (["--proxy-command", options.proxy_command] if options.proxy_command else [])
+
+
 def format_command_line(options: SshOptions, *extra: str) -> str:
     """Format the command that has these options, with the `extra` arguments appended."""
     args = ["stressor", *options.command.split()]
@@ -172,7 +216,6 @@ def format_command_line(options: SshOptions, *extra: str) -> str:
     args += ["--key", options.key] if options.key else []
     args += ["--sudo"] if options.sudo else []
     args += ["--run", options.run] if options.run else []
-    args += [arg for jump in options.jumps for arg in ("--jump", jump)]
-    args += ["--jump-key", options.jump_key] if options.jump_key else []
+    args += list_proxy_args(options)
     args += [arg for key in options.host_keys for arg in ("--host-key", key)]
     return shlex.join((*args, *extra))

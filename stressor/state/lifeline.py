@@ -344,11 +344,12 @@ def _fits_first_schema(route: Route) -> bool:
 
 
 def _check_addresses(name: str, routes: tuple[Route, ...]) -> None:
-    """Raise ValueError for a name that this machine would have to resolve."""
+    """Raise ValueError for a name that this machine would have to resolve. Only a route's first hop is dialled here."""
     for route in routes:
-        if not (route.jumps or route.proxy_command or _is_ip_address(route.address)):
+        if route.jumps:
+            _check_addresses(name, route.jumps[:1])
+        elif not (route.proxy_command or _is_ip_address(route.address)):
             raise ValueError(f"host {name}: `{route.address}` is not an IP address; abort must work without DNS")
-        _check_addresses(name, route.jumps)
 
 
 def _build_damage_error(path: Path, problem: str) -> ConfigError:

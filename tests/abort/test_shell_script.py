@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 
 from stressor.abort.kill import evaluate_kill_outcome
-from stressor.abort.shell_script import build_abort_script, get_abort_script_path, list_manual_abort_commands
+from stressor.abort.manual_commands import list_manual_abort_commands
+from stressor.abort.shell_script import build_abort_script, get_abort_script_path
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.model import Host, HostState, Route, Transport
 from stressor.ssh.base import Completed

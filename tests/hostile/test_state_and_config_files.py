@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.abort import shell_script
+from stressor.abort import manual_commands, shell_script
 from stressor.config.settings import ConfigFile, ConfigLayer, read_config_file
 from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
@@ -59,9 +59,9 @@ def build_snapshot_note(folder: Path) -> str:
 def render_abort_commands(path: Path) -> object:
     """A lifeline file that can be read must also be usable for an abort."""
     stored = lifeline.read_lifeline(path)
-    return [[*shell_script.list_manual_abort_commands(host)] for host in stored.hosts], shell_script.build_abort_script(
-        stored
-    )
+    return [
+        [*manual_commands.list_manual_abort_commands(host)] for host in stored.hosts
+    ], shell_script.build_abort_script(stored)
 
 
 def make_fixture_reader(pattern: str) -> Callable[[Path], str]:

@@ -85,6 +85,7 @@ def test_every_field_round_trips(tmp_path: Path) -> None:
         (Route("10.0.0.1", key_path="/k", jumps=(Route("10.0.0.2"),)), 1),
         (Route("10.0.0.1", jumps=(Route("10.0.0.2", agent_socket="/a"),)), 2),
         (Route("node1.example", jumps=(Route("10.0.0.2"),)), 2),
+        (Route("10.0.0.1", jumps=(Route("10.0.0.2"), Route("inner.example"))), 2),
         (Route("i-0abc", proxy_command=("tunnel", "i-0abc")), 2),
     ],
 )

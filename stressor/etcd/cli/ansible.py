@@ -5,9 +5,11 @@ Ansible and ansible-runner run as child processes and are never imported (I6).
 
 import os
 import sys
+from functools import partial
 from pathlib import Path
 
 from stressor.errors import ConfigError
+from stressor.etcd.cli.ansible_routes import write_route_inventory
 from stressor.etcd.model import MemberFacts
 from stressor.etcd.recover.ansible import AnsibleTransport, build_playbook_command, parse_playbook_members
 from stressor.playbooks import RUNNER_PROGRAM, PlaybookRunner, find_ansible, read_playbook_results
@@ -20,7 +22,8 @@ def create_ansible_transport(inventory: str | None) -> AnsibleTransport:
         raise ConfigError(("--via ansible needs an existing inventory. Pass it with --inventory.",))
     if ansible is None or not (ansible.folder / RUNNER_PROGRAM).exists():
         raise ConfigError(("--via ansible needs Ansible. Run: pip install ansible-core ansible-runner",))
-    return AnsibleTransport(PlaybookRunner(ansible, Path(inventory)).run_playbook)
+    runner = PlaybookRunner(ansible, Path(inventory), write_extra_inventory=partial(write_route_inventory, os.environ))
+    return AnsibleTransport(runner.run_playbook)
 
 
 def read_playbook_command(query: str, answers: str) -> str:

@@ -12,7 +12,7 @@ from stressor.errors import ConfigError
 from stressor.etcd.output import print_progress
 from stressor.etcd.recover.target import EtcdTarget
 from stressor.model import Host, Role
-from stressor.ssh.options import SshOptions, build_hosts_from_options, require_usable_keys
+from stressor.ssh.options import SshOptions, build_hosts_from_options, list_proxy_args, require_usable_keys
 from stressor.state.lifeline import Lifeline, check_file_permissions, get_state_dir
 from stressor.state.lookup import list_possibly_active_runs, select_lifeline
 
@@ -46,7 +46,7 @@ def resolve_etcd_target(cluster: str | None, ssh_options: SshOptions) -> EtcdTar
             raise ConfigError(("--cluster and --host both select the hosts. Use only one of them.",))
         return EtcdTarget(UNNAMED_CLUSTER, _build_hosts(ssh_options), _format_host_args(ssh_options))
     if _has_login_options(ssh_options):
-        raise ConfigError(("--user, --port, --key, --host-key and --sudo need --host",))
+        raise ConfigError(("--user, --port, --key, --host-key, --sudo, --jump and --proxy-command need --host",))
     lifeline = _load_lifeline(cluster, ssh_options.command)
     may_have_load = bool(list_possibly_active_runs(lifeline.open_runs, time.time()))
     return EtcdTarget(lifeline.cluster, require_etcd_hosts(lifeline), ("--cluster", lifeline.cluster), may_have_load)
@@ -63,7 +63,7 @@ def resolve_diagnosis_target(
     names = set(ssh_options.hosts)
     if data_dir is not None or _has_login_options(ssh_options):
         if cluster is not None or not names:
-            options = "--user, --port, --key, --host-key, --sudo and --data-dir"
+            options = "--user, --port, --key, --host-key, --sudo, --jump, --proxy-command and --data-dir"
             raise ConfigError((f"{options} need --host, without --cluster",))
         return None, tuple(replace(host, etcd_data_dir=data_dir) for host in _build_hosts(ssh_options))
     try:
@@ -126,4 +126,5 @@ def _format_host_args(ssh_options: SshOptions) -> tuple[str, ...]:
     args += ["--user", ssh_options.user, "--port", str(ssh_options.port)]
     args += ["--key", ssh_options.key] if ssh_options.key is not None else []
     args += [arg for key in ssh_options.host_keys for arg in ("--host-key", key)]
+    args += list_proxy_args(ssh_options)
     return (*args, *(("--sudo",) if ssh_options.sudo else ()))
