@@ -31,12 +31,14 @@ limit_s=20 pause_s=2 return=$(printf '\r') NO_AGENT='' PROXY=''
 detach=''
 ! command -v setsid >/dev/null || detach=setsid
 
-# run_with_timeout COMMAND...: run it and send SIGKILL after limit_s. Does not need timeout(1).
+# run_with_timeout SECONDS COMMAND...: run it and send SIGKILL after that time. Does not need timeout(1).
 run_with_timeout() {
+    li_seconds=$1
+    shift
     "$@" &
     li_child=$!
     (
-        sleep "$limit_s" &
+        sleep "$li_seconds" &
         li_sleep=$!
         trap 'kill "$li_sleep" 2>/dev/null; exit 0' TERM
         wait "$li_sleep"
@@ -51,7 +53,7 @@ run_with_timeout() {
 
 # run_ssh ARGUMENT...: run ssh with a timeout. With setsid(1), its proxy command has no terminal and ends with it.
 run_ssh() {
-    run_with_timeout ${detach:+"$detach"} ssh "$@"
+    run_with_timeout "$limit_s" ${detach:+"$detach"} ssh "$@"
     rs_code=$?
     [ -z "$detach" ] || kill -9 "-$li_child" 2>/dev/null
     return $rs_code
@@ -61,7 +63,7 @@ run_ssh() {
 # wait for a frozen agent forever. Sets NO_AGENT if neither does.
 select_agent() {
     for sa_socket in "$2" "${SSH_AUTH_SOCK:-}"; do
-        if (limit_s=2 && run_with_timeout env "SSH_AUTH_SOCK=$sa_socket" ssh-add -l) >/dev/null 2>&1; then
+        if run_with_timeout 2 env "SSH_AUTH_SOCK=$sa_socket" ssh-add -l >/dev/null 2>&1; then
             export "$1=$sa_socket"
             return 0
         fi
@@ -165,7 +167,7 @@ explain_missing_proof() {
 
 # kill_locally NUMBER PREFIX: run the kill on the local machine.
 kill_locally() {
-    run_with_timeout sh -c "$2 $run script $late" >"$work/$1.out" 2>"$work/$1.log" </dev/null
+    run_with_timeout "$limit_s" sh -c "$2 $run script $late" >"$work/$1.out" 2>"$work/$1.log" </dev/null
     explain_missing_proof $?
     parse_kill_output "$work/$1.out"
 }

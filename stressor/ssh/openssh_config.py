@@ -171,6 +171,8 @@ def format_fingerprint_config(trusts: tuple[TrustedKeys, ...], folder: Path) -> 
             paths = (folder / "known.sh", folder / get_fingerprint_file_name(index))
             quoted = " ".join(quote_config_value(str(path)) for path in paths)
             lines += [f"Host {get_hop_alias(index, len(trusts))}\n"]
+            # A host would prefer to present its certificate, which is not the pinned key.
+            lines += ["  HostKeyAlgorithms -*-cert-*\n"]
             lines += [f"  KnownHostsCommand /bin/sh {quoted} %f %t %K %H\n"]
     return "".join(lines)
 

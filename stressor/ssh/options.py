@@ -156,7 +156,7 @@ def _join_fingerprints(options: SshOptions) -> str | None:
 
 
 def _parse_jump(text: str, login: Route, default_user: str) -> Route:
-    """Parse [USER@]ADDRESS[:PORT] into a hop with the credentials of `login`. An IPv6 address with a port needs brackets."""
+    """Parse [USER@]ADDRESS[:PORT] into a hop that logs in like `login`. An IPv6 address with a port needs brackets."""
     user, _, rest = text.rpartition("@")
     address, port = rest, "22"
     if rest.startswith("["):

@@ -150,4 +150,4 @@ def test_etcd_commands_take_and_repeat_jump_options(tmp_path: Path, monkeypatch:
     options = replace(OPTIONS, jumps=("ops@i-0abc:23",), proxy_command="tunnel %r@%h %p", command="recover")
     target = resolve_etcd_target(None, options)
     assert target.hosts[0].routes[0].jumps[0].proxy_command == ("tunnel", "ops@i-0abc", "23")
-    assert "--jump ops@i-0abc:23 --proxy-command 'tunnel %r@%h %p'" in shlex.join(target.args)
+    assert "--jump ops@i-0abc:23 --proxy-command 'tunnel %r@%h %p'" in shlex.join(target.cli_args)

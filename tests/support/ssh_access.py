@@ -17,7 +17,7 @@ _PROXY_SCRIPT = """\
 #!/bin/bash
 echo $$ >>"$0.pids"
 exec 3<>"/dev/tcp/127.0.0.1/$1" || exit 1
-cat <&3 &
+cat <&3 2>/dev/null &
 exec cat >&3
 """
 
