@@ -94,7 +94,8 @@ def start_lab(nodes: int, flavour: str | None, profile: str | None) -> None:
 def select_profile(name: str | None) -> None:
     """List the lab's profiles, or start the lab with profile NAME.
 
-    `lab profile NAME` equals `lab up --profile NAME`. It replaces a lab that has another profile.
+    `lab profile NAME` equals `lab up --profile NAME`. It replaces a lab that has another profile, except
+    that stock and the profiles based on it change into each other in seconds.
     report-003 is another name for storage-bound.
     """
     if name is not None:
@@ -117,6 +118,10 @@ def _start_and_report(nodes: int, flavour: str | None, profile: str | None) -> N
     progress("the lab is up and healthy")
     for name in ("inventory", "kubeconfig"):
         click.echo(f"{name} {record.facts[name]}")
+    if paths.operator_home.exists():
+        click.echo(f"HOME {paths.operator_home}")
+    if paths.agent_socket.exists():
+        click.echo(f"SSH_AUTH_SOCK {paths.agent_socket}")
 
 
 @lab.command("build", hidden=True)

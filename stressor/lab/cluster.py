@@ -8,10 +8,10 @@ from pathlib import Path
 
 from stressor.common.polling import poll_while
 from stressor.lab import host as lab_host
-from stressor.lab import kubeadm
+from stressor.lab import kubeadm, network
 from stressor.lab.errors import LabError, LabUnhealthy
 from stressor.lab.kubeadm import MachineCapacity
-from stressor.lab.paths import LabHost, LabPaths, select_control_plane
+from stressor.lab.paths import BASTION, LabHost, LabPaths, select_control_plane
 from stressor.lab.presets import FlavourLayout
 from stressor.lab.process import run_checked, run_unchecked
 from stressor.lab.state import LabState, write_atomic
@@ -95,12 +95,11 @@ def _apply_flavour_paths(root: Path, layout: FlavourLayout) -> None:
         (resolve_in_root(root, layout.pki) / "etcd" / name).symlink_to(target)
 
 
-def run_kubectl(paths: LabPaths, program: Path, *argv: str, timeout_s: float = 10.0) -> str:
-    """Run kubectl with the operator's kubeconfig. Raises LabError."""
-    timeout_flag = f"--request-timeout={timeout_s:g}s"
-    return run_checked(
-        [str(program), "--kubeconfig", str(paths.kubeconfig), timeout_flag, *argv], timeout_s=timeout_s + 5
-    )
+def run_kubectl(paths: LabPaths, program: Path, *argv: str, timeout_s: float = 10.0, stdin: str | None = None) -> str:
+    """Run kubectl with the lab's kubeconfig, on the bastion if there is one. Raises LabError."""
+    prefix = ("ip", "netns", "exec", BASTION.namespace) if network.has_host(BASTION) else ()
+    flags = ("--kubeconfig", str(paths.kubeconfig), f"--request-timeout={timeout_s:g}s")
+    return run_checked([*prefix, str(program), *flags, *argv], timeout_s=timeout_s + 5, stdin=stdin)
 
 
 def find_unready_nodes(node_list: str, expected: frozenset[str]) -> frozenset[str]:
@@ -135,7 +134,8 @@ def find_cluster_problems(
     problems: list[str] = []
     try:
         listed = run_kubectl(paths, kubectl_path, "get", "nodes", "-o", "json", timeout_s=3)
-        unready = find_unready_nodes(listed, frozenset(host.name for host in nodes))
+        registered = (host.name for host in nodes if host.worker_only or state.profile.lists_control_plane)
+        unready = find_unready_nodes(listed, frozenset(registered))
         if unready:
             problems.append(f"not Ready: {', '.join(sorted(unready))}")
     except LabError as error:

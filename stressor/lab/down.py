@@ -52,7 +52,7 @@ def _list_tree_processes(trees: Iterable[Path]) -> tuple[LabProcess, ...]:
     return tuple(processes)
 
 
-def _kill_until_empty(trees: tuple[Path, ...]) -> None:
+def kill_until_empty(trees: tuple[Path, ...]) -> None:
     """Send SIGKILL until the trees are empty. Raises LabError after 60 s."""
     deadline = time.monotonic() + _KILL_LIMIT_S
     while remaining := _list_tree_processes(trees):
@@ -88,7 +88,7 @@ def _stop_hosts(state: LabState) -> None:
         signal_process(process, signal.SIGTERM)
     for process in wait_for_exit(hosts, _GRACE_S):
         signal_process(process, signal.SIGKILL)
-    _kill_until_empty(trees)
+    kill_until_empty(trees)
     if remaining := wait_for_exit(tuple({*hosts, *seen}), _KILL_LIMIT_S):
         raise _make_stuck_error(remaining)
 

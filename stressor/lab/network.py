@@ -95,6 +95,31 @@ def build_host_commands(host: paths.LabHost, others: tuple[paths.LabHost, ...], 
     ]
 
 
+def _build_port_commands(host: paths.LabHost) -> list[str]:
+    peer = f"peer name eth0 netns {host.namespace}"
+    return [f"link add name {host.port_name} type veth {peer}", f"link set {host.port_name} master {_BRIDGE} up"]
+
+
+def add_host(state: LabState, host: paths.LabHost) -> None:
+    """Attach a new namespace without pods to the running lab."""
+    state.append("namespaces", host.namespace)
+    _run_batch(None, [f"netns add {host.namespace}"])
+    _run_batch(paths.SWITCH_NAMESPACE, _build_port_commands(host))
+    _run_batch(host.namespace, build_host_commands(host, ()))
+
+
+def remove_host(host: paths.LabHost) -> None:
+    """Delete the port first, because the kernel frees a namespace's interfaces later."""
+    run_unchecked(["ip", "-n", paths.SWITCH_NAMESPACE, "link", "del", host.port_name], timeout_s=10)
+    remove_namespace(host.namespace)
+    # A host that is added again has a new MAC address.
+    run_unchecked(["ip", "neigh", "flush", host.address], timeout_s=10)
+
+
+def has_host(host: paths.LabHost) -> bool:
+    return (_NETNS_DIR / host.namespace).exists()
+
+
 def create_network(state: LabState, hosts: tuple[paths.LabHost, ...]) -> None:
     """Create all namespaces and veth pairs, recording each in the state file first."""
     names = [paths.SWITCH_NAMESPACE, *(host.namespace for host in hosts)]
@@ -103,8 +128,7 @@ def create_network(state: LabState, hosts: tuple[paths.LabHost, ...]) -> None:
     _run_batch(None, [f"netns add {name}" for name in names])
     switch = [f"link add name {_BRIDGE} type bridge", f"link set {_BRIDGE} up"]
     for host in hosts:
-        peer = f"peer name eth0 netns {host.namespace}"
-        switch += [f"link add name {host.port_name} type veth {peer}", f"link set {host.port_name} master {_BRIDGE} up"]
+        switch += _build_port_commands(host)
     _run_batch(paths.SWITCH_NAMESPACE, switch)
     uplink = f"peer name uplink netns {paths.SWITCH_NAMESPACE}"
     _run_batch(

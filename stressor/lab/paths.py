@@ -70,6 +70,10 @@ class LabHost:
         return f"https://{self.address}:{API_PORT}"
 
 
+BASTION = LabHost("bastion", 40, is_node=False)
+"""The jump host of the `bastion` profile. It is only a network namespace."""
+
+
 def list_default_hosts(nodes: int) -> tuple[LabHost, ...]:
     """Return the nodes `node1`… and the bystander, in start order."""
     members = tuple(LabHost(f"node{i}", 10 + i, is_node=True) for i in range(1, nodes + 1))
@@ -129,6 +133,19 @@ class LabPaths:
     @property
     def known_hosts(self) -> Path:
         return self.state / "known_hosts"
+
+    @property
+    def access(self) -> Path:
+        """The files of the current access profile."""
+        return self.state / "access"
+
+    @property
+    def operator_home(self) -> Path:
+        return self.access / "home"
+
+    @property
+    def agent_socket(self) -> Path:
+        return self.access / "agent.sock"
 
     @property
     def logs(self) -> Path:

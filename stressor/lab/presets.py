@@ -7,7 +7,7 @@ The `rke2` flavour imitates RKE2's paths and static pods (see `stressor.lab.rke2
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from types import MappingProxyType
 
@@ -111,6 +111,11 @@ class ProfileName(StrEnum):
 
     PLAIN = "plain"
     STOCK = "stock"
+    BASTION = "bastion"
+    RANCHER = "rancher"
+    EXEC_PLUGIN = "exec-plugin"
+    MANAGED = "managed"
+    ETCD_TLS = "etcd-tls"
     STORAGE_BOUND = "report-003"
     """Lab records store this released name. Commands also accept STORAGE_BOUND_LABEL."""
 
@@ -135,7 +140,8 @@ class LabProfile:
     `flavour` is the default flavour. `pods_cpu_m` is the allocatable CPU per node in millicores (None: all).
     `pod_start_s` is the CNI delay per pod, applied serially. `overlay` uses VXLAN without offloads instead of routes.
     `hypervisor` is written to the inventory if set. `list_hosts` takes the number of control-plane nodes.
-    `taint_control_plane` keeps kubeadm's `NoSchedule` taint.
+    `taint_control_plane` keeps kubeadm's `NoSchedule` taint. An access profile (see `stressor.lab.access`) is applied
+    to a running lab of the profile `base`. `flavours` are those that the profile can have.
     """
 
     description: tuple[str, ...]
@@ -148,6 +154,9 @@ class LabProfile:
     hypervisor: str = ""
     list_hosts: Callable[[int], tuple[paths.LabHost, ...]] = paths.list_default_hosts
     taint_control_plane: bool = False
+    base: ProfileName | None = None
+    lists_control_plane: bool = True
+    flavours: tuple[Flavour, ...] = tuple(Flavour)
 
     @property
     def is_slow(self) -> bool:
@@ -155,17 +164,48 @@ class LabProfile:
         return self.flush_ms > DEFAULT_DELAY_MS or self.pod_start_s > 0
 
 
+_STOCK = LabProfile(
+    description=(
+        "a cluster as kubeadm installs it by default:",
+        "control-plane nodes cp-a, cp-b and cp-c with the NoSchedule taint",
+        "workers worker-a and worker-b, and no bystander",
+    ),
+    list_hosts=paths.list_stock_hosts,
+    taint_control_plane=True,
+)
+_ACCESS = replace(_STOCK, base=ProfileName.STOCK)
+
 PROFILES: Mapping[ProfileName, LabProfile] = MappingProxyType(
     {
         ProfileName.PLAIN: LabProfile(description=("a small healthy cluster with 1 ms flushes",)),
-        ProfileName.STOCK: LabProfile(
+        ProfileName.STOCK: _STOCK,
+        ProfileName.BASTION: replace(
+            _ACCESS,
             description=(
-                "a cluster as kubeadm installs it by default:",
-                "control-plane nodes cp-a, cp-b and cp-c with the NoSchedule taint",
-                "workers worker-a and worker-b, and no bystander",
+                "stock, reachable only through a bastion:",
+                "host names in ssh_config that only the bastion resolves, and a user with sudo",
+                "a key with a passphrase, in an agent",
             ),
-            list_hosts=paths.list_stock_hosts,
-            taint_control_plane=True,
+        ),
+        ProfileName.RANCHER: replace(
+            _ACCESS, description=("stock, behind an imitation of Rancher's proxy with its own CA, token and path",)
+        ),
+        ProfileName.EXEC_PLUGIN: replace(
+            _ACCESS, description=("stock, with a credential plug-in whose tokens expire after 20 s",)
+        ),
+        ProfileName.MANAGED: replace(
+            _ACCESS,
+            description=(
+                "stock, as an imitation of a managed cluster:",
+                "the API lists only the workers",
+                "the same credential plug-in, and SSH through a ProxyCommand",
+            ),
+            lists_control_plane=False,
+        ),
+        ProfileName.ETCD_TLS: replace(
+            _ACCESS,
+            description=("stock, with etcd's metrics only behind TLS and a grpc-proxy sidecar, as on OpenShift",),
+            flavours=(Flavour.KUBEADM,),
         ),
         ProfileName.STORAGE_BOUND: LabProfile(
             description=(
@@ -196,3 +236,8 @@ PROFILES: Mapping[ProfileName, LabProfile] = MappingProxyType(
 def get_profile(name: str) -> LabProfile:
     """Raises ValueError for an unknown profile."""
     return PROFILES[ProfileName(name)]
+
+
+def get_base_profile(name: str) -> ProfileName:
+    """Return the profile that is booted for `name`: its base if it is an access profile, or else itself."""
+    return get_profile(name).base or ProfileName(name)

@@ -14,12 +14,15 @@ from stressor.common.polling import poll_while
 from stressor.lab import build as lab_build
 from stressor.lab import cluster, images, inventory, kubeadm, network, requirements, rke2, slow_disk
 from stressor.lab import host as lab_host
+from stressor.lab.access.services import has_exited_service
+from stressor.lab.access.switch import switch_profile
 from stressor.lab.components import LabNode
 from stressor.lab.down import take_down
-from stressor.lab.errors import LabError, LabUnhealthy
+from stressor.lab.errors import LabError, LabRefused, LabUnhealthy
+from stressor.lab.faults import RunningLab
 from stressor.lab.launch import launch_recorded
 from stressor.lab.paths import ETCD_VERSION, KUBERNETES_VERSION, LabHost, LabPaths, select_control_plane
-from stressor.lab.presets import Flavour, ProfileName, get_profile
+from stressor.lab.presets import Flavour, ProfileName, get_base_profile, get_profile
 from stressor.lab.state import LabRecord, LabState, is_alive, read_boot_id, write_atomic
 from stressor.state import known_clusters
 
@@ -183,6 +186,21 @@ def _can_reuse_lab(state: LabState, paths: LabPaths, spec: LabSpec, progress: Pr
     return False
 
 
+def _switch_access_profile(state: LabState, paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> None:
+    """Change the profile without a restart if only its access differs, or restart its exited services."""
+    record, name = state.record, ProfileName(str(spec.profile))
+    is_running = record.phase == "up" and record.boot_id == read_boot_id()
+    existing = (record.nodes, record.flavour, get_base_profile(record.profile))
+    if not is_running or existing != (spec.nodes, spec.flavour, get_base_profile(name)):
+        return
+    if record.profile == name and not has_exited_service(record):
+        return
+    if paths.faults_file.exists():
+        raise LabUnhealthy("the lab has injected faults; run `stressor lab heal` first")
+    progress(f"changing the running lab to {name.label}: usually 2 s, or 40 s with etcd-tls")
+    switch_profile(RunningLab(state, paths), name)
+
+
 def _write_inventory(state: LabState, paths: LabPaths, hosts: tuple[LabHost, ...], load_image: str) -> None:
     hypervisor = state.profile.hypervisor
     text = inventory.render_lab_inventory(paths, hosts, load_image, state.layout, hypervisor)
@@ -213,12 +231,15 @@ def bring_up(paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabR
     """
     state = LabState.load(paths.state_file)
     spec = spec.resolve_defaults(None if state is None else state.record)
+    lab_profile = get_profile(str(spec.profile))
+    if spec.flavour not in lab_profile.flavours:
+        raise LabRefused(f"the profile {spec.profile} needs --flavour {' or '.join(lab_profile.flavours)}")
     if state is not None:
+        _switch_access_profile(state, paths, spec, progress)
         if _can_reuse_lab(state, paths, spec, progress):
             _renew_load_image(state, paths, progress)
             return state.record
         take_down(paths, progress)
-    lab_profile = get_profile(str(spec.profile))
     requirements.check_requirements(paths, lab_build.is_cache_cold(paths), overlay=lab_profile.overlay)
     hosts = lab_profile.list_hosts(spec.nodes)
     network.require_names_free(hosts)
@@ -229,7 +250,7 @@ def bring_up(paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabR
         phase="starting",
         nodes=spec.nodes,
         flavour=str(spec.flavour),
-        profile=str(spec.profile),
+        profile=get_base_profile(str(spec.profile)).value,
         folders=(str(paths.nodes), str(paths.slow_disk_backing.parent)),
         facts=_collect_facts(paths, hosts, artifacts),
     )
@@ -240,4 +261,5 @@ def bring_up(paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabR
     known_clusters.get_uid_path(paths.state.parent, inventory.LAB_CLUSTER_NAME).unlink(missing_ok=True)
     _start_cluster(state, paths, hosts, artifacts, progress)
     state.update(phase="up")
+    _switch_access_profile(state, paths, spec, progress)
     return state.record

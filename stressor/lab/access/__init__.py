@@ -1,0 +1,1 @@
+"""Access profiles: the ways in which operators reach real clusters, imitated on a running lab."""
