@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 from types import MappingProxyType
@@ -108,6 +108,21 @@ class LabNode:
         (root / target).mkdir(parents=True, exist_ok=True)
         if (root / source / name).exists():
             (root / source / name).replace(root / target / name)
+
+
+def restart_control_plane(nodes: Sequence[LabNode], reconfigure: Callable[[LabNode], None]) -> None:
+    """Restart etcd and the API servers of all `nodes` with new static pods. Does not wait.
+
+    A running kubelet would not replace etcd: it first deletes the mirror pod, through an API server that needs etcd.
+    """
+    for node in nodes:
+        node.stop_component(Component.KUBELET)
+        reconfigure(node)
+    for node in nodes:
+        for process in (*node.find_processes(Component.APISERVER), *node.find_processes(Component.ETCD)):
+            signal_process(process, signal.SIGKILL)
+    for node in nodes:
+        node.start_component(Component.KUBELET)
 
 
 def suspend_processes(processes: tuple[LabProcess, ...]) -> None:

@@ -7,15 +7,13 @@ requests. The supervisor in `host_files` installs the API server's manifest from
 """
 
 import secrets
-import signal
 from collections.abc import Sequence
 from typing import Any
 
 import yaml
 
 from stressor.lab.cluster import resolve_in_root
-from stressor.lab.components import Component, LabNode
-from stressor.lab.launch import signal_process
+from stressor.lab.components import LabNode, restart_control_plane
 from stressor.lab.presets import FlavourLayout
 
 _TEXT_FLAGS = (
@@ -83,14 +81,7 @@ def convert_apiserver_manifest(manifest: str, layout: FlavourLayout, token: str)
 
 def convert_control_plane(nodes: Sequence[LabNode]) -> None:
     """Rewrite the static pods of all control-plane nodes and restart them. Does not wait."""
-    for node in nodes:
-        node.stop_component(Component.KUBELET)
-        _write_configuration(node)
-    for node in nodes:
-        for process in (*node.find_processes(Component.APISERVER), *node.find_processes(Component.ETCD)):
-            signal_process(process, signal.SIGKILL)
-    for node in nodes:
-        node.start_component(Component.KUBELET)
+    restart_control_plane(nodes, _write_configuration)
 
 
 def _write_configuration(node: LabNode) -> None:

@@ -33,8 +33,7 @@ def set_up(lab: RunningLab) -> None:
 def tear_down(lab: RunningLab) -> None:
     for host in select_control_plane(lab.state.record.hosts):
         _set_registration(lab, host, enabled=True)
-    if (saved := lab.paths.access / _SAVED_NODES).exists():
-        kubectl.apply(lab, *json.loads(saved.read_text()))
+    kubectl.apply(lab, *json.loads((lab.paths.access / _SAVED_NODES).read_text()))
     exec_plugin.tear_down(lab)
 
 

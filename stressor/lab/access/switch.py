@@ -1,4 +1,4 @@
-"""Set up and tear down the access profiles on a running lab. Tearing down tolerates an interrupted set-up."""
+"""Set up and tear down the access profiles on a running lab."""
 
 import shutil
 from collections.abc import Callable, Mapping
@@ -32,6 +32,7 @@ def switch_profile(lab: RunningLab, name: ProfileName) -> None:
     services.stop_services(lab)
     if current in _TEAR_DOWN:
         _TEAR_DOWN[current](lab)
+        _wait_healthy(lab)
     if lab.paths.access.exists():
         shutil.rmtree(lab.paths.access)
     lab.state.update(profile=name.value)
@@ -39,5 +40,9 @@ def switch_profile(lab: RunningLab, name: ProfileName) -> None:
         lab.state.append("folders", str(lab.paths.access))
         lab.paths.operator_home.mkdir(parents=True, mode=0o700)
         _SET_UP[name](lab)
-    cluster.wait_healthy(lab.state, lab.paths, kubectl.get_program(lab), lab.state.record.hosts)
+    _wait_healthy(lab)
     lab.state.update(phase="up")
+
+
+def _wait_healthy(lab: RunningLab) -> None:
+    cluster.wait_healthy(lab.state, lab.paths, kubectl.get_program(lab), lab.state.record.hosts)
