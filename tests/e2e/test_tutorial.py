@@ -3,7 +3,6 @@
 import os
 import re
 import subprocess
-import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
@@ -14,6 +13,7 @@ from stressor.lab.paths import resolve_lab_paths
 from tests.e2e.harness import LabHarness
 from tests.e2e.tutorial import Exchange, Operator, describe_mismatch, parse_exchanges
 from tests.support.paths import ROOT
+from tests.support.wheel import install_wheel
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
 PAGE = ROOT / "docs" / "getting-started.md"
@@ -33,7 +33,7 @@ def operator(lab: LabHarness) -> Iterator[Operator]:
     with tempfile.TemporaryDirectory(dir="/var/tmp", prefix="stressor-tutorial-") as name:
         folder = Path(name)
         folder.chmod(0o755)
-        _install_wheel(folder / "venv")
+        install_wheel(folder / "venv")
         home = folder / "home"
         home.mkdir()
         image = _copy_credentials(home)
@@ -43,23 +43,6 @@ def operator(lab: LabHarness) -> Iterator[Operator]:
         env = {"PATH": f"{folder / 'venv' / 'bin'}:/usr/bin:/bin", "HOME": str(home), "USER": "me"}
         env |= {"LC_ALL": "C.UTF-8", "COLUMNS": "80", "LOAD_IMAGE": image}
         yield Operator(UNPRIVILEGED_UID, home, env)
-
-
-def _install_wheel(venv: Path) -> None:
-    """The wheel, and what it needs in the versions of requirements.lock."""
-    wheels = venv.with_name("wheels")
-    build = (sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "--no-build-isolation")
-    subprocess.run((*build, "-w", wheels, ROOT), check=True, timeout=120)
-    pins = venv.with_name("pins.txt")
-    lock = (ROOT / "requirements.lock").read_text()
-    pins.write_text("\n".join(re.findall(r"^\S+==[^\s;\\]+", lock, re.MULTILINE)) + "\n")
-    # Use a Python that other users can read; root's may be in its home.
-    subprocess.run(("/usr/bin/python3", "-m", "venv", venv), check=True, timeout=120)
-    (wheel,) = wheels.glob("stressor-*.whl")
-    pip = (venv / "bin" / "pip", "install", "-q", "--disable-pip-version-check")
-    # Whatever else this process would import from must not count as installed.
-    bare = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
-    subprocess.run((*pip, "-c", pins, wheel), check=True, timeout=400, env=bare)
 
 
 def _copy_credentials(home: Path) -> str:

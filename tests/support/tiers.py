@@ -2,6 +2,7 @@
 
 import pytest
 
+from stressor.lab.presets import ProfileName
 from tests.support.paths import ROOT
 
 DEFAULT_PROFILE = "plain"
@@ -15,16 +16,17 @@ def mark_compat_tests(items: list[pytest.Item]) -> None:
             item.add_marker(pytest.mark.ci)
 
 
-def rank_by_lab_profile(item: pytest.Item) -> tuple[int, str]:
+def rank_by_lab_profile(item: pytest.Item) -> tuple[int, int]:
     """Return a sort key under which each profile of the lab is brought up once.
 
     Tests without a cluster come first, then the default profile, then the tests that start and
-    stop labs themselves (`profile=None`), then the other profiles.
+    stop labs themselves (`profile=None`), then the other profiles in the order of their
+    definition, which puts those that are slow to leave last.
     """
     marks = list(item.iter_markers("lab"))
     if not marks or item.get_closest_marker("no_cluster"):
-        return (0, "")
+        return (0, 0)
     profile = next((m.kwargs["profile"] for m in marks if "profile" in m.kwargs), DEFAULT_PROFILE)
     if profile == DEFAULT_PROFILE:
-        return (1, "")
-    return (2, "") if profile is None else (3, profile)
+        return (1, 0)
+    return (2, 0) if profile is None else (3, list(ProfileName).index(ProfileName(profile)))

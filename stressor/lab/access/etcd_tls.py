@@ -37,14 +37,12 @@ def convert_manifest(manifest: str, address: str, layout: FlavourLayout) -> str:
     member["command"] = [*flags, f"{_METRICS_FLAG}https://{address}:{METRICS_PORT}"]
     for key in ("startupProbe", "livenessProbe", "readinessProbe", "ports"):
         member.pop(key, None)
-    pki = f"{layout.pki}/etcd"
+    # The proxy refuses a client certificate with a common name, which all of kubeadm's have. Nothing sends it requests.
     proxy_flags = {
         "endpoints": f"https://{address}:2379",
         "listen-addr": "127.0.0.1:9977",
         "advertise-client-url": "",
-        "cacert": f"{pki}/ca.crt",
-        "cert": f"{pki}/healthcheck-client.crt",
-        "key": f"{pki}/healthcheck-client.key",
+        "cacert": f"{layout.pki}/etcd/ca.crt",
     }
     proxy = {
         "name": "etcd-metrics",

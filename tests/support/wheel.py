@@ -1,0 +1,26 @@
+"""Install this checkout as a user would: from a wheel, into a new virtual environment."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.support.paths import ROOT
+
+
+def install_wheel(venv: Path) -> None:
+    """Install the wheel and its dependencies, in the versions of requirements.lock."""
+    wheels = venv.with_name("wheels")
+    build = (sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "--no-build-isolation")
+    subprocess.run((*build, "-w", wheels, ROOT), check=True, timeout=120)
+    pins = venv.with_name("pins.txt")
+    lock = (ROOT / "requirements.lock").read_text()
+    pins.write_text("\n".join(re.findall(r"^\S+==[^\s;\\]+", lock, re.MULTILINE)) + "\n")
+    # Use a Python that other users can read; root's may be in its home.
+    subprocess.run(("/usr/bin/python3", "-m", "venv", venv), check=True, timeout=120)
+    (wheel,) = wheels.glob("stressor-*.whl")
+    pip = (venv / "bin" / "pip", "install", "-q", "--disable-pip-version-check")
+    # Whatever else this process would import from must not count as installed.
+    bare = {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
+    subprocess.run((*pip, "-c", pins, wheel), check=True, timeout=400, env=bare)
