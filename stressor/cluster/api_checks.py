@@ -1,6 +1,6 @@
 """Preflight's `api` check: every API server that a gate monitors is ready, and each failure has its own remedy."""
 
-from collections.abc import Iterable
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum, auto
 
@@ -11,6 +11,7 @@ from stressor.model import API_ENDPOINT_SOURCE
 
 API_CHECK = "api"
 _CHECK = Check(API_CHECK)
+THROUGH_SSH = "through SSH"
 CREDENTIAL_REMEDY = "run kubectl get nodes, which uses the same credential; log in again or repair the plugin"
 _KUBECONFIG_REMEDY = "check stressor_kubeconfig and stressor_context"
 _ENDPOINT_REMEDY = (
@@ -47,12 +48,17 @@ class ReadyzResult:
     way: str = "directly"
 
 
-def check_api_servers(results: Iterable[ReadyzResult]) -> tuple[CheckFinding, ...]:
-    """Return one finding for each server."""
+def check_api_servers(results: Sequence[ReadyzResult]) -> tuple[CheckFinding, ...]:
+    """Return one finding for each server, then one for each way through SSH that is in use."""
     reason, remedy = "no inventory host has an apiserver_url", "set apiserver_url: https://ADDRESS:6443"
-    return tuple(map(_check_api_server, results)) or (
-        _CHECK.fail_unknown(reason, remedy, code="apiserver-url-missing"),
-    )
+    findings = (*map(_check_api_server, results), *_summarize_tunnels(results))
+    return findings or (_CHECK.fail_unknown(reason, remedy, code="apiserver-url-missing"),)
+
+
+def _summarize_tunnels(results: Sequence[ReadyzResult]) -> Iterator[CheckFinding]:
+    tunnelled = [result for result in results if result.status == 200 and result.way.startswith(THROUGH_SSH)]
+    for way in dict.fromkeys(result.way for result in tunnelled):
+        yield _CHECK.ok(f"probed {way}: {', '.join(result.host for result in tunnelled if result.way == way)}")
 
 
 def _check_api_server(result: ReadyzResult) -> CheckFinding:

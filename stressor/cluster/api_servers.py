@@ -14,7 +14,7 @@ from functools import partial
 from http import HTTPStatus
 from urllib.parse import urlsplit
 
-from stressor.cluster.api_checks import ApiProblem, ReadyzResult
+from stressor.cluster.api_checks import THROUGH_SSH, ApiProblem, ReadyzResult
 from stressor.cluster.connect import API_DEADLINE_S, load_inventory_credentials
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError, RemoteError
@@ -175,7 +175,7 @@ class ApiServers:
         target = replace(direct, dial=partial(dial_through_ssh, remote, address))
         result = direct_result
         if result.status is None:
-            access = _try_identity(host.name, target, "through SSH", keeps_connections=True)
+            access = _try_identity(host.name, target, THROUGH_SSH, keeps_connections=True)
             result = access.result
             if result.kind not in (ApiProblem.UNTRUSTED, ApiProblem.REJECTED):
                 return replace(access, tunnel_address=address)
@@ -254,7 +254,7 @@ def _select_host_identity(remote: Remote, url: str, dial: Dialer) -> ApiServerAc
         except KubeError as error:
             problems.append(str(error))
             continue
-        result = _fetch_result(remote.host.name, probe, f"through SSH, with the host's {path}")
+        result = _fetch_result(remote.host.name, probe, f"{THROUGH_SSH}, with the host's {path}")
         if not _is_usable(result):
             problems.append(f"{path}: {result.problem or f'HTTP {result.status}'}")
         elif not _is_metrics_denied(probe):

@@ -99,8 +99,10 @@ COLD_ABORT_CHECK = "cold-abort"
 
 
 def is_always_shown(finding: CheckFinding) -> bool:
-    """Return whether a finding is printed even if it passes: what an abort over new connections depends on."""
-    return finding.check == COLD_ABORT_CHECK and finding.level is CheckLevel.PASS
+    """Return whether a finding is printed even if it passes: what an abort over new connections depends on, and
+    how API servers are probed if not directly."""
+    is_api_route = finding.check == "api" and not finding.host
+    return (finding.check == COLD_ABORT_CHECK or is_api_route) and finding.level is CheckLevel.PASS
 
 
 @dataclass(frozen=True, slots=True)

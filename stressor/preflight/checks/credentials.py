@@ -57,4 +57,4 @@ def report_working_plugin(command: str) -> CheckFinding:
 def report_failed_plugin(problem: str, install_hint: str) -> CheckFinding:
     """The kubeconfig's `installHint` applies only to a plugin that is missing."""
     hint = " ".join(install_hint.split()) if "cannot be started" in problem else ""
-    return _CHECK.fail(problem, hint or CREDENTIAL_REMEDY, code="api-credential-failed")
+    return _CHECK.fail_unknown(problem, hint or CREDENTIAL_REMEDY, code="api-credential-failed")

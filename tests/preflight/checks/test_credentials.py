@@ -60,3 +60,13 @@ def test_a_token_file_may_be_renewed_and_only_warns(tmp_path):
 
 def test_a_token_without_an_expiry_does_not_pass(tmp_path):
     assert check_user(tmp_path, {"token": "opaque"}).level is CheckLevel.SKIP
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("command", "level"), [("echo", CheckLevel.PASS), ("./missing", CheckLevel.FAIL)])
+def test_a_plugin_is_run_and_its_token_need_not_outlast_the_run(tmp_path, command, level):
+    output = json.dumps({"apiVersion": "v1", "status": {"token": make_token(1200)}})
+    plugin = {"apiVersion": "v1", "command": command, "args": [output], "interactiveMode": "Never"}
+    finding = check_user(tmp_path, {"exec": {**plugin, "installHint": "install it"}})
+    assert (finding.level, command.lstrip(".") in finding.text) == (level, True)
+    assert finding.remedy == ("" if level is CheckLevel.PASS else "install it")

@@ -173,3 +173,10 @@ def test_a_server_that_was_out_of_service_fails() -> None:
 
 def test_stopped_step_is_unknown() -> None:
     assert evaluate_steps(replace(build_api_step(), stopped=True)).verdict is Verdict.UNKNOWN
+
+
+def test_load_through_the_endpoint_is_reported_and_not_expected_on_a_particular_server() -> None:
+    result = evaluate_steps(build_api_step(served=ServedRequests({}, 0, ()), through_endpoint=True))
+    assert (result.verdict, result.measured) == (Verdict.PASS, "20 requests/s to the API endpoint, write p99 30 ms")
+    (finding,) = (finding for finding in result.findings if finding.code == "api-load-through-endpoint")
+    assert "cp1 went through the kubeconfig's endpoint" in finding.text
