@@ -23,7 +23,9 @@ from stressor.config.yaml_loader import did_you_mean, raise_if_errors
 from stressor.errors import ConfigError
 from stressor.init.hosts import HostEntry
 from stressor.init.jump_hosts import JumpConverter, find_copy_problem
+from stressor.inventory.host_routes import SSH_CONFIG_VARIABLE
 from stressor.inventory.parse import InventoryGroups, InventoryVariable
+from stressor.inventory.route_settings import SSH_CONFIG_WORDS
 from stressor.inventory.routes import ALL_HOST_VARIABLES, CephPools, ProxyArguments
 from stressor.model import Role
 
@@ -224,7 +226,7 @@ class _InventoryImporter:
 
     def _absolutize_paths(self, name: str, value: object) -> object:
         """Make paths that are relative to the inventory absolute."""
-        if name in _PATH_VARIABLES:
+        if name in _PATH_VARIABLES or (name == SSH_CONFIG_VARIABLE and value not in SSH_CONFIG_WORDS):
             return self.make_absolute(str(value))
         if isinstance(value, list):
             return [self._absolutize_hop(hop) for hop in value]

@@ -43,6 +43,8 @@ class InitOptions:
     user: str | None = None
     key: str | None = None
     become: bool | None = None
+    ssh_config: str | None = None
+    jump: tuple[str, ...] = ()
     cluster: str | None = None
     distro: str | None = None
     out: Path = Path()
@@ -84,11 +86,20 @@ class ApiDiscovery:
     def context(self) -> str | None:
         return self.kubeconfig.context.name if self.kubeconfig else None
 
+    @property
+    def is_rancher_proxy(self) -> bool:
+        return self.kubeconfig is not None and "/k8s/clusters/" in self.kubeconfig.cluster.server
+
     def guess_apiserver_port(self, hosts: Sequence[DraftHost]) -> int:
-        """Return the kubeconfig's port if its server is one of the hosts, otherwise the default."""
+        """Return the kubeconfig's port if its server is one of the hosts, otherwise the default.
+
+        A server with a path is a proxy, even if it runs on one of the hosts.
+        """
         try:
             parts = urlsplit(self.kubeconfig.cluster.server if self.kubeconfig else "")
-            is_cluster_host = any(parts.hostname == host.address for host in hosts)
+            is_cluster_host = not parts.path.strip("/") and any(
+                host.apiserver and parts.hostname in (host.address, *host.candidates) for host in hosts
+            )
             return (parts.port or 443) if is_cluster_host else API_PORT
         except ValueError:
             return API_PORT

@@ -27,14 +27,13 @@ _RANCHER_VERSION = re.compile(r"v\d+\.\d+\.\d+\+(rke2r|k3s)\d+")
 class EtcdDefaults:
     """A distribution's default etcd settings.
 
-    `name` is the value of `--distro`. `caveat` says why the metrics URL does not work by default.
+    `name` is the value of `--distro`. kubespray has no fixed metrics URL, so it is left to discovery.
     """
 
     name: str
-    etcd_metrics_url: str
+    etcd_metrics_url: str | None
     etcd_data_dir: str
     election_timeout_s: float
-    caveat: str = ""
 
 
 ETCD_DEFAULTS: Mapping[Distro, EtcdDefaults] = MappingProxyType(
@@ -42,29 +41,9 @@ ETCD_DEFAULTS: Mapping[Distro, EtcdDefaults] = MappingProxyType(
         Distro.KUBEADM: EtcdDefaults("kubeadm", DEFAULT_URL, "/var/lib/etcd", 1.0),
         Distro.RKE2: EtcdDefaults("rke2", DEFAULT_URL, "/var/lib/rancher/rke2/server/db/etcd", 5.0),
         Distro.K3S: EtcdDefaults("k3s", DEFAULT_URL, "/var/lib/rancher/k3s/server/db/etcd", 5.0),
-        Distro.SYSTEMD: EtcdDefaults(
-            "kubespray",
-            DEFAULT_URL,
-            "/var/lib/etcd",
-            5.0,
-            "kubespray's etcd has no metrics port by default: set etcd_metrics_port: 2381 in "
-            "kubespray and apply it, which restarts etcd",
-        ),
-        Distro.OPENSHIFT: EtcdDefaults(
-            "openshift",
-            "https://127.0.0.1:9978/metrics",
-            "/var/lib/etcd",
-            1.0,
-            "OpenShift serves etcd's metrics only over TLS, which the gates cannot read: "
-            "`run` will be refused; `diagnose` does not need them",
-        ),
-        Distro.TALOS: EtcdDefaults(
-            "talos",
-            DEFAULT_URL,
-            "/var/lib/etcd",
-            1.0,
-            "Talos has no SSH: no command that logs in to a host works, including `run`",
-        ),
+        Distro.SYSTEMD: EtcdDefaults("kubespray", None, "/var/lib/etcd", 5.0),
+        Distro.OPENSHIFT: EtcdDefaults("openshift", "https://127.0.0.1:9978/metrics", "/var/lib/etcd", 1.0),
+        Distro.TALOS: EtcdDefaults("talos", DEFAULT_URL, "/var/lib/etcd", 1.0),
     }
 )
 DISTROS_BY_NAME: Mapping[str, Distro] = MappingProxyType(

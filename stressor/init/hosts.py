@@ -3,21 +3,23 @@
     cp1  192.0.2.11                          # a name and an address, then user and port
     cp2  192.0.2.12  ops  2222
     ops@192.0.2.13:2222                      # without a name, the address is the name
+    cp4                                      # a name that ssh_config or DNS knows
+    cp5  ops@cp5.example.com
     w1   192.0.2.21  group=workers  stressor_host_key="ssh-ed25519 AAAA..."
 
-`key=value` sets a scalar inventory variable, and `group=` the group. Names are not resolved and ranges are not
-expanded. See docs/reference/inventory.md.
+`key=value` sets a scalar inventory variable, and `group=` the group. Ranges are not expanded. See
+docs/reference/inventory.md.
 """
 
-import ipaddress
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from stressor.config.values import HOST_VARIABLES, UNSUPPORTED_VARIABLES, MultipleValueErrors
+from stressor.config.values import HOST_VARIABLES, UNSUPPORTED_VARIABLES, MultipleValueErrors, parse_host_address
 from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
 from stressor.inventory.outline import MAX_HOSTS
 from stressor.inventory.parse import describe_unsafe_name, has_port, is_range
+from stressor.inventory.route_settings import is_ip_address
 from stressor.inventory.schema import ROLES
 from stressor.model import Role
 
@@ -37,8 +39,8 @@ _RESERVED_NAMES = frozenset({"all", "ungrouped", *ROLES}) - {"etcd"}
 class HostEntry:
     """A host as given in a host list or an Ansible inventory.
 
-    `address` is None if `raw_address` is not an IP address. `roles` is empty if unspecified. `variables` excludes
-    `ansible_host`. `origin` is `file:line`.
+    `address` is None while the name in `raw_address` is unresolved. `roles` is empty if unspecified. `variables`
+    excludes `ansible_host`. `origin` is `file:line`.
     """
 
     name: str
@@ -144,26 +146,28 @@ def _parse_host_line(tokens: tuple[str, ...], origin: str) -> HostEntry:
         raise MultipleValueErrors(errors)
     assert isinstance(roles, frozenset)
     has_etcd = Role.ETCD in roles
-    ambiguous_user = (user or "") if name == endpoint.address and endpoint.user is None else ""
-    return HostEntry(
-        name, endpoint.address, roles - {Role.ETCD}, has_etcd, variables, origin, ambiguous_user=ambiguous_user
-    )
+    is_leading_ip = name == endpoint.address and is_ip_address(name)
+    ambiguous_user = (user or "") if is_leading_ip and endpoint.user is None else ""
+    address, raw_address = (endpoint.address, "") if is_ip_address(endpoint.address) else (None, endpoint.address)
+    return HostEntry(name, address, roles - {Role.ETCD}, has_etcd, variables, origin, raw_address, ambiguous_user)
 
 
 def _parse_name_and_endpoint(tokens: list[str], errors: list[str]) -> tuple[str, _Endpoint, list[str]]:
     """Return the name, the endpoint and the remaining tokens."""
     leading_endpoint = _parse_endpoint(tokens[0])
+    if leading_endpoint == _Endpoint(tokens[0]) and not is_ip_address(tokens[0]) and tokens[1:]:
+        # A plain name is followed by its address, unless that is a port.
+        leading_endpoint = leading_endpoint if tokens[1].isdecimal() else None
     name = tokens[0] if leading_endpoint is None else leading_endpoint.address
     problem = validate_host_name(name)
     if problem is not None:
         errors.append(f"host name `{name}` {problem}")
     if leading_endpoint is not None:
         return name, leading_endpoint, tokens[1:]
-    if len(tokens) == 1:
-        raise MultipleValueErrors([*errors, f"`{tokens[0]}` needs an IP address, because abort must work without DNS"])
-    endpoint = _parse_endpoint(tokens[1])
+    address = tokens[:2][-1]
+    endpoint = _parse_endpoint(address)
     if endpoint is None:
-        raise MultipleValueErrors([*errors, f"`{tokens[1]}` is not an IP address: abort must work without DNS"])
+        raise MultipleValueErrors([*errors, f"`{address}` is neither an IP address nor a host name"])
     return tokens[0], endpoint, tokens[2:]
 
 
@@ -177,7 +181,7 @@ def _parse_endpoint(token: str) -> _Endpoint | None:
         # Without brackets, the last part of an IPv6 address is not a port.
         bare = token.rpartition("@")[2]
     try:
-        address = str(ipaddress.ip_address(str(match["six"] or match["four"] or bare)))
+        address = parse_host_address(str(match["six"] or match["four"] or bare))
     except ValueError:
         return None
     return _Endpoint(address, match["user"], None if bare is not None else match["port"])
@@ -245,7 +249,7 @@ def _find_duplicates(entries: list[tuple[int, HostEntry]]) -> Iterator[FileError
         if first != line:
             yield FileError(line, f"host `{host.name}` is already defined on line {first}")
             continue
-        endpoint = (host.address, host.variables.get("ansible_port", 22))
+        endpoint = (host.address or host.raw_address, host.variables.get("ansible_port", 22))
         first = endpoints.setdefault(endpoint, line)
         if first != line:
-            yield FileError(line, f"{host.address} is already used on line {first}")
+            yield FileError(line, f"{endpoint[0]} is already used on line {first}")

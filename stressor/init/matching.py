@@ -8,24 +8,33 @@ import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import filterfalse
 
 from stressor.config.values import CLUSTER_VARIABLES
 from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
 from stressor.init.hosts import HostEntry, validate_host_name
+from stressor.init.providers import detect_platform_without_ssh, is_workers_only
+from stressor.inventory.route_settings import is_ip_address
 from stressor.inventory.routes import ALL_HOST_VARIABLES
 from stressor.kube.model import NodeFacts
 from stressor.kube.taints import find_blocking_taints
-from stressor.model import Role, Transport
+from stressor.model import Role, Route, Transport
 from stressor.ssh.host_keys import TrustedKeys, parse_known_hosts
 
+_API_ORIGIN = "the API's nodes"
 _EMBEDDED_ETCD_DISTROS = (Distro.RKE2, Distro.K3S)
 """Distributions that label every etcd node."""
 
 
 @dataclass(frozen=True, slots=True)
 class DraftHost:
-    """A host in the draft. `etcd` and `apiserver` are inferred; `notes` become comments above it."""
+    """A host in the draft. `etcd` and `apiserver` are inferred; `notes` become comments above it.
+
+    `address` is the host's address in the cluster, or empty until it is resolved. With `is_address_fixed`, the operator
+    gave it. `candidates` are the names and addresses that ssh may know, and `preferred_name` is one that the operator
+    gave and that must be used. `destination` is the chosen one, and `route` its resolution.
+    """
 
     name: str
     address: str
@@ -34,6 +43,18 @@ class DraftHost:
     apiserver: bool = False
     variables: Mapping[str, object] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
+    node: NodeFacts | None = None
+    is_address_fixed: bool = False
+    candidates: tuple[str, ...] = ()
+    preferred_name: str = ""
+    destination: str = ""
+    route: Route | None = None
+    has_trusted_key: bool = False
+    apiserver_port: int | None = None
+
+    @property
+    def platform_without_ssh(self) -> str | None:
+        return None if self.node is None else detect_platform_without_ssh(self.node)
 
     @property
     def port(self) -> int:
@@ -47,15 +68,32 @@ class MatchedHosts:
     hosts: tuple[DraftHost, ...]
     notes: tuple[str, ...] = ()
     unlisted: tuple[DraftHost, ...] = ()
+    workers_only: bool = False
 
 
 def convert_nodes_to_entries(nodes: Sequence[NodeFacts]) -> tuple[HostEntry, ...]:
-    """Convert nodes to host entries. Raises ConfigError if a node has no InternalIP."""
-    without_ip = [node.name for node in nodes if not node.internal_ips]
-    if without_ip:
-        message = f"the API reports no InternalIP for {', '.join(without_ip)}: list the hosts with --hosts FILE"
-        raise ConfigError((message,))
-    return tuple(HostEntry(n.name, n.internal_ips[0], origin="the API's nodes") for n in nodes)
+    """Convert nodes to host entries. Workers without SSH are left out, unless no node has SSH."""
+    has_ssh = any(detect_platform_without_ssh(node) is None for node in nodes)
+    usable = (n for n in nodes if not has_ssh or n.is_control_plane_or_etcd or not detect_platform_without_ssh(n))
+    return tuple(HostEntry(node.name, _get_node_ip(node), origin=_API_ORIGIN) for node in usable)
+
+
+def _get_node_ip(node: NodeFacts) -> str | None:
+    return next(filter(is_ip_address, (*node.internal_ips, *node.addresses)), None)
+
+
+def _list_candidates(entry: HostEntry, node: NodeFacts | None, address: str) -> tuple[str, ...]:
+    """List the destinations to try: the operator's names, the node's names, and then its addresses."""
+    names = [entry.raw_address, entry.name]
+    if node is not None:
+        node_names = [node.name, node.hostname, *filterfalse(is_ip_address, node.addresses)]
+        names += (*node_names, *(name.partition(".")[0] for name in filterfalse(is_ip_address, node_names)))
+    return tuple(dict.fromkeys(filter(None, (*names, address, *(node.addresses if node else ())))))
+
+
+def is_node_name(entry: HostEntry, nodes: Sequence[NodeFacts]) -> bool:
+    """Return whether the entry can be matched with a node without resolving its name."""
+    return any(node.name == entry.name or entry.raw_address in (node.name, *node.addresses) for node in nodes)
 
 
 def match_hosts_to_nodes(
@@ -68,18 +106,22 @@ def match_hosts_to_nodes(
     """Assign roles to hosts. `nodes` is None if the API was not queried or failed.
 
     A host without a role is an error with `keep_all`, and is otherwise omitted with a note, because Ansible inventories
-    also list unrelated machines. Raises ConfigError, also if there is no control-plane host.
+    also list unrelated machines. Raises ConfigError, also if there is no control-plane host, unless the API lists
+    workers only.
     """
     matcher = _HostMatcher(tuple(nodes or ()), nodes is not None, distro, _has_declared_etcd(entries))
     hosts = tuple(filter(None, (matcher.match_host(entry, keep_all=keep_all) for entry in entries)))
-    if not any(Role.CONTROL_PLANE in host.roles for host in hosts) and not matcher.errors:
+    roles = {role for host in hosts for role in host.roles}
+    workers_only = is_workers_only(nodes) and roles.isdisjoint({Role.CONTROL_PLANE, Role.ETCD})
+    if Role.CONTROL_PLANE not in roles and not workers_only and not matcher.errors:
         matcher.errors.append(
             "no control-plane host found: add group=control_plane in the host list, or pass --control-plane-group"
+            + ("; a managed cluster is recognised only if its API answers" if nodes is None else "")
         )
     if matcher.errors:
         raise ConfigError(tuple(matcher.errors))
     unlisted = tuple(matcher.find_unlisted_nodes())
-    return MatchedHosts(hosts, tuple(matcher.notes), unlisted)
+    return MatchedHosts(hosts, tuple(matcher.notes), unlisted, workers_only)
 
 
 def infer_node_roles(node: NodeFacts) -> frozenset[Role]:
@@ -119,12 +161,7 @@ class _HostMatcher:
             self._add_error(entry, f"its name {problem}")
         if not roles:
             self._add_error(entry, self._describe_missing_role())
-        address = entry.address or next(iter(node.internal_ips if node else ()), None)
-        if address is None:
-            raw_address = entry.raw_address or entry.name
-            remedy = f"use its address (getent ahosts {raw_address})"
-            self._add_error(entry, f"`{raw_address}` is not an IP address, and abort must work without DNS: {remedy}")
-            return None
+        address = entry.address or (_get_node_ip(node) if node else None) or ""
         notes = tuple(self._describe_match(entry, node, roles))
         return DraftHost(
             name=entry.name,
@@ -134,6 +171,10 @@ class _HostMatcher:
             apiserver=_runs_apiserver(entry, node, roles),
             variables=entry.variables,
             notes=notes,
+            node=node,
+            is_address_fixed=entry.address is not None and entry.origin != _API_ORIGIN,
+            candidates=_list_candidates(entry, node, address),
+            preferred_name=entry.raw_address if entry.address is not None else "",
         )
 
     def find_unlisted_nodes(self) -> Iterator[DraftHost]:
@@ -145,7 +186,9 @@ class _HostMatcher:
             roles = infer_node_roles(node)
             is_control_plane = Role.CONTROL_PLANE in roles
             consequence = "its etcd will not be monitored" if is_control_plane else "it will carry no load"
-            self.notes.append(f"node {node.name} ({address}) is not in the host list: {consequence}")
+            platform = detect_platform_without_ssh(node)
+            reason = f"is on {platform}, which offers no SSH" if platform else "is not in the host list"
+            self.notes.append(f"node {node.name} ({address}) {reason}: {consequence}")
             yield DraftHost(node.name, address, roles)
 
     def _add_error(self, entry: HostEntry, message: str) -> None:
@@ -207,10 +250,7 @@ class _HostMatcher:
             return
         if entry.name != node.name:
             yield f"Node {node.name}."
-        if entry.address is None:
-            raw_address = entry.raw_address or entry.name
-            yield f"Its address is the API's InternalIP; {entry.origin} has `{raw_address}`."
-        elif entry.address not in node.addresses:
+        if entry.address is not None and entry.address not in node.addresses:
             yield f"Its InternalIP in the API is {', '.join(node.internal_ips) or 'not set'}."
         if entry.roles and roles != entry.roles and not entry.etcd:
             note = f"{entry.name} is a control-plane node according to the API, but not in {entry.origin}"
@@ -247,42 +287,27 @@ def add_known_host_key(host: DraftHost, files: Sequence[KnownHostsFile]) -> Draf
     """Return the host with its key source set, if a known_hosts file has it.
 
     A file that lists the address is referenced. If it lists only the name, the fingerprints are copied, because
-    stressor looks up hosts by address.
+    this host is reached by its address.
     """
     if is_trusted(host):
         return host
     for file in files:
-        if _list_valid_fingerprints(parse_known_hosts(file.text, host.address, host.port)):
-            return _add_variables(host, {"stressor_known_hosts": file.path})
+        trust = parse_known_hosts(file.text, host.address, host.port)
+        if _list_valid_fingerprints(trust) or trust.has_authority:
+            return add_default_variables(host, {"stressor_known_hosts": file.path})
     for file in files:
         fingerprints = _list_valid_fingerprints(parse_known_hosts(file.text, host.name, host.port))
         if fingerprints:
             note = f"Host key copied from {file.path}, entry {host.name}."
-            pinned = _add_variables(host, {"stressor_host_key": " ".join(fingerprints)})
+            pinned = add_default_variables(host, {"stressor_host_key": " ".join(fingerprints)})
             return replace(pinned, notes=(*host.notes, note))
     return host
-
-
-def describe_authorities(hosts: Sequence[DraftHost], files: Sequence[KnownHostsFile]) -> Iterator[str]:
-    """Yield a note for each file that has only a certificate authority for some of the hosts."""
-    for file in files:
-        names = [host.name for host in hosts if not is_trusted(host) and _has_authority(host, file)]
-        if names:
-            yield (
-                f"{file.path} has a @cert-authority line for {', '.join(names)}, but host "
-                "certificates are not supported: set stressor_host_key for each host"
-            )
-
-
-def _has_authority(host: DraftHost, file: KnownHostsFile) -> bool:
-    names = (host.address, host.name)
-    return any(parse_known_hosts(file.text, name, host.port).has_authority for name in names)
 
 
 def is_trusted(host: DraftHost) -> bool:
     """Return whether the host has a key source, or needs none."""
     local = host.variables.get("stressor_transport") == Transport.LOCAL
-    return local or any(name in host.variables for name in _HOST_KEY_VARIABLES)
+    return local or host.has_trusted_key or any(name in host.variables for name in _HOST_KEY_VARIABLES)
 
 
 def _list_valid_fingerprints(trust: TrustedKeys) -> tuple[str, ...]:
@@ -290,8 +315,9 @@ def _list_valid_fingerprints(trust: TrustedKeys) -> tuple[str, ...]:
     return tuple(dict.fromkeys(fingerprints))
 
 
-def _add_variables(host: DraftHost, variables: Mapping[str, object]) -> DraftHost:
-    return replace(host, variables={**host.variables, **variables})
+def add_default_variables(host: DraftHost, variables: Mapping[str, object]) -> DraftHost:
+    """Return the host with those of `variables` that it does not set itself."""
+    return replace(host, variables={**variables, **host.variables})
 
 
 # Option values and the cluster name.

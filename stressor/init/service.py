@@ -1,14 +1,15 @@
 """Generate the inventory and settings files of `stressor init`, and write both or neither."""
 
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.common.fs import write_atomically
-from stressor.common.text import escape_to_ascii
+from stressor.common.text import escape_to_ascii, format_name_list
 from stressor.errors import ConfigError
+from stressor.init.destinations import DestinationResolver
 from stressor.init.discovery import (
     ApiDiscovery,
     HostSource,
@@ -19,12 +20,13 @@ from stressor.init.discovery import (
     read_known_hosts_files,
     resolve_cluster_uid,
 )
-from stressor.init.distros import ETCD_DEFAULTS, detect_distro
+from stressor.init.distros import detect_distro
+from stressor.init.hosts import HostEntry
+from stressor.init.login import Connect
 from stressor.init.matching import (
-    add_known_host_key,
     convert_nodes_to_entries,
     derive_cluster_name,
-    describe_authorities,
+    is_node_name,
     make_path_absolute,
     match_hosts_to_nodes,
     parse_as_variables,
@@ -37,37 +39,60 @@ from stressor.init.render import (
     render_settings,
     validate_draft,
 )
+from stressor.init.summary import list_host_notes, summarize_draft
+from stressor.init.survey import HostSurvey, SurveyedHost
 from stressor.inventory.files import VARS_FOLDERS
+from stressor.inventory.host_routes import SSH_CONFIG_VARIABLE
 from stressor.inventory.loader import AnsibleRunner
+from stressor.inventory.route_settings import DEFAULT_SSH_CONFIG, SSH_CONFIG_WORDS
+from stressor.inventory.routes import SSH_ARGUMENT_VARIABLES
+from stressor.inventory.ssh_client import ResolutionError, expand_home, get_home
+from stressor.inventory.ssh_config import normalize_config_path
 
 _OMITTED_PREFIX = "left out"
 
 
 @dataclass(frozen=True, slots=True)
 class GeneratedFiles:
-    """The text of both files, and notes for the operator."""
+    """The text of both files, and what to print: notes, and summary rows of a label and a text."""
 
     inventory: str
     settings: str
     notes: tuple[str, ...]
+    summary: tuple[tuple[str, str], ...] = ()
+    has_ssh: bool = True
 
 
 def generate_files(
-    options: InitOptions, env: Mapping[str, str], open_api: OpenApi, run_ansible: AnsibleRunner | None
+    options: InitOptions,
+    env: Mapping[str, str],
+    open_api: OpenApi,
+    run_ansible: AnsibleRunner | None,
+    connect: Connect | None = None,
 ) -> GeneratedFiles:
     """Generate both files without writing them. Raises ConfigError.
 
-    `run_ansible` is None if Ansible is not installed.
+    `run_ansible` is None if Ansible is not installed. Without `connect`, or offline, no host is logged in to.
     """
-    login = _parse_login_options(options, env)
+    connect = None if options.offline else connect
+    login, jumps = _parse_login_options(options, env), _parse_jump_option(options.jump)
     source = read_host_source(options, env, run_ansible)
+    ssh_config = _select_ssh_config(options, source, env, logs_in=connect is not None)
+    resolver = DestinationResolver(ssh_config, env, login, tuple(read_known_hosts_files(env)))
     api = query_api(options, source, env, open_api)
-    draft, notes = _build_draft(options, source, api, login, env)
+    entries = _resolve_entries(_list_entries(source, api, jumps), source, api, resolver)
+    draft, notes = _build_draft(options, source, api, entries, resolver)
+    # Report invalid input before any login.
+    validate_draft(draft, render_inventory(draft), options.out.absolute())
+    hosts = HostSurvey(resolver, connect if draft.has_ssh else None).survey_hosts(draft.hosts)
+    draft = _apply_survey(draft, hosts, options)
     text = render_inventory(draft)
     validate_draft(draft, text, options.out.absolute())
-    all_notes = (*source.notes, *notes, *_list_manual_steps(draft, api), *_describe_vars_dirs(options.out))
+    notes = (*source.notes, *notes, *list_host_notes(draft, hosts), *_list_manual_steps(draft, api))
     # Notes contain names from the API or from files, and are printed to a terminal.
-    return GeneratedFiles(text, render_settings(draft), tuple(map(escape_to_ascii, all_notes)))
+    notes = tuple(map(escape_to_ascii, (*notes, *_describe_vars_dirs(options.out))))
+    summary = tuple((label, escape_to_ascii(row)) for label, row in summarize_draft(draft, api, hosts))
+    return GeneratedFiles(text, render_settings(draft), notes, summary, draft.has_ssh)
 
 
 def require_no_existing_files(folder: Path) -> None:
@@ -104,7 +129,7 @@ def _remove_if_unchanged(path: Path, content: bytes) -> None:
 def _parse_login_options(options: InitOptions, env: Mapping[str, str]) -> Mapping[str, object]:
     """Convert the login options to inventory variables for all hosts."""
     key = None if options.key is None else make_path_absolute(options.key)
-    if key is not None and not Path(_expand_home(key, env)).is_file():
+    if key is not None and not Path(expand_home(key, get_home(env))).is_file():
         raise ConfigError((f"--key {options.key}: no such file",))
     return parse_as_variables(
         (
@@ -115,29 +140,82 @@ def _parse_login_options(options: InitOptions, env: Mapping[str, str]) -> Mappin
     )
 
 
-def _expand_home(path: str, env: Mapping[str, str]) -> str:
-    home = env.get("HOME")
-    return home + path[1:] if home and path.startswith("~/") else os.path.expanduser(path)
+def _parse_jump_option(values: Sequence[str]) -> list[str]:
+    jumps = [jump.strip() for value in values for jump in value.split(",")]
+    parse_as_variables((("--jump", "stressor_jumps", jumps),))
+    return jumps
+
+
+def _select_ssh_config(
+    options: InitOptions, source: HostSource, env: Mapping[str, str], *, logs_in: bool
+) -> str | None:
+    """Return the value of `stressor_ssh_config`. Without it, ssh_config does not apply to IP addresses."""
+    if options.ssh_config is not None:
+        path = normalize_config_path(options.ssh_config, env)
+        if path not in SSH_CONFIG_WORDS and not os.path.isfile(path):
+            raise ConfigError((f"--ssh-config {options.ssh_config}: no such file",))
+        return path
+    if SSH_CONFIG_VARIABLE in source.cluster:
+        return normalize_config_path(str(source.cluster[SSH_CONFIG_VARIABLE]), env)
+    has_names = any(host.address is None for host in source.hosts or ())
+    # A stressor inventory already says how to log in. Without a login, only an existing file is a reason to apply it.
+    is_useful = logs_in or os.path.exists(expand_home("~/.ssh/config", get_home(env)))
+    return DEFAULT_SSH_CONFIG if has_names or (is_useful and "stressor_cluster" not in source.cluster) else None
+
+
+def _list_entries(source: HostSource, api: ApiDiscovery, jumps: list[str]) -> Iterator[HostEntry]:
+    """Yield the hosts. Those without ssh arguments or jump hosts of their own get `jumps`."""
+    for entry in source.hosts if source.hosts is not None else convert_nodes_to_entries(api.nodes or ()):
+        is_unset = entry.variables.keys().isdisjoint(("stressor_jumps", *SSH_ARGUMENT_VARIABLES))
+        yield replace(entry, variables={**entry.variables, "stressor_jumps": jumps}) if jumps and is_unset else entry
+
+
+def _resolve_entries(
+    entries: Iterable[HostEntry], source: HostSource, api: ApiDiscovery, resolver: DestinationResolver
+) -> list[HostEntry]:
+    """Resolve the names that no node has, so that they can be matched by address. Raises ConfigError."""
+    resolved, errors = list[HostEntry](), list[str]()
+    for entry in entries:
+        is_wanted = source.keep_all or bool(entry.roles) or entry.etcd
+        needs_address = is_wanted and entry.address is None and not is_node_name(entry, api.nodes or ())
+        try:
+            resolved.append(resolver.resolve_entry(entry) if needs_address else entry)
+        except ResolutionError as error:
+            errors.append(f"{entry.origin}: host `{entry.name}`: {error}")
+    if errors:
+        raise ConfigError(tuple(errors))
+    return resolved
+
+
+def _apply_survey(draft: InventoryDraft, hosts: Sequence[SurveyedHost], options: InitOptions) -> InventoryDraft:
+    """Use the completed hosts, and the distribution that the cluster's etcd hosts agree on."""
+    is_verified = all(host.login is not None and not host.login.problem for host in hosts)
+    draft = replace(draft, hosts=tuple(surveyed.host for surveyed in hosts), is_verified=is_verified)
+    distros = {h.login.discovery.distro for h in hosts if h.host.etcd and h.login and h.login.discovery} - {None}
+    if options.distro is None and len(distros) == 1:
+        return replace(draft, distro=distros.pop(), distro_reason="found on the hosts")
+    return draft
 
 
 def _build_draft(
-    options: InitOptions, source: HostSource, api: ApiDiscovery, login: Mapping[str, object], env: Mapping[str, str]
+    options: InitOptions,
+    source: HostSource,
+    api: ApiDiscovery,
+    entries: Sequence[HostEntry],
+    resolver: DestinationResolver,
 ) -> tuple[InventoryDraft, tuple[str, ...]]:
     """Combine all sources into a draft, with notes on how hosts match nodes."""
-    entries = source.hosts if source.hosts is not None else convert_nodes_to_entries(api.nodes or ())
     distro, distro_reason = detect_distro(options.distro, api.nodes, is_kubespray=source.is_kubespray)
     matched = match_hosts_to_nodes(entries, api.nodes, distro, keep_all=source.keep_all)
-    files = tuple(read_known_hosts_files(env))
-    hosts = tuple(add_known_host_key(host, files) for host in matched.hosts)
     uid, uid_problem = resolve_cluster_uid(source, api)
     cluster, cluster_note = _choose_cluster_name(options, source, api, uid)
     omitted = (note for note in matched.notes if note.startswith(_OMITTED_PREFIX))
     draft = InventoryDraft(
         cluster=cluster,
-        hosts=hosts,
+        hosts=matched.hosts,
         sources=(*source.labels, *_describe_api_source(api)),
         cluster_note=cluster_note,
-        login=login,
+        login=resolver.login,
         cluster_variables=source.cluster,
         kubeconfig=api.path,
         context=api.context,
@@ -145,11 +223,13 @@ def _build_draft(
         uid_problem=uid_problem,
         distro=distro,
         distro_reason=distro_reason,
-        api_port=api.guess_apiserver_port(hosts),
+        api_port=api.guess_apiserver_port(matched.hosts),
         unlisted=matched.unlisted,
         omissions=(*source.notes, *omitted),
+        ssh_config=resolver.config_path,
+        workers_only=matched.workers_only,
     )
-    return draft, (*matched.notes, *describe_authorities(hosts, files))
+    return draft, matched.notes
 
 
 def _choose_cluster_name(
@@ -177,19 +257,16 @@ def _list_manual_steps(draft: InventoryDraft, api: ApiDiscovery) -> Iterator[str
     if draft.kubeconfig is None and api.kubeconfig is not None:
         paths = ", ".join(api.kubeconfig.paths)
         yield f"several kubeconfigs are in use ({paths}): set stressor_kubeconfig to one file"
-    if draft.distro is None and any(host.etcd for host in draft.hosts):
+    if draft.distro is None and any(host.etcd and "etcd_metrics_url" not in host.variables for host in draft.hosts):
         yield f"{draft.distro_reason}: pass --distro, or set etcd_metrics_url and etcd_data_dir"
-    guesses_url = any(h.etcd and "etcd_metrics_url" not in h.variables for h in draft.hosts)
-    if draft.distro is not None and guesses_url and ETCD_DEFAULTS[draft.distro].caveat:
-        yield ETCD_DEFAULTS[draft.distro].caveat
     if draft.unwatched_bystanders:
         names = ", ".join(host.name for host in draft.unwatched_bystanders)
-        yield f"no gate would read the etcd of {names}: set etcd_metrics_url or stressor_etcd_none"
-    if draft.untrusted:
-        names = ", ".join(host.name for host in draft.untrusted)
+        yield f"no etcd metrics are known for {names}: if preflight finds none, set etcd_metrics_url"
+    if untrusted := [host.name for host in draft.untrusted if host.route is not None]:
+        names = format_name_list(untrusted)
         yield f"no trusted host key for {names}: read each fingerprint at the host's console:"
-        yield "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub; then set stressor_host_key"
-    if draft.needs_bystander_answer:
+        yield "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub; then accept it in ssh, or set stressor_host_key"
+    if draft.needs_bystander_answer and draft.has_ssh:
         yield "no bystanders declared: list hosts that share storage in `bystanders`, or set stressor_bystanders_none"
 
 

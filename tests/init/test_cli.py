@@ -259,7 +259,7 @@ def test_conflicting_host_source_options_are_rejected(workspace: InitWorkspace) 
 
 
 def test_every_host_list_error_is_reported_with_its_line(workspace: InitWorkspace) -> None:
-    workspace.hosts.write_text("cp1\nw1 192.0.2.2 group=wrokers\n")
+    workspace.hosts.write_text("cp1 192.0.2.300\nw1 192.0.2.2 group=wrokers\n")
     with pytest.raises(ConfigError) as error:
         workspace.generate(hosts=workspace.hosts)
     assert [item.split(" ")[0] for item in error.value.problems] == [f"{workspace.hosts}:1:", f"{workspace.hosts}:2:"]
@@ -385,4 +385,4 @@ def test_json_output_lists_written_files(tmp_path: Path) -> None:
     document = json.loads(result.stdout)
     assert (document["verdict"], document["exit_code"], result.returncode) == ("pass", 0, 0)
     assert [Path(item).name for item in document["written"]] == ["inventory.yaml", "stressor.yaml"]
-    assert document["next_command"].startswith("stressor preflight --inventory ")
+    assert document["next_command"].startswith("stressor preflight --prepare --inventory ")

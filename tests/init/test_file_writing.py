@@ -73,7 +73,9 @@ def test_offline_opens_no_socket_and_starts_no_child(workspace: InitWorkspace) -
     result = run_init(workspace, "--offline", "--out", out, start=("-c", AUDIT_SCRIPT))
     assert result.returncode == 0, result.stderr
     assert "TOUCHED" not in result.stderr
-    assert result.stdout.splitlines()[-1] == (f"NEXT      stressor preflight --inventory '{out}/inventory.yaml'")
+    assert result.stdout.splitlines()[-1] == (
+        f"NEXT      stressor preflight --prepare --inventory '{out}/inventory.yaml'"
+    )
     assert load_inventory(Path(out) / "inventory.yaml").cluster == "staging"
     settings = (Path(out) / "stressor.yaml").read_text()
     assert parse_yaml("t", settings).data == {"inventory": "inventory.yaml"}
@@ -98,6 +100,7 @@ def test_a_dry_run_prints_both_files_and_writes_nothing(workspace: InitWorkspace
 
 @pytest.mark.slow
 def test_uid_is_read_from_the_api_over_http(workspace: InitWorkspace) -> None:
+    """No host key is trusted, so no host is contacted."""
     server = serve(workspace.kube.api)
     write_kubeconfig(workspace.kubeconfig, f"http://127.0.0.1:{server.server_port}")
     try:

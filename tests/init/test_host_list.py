@@ -53,6 +53,20 @@ def test_line_gives_name_address_and_variables(
     assert (host.roles, host.origin) == (frozenset(), "h:1")
 
 
+@pytest.mark.parametrize(
+    ("line", "destination", "variables"),
+    [
+        ("cp1", "cp1", {}),
+        ("cp1 2222", "cp1", {"ansible_port": 2222}),
+        ("ops@cp1:2222", "cp1", {"ansible_user": "ops", "ansible_port": 2222}),
+        ("cp1 cp1.example ops", "cp1.example", {"ansible_user": "ops"}),
+    ],
+)
+def test_line_may_have_a_name_as_its_address(line: str, destination: str, variables: dict[str, object]) -> None:
+    host = parse_line(line)
+    assert (host.name, host.address, host.raw_address, dict(host.variables)) == ("cp1", None, destination, variables)
+
+
 def test_comments_blank_lines_and_crlf_are_ignored() -> None:
     text = "# the cluster\r\n\r\n  \r\ncp1 192.0.2.1\r\n   # end\r\n"
     assert [host.name for host in parse_hosts("h", text)] == ["cp1"]
@@ -68,8 +82,8 @@ def test_all_errors_of_all_lines_are_reported_together() -> None:
 cp1 192.0.2.1
 cp1 192.0.2.2
 cp2 192.0.2.1
-cp3
-cp4 cp4.example
+cp3/a
+cp4 192.0.2.300
 node[1:3] 192.0.2.4
 cp5 192.0.2.5 ops 2222 extra
 cp6 192.0.2.6 99999 group=control-plane
@@ -81,8 +95,8 @@ cp9 192.0.2.9 ops ansible_user=ops group=workers,bystanders
     assert collect_errors(text) == (
         "hosts.txt:2: host `cp1` is already defined on line 1",
         "hosts.txt:3: 192.0.2.1 is already used on line 1",
-        "hosts.txt:4: `cp3` needs an IP address, because abort must work without DNS",
-        "hosts.txt:5: `cp4.example` is not an IP address: abort must work without DNS",
+        "hosts.txt:4: `cp3/a` is neither an IP address nor a host name",
+        "hosts.txt:5: `192.0.2.300` is neither an IP address nor a host name",
         "hosts.txt:6: host name `node[1:3]` is a range: list one host per line",
         "hosts.txt:7: unexpected `extra`: the format is name, address, user, port, key=value",
         "hosts.txt:8: `ansible_port`: `99999` is not a valid port: use 1 to 65535",

@@ -64,10 +64,9 @@ def test_nodes_alone_give_names_addresses_and_roles() -> None:
     assert (matched.notes, matched.unlisted) == ((), ())
 
 
-def test_a_node_without_an_internal_address_needs_a_list() -> None:
+def test_a_node_without_an_internal_address_gets_its_external_one() -> None:
     bare = NodeFacts("n", "u", "n", True, False, True, addresses=("n", "203.0.113.1"))
-    with pytest.raises(ConfigError, match=r"no InternalIP for n: list the hosts with --hosts"):
-        convert_nodes_to_entries((bare,))
+    assert [entry.address for entry in convert_nodes_to_entries((bare,))] == ["203.0.113.1"]
 
 
 @pytest.mark.parametrize(
@@ -144,16 +143,9 @@ def test_i4_roles_are_required_when_the_api_is_unavailable() -> None:
     assert "no control-plane host found" in collect_errors(make_entry("a", "10.0.0.1", Role.WORKER), nodes=None)
 
 
-def test_dns_name_is_replaced_by_internal_ip_or_rejected() -> None:
-    named = HostEntry("c", None, CP, origin="i:3", raw_address="cp1")
-    (host,) = match_hosts_to_nodes((named,), (CP1,)).hosts
-    assert host.address == "10.0.0.1"
-    assert "Its address is the API's InternalIP; i:3 has `cp1`." in host.notes
-    errors = collect_errors(named, nodes=None)
-    assert errors == (
-        "i:3: host `c`: `cp1` is not an IP address, and abort must work without DNS: use its address "
-        "(getent ahosts cp1)"
-    )
+def test_a_named_host_gets_the_names_and_addresses_of_its_node_as_candidates() -> None:
+    (host,) = match_hosts_to_nodes((HostEntry("c", None, CP, raw_address="cp1"),), (CP1,)).hosts
+    assert (host.address, host.candidates) == ("10.0.0.1", ("cp1", "c", "10.0.0.1"))
 
 
 def test_hosts_of_no_known_group_are_left_out_with_their_names() -> None:
@@ -215,7 +207,6 @@ def test_a_file_that_knows_the_name_gives_fingerprints() -> None:
         "",
         f"192.0.2.9 {KEY}\n",
         f"[192.0.2.1]:2222 {KEY}\n",
-        f"@cert-authority 192.0.2.1 {KEY}\n",
         f"192.0.2.1 {KEY}\n@revoked * {KEY}\n",
         f"cp1 {KEY}\n@revoked cp1 {KEY}\n",
     ],

@@ -7,9 +7,7 @@ import pytest
 from stressor.init.discovery import InitOptions
 from stressor.init.service import generate_files
 from stressor.inventory.schema import load_inventory
-from stressor.model import Route
 from stressor.playbooks import find_ansible
-from stressor.ssh.host_keys import require_trusted_keys
 
 AUTHORITY = "@cert-authority 192.0.2.* ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIA== ca\n"
 MASTERS = "masters: {hosts: {cp1: {ansible_host: 192.0.2.11, ansible_user: ops}}}\n"
@@ -109,14 +107,13 @@ def test_a_word_after_a_leading_address_is_reported_as_the_user(tmp_path):
     assert "read as the SSH user, not the host name: cp1;" in notes
 
 
-def test_a_certificate_authority_is_reported_and_not_trusted(tmp_path):
+def test_a_certificate_authority_is_trusted(tmp_path):
     known_hosts = tmp_path / ".ssh/known_hosts"
     known_hosts.parent.mkdir()
     known_hosts.write_text(AUTHORITY)
     inventory, notes = draft(tmp_path, MASTERS + "workers: {hosts: {198.51.100.1: }}\n")
-    assert inventory.get_host("cp1").routes[0].known_hosts_path is None
-    assert "has a @cert-authority line for cp1, but host certificates are not supported" in notes
-    assert require_trusted_keys(Route("192.0.2.11", known_hosts_path=str(known_hosts))).has_authority
+    assert inventory.get_host("cp1").routes[0].known_hosts_path.endswith("/.ssh/known_hosts")
+    assert "no trusted host key for 198.51.100.1:" in notes
 
 
 @pytest.mark.parametrize("newline", ["\r", "\r\n"])

@@ -66,11 +66,10 @@ def test_init_drafts_external_etcd_as_guarded_members_and_not_as_bystanders(tmp_
         "cp1": (None, None),
         "w1": (None, None),
         "e1": ("/srv/etcd", "http://127.0.0.1:2390/metrics"),
-        "e2": ("/srv/etcd", "http://127.0.0.1:2381/metrics"),
+        "e2": ("/srv/etcd", None),
     }
     assert check_bystanders_declared(inventory)
     assert [finding.level for finding in check_bystanders(inventory)] == [CheckLevel.WARN]
-    assert any("etcd_metrics_port: 2381" in note for note in drafted.notes)
     assert "election_timeout: 5s" in drafted.settings
 
 
@@ -87,7 +86,7 @@ def test_a_host_list_names_etcd_hosts_and_init_warns_of_an_unwatched_bystander(t
     text = "cp1 192.0.2.1 group=control_plane\netcd 192.0.2.2 group=etcd\nm 192.0.2.3 group=bystanders"
     inventory, drafted = draft_inventory(tmp_path, text, "hosts", distro="kubeadm")
     assert list_members(inventory) == ["etcd"]
-    assert any(note.startswith("no gate would read the etcd of m:") for note in drafted.notes)
+    assert any(note.startswith("no etcd metrics are known for m:") for note in drafted.notes)
 
 
 def test_i11_the_drafted_example_bystander_is_watched(tmp_path):
@@ -146,10 +145,9 @@ def test_the_node_os_decides_where_the_kubelet_version_has_no_suffix(changes, di
     assert detect_distro(None, (NODE, replace(NODE, **changes)))[0] is distro
 
 
-def test_an_openshift_draft_has_its_real_metrics_url_and_says_that_run_is_refused(tmp_path):
-    inventory, drafted = draft_inventory(tmp_path, "m 192.0.2.1 group=control_plane", "hosts", distro="openshift")
+def test_an_openshift_draft_has_its_real_metrics_url(tmp_path):
+    inventory, _ = draft_inventory(tmp_path, "m 192.0.2.1 group=control_plane", "hosts", distro="openshift")
     assert inventory.get_host("m").etcd_metrics_url == "https://127.0.0.1:9978/metrics"
-    assert any("`run` will be refused" in note for note in drafted.notes)
 
 
 def test_psi_commands_leave_out_etcd_hosts_unless_they_are_named(tmp_path, monkeypatch):

@@ -1,0 +1,119 @@
+"""Complete the drafted hosts concurrently: choose each destination, log in, and add what was discovered."""
+
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field, replace
+from itertools import islice
+
+from stressor.common.concurrency import Deadline
+from stressor.discovery.model import EtcdStatus, HostDiscovery
+from stressor.init.destinations import DestinationResolver
+from stressor.init.login import Connect, LoginResult, inspect_host
+from stressor.init.matching import DraftHost, add_default_variables, is_trusted
+from stressor.inventory.ssh_client import ResolutionError, get_local_account
+from stressor.model import Role
+from stressor.ssh.base import UnreachableReason
+
+MAX_CONCURRENT_HOSTS = 6
+"""Below sshd's default MaxStartups of 10, because all logins may pass one bastion."""
+MAX_DESTINATIONS_PER_HOST = 3
+SURVEY_DEADLINE_S = 180.0
+"""For all logins. 200 hosts that answer take about a minute."""
+NO_ETCD_REASON = "stressor init found no etcd on this host"
+
+
+@dataclass(frozen=True, slots=True)
+class SurveyedHost:
+    """A completed host. `login` is None if no login was tried."""
+
+    host: DraftHost
+    login: LoginResult | None = None
+    resolution_error: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class HostSurvey:
+    """`connect` is None to log in nowhere."""
+
+    resolver: DestinationResolver
+    connect: Connect | None
+    deadline: Deadline = field(default_factory=lambda: Deadline.after(SURVEY_DEADLINE_S))
+
+    def survey_hosts(self, hosts: Sequence[DraftHost]) -> tuple[SurveyedHost, ...]:
+        """Return the hosts in the same order."""
+        with ThreadPoolExecutor(MAX_CONCURRENT_HOSTS, thread_name_prefix="init") as pool:
+            return tuple(pool.map(self._survey_host, hosts))
+
+    def _survey_host(self, host: DraftHost) -> SurveyedHost:
+        if host.platform_without_ssh:
+            return SurveyedHost(host)
+        try:
+            return self._try_destinations(host)
+        except ResolutionError as error:
+            return SurveyedHost(replace(host, destination=host.preferred_name), resolution_error=str(error))
+
+    def _try_destinations(self, host: DraftHost) -> SurveyedHost:
+        """Use the first destination that works. If none does, keep the first and report its failure."""
+        failures = list[SurveyedHost]()
+        for choice in islice(self._iter_distinct_choices(host), MAX_DESTINATIONS_PER_HOST):
+            if self.connect is None or not is_trusted(choice):
+                return self._complete(SurveyedHost(choice))
+            attempt = self._log_in(choice, self.connect)
+            if attempt.login is not None and (not attempt.login.problem or attempt.login.needs_sudo):
+                return self._complete(attempt)
+            failures.append(attempt)
+        return self._complete(failures[0])
+
+    def _iter_distinct_choices(self, host: DraftHost) -> Iterator[DraftHost]:
+        """Repeating a failed login under another name would only add to sshd's penalties."""
+        seen = set[object]()
+        for choice in self.resolver.iter_choices(host):
+            route = choice.route and replace(choice.route, name=None)
+            if route not in seen:
+                seen.add(route)
+                yield choice
+
+    def _log_in(self, host: DraftHost, connect: Connect) -> SurveyedHost:
+        """Where nothing names a user, ssh uses the local account and stressor's own default is root. Try both."""
+        become = self._get_variable(host, "ansible_become")
+        become = None if become is None else bool(become)
+        result = inspect_host(host, become, connect, self.deadline)
+        user = host.route.user if host.route else None
+        is_default_user = self._get_variable(host, "ansible_user") is None and user == get_local_account()[0] != "root"
+        if result.reason is UnreachableReason.AUTH and is_default_user:
+            as_root = self.resolver.resolve(add_default_variables(host, {"ansible_user": "root"}), host.destination)
+            root_result = inspect_host(as_root, become, connect, self.deadline)
+            if not root_result.problem:
+                return SurveyedHost(as_root, root_result)
+        return SurveyedHost(host, result)
+
+    def _complete(self, surveyed: SurveyedHost) -> SurveyedHost:
+        host, login = surveyed.host, surveyed.login or LoginResult()
+        assert host.route is not None
+        address = host.address or host.route.address
+        is_root = host.route.user == "root" or host.variables.get("stressor_transport") == "local"
+        needs_sudo = not is_root if login.needs_sudo is None else login.needs_sudo
+        if needs_sudo and self._get_variable(host, "ansible_become") is None:
+            host = add_default_variables(host, {"ansible_become": True})
+        if login.discovery is not None:
+            host = apply_discovery(host, login.discovery)
+        return replace(surveyed, host=replace(host, address=address, apiserver_port=login.apiserver_port))
+
+    def _get_variable(self, host: DraftHost, name: str) -> object:
+        return {**self.resolver.login, **host.variables}.get(name)
+
+
+def apply_discovery(host: DraftHost, discovery: HostDiscovery) -> DraftHost:
+    """Add what was discovered, unless it is already set.
+
+    The election timeout is not written: as a setting it could loosen the limits, so preflight reads it each time.
+    """
+    if "stressor_etcd_none" in host.variables or discovery.etcd is EtcdStatus.UNKNOWN:
+        return host
+    if discovery.etcd is not EtcdStatus.ABSENT:
+        values = {"etcd_metrics_url": discovery.metrics_url, "etcd_data_dir": discovery.data_dir}
+        host = add_default_variables(host, {name: value for name, value in values.items() if value is not None})
+        return replace(host, etcd=host.etcd or Role.CONTROL_PLANE in host.roles)
+    if Role.BYSTANDER in host.roles and host.variables.keys().isdisjoint(("etcd_metrics_url", "etcd_data_dir")):
+        return add_default_variables(host, {"stressor_etcd_none": NO_ETCD_REASON})
+    return replace(host, etcd=Role.ETCD in host.roles)
