@@ -1,7 +1,6 @@
 """The parts of the access profiles that need no running lab."""
 
 import base64
-import datetime
 import json
 import ssl
 import threading
@@ -15,7 +14,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
 from stressor.lab import paths as lab_paths
-from stressor.lab.access import etcd_tls, rancher, rancher_proxy, token_plugin
+from stressor.lab.access import certificates, etcd_tls, rancher_proxy, token_plugin
 from stressor.lab.errors import LabRefused
 from stressor.lab.presets import PROFILES, Flavour, ProfileName, get_base_profile, get_layout
 from stressor.lab.up import LabSpec, bring_up
@@ -77,16 +76,17 @@ def serve(server):
     [("/k8s/clusters/c-m-lab/api?x=1", "t", 200), ("/k8s/clusters/c-m-lab/api", "other", 401), ("/api", "t", 404)],
 )
 def test_the_proxy_needs_its_token_and_prefix_and_forwards_neither(tmp_path, path, token, status):
-    authority, server_pem = rancher.create_certificates("127.0.0.1", datetime.datetime.now(datetime.UTC))
+    authority = certificates.create_authority("test")
+    issued = certificates.issue_certificate(authority, "127.0.0.1")
     for name in (rancher_proxy.SERVER_FILE, rancher_proxy.UPSTREAM_LOGIN_FILE):
-        (tmp_path / name).write_text(server_pem)
-    (tmp_path / rancher_proxy.UPSTREAM_CA_FILE).write_text(authority)
+        (tmp_path / name).write_text(issued.certificate + issued.key)
+    (tmp_path / rancher_proxy.UPSTREAM_CA_FILE).write_text(authority.certificate)
     (tmp_path / rancher_proxy.TOKEN_FILE).write_text("t")
     upstream, tls = HTTPServer(("127.0.0.1", 0), EchoHandler), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(tmp_path / rancher_proxy.SERVER_FILE)
     upstream.socket = tls.wrap_socket(upstream.socket, server_side=True)
     with serve(upstream) as target, serve(rancher_proxy.ProxyServer(tmp_path, ("127.0.0.1", 0), target)) as address:
-        client = HTTPSConnection(*address, timeout=10, context=ssl.create_default_context(cadata=authority))
+        client = HTTPSConnection(*address, timeout=10, context=ssl.create_default_context(cadata=authority.certificate))
         client.request("GET", path, headers={"Authorization": f"Bearer {token}"})
         response = client.getresponse()
         body = response.read()

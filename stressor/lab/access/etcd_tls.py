@@ -8,14 +8,16 @@ from pathlib import Path
 
 import yaml
 
-from stressor.lab.access import home
+from stressor.lab.access import certificates, home
 from stressor.lab.cluster import resolve_in_root
 from stressor.lab.components import LabNode, restart_control_plane
 from stressor.lab.faults import RunningLab
 from stressor.lab.paths import select_control_plane
 from stressor.lab.presets import FlavourLayout
+from stressor.lab.state import write_atomic
 
 METRICS_PORT = 9978
+_PROXY_CERTIFICATE, _PROXY_KEY = "grpc-proxy.crt", "grpc-proxy.key"
 _METRICS_FLAG = "--listen-metrics-urls="
 
 
@@ -37,12 +39,13 @@ def convert_manifest(manifest: str, address: str, layout: FlavourLayout) -> str:
     member["command"] = [*flags, f"{_METRICS_FLAG}https://{address}:{METRICS_PORT}"]
     for key in ("startupProbe", "livenessProbe", "readinessProbe", "ports"):
         member.pop(key, None)
-    # The proxy refuses a client certificate with a common name, which all of kubeadm's have. Nothing sends it requests.
     proxy_flags = {
         "endpoints": f"https://{address}:2379",
         "listen-addr": "127.0.0.1:9977",
         "advertise-client-url": "",
         "cacert": f"{layout.pki}/etcd/ca.crt",
+        "cert": f"{layout.pki}/etcd/{_PROXY_CERTIFICATE}",
+        "key": f"{layout.pki}/etcd/{_PROXY_KEY}",
     }
     proxy = {
         "name": "etcd-metrics",
@@ -58,7 +61,17 @@ def _list_members(lab: RunningLab) -> list[LabNode]:
     return [LabNode(lab.state, lab.paths, host) for host in select_control_plane(lab.state.record.hosts)]
 
 
+def _issue_proxy_certificate(node: LabNode) -> None:
+    """The proxy refuses a client certificate with a common name, which all of kubeadm's have."""
+    pki = resolve_in_root(node.paths.get_root(node.host), node.state.layout.pki) / "etcd"
+    authority = certificates.KeyPair((pki / "ca.crt").read_text(), (pki / "ca.key").read_text())
+    issued = certificates.issue_certificate(authority, node.host.address)
+    write_atomic(pki / _PROXY_CERTIFICATE, issued.certificate)
+    write_atomic(pki / _PROXY_KEY, issued.key, 0o600)
+
+
 def _install_manifest(node: LabNode) -> None:
+    _issue_proxy_certificate(node)
     original = _get_manifest_path(node).read_text()
     _get_backup_path(node).write_text(original)
     _get_manifest_path(node).write_text(convert_manifest(original, node.host.address, node.state.layout))
