@@ -1,9 +1,13 @@
-"""Decides before the first login whether a route needs the OpenSSH backend."""
+"""Decides whether a route needs the OpenSSH backend: before the first login, or after paramiko failed."""
 
 import os
 
 from stressor.model import Route, Transport
-from stressor.ssh.base import SshError, list_hops
+from stressor.ssh.base import SshError, UnreachableReason, list_hops
+
+FALLBACK_REASONS = frozenset({UnreachableReason.AUTH, UnreachableReason.PROTOCOL, UnreachableReason.LOST})
+"""Failures that OpenSSH may avoid: hardware keys, ciphers or key exchanges that paramiko lacks, and banner errors
+(which paramiko reports as a lost connection)."""
 
 
 def has_expiring_access(route: Route) -> bool:

@@ -12,7 +12,7 @@ from typing import assert_never
 
 from stressor.common.concurrency import Deadline
 from stressor.model import Host, Transport
-from stressor.ssh.backend_choice import select_transport
+from stressor.ssh.backend_choice import FALLBACK_REASONS, select_transport
 from stressor.ssh.base import (
     LOOPBACK,
     Channel,
@@ -24,15 +24,11 @@ from stressor.ssh.base import (
     UnreachableReason,
 )
 from stressor.ssh.command import FileTransferMixin
+from stressor.ssh.dialer import HandshakeLimiter
 from stressor.ssh.handshake_limit import HandshakeLimited, grant_slot_immediately
 
 # Kills and guards choose and record their transport in `ssh.routing`. All other callers use this fallback, so that one
 # unsupported cipher does not end a test.
-
-FALLBACK_REASONS = frozenset({UnreachableReason.AUTH, UnreachableReason.PROTOCOL, UnreachableReason.LOST})
-"""Failures that OpenSSH may avoid: hardware keys, ciphers or key exchanges that paramiko lacks, and banner errors
-(which paramiko reports as a lost connection)."""
-
 
 _PROBE_COMMAND = ("true",)
 
@@ -46,7 +42,7 @@ class FallbackRemote(FileTransferMixin, HandshakeLimited):
 
     def __init__(self, host: Host, first: Remote, second: Callable[[], Remote]) -> None:
         self.host, self._first, self._second = host, first, second
-        self.handshake_slot = grant_slot_immediately
+        self.handshake_slot = first.handshake_slot if isinstance(first, HandshakeLimited) else grant_slot_immediately
         self._selection_lock = threading.Lock()
         self._selected: Remote | None = None
         self._probe_outcome: CommandOutcome | None = None
@@ -124,6 +120,9 @@ class FallbackRemote(FileTransferMixin, HandshakeLimited):
             remote.handshake_slot = self.handshake_slot
 
 
+_JUMP_HANDSHAKES = HandshakeLimiter()
+"""Keeps this process below a bastion's MaxStartups. Kills and guards use their own limiter, so they never queue here."""
+
 _ABORT_MODULES = (
     "stressor.ssh.local",
     "stressor.ssh.openssh",
@@ -137,6 +136,13 @@ def connect(host: Host, *, route: int = 0) -> Remote:
 
     A route that paramiko cannot serve gets the OpenSSH backend.
     """
+    remote = _create_backend(host, route)
+    if isinstance(remote, HandshakeLimited) and (host.routes[route].jumps or host.routes[route].proxy_command):
+        remote.handshake_slot = _JUMP_HANDSHAKES.hold_slot
+    return remote
+
+
+def _create_backend(host: Host, route: int) -> Remote:
     transport = _get_transport(host, route)
     match transport:
         case Transport.LOCAL:

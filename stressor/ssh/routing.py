@@ -10,9 +10,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from stressor.model import Host, Route, Transport
-from stressor.ssh.backend_choice import select_transport
+from stressor.ssh.backend_choice import FALLBACK_REASONS, select_transport
 from stressor.ssh.base import UnreachableReason
-from stressor.ssh.connect import FALLBACK_REASONS
 
 DETOUR_REASONS = frozenset(
     {

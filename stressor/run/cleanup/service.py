@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from stressor.abort.factory import create_ssh_killer
+from stressor.abort.kill import SshKiller
 from stressor.cluster.connect import open_run_cluster
 from stressor.common.log import Logger
 from stressor.errors import ConfigError, ExitCode, KubeError
@@ -90,15 +91,16 @@ def _clean_up_hosts(stored_hosts: Sequence[Host], entry: RunEntry, log: Logger) 
     """Return each host's problem, or None if it was proven clean and its files were removed."""
     hosts = tuple(host for host in stored_hosts if host.name in entry.hosts)
     unrouted = sorted(set(entry.hosts) - {host.name for host in hosts})
+    killer = create_ssh_killer()  # Shared, so that it limits the handshakes on a jump host.
     with ThreadPoolExecutor(max_workers=max(1, min(len(hosts), 32))) as pool:
-        problems = tuple(pool.map(lambda host: _clean_up_host(host, entry.run, log), hosts))
+        problems = tuple(pool.map(lambda host: _clean_up_host(killer, host, entry.run, log), hosts))
     by_host = {host.name: text for host, text in zip(hosts, problems, strict=True)}
     return by_host | {name: f"{name}: no route in the lifeline file; not cleaned up" for name in unrouted}
 
 
-def _clean_up_host(host: Host, run: str, log: Logger) -> str | None:
+def _clean_up_host(killer: SshKiller, host: Host, run: str, log: Logger) -> str | None:
     host_log = log.bind(node=host.name)
-    proof = create_ssh_killer().kill(host, run, "cleanup", 0.0)
+    proof = killer.kill(host, run, "cleanup", 0.0)
     host_log.info("host scanned", state=proof.state, stopped=proof.stopped, took_s=proof.took_s)
     if proof.state not in PROVEN:
         return f"{host.name} {proof.state}: {proof.detail}; not cleaned up"

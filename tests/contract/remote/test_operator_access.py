@@ -4,6 +4,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
@@ -186,6 +187,14 @@ def test_login_that_outlasts_a_scrape_is_not_restarted(sshd: Sshd, web: Counting
         assert wait_for(lambda: isinstance(scraper.fetch(deadline_s=0.4), FetchedPage))
         scraper.close()
     assert len(list_proxy_pids(proxy)) == 1
+
+
+def test_concurrent_logins_stay_below_a_bastions_limits(sshd: Sshd, tmp_path: Path) -> None:
+    with running_sshd(tmp_path, "MaxStartups 12:100:12", "MaxSessions 0") as bastion:
+        with running_agent(bastion.key_path) as agent, ThreadPoolExecutor(20) as pool:
+            route = sshd.route(jumps=(bastion.route(key_path=None, agent_socket=agent.socket_path),))
+            outcomes = list(pool.map(lambda _: run_over(route, deadline_s=40), range(20)))
+        assert [outcome for outcome in outcomes if not isinstance(outcome, Completed)] == []
 
 
 @pytest.mark.parametrize("fault", ["kill", "freeze"])
