@@ -121,7 +121,7 @@ class FallbackRemote(FileTransferMixin, HandshakeLimited):
 
 
 _JUMP_HANDSHAKES = HandshakeLimiter()
-"""Keeps this process below a bastion's MaxStartups. Kills and guards use their own limiter, so they never queue here."""
+"""Keeps this process below a bastion's MaxStartups. Kills and guards have their own limiter and never queue here."""
 
 _ABORT_MODULES = (
     "stressor.ssh.local",

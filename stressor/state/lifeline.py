@@ -370,7 +370,7 @@ def _parse_lifeline(data: dict[str, object]) -> Lifeline:
 def _parse_host(data: dict[str, object]) -> Host:
     values = _select_known_fields(Host, data, "name")
     etcd_role = {Role.ETCD} if data.get("etcd_role") is True else set()
-    text_lists = ("fence", "fence_check", "ceph_pools", "ceph_secondary_pools")
+    text_lists = ("fence", "fence_check", "ceph_pools", "ceph_secondary_pools", "discovered_fields")
     host = wire.from_dict(
         Host,
         {

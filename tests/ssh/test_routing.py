@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.model import Host, Route, Transport
-from stressor.ssh.base import UnreachableReason as Why
 from stressor.ssh.backend_choice import FALLBACK_REASONS
+from stressor.ssh.base import UnreachableReason as Why
 from stressor.ssh.routing import (
     DETOUR_REASONS,
     MAX_DETOURS,

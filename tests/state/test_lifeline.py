@@ -50,6 +50,12 @@ FULL_HOST = Host(
     openstack_cloud="staging",
     protected=True,
     no_etcd_reason="a worker",
+    etcd_ca_file="/pki/ca.crt",
+    etcd_cert_file="/pki/client.crt",
+    etcd_key_file="/pki/client.key",
+    election_timeout_s=5.0,
+    lacks_tls_client=True,
+    discovered_fields=("election_timeout_s",),
 )
 ENTRY = RunEntry(
     "7f3a",

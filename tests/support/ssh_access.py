@@ -4,6 +4,7 @@ import contextlib
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import tempfile
 import time
@@ -42,12 +43,17 @@ def running_agent(*keys: str) -> Iterator[RunningAgent]:
         path = f"{folder}/socket"
         agent = RunningAgent(path, subprocess.Popen(["ssh-agent", "-D", "-a", path], stdout=subprocess.DEVNULL))
         try:
-            assert wait_for(Path(path).exists)
+            assert wait_for(lambda: _is_listening(path))
             for key in keys:
                 _run("ssh-add", "-q", key, SSH_AUTH_SOCK=path)
             yield agent
         finally:
             agent.kill()
+
+
+def _is_listening(path: str) -> bool:
+    with socket.socket(socket.AF_UNIX) as probe:
+        return probe.connect_ex(path) == 0
 
 
 def copy_with_passphrase(key: str, path: Path) -> str:

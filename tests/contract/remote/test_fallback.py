@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 
 from stressor.model import Host, Route, Transport
+from stressor.ssh.backend_choice import FALLBACK_REASONS
 from stressor.ssh.base import CommandOutcome, Completed, TimedOut, Unreachable
 from stressor.ssh.base import UnreachableReason as Why
-from stressor.ssh.backend_choice import FALLBACK_REASONS
 from stressor.ssh.connect import FallbackRemote, connect_with_fallback
 from tests.contract.remote.conftest import CountingServer
 from tests.support.fake_ssh import FakeHost, FakeRemote
