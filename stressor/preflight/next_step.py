@@ -12,7 +12,9 @@ DEFAULT_SUITE = "cpu"
 """The built-in suite to suggest if no phase file was given."""
 _COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}
 _AREAS_UNRELATED_TO_PREPARATION = (Area.WORKLOAD, Area.STORAGE, Area.IMAGE, Area.DRILL)
-_CHECKS_UNRELATED_TO_PREPARATION = frozenset({"rbac", "journal-room", "probe-pace", "etcdctl", "unwatched-etcd"})
+_CHECKS_UNRELATED_TO_PREPARATION = frozenset(
+    {"rbac", "journal-room", "probe-pace", "etcdctl", "selinux", "unwatched-etcd"}
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -62,8 +62,12 @@ def prepare_cluster(
     except LockHeld:
         raise
     except StressorError as error:
-        remedy = "fix the cause; nodes that already have the image are skipped next time"
-        failures += (_IMAGES.fail(" ".join(str(error).split()), remedy, code="image-preparation-failed"),)
+        remedy = "fix the cause; nodes that have the image will be skipped"
+        failures += (
+            _IMAGES.fail(
+                " ".join(str(error).removeprefix("REFUSED:").split()), remedy, code="image-preparation-failed"
+            ),
+        )
     else:
         if has_loaded or any(map(lacks_image, before.findings)):
             _wait_until_image_is_reported(request, run_checks, echo)

@@ -107,8 +107,7 @@ def _render_summary(result: PreflightResult, *, show_all: bool) -> Iterator[str]
     for summary in summarize_areas([_mute(f) if f in advice else f for f in result.findings]):
         is_unwatched = result.workers_only and summary.area is Area.ETCD
         yield _format_unwatched_etcd_line(summary) if is_unwatched else _format_area_line(summary)
-    for finding in filter(is_always_shown, result.sort_findings()):
-        yield from format_row("ABORT", finding.text)
+    yield from _render_abort_dependencies(result)
     if show_all:
         yield from _render_manual_abort_commands(result)
     problems = result.list_problems()
@@ -176,16 +175,33 @@ def render_problem(problem: Problem) -> Iterator[str]:
 
 
 def _render_verdict(result: PreflightResult, shown: Sequence[Problem]) -> Iterator[str]:
-    counts = Counter(problem.first.level for problem in shown)
-    nouns = ((counts[CheckLevel.FAIL], "failure"), (counts[CheckLevel.WARN], "warning"))
-    details = [f"{count} {noun}{'' if count == 1 else 's'}" for count, noun in nouns if count]
+    details = _count_problems(shown)
     if result.verdict is CheckLevel.FAIL:
         label, state = "FAIL", "is not ready"
     elif result.invocation.only:
         label, state = "PASS", f"passed the selected checks only ({', '.join(result.invocation.only)})"
     else:
         label, state = "PASS", "is protected" if result.is_protected else "is ready"
-    yield from format_row(label, f"cluster {result.cluster} {state}{': ' if details else ''}{', '.join(details)}")
+    yield from format_row(label, f"cluster {result.cluster} {state}{': ' if details else ''}{details}")
+
+
+def _count_problems(problems: Iterable[Problem]) -> str:
+    """Format as `1 failure, 2 warnings`; empty if there is neither."""
+    counts = Counter(problem.first.level for problem in problems)
+    nouns = ((counts[CheckLevel.FAIL], "failure"), (counts[CheckLevel.WARN], "warning"))
+    return ", ".join(f"{count} {noun}{'' if count == 1 else 's'}" for count, noun in nouns if count)
+
+
+def render_run_notice(result: PreflightResult) -> str:
+    """Render what `stressor run` prints about its preflight: the counts, and what an abort depends on."""
+    counts = _count_problems(p for p in result.list_problems() if not is_advice(p.first, result.topics))
+    text = f"{counts}; details: {result.invocation.format_preflight()}" if counts else "passed"
+    return "\n".join((*format_row("preflight", text), *_render_abort_dependencies(result)))
+
+
+def _render_abort_dependencies(result: PreflightResult) -> Iterator[str]:
+    for finding in filter(is_always_shown, result.sort_findings()):
+        yield from format_row("NOTE", finding.text)
 
 
 def render_refusal(result: PreflightResult) -> str:
@@ -203,12 +219,6 @@ def render_audit_text(result: PreflightResult) -> str:
         "         Not checked: logins, the guard, the clock, the API. Run stressor preflight for those.",
     )
     return "\n".join(lines) + "\n"
-
-
-def format_level_counts(findings: Iterable[CheckFinding]) -> str:
-    """Format as `3 pass, 1 warn, 0 fail, 0 skip`."""
-    counts = Counter(finding.level for finding in findings)
-    return ", ".join(f"{counts[level]} {level}" for level in CheckLevel)
 
 
 def render_preflight_json(result: PreflightResult) -> str:

@@ -20,7 +20,6 @@ from stressor.cluster.config_snapshot import ConfigTopic
 from stressor.cluster.connect import load_inventory_kubeconfig, open_cluster
 from stressor.cluster.lifeline_update import list_findings, publish_lifeline, update_lifeline
 from stressor.common.checks import Check, CheckFinding, CheckLevel, sort_by_host
-from stressor.common.text import format_row
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.controller.election_timeout import compute_slow_fsync_s, resolve_slow_fsync_s
@@ -79,7 +78,7 @@ from stressor.preflight.host_collector import (
 from stressor.preflight.host_discovery import DiscoverySession
 from stressor.preflight.login_collector import LoginCollector
 from stressor.preflight.next_step import Invocation
-from stressor.preflight.render import PreflightResult, format_host_line, format_level_counts, render_refusal
+from stressor.preflight.render import PreflightResult, format_host_line, render_refusal, render_run_notice
 from stressor.preflight.summary import Topic
 from stressor.report.recovery import describe_recovery_policy
 from stressor.signals.sampler import build_etcd_scraper
@@ -375,7 +374,7 @@ def require_preflight(
     Raises Refused if any failure was not accepted.
     """
     findings = [finding for _, host_findings in run_preflight(request) for finding in host_findings]
-    echo("\n".join(format_row("preflight", f"{format_level_counts(findings)}; details: stressor preflight --all")))
+    echo(render_run_notice(_build_result(request, findings, 0.0)))
     failed = sort_by_host((f for f in findings if f.level is CheckLevel.FAIL), ())
     unaccepted = [finding for finding in failed if finding.check not in reasons]
     if unaccepted:

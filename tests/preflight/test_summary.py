@@ -8,7 +8,13 @@ import pytest
 from stressor.common.checks import Check, CheckLevel
 from stressor.common.text import NextStep
 from stressor.preflight.next_step import Invocation
-from stressor.preflight.render import PreflightResult, render_preflight_json, render_preflight_text, render_refusal
+from stressor.preflight.render import (
+    PreflightResult,
+    render_preflight_json,
+    render_preflight_text,
+    render_refusal,
+    render_run_notice,
+)
 from stressor.preflight.summary import COLD_ABORT_CHECK, Area, Topic, get_area
 
 HOSTS = ("n1", "n2", "n3")
@@ -108,6 +114,17 @@ def test_failures_and_unlisted_warnings_are_never_hidden():
 def test_what_a_cold_abort_depends_on_is_always_shown(level):
     finding = Check(COLD_ABORT_CHECK).report(level, "needs the agent", "keep it running", code="cold-abort-dependency")
     assert render_preflight_text(make_result(*LOGINS, finding)).count("needs the agent") == 1
+
+
+def test_a_run_counts_problems_as_preflight_does_and_names_its_abort_dependencies():
+    warnings = (Check("psi").warn("off", "boot with psi=1", host, code="psi-unavailable") for host in HOSTS)
+    result = make_result(
+        *warnings, NO_CLASS, Check(COLD_ABORT_CHECK).ok("needs the agent"), invocation=Invocation("cpu")
+    )
+    assert render_run_notice(result).splitlines() == [
+        "preflight 1 warning; details: stressor preflight cpu",
+        "NOTE      needs the agent",
+    ]
 
 
 def test_manual_abort_commands_leave_out_a_rejected_key():

@@ -1,8 +1,10 @@
 """The `stressor pull` command."""
 
 import os
+import shlex
 import signal
 import sys
+from collections.abc import Sequence
 from functools import partial
 
 import click
@@ -12,7 +14,7 @@ from stressor import wire
 from stressor.common.log import LogLevel
 from stressor.common.options import output_option
 from stressor.common.parameters import Duration
-from stressor.common.text import RULE, format_row, render_json_document
+from stressor.common.text import RULE, NextStep, format_next_step, format_row, render_json_document
 from stressor.config.cli import get_global_flags, start_logging_best_effort
 from stressor.config.settings import load_settings
 from stressor.errors import ExitCode
@@ -63,4 +65,15 @@ def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeou
     else:
         summary = f"{puller.image} started on {succeeded} of {len(results)} nodes"
         click.echo("\n".join((RULE, *format_row("IMAGE", summary))))
+        if not leftovers:  # The display has already printed the command that removes them.
+            failed = [result.host for result in results if result.problem]
+            click.echo("\n".join(format_next_step(suggest_step_after_pull(failed, inventory, image))))
     sys.exit(int(code))
+
+
+def suggest_step_after_pull(failed_hosts: Sequence[str], inventory: str | None, image: str | None) -> NextStep:
+    given = (*(("--host", name) for name in failed_hosts), ("--inventory", inventory), ("--image", image))
+    options = [arg for name, value in given if value for arg in (name, value)]
+    if failed_hosts:
+        return NextStep(shlex.join(("stressor", "pull", *options)), "fix the failures above")
+    return NextStep(shlex.join(("stressor", "preflight", "--prepare", *options)))
