@@ -24,7 +24,7 @@ def format_span(span_s: float) -> str:
 
 def render_phase_table(plan: Plan) -> Iterator[str]:
     """Render a row per phase. Nodes that do not fit the line are counted."""
-    rows = [(_HEADINGS[:-1], _HEADINGS[-1:])]
+    rows: list[tuple[Sequence[str], Sequence[str]]] = [(_HEADINGS[:-1], _HEADINGS[-1:])]
     for phase in dict.fromkeys(step.phase for step in plan.steps):
         steps = [step for step in plan.steps if step.phase == phase]
         cells = (escape_to_ascii(phase), steps[0].kind, str(len(steps)), format_span(sum_planned_s(steps)))

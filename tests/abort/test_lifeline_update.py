@@ -115,7 +115,7 @@ def test_i11_a_broken_known_hosts_file_does_not_reach_the_abort_script(context, 
     before = context.read_stored()
     wrong = f"[127.0.0.1]:{context.sshd.port} {make_key(context.folder / 'wrong')}\n"
     (context.folder / "known_hosts").write_text(wrong if has_wrong_key else "")
-    assert context.call(PREFLIGHT) == 3
+    assert context.call(f"{PREFLIGHT} --all") == 3
     assert "the abort script was not rewritten" in context.read_output()
     assert context.read_stored() == before
 
