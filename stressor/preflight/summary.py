@@ -28,7 +28,7 @@ _CHECKS_BY_AREA = {
     Area.ETCD: "probe-pace",
     Area.API: "access-path",
     Area.WORKLOAD: "placement quotas admission memory-room",
-    Area.STORAGE: "snapshot",
+    Area.STORAGE: "snapshot selinux",
 }
 _AREA_BY_CHECK = {check: area for area, checks in _CHECKS_BY_AREA.items() for check in checks.split()}
 _AREA_BY_KEYWORD = {

@@ -94,6 +94,14 @@ def test_guard_kills_one_job_and_the_other_expires(cluster: FakeCluster) -> None
     assert cluster.fake_host.orders[-1] == "quit"
 
 
+def test_jobs_require_the_restricted_scc_on_openshift(cluster: FakeCluster) -> None:
+    cluster.kube.api.groups.add("security.openshift.io")
+    cluster.run_drill()
+    jobs: list[Any] = [r.body for r in cluster.kube.api.requests if r.method == "POST" and "/jobs" in r.path]
+    required = {job["spec"]["template"]["metadata"]["annotations"]["openshift.io/required-scc"] for job in jobs}
+    assert required == {"restricted-v2"}
+
+
 def test_i2_jobs_have_their_own_namespace_and_deadlines(cluster: FakeCluster) -> None:
     cluster.run_drill()
     made = [r for r in cluster.kube.api.requests if r.method == "POST" and "/jobs" in r.path]
