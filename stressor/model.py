@@ -140,7 +140,7 @@ class Host:
 @wire.names(
     "cluster hosts kubeconfig_path context cluster_uid load_image disposable recover_unattended",
     "bystanders_none_reason ceph_conf_path ceph_user ceph_cluster_id source_path",
-    "workers_only?",
+    "workers_only? pull_secret?",
 )
 @dataclass(frozen=True, slots=True)
 class Inventory:
@@ -152,6 +152,7 @@ class Inventory:
     `cluster_uid`, the UID of the kube-system namespace, pins the cluster even if names or addresses are reused.
     `ceph_conf_path` and `ceph_user` give access to Ceph (None: do not query it), and `ceph_cluster_id` is its ID in
     StorageClasses. `workers_only` declares a managed cluster, whose control plane and etcd cannot be reached.
+    `pull_secret` names a Secret (NAMESPACE/NAME) or a docker config file, and never holds its contents.
     """
 
     cluster: str
@@ -168,6 +169,7 @@ class Inventory:
     ceph_cluster_id: str | None = None
     source_path: str = ""
     workers_only: bool = False
+    pull_secret: str | None = None
 
     def list_hosts_with_role(self, role: Role) -> tuple[Host, ...]:
         """Return the hosts with `role`, in inventory order."""

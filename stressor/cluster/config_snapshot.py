@@ -45,6 +45,7 @@ class ConfigTopic(StrEnum):
     ETCD = "etcd"
     KUBELET = "kubelet config"
     IMAGES = "image"
+    LOAD_TOOLS = "load tool"
     BOOT = "kernel argument"
     SYSCTL = "sysctl"
     MACHINE = "machine"

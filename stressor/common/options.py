@@ -29,6 +29,13 @@ def parse_timestamp(text: str) -> float:
     raise click.UsageError(f"`{text}` is not a time with a time zone. Write it like 2026-08-31T10:00:00Z")
 
 
+pull_secret_option = click.option(
+    "--pull-secret",
+    metavar="SOURCE",
+    help="Registry login: a Secret as NAMESPACE/NAME, or a docker config file. Default: stressor_pull_secret.",
+)
+
+
 # The `-o` option. Commands print text or JSON; YAML and JSON lines are converted from the JSON here.
 
 CommandT = TypeVar("CommandT", bound=Callable[..., Any])

@@ -37,3 +37,9 @@ def read_default_base() -> str:
     """Return the base image that the Containerfile uses without --base."""
     (name,) = re.findall(r"^ARG BASE=(\S+)$", get_containerfile_path().read_text(), re.MULTILINE)
     return str(name)
+
+
+def split_secret_reference(source: str) -> tuple[str, str] | None:
+    """Return the namespace and name if a pull secret setting names a Secret, or None if it names a file."""
+    match = re.fullmatch(r"([a-z0-9][a-z0-9-]*)/([a-z0-9][a-z0-9.-]*)", source)
+    return None if match is None or source.endswith(".json") else (match[1], match[2])

@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from stressor.common.options import output_option
+from stressor.common.options import output_option, pull_secret_option
 from stressor.drill.lifeline import run_lifeline_drill
 from stressor.drill.service import DrillOptions, run_drill
 
@@ -22,6 +22,7 @@ def _add_drill_options(command: Any) -> Any:
     """Add the options shared by `drill` and its alias `drill abort`."""
     for option in (
         output_option,
+        pull_secret_option,
         click.option(
             "--export-sh",
             type=click.Path(),
@@ -61,7 +62,7 @@ def drill(ctx: click.Context, /, **options: Any) -> None:
     """
     if ctx.invoked_subcommand is None:
         sys.exit(int(run_drill(DrillOptions(**options))))
-    elif any(options[name] for name in ("inventory", "names", "backstops", "export_sh")):
+    elif any(options[name] for name in ("inventory", "names", "backstops", "export_sh", "pull_secret")):
         raise click.UsageError(f"put options after the subcommand: drill {ctx.invoked_subcommand} ...")
 
 

@@ -16,8 +16,10 @@ from stressor.abort.kill import SshKiller
 from stressor.cluster.connect import fetch_hostname_labels, open_cluster
 from stressor.cluster.identity import verify_cluster_identity
 from stressor.cluster.lock import ClusterLock, get_lock_holder_id
+from stressor.cluster.pull_secret import load_pull_secret
 from stressor.common.clock import BootClock, Clock
 from stressor.common.polling import poll_until
+from stressor.config.load_image import select_load_image
 from stressor.controller.pod_start import describe_cause
 from stressor.drill.guard import DrillGuard, NotTestedError, arm_drill_guard
 from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillReport, find_kill_problem
@@ -29,6 +31,7 @@ from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.kube.node_tolerations import fetch_node_tolerations
 from stressor.kube.pod_admission import PodAdmission
+from stressor.kube.pull_secret import PullSecret
 from stressor.model import PROVEN, Host, HostState, Inventory, Role, Step, Toleration
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect
@@ -75,6 +78,7 @@ class JobDrill:
     workers: DrillWorkers = field(default_factory=DrillWorkers)
     timeouts: JobDrillTimeouts = JobDrillTimeouts()
     pause: Callable[[float], None] = time.sleep
+    pull_secret: PullSecret | None = None
 
     @property
     def _run_id(self) -> str:
@@ -160,8 +164,9 @@ class JobDrill:
         manifests = build_namespace_manifests(
             run=run, namespace=f"stressor-{run}", jobs=2 * len(hosts), host_path=False
         )
+        admission = PodAdmission(self.kube, timeouts.api_s, pull_secret=self.pull_secret)
+        manifests += admission.build_secrets(run, f"stressor-{run}")
         self.kube.apply_namespace(manifests, deadline_s=timeouts.api_s)
-        admission = PodAdmission(self.kube, timeouts.api_s)
         now_unix_s = int(self.clock.unix_s())
         ends = {KILLED_STEP: now_unix_s + int(timeouts.load_s), EXPIRING_STEP: now_unix_s + int(timeouts.entry_s)}
         for host in hosts:
@@ -319,18 +324,18 @@ def run_job_drill(
     load_hosts = [host for host in hosts if Role.WORKER in host.roles]
     if not load_hosts:
         return ()
-    if inventory.load_image is None:
-        return build_untested_results(load_hosts, "no load image: set stressor_load_image in the inventory")
+    image = select_load_image(None, inventory)
     try:
         kube = open_cluster(inventory)
         nodes = fetch_hostname_labels(inventory, kube, API_DEADLINE_S)
         verify_cluster_identity(state_dir, inventory, kube)
+        pull_secret = load_pull_secret(inventory, image, kube)
     except (ConfigError, KubeError, Refused) as error:
         return build_untested_results(load_hosts, _describe_api_error(error))
     job = JobDrill(
         name,
         kube,
-        inventory.load_image,
+        image,
         nodes,
         inventory.cluster_uid,
         connect,
@@ -338,5 +343,6 @@ def run_job_drill(
         BootClock.start(),
         get_lock_holder_id(),
         workers,
+        pull_secret=pull_secret,
     )
     return job.run(load_hosts)

@@ -9,7 +9,7 @@ import signal
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
@@ -20,6 +20,7 @@ from stressor.abort.shell_script import export_script, get_abort_script_path
 from stressor.cluster.host_merge import KeepReason
 from stressor.cluster.lifeline_update import publish_lifeline, refuse_outdated_routes, update_lifeline
 from stressor.cluster.lock import get_lock_holder_id, verify_hosts_unlocked
+from stressor.cluster.pull_secret import override_pull_secret
 from stressor.cluster.stored_routes import check_stored_routes
 from stressor.common.clock import BootClock
 from stressor.common.log import Logger
@@ -51,6 +52,7 @@ class DrillOptions:
     backstops: bool
     export_sh: Path | None
     output: str
+    pull_secret: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +69,8 @@ class DrillOutcome:
 def run_drill(options: DrillOptions) -> ExitCode:
     """Print each result as it arrives, then a summary. Raises ConfigError, Refused or LockHeld before any test."""
     config = load_settings(os.environ, inventory_flag=options.inventory)
-    inventory = open_inventory(config.inventory_path)
+    inventory = override_pull_secret(open_inventory(config.inventory_path), options.pull_secret)
+    inventory = replace(inventory, load_image=config.image or inventory.load_image)
     hosts, state_dir = _select_hosts(inventory, options.names), config.state_dir
     echo = partial(click.echo, err=options.output != "text")
     outcome = drill_hosts(inventory, hosts, state_dir, echo, with_backstops=options.backstops)

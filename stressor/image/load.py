@@ -17,29 +17,31 @@ from stressor.image.builder import ImageArchive, select_builder
 from stressor.image.etcd_watch import EtcdWatch, GateBreached, list_watched_members, watch_etcd
 from stressor.image.model import ImageError, LoadResult, LoadStatus, RuntimeState, RuntimeUnknown
 from stressor.image.parse import MIB, describe_space_shortage
-from stressor.image.runtime import NodeRuntime
+from stressor.image.runtime import QUERY_DEADLINE_S, NodeRuntime
 from stressor.kube.images import normalize_image_name
 from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Inventory
 from stressor.ssh.connect import connect_with_fallback
 
 DEFAULT_RATE_BYTES = 20 * MIB
-"""Uncompressed bytes per second: a sixth of what the smallest common cloud disks sustain."""
+"""Uncompressed bytes per second."""
 
 
 @contextmanager
-def open_runtime(inventory: Inventory, host: str, node: NodeFacts) -> Iterator[NodeRuntime]:
+def open_runtime(
+    inventory: Inventory, host: str, node: NodeFacts, deadline_s: float = QUERY_DEADLINE_S
+) -> Iterator[NodeRuntime]:
     with closing(connect_with_fallback(inventory.get_host(host))) as remote:
-        yield NodeRuntime(remote, node.runtime)
+        yield NodeRuntime(remote, node.runtime, deadline_s)
 
 
 def query_runtimes(
-    inventory: Inventory, nodes: Mapping[str, NodeFacts], image: str
+    inventory: Inventory, nodes: Mapping[str, NodeFacts], image: str, deadline_s: float = QUERY_DEADLINE_S
 ) -> dict[str, RuntimeState | RuntimeUnknown]:
     """Ask the runtime of each of `nodes` (by inventory host) for the image. A Node's status lags behind it."""
 
     def query_runtime(host: str) -> RuntimeState | RuntimeUnknown:
-        with open_runtime(inventory, host, nodes[host]) as runtime:
+        with open_runtime(inventory, host, nodes[host], deadline_s) as runtime:
             return runtime.query_image(image)
 
     with ThreadPoolExecutor(max_workers=MAX_PARALLEL_HOSTS) as pool:

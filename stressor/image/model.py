@@ -7,6 +7,9 @@ from enum import StrEnum
 from stressor import wire
 from stressor.errors import ExitCode, StressorError
 
+TOOLS = ("fio", "stress-ng", "iperf3")
+"""Must match the list in query.sh."""
+
 
 class ImageError(StressorError):
     """A builder failed, or an image could not be delivered."""
@@ -35,6 +38,7 @@ class RuntimeUnknown:
     """The runtime could not be queried, so it may or may not have the image."""
 
     reason: str
+    is_unreachable: bool = False
 
 
 class LoadStatus(StrEnum):

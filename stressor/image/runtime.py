@@ -35,11 +35,12 @@ sync -d "$2"/ingest/*/data 2>/dev/null || true
 class NodeRuntime:
     """The container runtime of one node. `version` is the Node's containerRuntimeVersion, such as containerd://2.1.
 
-    `root` is a prefix for the paths on the node.
+    `deadline_s` limits each query. `root` is a prefix for the paths on the node.
     """
 
     remote: Remote
     version: str
+    deadline_s: float = QUERY_DEADLINE_S
     root: str = ""
 
     def query_image(
@@ -47,9 +48,9 @@ class NodeRuntime:
     ) -> RuntimeState | RuntimeUnknown:
         """Look up `image`. With `read_tools`, also run its tools for their versions, unless its ID is known."""
         argv = self._build_command("query", image, "yes" if read_tools else "", *known_ids)
-        outcome = self.remote.run(argv, deadline_s=QUERY_DEADLINE_S)
+        outcome = self.remote.run(argv, deadline_s=self.deadline_s)
         if not isinstance(outcome, Completed):
-            return RuntimeUnknown(_describe_failure(outcome))
+            return RuntimeUnknown(_describe_failure(outcome), is_unreachable=isinstance(outcome, Unreachable))
         return parse_runtime_state(outcome.stdout.decode("utf-8", "replace"))
 
     def import_archive(self, image: str, archive: Path, bytes_per_s: float, check_gates: Callable[[], None]) -> None:

@@ -11,6 +11,7 @@ from difflib import get_close_matches
 from pathlib import Path
 
 from stressor.common import userfile
+from stressor.config.load_image import split_secret_reference
 from stressor.config.values import (
     CLUSTER_VARIABLES,
     RESTRICTED_VARIABLES,
@@ -86,6 +87,7 @@ def build_inventory_with_ssh_settings(
         ceph_cluster_id=_to_optional_str(cluster.get("stressor_ceph_cluster_id")),
         source_path=str(path),
         workers_only=cluster.get(WORKERS_ONLY) is True,
+        pull_secret=builder.resolve_pull_secret(cluster.get("stressor_pull_secret")),
     )
     return inventory, host_routes.InventorySshSettings(settings, config_path)
 
@@ -163,6 +165,10 @@ class _InventoryBuilder:
             return roles
         external = members("etcd") - members("control_plane") - members("bystanders")
         return roles if external and Role.BYSTANDER not in roles else roles - {Role.ETCD}
+
+    def resolve_pull_secret(self, value: object) -> str | None:
+        """Keep a Secret's name, and make a file's path absolute."""
+        return str(value) if value and split_secret_reference(str(value)) else self.resolve_path(value)
 
     def resolve_path(self, value: object) -> str | None:
         """Make a local path absolute, because abort may run in another directory."""

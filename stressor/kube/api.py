@@ -114,6 +114,10 @@ class ReadOnlyKube(ApiReader):
         budget = RequestBudget("dry run", deadline_s)
         return tuple(self._dry_run_manifest(manifest, budget) for manifest in manifests)
 
+    def read_secret(self, namespace: str, name: str, *, deadline_s: float) -> Mapping[str, object]:
+        request = KubeRequest("GET", f"{NAMESPACES_PATH}/{namespace}/secrets/{name}")
+        return self._request_json(request, RequestBudget("read secret", deadline_s))
+
     def list_node_images(self, *, deadline_s: float) -> tuple[NodeImages, ...]:
         nodes = self._list_items(NODES_PATH, "", RequestBudget("list images", deadline_s))
         return tuple(sorted(map(parse.parse_node_images, nodes), key=lambda node: node.node))

@@ -432,6 +432,10 @@ class Kube(Protocol):
         """
         ...
 
+    def read_secret(self, namespace: str, name: str, *, deadline_s: float) -> Mapping[str, object]:
+        """Return the whole Secret, which must not be logged."""
+        ...
+
     def list_node_images(self, *, deadline_s: float) -> tuple[NodeImages, ...]:
         """List the images that each node reports, sorted by node."""
         ...

@@ -529,6 +529,7 @@ def get_kind_path(kind: str, namespace: str) -> str:
         "Namespace": NAMESPACES_PATH,
         "Pod": f"{namespace_path}/pods",
         "ConfigMap": f"{namespace_path}/configmaps",
+        "Secret": f"{namespace_path}/secrets",
         "ResourceQuota": f"{namespace_path}/resourcequotas",
         "Job": f"/apis/batch/v1/namespaces/{namespace}/jobs",
         "RoleBinding": f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/rolebindings",

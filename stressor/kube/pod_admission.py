@@ -14,6 +14,7 @@ from stressor.kube.api import NO_DRY_RUN
 from stressor.kube.job import LoadRequirements, Manifest
 from stressor.kube.model import AccessQuery, DryRunResult, Kube
 from stressor.kube.pod_causes import NAMESPACE_NOT_READY
+from stressor.kube.pull_secret import PullSecret, add_pull_secret
 from stressor.kube.transport import RequestBudget
 
 _SCC_NOT_BOUND = re.compile(r"not usable by user or serviceaccount")
@@ -31,6 +32,7 @@ class PodAdmission:
     kube: Kube
     deadline_s: float
     notify: Callable[[str], None] = lambda _: None
+    pull_secret: PullSecret | None = None
     _has_sccs: bool | None = field(default=None, init=False)
     _can_dry_run: bool = field(default=True, init=False)
 
@@ -43,8 +45,13 @@ class PodAdmission:
             return ()
         return tuple(openshift.build_scc_binding(run, namespace, scc) for scc in sccs)
 
+    def build_secrets(self, run: str, namespace: str) -> tuple[Manifest, ...]:
+        """Build the Secrets that adapted Jobs refer to."""
+        return () if self.pull_secret is None else (self.pull_secret.build_manifest(run, namespace),)
+
     def adapt_job(self, job: Manifest) -> Manifest:
         """Return `job` as this cluster needs it."""
+        job = job if self.pull_secret is None else add_pull_secret(job)
         return openshift.fit_job_to_scc(job) if self._is_openshift() else job
 
     def dry_run_pod(self, job: Manifest) -> None:

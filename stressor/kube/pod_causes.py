@@ -45,6 +45,9 @@ _FIX_PLACEMENT = "check the node's labels and conditions (kubectl describe node)
 _FIX_IMAGE = (
     "check the image name (--image or stressor_load_image) and that the node can pull it; test with stressor pull"
 )
+_FIX_LOCAL_IMAGE = "import the image with stressor image load"
+_FIX_REGISTRY_LOGIN = "the registry wants a login: set stressor_pull_secret or --pull-secret; test with stressor pull"
+_REGISTRY_LOGIN = re.compile(r"no basic auth credentials|401 Unauthorized|authentication required|authorization failed")
 _FIX_CONTAINER = (
     "check that the image is the stressor load image and that no webhook changes the pod, then read the kubelet's log"
 )
@@ -78,10 +81,16 @@ def diagnose_pod(node: str, pod: PodFacts) -> PendingPod | None:
     return None if pod.container_state == "terminated" else _diagnose_waiting_pod(node, pod)
 
 
+def _suggest_image_remedy(pod: PodFacts) -> str:
+    if pod.reason == "ErrImageNeverPull":
+        return _FIX_LOCAL_IMAGE
+    return _FIX_REGISTRY_LOGIN if _REGISTRY_LOGIN.search(pod.message) else _FIX_IMAGE
+
+
 def _diagnose_waiting_pod(node: str, pod: PodFacts) -> PendingPod:
     if pod.reason in _PULL_FAILURES:
         blocked = _PULL_THROTTLED not in pod.message
-        return _build_cause(node, pod.reason, pod.message, _FIX_IMAGE, blocked=blocked)
+        return _build_cause(node, pod.reason, pod.message, _suggest_image_remedy(pod), blocked=blocked)
     if pod.reason != "Unschedulable":
         return _build_cause(node, pod.reason or "Pending", pod.message, "", blocked=False)
     if _VOLUME_PENDING.search(pod.message):

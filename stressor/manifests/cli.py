@@ -69,7 +69,10 @@ def manifests() -> None:
     help="Add permissions to read OpenShift cluster quotas, and to bind SCCs for host_path and host network.",
 )
 @click.option("--rancher", is_flag=True, help="Add Rancher's permission to set a namespace's Pod Security level.")
-def print_rbac(profile: str, namespace: str, api_load: bool, ceph: bool, openshift: bool, rancher: bool) -> None:
+@click.option("--pull-secret", metavar="SOURCE", help="Add permissions for this pull secret: NAMESPACE/NAME or a file.")
+def print_rbac(
+    profile: str, namespace: str, api_load: bool, ceph: bool, openshift: bool, rancher: bool, pull_secret: str | None
+) -> None:
     """Print a service account with least-privilege roles.
 
     The `run` profile is close to administrator access. The header of the output explains why.
@@ -79,7 +82,9 @@ def print_rbac(profile: str, namespace: str, api_load: bool, ceph: bool, openshi
       stressor manifests rbac --profile run | kubectl apply -f -
     """
     _validate_namespace(namespace)
-    extras = ExtraPermissions(api_load=api_load, ceph=ceph, openshift=openshift, rancher=rancher)
+    extras = ExtraPermissions(
+        api_load=api_load, ceph=ceph, openshift=openshift, rancher=rancher, pull_secret=pull_secret
+    )
     rbac_profile = RbacProfile(profile)
     click.echo(
         _RBAC_HEADERS[rbac_profile] + dump_manifests(rbac.build_rbac_manifests(rbac_profile, extras, namespace)),

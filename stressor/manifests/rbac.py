@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
+from stressor.config.load_image import split_secret_reference
 from stressor.kube.model import AccessQuery
 from stressor.kube.openshift import HOST_NETWORK_SCC, HOST_PATH_SCC, RBAC_GROUP
 from stressor.preflight.checks.rbac import (
@@ -26,12 +27,13 @@ class RbacProfile(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ExtraPermissions:
-    """Optional permissions: for phases of kind api, Ceph placement queries, OpenShift and Rancher."""
+    """Optional permissions: for phases of kind api, Ceph placement queries, OpenShift, Rancher and pull secrets."""
 
     api_load: bool = False
     ceph: bool = False
     openshift: bool = False
     rancher: bool = False
+    pull_secret: str | None = None
 
 
 def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[AccessQuery, ...]:
@@ -46,9 +48,18 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
     if profile is RbacProfile.PPROF:
         return list_profiling_permissions()
     sccs = (HOST_PATH_SCC, HOST_NETWORK_SCC) if extras.openshift else ()
-    return list_run_permissions(
+    permissions = list_run_permissions(
         "", storage_class=True, api_load=extras.api_load, calico=True, rancher=extras.rancher, sccs=sccs, **optional
     )
+    return (*permissions, *_list_pull_secret_permissions(extras.pull_secret))
+
+
+def _list_pull_secret_permissions(source: str | None) -> Iterator[AccessQuery]:
+    """Only the named Secret may be read."""
+    if source is not None:
+        yield AccessQuery("create", "secrets")
+        if reference := split_secret_reference(source):
+            yield AccessQuery("get", "secrets", namespace=reference[0], name=reference[1])
 
 
 def build_rbac_manifests(profile: RbacProfile, extras: ExtraPermissions, namespace: str) -> tuple[Manifest, ...]:

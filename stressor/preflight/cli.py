@@ -8,7 +8,8 @@ from pathlib import Path
 
 import click
 
-from stressor.common.options import output_option_with
+from stressor.cluster.pull_secret import override_pull_secret
+from stressor.common.options import output_option_with, pull_secret_option
 from stressor.common.parameters import Duration
 from stressor.common.text import format_row
 from stressor.config.settings import ELECTION_TIMEOUT_S
@@ -41,6 +42,7 @@ _print_note = partial(click.echo, err=True)
     "the value inventory. Default: stressor_ssh_config in the inventory.",
 )
 @click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
+@pull_secret_option
 @click.option("--phases", metavar="NAME,NAME", help="Check only these phases of PHASEFILE.")
 @click.option("--only", multiple=True, metavar="NAME", help="Run only this check. Can be repeated.")
 @click.option(
@@ -58,6 +60,7 @@ def preflight(
     inventory: str | None,
     ssh_config: str | None,
     image: str | None,
+    pull_secret: str | None,
     phases: str | None,
     only: tuple[str, ...],
     election_timeout: float | None,
@@ -93,19 +96,22 @@ def preflight(
     resolve = ResolveOptions(ssh_config, probes_logins=True)
     options = PlanOptions(inventory, image, election_timeout_s=election_timeout, phases=phases, resolve=resolve)
     argument = None if phasefile is None else format_phase_file_argument(phasefile)
-    invocation = Invocation(argument, options.to_args(), inventory, only)
+    secret_args = ("--pull-secret", pull_secret) if pull_secret else ()
+    invocation = Invocation(argument, (*options.to_args(), *secret_args), inventory, only)
     echo = partial(click.echo, err=output != "text")
     run_checks = partial(service.collect_result, echo=echo if show_all else lambda _line: None)
     if prepare:
-        request = replace(_load_request_to_prepare(phasefile, options), invocation=invocation)
-        _announce_checks(request)
+        request = _load_request_to_prepare(phasefile, options)
+    else:
+        request = service.load_request(phasefile, options, frozenset(only), _print_note)
+    request = replace(request, invocation=invocation, inventory=override_pull_secret(request.inventory, pull_secret))
+    _announce_checks(request)
+    if prepare:
         try:
             result = prepare_cluster(request, run_checks, echo, for_builtin_suites=phasefile is None)
         except PreparationInterrupted as interrupt:
             sys.exit(int(interrupt.exit_code))
     else:
-        request = replace(service.load_request(phasefile, options, frozenset(only), _print_note), invocation=invocation)
-        _announce_checks(request)
         result = run_checks(request)
     click.echo(_render_result(result, output, show_all=show_all), nl=False)
     sys.exit(int(result.exit_code))

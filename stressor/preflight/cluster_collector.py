@@ -20,7 +20,6 @@ from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError
 from stressor.kube import openshift, scheduling
 from stressor.kube.client import connect_cluster
-from stressor.kube.images import select_pull_policy
 from stressor.kube.job import ENFORCE_LABEL
 from stressor.kube.model import (
     CALICO_GROUP,
@@ -37,6 +36,7 @@ from stressor.model import Inventory, Plan, Role, Suite
 from stressor.plan.service import API_DEADLINE_S, list_pod_placements, list_storage_kinds
 from stressor.preflight.checks import admission, capacity, images, rbac, routes, storage
 from stressor.preflight.checks.storage import NO_PROVISIONER
+from stressor.preflight.image_collector import RuntimeInspector, check_load_image
 from stressor.ssh.connect import connect_with_fallback
 from stressor.storage import collector as storage_collector
 from stressor.storage import isolation
@@ -70,6 +70,7 @@ class ClusterChecker:
     """Runs the API checks for which `is_selected` is true.
 
     `config_collector` records the images of system pods. `known_uid` is the cluster UID from the first contact.
+    Without `runtimes`, the image check uses only the API.
     """
 
     inventory: Inventory
@@ -77,6 +78,7 @@ class ClusterChecker:
     is_selected: Callable[[str], bool]
     config_collector: ConfigCollector | None = None
     known_uid: str | None = None
+    runtimes: RuntimeInspector | None = None
 
     def run(self) -> tuple[CheckFinding, ...]:
         """Connect and run the selected checks. API errors become findings."""
@@ -186,9 +188,8 @@ class ClusterChecker:
         image = select_load_image(None, self.inventory) if self.plan is None else self.plan.image
         if self.plan is not None and not capacity.list_step_demands(self.plan):
             return (Check(images.IMAGES_CHECK).skip("the plan creates no pods"),)
-        hosts = {node.name: host for host, node in self._list_load_nodes(kube)}
-        listed = {hosts[n.node]: n for n in kube.list_node_images(deadline_s=API_DEADLINE_S) if n.node in hosts}
-        findings = images.check_images(image, select_pull_policy(image), listed)
+        nodes = dict(self._list_load_nodes(kube))
+        findings = check_load_image(self.inventory, self.plan, image, nodes, kube, self.runtimes)
         workers = {host.name for host in self.inventory.list_hosts_with_role(Role.WORKER)}
         is_default = self.inventory.load_image is None
         if self.plan is not None or not (workers or is_default):

@@ -76,6 +76,7 @@ from stressor.preflight.host_collector import (
     read_local_machine,
 )
 from stressor.preflight.host_discovery import DiscoverySession
+from stressor.preflight.image_collector import RuntimeInspector
 from stressor.preflight.login_collector import LoginCollector
 from stressor.preflight.next_step import Invocation
 from stressor.preflight.render import PreflightResult, format_host_line, render_refusal, render_run_notice
@@ -287,7 +288,9 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
         if any(map(request.is_selected, cluster_collector.API_CHECK_NAMES)):
             inventory = request.inventory
             known_uid = read_uid_unless_pinned(get_state_dir(os.environ), inventory)
-            checker = ClusterChecker(inventory, request.plan, request.is_selected, request.config_collector, known_uid)
+            collector = request.config_collector
+            runtimes = RuntimeInspector(inventory, get_state_dir(os.environ), collector)
+            checker = ClusterChecker(inventory, request.plan, request.is_selected, collector, known_uid, runtimes)
             futures.append(pool.submit(checker.run))
         host_findings = list[CheckFinding]()
         for host, findings in inspector.inspect_hosts(request.inventory.hosts):

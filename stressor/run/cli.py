@@ -5,7 +5,7 @@ from typing import Any
 
 import click
 
-from stressor.common.options import output_option
+from stressor.common.options import output_option, pull_secret_option
 from stressor.common.parameters import Duration
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.plan.suites import PHASE_FILE
@@ -19,6 +19,7 @@ from stressor.run.service import RunOptions, run_suite
 )
 @click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY.")
 @click.option("--image", help="Load image. Default: the inventory's stressor_load_image.")
+@pull_secret_option
 @click.option("--reason", default="", help="Reason for the run, recorded in the journal.")
 @click.option(
     "--accept-unknown-storage",

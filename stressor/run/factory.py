@@ -32,6 +32,7 @@ from stressor.guard.script import build_guard_command
 from stressor.journal.reader import JournalHeader
 from stressor.journal.writer import JournalWriter
 from stressor.kube.model import Kube
+from stressor.kube.pull_secret import PullSecret
 from stressor.model import Inventory, Plan, Taint
 from stressor.report.model import RecoveryFact
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
@@ -98,6 +99,7 @@ class RunRequest:
     config_snapshot: ConfigSnapshot = ()
     taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
     """By hostname label."""
+    pull_secret: PullSecret | None = None
 
 
 def generate_run_name() -> str:
@@ -275,6 +277,7 @@ def _run_event_loop(
         get_lock_holder_id(),
         host_load=on_hosts,
         taints=request.taints,
+        pull_secret=request.pull_secret,
         notify=partial(note_and_print, "admission"),
     )
     record_fact = _build_fact_recorder(clock, journal)

@@ -32,6 +32,7 @@ from stressor.kube.job import (
 )
 from stressor.kube.model import Kube, KubeRefused, PodFacts
 from stressor.kube.pod_admission import PodAdmission
+from stressor.kube.pull_secret import PullSecret
 from stressor.kube.taints import list_tolerations
 from stressor.model import Plan, Step, Taint
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
@@ -98,12 +99,13 @@ class LoadLauncher:
     """By hostname label."""
     notify: Callable[[str], None] = lambda _: None
     """Receives notes for the operator."""
+    pull_secret: PullSecret | None = None
     idle: threading.Event = field(default_factory=threading.Event, init=False)
     _has_namespace: bool = field(default=False, init=False)
     _admission: PodAdmission = field(init=False)
 
     def __post_init__(self) -> None:
-        self._admission = PodAdmission(self.kube, API_DEADLINE_S, self.notify)
+        self._admission = PodAdmission(self.kube, API_DEADLINE_S, self.notify, self.pull_secret)
         self.idle.set()
 
     def start(self, effect: fx.StartLoad) -> None:
@@ -184,6 +186,7 @@ class LoadLauncher:
             annotations=self._build_annotations(),
         )
         manifests += self._admission.build_bindings(self.plan.run, self.plan.namespace, needs)
+        manifests += self._admission.build_secrets(self.plan.run, self.plan.namespace)
         self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
         self._has_namespace = True
 

@@ -15,6 +15,7 @@ from stressor.cluster.connect import fetch_hostname_labels, load_inventory_kubec
 from stressor.cluster.identity import verify_cluster_identity
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.cluster.lock import verify_hosts_unlocked
+from stressor.cluster.pull_secret import load_pull_secret, override_pull_secret
 from stressor.common.log import Logger, TextStream
 from stressor.common.process import print_stderr
 from stressor.common.text import format_name_list, format_row
@@ -86,6 +87,7 @@ class RunOptions:
     plain: bool
     output: str
     debug_hang_after: float | None
+    pull_secret: str | None = None
 
 
 def run_suite(options: RunOptions) -> int:
@@ -156,7 +158,7 @@ def _prepare_request(
         lambda inventory: _warn_about_lifeline_mode(get_lifeline_path(state_dir, inventory.cluster)),
     )
     source, resumed_from = _select_remaining_phases(options, source)
-    inventory, suite = source.inventory, source.suite
+    inventory, suite = override_pull_secret(source.inventory, options.pull_secret), source.suite
     log.info("suite loaded", suite=suite.name, cluster=inventory.cluster, phases=[phase.name for phase in suite.phases])
     # From now on `stressor abort` works on this machine, even against another operator's run.
     lifeline = publish_lifeline(state_dir, inventory.cluster, inventory.hosts, time.time()).lifeline
@@ -228,6 +230,7 @@ def _prepare_request(
         versions={node.name: node.versions for node in nodes},
         config_snapshot=collector.close(inventory, nodes),
         taints={node.hostname: node.taints for node in nodes},
+        pull_secret=load_pull_secret(inventory, plan.image, kube),
     )
     return request, source
 
@@ -253,7 +256,8 @@ def _build_invocation(options: RunOptions) -> Invocation:
         *(arg for name, value in pairs if value for arg in (name, value)),
     )
     argument = format_phase_file_argument(options.phasefile)
-    return Invocation(argument, shared.to_args(), options.inventory, run_options=run_options)
+    secret = ("--pull-secret", options.pull_secret) if options.pull_secret else ()
+    return Invocation(argument, (*shared.to_args(), *secret), options.inventory, run_options=run_options)
 
 
 def _warn_about_lifeline_mode(path: Path) -> None:

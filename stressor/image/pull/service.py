@@ -14,6 +14,7 @@ from typing import TypeVar
 from stressor.cluster.connect import open_cluster
 from stressor.cluster.identity import verify_cluster_identity
 from stressor.cluster.lock import ClusterLock, get_lock_holder_id
+from stressor.cluster.pull_secret import load_pull_secret, override_pull_secret
 from stressor.common.clock import BootClock, Clock
 from stressor.common.log import Logger, NullLogger
 from stressor.common.polling import poll_until
@@ -30,6 +31,7 @@ from stressor.kube.node_tolerations import fetch_node_tolerations
 from stressor.kube.nodes import match_nodes
 from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.pod_causes import is_pull_failure
+from stressor.kube.pull_secret import PullSecret
 from stressor.model import Inventory, PendingPod, Role, Step, Toleration
 from stressor.state.protection import refuse_protected
 from stressor.workloads.density.startup_latency import PULLED, classify_pulled_event, parse_pull_duration_s
@@ -55,6 +57,7 @@ class ImagePuller:
     limit_s: float
     clock: Clock
     pause: Callable[[float], None] = time.sleep
+    pull_secret: PullSecret | None = None
 
     @property
     def namespace(self) -> str:
@@ -68,6 +71,7 @@ class ImagePuller:
         """
         tolerations = fetch_node_tolerations(self.kube, API_DEADLINE_S)
         manifests = build_namespace_manifests(run=self.run, namespace=self.namespace, jobs=len(nodes), host_path=False)
+        manifests += self._create_admission().build_secrets(self.run, self.namespace)
         self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
         failed = ""
         for host, node in nodes.items():
@@ -86,6 +90,9 @@ class ImagePuller:
             return (f"unknown: {error}",)
         return tuple(f"{resource.kind} {resource.name}" for resource in leftovers)
 
+    def _create_admission(self) -> PodAdmission:
+        return PodAdmission(self.kube, API_DEADLINE_S, pull_secret=self.pull_secret)
+
     def _pull_on_node(
         self, host: str, node: str, tolerations: tuple[Toleration, ...], on_status: Callable[[str], None]
     ) -> PullResult:
@@ -103,7 +110,7 @@ class ImagePuller:
             needs=LoadRequirements(),
             tolerations=tolerations,
         )
-        manifest = PodAdmission(self.kube, API_DEADLINE_S).adapt_job(manifest)
+        manifest = self._create_admission().adapt_job(manifest)
         self.kube.create_job(manifest, deadline_s=API_DEADLINE_S)
         pod, cause = self._await_pod(host, build_job_name(self.run, 0, node), on_status)
         if cause is not None:
@@ -174,16 +181,21 @@ class ImagePuller:
 
 
 def prepare_pull(
-    config: Settings, image: str | None, hosts: Sequence[str], limit_s: float
+    config: Settings, image: str | None, hosts: Sequence[str], limit_s: float, pull_secret: str | None
 ) -> tuple[ImagePuller, Mapping[str, str]]:
     """Return a puller and the selected nodes, without creating anything. Raises ConfigError, Refused or KubeError."""
-    inventory = open_inventory(config.inventory_path)
+    inventory = override_pull_secret(open_inventory(config.inventory_path), pull_secret)
     refuse_protected(inventory.cluster, inventory.hosts)
     image = select_load_image(image or config.image, inventory)
     kube = open_cluster(inventory)
     verify_cluster_identity(config.state_dir, inventory, kube)
     nodes = select_pull_nodes(inventory, hosts, kube)
-    return ImagePuller(f"p{secrets.token_hex(3)}", kube, image, limit_s, BootClock.start()), nodes
+    return _create_puller(inventory, kube, image, limit_s), nodes
+
+
+def _create_puller(inventory: Inventory, kube: Kube, image: str, limit_s: float) -> ImagePuller:
+    secret = load_pull_secret(inventory, image, kube)
+    return ImagePuller(f"p{secrets.token_hex(3)}", kube, image, limit_s, BootClock.start(), pull_secret=secret)
 
 
 def select_pull_nodes(inventory: Inventory, names: Sequence[str], kube: Kube) -> Mapping[str, str]:
@@ -232,7 +244,7 @@ def pull_missing_image(
     inventory: Inventory, kube: Kube, image: str, nodes: Mapping[str, str], echo: Callable[[str], None]
 ) -> list[str]:
     """Pull with the default time limit, and return the problems. Raises as `pull_under_lock`."""
-    puller = ImagePuller(f"p{secrets.token_hex(3)}", kube, image, DEFAULT_LIMIT_S, BootClock.start())
+    puller = _create_puller(inventory, kube, image, DEFAULT_LIMIT_S)
     results, leftovers = pull_under_lock(puller, nodes, PullDisplay(len(nodes), echo), NullLogger())
     problems = [f"{result.host}: {result.problem}" for result in results if result.problem]
     return problems + [f"left in the cluster: {leftover}" for leftover in leftovers]

@@ -7,7 +7,14 @@ can prevent it.
 from collections.abc import Iterator, Mapping
 
 from stressor.common.checks import Check, CheckFinding
-from stressor.kube.images import DEFAULT_REGISTRY, ImageReference, has_image, is_valid_image_name, parse_reference
+from stressor.kube.images import (
+    DEFAULT_REGISTRY,
+    ImageReference,
+    has_image,
+    is_local_image,
+    is_valid_image_name,
+    parse_reference,
+)
 from stressor.kube.model import NodeImages
 
 IMAGES_CHECK = "images"
@@ -16,10 +23,13 @@ MAX_LISTED_IMAGES = 50
 """The kubelet's default nodeStatusMaxImages: it reports the largest images only."""
 
 
-def check_images(image: str, pull_policy: str, nodes: Mapping[str, NodeImages]) -> tuple[CheckFinding, ...]:
+def check_images(
+    image: str, pull_policy: str, nodes: Mapping[str, NodeImages], in_runtime: Mapping[str, bool] | None = None
+) -> tuple[CheckFinding, ...]:
     """Return a finding for each of `nodes` (by inventory host), or one FAIL for an invalid image name.
 
     FAIL if the image is missing and cannot be pulled. WARN if it would be pulled or the node's list is incomplete.
+    `in_runtime` has the answers of the container runtimes, which outrank the Node's status.
     """
     if not is_valid_image_name(image):
         text = f"{image!r} is not a valid image name"
@@ -27,26 +37,34 @@ def check_images(image: str, pull_policy: str, nodes: Mapping[str, NodeImages]) 
     if not nodes:
         remedy = "check status.images in kubectl get nodes --output yaml"
         return (_IMAGES.fail_unknown("no load node reports its images", remedy, code="node-images-unknown"),)
-    return tuple(_check_node_image(image, pull_policy, host, node) for host, node in nodes.items())
+    answers = in_runtime or {}
+    return tuple(_check_node_image(image, pull_policy, host, node, answers.get(host)) for host, node in nodes.items())
 
 
-def _check_node_image(image: str, policy: str, host: str, node: NodeImages) -> CheckFinding:
-    reference, is_present = parse_reference(image), has_image(image, node.names)
+def _check_node_image(image: str, policy: str, host: str, node: NodeImages, in_runtime: bool | None) -> CheckFinding:
+    reference = parse_reference(image)
+    is_present = has_image(image, node.names) if in_runtime is None else in_runtime
     if is_present and policy != "Always":
         return _IMAGES.ok(f"{image} is present", host)
     if is_present:
         text = f"{image} is present, but each start contacts its registry ({policy})"
         return _IMAGES.warn(text, "use imagePullPolicy: IfNotPresent", host, code="image-pulled-always")
-    if node.listed == 0 or node.listed >= MAX_LISTED_IMAGES:
+    if in_runtime is None and (node.listed == 0 or node.listed >= MAX_LISTED_IMAGES):
         reason = f"{image} is not among the {node.listed} images that the node lists, but the list may be incomplete"
         return _IMAGES.warn_unknown(reason, "run crictl images on the node", host, code="image-presence-unknown")
     return _report_missing_image(image, policy, host, next(_find_pull_obstacles(reference, policy), ""))
 
 
 def _report_missing_image(image: str, policy: str, host: str, obstacle: str) -> CheckFinding:
+    if is_local_image(image):
+        text = f"{image} is missing and cannot be pulled: it is a local image"
+        remedy = "stressor image load, or set stressor_load_image to an image in a registry"
+        return _IMAGES.fail(text, remedy, host, code="image-missing")
     if obstacle:
         text = f"{image} is missing and cannot be pulled: {obstacle}"
-        remedy = "push it and set stressor_load_image: REGISTRY/NAME:TAG; or import it on the node"
+        remedy = (
+            "push it and set stressor_load_image: REGISTRY/NAME:TAG; or import it on the node with stressor image load"
+        )
         return _IMAGES.fail(text, remedy, host, code="image-missing")
     text = f"{image} is missing and would be pulled ({policy}) when the load starts"
     remedy = f"stressor pull --host {host}, or on the node: crictl pull {image}"
@@ -56,8 +74,6 @@ def _report_missing_image(image: str, policy: str, host: str, obstacle: str) -> 
 def _find_pull_obstacles(reference: ImageReference, policy: str) -> Iterator[str]:
     if policy == "Never":
         yield "imagePullPolicy is Never"
-    if reference.registry == "localhost":
-        yield "localhost/ refers to images built on the node, not to a registry"
     if reference.registry.partition(":")[0].endswith(".invalid"):
         yield f"{reference.registry} is not a real registry (RFC 2606)"
     if reference.is_short and reference.repository.startswith("library/"):

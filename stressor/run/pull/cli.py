@@ -12,7 +12,7 @@ from rich.console import Console
 
 from stressor import wire
 from stressor.common.log import LogLevel
-from stressor.common.options import output_option
+from stressor.common.options import output_option, pull_secret_option
 from stressor.common.parameters import Duration
 from stressor.common.text import RULE, NextStep, format_next_step, format_row, render_json_document
 from stressor.config.cli import get_global_flags, start_logging_best_effort
@@ -26,6 +26,7 @@ from stressor.run.watch.terminal import is_interactive_terminal
 @click.command()
 @click.option("--inventory", help="Ansible inventory file (YAML). Default: $STRESSOR_INVENTORY.")
 @click.option("--image", help="Load image. Default: the one that a run would use.")
+@pull_secret_option
 @click.option(
     "--host", multiple=True, metavar="NAME", help="Inventory host to pull on. Repeatable. Default: all workers."
 )
@@ -37,7 +38,9 @@ from stressor.run.watch.terminal import is_interactive_terminal
     help="Time limit per node, in seconds or like 5m; at most 1h.",
 )
 @output_option
-def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeout: int, output: str) -> None:
+def pull(
+    inventory: str | None, image: str | None, pull_secret: str | None, host: tuple[str, ...], timeout: int, output: str
+) -> None:
     """Pull the load image on each node, one at a time, and report how long it took.
 
     Exit codes: 0 every node has the image and nothing is left in the cluster; 4 otherwise, or unknown.
@@ -47,7 +50,7 @@ def pull(inventory: str | None, image: str | None, host: tuple[str, ...], timeou
       stressor pull --host worker-1
     """
     config = load_settings(os.environ, inventory_flag=inventory, flags=get_global_flags())
-    puller, nodes = prepare_pull(config, image, host, timeout)
+    puller, nodes = prepare_pull(config, image, host, timeout, pull_secret)
     for number in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(number, signal.default_int_handler)
     # Log lines would overwrite the bar, and with -q the operator wants neither.

@@ -42,6 +42,7 @@ FIRST_THREADED_VERSION = (3, 16)
 _UDP_ONLY_PARAMS = ("datagram", "rate_pps")
 _WRAPPED_COUNT = 2**31
 """iperf3 subtracts 32-bit kernel counters: a negative difference may be printed unsigned."""
+_MAX_OVERRUN_AFTER_ERROR_S = 60.0
 _MSS_PATH = ("start", "tcp_mss_default")
 _EXIT_MESSAGES = {1: "iperf3 reported an error"}
 # iperf3 keeps each stream's buffer in a file, and the container's root is read-only. Per-second reports would make an
@@ -144,6 +145,8 @@ def _extract_metrics(report: Mapping[str, object]) -> dict[str, float]:
     is_server = get_json_value(report, "start", "accepted_connection") is not None
     summary = get_json_value(report, "end", "sum_received" if is_server else "sum_sent")
     omitted_s, counted_s = get_json_number(report, "start", "test_start", "omit"), get_json_number(summary, "seconds")
+    if _has_invalid_duration(report, counted_s):
+        summary, counted_s = None, None
     values = {
         "ran_s": None if omitted_s is None or counted_s is None else omitted_s + counted_s,
         "cpu_ratio": get_json_number(report, "end", "cpu_utilization_percent", "host_total", scale=0.01),
@@ -151,6 +154,12 @@ def _extract_metrics(report: Mapping[str, object]) -> dict[str, float]:
         **(_extract_receiver_metrics(summary) if is_server else _extract_sender_metrics(report, summary)),
     }
     return {name: value for name, value in values.items() if value is not None}
+
+
+def _has_invalid_duration(report: Mapping[str, object], counted_s: float | None) -> bool:
+    """When its client is terminated, a 3.18 server can report the host's uptime as the duration, and divide by it."""
+    duration_s = get_json_number(report, "start", "test_start", "duration")
+    return "error" in report and (counted_s or 0.0) > (duration_s or 0.0) + _MAX_OVERRUN_AFTER_ERROR_S
 
 
 def _extract_receiver_metrics(summary: object) -> dict[str, float | None]:

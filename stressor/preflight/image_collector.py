@@ -1,0 +1,102 @@
+"""Collect the facts for the `images` check: from the API, and over SSH from the nodes' container runtimes."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from stressor.cluster.config_collector import ConfigCollector
+from stressor.cluster.config_snapshot import CLUSTER_SCOPE, ConfigTopic
+from stressor.cluster.connect import API_DEADLINE_S
+from stressor.cluster.pull_secret import load_pull_secret
+from stressor.common.checks import Check, CheckFinding
+from stressor.errors import ConfigError
+from stressor.image.load import open_runtime, query_runtimes
+from stressor.image.model import RuntimeState, RuntimeUnknown
+from stressor.image.tools import read_tool_versions
+from stressor.kube.images import has_image, is_valid_image_name, select_pull_policy
+from stressor.kube.model import AccessQuery, Kube, NodeFacts
+from stressor.model import Inventory, Plan
+from stressor.preflight.checks import image_tools
+from stressor.preflight.checks.images import IMAGES_CHECK, check_images
+
+QUERY_DEADLINE_S = 5.0
+MAX_TOOL_HOSTS = 2
+"""The tools are read on one node. The second is a fallback."""
+_IMAGES = Check(IMAGES_CHECK)
+
+
+@dataclass(frozen=True, slots=True)
+class RuntimeInspector:
+    """`nodes` are by inventory host in all methods. A Node that names no runtime is not queried."""
+
+    inventory: Inventory
+    state_dir: Path
+    config_collector: ConfigCollector | None = None
+
+    def query_presence(self, image: str, nodes: Mapping[str, NodeFacts]) -> dict[str, bool]:
+        """Return whether each runtime that answers has the image."""
+        known = {host: node for host, node in nodes.items() if node.runtime}
+        states = query_runtimes(self.inventory, known, image, QUERY_DEADLINE_S)
+        return {host: bool(state.image_id) for host, state in states.items() if isinstance(state, RuntimeState)}
+
+    def check_tools(self, image: str, nodes: Mapping[str, NodeFacts], plan: Plan | None) -> tuple[CheckFinding, ...]:
+        """Check and record the tool versions. `nodes` have the image."""
+        is_protected, reasons = any(host.protected for host in self.inventory.hosts), list[str]()
+        for host in [host for host, node in nodes.items() if node.runtime][:MAX_TOOL_HOSTS]:
+            with open_runtime(self.inventory, host, nodes[host], QUERY_DEADLINE_S) as runtime:
+                state = read_tool_versions(runtime, image, self.state_dir, may_start_container=not is_protected)
+            if isinstance(state, RuntimeUnknown):
+                # The login check reports an unreachable host.
+                reasons += () if state.is_unreachable else (f"{host}: {state.reason}",)
+            elif state.tool_versions:
+                if self.config_collector is not None:
+                    versions = image_tools.summarize_versions(state.tool_versions)
+                    self.config_collector.record_settings(ConfigTopic.LOAD_TOOLS, CLUSTER_SCOPE, versions)
+                return image_tools.check_tool_versions(state.tool_versions, plan)
+            elif not state.image_id:
+                reasons.append(f"{host}: the Node lists the image, but its runtime does not")
+            elif is_protected:
+                return (_IMAGES.skip("tool versions were not read: no container is started on a protected cluster"),)
+            else:
+                reasons.append(f"{host}: the runtime did not start the image")
+        return (image_tools.report_unknown_versions(reasons[0]),) if reasons else ()
+
+
+def check_load_image(
+    inventory: Inventory,
+    plan: Plan | None,
+    image: str,
+    nodes: Mapping[str, NodeFacts],
+    kube: Kube,
+    runtimes: RuntimeInspector | None,
+) -> tuple[CheckFinding, ...]:
+    """Check the image on `nodes` (by inventory host), its tools and its pull secret. Raises KubeError.
+
+    A runtime is asked only if its Node does not list the image, which takes up to a minute after an import.
+    """
+    hosts = {node.name: host for host, node in nodes.items()}
+    listed = {hosts[n.node]: n for n in kube.list_node_images(deadline_s=API_DEADLINE_S) if n.node in hosts}
+    in_runtime = dict[str, bool]()
+    tools: tuple[CheckFinding, ...] = ()
+    if runtimes is not None and is_valid_image_name(image):
+        unlisted = {host: nodes[host] for host, entry in listed.items() if not has_image(image, entry.names)}
+        in_runtime = runtimes.query_presence(image, unlisted)
+        present = {host: nodes[host] for host in listed if host not in unlisted or in_runtime.get(host)}
+        tools = runtimes.check_tools(image, present, plan)
+    presence = check_images(image, select_pull_policy(image), listed, in_runtime)
+    return (*presence, *tools, *_check_pull_secret(inventory, image, kube))
+
+
+def _check_pull_secret(inventory: Inventory, image: str, kube: Kube) -> tuple[CheckFinding, ...]:
+    """Check that the pull secret, if one is needed, can be read and copied. Raises KubeError."""
+    try:
+        if load_pull_secret(inventory, image, kube) is None:
+            return ()
+    except ConfigError as error:
+        return (_IMAGES.fail(str(error), "correct stressor_pull_secret or --pull-secret", code="pull-secret-unusable"),)
+    (review,) = kube.review_access((AccessQuery("create", "secrets"),), deadline_s=API_DEADLINE_S)
+    if review.allowed is False:
+        text = "the credentials may not create the pull secret in the run's namespace"
+        remedy = f"apply stressor manifests rbac --profile run --pull-secret {inventory.pull_secret}"
+        return (_IMAGES.fail(text, remedy, code="pull-secret-denied"),)
+    return (_IMAGES.ok(f"the pull secret {inventory.pull_secret} is readable"),)
