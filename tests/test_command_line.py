@@ -16,7 +16,7 @@ from stressor.main import COMMAND_GROUPS, COMMANDS, stressor
 from stressor.manual import walk_commands
 from tests.support.child_process import run_isolated
 
-NUMBERS_WITHOUT_TIME = {
+NUMBERS_WITHOUT_TIME = {"--rate", 
     *("--blocks", "--churned", "--containers", "--last", "--loops", "--max-p", "--metrics", "--nodes"),
     *("--pods", "--port", "--repeats", "--seed", "--verbose"),
 }

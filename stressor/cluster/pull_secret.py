@@ -45,6 +45,6 @@ def _read_file(source: str) -> str:
     path = os.path.expanduser(source)
     try:
         return userfile.load_text(path)
-    except (OSError, UnicodeDecodeError) as error:
+    except ConfigError as error:
         remedy = "name a docker config file, or a Secret as NAMESPACE/NAME"
-        raise ConfigError((f"pull secret {userfile.describe_error(path, error)}; {remedy}",)) from None
+        raise ConfigError((f"pull secret {error}; {remedy}",)) from None

@@ -187,7 +187,8 @@ def find_local_base(base: str) -> Path | None:
         if not os.access(path, os.R_OK) or not tarfile.is_tarfile(path):
             raise ConfigError((f"--base {base}: not a readable tar archive (plain, gzip, bzip2 or xz)",))
         return path.absolute()
-    if not is_valid_image_name(base) or base.endswith((".tar", ".tar.gz", ".tgz", ".tar.xz")):
+    is_path = base.startswith(".") or base.endswith((".tar", ".tar.gz", ".tgz", ".tar.xz"))
+    if is_path or not is_valid_image_name(base):
         raise ConfigError((f"--base {base}: no such file or directory, and not an image name",))
     return None
 

@@ -25,10 +25,13 @@ UNPACK_DEADLINE_S = 600.0
 POLL_S = 0.1
 _READ_ARGUMENTS = "root=$1 runtime=$2 image=$3 read_tools=$4; shift 4\n"
 _WRITE_CHUNK = """\
-[ -p "$1" ] && timeout 120 dd of="$1" bs=64k conv=nocreat status=none || exit 1
+[ -p "$1" ] || exit 1
+exec 3<>"$1" 4>"$1" 3>&-
+cat >&4 || exit 1
 sync -d "$2"/ingest/*/data 2>/dev/null || true
 """
-"""Flushing containerd's partial blobs after each chunk avoids one large flush, which would delay etcd's fsyncs."""
+"""Descriptor 3 keeps the open from blocking if the importer has exited. Flushing containerd's partial blobs after each
+chunk avoids one large flush, which would delay etcd's fsyncs."""
 
 
 @dataclass(frozen=True, slots=True)

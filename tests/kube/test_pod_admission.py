@@ -4,11 +4,11 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
-from stressor.run.pull.service import ImagePuller
 
 from stressor.common.checks import CheckLevel
 from stressor.controller import events as ev
 from stressor.errors import KubeError
+from stressor.image.pull.service import ImagePuller
 from stressor.kube.model import RANCHER_GROUP
 from stressor.kube.openshift import SCC_GROUP
 from stressor.kube.pod_admission import PodAdmission, build_pod_manifest

@@ -57,7 +57,7 @@ def _check_node_image(image: str, policy: str, host: str, node: NodeImages, in_r
 
 def _report_missing_image(image: str, policy: str, host: str, obstacle: str) -> CheckFinding:
     if is_local_image(image):
-        text = f"{image} is missing and cannot be pulled: it is a local image"
+        text = f"{image} is missing and cannot be pulled: localhost/ refers to the node, not to a registry"
         remedy = "stressor image load, or set stressor_load_image to an image in a registry"
         return _IMAGES.fail(text, remedy, host, code="image-missing")
     if obstacle:

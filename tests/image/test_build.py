@@ -1,0 +1,92 @@
+"""Choosing a builder, and deciding whether to build. podman and docker are imitated."""
+
+import json
+
+import pytest
+
+from stressor.config.load_image import compute_default_image, select_load_image
+from stressor.errors import ConfigError, Refused
+from stressor.image.build import build_if_needed
+from stressor.image.builder import BASE_LABEL, RECIPE_LABEL, Builder, StoredImage, find_local_base, select_builder
+from stressor.kube.images import select_pull_policy
+from stressor.model import Inventory
+
+IMAGE = compute_default_image()
+RECIPE = IMAGE.rpartition(":")[2]
+
+
+class RecordingBuilder:
+    program = "podman"
+
+    def __init__(self, stored):
+        self.images, self.bases = {IMAGE: stored}, []
+
+    def inspect_image(self, image):
+        return self.images.get(image)
+
+    def import_base(self, root, _name, _architecture):
+        self.bases.append(root)
+
+    def build_image(self, image, base, architecture, recipe, *, use_cache):
+        self.images[image] = StoredImage(architecture, base, recipe)
+
+
+def install_program(folder, name, script):
+    (folder / name).write_text(f"#!/bin/sh\n{script}\n")
+    (folder / name).chmod(0o755)
+
+
+def test_the_default_image_is_local_and_never_pulled():
+    inventory = Inventory("c", (), load_image="registry.example/load:1")
+    assert select_pull_policy(select_load_image(None, Inventory("c", ()))) == "Never"
+    assert select_pull_policy(select_load_image(None, inventory)) == "IfNotPresent"
+    assert select_pull_policy(select_load_image("localhost:5000/load:1", inventory)) == "IfNotPresent"
+
+
+@pytest.mark.parametrize(
+    ("stored", "base", "is_built"),
+    [
+        (None, None, True),
+        (StoredImage("amd64", "mirror.example/debian:13", RECIPE), None, False),
+        (StoredImage("amd64", "mirror.example/debian:13", RECIPE), "mirror.example/debian:13", False),
+        (StoredImage("amd64", "mirror.example/debian:13", RECIPE), "other.example/debian:13", True),
+        (StoredImage("arm64", "", RECIPE), None, True),
+        (StoredImage("amd64", "", "older"), None, True),
+    ],
+)
+def test_a_current_image_is_not_built_again(stored, base, is_built):
+    assert build_if_needed(RecordingBuilder(stored), IMAGE, "amd64", lambda _: None, base=base) is is_built
+
+
+def test_a_directory_is_imported_as_the_base_once(tmp_path):
+    (tmp_path / "usr/bin").mkdir(parents=True)
+    (tmp_path / "usr/bin/apt-get").touch()
+    builder = RecordingBuilder(None)
+    built = [build_if_needed(builder, IMAGE, "amd64", lambda _: None, base=str(tmp_path)) for _ in range(2)]
+    assert (built, builder.bases) == ([True, False], [tmp_path])
+
+
+@pytest.mark.parametrize(
+    ("base", "message"),
+    [(".", "not a Debian root"), ("notes.txt", "not a readable tar"), ("gone.tar", "no such"), ("./gone", "no such")],
+)
+def test_an_unusable_base_is_named(tmp_path, monkeypatch, base, message):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "notes.txt").write_text("text")
+    with pytest.raises(ConfigError, match=message):
+        find_local_base(base)
+
+
+@pytest.mark.slow
+def test_a_docker_client_without_a_daemon_is_not_chosen(isolated_path):
+    install_program(isolated_path, "docker", "echo 'Cannot connect to the Docker daemon' >&2; exit 1")
+    with pytest.raises(Refused, match="podman: not installed\n  docker: Cannot connect"):
+        select_builder(None, IMAGE)
+    install_program(isolated_path, "buildah", '[ "$1" = images ]')
+    assert select_builder(None, IMAGE) == Builder("buildah")
+
+
+def test_the_inspect_output_of_podman_and_docker_is_read(isolated_path):
+    document = [{"Architecture": "arm64", "Config": {"Labels": {BASE_LABEL: "b", RECIPE_LABEL: "r"}}}]
+    install_program(isolated_path, "podman", f"echo '{json.dumps(document)}'")
+    assert Builder("podman").inspect_image(IMAGE) == StoredImage("arm64", "b", "r")
