@@ -16,9 +16,9 @@ from stressor.main import COMMAND_GROUPS, COMMANDS, stressor
 from stressor.manual import walk_commands
 from tests.support.child_process import run_isolated
 
-NUMBERS_WITHOUT_TIME = {"--rate", 
+NUMBERS_WITHOUT_TIME = {
     *("--blocks", "--churned", "--containers", "--last", "--loops", "--max-p", "--metrics", "--nodes"),
-    *("--pods", "--port", "--repeats", "--seed", "--verbose"),
+    *("--pods", "--port", "--rate", "--repeats", "--seed", "--verbose"),
 }
 SECONDS_PER_BARE_NUMBER = {"--ms": 0.001, "--missing-after": 3600}
 PRINT_IMPORTS = """\

@@ -134,7 +134,7 @@ def test_i4_a_stale_signal_stops_an_import():
     watch, add_sample, clock = make_watch()
     add_sample(0.0)
     watch.wait_until_healthy(0.0)
-    clock.advance(3.5)
+    clock.advance(7.0)
     add_sample(None, "connection refused")
     with pytest.raises(GateBreached, match="is stale: connection refused"):
         watch.check_gates()
