@@ -10,6 +10,7 @@ from click.testing import CliRunner
 from stressor.common.log import Logger
 from stressor.controller.effects import Finish
 from stressor.errors import ExitCode
+from stressor.model import Inventory
 from stressor.run import cli, factory, service
 from tests.support import journals
 
@@ -37,7 +38,7 @@ def test_log_pipe_always_has_a_writer_until_the_run_ends(tmp_path: Path, monkeyp
 
     def prepare(_options: object, screen: SimpleNamespace, log: Logger) -> tuple[factory.RunRequest, None]:
         log.info("prepared")
-        return factory.RunRequest(journals.PLAN, None, None, {}, 0.5, "", screen), None  # type: ignore[arg-type]
+        return factory.RunRequest(journals.PLAN, Inventory("lab", ()), None, {}, 0.5, "", screen), None  # type: ignore[arg-type]
 
     def execute(request: factory.RunRequest) -> tuple[Finish, None]:
         request.log.info("executed")
