@@ -22,7 +22,7 @@ LOGIN_DEADLINE_S = 8.0
 
 
 @contextlib.contextmanager
-def keep_standby_connections(hosts: Iterable[Host], warn: Callable[[str], None]) -> Iterator[None]:
+def keep_standby_connections(hosts: Iterable[Host], warn: Callable[[str], object]) -> Iterator[None]:
     """Hold a standby connection to each host whose first route has expiring access. `warn` gets failed logins."""
     remotes = [
         (host.routes[0], OpenSshRemote(host, host.routes[0]))
@@ -38,7 +38,7 @@ def keep_standby_connections(hosts: Iterable[Host], warn: Callable[[str], None])
         yield
 
 
-def _log_in(remotes: list[tuple[Route, OpenSshRemote]], warn: Callable[[str], None]) -> dict[Route, SharedMaster]:
+def _log_in(remotes: list[tuple[Route, OpenSshRemote]], warn: Callable[[str], object]) -> dict[Route, SharedMaster]:
     masters = {}
     with ThreadPoolExecutor(MAX_JUMP_HANDSHAKES, "standby") as pool:
         logins = [pool.submit(remote.share_master, LOGIN_DEADLINE_S) for _, remote in remotes]
