@@ -120,12 +120,14 @@ def preflight(
 def _load_request_to_prepare(phasefile: Path | None, options: PlanOptions) -> service.PreflightRequest:
     """Without a phase file, check the suite that will be suggested next."""
     if phasefile is not None or options.phases is not None:
-        return service.load_request(phasefile, options, frozenset(), _print_note)
+        return service.load_request(phasefile, options, frozenset(), _print_note, will_prepare=True)
     try:
-        return service.load_request(resolve_phase_file(DEFAULT_SUITE), options, frozenset(), _print_note)
+        return service.load_request(
+            resolve_phase_file(DEFAULT_SUITE), options, frozenset(), _print_note, will_prepare=True
+        )
     except ConfigError as error:
         # An invalid inventory raises again here. An incomplete one gets findings, which have remedies.
-        request = service.load_request(None, options, frozenset(), _print_note)
+        request = service.load_request(None, options, frozenset(), _print_note, will_prepare=True)
         _print_note("\n".join(format_row("NOTE", f"the suite {DEFAULT_SUITE} cannot be planned: {error.problems[0]}")))
         return request
 

@@ -85,6 +85,7 @@ from stressor.report.recovery import describe_recovery_policy
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.state.known_clusters import read_uid_unless_pinned
 from stressor.state.lifeline import Lifeline, compute_access_digest, get_state_dir
+from stressor.state.protection import refuse_protected
 from stressor.storage.isolation import touches_storage
 from stressor.workloads.registry import SOAK_KINDS
 
@@ -170,7 +171,12 @@ class PreflightRequest:
 
 
 def load_request(
-    phasefile: Path | None, options: PlanOptions, only: frozenset[str], echo: Callable[[str], None]
+    phasefile: Path | None,
+    options: PlanOptions,
+    only: frozenset[str],
+    echo: Callable[[str], None],
+    *,
+    will_prepare: bool = False,
 ) -> PreflightRequest:
     """Load the inputs of `stressor preflight` and publish the lifeline file. Raises ConfigError or Refused."""
     if unknown_names := sorted(only.difference(ALL_CHECK_NAMES)):
@@ -194,6 +200,8 @@ def load_request(
     # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes are replaced only
     # after the checks.
     lifeline = publish_lifeline(get_state_dir(os.environ), inventory.cluster, inventory.hosts, time.time()).lifeline
+    if will_prepare:
+        refuse_protected(inventory.cluster, inventory.hosts)
     discovery = DiscoverySession()
     if not only or only & NEEDS_DISCOVERY:
         stored, inventory = inventory, discovery.refresh(inventory, get_state_dir(os.environ))

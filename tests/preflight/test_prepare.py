@@ -10,7 +10,7 @@ from click.testing import CliRunner
 from stressor.common.checks import Check
 from stressor.drill.model import KillMethod, KillResult
 from stressor.drill.service import DrillOutcome
-from stressor.errors import ExitCode
+from stressor.errors import ExitCode, Refused
 from stressor.image.model import ImageError
 from stressor.image.service import list_load_hosts
 from stressor.model import HostState
@@ -67,6 +67,7 @@ def cluster(tmp_path, monkeypatch):
     monkeypatch.setenv("STRESSOR_INVENTORY", "inventory.yaml")
     fake = FakeCluster()
     monkeypatch.setattr(service, "run_preflight", fake.run_preflight)
+    monkeypatch.setattr(service.DiscoverySession, "refresh", lambda _session, inventory, _state_dir: inventory)
     for name in ("drill_hosts", "list_hosts_missing_image", "deliver_image"):
         monkeypatch.setattr(prepare, name, getattr(fake, name))
     monkeypatch.setattr(prepare, "IMAGE_REPORT_INTERVAL_S", 0.0)
@@ -152,6 +153,14 @@ def test_an_interrupted_drill_loads_no_image(cluster):
 def test_an_interrupted_import_exits_with_130(cluster):
     cluster.import_error = KeyboardInterrupt()
     assert run_prepare().exit_code == 130
+
+
+def test_a_protected_cluster_is_refused_before_any_host_is_read(cluster, tmp_path, monkeypatch):
+    (tmp_path / "inventory.yaml").write_text(INVENTORY.replace("vars: {", "vars: {protected: true, ", 1))
+    monkeypatch.setattr(service.DiscoverySession, "refresh", lambda *_: pytest.fail("a host was read"))
+    with pytest.raises(Refused, match="cluster c is protected"):
+        run_prepare()
+    assert cluster.check_count == 0
 
 
 def test_prepare_cannot_skip_checks(cluster):
