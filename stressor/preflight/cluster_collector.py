@@ -32,11 +32,12 @@ from stressor.kube.model import (
 )
 from stressor.kube.nodes import match_nodes
 from stressor.kube.pod_admission import PodAdmission
-from stressor.model import Inventory, Plan, Role, Suite
+from stressor.model import Host, Inventory, Plan, Role, Suite
 from stressor.plan.service import API_DEADLINE_S, list_pod_placements, list_storage_kinds
 from stressor.preflight.checks import admission, capacity, images, rbac, routes, storage
 from stressor.preflight.checks.storage import NO_PROVISIONER
 from stressor.preflight.image_collector import RuntimeInspector, check_load_image
+from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect_with_fallback
 from stressor.storage import collector as storage_collector
 from stressor.storage import isolation
@@ -333,14 +334,18 @@ def list_possible_load_locations(inventory: Inventory) -> tuple[isolation.Storag
 
 
 def query_storage_isolation(
-    load: tuple[isolation.StorageLocation, ...], inventory: Inventory, unknown_reason: str | None
+    load: tuple[isolation.StorageLocation, ...],
+    inventory: Inventory,
+    unknown_reason: str | None,
+    connect: Callable[[Host], Remote] | None = None,
 ) -> IsolationResult:
     """Compare load and etcd storage, using SSH and any configured storage backend. Unreadable facts are unknown."""
+    connect = connect or connect_with_fallback
     with ThreadPoolExecutor(1, thread_name_prefix="backing") as pool:
         backends = pool.submit(_query_backends, load, inventory)
         pairs = isolation.compare_storage(
-            read_load_mounts(_default_to_kubelet_dir(load), inventory.hosts, connect_with_fallback),
-            read_etcd_mounts(isolation.list_etcd_locations(inventory), inventory.hosts, connect_with_fallback),
+            read_load_mounts(_default_to_kubelet_dir(load), inventory.hosts, connect),
+            read_etcd_mounts(isolation.list_etcd_locations(inventory), inventory.hosts, connect),
             backends.result(),
         )
     decision = isolation.decide_storage_load(pairs, inventory, unknown_reason=unknown_reason)

@@ -411,7 +411,7 @@ def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterChec
         storage.ISOLATION_CHECK: lambda: _check_storage(request),
         etcd.BASELINE_CHECK: lambda: _check_baseline(request),
         etcd.PROBE_RATE_CHECK: lambda: _check_probe_rate(request),
-        etcd.DB_SIZE_CHECK: lambda: _check_db_sizes(inventory, request.record_settings),
+        etcd.DB_SIZE_CHECK: lambda: _check_db_sizes(request),
         etcd_access.ETCDCTL_CHECK: lambda: etcd_access.check_etcd_access(request.plan, inventory),
         api_checks.API_CHECK: lambda: _check_api_servers(request),
         credentials.NAME: lambda: _check_api_credentials(request),
@@ -471,7 +471,7 @@ def _check_storage(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     suite, inventory = request.suite, request.inventory
     load = list_possible_load_locations(inventory) if suite is None else list_load_locations(suite)
     needed = suite is not None and bool(load)
-    result = query_storage_isolation(load, inventory, None)
+    result = query_storage_isolation(load, inventory, None, request.discovery.connect)
     return storage.check_storage_isolation(result.pairs, inventory, needed=needed, unknown_reason=None)
 
 
@@ -480,7 +480,8 @@ def _sample_idle_etcd(request: PreflightRequest) -> Mapping[str, etcd.SampleWind
     members = [host for host in request.inventory.hosts if host.etcd_metrics_url]
     sampler = BaselineSampler(request.slow_fsync_s)
     slow_above_s = {host.name: resolve_slow_fsync_s(host, request.slow_fsync_s) for host in members}
-    return sampler.read({host.name: build_etcd_scraper(host) for host in members}, slow_above_s)
+    scrapes = {host.name: build_etcd_scraper(host, request.discovery.connect) for host in members}
+    return sampler.read(scrapes, slow_above_s)
 
 
 def _check_probe_rate(request: PreflightRequest) -> tuple[CheckFinding, ...]:
@@ -501,8 +502,9 @@ def _check_baseline(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     )
 
 
-def _check_db_sizes(inventory: Inventory, record_settings: SettingsRecorder | None) -> tuple[CheckFinding, ...]:
+def _check_db_sizes(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     """Check the database size of all members that have a metrics URL, concurrently."""
+    inventory = request.inventory
     members = [host for host in list_etcd_hosts(inventory.hosts) if host.etcd_metrics_url]
     if not members:
         return (
@@ -511,18 +513,16 @@ def _check_db_sizes(inventory: Inventory, record_settings: SettingsRecorder | No
             ),
         )
     with ThreadPoolExecutor(max_workers=MAX_CONCURRENT_CHECKS) as pool:
-        return tuple(
-            pool.map(lambda host: etcd.check_etcd_db_size(host.name, _read_db_usage(host, record_settings)), members)
-        )
+        return tuple(pool.map(lambda host: etcd.check_etcd_db_size(host.name, _read_db_usage(host, request)), members))
 
 
-def _read_db_usage(host: Host, record_settings: SettingsRecorder | None) -> DbUsage | None:
+def _read_db_usage(host: Host, request: PreflightRequest) -> DbUsage | None:
     try:
-        metrics = build_etcd_scraper(host)(API_DEADLINE_S)
+        metrics = build_etcd_scraper(host, request.discovery.connect)(API_DEADLINE_S)
     except RemoteError:
         return None
-    if record_settings is not None:
-        record_settings(ConfigTopic.ETCD, host.name, config_snapshot.parse_etcd_settings(metrics))
+    if request.record_settings is not None:
+        request.record_settings(ConfigTopic.ETCD, host.name, config_snapshot.parse_etcd_settings(metrics))
     return get_db_usage(probes_api.parse_counters(metrics, at_s=0.0))
 
 
@@ -542,5 +542,5 @@ def _check_snapshot(request: PreflightRequest, host_findings: Iterable[CheckFind
 def _check_api_servers(request: PreflightRequest) -> tuple[CheckFinding, ...]:
     if request.api_servers is not None:
         return api_checks.check_api_servers(request.api_servers.probe_all())
-    with closing(ApiServers(request.inventory)) as servers:
+    with closing(ApiServers(request.inventory, connect=request.discovery.connect)) as servers:
         return api_checks.check_api_servers(servers.probe_all())

@@ -17,6 +17,7 @@ from stressor.net import tunnel
 from stressor.signals import apiserver, apiserver_metrics, etcd
 from stressor.signals.apiserver_metrics import ApiScrape
 from stressor.signals.unknown import build_unknown_samples
+from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect_with_fallback
 
 SCRAPE_DEADLINE_S = 1.0
@@ -37,13 +38,15 @@ _FIRST_SCRAPE = "first scrape: a window needs two"
 SampleReader = Callable[[float], tuple[Sample, ...]]
 
 
-def build_etcd_scraper(host: Host) -> Callable[[float], bytes]:
+def build_etcd_scraper(
+    host: Host, connect: Callable[[Host], Remote] = connect_with_fallback
+) -> Callable[[float], bytes]:
     """Return a function that fetches this host's etcd metrics within a deadline, or raises RemoteError."""
     assert host.etcd_metrics_url is not None
     problem = find_metrics_problem(host)
     client_files = (host.etcd_cert_file or "", host.etcd_key_file or "")
     files = None if host.etcd_ca_file is None else tunnel.TlsFilePaths(host.etcd_ca_file, *client_files)
-    scraper = None if problem else tunnel.Scraper(connect_with_fallback(host), host.etcd_metrics_url, files)
+    scraper = None if problem else tunnel.Scraper(connect(host), host.etcd_metrics_url, files)
 
     def fetch_metrics(deadline_s: float) -> bytes:
         if scraper is None:
