@@ -1,6 +1,7 @@
 """Resolve the routes of an inventory, and fall back on those pinned in the lifeline file (I11)."""
 
 import json
+import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
@@ -49,7 +50,8 @@ def resolve_inventory(
     """
     state = get_state_dir(env)
     config_path = _select_config_path(state, inventory.cluster, settings.config_path, options.ssh_config, env, notify)
-    pins = _read_pins(state, inventory.cluster)
+    is_literal = config_path is None and all(_is_literal(r) for routes in settings.routes.values() for r in routes)
+    pins = {} if is_literal else _read_pins(state, inventory.cluster)
     pinned_routes = [route for routes in pins.values() for route in routes]
     hops = (hop for route in pinned_routes for hop in list_hops(route))
     resolver = RouteResolver(config_path, env, {hop.name: hop.address for hop in hops if hop.name})
@@ -57,8 +59,7 @@ def resolve_inventory(
     def resolve(host: Host) -> _ResolvedHost:
         return _resolve_host(host, settings.routes[host.name], resolver, pins.get(host.name, ()))
 
-    all_routes = (route for routes in settings.routes.values() for route in routes)
-    if config_path is None and all(map(_is_literal, all_routes)):
+    if is_literal:
         results = list(map(resolve, inventory.hosts))
     else:
         with ThreadPoolExecutor(MAX_PARALLEL_HOSTS, thread_name_prefix="resolve") as pool:
@@ -166,10 +167,10 @@ def _select_config_path(
 
 
 def _read_stored_option(record: Path, configured: str | None) -> str | None:
+    if not os.path.isfile(record):
+        return None
     try:
         stored = json.loads(record.read_bytes())
         return str(stored["option"]) if stored["inventory"] == configured else None
-    except (FileNotFoundError, NotADirectoryError):
-        return None
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise ConfigError((f"{record}: cannot be read: run stressor preflight --ssh-config FILE again",)) from error
