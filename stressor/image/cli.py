@@ -17,6 +17,7 @@ from stressor.common.process import handle_signals, print_stderr
 from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
 from stressor.config.load_image import compute_default_image, select_load_image
 from stressor.config.settings import load_settings
+from stressor.discovery.service import refresh_discovery
 from stressor.errors import ConfigError, ExitCode, Refused
 from stressor.image.build import build_if_needed, get_local_architecture, require_tagged_name
 from stressor.image.builder import BUILDERS, find_local_base, select_builder
@@ -28,6 +29,7 @@ from stressor.inventory.loader import open_inventory
 from stressor.kube.images import is_local_image, parse_reference
 from stressor.plan.service import PlanOptions, load_plan_source
 from stressor.plan.suites import PHASE_FILE
+from stressor.ssh.connect import connect_with_fallback
 from stressor.state.protection import refuse_protected
 
 _builder_option = click.option(
@@ -159,7 +161,8 @@ def load(
     kube = open_cluster(cluster)
     verify_cluster_identity(settings.state_dir, cluster, kube)
     nodes = fetch_load_nodes(cluster, hosts, kube)
-    loader = ImageLoader(cluster, kube, nodes, name, timeout_s, print_stderr, builder, rate * MIB)
+    discovery = refresh_discovery(cluster, settings.state_dir, lambda h, route: connect_with_fallback(h, route=route))
+    loader = ImageLoader(discovery.inventory, kube, nodes, name, timeout_s, print_stderr, builder, rate * MIB)
     echo, results = partial(click.echo, err=output != "text"), list[LoadResult]()
     with handle_signals(dict.fromkeys((signal.SIGTERM, signal.SIGHUP), signal.default_int_handler)):
         for result in loader.load_on_nodes():

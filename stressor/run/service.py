@@ -168,7 +168,7 @@ def _prepare_request(
         source, resumed_from = _select_remaining_phases(
             options, load_plan_source(options.phasefile, plan_options, os.environ)
         )
-        inventory, suite = source.inventory, source.suite
+        inventory, suite = override_pull_secret(source.inventory, options.pull_secret), source.suite
     for text in source.notes:
         print_stderr(f"NOTE  {text}")
     verify_hosts_unlocked(inventory.hosts, discovery.connect)
