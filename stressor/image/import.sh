@@ -1,3 +1,4 @@
+# shellcheck shell=sh disable=SC2154 # set by the caller or by runtime.sh
 # Import a gzipped image archive. Follows runtime.sh.
 # Prints "ready FIFO STORE". Other sessions write the archive to FIFO, and then a line on stdin ends the archive.
 # The last line of output is "done", or "failed MESSAGE".

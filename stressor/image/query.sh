@@ -1,3 +1,4 @@
+# shellcheck shell=sh disable=SC2154 # set by the caller or by runtime.sh
 # Report whether the runtime has the image, and the free space of its store. Follows runtime.sh.
 # With `read_tools` set, also run the image's tools to print their versions, unless its ID is among the arguments.
 

@@ -1,3 +1,4 @@
+# shellcheck shell=sh disable=SC2154 # set by the caller
 # Functions for the node's container runtime. The caller sets:
 #   runtime  the runtime that the Node reports: containerd, cri-o or docker
 #   image    the full image reference
