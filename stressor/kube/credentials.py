@@ -105,13 +105,6 @@ class RefreshingSource:
                 raise CredentialError(self._error)
             return None
 
-    def stop_timer(self) -> None:
-        """Refresh only on demand from now on."""
-        with self._changed:
-            self._uses_timer = False
-            if self._timer is not None:
-                self._timer.cancel()
-
     def _has_valid_credential(self) -> bool:
         return now_s() < self._expires_s
 

@@ -310,7 +310,7 @@ def _check_proxy(cluster: KubeconfigCluster) -> None:
 
 
 def _check_files(kubeconfig: Kubeconfig) -> None:
-    """The Kubernetes client reads these files itself, without a limit on size or time."""
+    """The Kubernetes client reads the CA without a limit on size or time, and the others are read repeatedly."""
     user = _render_user(kubeconfig.user) if kubeconfig.sends_credentials else {}
     paths = (user.get(key, "") for key in ("client-certificate", "client-key", "tokenFile"))
     for path in (kubeconfig.cluster.ca_path, *paths):

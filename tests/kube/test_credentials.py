@@ -4,7 +4,6 @@ import json
 import queue
 import threading
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -28,12 +27,9 @@ WAIT_S = 10.0
 
 
 @pytest.fixture(autouse=True)
-def isolate_sources(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def isolate_sources(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(credentials, "MIN_REFRESH_PERIOD_S", 0.0)
     monkeypatch.setattr(credentials, "_PLUGIN_SOURCES", {})
-    yield
-    for source in credentials._PLUGIN_SOURCES.values():
-        source.stop_timer()
 
 
 class ManualPlugin:
@@ -92,12 +88,11 @@ def test_timer_refreshes_without_a_request():
 
     def fetch(is_first: bool) -> Credential:
         calls.put(is_first)
-        return Credential("t", expires_unix_s=time.time() + (0.2 if is_first else 3600.0))
+        return Credential("t", expires_unix_s=time.time() + 0.2 if is_first else None)
 
     source = RefreshingSource("plugin p", fetch, uses_timer=True)
     source.get_credential(WAIT_S)
     assert [calls.get(timeout=WAIT_S) for _ in range(2)] == [True, False]
-    source.stop_timer()
 
 
 @pytest.mark.parametrize(

@@ -190,8 +190,8 @@ def test_pprof_role_grants_every_request(cluster: FakeCluster) -> None:
     guarded.add_node("w-1")
     cluster.api = guarded
     cluster.collect_profiles(kubelet="before", api="before")
-    # Any user may read /version.
-    for path in {*cluster.requested_paths} - {"/version"}:
+    # Any user may read these (the ClusterRole system:public-info-viewer).
+    for path in {*cluster.requested_paths} - {"/version", "/readyz"}:
         question = derive_access_attributes(KubeRequest("GET", path)) or AccessQuery("get", path)
         assert guarded._is_allowed(question), path
 
