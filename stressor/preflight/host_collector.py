@@ -104,8 +104,9 @@ cores, 50 at once exceeded the login limit and 8 caused slow-login warnings. Six
 LOGIN_SLOT_TIMEOUT_S = ssh.LOGIN_WARN_S
 """After this time a login is not waiting for local CPU, so another one is admitted. Otherwise a few dead hosts behind a
 jump host, or hung sshds, would block all live ones."""
-NO_SHELL_REASONS = frozenset({UnreachableReason.PROTOCOL, UnreachableReason.FORBIDDEN})
-"""Responses of a correctly restricted jump host, which forwards connections but runs no commands."""
+NO_SHELL_REASONS = frozenset({UnreachableReason.PROTOCOL, UnreachableReason.FORBIDDEN, UnreachableReason.LOST})
+"""Responses of a correctly restricted jump host, which forwards connections but runs no commands. OpenSSH reports a
+refused session as LOST. If the jump host is really at fault, the logins of the hosts behind it fail."""
 SUDO = ("sudo", "-n", "--")
 
 T = TypeVar("T")
