@@ -88,7 +88,7 @@ class Operator:
 
     @contextmanager
     def start_load(self, suite) -> Iterator[tuple[subprocess.Popen, str]]:
-        """Yield the process and ID of a run whose load has started. Heal the lab and clean up afterwards."""
+        """Yield the process and ID of a run whose load has started. Heal the lab and end the run afterwards."""
         log = self.folder / "run.log"
         with log.open("wb") as output:
             argv = (*self.program, "run", suite)
@@ -121,3 +121,4 @@ def abort_with_the_api_down(operator, suite, guarded):
         assert sorted(host["host"] for host in result["hosts"] if host["proven"]) == guarded
         faults.heal_faults(operator.lab)
         assert process.wait(120) == 99
+    operator.succeed("cleanup", run)

@@ -50,7 +50,6 @@ def test_i6_behind_a_bastion_load_stops_without_the_api_and_without_the_agent(tm
     assert not services.is_port_open(operator.lab.get_host("cp-a").address, 22)
     operator.succeed("diagnose")
     abort_with_the_api_down(operator, operator.write_suite("cpu", "90s", gates=LENIENT), ALL_NODES)
-    operator.succeed("cleanup")
 
     with operator.start_load(operator.write_suite("cpu", "90s")) as (process, run):
         assert signal_process(services.find_service(operator.lab, bastion.AGENT_SERVICE), signal.SIGKILL)
@@ -74,7 +73,6 @@ def test_through_ranchers_proxy_every_api_server_is_probed(tmp_path):
     operator = prepare_operator("rancher", tmp_path)
     abort_with_the_api_down(operator, operator.write_suite("cpu", "90s", gates=LENIENT), ALL_NODES)
     assert list_sources(operator.read_report(), "apiserver_ready") == CONTROL_PLANE
-    operator.succeed("cleanup")
     stored = b"".join(
         path.read_bytes() for path in (operator.lab.paths.operator_home / ".local").rglob("*") if path.is_file()
     )
@@ -103,7 +101,6 @@ def test_a_cluster_that_lists_only_workers_runs_without_watching_etcd(tmp_path):
     report = operator.read_report()
     assert list_sources(report, "apiserver_ready") == ["api-endpoint"]
     assert list_sources(report, "etcd_has_leader") == []
-    operator.succeed("cleanup")
 
 
 @pytest.mark.lab(profile="etcd-tls")
@@ -115,7 +112,6 @@ def test_etcd_with_metrics_only_behind_tls_is_discovered_and_watched(tmp_path):
     operator.succeed("diagnose")
     abort_with_the_api_down(operator, operator.write_suite("cpu", "90s", gates=LENIENT), ALL_NODES)
     assert list_sources(operator.read_report(), "etcd_has_leader") == CONTROL_PLANE
-    operator.succeed("cleanup")
 
 
 @pytest.mark.lab(profile="stock")
@@ -134,6 +130,5 @@ def test_evidence_access(record):
             for command in (("init",), ("preflight", "--prepare"), ("run", "cpu")):
                 operator.succeed(*command)
             abort_with_the_api_down(operator, "cpu", guarded)
-            operator.succeed("cleanup")
             transcripts[profile] = operator.transcript
     record(transcripts)

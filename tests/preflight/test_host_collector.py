@@ -200,7 +200,7 @@ def test_jump_host_is_probed_only_once() -> None:
     assert len(probes) == 1
 
 
-@pytest.mark.parametrize("reason", [UnreachableReason.PROTOCOL, UnreachableReason.FORBIDDEN])
+@pytest.mark.parametrize("reason", [UnreachableReason.PROTOCOL, UnreachableReason.FORBIDDEN, UnreachableReason.LOST])
 def test_jump_host_without_a_shell_only_warns(reason: UnreachableReason) -> None:
     (finding,) = inspect_busy_jump_host({("true",): Unreachable("jump", reason, "nologin")})
     assert (finding.check, finding.level, finding.unknown) == ("sshd", CheckLevel.WARN, True)
