@@ -1,6 +1,6 @@
 """Convert the parsed connection variables of an inventory's hosts to route settings."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
 from stressor.inventory.route_settings import SSH_CONFIG_WORDS, RouteSettings
@@ -24,10 +24,14 @@ HostRouteSettings = Mapping[str, tuple[RouteSettings, ...]]
 
 @dataclass(frozen=True, slots=True)
 class InventorySshSettings:
-    """What an inventory says about SSH. `config_path` is the value of `stressor_ssh_config`, if any."""
+    """What an inventory says about SSH.
+
+    `config_path` is the value of `stressor_ssh_config`, if any. `bastions` names kubespray's bastions without a role.
+    """
 
     routes: HostRouteSettings
     config_path: str | None = None
+    bastions: tuple[str, ...] = ()
 
 
 def resolve_config_path(value: object, resolve_path: PathResolver) -> str | None:
@@ -84,23 +88,3 @@ def _build_settings(hop: Hop, resolve_path: PathResolver) -> RouteSettings:
         host_key=str(hop["host_key"]) if "host_key" in hop else None,
         known_hosts_path=resolve_path(hop.get("known_hosts")),
     )
-
-
-def route_through_bastion(routes: HostRouteSettings, bastions: Collection[str]) -> HostRouteSettings:
-    """Make the first of `bastions` the jump host of all hosts without a proxy setting, and drop it as a host."""
-    bastion = next((name for name in routes if name in bastions), None)
-    direct = {
-        name
-        for name, (primary, *_) in routes.items()
-        if name not in bastions and primary.jumps is None and primary.proxy_command is None
-    }
-    if bastion is None or not direct:
-        return routes
-    gateway = routes[bastion][0]
-    outer = tuple(jump for jump in gateway.jumps or () if jump.destination != gateway.destination)
-    jumps = (*outer, replace(gateway, jumps=None))
-    return {
-        name: (replace(primary, jumps=jumps) if name in direct else primary, *fallbacks)
-        for name, (primary, *fallbacks) in routes.items()
-        if name not in bastions
-    }

@@ -10,6 +10,7 @@ from pathlib import Path
 from stressor.common import userfile
 from stressor.errors import ConfigError
 from stressor.inventory.agent_use import drop_unneeded_agents, probe_login
+from stressor.inventory.bastion import is_bastion_needed, route_through_bastion
 from stressor.inventory.host_routes import SSH_CONFIG_VARIABLE, InventorySshSettings
 from stressor.inventory.route_settings import SSH_CONFIG_WORDS, RouteSettings, is_ip_address, list_unresolved_names
 from stressor.inventory.ssh_client import ResolutionError
@@ -27,7 +28,10 @@ Notify = Callable[[str], None]
 
 @dataclass(frozen=True, slots=True)
 class ResolveOptions:
-    """`ssh_config` is the value of `--ssh-config`. `probes_logins` allows logins that show if the agent is needed."""
+    """`ssh_config` is the value of `--ssh-config`.
+
+    `probes_logins` allows connections that show whether the agent and the bastion are needed.
+    """
 
     ssh_config: str | None = None
     probes_logins: bool = False
@@ -51,19 +55,25 @@ def resolve_inventory(
     state = get_state_dir(env)
     config_path = _select_config_path(state, inventory.cluster, settings.config_path, options.ssh_config, env, notify)
     is_literal = config_path is None and all(_is_literal(r) for routes in settings.routes.values() for r in routes)
-    pins = {} if is_literal else _read_pins(state, inventory.cluster)
+    pins = {} if is_literal and not settings.bastions else _read_pins(state, inventory.cluster)
+    host_settings, bastions = settings.routes, settings.bastions
+    if bastions and (
+        not is_literal or is_bastion_needed(host_settings, bastions, pins, may_probe=options.probes_logins)
+    ):
+        host_settings = route_through_bastion(host_settings, bastions)
+    hosts = [host for host in inventory.hosts if host.name in host_settings]
     pinned_routes = [route for routes in pins.values() for route in routes]
     hops = (hop for route in pinned_routes for hop in list_hops(route))
     resolver = RouteResolver(config_path, env, {hop.name: hop.address for hop in hops if hop.name})
 
     def resolve(host: Host) -> _ResolvedHost:
-        return _resolve_host(host, settings.routes[host.name], resolver, pins.get(host.name, ()))
+        return _resolve_host(host, host_settings[host.name], resolver, pins.get(host.name, ()))
 
     if is_literal:
-        results = list(map(resolve, inventory.hosts))
+        results = list(map(resolve, hosts))
     else:
         with ThreadPoolExecutor(MAX_PARALLEL_HOSTS, thread_name_prefix="resolve") as pool:
-            results = list(pool.map(resolve, inventory.hosts))
+            results = list(pool.map(resolve, hosts))
     errors = [*_group_errors(results), *_find_duplicate_destinations([result.host for result in results])]
     if errors:
         raise ConfigError(tuple(f"{inventory.source_path}: {error}" for error in errors))

@@ -67,7 +67,9 @@ def build_inventory_with_ssh_settings(
     errors = [*groups.errors, *extra_errors]
     cluster = builder.parse_cluster_variables(errors)
     variables = {name: builder.parse_host_variables(name, errors) for name in groups.host_lines}
-    settings = builder.build_route_settings(variables)
+    settings = {
+        name: host_routes.build_route_settings(name, variables[name], builder.resolve_path) for name in variables
+    }
     hosts = tuple(builder.build_host(name, variables[name], settings[name]) for name in settings)
     errors += _validate_hosts(groups, hosts, cluster)
     raise_if_errors(str(path), errors)
@@ -89,7 +91,7 @@ def build_inventory_with_ssh_settings(
         workers_only=cluster.get(WORKERS_ONLY) is True,
         pull_secret=builder.resolve_pull_secret(cluster.get("stressor_pull_secret")),
     )
-    return inventory, host_routes.InventorySshSettings(settings, config_path)
+    return inventory, host_routes.InventorySshSettings(settings, config_path, builder.list_bastions())
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,12 +122,9 @@ class _InventoryBuilder:
             parsed["ansible_host"] = self._parse_name_as_address(name, errors)
         return {"ansible_host": "", **parsed}
 
-    def build_route_settings(self, variables: Mapping[str, Mapping[str, object]]) -> host_routes.HostRouteSettings:
-        settings = {
-            name: host_routes.build_route_settings(name, variables[name], self.resolve_path) for name in variables
-        }
-        candidates = (self.groups.list_members(host_routes.BASTION) | {host_routes.BASTION}) & settings.keys()
-        return host_routes.route_through_bastion(settings, [n for n in candidates if not self._resolve_roles(n)])
+    def list_bastions(self) -> tuple[str, ...]:
+        candidates = self.groups.list_members(host_routes.BASTION) | {host_routes.BASTION}
+        return tuple(name for name in self.groups.host_lines if name in candidates and not self._resolve_roles(name))
 
     def build_host(self, name: str, parsed: Mapping[str, object], settings: tuple[RouteSettings, ...]) -> Host:
         transport = parsed.get("stressor_transport", Transport.PARAMIKO)
