@@ -9,6 +9,7 @@ nav:
       - install.md
       - getting-started.md
       - concepts.md
+      - access.md
       - environments.md
       - limitations.md
       - security.md

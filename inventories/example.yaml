@@ -11,7 +11,9 @@ all:
     # Pins the cluster's identity, in case a context or address later points elsewhere:
     #   kubectl get ns kube-system -o jsonpath={.metadata.uid}
     # stressor_cluster_uid: 3f2a9c1e-5d0b-4c7e-9a41-8e6f2b7d1c05
+    # An image in a registry, and its login. By default, `stressor preflight --prepare` builds and imports one.
     stressor_load_image: registry.example/stressor-load:1
+    # stressor_pull_secret: default/registry-login
     # For labs only: allows disk load on storage that is known to be shared with etcd.
     disposable: false
     # Allows phase files to enable unattended recovery of etcd's quorum:
@@ -20,18 +22,21 @@ all:
     # stressor_workers_only: true
     # List bystanders below, or state why there are none:
     # stressor_bystanders_none: "dedicated storage, confirmed by the storage team"
+    # Hosts may be names. Apply an ssh_config to all of them: a path, `default` (your own) or `none`.
+    # The login settings below override it.
+    # stressor_ssh_config: default
     ansible_user: ops
     # Commands run under `sudo -n`. stressor never prompts for a password or stores one.
     ansible_become: true
     ansible_ssh_private_key_file: ~/.ssh/staging
     # Trusted host keys. stressor does not connect to a host whose key is unknown.
     stressor_known_hosts: ~/.ssh/known_hosts
-    # Jump hosts for all hosts, outermost first: USER@IP:PORT, or a mapping.
+    # Jump hosts for all hosts, outermost first: USER@HOST:PORT, or a mapping.
     # stressor_jumps: [ops@203.0.113.1]
 
 control_plane:
   vars:
-    # The URL as seen from the host. Use IP addresses: abort does not use DNS.
+    # Optional: preflight discovers both. The URL is as seen from the host.
     etcd_metrics_url: http://127.0.0.1:2381/metrics
     etcd_data_dir: /var/lib/etcd
   hosts:
@@ -69,7 +74,7 @@ workers:
       stressor_transport: openssh
 
 # Hosts of other clusters that may share storage, hypervisors or network with this one. They carry
-# no load. Each needs etcd_metrics_url, so that the gates watch its etcd, or stressor_etcd_none.
+# no load. Their etcd is discovered and watched. A host without etcd needs stressor_etcd_none.
 bystanders:
   hosts:
     mgmt1:

@@ -10,6 +10,7 @@ from tests.support.paths import ROOT
 
 _DIST = "package/test_dist.py"
 _CHECKED = "playbooks/test_check_mode.py"
+_IMAGE = "e2e/test_image.py"
 _LOGIN = "e2e/test_manifests.py::test_a_login_may_do_what_it_needs_and_nothing_else"
 RUN_BY = {
     r"make demo|stressor demo$": "e2e/test_runbooks.py::test_demo_completes",
@@ -17,6 +18,8 @@ RUN_BY = {
     r"stressor profile collect .*--phase ": (
         "profiling/test_collect_cli.py::test_phase_collection_is_stored_only_if_the_load_outlasts_it"
     ),
+    r"stressor image (build|load)": f"{_IMAGE}::test_a_run_uses_the_image_that_build_and_load_delivered",
+    r"stressor image push": f"{_IMAGE}::test_a_run_pulls_from_a_registry_that_requires_a_password",
     r"stressor watch --serve": "docs/test_shells.py::test_the_page_of_a_run_is_served",
     r"stressor exporter serve|curl ": "docs/test_shells.py::test_curl_gets_the_metrics",
     r'eval "\$\(stressor completion': "docs/test_shells.py::test_a_shell_completes",
@@ -36,12 +39,12 @@ RUN_BY = {
 """The test that runs each command, with different names and paths."""
 NOT_RUN = {
     r"make test": "it is what runs the tests",
-    r"podman build": f"no engine runs where tests do: {_DIST} builds both files with buildah",
+    r"podman build": f"no engine runs where tests do: {_DIST} builds the file with buildah",
     r"sudo systemctl daemon-reload": "it would change the machine that the tests run on",
     r"kubectl -n monitoring port-forward": "the lab has no Prometheus inside of its cluster",
 }
 ELSEWHERE = re.compile("|".join(RUN_BY))
-"""stressor commands that create a cluster or never exit."""
+"""stressor commands that create a cluster, build an image or never exit."""
 
 _PROGRAMS = (
     "amtool ansible ansible-playbook apt apt-get awk bash buildah cat cd chmod cp crictl ctr curl"

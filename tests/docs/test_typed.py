@@ -167,4 +167,4 @@ def test_command_output_matches_snapshot(line: str, workspace: Path, snapshot: S
 
 
 def test_every_subcommand_is_covered() -> None:
-    assert set(COMMANDS) - {line.split()[0] for line in list_command_lines()} == {"demo", "lab"}
+    assert set(COMMANDS) - {line.split()[0] for line in list_command_lines()} == {"demo", "image", "lab"}
