@@ -28,6 +28,8 @@ _LOOPBACK_BY_ADDRESS = {
 }
 _METRICS_FLAGS = ("listen-metrics-urls", "listen-client-http-urls", "listen-client-urls")
 """etcd serves /metrics on all of these. The client port is last, because it carries the API server's requests."""
+MAX_ELECTION_TIMEOUT_S = 50.0
+"""etcd does not start with a longer one (`maxElectionMs` in server/embed/config.go)."""
 
 
 def select_member(
@@ -45,6 +47,15 @@ def select_member(
     if not listening:
         return member
     return replace(member, etcds=(listening[0],), flags=get_process_flags(listening[0], configs, host.etcd_data_dir))
+
+
+def parse_election_timeout_s(flags: EtcdFlags) -> float | None:
+    """Return the member's election timeout, or None for a value that no running etcd can have."""
+    try:
+        timeout_s = flags.election_timeout_s
+    except ValueError:
+        return None
+    return timeout_s if timeout_s is not None and 0 < timeout_s <= MAX_ELECTION_TIMEOUT_S else None
 
 
 def list_listening_ports(scan: ProcessScan, process: ScannedEtcd) -> frozenset[int]:

@@ -84,9 +84,15 @@ class _HostReader:
                 return self._describe_missing_process(result, scan, installation, member, previous_data_dir)
             if not member.flags:
                 return replace(result, problem=f"the settings of process {member.main.info.pid} cannot be read")
-            result = replace(result, etcd=EtcdStatus.RUNNING, election_timeout_s=member.flags.election_timeout_s)
-            urls = analysis.list_metrics_urls(member.flags, analysis.list_listening_ports(scan, member.main))
-            return self._describe_member(result, member, urls)
+            ports = analysis.list_listening_ports(scan, member.main)
+            result = replace(
+                result,
+                etcd=EtcdStatus.RUNNING,
+                election_timeout_s=analysis.parse_election_timeout_s(member.flags),
+                configured_data_dir=member.flags.get("data-dir"),
+                listening_ports=ports,
+            )
+            return self._describe_member(result, member, analysis.list_metrics_urls(member.flags, ports))
         except RemoteError as error:
             return replace(result, problem=str(error))
 

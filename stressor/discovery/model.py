@@ -1,6 +1,6 @@
 """The result of discovery on one host."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 from stressor.etcd.model import Distro
@@ -22,6 +22,9 @@ class HostDiscovery:
     `distro` is `SYSTEMD` for kubespray. `metrics_url` has returned the member's metrics, using the three certificate
     files if it is https. All paths are valid on the host, outside etcd's container. `has_tls_client` is whether the
     host has a program with which its guard can read an https URL.
+
+    `configured_data_dir` and `listening_ports` describe the running process, even if its directory was not found or its
+    metrics did not answer. They show whether earlier results are outdated, and are empty if unknown.
     """
 
     etcd: EtcdStatus = EtcdStatus.UNKNOWN
@@ -34,3 +37,5 @@ class HostDiscovery:
     election_timeout_s: float | None = None
     has_tls_client: bool | None = None
     problem: str = ""
+    configured_data_dir: str = field(default="", compare=False)
+    listening_ports: frozenset[int] = field(default=frozenset(), compare=False)

@@ -9,6 +9,7 @@ from pathlib import Path
 from stressor.abort.kill import KILL_DEADLINE_S
 from stressor.common.concurrency import ConcurrencyLimiter
 from stressor.common.discovered import strip_discovered
+from stressor.common.metrics_url import parse_port
 from stressor.discovery.collector import discover_host
 from stressor.discovery.model import EtcdStatus, HostDiscovery
 from stressor.inventory.discovered import apply_discovered, find_stored_member, list_endpoints
@@ -61,7 +62,7 @@ def refresh_discovery(inventory: Inventory, state: Path, connect: Connect) -> Di
 
 def merge_member(endpoints: tuple[str, ...], old: StoredMember | None, new: HostDiscovery) -> StoredMember:
     """Return the stored member with each newly known value. An unknown value replaces nothing (I11)."""
-    old = old or StoredMember(endpoints)
+    old = StoredMember(endpoints) if old is None else _drop_outdated_values(old, new)
     merged = replace(
         old,
         endpoints=endpoints,
@@ -76,6 +77,18 @@ def merge_member(endpoints: tuple[str, ...], old: StoredMember | None, new: Host
     return replace(
         merged, metrics_url=new.metrics_url, ca_file=new.ca_file, cert_file=new.cert_file, key_file=new.key_file
     )
+
+
+def _drop_outdated_values(old: StoredMember, new: HostDiscovery) -> StoredMember:
+    """Drop the values that the running member contradicts.
+
+    An old data directory would let disk load onto the member's new disk, and an old port may belong to another etcd.
+    """
+    if new.configured_data_dir and new.configured_data_dir != old.data_dir:
+        old = replace(old, data_dir=None)
+    if new.listening_ports and parse_port(old.metrics_url) not in new.listening_ports:
+        old = replace(old, metrics_url=None, ca_file=None, cert_file=None, key_file=None)
+    return old
 
 
 class _Logins:

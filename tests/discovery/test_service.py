@@ -60,6 +60,25 @@ def test_i11_a_member_whose_metrics_do_not_answer_keeps_its_url(tmp_path):
     assert read_members(tmp_path, "c") == {"mgmt1": replace(MEMBER, election_timeout_s=0.3, has_tls_client=True)}
 
 
+@pytest.mark.parametrize(
+    ("data_dir", "ports", "expected"),
+    [("/gone/moved", (), (None, DEFAULT_URL)), ("/gone/etcd", (2380,), ("/gone/etcd", None))],
+)
+def test_i11_values_that_the_running_member_contradicts_are_dropped(tmp_path, data_dir, ports, expected):
+    write_members(tmp_path, "c", {"mgmt1": MEMBER})
+    remote = ImitatedHost(Process(("etcd", f"--data-dir={data_dir}"), ports))
+    (host,) = refresh_discovery(INVENTORY, tmp_path, lambda *_: remote).inventory.hosts
+    assert (host.etcd_data_dir, host.etcd_metrics_url) == expected
+
+
+@pytest.mark.parametrize("milliseconds", ["50001", "9" * 400, "\N{SUPERSCRIPT TWO}"], ids=["long", "infinite", "digit"])
+def test_i11_an_impossible_election_timeout_replaces_nothing(tmp_path, milliseconds):
+    write_members(tmp_path, "c", {"mgmt1": MEMBER})
+    remote = ImitatedHost(Process(("etcd", f"--election-timeout={milliseconds}")))
+    refresh_discovery(INVENTORY, tmp_path, lambda *_: remote)
+    assert read_members(tmp_path, "c")["mgmt1"].election_timeout_s == 0.5
+
+
 def test_a_removed_member_is_forgotten(tmp_path):
     write_members(tmp_path, "c", {"mgmt1": MEMBER})
     assert refresh_discovery(INVENTORY, tmp_path, lambda *_: ImitatedHost()).inventory == INVENTORY
