@@ -1,17 +1,19 @@
 """Run a kubeconfig's credential plugin with a deadline, and parse its ExecCredential.
 
 The protocol is client-go's (`plugin/pkg/client/auth/exec`). No message quotes the plugin's standard output, arguments
-or environment, because they may contain secrets.
+or environment, because they may contain secrets. Its standard error is quoted with likely secrets masked.
 """
 
 import base64
 import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from datetime import datetime
+from itertools import pairwise
 from typing import IO, Any
 
 from stressor.common.concurrency import Deadline
@@ -25,6 +27,9 @@ LOGIN_DEADLINE_S = 180.0
 """At a terminal, where the plugin may wait for a password or a browser."""
 _MAX_OUTPUT_BYTES = 2**20
 _POLL_S = 0.05
+_SECRET_NAME = re.compile(r"secret|token|passw|key", re.IGNORECASE)
+_TOKEN_LIKE = re.compile(r"eyJ[\w.-]{16,}|[\w+=-]{40,}")
+"""A JWT, or a word as long as an opaque token."""
 
 
 def describe_plugin(login: KubeLogin) -> str:
@@ -103,8 +108,22 @@ def _read_plugin_output(login: KubeLogin, may_prompt: bool) -> bytes:
             process.wait()
         if code != 0:
             message = " ".join(os.pread(stderr.fileno(), _MAX_OUTPUT_BYTES, 0).decode(errors="replace").split())
-            raise ValueError(f"exit code {code}: {message[-300:]}".removesuffix(": "))
+            raise ValueError(f"exit code {code}: {mask_secrets(message, plugin)[-300:]}".removesuffix(": "))
         return os.pread(stdout.fileno(), _MAX_OUTPUT_BYTES, 0)
+
+
+def mask_secrets(message: str, plugin: Mapping[str, Any]) -> str:
+    """Mask tokens, and the values of the plugin's secret options and variables. The message may reach the journal."""
+    args = plugin.get("args") or ()
+    named_values = (
+        *((variable["name"], variable["value"]) for variable in plugin.get("env") or ()),
+        *(arg.partition("=")[::2] for arg in args),
+        *((arg, value) for arg, value in pairwise(args) if arg.startswith("-") and "=" not in arg),
+    )
+    for name, value in named_values:
+        if value and _SECRET_NAME.search(name):
+            message = message.replace(value, "***")
+    return _TOKEN_LIKE.sub("***", message)
 
 
 def _wait_for_exit(process: "subprocess.Popen[bytes]", outputs: tuple[IO[bytes], ...], deadline_s: float) -> int:

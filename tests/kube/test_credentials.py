@@ -127,6 +127,7 @@ def build_plugin_login(url: str, script: str, *args: str) -> KubeLogin:
     ("script", "deadline_s", "message"),
     [
         ("echo hush; echo session expired >&2; exit 3", WAIT_S, "exit code 3: session expired$"),
+        (f"echo invalid token {'a1' * 27} >&2; exit 1", WAIT_S, r"exit code 1: invalid token \*\*\*$"),
         ("echo hush", WAIT_S, "its output is not JSON$"),
         ("exec sleep 30", 0.2, r"it did not finish within 0\.2 s"),
     ],
@@ -135,6 +136,15 @@ def test_failed_or_hung_plugin_is_named_and_no_client_is_created(script, deadlin
     monkeypatch.setattr(exec_plugin, "PLUGIN_DEADLINE_S", deadline_s)
     with pytest.raises(CredentialError, match=f"^credential plugin sh failed: {message}"):
         connect_cluster(build_plugin_login("https://127.0.0.1:1", script))
+
+
+def test_secrets_in_a_plugins_error_message_are_masked():
+    plugin = {
+        "args": ["get-token", "prod", "--client-secret=hush1", "--password", "hush2", "--region", "eu-west-1"],
+        "env": [{"name": "AWS_SECRET_ACCESS_KEY", "value": "hush3"}, {"name": "AWS_PROFILE", "value": "oncall"}],
+    }
+    message = "prod eu-west-1 oncall: hush1 hush2 hush3 eyJhbGciOiJub25lIn0.e30.c2ln"
+    assert exec_plugin.mask_secrets(message, plugin) == "prod eu-west-1 oncall: *** *** *** ***"
 
 
 def write_plugin_output(path: Path, kind: str, name: str) -> None:
