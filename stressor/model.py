@@ -54,6 +54,7 @@ class Transport(StrEnum):
 @wire.names(
     "address port user key_path host_key known_hosts_path jumps",
     "name? host_key_alias? extra_key_paths? extra_known_hosts_paths? certificate_paths? agent_socket? proxy_command?",
+    "is_agent_optional?",
 )
 @dataclass(frozen=True, slots=True)
 class Route:
@@ -66,6 +67,7 @@ class Route:
     `host_key_alias` the name under which known_hosts files and host certificates list the host. `agent_socket` is set
     only if the login needs an SSH agent. `proxy_command` is an argv, with its tokens expanded, that replaces the TCP
     connection. `address` may be a name only where a jump host or the proxy command resolves it.
+    `is_agent_optional` means that `key_path` is tried alone first, and the agent only if that login fails.
     """
 
     address: str
@@ -82,6 +84,7 @@ class Route:
     certificate_paths: tuple[str, ...] = ()
     agent_socket: str | None = None
     proxy_command: tuple[str, ...] = ()
+    is_agent_optional: bool = False
 
 
 @wire.names(

@@ -145,6 +145,7 @@ class GuardConnection:
     channel: Channel
     descriptor: int
     translator: GuardTranslator
+    route_facts: tuple[str, ...] = ()
     sequence: int = 0
     pending: dict[int, tuple[str, float]] = field(default_factory=dict)
     proofs: dict[int, tuple[str, float]] = field(default_factory=dict)
@@ -290,7 +291,11 @@ class GuardPool:
         if isinstance(opened, str):
             return opened
         descriptor, translator = opened.channel.fileno(), GuardTranslator(host.name)
-        connection = GuardConnection(host.name, opened.candidate, opened.remote, opened.channel, descriptor, translator)
+        # This may read known_hosts. In the reader thread, a hung disk would delay every guard's messages.
+        facts = opened.candidate.list_facts()
+        connection = GuardConnection(
+            host.name, opened.candidate, opened.remote, opened.channel, descriptor, translator, facts
+        )
         # Hold the lock so that `arm` is sent before any broadcast. A guard rejects commands until it is armed.
         with connection.lock:
             self.connections[host.name] = connection
@@ -353,7 +358,7 @@ class GuardPool:
                 return
             request = connection.proofs.get(message.sequence)
         for event in connection.translator.translate_message(message, request, at_s):
-            self.events.put(_add_route_facts(event, connection.candidate))
+            self.events.put(_add_route_facts(event, connection.route_facts))
 
     def _record_late_killer(self, host: str, ack: protocol.Ack) -> None:
         late_s = protocol.parse_late_kill_seconds(ack) if ack.command == "quit" else None
@@ -366,8 +371,8 @@ class GuardPool:
             self.events.put(ev.GuardLost(self.clock.now_s(), connection.host, reason))
 
 
-def _add_route_facts(event: ev.Event, candidate: RouteCandidate) -> ev.Event:
+def _add_route_facts(event: ev.Event, facts: tuple[str, ...]) -> ev.Event:
     """Add the transport and route to GuardArmed, for the report (I1)."""
     if isinstance(event, ev.GuardArmed):
-        return replace(event, facts=(*event.facts, *candidate.list_facts()))
+        return replace(event, facts=(*event.facts, *facts))
     return event

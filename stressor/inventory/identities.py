@@ -6,18 +6,17 @@ The agent protocol is described in draft-ietf-sshm-ssh-agent, and the key format
 import base64
 import os
 import re
-import socket
 import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 
 from stressor.common import userfile
 from stressor.common.concurrency import Deadline
+from stressor.ssh.agent import AGENT_TIMEOUT_S, call_agent, list_keys
 from stressor.ssh.key_lifetime import parse_private_key_type
 
-AGENT_TIMEOUT_S = 2.0
 _MAX_BYTES = 256 * 1024
-_REQUEST_IDENTITIES, _IDENTITIES_ANSWER, _SIGN_REQUEST, _SIGN_RESPONSE = b"\x0b", b"\x0c", b"\x0d", b"\x0e"
+_SIGN_REQUEST, _SIGN_RESPONSE = b"\x0d", b"\x0e"
 _RSA_SHA2_256 = 2
 _USER_PRESENT_OR_VERIFIED = 0x05
 _OPENSSH_KEY = re.compile(r"-----BEGIN OPENSSH PRIVATE KEY-----(.*?)-----END", re.DOTALL)
@@ -81,10 +80,10 @@ def _extract_public_key(private_key: str) -> str | None:
 
 def list_agent_keys(socket_path: str) -> tuple[str, ...]:
     """Return the agent's keys and certificates as `TYPE BASE64`. Empty if it does not answer."""
-    answer = _call_agent(socket_path, _REQUEST_IDENTITIES)
-    if not answer.startswith(_IDENTITIES_ANSWER):
+    try:
+        return list_keys(socket_path, Deadline.after(AGENT_TIMEOUT_S))
+    except (OSError, ValueError):
         return ()
-    return tuple(map(_format_public_key, list(_split_strings(answer[5:]))[::2]))
 
 
 def can_sign_unattended(socket_path: str, public_key: str) -> bool:
@@ -93,30 +92,14 @@ def can_sign_unattended(socket_path: str, public_key: str) -> bool:
     fields = (base64.b64decode(blob), b"stressor preflight " + os.urandom(16))
     request = b"".join(struct.pack(">I", len(field)) + field for field in fields)
     flags = struct.pack(">I", _RSA_SHA2_256 if kind.startswith("ssh-rsa") else 0)
-    answer = _call_agent(socket_path, _SIGN_REQUEST + request + flags)
+    try:
+        answer = call_agent(socket_path, _SIGN_REQUEST + request + flags, Deadline.after(AGENT_TIMEOUT_S))
+    except (OSError, ValueError):
+        return False
     if not answer.startswith(_SIGN_RESPONSE):
         return False
     # A hardware key's signature ends with a flags byte and a 32-bit counter (PROTOCOL.u2f).
     return not kind.startswith("sk-") or (len(answer) > 5 and not answer[-5] & _USER_PRESENT_OR_VERIFIED)
-
-
-def _call_agent(socket_path: str, request: bytes) -> bytes:
-    """Return the agent's answer, or nothing if there is none within the timeout."""
-    deadline, data = Deadline.after(AGENT_TIMEOUT_S), b""
-    try:
-        with socket.socket(socket.AF_UNIX) as agent:
-            agent.settimeout(AGENT_TIMEOUT_S)
-            agent.connect(socket_path)
-            agent.sendall(struct.pack(">I", len(request)) + request)
-            while (answer := next(_split_strings(data), None)) is None:
-                agent.settimeout(max(deadline.remaining_s(), 0.001))
-                chunk = agent.recv(_MAX_BYTES)
-                data += chunk
-                if not chunk or len(data) > _MAX_BYTES:
-                    return b""
-            return answer
-    except OSError:
-        return b""
 
 
 def _split_strings(data: bytes) -> Iterator[bytes]:

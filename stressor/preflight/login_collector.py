@@ -20,6 +20,7 @@ from stressor.ssh.key_lifetime import (
     parse_certificate_validity,
     parse_key_validity,
 )
+from stressor.ssh.openssh_config import list_key_paths
 
 _LOGIN_OPTIONS = (
     *("HostName", "User", "Port", "ProxyJump", "ProxyCommand", "HostKeyAlias"),
@@ -96,7 +97,7 @@ class LoginCollector:
     def _list_candidate_keys(self, hop: Route) -> tuple[str, ...]:
         """Return the agent's keys that a locked key file names, or else all of them."""
         agent_keys = self._read_agent(hop)
-        files = filter(None, map(identities.read_key_file, _list_key_paths(hop) if agent_keys else ()))
+        files = filter(None, map(identities.read_key_file, list_key_paths(hop) if agent_keys else ()))
         configured = {file.public_key for file in files if file.is_locked or file.needs_touch}
         return tuple(key for key in agent_keys if key in configured) or agent_keys
 
@@ -135,24 +136,20 @@ class LoginCollector:
 def _is_option_used(name: str, values: Sequence[str], route: Route) -> bool:
     if name in ("ProxyJump", "ProxyCommand"):
         return bool(route.jumps or route.proxy_command)
-    files = (*_list_key_paths(route), *route.certificate_paths, route.known_hosts_path, route.agent_socket)
+    files = (*list_key_paths(route), *route.certificate_paths, route.known_hosts_path, route.agent_socket)
     used = (route.address, route.user, str(route.port), *filter(None, files))
     return not {os.path.basename(value) for value in values}.isdisjoint(map(os.path.basename, used))
 
 
-def _list_key_paths(hop: Route) -> tuple[str, ...]:
-    return tuple(filter(None, (hop.key_path, *hop.extra_key_paths)))
-
-
 def _read_file_validity(hop: Route) -> KeyValidity:
     """Return the validity of the key file that needs the least interaction."""
-    validities = [parse_key_validity(identities.read_text(path), None) for path in _list_key_paths(hop)]
+    validities = [parse_key_validity(identities.read_text(path), None) for path in list_key_paths(hop)]
     return min(validities, key=lambda v: (not v.known, v.locked, v.needs_touch), default=UNKNOWN_VALIDITY)
 
 
 def _read_certificate_files(hop: Route) -> Iterator[str]:
     """Yield the text of each certificate. It is empty if the file cannot be read."""
-    beside_keys = filter(os.path.exists, (f"{path}-cert.pub" for path in _list_key_paths(hop)))
+    beside_keys = filter(os.path.exists, (f"{path}-cert.pub" for path in list_key_paths(hop)))
     return (identities.read_text(path) or "" for path in hop.certificate_paths or beside_keys)
 
 

@@ -1,7 +1,7 @@
 """Finds an SSH agent that responds, without ever waiting for a frozen one.
 
 OpenSSH has no timeout for its agent. So the agent is asked for its keys (draft-miller-ssh-agent, "Requesting a list of
-keys") before `ssh` starts. Nothing is signed here.
+keys") before `ssh` starts.
 """
 
 import base64
@@ -36,7 +36,7 @@ def select_agent(pinned_socket: str, env: Mapping[str, str], timeout_s: float = 
     problems = []
     for path in dict.fromkeys(filter(None, (pinned_socket, env.get("SSH_AUTH_SOCK")))):
         try:
-            keys = _list_keys(path, Deadline.after(timeout_s))
+            keys = list_keys(path, Deadline.after(timeout_s))
         except TimeoutError:
             problem = f"did not respond within {timeout_s:.1f} s"
         except (FileNotFoundError, ConnectionRefusedError):
@@ -60,15 +60,20 @@ def select_agent_or_pinned(pinned_socket: str, env: Mapping[str, str]) -> str:
         return pinned_socket
 
 
-def _list_keys(path: str, deadline: Deadline) -> tuple[str, ...]:
-    """Raises OSError, or ValueError for an invalid response."""
+def call_agent(path: str, request: bytes, deadline: Deadline) -> bytes:
+    """Send one request and return the response. Raises OSError, or ValueError for an invalid response."""
     with socket.socket(socket.AF_UNIX) as stream:
         _connect(stream, path, deadline)
-        stream.sendall(struct.pack(">I", 1) + _REQUEST_IDENTITIES)
+        stream.sendall(struct.pack(">I", len(request)) + request)
         size = int.from_bytes(_receive(stream, 4, deadline), "big")
         if size > _MAX_MESSAGE_BYTES:
             raise ValueError("its response is too long")
-        message = _receive(stream, size, deadline)
+        return _receive(stream, size, deadline)
+
+
+def list_keys(path: str, deadline: Deadline) -> tuple[str, ...]:
+    """Return the agent's keys and certificates as `type base64`. Raises like `call_agent`."""
+    message = call_agent(path, _REQUEST_IDENTITIES, deadline)
     if not message.startswith(_IDENTITIES_ANSWER):
         raise ValueError("it refused to list its keys")
     keys, rest = [], message[5:]

@@ -11,7 +11,7 @@ from dataclasses import replace
 from typing import assert_never
 
 from stressor.common.concurrency import Deadline
-from stressor.model import Host, Transport
+from stressor.model import Host, Route, Transport
 from stressor.ssh.backend_choice import FALLBACK_REASONS, select_transport
 from stressor.ssh.base import (
     LOOPBACK,
@@ -22,6 +22,7 @@ from stressor.ssh.base import (
     TimedOut,
     Unreachable,
     UnreachableReason,
+    list_hops,
 )
 from stressor.ssh.command import FileTransferMixin
 from stressor.ssh.dialer import HandshakeLimiter
@@ -123,6 +124,9 @@ class FallbackRemote(FileTransferMixin, HandshakeLimited):
 _JUMP_HANDSHAKES = HandshakeLimiter()
 """Keeps this process below a bastion's MaxStartups. Kills and guards have their own limiter and never queue here."""
 
+_ROUTES_NEEDING_AGENT = set[Route]()
+"""Routes whose key file has failed alone. It is not tried alone again, because sshd penalises refused logins."""
+
 _ABORT_MODULES = (
     "stressor.ssh.local",
     "stressor.ssh.openssh",
@@ -171,8 +175,15 @@ def connect_with_fallback(host: Host, *, route: int = 0) -> Remote:
         return connect(host, route=route)
 
     openssh_host = replace(host, transport=Transport.OPENSSH)
-    first = connect(host, route=route)
-    return FallbackRemote(host, first, lambda: connect(openssh_host, route=route))
+    if host.routes[route] in _ROUTES_NEEDING_AGENT:
+        return connect(openssh_host, route=route)
+
+    def connect_openssh() -> Remote:
+        if any(hop.is_agent_optional for hop in list_hops(host.routes[route])):
+            _ROUTES_NEEDING_AGENT.add(host.routes[route])
+        return connect(openssh_host, route=route)
+
+    return FallbackRemote(host, connect(host, route=route), connect_openssh)
 
 
 def preload_abort_modules() -> None:

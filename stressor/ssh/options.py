@@ -59,14 +59,19 @@ def build_hosts_from_options(options: SshOptions, env: Mapping[str, str]) -> tup
 
 
 def _select_login(key: str | None, home: Path | None, env: Mapping[str, str]) -> Route:
-    """Return a route with only its credentials. A named key uses the agent only if the file alone cannot log in."""
+    """Return a route with only its credentials. The agent is used only if the key file alone cannot log in.
+
+    ssh would offer the agent's keys first, and sshd ends a login after six refused keys.
+    """
     from stressor.ssh.credentials import is_agent_key
 
     # Only OpenSSH can use the agent.
     agent = env.get("SSH_AUTH_SOCK") or None if shutil.which("ssh") else None
     if key:
         return Route("", key_path=key, agent_socket=agent if agent and is_agent_key(key) else None)
-    return Route("", key_path=_find_default_key(home), agent_socket=agent)
+    default_key = _find_default_key(home)
+    is_agent_optional = bool(agent and default_key and not is_agent_key(default_key))
+    return Route("", key_path=default_key, agent_socket=agent, is_agent_optional=is_agent_optional)
 
 
 def _link_hops(hops: tuple[Route, ...], options: SshOptions) -> Route:

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from stressor.model import Host, Route, Transport
-from stressor.ssh.backend_choice import FALLBACK_REASONS, select_transport
+from stressor.ssh.backend_choice import FALLBACK_REASONS, needs_openssh, select_transport
 from stressor.ssh.base import UnreachableReason
 
 DETOUR_REASONS = frozenset(
@@ -40,12 +40,6 @@ class RouteCandidate:
     via: str = ""
     fallback_reason: str = ""
 
-    def select_transport(self) -> Transport:
-        """Return the transport that `connect` uses for this route."""
-        if self.host.transport is Transport.LOCAL:
-            return Transport.LOCAL
-        return select_transport(self.host.transport, self.host.routes[self.route])
-
     def to_single_route_host(self) -> Host:
         """Return the host with only this route."""
         return replace(self.host, routes=self.host.routes[self.route : self.route + 1])
@@ -60,10 +54,11 @@ class RouteCandidate:
         return ", ".join(parts)
 
     def list_facts(self) -> tuple[str, ...]:
-        """Return the transport, route and fallback reason for the journal."""
+        """Return the transport, route and fallback reason for the journal. May read known_hosts."""
         if self.host.transport is Transport.LOCAL:
             return ("transport=local",)
-        route_facts = (f"transport={self.select_transport()}", f"route={self.route + 1}")
+        transport = select_transport(self.host.transport, self.host.routes[self.route])
+        route_facts = (f"transport={transport}", f"route={self.route + 1}")
         return (*route_facts, f"fell-back={self.fallback_reason}") if self.fallback_reason else route_facts
 
 
@@ -78,8 +73,13 @@ def list_direct_routes(host: Host, known_good: RouteCandidate | None = None) -> 
 
 
 def get_openssh_fallback(candidate: RouteCandidate, reason: UnreachableReason) -> RouteCandidate | None:
-    """Return the same route over OpenSSH, if OpenSSH may avoid paramiko's failure."""
-    if candidate.via or reason not in FALLBACK_REASONS or candidate.select_transport() is not Transport.PARAMIKO:
+    """Return the same route over OpenSSH, if OpenSSH may avoid paramiko's failure.
+
+    Reads no file, because the caller is the thread that enforces the deadlines of a kill.
+    """
+    if candidate.via or candidate.host.transport is not Transport.PARAMIKO or reason not in FALLBACK_REASONS:
+        return None
+    if needs_openssh(candidate.host.routes[candidate.route]):
         return None
     host = replace(candidate.host, transport=Transport.OPENSSH)
     return replace(candidate, host=host, fallback_reason=reason.value)

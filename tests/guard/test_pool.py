@@ -4,7 +4,7 @@ import queue
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
-from threading import Event, Thread
+from threading import Event, Thread, current_thread
 from typing import Any
 
 import pytest
@@ -14,6 +14,7 @@ from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.guard.pool import GuardConnection, GuardPool, GuardTranslator
 from stressor.model import Host, Route, Transport, Trip, TripLimit
+from stressor.ssh import host_keys
 from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.ssh.base import UnreachableReason as Why
 from stressor.ssh.dialer import ChannelOpener, Dialer, OpenChannel
@@ -113,6 +114,21 @@ def test_host_is_armed_over_first_working_route(works: tuple[Transport, str], fa
         event = events.get(timeout=30.0)
     assert event == ev.GuardArmed(0.0, "n1", ("timer=ok", *facts))
     assert machine.dialled[-1] == works
+
+
+def test_i6_threads_that_keep_deadlines_never_read_known_hosts(monkeypatch: pytest.MonkeyPatch) -> None:
+    readers = list[str]()
+
+    def load_trusted_keys(_route: Route) -> host_keys.TrustedKeys:
+        readers.append(current_thread().name)
+        return host_keys.TrustedKeys(())
+
+    monkeypatch.setattr(host_keys, "load_trusted_keys", load_trusted_keys)
+    with start_pool(FakeNetwork((Transport.PARAMIKO, "127.0.0.2"))) as (pool, killer, events):
+        killer.kill(TWO_ROUTES, "r1", "test", None)
+        pool.arm((TWO_ROUTES,), left_s=60.0, heartbeat_timeout_s=5.0)
+        assert isinstance(events.get(timeout=30.0), ev.GuardArmed)
+    assert readers == ["arm-n1"]
 
 
 def test_arm_is_sent_before_any_broadcast() -> None:

@@ -30,6 +30,7 @@ FULL_ROUTE = Route(
     certificate_paths=("/keys/id-cert.pub",),
     agent_socket="/run/agent.1",
     proxy_command=("tunnel", "node1.example", "2222"),
+    is_agent_optional=True,
 )
 FULL_HOST = Host(
     "node1",

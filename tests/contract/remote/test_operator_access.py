@@ -1,5 +1,6 @@
 """Logins with an agent, certificates, host certificates, aliases and proxy commands, against a real sshd."""
 
+import shutil
 import subprocess
 import sys
 import time
@@ -16,6 +17,8 @@ from stressor.model import Host, HostState, Route, Transport
 from stressor.net.tunnel import FetchedPage, Scraper
 from stressor.ssh.base import CommandOutcome, Completed, TimedOut, Unreachable, UnreachableReason
 from stressor.ssh.connect import connect, connect_with_fallback
+from stressor.ssh.openssh import OpenSshRemote
+from stressor.ssh.options import SshOptions, build_hosts_from_options
 from stressor.ssh.standby import keep_standby_connections
 from stressor.state import lifeline
 from tests.contract.remote.conftest import CountingServer
@@ -139,6 +142,36 @@ def test_host_certificate_needs_the_right_name_and_authority(certified_sshd: tup
     require_failure(run_over(route), UnreachableReason.KEY_CHANGED)
     known_hosts.write_text(f"@cert-authority *.example {make_key(tmp_path / 'other')}\n")
     require_failure(run_over(route), UnreachableReason.KEY_CHANGED)
+
+
+def test_ip_address_with_a_plain_host_key_needs_no_openssh(
+    sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    known_hosts = tmp_path / "known_hosts"
+    known_hosts.write_text(f"@cert-authority * {make_key(tmp_path / 'authority')}\n* {sshd.host_key}\n")
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert isinstance(run_over(sshd.route(host_key=None, known_hosts_path=str(known_hosts))), Completed)
+
+
+def test_host_option_tries_the_default_key_before_the_agent(sshd: Sshd, tmp_path: Path) -> None:
+    def build_route(agent_socket: str) -> Route:
+        direct = sshd.route()
+        options = SshOptions((direct.address,), direct.user, direct.port, host_keys=(sshd.host_key,))
+        return build_hosts_from_options(options, {"HOME": str(tmp_path), "SSH_AUTH_SOCK": agent_socket})[0].routes[0]
+
+    default_key, others = tmp_path / ".ssh" / "id_ed25519", [tmp_path / f"other-{number}" for number in range(6)]
+    default_key.parent.mkdir()
+    for path in others:
+        make_key(path)
+    shutil.copy(sshd.key_path, default_key)
+    with running_agent(*map(str, others)) as agent:
+        assert isinstance(run_over(build_route(agent.socket_path)), Completed)
+    shutil.copy(others[0], default_key)
+    with running_agent(sshd.key_path) as agent:
+        route = build_route(agent.socket_path)
+        assert isinstance(run_over(route), Completed)
+        assert isinstance(connect_with_fallback(Host("node1", (route,))), OpenSshRemote)
+        assert create_ssh_killer().kill(Host("node1", (route,)), "t0000000", "test", 0.0).state is HostState.CLEAN
 
 
 def test_proxy_command_reaches_a_jump_host_and_ends_on_close(sshd: Sshd, tmp_path: Path) -> None:
