@@ -62,6 +62,8 @@ Master = ControlMaster | SharedMaster
 
 _SSH_FAILED = 255
 _SETTLE_S = 0.2
+STANDBY_RESERVE_S = 3.0
+"""The part of a deadline kept for the standby connection, in case a proxy command or agent waits for a person."""
 
 
 class OpenSshRemote(FileTransferMixin, HandshakeLimited):
@@ -196,8 +198,10 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
         """Return the open connection, else a new one, else the run's standby connection."""
         if self._master is not None and self._master.is_ready():
             return self._master
+        login_s = deadline.remaining_s() - STANDBY_RESERVE_S
+        has_reserve = login_s > STANDBY_RESERVE_S and find_shared_master(self._route, os.environ) is not None
         try:
-            return self._log_in(deadline)
+            return self._log_in(Deadline.after(login_s) if has_reserve else deadline)
         except SshError as error:
             is_untrusted = error.reason in (UnreachableReason.KEY_CHANGED, UnreachableReason.KEY_UNKNOWN)
             standby = None if is_untrusted or deadline.is_expired() else find_shared_master(self._route, os.environ)

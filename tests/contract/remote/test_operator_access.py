@@ -15,6 +15,7 @@ import pytest
 from stressor.abort.factory import create_ssh_killer
 from stressor.model import Host, HostState, Route, Transport
 from stressor.net.tunnel import FetchedPage, Scraper
+from stressor.ssh import openssh
 from stressor.ssh.base import CommandOutcome, Completed, TimedOut, Unreachable, UnreachableReason
 from stressor.ssh.connect import connect, connect_with_fallback
 from stressor.ssh.openssh import OpenSshRemote
@@ -172,6 +173,19 @@ def test_host_option_tries_the_default_key_before_the_agent(sshd: Sshd, tmp_path
         assert isinstance(run_over(route), Completed)
         assert isinstance(connect_with_fallback(Host("node1", (route,))), OpenSshRemote)
         assert create_ssh_killer().kill(Host("node1", (route,)), "t0000000", "test", 0.0).state is HostState.CLEAN
+
+
+def test_standby_connection_is_used_if_the_proxy_command_hangs(
+    sshd: Sshd, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(openssh, "STANDBY_RESERVE_S", 1.4)
+    proxy = write_proxy(tmp_path / "proxy")
+    route = sshd.route(proxy_command=(proxy, str(sshd.port)))
+    with keep_standby_connections((Host("node1", (route,)),), pytest.fail):
+        Path(proxy).unlink()
+        Path(proxy).write_text("#!/bin/sh\nexec sleep 30\n")
+        Path(proxy).chmod(0o700)
+        assert isinstance(run_over(route, deadline_s=3.0), Completed)
 
 
 def test_proxy_command_reaches_a_jump_host_and_ends_on_close(sshd: Sshd, tmp_path: Path) -> None:
