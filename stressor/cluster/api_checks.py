@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from enum import Enum, auto
+from enum import Enum
 
 from stressor.common.checks import Check, CheckFinding
 from stressor.errors import KubeError
@@ -26,11 +26,11 @@ _SERVER_LOG_REMEDY = "run crictl ps -a | grep kube-apiserver on the host and rea
 class ApiProblem(Enum):
     """Why a server could not be probed, where the cause is not the server's health."""
 
-    KUBECONFIG = auto()
-    CREDENTIAL = auto()
-    UNTRUSTED = auto()
-    REJECTED = auto()
-    FORWARDING = auto()
+    KUBECONFIG = "kubeconfig"
+    CREDENTIAL = "credential"
+    UNTRUSTED = "untrusted"
+    REJECTED = "rejected"
+    FORWARDING = "forwarding"
 
 
 @dataclass(frozen=True, slots=True)

@@ -129,8 +129,8 @@ class _HostReader:
         candidates = analysis.list_certificate_paths(member.flags) if any(map(is_tls_url, urls)) else ()
         used_paths = (data_dir, *(path for candidate in candidates for path in candidate))
         paths = [path for path in dict.fromkeys(used_paths) if path.startswith("/")]
-        script = load_scripts("stressor.discovery", "host_paths")
-        facts = parse_facts("host_paths", self._run(build_script_argv("host_paths", script, member.root, *paths)))
+        argv = build_script_argv("host_paths", load_scripts("stressor.discovery", "host_paths"), member.root, *paths)
+        facts = parse_facts("host_paths", self._run(argv))
         if facts is None:
             raise RemoteError("the list of etcd's files is incomplete")
         host_paths = analysis.parse_host_paths(facts, paths)

@@ -63,7 +63,7 @@ def test_i6_behind_a_bastion_load_stops_without_the_api_and_without_the_agent(tm
     stop = operator.read_report()["stop"]
     assert "fsync" in json.dumps(stop)
     assert sorted(host["host"] for host in stop["hosts"] if host["proven_s"] is not None) == ALL_NODES
-    cold = operator.run("abort", "--run", run, "--timeout", "5")
+    cold = operator.run("abort", "--run", run, "--budget", "3")
     assert cold.returncode == 4
     assert str(operator.lab.paths.agent_socket) in "".join(cold.stdout.split())
 

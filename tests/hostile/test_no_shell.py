@@ -24,6 +24,8 @@ ALLOWED_SCRIPTS = {
     ("net/tunnel.py", "script"): "one of two constants",
     ("psi/reboot/policy.py", "_REQUIRE_SAME_BOOT + setting"): "a constant with 0 or 1 substituted",
     ("kubelet/parse.py", "prelude + load_scripts('stressor.kubelet', 'node_config')"): "a constant, and a file",
+    ("image/runtime.py", "text"): "a constant, and two files of the package",
+    ("inventory/proxy_command.py", "f'exec {command}'"): "the operator's ProxyCommand; tokens have no shell syntax",
 }
 """Scripts that the lint cannot prove constant, and what each consists of."""
 

@@ -10,7 +10,8 @@ from stressor.model import Inventory, Route, Suite
 from stressor.plan.drift import PlanInputs, detect_cluster_drift, detect_drift, detect_suite_drift
 from tests.support.plan_inputs import INVENTORY, NODE, NODE3, NODE4, PHASE, PLAN_INPUTS, ROUTE, generate_changes
 
-CHANGED = dict(generate_changes(PLAN_INPUTS))
+ALL_CHANGES = dict(generate_changes(PLAN_INPUTS))
+CHANGED = {location: inputs for location, inputs in ALL_CHANGES.items() if not location.endswith(".agent_socket")}
 
 
 def describe_drift(planned: PlanInputs, current: PlanInputs) -> list[str]:
@@ -26,6 +27,11 @@ def test_every_field_is_among_the_changes() -> None:
     field_names = {location.split(".")[1].split("+")[0].split("-")[0] for location in CHANGED}
     assert field_names == {field.name for field in fields(PlanInputs)}
     assert len(CHANGED) > 100
+
+
+def test_another_agent_socket_is_no_drift() -> None:
+    moved = [inputs for location, inputs in ALL_CHANGES.items() if location not in CHANGED]
+    assert {detect_drift(PLAN_INPUTS, inputs) for inputs in moved} == {()}
 
 
 @given(st.sampled_from([PLAN_INPUTS, *CHANGED.values()]))

@@ -82,7 +82,7 @@ class Cluster:
         (waiting("ErrImagePull"), "ErrImagePull", "stressor pull"),
         (waiting("ImagePullBackOff"), "ImagePullBackOff", "stressor pull"),
         (waiting("InvalidImageName"), "InvalidImageName", "--image"),
-        (waiting("ErrImageNeverPull"), "ErrImageNeverPull", "--image"),
+        (waiting("ErrImageNeverPull"), "ErrImageNeverPull", "stressor image load"),
         (waiting("CreateContainerConfigError"), "CreateContainerConfigError", "webhook"),
         (REJECTED, "OutOfcpu", "free resources"),
         (REJECTED | {"reason": "Evicted"}, "Evicted", "conditions"),

@@ -10,6 +10,7 @@ import pytest
 
 from stressor.cluster.host_merge import list_logins
 from stressor.cluster.lifeline_update import publish_lifeline
+from stressor.common.discovered import strip_discovered
 from stressor.errors import ConfigError
 from stressor.model import Host, Role, Route, Transport
 from stressor.state import lifeline
@@ -150,7 +151,7 @@ def test_runs_are_recorded_replaced_closed_and_bounded(tmp_path: Path) -> None:
 def test_a_new_preflight_keeps_the_runs(tmp_path: Path) -> None:
     lifeline.write_lifeline(tmp_path, FULL)
     path = publish_lifeline(tmp_path, "lab", FULL.hosts[:1], 2e9, list_logins(FULL_HOST)).path
-    assert lifeline.read_lifeline(path) == Lifeline("lab", 2e9, FULL.hosts[:1], FULL.runs, (DRILL,))
+    assert lifeline.read_lifeline(path) == Lifeline("lab", 2e9, (strip_discovered(FULL_HOST),), FULL.runs, (DRILL,))
 
 
 @pytest.mark.parametrize(

@@ -43,7 +43,7 @@ def test_external_etcd_host_replaces_the_control_plane_host() -> None:
 
 def test_lifeline_without_control_plane_is_a_config_error() -> None:
     with pytest.raises(ConfigError, match="stressor diagnose --host IP"):
-        require_etcd_hosts(Lifeline("c", 0.0, (make_host("w", Role.WORKER),)))
+        require_etcd_hosts(Lifeline("c", 0.0, (make_host("b", Role.BYSTANDER),)))
 
 
 @pytest.mark.slow

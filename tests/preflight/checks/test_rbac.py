@@ -16,6 +16,7 @@ from stressor.kube.job import LoadRequirements, build_job_manifest, build_namesp
 from stressor.kube.model import AccessQuery, AccessResult, Kube
 from stressor.kube.pod_admission import build_pod_manifest
 from stressor.kube.transport import KubeRequest
+from stressor.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
 from stressor.model import ApiVerb, Step
 from stressor.preflight.checks import rbac
 from stressor.preflight.checks.rbac import check_permissions, list_run_permissions
@@ -24,8 +25,13 @@ from tests.support.fake_kube import FakeKube, MemoryApi, derive_access_attribute
 
 RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.kube.__file__).parent
-ALL_PERMISSIONS = list_run_permissions(
-    NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True, calico=True
+ALL_PERMISSIONS = (
+    *list_run_permissions(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True, calico=True),
+    *(
+        query
+        for query in list_permissions(RbacProfile.RUN, ExtraPermissions(pull_secret="ops/login"))
+        if (query.verb, query.resource) == ("get", "secrets")
+    ),
 )
 DIRECT_REQUESTS = (KubeRequest("GET", "/metrics"),)
 """`kube.apiserver` requests this from each API server directly."""
@@ -77,6 +83,11 @@ def read_log(kube: Kube) -> None:
     kube.read_pod_log(pod.namespace, pod.name, limit_bytes=1, deadline_s=1.0)
 
 
+def read_secret(kube: Kube, api: MemoryApi) -> None:
+    api.add_object("/api/v1/namespaces/ops/secrets", {"kind": "Secret", "metadata": {"name": "login"}})
+    kube.read_secret("ops", "login", deadline_s=1.0)
+
+
 CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "get_cluster_uid": lambda kube, _: kube.get_cluster_uid(deadline_s=1.0),
     "list_nodes": lambda kube, _: kube.list_nodes(deadline_s=1.0),
@@ -90,6 +101,7 @@ CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "dry_run": lambda kube, _: kube.dry_run(
         (*make_namespace(), make_job(), build_pod_manifest(make_job())), deadline_s=1.0
     ),
+    "read_secret": read_secret,
     "list_node_images": lambda kube, _: kube.list_node_images(deadline_s=1.0),
     "list_node_requests": lambda kube, _: kube.list_node_requests(deadline_s=1.0),
     "list_storage_classes": lambda kube, _: kube.list_storage_classes(deadline_s=1.0),
