@@ -1,6 +1,7 @@
 """One command restores a lost quorum on real Kubernetes without data loss."""
 
 import json
+import threading
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import asdict
@@ -9,12 +10,15 @@ from typing import Any
 
 import pytest
 
+from stressor.lab import slow_disk
 from stressor.lab.components import Component
 from stressor.lab.presets import Flavour
+from tests.e2e.conftest import open_launcher
 from tests.e2e.harness import LabHarness
 from tests.e2e.quorum_loss import (
     RECOVER_LIMIT_S,
     cause_incident,
+    etcdctl,
     kill_all_members,
     list_nodes,
     measure_recovery,
@@ -63,9 +67,35 @@ def _switch_flavour(before: LabHarness, flavour: Flavour) -> LabHarness:
     return bed
 
 
-def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(any_lab: LabHarness) -> None:
-    bed = _switch_flavour(any_lab, Flavour.RKE2)
-    nodes = list_nodes()
+@pytest.fixture(scope="module")
+def rke2_lab(lab: LabHarness) -> Iterator[LabHarness]:
+    """The RKE2 imitation, which takes two minutes to start and is therefore shared."""
+    yield _switch_flavour(lab, Flavour.RKE2)
+    _switch_flavour(lab, Flavour.KUBEADM)
+
+
+def test_one_slow_fsync_stops_a_run_although_rke2s_election_timeout_is_5s(rke2_lab: LabHarness, tmp_path: Path) -> None:
+    """The incident's longest fsync. Limits derived from the discovered 5 s would let it pass."""
+    assert "election-timeout-longer" in rke2_lab.stressor("preflight", "-o", "json").stdout
+    rke2_lab.wait_until_ready()
+    healthy, slow, _ = list_nodes()
+    with open_launcher(rke2_lab, tmp_path) as launch:
+        run = launch("cpu", patient=False)
+        run.wait_loading()
+        assert "effect.StopLoad" not in run.list_kinds(), run.read_output()
+        slow_disk.set_flushes_held(slow.paths.slow_disk_delay_file, slow.host.name, True)
+        release = threading.Timer(
+            1.258, slow_disk.set_flushes_held, (slow.paths.slow_disk_delay_file, slow.host.name, False)
+        )
+        release.start()
+        etcdctl(healthy, "del", "no-such-key")
+        release.join()
+        assert run.wait_for_exit(30) == 99, run.read_output()
+    assert "fsync" in next(line for line in run.read_output().splitlines() if " ABORT " in line)
+
+
+def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(rke2_lab: LabHarness) -> None:
+    bed, nodes = rke2_lab, list_nodes()
     (etcd,) = nodes[0].find_processes(Component.ETCD)
     assert b"--config-file=" in Path(f"/proc/{etcd.pid}/cmdline").read_bytes()
     anonymous = ("curl", "-sk", "-o", "/dev/null", "-w", "%{http_code}")

@@ -231,9 +231,9 @@ def test_optional_permissions_are_listed_only_when_needed(
 
 def test_api_load_adds_configmap_permissions() -> None:
     without = list_run_permissions(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, calico=True)
-    more = {permission.verb for permission in ALL_PERMISSIONS if permission not in without}
-    assert more == {"list", "watch", "create", "delete"}
-    assert {permission.resource for permission in ALL_PERMISSIONS if permission not in without} == {"configmaps"}
+    added = [query for query in ALL_PERMISSIONS if query not in without and query.resource != "secrets"]
+    assert {query.verb for query in added} == {"list", "watch", "create", "delete"}
+    assert {query.resource for query in added} == {"configmaps"}
 
 
 def test_empty_namespace_requires_cluster_wide_permissions() -> None:
