@@ -10,6 +10,7 @@ from stressor.discovery.model import EtcdStatus, HostDiscovery
 from stressor.init.destinations import DestinationResolver
 from stressor.init.login import Connect, LoginResult, inspect_host
 from stressor.init.matching import DraftHost, add_default_variables, is_trusted
+from stressor.inventory.route_settings import is_ip_address
 from stressor.inventory.ssh_client import ResolutionError, get_local_account
 from stressor.model import Role
 from stressor.ssh.base import UnreachableReason
@@ -20,6 +21,8 @@ MAX_DESTINATIONS_PER_HOST = 3
 SURVEY_DEADLINE_S = 180.0
 """For all logins. 200 hosts that answer take about a minute."""
 NO_ETCD_REASON = "stressor init found no etcd on this host"
+_USER_SPECIFIC_REASONS = (None, UnreachableReason.AUTH, UnreachableReason.SUDO)
+"""Failures after which another user may work. None is a login whose test command failed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +60,7 @@ class HostSurvey:
         failures = list[SurveyedHost]()
         for choice in islice(self._iter_distinct_choices(host), MAX_DESTINATIONS_PER_HOST):
             if self.connect is None or not is_trusted(choice):
-                return self._complete(SurveyedHost(choice))
+                return self._complete(SurveyedHost(self._apply_default_user(choice)))
             attempt = self._log_in(choice, self.connect)
             if attempt.login is not None and (not attempt.login.problem or attempt.login.needs_sudo):
                 return self._complete(attempt)
@@ -74,18 +77,42 @@ class HostSurvey:
                 yield choice
 
     def _log_in(self, host: DraftHost, connect: Connect) -> SurveyedHost:
-        """Where nothing names a user, ssh uses the local account and stressor's own default is root. Try both."""
+        """Where no user is set, ssh has its own and stressor's default is root. Use the first that works."""
         become = self._get_variable(host, "ansible_become")
         become = None if become is None else bool(become)
-        result = inspect_host(host, become, connect, self.deadline)
-        user = host.route.user if host.route else None
-        is_default_user = self._get_variable(host, "ansible_user") is None and user == get_local_account()[0] != "root"
-        if result.reason is UnreachableReason.AUTH and is_default_user:
-            as_root = self.resolver.resolve(add_default_variables(host, {"ansible_user": "root"}), host.destination)
-            root_result = inspect_host(as_root, become, connect, self.deadline)
-            if not root_result.problem:
-                return SurveyedHost(as_root, root_result)
-        return SurveyedHost(host, result)
+        attempts = list[SurveyedHost]()
+        for choice in self._list_user_choices(host):
+            result = inspect_host(choice, become, connect, self.deadline)
+            if not result.problem:
+                return SurveyedHost(choice, result)
+            attempts.append(SurveyedHost(choice, result))
+            if result.reason not in _USER_SPECIFIC_REASONS:
+                return SurveyedHost(self._apply_default_user(host), result)
+        # A user who can log in only lacks sudo.
+        return next((a for a in attempts if a.login is not None and a.login.needs_sudo), attempts[0])
+
+    def _list_user_choices(self, host: DraftHost) -> tuple[DraftHost, ...]:
+        """A key without a user has always meant root, so root then comes first."""
+        if not self._may_be_root(host):
+            return (host,)
+        if self._has_explicit_key(host):
+            return (self._resolve_as_root(host), host)
+        return (host, self._resolve_as_root(host)) if _has_local_user(host) else (host,)
+
+    def _apply_default_user(self, host: DraftHost) -> DraftHost:
+        """Without a login to decide, an address or an explicit key means root, unless ssh_config names a user."""
+        means_root = is_ip_address(host.destination) or self._has_explicit_key(host)
+        return self._resolve_as_root(host) if means_root and self._may_be_root(host) and _has_local_user(host) else host
+
+    def _may_be_root(self, host: DraftHost) -> bool:
+        """Return whether root is an alternative to the user that ssh chose."""
+        return self._get_variable(host, "ansible_user") is None and host.route is not None and host.route.user != "root"
+
+    def _has_explicit_key(self, host: DraftHost) -> bool:
+        return self._get_variable(host, "ansible_ssh_private_key_file") is not None
+
+    def _resolve_as_root(self, host: DraftHost) -> DraftHost:
+        return self.resolver.resolve(add_default_variables(host, {"ansible_user": "root"}), host.destination)
 
     def _complete(self, surveyed: SurveyedHost) -> SurveyedHost:
         host, login = surveyed.host, surveyed.login or LoginResult()
@@ -101,6 +128,11 @@ class HostSurvey:
 
     def _get_variable(self, host: DraftHost, name: str) -> object:
         return {**self.resolver.login, **host.variables}.get(name)
+
+
+def _has_local_user(host: DraftHost) -> bool:
+    """`ssh -G` prints the local account if ssh_config names no user."""
+    return host.route is not None and host.route.user == get_local_account()[0]
 
 
 def apply_discovery(host: DraftHost, discovery: HostDiscovery) -> DraftHost:

@@ -155,6 +155,29 @@ def test_root_is_tried_if_the_local_account_is_refused(site: Site, monkeypatch: 
     assert read_variables(site.generate(), "cp1")["ansible_user"] == "root"
 
 
+@pytest.mark.parametrize(("refused", "user"), [("nobody", "root"), ("root", None)])
+def test_a_key_without_a_user_means_root_if_root_accepts_it(site: Site, refused: str, user: str | None) -> None:
+    (key := site.workspace.path / "key").touch()
+    site.failures[refused] = UnreachableReason.AUTH
+    assert read_variables(site.generate(key=str(key)), "cp1").get("ansible_user") == user
+
+
+@pytest.mark.parametrize("offline", [True, False])
+def test_an_address_means_root_if_no_login_decides(site: Site, monkeypatch: pytest.MonkeyPatch, offline: bool) -> None:
+    monkeypatch.setattr(survey, "get_local_account", lambda: ("me", "/"))
+    site.write_ssh_files("User me\n", "192.0.2.1")
+    site.failures["192.0.2.1"] = UnreachableReason.NO_ROUTE
+    files = site.generate(hosts=site.write_hosts("cp1 192.0.2.1 group=control_plane"), offline=offline)
+    variables = read_variables(files, "cp1")
+    assert (variables.get("ansible_user"), variables.get("ansible_become")) == ("root", None)
+
+
+def test_root_is_tried_if_the_local_account_has_no_sudo(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(survey, "get_local_account", lambda: ("oncall", "/"))
+    site.failures["oncall"] = UnreachableReason.SUDO
+    assert read_variables(site.generate(), "cp1")["ansible_user"] == "root"
+
+
 def test_explicit_values_win_and_bystanders_are_discovered(site: Site) -> None:
     site.write_ssh_files("", "192.0.2.1", "192.0.2.8", "192.0.2.9")
     site.discoveries["m1"] = MEMBER
