@@ -62,6 +62,7 @@ class Topic(StrEnum):
 _TOPIC_BY_CHECK = {
     "storage": Topic.STORAGE,
     "storage-class": Topic.STORAGE,
+    "bystanders": Topic.STORAGE,
     "snapshot": Topic.STORAGE,
     "flush-count": Topic.STORAGE,
     "node-config": Topic.MEMORY,

@@ -55,7 +55,7 @@ def test_agent_is_pinned_only_for_the_hop_that_refuses_the_key_file(
         path = home.write_inventory({"node": None})
         code, texts = run_checks(path, "--ssh-config", str(config))
         assert code == 0, texts
-        assert f"needs the SSH agent at {agent.socket_path}; the jump host gate" in texts["cold-abort"]
+        assert texts["cold-abort"].strip() == "a cold abort needs the SSH agent; the jump host gate"
         (pinned,) = read_or_create_lifeline(home.path / "state", "c").hosts
         (route,) = pinned.routes
         assert (route.address, route.agent_socket, route.jumps[0].agent_socket) == (

@@ -104,6 +104,12 @@ def test_storage_advice_is_counted_unless_it_is_planned_selected_or_requested():
     assert "StorageClass" in render_preflight_text(replace(result, invocation=Invocation(only=("storage-class",))))
 
 
+def test_undeclared_bystanders_are_advice_unless_storage_load_is_planned():
+    result = make_result(Check("bystanders").warn("none are listed", "list them", code="bystanders-not-configured"))
+    assert "none are listed" not in render_preflight_text(result)
+    assert "none are listed" in render_preflight_text(replace(result, topics=frozenset({Topic.STORAGE})))
+
+
 def test_failures_and_unlisted_warnings_are_never_hidden():
     novel = Check("novel").warn("something new", "look", code="novel")
     output = render_preflight_text(make_result(novel, replace(NO_CLASS, level=CheckLevel.FAIL)))

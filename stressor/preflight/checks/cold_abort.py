@@ -20,16 +20,16 @@ def describe_dependencies(validities: Sequence[RouteValidity]) -> tuple[CheckFin
     hops = [hop for validity in validities for hop in (*validity.route.jumps, validity.route)]
     jumps = (jump for validity in validities for jump in validity.route.jumps)
     groups = {
-        "the SSH agent at": (hop.agent_socket for hop in hops),
         "the proxy command": (_name_proxy_program(hop.proxy_command) for hop in hops if hop.proxy_command),
         "the jump host": (jump.name or jump.host_key_alias or jump.address for jump in jumps),
     }
-    parts = [f"{label} {text}" for label, names in groups.items() if (text := _format_names(names))]
+    parts = ["the SSH agent"] if any(hop.agent_socket for hop in hops) else []
+    parts += [f"{label} {text}" for label, names in groups.items() if (text := _format_names(names))]
     if expiries := [validity.ends_unix_s for validity in validities if validity.ends_unix_s is not None]:
         # Certificates can name a year that datetime cannot represent.
         expiry = datetime.fromtimestamp(min(*expiries, datetime(9999, 1, 1, tzinfo=UTC).timestamp()), UTC)
         parts.append(f"a certificate that expires {expiry:%Y-%m-%d %H:%M} UTC")
-    return (Check(NAME).ok(f"a cold abort (new SSH connections) needs {'; '.join(parts)}"),) if parts else ()
+    return (Check(NAME).ok(f"a cold abort needs {'; '.join(parts)}"),) if parts else ()
 
 
 def _format_names(names: Iterable[str | None]) -> str:
