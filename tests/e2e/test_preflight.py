@@ -5,6 +5,7 @@ import re
 
 import pytest
 
+from stressor.abort.kill import KILL_DEADLINE_S
 from tests.e2e.harness import LabHarness
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
@@ -40,10 +41,12 @@ def test_an_api_server_that_is_down_fails_on_its_host_alone(bed: LabHarness) -> 
     assert [levels[f"node{n}", "api"] for n in (1, 2, 3)] == ["pass", "fail", "pass"]
 
 
-def test_a_host_whose_sshd_is_silent_delays_no_other(bed: LabHarness) -> None:
+def test_a_host_whose_sshd_is_silent_is_waited_for_only_once(bed: LabHarness) -> None:
+    """Discovery waits for it. The checks, whose times are printed, reuse that failure."""
     assert bed.stressor("lab", "break", "sshd", "node3").returncode == 0
     result = bed.stressor("preflight", "--all")
     assert result.returncode == 3
-    order = re.findall(r"^ +[0-9.]+s (\S+)", result.stdout, re.MULTILINE)
-    assert set(order[:3]) == {"node1", "node2", "bystander"}
+    took_s = {host: float(time) for time, host in re.findall(r"^ +([0-9.]+)s (\S+)", result.stdout, re.MULTILINE)}
+    assert took_s.keys() == {"node1", "node2", "node3", "bystander", "(cluster)"}, result.stdout
+    assert took_s["node3"] < KILL_DEADLINE_S, result.stdout
     assert "node3: login: " in result.stdout
