@@ -134,8 +134,11 @@ def show_metrics(
         series = [
             (candidate, database.list_points(candidate, last=last)) for candidate in match_metrics(candidates, metric)
         ]
+        shown = {point.run for _, points in series for point in points}
+        runs = [run for run in database.list_runs() if run.run in shown]
     if output != "json":
         _print_lines(render.render_series(series, get_table_width(output)))
+        _print_lines(render.render_workers_only_notes(runs))
         return
     entries = [
         {**record_to_dict(candidate), "unit": candidate.unit, "points": [_point_to_dict(point) for point in points]}

@@ -72,10 +72,10 @@ def render_run_list(runs: Sequence[StoredRun], width: float = WIDTH) -> Iterator
         for run in runs
     ]
     yield from render_table(head, rows, width)
-    yield from _render_workers_only_notes(runs)
+    yield from render_workers_only_notes(runs)
 
 
-def _render_workers_only_notes(runs: Sequence[StoredRun]) -> Iterator[str]:
+def render_workers_only_notes(runs: Sequence[StoredRun]) -> Iterator[str]:
     for cluster in dict.fromkeys(run.cluster for run in runs if run.workers_only):
         yield from format_row("NOTE", f"cluster {cluster}: {ETCD_NOT_WATCHED}")
 
@@ -194,7 +194,7 @@ def render_comparison(
     for name, run in (("A", before), ("B", after)):
         identity = f"{run.run}  {format_timestamp(run.started_unix_s)}  {run.cluster}  {run.suite}"
         yield from format_row(name, f"{identity}  {run.verdict.upper()}")
-    yield from _render_workers_only_notes((before, after))
+    yield from render_workers_only_notes((before, after))
     before_values, after_values = wire.to_shallow_dict(before), wire.to_shallow_dict(after)
     for key, text in COMPARISON_WARNINGS.items():
         if before_values[key] != after_values[key]:

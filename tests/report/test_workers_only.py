@@ -4,8 +4,10 @@ import json
 from dataclasses import replace
 
 import pytest
+from click.testing import CliRunner
 
 from stressor.controller.effects import Finish
+from stressor.history.cli import show_metrics
 from stressor.history.render import render_comparison, render_run_list
 from stressor.history.store import open_store
 from stressor.nightly.render import render_nightly_markdown
@@ -70,4 +72,5 @@ def test_history_and_nightly_keep_the_mode(tmp_path):
     assert [run.workers_only for run in runs] == [False, True]
     assert (stored.workers_only, stored.versions) == (True, ())
     assert NOTE in "\n".join(render_run_list(runs))
+    assert NOTE in CliRunner().invoke(show_metrics, ("--store", str(tmp_path / "history.db"))).stdout
     assert NOTE in "\n".join(render_comparison(runs[0], stored, (), ()))
