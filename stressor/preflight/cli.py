@@ -76,7 +76,7 @@ def preflight(
     exit code is 3 if any check fails; warnings do not affect it.
 
     --prepare runs the abort drill and loads the image where they are missing, then checks again. Without
-    PHASEFILE, it prepares every node for the built-in suites, and checks the suite cpu.
+    PHASEFILE, it prepares the nodes of the suites cpu and smoke, and checks the suite cpu.
 
     \b
     Example:

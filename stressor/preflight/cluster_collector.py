@@ -195,6 +195,8 @@ class ClusterChecker:
         is_default = self.inventory.load_image is None
         if self.plan is not None or not (workers or is_default):
             return findings
+        if is_default and any(finding.host and finding.level is CheckLevel.PASS for finding in findings):
+            findings = tuple(map(images.mark_missing_on_spare_node, findings))
         # Only some suites place pods on the control plane, and `run --image` replaces the default: these only warn.
         return tuple(
             replace(finding, level=CheckLevel.WARN)

@@ -13,14 +13,17 @@ from stressor.common.text import format_name_list, format_row
 from stressor.config.load_image import select_load_image
 from stressor.drill.model import DrillVerdict, get_backstop_key
 from stressor.drill.service import TerminationSignal, drill_hosts, raise_termination
-from stressor.errors import ExitCode, LockHeld, StressorError
+from stressor.errors import ConfigError, ExitCode, LockHeld, StressorError
 from stressor.image.service import deliver_image, list_hosts_missing_image
-from stressor.model import Inventory
+from stressor.model import Inventory, Plan
+from stressor.plan.phase_file import load_suite
+from stressor.plan.service import make_plan
+from stressor.plan.suites import resolve_phase_file
 from stressor.preflight.checks.guard import DRILL_CHECK
 from stressor.preflight.checks.images import IMAGES_CHECK
 from stressor.preflight.next_step import lacks_image, list_preparation_blockers, needs_drill
 from stressor.preflight.render import PreflightResult
-from stressor.preflight.service import PreflightRequest, reload_lifeline
+from stressor.preflight.service import ACCEPTABLE_CHECKS, PreflightRequest, reload_lifeline
 from stressor.state.lifeline import get_state_dir
 from stressor.state.protection import refuse_protected
 
@@ -45,7 +48,7 @@ class PreparationInterrupted(Exception):
 def prepare_cluster(
     request: PreflightRequest, run_checks: RunChecks, echo: Echo, *, for_builtin_suites: bool = False
 ) -> PreflightResult:
-    """Return the result of the checks after preparation. `for_builtin_suites` also loads the image on every worker.
+    """Return the result of the checks after preparation. `for_builtin_suites` adds the nodes of the suite smoke.
 
     Raises Refused for a protected cluster, LockHeld or Refused if a run holds a host, and PreparationInterrupted.
     """
@@ -54,6 +57,8 @@ def prepare_cluster(
     if blockers := list_preparation_blockers(before.findings):
         checks = format_name_list(dict.fromkeys(finding.check for finding in blockers))
         _announce(echo, f"nothing was done, because these checks must pass first: {checks}")
+        if all(finding.check in ACCEPTABLE_CHECKS for finding in blockers):
+            _announce(echo, "to go on with `run --accept` instead, first run stressor drill and stressor image load")
         return before
     undrilled = tuple(dict.fromkeys(finding.host for finding in before.findings if needs_drill(finding)))
     failures = _run_drill(request.inventory, undrilled, echo) if undrilled else ()
@@ -109,7 +114,7 @@ def _load_image(request: PreflightRequest, echo: Echo, *, for_builtin_suites: bo
     inventory, plan = request.inventory, request.plan
     image = select_load_image(None, inventory) if plan is None else plan.image
     # Without a plan, the load nodes are the workers.
-    plans = (plan, None) if for_builtin_suites and plan is not None else (plan,)
+    plans = (plan, *_plan_smoke_suite(request, plan)) if for_builtin_suites and plan is not None else (plan,)
     missing = tuple(
         dict.fromkeys(host for scope in plans for host in list_hosts_missing_image(inventory, image, scope))
     )
@@ -130,6 +135,16 @@ def _load_image(request: PreflightRequest, echo: Echo, *, for_builtin_suites: bo
         is_terminated = isinstance(interrupt, TerminationSignal)
         raise PreparationInterrupted(ExitCode.TERMINATED if is_terminated else ExitCode.INTERRUPTED) from interrupt
     return True
+
+
+def _plan_smoke_suite(request: PreflightRequest, plan: Plan) -> tuple[Plan, ...]:
+    """Return its plan, or nothing if the cluster is too small. It loads only a few workers, however many there are."""
+    try:
+        suite = load_suite(resolve_phase_file("smoke"), inventory=request.inventory)
+        timeout_s = request.election_timeout_s
+        return (make_plan(suite, request.inventory, run=plan.run, image=plan.image, election_timeout_s=timeout_s),)
+    except ConfigError:
+        return ()
 
 
 def _wait_until_image_is_reported(request: PreflightRequest, run_checks: RunChecks, echo: Echo) -> None:

@@ -78,6 +78,7 @@ _GENERAL_ADVICE_CODES = frozenset(
         "etcd-db-fragmented",
         "hostname-needs-dns",
         "hypervisor-unknown",
+        "image-not-imported",
         "jump-host-config-unknown",
         "optional-tool-missing",
         "quorum-on-one-hypervisor",

@@ -5,6 +5,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.checks import CheckLevel
+from stressor.config.load_image import compute_default_image
 from stressor.errors import KubeError
 from stressor.kube.model import Kube, KubeRefused, StorageClassFacts
 from stressor.model import Host, Inventory, Role, Route
@@ -76,3 +77,12 @@ def test_pinned_cluster_runs_all_selected_checks() -> None:
     findings = make_checker(inventory).check_cluster(kube)
     assert {finding.check for finding in findings} == set(API_CHECK_NAMES) - {"access-path"}
     assert {finding.check for finding in make_checker(inventory, "rbac").check_cluster(kube)} == {"rbac"}
+
+
+@pytest.mark.parametrize(("is_prepared", "code"), [(False, "image-missing"), (True, "image-not-imported")])
+def test_a_node_that_prepare_left_out_does_not_ask_for_prepare_again(is_prepared: bool, code: str) -> None:
+    inventory, kube = Inventory("c", (NODE, replace(NODE, name="node2", routes=(Route("10.0.0.2"),)))), FakeKube()
+    kube.api.add_node("node1", images=((compute_default_image() if is_prepared else "other",),))
+    kube.api.add_node("node2", images=(("other",),))
+    (finding,) = (f for f in make_checker(inventory, "images").check_cluster(kube) if f.host == "node2")
+    assert (finding.level, finding.code) == (CheckLevel.WARN, code)

@@ -88,6 +88,20 @@ def test_everything_is_prepared_once_for_the_builtin_suites(cluster):
     assert "PREPARE   nothing is missing" in second.stdout
 
 
+def test_without_a_phase_file_a_large_cluster_gets_the_image_on_few_workers(cluster, tmp_path):
+    more = {f"x{number}": f"192.0.2.{number}" for number in range(10, 30)}
+    entries = "".join(f"{name}: {{ansible_host: {address}}}, " for name, address in more.items())
+    (tmp_path / "inventory.yaml").write_text(INVENTORY.replace("hosts: {w1", f"hosts: {{{entries}w1"))
+    cluster.without_image |= set(more)
+    assert run_prepare().exit_code == 0
+    assert len(cluster.actions[-1][1]) == 6
+
+
+def test_a_blocker_that_a_run_can_accept_names_the_way_on(cluster):
+    cluster.findings = (Check("etcd-room").fail("large", "defragment", code="broken"),)
+    assert "stressor drill and stressor image load" in " ".join(run_prepare().stdout.split())
+
+
 def test_only_undrilled_hosts_and_the_load_nodes_of_a_phase_file_are_prepared(cluster):
     cluster.undrilled = {"cp2"}
     assert run_prepare("memory").stdout.splitlines()[-1] == "NEXT      stressor run memory"

@@ -41,6 +41,14 @@ def check_images(
     return tuple(_check_node_image(image, pull_policy, host, node, answers.get(host)) for host, node in nodes.items())
 
 
+def mark_missing_on_spare_node(finding: CheckFinding) -> CheckFinding:
+    """Turn a missing image into advice, for a node that `--prepare` left out because no planned load needs it."""
+    if finding.code != "image-missing":
+        return finding
+    remedy = "before a suite loads this node, run stressor preflight --prepare PHASEFILE"
+    return _IMAGES.warn("the load image has not been imported here", remedy, finding.host, code="image-not-imported")
+
+
 def _check_node_image(image: str, policy: str, host: str, node: NodeImages, in_runtime: bool | None) -> CheckFinding:
     reference = parse_reference(image)
     is_present = has_image(image, node.names) if in_runtime is None else in_runtime
