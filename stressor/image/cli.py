@@ -3,6 +3,7 @@
 import os
 import signal
 import sys
+import time
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -12,6 +13,7 @@ import click
 from stressor import wire
 from stressor.cluster.connect import open_cluster
 from stressor.cluster.identity import verify_cluster_identity
+from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.common.options import output_option
 from stressor.common.process import handle_signals, print_stderr
 from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
@@ -138,7 +140,7 @@ def load(
     It goes to the load nodes of PHASEFILE, or else to the workers, one at a time. A breach of etcd's gates stops it.
     The default image is built first if necessary.
 
-    Exit codes: 0 every node has the image; 99 a gate stopped the import; 4 a node failed.
+    Exit codes: 0 every node has the image; 99 a gate or an abort stopped the import; 4 a node failed.
 
     \b
     Example:
@@ -152,6 +154,8 @@ def load(
     else:
         source = load_plan_source(phasefile, PlanOptions(inventory, image), os.environ)
         cluster, plan, timeout_s = source.inventory, source.plan, source.election_timeout_s
+    # `stressor abort` needs the lifeline file to stop the import.
+    publish_lifeline(settings.state_dir, cluster.cluster, cluster.hosts, time.time())
     refuse_protected(cluster.cluster, cluster.hosts)
     name = select_load_image(settings.image, cluster) if plan is None else plan.image
     require_tagged_name(name)

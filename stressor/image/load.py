@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from stressor.cluster.lock import MAX_PARALLEL_HOSTS, ClusterLock, get_lock_holder_id, verify_hosts_unlocked
@@ -15,7 +15,7 @@ from stressor.errors import Refused
 from stressor.image.build import build_if_needed, require_tagged_name
 from stressor.image.builder import ImageArchive, select_builder
 from stressor.image.etcd_watch import EtcdWatch, GateBreached, list_watched_members, watch_etcd
-from stressor.image.model import ImageError, LoadResult, LoadStatus, RuntimeState, RuntimeUnknown
+from stressor.image.model import ImageError, ImportAborted, LoadResult, LoadStatus, RuntimeState, RuntimeUnknown
 from stressor.image.parse import MIB, describe_space_shortage
 from stressor.image.runtime import QUERY_DEADLINE_S, NodeRuntime
 from stressor.kube.images import normalize_image_name
@@ -60,6 +60,8 @@ class ImageLoader:
     echo: Callable[[str], None]
     builder: str | None = None
     rate_bytes: int = DEFAULT_RATE_BYTES
+    run: str = field(default_factory=lambda: f"image-{secrets.token_hex(3)}")
+    """The ID in the cluster lock, which `stressor abort --run` accepts."""
 
     def load_on_nodes(self) -> Iterator[LoadResult]:
         """Yield each node's result. The first failure skips the remaining nodes.
@@ -82,13 +84,14 @@ class ImageLoader:
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="stressor-image-")))
             archives = self._export_archives(sorted({state.architecture for state in missing.values()}), folder)
             verify_hosts_unlocked(self.inventory.hosts, connect_with_fallback)
-            name = f"image-{secrets.token_hex(3)}"
-            lock = ClusterLock.acquire(self.kube, get_lock_holder_id(), name, lambda _, text: self.echo(f"lock {text}"))
+            lock = ClusterLock.acquire(
+                self.kube, get_lock_holder_id(), self.run, lambda _, text: self.echo(f"lock {text}")
+            )
             stack.callback(lock.release)
             watched = ", ".join(host.name for host in members)
             self.echo(f"watching etcd on {watched}" if members else "etcd is not watched: the inventory has no member")
             watch = stack.enter_context(watch_etcd(members, self.election_timeout_s))
-            yield from self._import_in_turn({host: archives[s.architecture] for host, s in missing.items()}, watch)
+            yield from self._import_in_turn(missing, archives, watch)
 
     def _export_archives(self, architectures: Sequence[str], folder: Path) -> dict[str, ImageArchive]:
         """Only the default image is built here. Another name may be an image that its owner has customized."""
@@ -106,14 +109,19 @@ class ImageLoader:
             archives[architecture] = builder.export_image(self.image, folder / architecture)
         return archives
 
-    def _import_in_turn(self, archives: Mapping[str, ImageArchive], watch: EtcdWatch) -> Iterator[LoadResult]:
+    def _import_in_turn(
+        self, missing: Mapping[str, RuntimeState], archives: Mapping[str, ImageArchive], watch: EtcdWatch
+    ) -> Iterator[LoadResult]:
         failed = ""
-        for host, archive in archives.items():
+        for host, state in missing.items():
             if failed:
                 yield LoadResult(host, LoadStatus.SKIPPED, f"not tried after {failed}")
                 continue
             try:
-                result = LoadResult(host, LoadStatus.LOADED, self._import_on_node(host, archive, watch))
+                summary = self._import_on_node(host, archives[state.architecture], watch, state.last_abort)
+                result = LoadResult(host, LoadStatus.LOADED, summary)
+            except ImportAborted as error:
+                result = LoadResult(host, LoadStatus.STOPPED, f"import {error}")
             except GateBreached as breach:
                 remedy = "check etcd with `stressor diagnose`, then try a lower --rate"
                 result = LoadResult(host, LoadStatus.STOPPED, f"import stopped: {breach}; {remedy}")
@@ -122,7 +130,7 @@ class ImageLoader:
             failed = "" if result.has_image else host
             yield result
 
-    def _import_on_node(self, host: str, archive: ImageArchive, watch: EtcdWatch) -> str:
+    def _import_on_node(self, host: str, archive: ImageArchive, watch: EtcdWatch, last_abort: str) -> str:
         """Return a summary of the import. Raises GateBreached or ImageError."""
         with open_runtime(self.inventory, host, self.nodes[host]) as runtime:
             if shortage := describe_space_shortage(_require_state(runtime, self.image), archive.image_bytes):
@@ -130,7 +138,9 @@ class ImageLoader:
             watch.wait_until_healthy()
             started_s = time.monotonic()
             file_bytes_per_s = self.rate_bytes * archive.path.stat().st_size / archive.image_bytes
-            runtime.import_archive(self.image, archive.path, file_bytes_per_s, watch.check_gates)
+            runtime.import_archive(
+                self.image, archive.path, file_bytes_per_s, watch.check_gates, run=self.run, last_abort=last_abort
+            )
             if not _require_state(runtime, self.image).image_id:
                 raise ImageError(f"the import ended, but the runtime does not list {normalize_image_name(self.image)}")
         return f"loaded {archive.image_bytes / MIB:.0f} MiB in {time.monotonic() - started_s:.1f} s"

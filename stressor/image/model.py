@@ -17,13 +17,17 @@ class ImageError(StressorError):
     exit_code = ExitCode.FAILED
 
 
+class ImportAborted(ImageError):
+    """`stressor abort` reached the node during an import, or before its turn."""
+
+
 @dataclass(frozen=True, slots=True)
 class RuntimeState:
     """What a node's container runtime reports about one image.
 
     `image_id` is empty if the runtime does not have the image. Sizes describe the filesystem of the image store, and
     are None if unknown. `tool_versions` maps each load tool to the first line of its `--version`, and is empty unless
-    the tools were run.
+    the tools were run. `last_abort` is the time of the node's last abort of all runs, if any.
     """
 
     architecture: str
@@ -31,6 +35,7 @@ class RuntimeState:
     free_bytes: int | None = None
     total_bytes: int | None = None
     tool_versions: Mapping[str, str] = field(default_factory=dict)
+    last_abort: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,7 +53,7 @@ class LoadStatus(StrEnum):
     PRESENT = "present"
     FAILED = "failed"
     STOPPED = "stopped"
-    """An etcd gate fired or went stale."""
+    """An etcd gate fired or went stale, or an operator aborted."""
     SKIPPED = "skipped"
     """Not tried, because an earlier node failed."""
 

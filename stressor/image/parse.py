@@ -22,7 +22,8 @@ def parse_runtime_state(text: str) -> RuntimeState | RuntimeUnknown:
         return RuntimeUnknown(facts.get_last("error") or "the container runtime gave no answer")
     versions = {tool: line for tool in TOOLS for line in facts.get_all(tool)}
     free_bytes, total_bytes = _parse_kib(facts.get_last("free_kib")), _parse_kib(facts.get_last("total_kib"))
-    return RuntimeState(normalize_architecture(machine), image_id, free_bytes, total_bytes, versions)
+    last_abort = facts.get_last("last_abort") or ""
+    return RuntimeState(normalize_architecture(machine), image_id, free_bytes, total_bytes, versions, last_abort)
 
 
 def normalize_architecture(machine: str) -> str:

@@ -29,6 +29,7 @@ print_tool_versions() {
 
 echo "stressor-facts image"
 echo "machine=$(uname -m)"
+echo "last_abort=$(print_last_abort)"
 if ! find_client; then
     echo "error=$problem"
 elif ! id=$(print_image_id); then

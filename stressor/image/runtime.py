@@ -12,7 +12,7 @@ from pathlib import Path
 from stressor.common.concurrency import Deadline, DeadlineExceeded
 from stressor.common.host_scripts import load_scripts
 from stressor.errors import ChannelClosed
-from stressor.image.model import ImageError, RuntimeState, RuntimeUnknown
+from stressor.image.model import ImageError, ImportAborted, RuntimeState, RuntimeUnknown
 from stressor.image.parse import MIB, parse_runtime_state
 from stressor.kube.images import normalize_image_name
 from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable
@@ -56,12 +56,23 @@ class NodeRuntime:
             return RuntimeUnknown(_describe_failure(outcome), is_unreachable=isinstance(outcome, Unreachable))
         return parse_runtime_state(outcome.stdout.decode("utf-8", "replace"))
 
-    def import_archive(self, image: str, archive: Path, bytes_per_s: float, check_gates: Callable[[], None]) -> None:
+    def import_archive(
+        self,
+        image: str,
+        archive: Path,
+        bytes_per_s: float,
+        check_gates: Callable[[], None],
+        *,
+        run: str = "image",
+        last_abort: str = "",
+    ) -> None:
         """Stream a gzipped archive into the runtime, at no more than `bytes_per_s` of that file. Raises ImageError.
 
-        `check_gates` is called every POLL_S. Any exception, including its own, ends the import on the node.
+        `check_gates` is called every POLL_S. Any exception, including its own, ends the import on the node. So does an
+        abort of `run`, or one of all runs after `last_abort`, which raises ImportAborted.
         """
-        channel = self.remote.open_channel(self._build_command("import", image, ""), deadline_s=QUERY_DEADLINE_S)
+        argv = self._build_command("import", image, "", run, last_abort)
+        channel = self.remote.open_channel(argv, deadline_s=QUERY_DEADLINE_S)
         if isinstance(channel, Unreachable | TimedOut):
             raise ImageError(_describe_failure(channel))
         try:
@@ -127,6 +138,8 @@ def _wait_for_reply(channel: Channel, word: str, limit_s: float, check_gates: Ca
             first, _, rest = line.partition(" ")
             if first == word:
                 return rest
+            if first == "aborted":
+                raise ImportAborted("stopped by stressor abort")
             if first == "failed":
                 raise ImageError(rest)
         select.select((channel,), (), (), POLL_S)

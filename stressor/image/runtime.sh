@@ -59,6 +59,9 @@ exec_client() {
 
 run_client() { (exec_client "$@"); }
 
+# guard/kill.sh rewrites this file whenever `stressor abort` stops all runs.
+print_last_abort() { stat -c %y "$root/run/stressor/all/proof" 2>/dev/null; }
+
 print_store_dir() {
     case $runtime in
     containerd) run_client plugins ls --detailed 'id==content' | awk '$1 == "root" { print $2; exit }' ;;

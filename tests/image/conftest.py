@@ -2,7 +2,9 @@ import shutil
 
 import pytest
 
-_HOST_PROGRAMS = ("sh awk cat cp df dirname grep gzip head mkfifo mktemp rm sed sleep sync tail touch uname").split()
+_HOST_PROGRAMS = (
+    "sh awk cat cp df dirname grep gzip head mkfifo mktemp rm sed sleep stat sync tail touch uname"
+).split()
 
 
 @pytest.fixture

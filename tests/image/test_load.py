@@ -1,6 +1,7 @@
 """Which nodes get the image, in what order, and what stops it."""
 
 import gzip
+import os
 from contextlib import nullcontext
 from dataclasses import replace
 
@@ -16,6 +17,7 @@ from stressor.image.service import fetch_load_nodes, list_load_hosts
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, Inventory, Role, Sample
 from stressor.workloads.base.spec import build_safety_gates
+from tests.e2e.harness import wait_for
 from tests.image.fake_node import IMAGE, FakeNode
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import FakeKube
@@ -120,6 +122,37 @@ def test_a_breach_stops_the_import_and_skips_the_other_nodes(cluster, monkeypatc
     monkeypatch.setattr(load, "watch_etcd", lambda *_: nullcontext(watch))
     assert list(cluster.load().values()) == [LoadStatus.STOPPED, LoadStatus.SKIPPED, LoadStatus.SKIPPED]
     assert cluster.list_importers() == ["w1"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_named", [False, True])
+def test_an_abort_stops_the_import_and_removes_the_partial_image(cluster, monkeypatch, is_named):
+    watch, add_sample, _ = make_watch()
+    add_sample(0.0)
+    node = cluster.root / "w1"
+
+    def abort_during_import():
+        run = cluster.kube.read_lease(deadline_s=1.0).run
+        mark = node / "run/stressor" / (f"{run}/tombstone" if is_named else "all/proof")
+        if (node / "imported").exists() and not mark.exists():
+            mark.parent.mkdir(parents=True)
+            mark.touch()
+
+    monkeypatch.setattr(watch, "check_gates", abort_during_import)
+    (node / "hangs").touch()
+    monkeypatch.setattr(load, "watch_etcd", lambda *_: nullcontext(watch))
+    assert list(cluster.load().values()) == [LoadStatus.STOPPED, LoadStatus.SKIPPED, LoadStatus.SKIPPED]
+    wait_for(lambda: (node / "removed").exists() or None, 5.0, str)
+
+
+@pytest.mark.parametrize(("is_earlier", "status"), [(True, LoadStatus.LOADED), (False, LoadStatus.STOPPED)])
+def test_only_an_abort_since_the_command_began_prevents_an_import(cluster, monkeypatch, is_earlier, status):
+    (proof := cluster.root / "w1/run/stressor/all/proof").parent.mkdir(parents=True)
+    proof.touch()
+    if not is_earlier:
+        monkeypatch.setattr(load, "verify_hosts_unlocked", lambda *_: os.utime(proof, (1.0, 1.0)))
+    assert cluster.load()["w1"] is status
+    assert ("w1" in cluster.list_importers()) is is_earlier
 
 
 def test_a_good_sample_does_not_hide_the_breach_before_it():
