@@ -26,8 +26,18 @@ def list_load_hosts(inventory: Inventory, plan: Plan | None) -> tuple[str, ...]:
 
 
 def fetch_load_nodes(inventory: Inventory, hosts: Sequence[str], kube: Kube) -> dict[str, NodeFacts]:
-    """Return the Node of each host. Raises Refused for a host that is not a node, or KubeError."""
-    nodes = match_nodes(inventory.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
+    """Return the Node of each host. Raises KubeError.
+
+    Raises Refused for a host that is not a node, and if workers-only mode would leave a listed etcd unwatched.
+    """
+    listed = kube.list_nodes(deadline_s=API_DEADLINE_S)
+    if inventory.workers_only and (names := [node.name for node in listed if node.is_control_plane_or_etcd]):
+        raise Refused(
+            "REFUSED: stressor_workers_only is set, but the API lists control-plane or etcd nodes: "
+            f"{', '.join(names)}. Remove it and list them in the group control_plane, so that etcd is watched.",
+            code="workers-only-has-control-plane",
+        )
+    nodes = match_nodes(inventory.hosts, listed)
     if unknown := [name for name in hosts if name not in nodes]:
         raise Refused(f"REFUSED: not nodes of the cluster: {', '.join(unknown)}", code="node-not-found")
     return {name: nodes[name] for name in hosts}

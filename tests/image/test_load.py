@@ -96,6 +96,12 @@ def test_nothing_is_imported_while_a_run_holds_the_lock(cluster):
     assert cluster.list_importers() == []
 
 
+def test_workers_only_mode_is_refused_if_the_api_lists_a_control_plane(cluster):
+    cluster.kube.api.add_node("cp1", control_plane=True)
+    with pytest.raises(Refused, match="control-plane or etcd nodes: cp1"):
+        cluster.load()
+
+
 def test_nothing_is_imported_without_free_space(cluster):
     cluster.builder.image_bytes = 2**60
     assert list(cluster.load().values()) == [LoadStatus.FAILED, LoadStatus.SKIPPED, LoadStatus.SKIPPED]
