@@ -134,7 +134,7 @@ def test_evidence_access(record):
             operator.succeed("init")
             operator.succeed("preflight", "--prepare")
             operator.run("run", "cpu")
-            abort_with_the_api_down(operator, "cpu", guarded)
+            abort_with_the_api_down(operator, operator.write_suite("cpu", "90s"), guarded)
             transcripts[profile] = operator.transcript
     record(transcripts)
     assert [(name, step) for name, steps in transcripts.items() for step in steps if step["exit_code"]] == []
