@@ -22,6 +22,7 @@ from stressor.signals.sampler import (
     RequestSlots,
     Sampler,
     build_etcd_scraper,
+    compute_readyz_delay_s,
 )
 from stressor.workloads.api import parse as api_parse
 from stressor.workloads.base import api_latency
@@ -138,9 +139,10 @@ def start_monitors(
             fetch_etcd = recorder.wrap_etcd_scraper(host.name, build_etcd_scraper(host))
             reader = EtcdReader(host.name, fetch_etcd, resolve_slow_fsync_s(host, slow_fsync_s))
             sampler.start(f"etcd-{host.name}", reader.read)
-    for source, probe in probes.items():
+    for index, (source, probe) in enumerate(probes.items()):
         slots = RequestSlots()
-        sampler.start(f"api-{source}", ReadyzReader(source, probe.fetch_readyz, slots).read)
+        readyz_reader = ReadyzReader(source, probe.fetch_readyz, slots)
+        sampler.start(f"api-{source}", readyz_reader.read, compute_readyz_delay_s(index, len(probes)))
         scrape_api = _build_apiserver_scraper(probe, partial(on_queue_lengths, source))
         metrics_reader = ApiMetricsReader(source, recorder.wrap_apiserver_scraper(source, scrape_api), slots)
         sampler.start(f"api-metrics-{source}", metrics_reader.read)

@@ -38,6 +38,14 @@ _FIRST_SCRAPE = "first scrape: a window needs two"
 SampleReader = Callable[[float], tuple[Sample, ...]]
 
 
+def compute_readyz_delay_s(index: int, count: int) -> float:
+    """Spread `count` servers' /readyz requests over the second half of each period.
+
+    Scrapes start with the period. A request sent at the same moment would measure their parsing, not the server.
+    """
+    return SCRAPE_PERIOD_S * (1 + index / count) / 2
+
+
 def build_etcd_scraper(
     host: Host, connect: Callable[[Host], Remote] = connect_with_fallback
 ) -> Callable[[float], bytes]:
@@ -176,16 +184,17 @@ class Sampler:
     events: EventQueue
     stopping: threading.Event = field(default_factory=threading.Event)
 
-    def start(self, name: str, read: SampleReader) -> None:
-        """Call `read` about once a second until `stop`."""
-        threading.Thread(target=self._sample_periodically, args=(read,), name=name, daemon=True).start()
+    def start(self, name: str, read: SampleReader, delay_s: float = 0.0) -> None:
+        """Call `read` after `delay_s`, and then about once a second until `stop`."""
+        threading.Thread(target=self._sample_periodically, args=(read, delay_s), name=name, daemon=True).start()
 
     def stop(self) -> None:
         """Ask the daemon threads to stop, without waiting."""
         self.stopping.set()
 
-    def _sample_periodically(self, read: SampleReader) -> None:
-        due_s = self.clock.now_s()
+    def _sample_periodically(self, read: SampleReader, delay_s: float) -> None:
+        due_s = self.clock.now_s() + delay_s
+        self.stopping.wait(delay_s)
         while not self.stopping.is_set():
             samples = read(self.clock.now_s())
             arrived_s = self.clock.now_s()

@@ -100,6 +100,8 @@ def generate_changes(value: Any, location: str = "") -> Iterator[tuple[str, Any]
             yield from ((p, (*value[:index], new, *value[index + 1 :])) for p, new in inner)
         if not value:
             yield f"{location}+", ("added",)
+    elif value is None and location.endswith("_s"):
+        yield location, 5.0
     else:
         yield location, _change_scalar(value)
 
