@@ -51,7 +51,10 @@ def list_access_reviews(requests: list[KubeRequest]) -> Iterator[AccessQuery]:
 
 
 def test_every_request_of_a_run_is_granted() -> None:
-    api = RbacApi(generate_rbac(RbacProfile.RUN), "stressor-run")
+    printed = CliRunner().invoke(
+        manifests, ["rbac", "--profile", "run", *OPTIONS[ALL_EXTRAS], "--pull-secret", "ops/login"]
+    )
+    api = RbacApi(list(yaml.safe_load_all(printed.stdout)), "stressor-run")
     for question in list_access_reviews(collect_all_requests()):
         assert api._is_allowed(question), question
 
