@@ -58,7 +58,7 @@ status=$?
 kill -KILL "$watcher" "$abort_watcher" "$unzip" 2>/dev/null
 if [ "$status" -ne 0 ]; then
     [ -e "$work/aborted" ] && echo aborted
-    # containerd registers an image before it unpacks it. The first pod would unpack the rest with nobody watching.
+    # containerd registers an image before it unpacks it. The first pod would unpack the rest while etcd is not watched.
     [ "$runtime" = containerd ] && run_client images rm "$image" >/dev/null 2>&1
     fail "the import exited with $status: $(tail -n 1 "$work/log")"
 fi

@@ -4,10 +4,11 @@ import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
+from stressor.common.addresses import is_ip_address
 from stressor.init.hosts import HostEntry
 from stressor.init.matching import DraftHost, KnownHostsFile, add_known_host_key
 from stressor.inventory.host_routes import build_route_settings
-from stressor.inventory.route_settings import is_ip_address, list_unresolved_names
+from stressor.inventory.route_settings import list_unresolved_names
 from stressor.inventory.routes import ALL_HOST_VARIABLES
 from stressor.inventory.ssh_client import ResolutionError, expand_home, get_home
 from stressor.inventory.ssh_config import RouteResolver

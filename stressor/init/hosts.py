@@ -15,11 +15,11 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
+from stressor.common.addresses import is_ip_address
 from stressor.config.values import HOST_VARIABLES, UNSUPPORTED_VARIABLES, MultipleValueErrors, parse_host_address
 from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
 from stressor.inventory.outline import MAX_HOSTS
 from stressor.inventory.parse import describe_unsafe_name, has_port, is_range
-from stressor.inventory.route_settings import is_ip_address
 from stressor.inventory.schema import ROLES
 from stressor.model import Role
 

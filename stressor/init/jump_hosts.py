@@ -4,9 +4,10 @@ import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
+from stressor.common.addresses import is_ip_address
 from stressor.init.hosts import HostEntry
 from stressor.inventory.parse import InventoryGroups
-from stressor.inventory.route_settings import NO_SSH_CONFIG, is_ip_address
+from stressor.inventory.route_settings import NO_SSH_CONFIG
 from stressor.inventory.routes import ProxyArguments, parse_jumps
 from stressor.inventory.ssh_arguments import PROXY_OPTIONS, Jump, parse_destination, parse_ssh_forward, split_options
 

@@ -10,12 +10,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import filterfalse
 
+from stressor.common.addresses import is_ip_address
 from stressor.config.values import CLUSTER_VARIABLES
 from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
 from stressor.init.hosts import HostEntry, validate_host_name
 from stressor.init.providers import detect_platform_without_ssh, is_workers_only
-from stressor.inventory.route_settings import is_ip_address
 from stressor.inventory.routes import ALL_HOST_VARIABLES
 from stressor.kube.model import NodeFacts
 from stressor.kube.taints import find_blocking_taints

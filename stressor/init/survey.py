@@ -5,12 +5,12 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from itertools import islice
 
+from stressor.common.addresses import is_ip_address
 from stressor.common.concurrency import Deadline
 from stressor.discovery.model import EtcdStatus, HostDiscovery
 from stressor.init.destinations import DestinationResolver
 from stressor.init.login import Connect, LoginResult, inspect_host
 from stressor.init.matching import DraftHost, add_default_variables, is_trusted
-from stressor.inventory.route_settings import is_ip_address
 from stressor.inventory.ssh_client import ResolutionError, get_local_account
 from stressor.model import Role
 from stressor.ssh.base import UnreachableReason

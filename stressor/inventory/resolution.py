@@ -8,11 +8,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.common import userfile
+from stressor.common.addresses import is_ip_address
 from stressor.errors import ConfigError
 from stressor.inventory.agent_use import drop_unneeded_agents, probe_login
 from stressor.inventory.bastion import is_bastion_needed, route_through_bastion
 from stressor.inventory.host_routes import SSH_CONFIG_VARIABLE, InventorySshSettings
-from stressor.inventory.route_settings import SSH_CONFIG_WORDS, RouteSettings, is_ip_address, list_unresolved_names
+from stressor.inventory.route_settings import SSH_CONFIG_WORDS, RouteSettings, list_unresolved_names
 from stressor.inventory.ssh_client import ResolutionError
 from stressor.inventory.ssh_config import RouteResolver, normalize_config_path
 from stressor.model import Host, Inventory, Route, Transport

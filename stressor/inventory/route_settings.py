@@ -1,9 +1,9 @@
 """The SSH settings that an inventory gives for a route, before ssh_config and DNS fill in the rest."""
 
-import ipaddress
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from stressor.common.addresses import is_ip_address
 from stressor.model import Route
 
 DEFAULT_SSH_CONFIG = "default"
@@ -33,14 +33,6 @@ class RouteSettings:
     config_path: str | None = None
     options: tuple[str, ...] = ()
     inherits_user: bool = True
-
-
-def is_ip_address(text: str) -> bool:
-    try:
-        ipaddress.ip_address(text)
-    except ValueError:
-        return False
-    return True
 
 
 def build_literal_hop(settings: RouteSettings, primary: Route | None) -> Route:

@@ -14,6 +14,7 @@ from concurrent.futures import Future
 from dataclasses import replace
 from typing import Any, TypeVar
 
+from stressor.common.addresses import is_ip_address
 from stressor.common.concurrency import Deadline
 from stressor.config.values import parse_host_address
 from stressor.errors import ConfigError
@@ -25,7 +26,6 @@ from stressor.inventory.route_settings import (
     SSH_CONFIG_WORDS,
     RouteSettings,
     build_literal_hop,
-    is_ip_address,
     list_unresolved_names,
 )
 from stressor.inventory.ssh_client import ResolutionError, SshOptions

@@ -61,7 +61,7 @@ class StaticSource:
 class RefreshingSource:
     """Calls `fetch` again after half of the credential's remaining lifetime, after `max_age_s`, and after a 401.
 
-    `fetch` is told whether this is the first call, and raises CredentialError. With `uses_timer`, the refresh does not
+    `fetch` takes whether this is the first call, and raises CredentialError. With `uses_timer`, the refresh does not
     wait for the next request, so that a slow plugin delays no request even after a pause.
     """
 

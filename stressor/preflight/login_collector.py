@@ -7,8 +7,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
 
+from stressor.common.addresses import is_ip_address
 from stressor.inventory import identities, ssh_client
-from stressor.inventory.route_settings import DEFAULT_SSH_CONFIG, NO_SSH_CONFIG, RouteSettings, is_ip_address
+from stressor.inventory.route_settings import DEFAULT_SSH_CONFIG, NO_SSH_CONFIG, RouteSettings
 from stressor.model import Host, Route
 from stressor.preflight.checks import ssh
 from stressor.preflight.checks.routes import RouteValidity

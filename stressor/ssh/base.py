@@ -5,7 +5,6 @@ The paramiko, OpenSSH, local and fake backends pass the same suite in tests/cont
 """
 
 import errno
-import ipaddress
 import re
 import threading
 from collections.abc import Callable, Iterator, Sequence
@@ -14,6 +13,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import TYPE_CHECKING, Protocol
 
+from stressor.common.addresses import is_ip_address
 from stressor.errors import ChannelClosed, RemoteError
 from stressor.model import Host, Route
 
@@ -173,14 +173,6 @@ def hold_lock(lock: "threading.Lock | threading.Semaphore", timeout_s: float, de
 def list_hops(route: Route) -> tuple[Route, ...]:
     """Return the jump hosts and the target, in connection order."""
     return (*(hop for jump in route.jumps for hop in list_hops(jump)), route)
-
-
-def is_ip_address(text: str) -> bool:
-    try:
-        ipaddress.ip_address(text)
-    except ValueError:
-        return False
-    return True
 
 
 def is_host_name(text: str) -> bool:

@@ -72,7 +72,7 @@ _NAME_WITH_PORT = re.compile(r"\[(.+)\]:\d+")
 
 
 def get_agent_variable(index: int) -> str:
-    """Return the environment variable with a hop's agent socket, which is chosen anew for each login."""
+    """Return the environment variable with a hop's agent socket, which is chosen for each login."""
     return f"_STRESSOR_AGENT_{index}"
 
 

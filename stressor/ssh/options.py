@@ -11,9 +11,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from stressor.common.addresses import is_ip_address
 from stressor.errors import ConfigError
 from stressor.model import Host, Route
-from stressor.ssh.base import SshError, is_host_name, is_ip_address, list_hops
+from stressor.ssh.base import SshError, is_host_name, list_hops
 
 _DEFAULT_KEY_NAMES = ("id_ed25519", "id_ecdsa", "id_rsa")
 _MAX_KEY_BYTES = 64 * 1024

@@ -5,7 +5,6 @@ addresses and key paths, never keys. Preflight writes it, and each run adds itse
 """
 
 import fcntl
-import ipaddress
 import json
 import os
 import re
@@ -19,6 +18,7 @@ from types import MappingProxyType
 from typing import Any
 
 from stressor import wire
+from stressor.common.addresses import is_ip_address
 from stressor.common.fs import path_exists, write_atomically
 from stressor.errors import ConfigError
 from stressor.model import Host, Role, Route, Transport
@@ -328,19 +328,11 @@ def _encode_set(value: object) -> object:
     raise TypeError(f"a {type(value).__name__} cannot be stored in a lifeline file")
 
 
-def _is_ip_address(text: str) -> bool:
-    try:
-        ipaddress.ip_address(text)
-    except ValueError:
-        return False
-    return True
-
-
 def _fits_first_schema(route: Route) -> bool:
     basic = Route(
         route.address, route.port, route.user, route.key_path, route.host_key, route.known_hosts_path, route.jumps
     )
-    return route == basic and _is_ip_address(route.address) and all(map(_fits_first_schema, route.jumps))
+    return route == basic and is_ip_address(route.address) and all(map(_fits_first_schema, route.jumps))
 
 
 def _check_addresses(name: str, routes: tuple[Route, ...]) -> None:
@@ -348,7 +340,7 @@ def _check_addresses(name: str, routes: tuple[Route, ...]) -> None:
     for route in routes:
         if route.jumps:
             _check_addresses(name, route.jumps[:1])
-        elif not (route.proxy_command or _is_ip_address(route.address)):
+        elif not (route.proxy_command or is_ip_address(route.address)):
             raise ValueError(f"host {name}: `{route.address}` is not an IP address; abort must work without DNS")
 
 

@@ -31,7 +31,7 @@ class ProxyServer(ThreadingHTTPServer):
         self.upstream_tls.load_cert_chain(folder / UPSTREAM_LOGIN_FILE)
         server_tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         server_tls.load_cert_chain(folder / SERVER_FILE)
-        # The handshake happens in the connection's thread, so that a silent client blocks nobody else.
+        # The handshake happens in the connection's thread, so that a silent client blocks no other.
         self.socket = server_tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
 
 
