@@ -301,6 +301,73 @@ class BlockDesign:
     move_leader: bool = False
 
 
+class ProbeVerb(StrEnum):
+    """The request types of the latency probe."""
+
+    GET = "get"
+    LIST = "list"
+    WRITE = "write"
+
+
+@wire.names("server verb from_s to_s counts timeouts errors")
+@dataclass(frozen=True, slots=True)
+class ProbeWindow:
+    """A histogram of the probe's requests of one type to one API server that were due from `from_s` to `to_s`.
+
+    `counts` holds (bucket, count) for the successful requests; `stats.latency` defines the buckets. `timeouts` includes
+    requests that were skipped because too many were in flight. `errors` were refused or answered with an error.
+    """
+
+    server: str
+    verb: ProbeVerb
+    from_s: float
+    to_s: float
+    counts: tuple[tuple[int, int], ...]
+    timeouts: int = 0
+    errors: int = 0
+
+
+@wire.names("value params")
+@dataclass(frozen=True, slots=True)
+class RampLevel:
+    """A load level that a ramp may choose: its size in the ramp's unit, and the parameters that produce it."""
+
+    value: float
+    params: Mapping[str, ParamValue]
+
+
+@wire.names("unit levels stride max_steps available limits")
+@dataclass(frozen=True, slots=True)
+class Ramp:
+    """A search for the highest load that the cluster carries.
+
+    `levels` ascend, and the last is the ceiling. The ramp rises by at most `stride` levels at a time, then bisects
+    between the last good and the first bad level, in at most `max_steps` steps. `available` is what pods can use on
+    the node, in `unit` (None: unknown or not applicable). A level is also bad if a metric of its load's result exceeds
+    its entry in `limits`.
+    """
+
+    unit: str
+    levels: tuple[RampLevel, ...]
+    stride: int
+    max_steps: int
+    available: float | None = None
+    limits: Mapping[str, float] = field(default_factory=dict)
+
+
+@wire.names("baseline_s hold_s cool_down_s")
+@dataclass(frozen=True, slots=True)
+class Extension:
+    """The longest baseline, total hold per level and final cool-down of a phase, used only while a result is undecided.
+
+    A hold is extended by repeating the step, because a Job's deadline is fixed when it starts (I2).
+    """
+
+    baseline_s: float = 0.0
+    hold_s: float = 0.0
+    cool_down_s: float = 0.0
+
+
 @wire.names("params said")
 @dataclass(frozen=True, slots=True)
 class SoakLevel:
@@ -323,7 +390,7 @@ class DeferredPhase:
 
 @wire.names(
     "name kind nodes hold_s deadline_s warm_up_s cool_down_s gates needs params steps turns",
-    "stands_on levels tolerations? control_plane_nodes?",
+    "stands_on levels tolerations? control_plane_nodes? ramp? extension?",
 )
 @dataclass(frozen=True, slots=True)
 class Phase:
@@ -355,6 +422,8 @@ class Phase:
     levels: tuple[SoakLevel, ...] = ()
     tolerations: tuple[Toleration, ...] = ()
     control_plane_nodes: tuple[str, ...] = ()
+    ramp: Ramp | None = None
+    extension: Extension | None = None
 
 
 class ApiVerb(StrEnum):
@@ -459,6 +528,7 @@ class Step:
     "storage_notes accepted beat_timeout_s limits recover_s needs storage_apart members later",
     "levels workers_only? omitted_gates?",
     "election_timeout_s? member_timeouts_s?",
+    "probe_rate_per_s? ramps? extensions?",
     tag="Plan",
 )
 @dataclass(frozen=True, slots=True)
@@ -480,6 +550,8 @@ class Plan:
     `omitted_gates`: the signals of the built-in gates that have no source in workers-only mode.
     `election_timeout_s`: the setting that the gates and `limits` are derived from.
     `member_timeouts_s`: the etcd members for which another election timeout is used.
+    `probe_rate_per_s`: the latency probe's requests per API server (0: no probe).
+    `ramps`, `extensions`: by phase. Such a phase's `steps` are the most that it may run, each at its highest load.
     """
 
     run: str
@@ -507,6 +579,9 @@ class Plan:
     omitted_gates: tuple[str, ...] = ()
     election_timeout_s: float = 1.0
     member_timeouts_s: Mapping[str, float] = field(default_factory=dict)
+    probe_rate_per_s: float = 0.0
+    ramps: Mapping[str, Ramp] = field(default_factory=dict)
+    extensions: Mapping[str, Extension] = field(default_factory=dict)
 
 
 class HostState(StrEnum):

@@ -42,13 +42,45 @@ class Finding:
     code: str = ""
 
 
-@wire.names("phase kind verdict measured limit binds confidence figures reasons findings")
+@wire.names("resource unit scope carried exceeded available limited_by")
+@dataclass(frozen=True, slots=True)
+class Capacity:
+    """What the cluster carries of one resource, such as "CPU" in "cores" with the scope "per control-plane node".
+
+    The capacity lies between `carried`, the highest good level, and `exceeded`, the lowest bad one. Either is None if
+    no such level was measured. `available` is the node's total, if known. `limited_by` says what happened at
+    `exceeded`.
+    """
+
+    resource: str
+    unit: str
+    scope: str
+    carried: float | None
+    exceeded: float | None
+    available: float | None = None
+    limited_by: str = ""
+
+
+@wire.names("series load value_s low_s high_s")
+@dataclass(frozen=True, slots=True)
+class CurvePoint:
+    """A latency at a load, with its 95 % interval if known. `series` names the line, such as an API server."""
+
+    series: str
+    load: float
+    value_s: float
+    low_s: float | None = None
+    high_s: float | None = None
+
+
+@wire.names("phase kind verdict measured limit binds confidence figures reasons findings capacity? curve?")
 @dataclass(frozen=True, slots=True)
 class PhaseResult:
     """The evaluation of a phase. PASS: measured and within its limit, if any. FAIL: measured and over the limit.
     UNKNOWN: no valid measurement; see `reasons`.
 
-    `measured`, `limit`, `bottleneck` and `confidence` are short scorecard cells, and may be empty.
+    `measured`, `limit`, `bottleneck` and `confidence` are short scorecard cells, and may be empty. `curve` is latency
+    against load, in the unit of `capacity`.
     """
 
     phase: str
@@ -61,3 +93,5 @@ class PhaseResult:
     measurements: tuple[Measurement, ...] = ()
     reasons: tuple[str, ...] = ()
     findings: tuple[Finding, ...] = ()
+    capacity: Capacity | None = None
+    curve: tuple[CurvePoint, ...] = ()

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor import wire
-from stressor.model import HostProof, LoadResult, PendingPod, Sample, StopReason
+from stressor.model import HostProof, LoadResult, PendingPod, ProbeWindow, Sample, StopReason
 
 
 @wire.names("at_s lateness_s", tag="Tick")
@@ -28,6 +28,15 @@ class SampleTaken:
 
     at_s: float
     sample: Sample
+
+
+@wire.names("at_s windows", tag="ProbeMeasured")
+@dataclass(frozen=True, slots=True)
+class ProbeMeasured:
+    """The latency probe completed its histograms of one interval."""
+
+    at_s: float
+    windows: tuple[ProbeWindow, ...]
 
 
 @wire.names("at_s host facts", tag="GuardArmed")
@@ -206,6 +215,7 @@ class CleanupDone:
 Event = (
     Tick
     | SampleTaken
+    | ProbeMeasured
     | GuardArmed
     | GuardRefused
     | GuardAcknowledged

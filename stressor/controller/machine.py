@@ -82,7 +82,7 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
             return proving.handle_proof(state, event.proof, event.at_s)
         case ev.StopRequested():
             return stop_run(state, event.at_s, event.reason, event.detail)
-        case ev.CleanupDone():
+        case ev.CleanupDone() | ev.ProbeMeasured():
             return state, ()
         case _:
             assert_never(event)

@@ -12,7 +12,7 @@ from statistics import median
 from typing import Any, TypeVar, cast
 
 from stressor.common.results import MIN_READINGS_RATIO, Finding, PhaseResult
-from stressor.model import LoadResult, Verdict
+from stressor.model import LoadResult, ProbeWindow, Ramp, Verdict
 
 READYZ_LATENCY_SIGNAL = "apiserver_readyz_s"
 """API latency as a client sees it, polled once a second."""
@@ -102,7 +102,9 @@ class StepEvidence:
 class PhaseEvidence:
     """The evidence of one phase. `before` and `after` are the idle windows around it, if any. `series` covers the whole
     run, by signal and source. `isolation_proofs` says, by etcd host, why no load shares its storage. With
-    `workers_only`, any etcd series is a bystander's, and the cluster's API is seen only through its endpoint."""
+    `workers_only`, any etcd series is a bystander's, and the cluster's API is seen only through its endpoint.
+    `probe` covers the whole run in time order, and is empty without a latency probe. `ramp` is set if the run chose the
+    phase's levels."""
 
     phase: str
     kind: str
@@ -112,6 +114,8 @@ class PhaseEvidence:
     after: TimeWindow | None = None
     isolation_proofs: Mapping[str, str] = field(default_factory=dict)
     workers_only: bool = False
+    probe: Sequence[ProbeWindow] = ()
+    ramp: Ramp | None = None
 
     def get_series(self, signal: str) -> tuple[SignalSeries, ...]:
         """Return the series of a signal at all sources."""

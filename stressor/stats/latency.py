@@ -1,0 +1,38 @@
+"""The latency probe's histograms: logarithmic buckets, and the latencies that they stand for."""
+
+import math
+from collections import Counter
+from collections.abc import Iterable
+
+from stressor.model import ProbeVerb, ProbeWindow
+
+SMALLEST_S = 1e-4
+GROWTH = 1.02
+"""Bucket n is centred on SMALLEST_S * GROWTH ** n, so a latency is kept to within 1 %. Journals store bucket numbers:
+these two values must never change."""
+
+
+def count_by_bucket(latencies_s: Iterable[float]) -> tuple[tuple[int, int], ...]:
+    """Return (bucket, count) in ascending order, without empty buckets."""
+    buckets = (round(math.log(max(latency_s, SMALLEST_S) / SMALLEST_S, GROWTH)) for latency_s in latencies_s)
+    return tuple(sorted(Counter(buckets).items()))
+
+
+def select_windows(
+    windows: Iterable[ProbeWindow], server: str, verb: ProbeVerb, from_s: float, to_s: float
+) -> tuple[ProbeWindow, ...]:
+    """Return the windows of one server and request type that lie entirely within the interval."""
+    return tuple(
+        window
+        for window in windows
+        if window.server == server and window.verb is verb and from_s <= window.from_s and window.to_s <= to_s
+    )
+
+
+def list_latencies_s(windows: Iterable[ProbeWindow]) -> list[float]:
+    """Return one latency per request. A timeout or an error is infinitely slow, so failures never look fast (I4)."""
+    latencies_s: list[float] = []
+    for window in windows:
+        latencies_s += (SMALLEST_S * GROWTH**bucket for bucket, count in window.counts for _ in range(count))
+        latencies_s += [math.inf] * (window.timeouts + window.errors)
+    return latencies_s
