@@ -13,8 +13,9 @@ import click
 
 from stressor import wire
 from stressor.common.parameters import Duration
+from stressor.lab import cpu_quota, incident
 from stressor.lab import faults as lab_faults
-from stressor.lab import incident
+from stressor.lab import host as lab_host
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.paths import LabPaths, resolve_lab_paths
 from stressor.lab.presets import PROFILES, Flavour, ProfileName
@@ -223,6 +224,26 @@ def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> N
         else:
             lab_faults.inject_fault(running_lab, lab_faults.LabFault(fault), node, ms, frozen=frozen)
     click.echo(f"broken: {fault} {node or ''}{'' if ms is None else f'{ms:g} ms'}".rstrip())
+
+
+@lab.command("quota")
+@click.argument("node", help="Lab host, or `all` for every Kubernetes node.")
+@click.argument("cores", type=click.FloatRange(cpu_quota.MIN_CORES, 1024), help="CPU that the whole host may use.")
+@_handle_lab_errors
+def set_quota(node: str, cores: float) -> None:
+    """Limit NODE to CORES of CPU until the lab is taken down. A node starts with at least one core.
+
+    \b
+    Example:
+      stressor lab quota node1 0.5
+    """
+    paths = resolve_lab_paths()
+    with hold_lab_lock(paths.state):
+        running_lab = lab_faults.RunningLab(_load_running_lab(paths), paths)
+        nodes = [host for host in running_lab.state.record.hosts if host.is_node]
+        for host in nodes if node == "all" else [running_lab.get_host(node)]:
+            cpu_quota.set_cpu_quota(lab_host.list_host_cgroups(running_lab.state, host), cores)
+            click.echo(f"{host.name}: {cores:g} cores")
 
 
 @lab.command("heal")

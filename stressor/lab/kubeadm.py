@@ -46,6 +46,8 @@ def build_kubelet_config(
         "cgroupDriver": "cgroupfs",
         "failSwapOn": False,
         "failCgroupV1": False,
+        # cgroup v1 refuses a pod's CPU limit above its node's quota, and the pod would not start.
+        "cpuCFSQuota": False,
         "resolvConf": "",
         "staticPodPath": layout.manifests,
         "systemReserved": _compute_reserved(capacity, nodes, profile),

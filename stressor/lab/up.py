@@ -12,7 +12,7 @@ from typing import Any
 
 from stressor.common.polling import poll_while
 from stressor.lab import build as lab_build
-from stressor.lab import cluster, images, inventory, kubeadm, network, requirements, rke2, slow_disk
+from stressor.lab import cluster, cpu_quota, images, inventory, kubeadm, network, requirements, rke2, slow_disk
 from stressor.lab import host as lab_host
 from stressor.lab.access.services import has_exited_service
 from stressor.lab.access.switch import switch_profile
@@ -149,6 +149,15 @@ def _start_cluster(
     cluster.wait_healthy(state, paths, artifacts.programs["kubectl"], hosts)
     # Not earlier: on a slow disk a join would take minutes.
     slow_disk.set_delay_ms(paths.slow_disk_delay_file, state.profile.flush_ms)
+    _limit_cpu(state, nodes, cpu_quota.compute_default_cores(capacity.cpus, len(nodes), state.profile), progress)
+
+
+def _limit_cpu(state: LabState, nodes: Iterable[LabHost], cores: float, progress: ProgressCallback) -> None:
+    try:
+        for node in nodes:
+            cpu_quota.set_cpu_quota(lab_host.list_host_cgroups(state, node), cores)
+    except LabError as error:
+        progress(f"the nodes share all CPUs, so load on one slows the others: {error}")
 
 
 def find_lab_problems(state: LabState, paths: LabPaths) -> tuple[str, ...]:

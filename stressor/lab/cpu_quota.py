@@ -1,0 +1,35 @@
+"""A CPU quota for each lab node, so that load can saturate one node without slowing the others."""
+
+from collections.abc import Iterable
+from pathlib import Path
+
+from stressor.lab.errors import LabError
+from stressor.lab.presets import LabProfile
+
+PERIOD_US = 20_000
+"""A throttled node stalls for the rest of the period. With the kernel's 100 ms, stalls would dwarf a request."""
+MIN_CORES = 0.25
+"""With less, a control-plane node may miss etcd's heartbeats while idle."""
+
+
+def compute_default_cores(cpus: int, nodes: int, profile: LabProfile) -> float:
+    """Return an equal share of the machine, but at least one core, and at least what the profile offers to pods."""
+    return max(1.0, cpus // nodes, (profile.pods_cpu_m or 0) / 1000)
+
+
+def set_cpu_quota(trees: Iterable[Path], cores: float) -> None:
+    """Limit a running host, given its cgroup in each hierarchy. Raises LabError if the kernel does not allow it."""
+    quota_us = round(cores * PERIOD_US)
+    for tree in trees:
+        try:
+            if (tree / "cpu.cfs_quota_us").exists():
+                (tree / "cpu.cfs_period_us").write_text(str(PERIOD_US))
+                (tree / "cpu.cfs_quota_us").write_text(str(quota_us))
+                return
+            # On cgroup v2 this child is the root of the host's cgroup namespace, so the host can read its quota.
+            if (tree / "payload" / "cpu.max").exists():
+                (tree / "payload" / "cpu.max").write_text(f"{quota_us} {PERIOD_US}")
+                return
+        except OSError as error:
+            raise LabError(f"could not limit {tree} to {cores:g} cores: {error.strerror}") from error
+    raise LabError("this machine's cgroups have no CPU bandwidth control")
