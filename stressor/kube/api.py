@@ -5,7 +5,7 @@ Every write has a UID or resourceVersion precondition, so it cannot affect a new
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -15,7 +15,14 @@ from typing import Any
 
 from stressor.errors import KubeError, LockHeld
 from stressor.kube import parse
-from stressor.kube.job import LEASE_NAME, RUN_LABEL, build_lease_manifest, describe_admission_changes, validate_run_id
+from stressor.kube.job import (
+    LEASE_NAME,
+    RUN_LABEL,
+    STEP_LABEL,
+    build_lease_manifest,
+    describe_admission_changes,
+    validate_run_id,
+)
 from stressor.kube.model import (
     FELIX_PATH,
     LOCK_NAMESPACE,
@@ -57,6 +64,7 @@ from stressor.kube.transport import (
     KubeRequest,
     KubeResponse,
     RequestBudget,
+    StreamingTransport,
     parse_response,
     raise_for_status,
 )
@@ -274,6 +282,16 @@ class ApiKube(ReadOnlyKube):
     def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
         pods = map(parse.parse_pod, self._list_run_objects(PODS_PATH, run, RequestBudget("list pods", deadline_s)))
         return tuple(sorted(pods, key=_BY_NAMESPACE_AND_NAME))
+
+    def watch_pods(
+        self, run: str, namespace: str, step: int, *, duration_s: float, deadline_s: float
+    ) -> Generator[bytes]:
+        selector = f"{RUN_LABEL}={validate_run_id(run)},{STEP_LABEL}={step}"
+        query = {"watch": "true", "labelSelector": selector, "timeoutSeconds": str(round(duration_s))}
+        request = KubeRequest("GET", f"{NAMESPACES_PATH}/{namespace}/pods", query)
+        if not isinstance(self._transport, StreamingTransport):
+            raise KubeError(f"{request}: this connection cannot hold a watch")
+        return self._transport.open_stream(request, deadline_s=deadline_s, idle_s=duration_s + deadline_s)
 
     def read_pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:
         path = f"{NAMESPACES_PATH}/{namespace}/pods/{name}/log"

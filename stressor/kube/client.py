@@ -11,9 +11,10 @@ import re
 import ssl
 import threading
 import weakref
-from collections.abc import Iterable
+from collections.abc import Callable, Generator, Iterable
 from contextlib import ExitStack
 from email.utils import parsedate_to_datetime
+from functools import partial
 from http import HTTPStatus
 from typing import Any
 from urllib.parse import urlencode
@@ -30,7 +31,7 @@ from stressor.errors import KubeError
 from stressor.kube.api import ApiKube
 from stressor.kube.credentials import FIRST_FETCH_S, CredentialSource, open_credential_source
 from stressor.kube.model import Credential, Kube, KubeLogin, UntrustedServerError
-from stressor.kube.transport import KubeRequest, KubeResponse
+from stressor.kube.transport import KubeRequest, KubeResponse, raise_for_status
 
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
 _CLIENT_LOCK = threading.Lock()
@@ -38,6 +39,8 @@ _CLIENT_LOCK = threading.Lock()
 writing it (`kube_config._create_temp_file_with_content`)."""
 CLIENT_LOCK_TIMEOUT_S = 5.0
 """Maximum wait for that lock, so that a hung disk does not block other threads."""
+_CHUNK_BYTES = 256 * 1024
+_Sender = Callable[[KubeRequest, Credential, float], urllib3.BaseHTTPResponse]
 
 
 def connect_cluster(login: KubeLogin) -> Kube:
@@ -103,24 +106,39 @@ class PoolTransport:
         After the deadline the thread is abandoned. A request that gets 401 had no effect, so it is sent once more if a
         refresh gives another credential.
         """
+        response = self._send_authenticated(request, deadline_s, self._send_request)
+        headers = response.headers
+        warnings = _parse_warnings(headers.getlist("Warning"))
+        return KubeResponse(response.status, response.data, _parse_date(headers.get("Date")), warnings)
+
+    def open_stream(self, request: KubeRequest, *, deadline_s: float, idle_s: float) -> Generator[bytes]:
+        """Send a request as `send` does, but return the body of a successful response in chunks as they arrive."""
+        response = self._send_authenticated(request, deadline_s, partial(self._send_request, idle_s=idle_s))
+        if response.status != HTTPStatus.OK:
+            raise_for_status(request, KubeResponse(response.status, response.data), deadline_s=deadline_s)
+        return _read_chunks(request, response)
+
+    def _send_authenticated(self, request: KubeRequest, deadline_s: float, send: _Sender) -> urllib3.BaseHTTPResponse:
         deadline = Deadline.after(deadline_s)
         credential = self._source.get_credential(deadline_s)
-        response = self._send_in_thread(request, credential, deadline)
+        response = self._send_in_thread(request, credential, deadline, send)
         if response.status != HTTPStatus.UNAUTHORIZED:
             return response
         refreshed = self._source.replace_rejected(credential, deadline.remaining_s())
-        return response if refreshed is None else self._send_in_thread(request, refreshed, deadline)
+        return response if refreshed is None else self._send_in_thread(request, refreshed, deadline, send)
 
-    def _send_in_thread(self, request: KubeRequest, credential: Credential, deadline: Deadline) -> KubeResponse:
+    def _send_in_thread(
+        self, request: KubeRequest, credential: Credential, deadline: Deadline, send: _Sender
+    ) -> urllib3.BaseHTTPResponse:
         limit = f"{format_number(deadline.at_s - deadline.started_s, 3)} s"
         remaining_s = deadline.remaining_s()
         if remaining_s <= 0:
             raise KubeError(f"{request}: no response within {limit}")
-        results: queue.SimpleQueue[KubeResponse | Exception] = queue.SimpleQueue()
+        results: queue.SimpleQueue[urllib3.BaseHTTPResponse | Exception] = queue.SimpleQueue()
 
         def send_in_thread() -> None:
             try:
-                results.put(self._send_request(request, credential, remaining_s))
+                results.put(send(request, credential, remaining_s))
             except Exception as error:  # noqa: BLE001 - raised again by the thread that waits
                 results.put(error)
 
@@ -129,7 +147,7 @@ class PoolTransport:
             result = results.get(timeout=remaining_s)
         except queue.Empty as error:
             raise KubeError(f"{request}: no response within {limit}") from error
-        if isinstance(result, KubeResponse):
+        if not isinstance(result, Exception):
             return result
         if any(isinstance(cause, ssl.SSLCertVerificationError) for cause in result.args):
             raise UntrustedServerError(f"{request}: {result}") from result
@@ -144,20 +162,24 @@ class PoolTransport:
             pool = self._pool = credential.client_pem, _create_client(self._login, credential.client_pem)
         return pool[1]
 
-    def _send_request(self, request: KubeRequest, credential: Credential, deadline_s: float) -> KubeResponse:
+    def _send_request(
+        self, request: KubeRequest, credential: Credential, deadline_s: float, idle_s: float | None = None
+    ) -> urllib3.BaseHTTPResponse:
+        """Read the whole response, unless it is successful and `idle_s` is given."""
         client = self._get_client(credential)
-        response = client.rest_client.pool_manager.request(
+        response: urllib3.BaseHTTPResponse = client.rest_client.pool_manager.request(
             request.method,
             client.configuration.host.rstrip("/") + request.path + _encode_query(request),
             body=None if request.body is None else json.dumps(request.body).encode(),
             headers=self._build_headers(request, credential),
-            timeout=urllib3.Timeout(connect=deadline_s, read=deadline_s),
+            timeout=urllib3.Timeout(connect=deadline_s, read=idle_s or deadline_s),
             retries=False,
             redirect=False,
+            preload_content=idle_s is None,
         )
-        headers = response.headers
-        warnings = _parse_warnings(headers.getlist("Warning"))
-        return KubeResponse(response.status, response.data, _parse_date(headers.get("Date")), warnings)
+        if idle_s is not None and response.status != HTTPStatus.OK:
+            response.read(cache_content=True)
+        return response
 
     def _build_headers(self, request: KubeRequest, credential: Credential) -> urllib3.HTTPHeaderDict:
         """Build the request headers. A name can repeat, as Impersonate-Group does."""
@@ -167,6 +189,18 @@ class PoolTransport:
         for name, value in (*credential.headers, *self._login.headers):
             headers.add(name, value)
         return headers
+
+
+def _read_chunks(request: KubeRequest, response: urllib3.BaseHTTPResponse) -> Generator[bytes]:
+    """`read1` returns what has arrived, even if a proxy has removed the chunked encoding."""
+    try:
+        while chunk := response.read1(_CHUNK_BYTES):
+            yield chunk
+    except (HTTPError, OSError) as error:
+        raise KubeError(f"{request}: the watch broke: {error}") from error
+    finally:
+        response.close()
+        response.release_conn()
 
 
 def _encode_query(request: KubeRequest) -> str:

@@ -5,7 +5,7 @@ effect), and `KubeRefused` for an error status. The fake and the real client pas
 (tests/contract/kube).
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
@@ -488,6 +488,16 @@ class Kube(Protocol):
 
     def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
         """List the run's pods in all namespaces, sorted by name."""
+        ...
+
+    def watch_pods(
+        self, run: str, namespace: str, step: int, *, duration_s: float, deadline_s: float
+    ) -> Generator[bytes]:
+        """Open a watch of one step's pods, which the server ends after `duration_s`.
+
+        Returns the chunks as they arrive, for `kube.watch.PodEventDecoder`. Reading them blocks, and raises KubeError
+        if the connection breaks.
+        """
         ...
 
     def read_pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:

@@ -2,9 +2,9 @@
 
 import json
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Protocol
+from typing import Any, Protocol, runtime_checkable
 
 from stressor.errors import KubeError
 from stressor.kube import parse
@@ -43,6 +43,19 @@ class KubeTransport(Protocol):
     """
 
     def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse: ...
+
+
+@runtime_checkable
+class StreamingTransport(Protocol):
+    """A transport that can also hold a response open, as a watch needs."""
+
+    def open_stream(self, request: KubeRequest, *, deadline_s: float, idle_s: float) -> Generator[bytes]:
+        """Return the body's chunks as they arrive, once the headers have.
+
+        Raises KubeRefused for an error status, and KubeError without headers in `deadline_s`. The generator raises
+        KubeError if the connection breaks or is silent for `idle_s`.
+        """
+        ...
 
 
 def parse_response(request: KubeRequest, response: KubeResponse, *, deadline_s: float) -> dict[str, Any]:

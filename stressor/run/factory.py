@@ -287,6 +287,7 @@ def _run_event_loop(
         plan, clock, events, request.gateways, connect_with_fallback, record_fact
     )
     job_watcher = JobWatcher(plan, clock, events, kube, hostname, note_and_print, record_fact)
+    launcher.open_watch = job_watcher.startup_watcher.open_watch
     hosts = {host.name: host for host in request.inventory.hosts}
     components = (guards, launcher, killer, partial(_build_cleanup_command, plan.run), printer.print_warning)
     leader_mover = _build_leader_mover(request, clock, events, journal, launcher)

@@ -20,6 +20,7 @@ from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.model import LoadResult, Plan, Step, Verdict
 from stressor.run.pod_monitor import PodMonitor
+from stressor.run.startup_watcher import StartupWatcher
 from stressor.workloads.base.driver import FactRecorder
 from stressor.workloads.pod_startup import PodStartupRecorder
 from stressor.workloads.registry import get_workload
@@ -81,10 +82,12 @@ class JobWatcher:
     record_fact: FactRecorder
     _stopping: threading.Event = field(default_factory=threading.Event, init=False)
     monitor: PodMonitor = field(init=False)
+    startup_watcher: StartupWatcher = field(init=False)
 
     def __post_init__(self) -> None:
         inspector = JobInspector(self.kube, self.plan.run, self.clock)
         self.monitor = PodMonitor(self.plan, self.clock, self.events, inspector, self.hostname)
+        self.startup_watcher = StartupWatcher(self.plan, self.clock, self.kube, self.record_fact)
 
     def start(self) -> None:
         threading.Thread(target=self._poll_periodically, name="results", daemon=True).start()
@@ -118,6 +121,7 @@ class JobWatcher:
         """Poll once and remove finished Jobs from `expected`. Raises KubeError."""
         pods_by_job: dict[str, list[PodFacts]] = defaultdict(list)
         pods = self.kube.list_pods(self.plan.run, deadline_s=POLL_DEADLINE_S)
+        self.startup_watcher.add_poll(pods)
         for pod in pods:
             pods_by_job[pod.job].append(pod)
         startups.mark_poll(self.clock.unix_s())
@@ -133,6 +137,8 @@ class JobWatcher:
 
     def _report_finished(self, job: str, progress: JobProgress) -> None:
         result = merge_pod_results(progress.node, progress.pods, progress.ended.values())
+        if metrics := self.startup_watcher.finish_job(progress.step.index, progress.node, job, progress.pods):
+            result = replace(result, metrics={**result.metrics, **metrics})
         if (cause := self.monitor.inspector.get_final_cause(job)) is not None:
             # The other problems only follow from this one: no output, no exit code.
             result = replace(result, problems=(describe_blocked_pods((cause,)),))

@@ -100,6 +100,8 @@ class LoadLauncher:
     notify: Callable[[str], None] = lambda _: None
     """Receives notes for the operator."""
     pull_secret: PullSecret | None = None
+    open_watch: Callable[[Step, Callable[[], bool]], None] = lambda step, is_halted: None
+    """Called before a step's first Job is created."""
     idle: threading.Event = field(default_factory=threading.Event, init=False)
     _has_namespace: bool = field(default=False, init=False)
     _admission: PodAdmission = field(init=False)
@@ -133,6 +135,7 @@ class LoadLauncher:
             self._check_preconditions(effect)
             self._ensure_namespace()
             self._dry_run_job(effect)
+            self.open_watch(effect.step, self.halted.is_set)
             peer = ""
             for node in effect.step.nodes:
                 self._raise_if_halted()
