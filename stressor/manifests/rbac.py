@@ -49,7 +49,14 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
         return list_profiling_permissions()
     sccs = (HOST_PATH_SCC, HOST_NETWORK_SCC) if extras.openshift else ()
     permissions = list_run_permissions(
-        "", storage_class=True, api_load=extras.api_load, calico=True, rancher=extras.rancher, sccs=sccs, **optional
+        "",
+        storage_class=True,
+        api_load=extras.api_load,
+        calico=True,
+        pod_watch=True,
+        rancher=extras.rancher,
+        sccs=sccs,
+        **optional,
     )
     return (*permissions, *_list_pull_secret_permissions(extras.pull_secret))
 

@@ -43,6 +43,7 @@ from stressor.storage import collector as storage_collector
 from stressor.storage import isolation
 from stressor.storage.mount_collector import read_etcd_mounts, read_load_mounts
 from stressor.storage.parse import CsiVolume, parse_persistent_volume, parse_storage_class
+from stressor.workloads.density import spec as density_spec
 from stressor.workloads.network import spec as network_spec
 from stressor.workloads.pod_startup import compute_free_capacity
 from stressor.workloads.registry import get_workload
@@ -164,6 +165,7 @@ class ClusterChecker:
             calico=CALICO_GROUP in groups and network_spec.KIND in kinds,
             api_load=plan is not None and any(map(is_apiserver_load, plan.steps)),
             ceph=self.inventory.ceph_conf_path is not None,
+            pod_watch=density_spec.KIND in kinds,
             rancher=RANCHER_GROUP in groups,
             sccs=sccs if openshift.SCC_GROUP in groups else (),
         )

@@ -5,15 +5,16 @@
 
 import itertools
 import json
+import queue
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from stressor.errors import KubeError
 from stressor.kube.api import ApiKube
 from stressor.kube.model import AccessQuery
-from stressor.kube.transport import KubeRequest, KubeResponse
+from stressor.kube.transport import KubeRequest, KubeResponse, raise_for_status
 
 # Authorization attributes of a request, derived from its method and path as the API server does.
 
@@ -100,6 +101,7 @@ class MemoryApi:
         self.configz: dict[str, Object] = {}
         self.cadvisor: dict[str, bytes] = {}
         self.groups = {"authorization.k8s.io", "batch", "coordination.k8s.io", "storage.k8s.io"}
+        self.watch_chunks: queue.SimpleQueue[bytes] = queue.SimpleQueue()
         self._faults: list[ApiFault] = []
         self._lock = threading.RLock()
         self._versions = itertools.count(1)
@@ -162,6 +164,11 @@ class MemoryApi:
     def send(self, request: KubeRequest, *, deadline_s: float) -> KubeResponse:
         with self._lock:
             return self._send_locked(request, deadline_s)
+
+    def open_stream(self, request: KubeRequest, *, deadline_s: float, idle_s: float) -> Generator[bytes]:
+        """A watch sends only what a test has put in `watch_chunks`, and ends at an empty chunk."""
+        raise_for_status(request, self.send(request, deadline_s=deadline_s), deadline_s=deadline_s)
+        return (chunk for chunk in iter(self.watch_chunks.get, b""))
 
     def _send_locked(self, request: KubeRequest, deadline_s: float) -> KubeResponse:
         self.requests.append(request)

@@ -37,11 +37,13 @@ def list_run_permissions(
     api_load: bool = False,
     calico: bool = False,
     rancher: bool = False,
+    pod_watch: bool = False,
     sccs: Sequence[str] = (),
 ) -> tuple[AccessQuery, ...]:
     """List the permissions for a run in `namespace` (empty: any).
 
     The flags add permissions for volumes, OpenShift cluster quotas, Ceph volume lookup, API load, Calico and Rancher.
+    `pod_watch` times pod startup in `density` phases.
     `sccs` are the OpenShift SCCs that the run binds in its namespace.
     """
     return (
@@ -53,6 +55,7 @@ def list_run_permissions(
         *_list_monitoring_permissions(),
         *_list_optional_permissions(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph),
         *((AccessQuery("list", "felixconfigurations", CALICO_GROUP, is_optional=True),) if calico else ()),
+        *((AccessQuery("watch", "pods", namespace=namespace, is_optional=True),) if pod_watch else ()),
         *((_UPDATE_PSA,) if rancher else ()),
         *(_list_scc_permissions(namespace, sccs) if sccs else ()),
     )

@@ -26,7 +26,9 @@ from tests.support.fake_kube import FakeKube, MemoryApi, derive_access_attribute
 RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.kube.__file__).parent
 ALL_PERMISSIONS = (
-    *list_run_permissions(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True, calico=True),
+    *list_run_permissions(
+        NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True, calico=True, pod_watch=True
+    ),
     *(
         query
         for query in list_permissions(RbacProfile.RUN, ExtraPermissions(pull_secret="ops/login"))
@@ -114,6 +116,7 @@ CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "list_run_namespaces": lambda kube, _: kube.list_run_namespaces(deadline_s=1.0),
     "list_jobs": lambda kube, _: kube.list_jobs(RUN, deadline_s=1.0),
     "list_pods": lambda kube, _: kube.list_pods(RUN, deadline_s=1.0),
+    "watch_pods": lambda kube, _: kube.watch_pods(RUN, NAMESPACE, 0, duration_s=1.0, deadline_s=1.0),
     "read_pod_log": lambda kube, _: read_log(kube),
     "list_leftovers": lambda kube, _: kube.list_leftovers(RUN, deadline_s=1.0),
     "suspend_jobs": lambda kube, _: kube.suspend_jobs(RUN, deadline_s=1.0),
@@ -230,7 +233,9 @@ def test_optional_permissions_are_listed_only_when_needed(
 
 
 def test_api_load_adds_configmap_permissions() -> None:
-    without = list_run_permissions(NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, calico=True)
+    without = list_run_permissions(
+        NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, calico=True, pod_watch=True
+    )
     added = [query for query in ALL_PERMISSIONS if query not in without and query.resource != "secrets"]
     assert {query.verb for query in added} == {"list", "watch", "create", "delete"}
     assert {query.resource for query in added} == {"configmaps"}
