@@ -34,6 +34,7 @@ from stressor.report.model import (
 from stressor.report.phases import NOT_RUN, evaluate_phases, list_inherited_phases
 from stressor.report.proofs import ProofTracker
 from stressor.report.resume_command import build_resume_command
+from stressor.report.stop_evidence import add_stop_evidence
 from stressor.report.verdict import RULES_KIND, VERDICT_KIND, RunVerdict, evaluate_run, prefer_recorded, read_verdict
 
 # etcd leadership: what a plan does to it, and who leads after a run that died.
@@ -359,6 +360,7 @@ def _finish_report(journal: Journal, builder: _ReportBuilder) -> RunReport:
     end = prefer_recorded(builder.recorded, computed)
     so_far = (*evidence, *(p.verdict for p in (*list_inherited_phases(builder.continued, phases), *phases)))
     summary = (end.summary if end else "", "" if builder.finish else describe_final_leader(journal))
+    stop = _add_host_timings(builder)
     return RunReport(
         run=header.run if header else "",
         cluster=header.cluster if header else "",
@@ -378,7 +380,7 @@ def _finish_report(journal: Journal, builder: _ReportBuilder) -> RunReport:
         plan=builder.plan,
         steps=steps,
         phases=phases,
-        stop=_add_host_timings(builder),
+        stop=stop and add_stop_evidence(stop, journal),
         warnings=tuple(builder.warnings),
         proofs=proofs,
         guards=tuple(builder.guards.values()),

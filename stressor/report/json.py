@@ -3,6 +3,7 @@
 import json
 
 from stressor.journal.writer import encode_value
+from stressor.report.headline import build_headline
 from stressor.report.model import RunReport
 
 SCHEMA_VERSION = 1
@@ -17,4 +18,7 @@ def render_json_report(report: RunReport) -> str:
     assert isinstance(fields, dict)
     first = ("verdict", "exit_code", "next_command")
     head = {"schema_version": SCHEMA_VERSION, **{name: fields.pop(name) for name in first}}
-    return json.dumps({**head, **fields}, indent=2, allow_nan=False) + "\n"
+    return (
+        json.dumps({**head, "headline": encode_value(build_headline(report)), **fields}, indent=2, allow_nan=False)
+        + "\n"
+    )

@@ -7,7 +7,8 @@ from stressor.common.results import Measurement, PhaseResult
 from stressor.common.text import escape_to_ascii, format_compact, format_sample_count, format_timestamp
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
-from stressor.report.model import RunReport
+from stressor.report.headline import build_headline
+from stressor.report.model import Headline, Outcome, RunReport
 from stressor.report.scorecard import (
     SCORECARD_COLUMNS,
     SEVERITY_LABELS,
@@ -44,7 +45,9 @@ def escape_markdown(text: str) -> str:
 
 def _render_markdown_lines(report: RunReport) -> Iterator[str]:
     phases = list_all_phases(report)
-    yield f"# Scorecard: {escape_markdown(report.suite or '?')} on {escape_markdown(report.cluster or '?')}"
+    yield from _render_headline(build_headline(report))
+    yield ""
+    yield f"## Scorecard: {escape_markdown(report.suite or '?')} on {escape_markdown(report.cluster or '?')}"
     yield ""
     code = "no exit code" if report.exit_code is None else f"exit code {report.exit_code}"
     yield f"**{report.verdict.upper()}** ({code}): {escape_markdown(report.summary)}"
@@ -61,6 +64,22 @@ def _render_markdown_lines(report: RunReport) -> Iterator[str]:
     yield from _render_findings(phases)
     yield from _render_overrides(report)
     yield from _render_measurements(phases)
+
+
+def _render_headline(headline: Headline) -> Iterator[str]:
+    yield f"# Capacity: {headline.title.lower()}" if headline.outcome is Outcome.COMPLETED else f"# {headline.title}"
+    if headline.sentences:
+        yield from ("", " ".join(map(escape_markdown, headline.sentences)))
+    yield from ("",) if headline.capacities else ()
+    for line in headline.capacities:
+        failed = "**FAIL**, " if line.verdict is Verdict.FAIL else ""
+        detail = f" ({escape_markdown(line.detail)})" if line.detail else ""
+        yield f"- **{escape_markdown(line.resource.strip() or '?')}**: {failed}{escape_markdown(line.amount)}{detail}"
+    if headline.bottleneck:
+        yield from ("", f"**First bottleneck:** {escape_markdown(headline.bottleneck)}")
+    yield from ("", "**What to fix:**", "") if headline.fixes else ()
+    for number, fix in enumerate(headline.fixes, 1):
+        yield f"{number}. {escape_markdown(fix.phase)}: {escape_markdown(fix.action or fix.problem)}"
 
 
 def _render_findings(phases: Sequence[PhaseResult]) -> Iterator[str]:

@@ -5,6 +5,7 @@ Times are seconds since the run's anchor. None means unknown.
 
 from collections.abc import Mapping
 from dataclasses import dataclass
+from enum import StrEnum
 
 from stressor import wire
 from stressor.common.results import PhaseResult
@@ -79,7 +80,27 @@ class HostTiming:
     proven_s: float | None
 
 
-@wire.names("ordered_s reason detail breach sample_s hosts")
+class LeaderOutcome(StrEnum):
+    """What happened to etcd's leader from the start of the stopped step on. KEPT_UNTIL_STOP: no later samples."""
+
+    KEPT = "kept"
+    KEPT_UNTIL_STOP = "kept_until_stop"
+    CHANGED = "changed"
+    LOST = "lost"
+    UNKNOWN = "unknown"
+
+
+@wire.names("limit_s p99_s is_upper_bound")
+@dataclass(frozen=True, slots=True)
+class SlowFsyncFact:
+    """The latency above which an fsync is slow, and the p99 at the breach. Few fsyncs only bound the p99 from above."""
+
+    limit_s: float
+    p99_s: float | None
+    is_upper_bound: bool
+
+
+@wire.names("ordered_s reason detail breach sample_s hosts leader? slow_fsync?")
 @dataclass(frozen=True, slots=True)
 class StopFact:
     """The timeline of an abort. `sample_s` is when the breaching sample arrived; None if no sample caused it."""
@@ -90,6 +111,8 @@ class StopFact:
     breach: BreachFact | None
     sample_s: float | None
     hosts: tuple[HostTiming, ...]
+    leader: LeaderOutcome = LeaderOutcome.UNKNOWN
+    slow_fsync: SlowFsyncFact | None = None
 
     @property
     def last_proven_s(self) -> float | None:
@@ -246,3 +269,50 @@ class RunReport:
     manual_abort_commands: tuple[str, ...]
     unknown_kinds: tuple[str, ...]
     continued: ResumedRun | None
+
+
+class Outcome(StrEnum):
+    """How a run ended. STOPPED_SAFELY and ABORTED both mean that every host is proven free of load."""
+
+    COMPLETED = "completed"
+    STOPPED_SAFELY = "stopped_safely"
+    ABORTED = "aborted"
+    ERROR = "error"
+    NOT_PROVEN_DEAD = "not_proven_dead"
+    UNFINISHED = "unfinished"
+    NO_LOAD = "no_load"
+
+
+@wire.names("phase resource verdict amount detail")
+@dataclass(frozen=True, slots=True)
+class CapacityLine:
+    """One phase's answer in words. `detail` is the scope and the node's total, the limit, or why it is unknown."""
+
+    phase: str
+    resource: str
+    verdict: Verdict
+    amount: str
+    detail: str
+
+
+@wire.names("phase problem action")
+@dataclass(frozen=True, slots=True)
+class Fix:
+    """Something to fix. Either `problem` or `action` may be empty."""
+
+    phase: str
+    problem: str
+    action: str
+
+
+@wire.names("outcome title sentences capacities bottleneck fixes")
+@dataclass(frozen=True, slots=True)
+class Headline:
+    """The answer that a report starts with. `sentences` say how a run ended that did not complete."""
+
+    outcome: Outcome
+    title: str
+    sentences: tuple[str, ...] = ()
+    capacities: tuple[CapacityLine, ...] = ()
+    bottleneck: str = ""
+    fixes: tuple[Fix, ...] = ()

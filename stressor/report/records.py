@@ -7,12 +7,24 @@ import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 
-from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.results import Capacity, CurvePoint, Finding, Measurement, PhaseResult
 from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
 from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S
 from stressor.model import Comparison, DeferredPhase, Gate, GateAction, HostState, Plan, Step, Verdict
-from stressor.report.model import BreachFact, GateFact, PlanFact, ProofFact, RecordData, RecoveryFact, ResultFact
+from stressor.report.model import (
+    BreachFact,
+    CapacityLine,
+    Fix,
+    GateFact,
+    Headline,
+    Outcome,
+    PlanFact,
+    ProofFact,
+    RecordData,
+    RecoveryFact,
+    ResultFact,
+)
 
 
 def get_number(data: RecordData, key: str) -> float | None:
@@ -148,7 +160,46 @@ def parse_phase_result(data: RecordData) -> PhaseResult:
         measurements=tuple(_parse_measurement(item) for item in get_mappings(data, "figures")),
         reasons=get_texts(data, "reasons"),
         findings=tuple(_parse_finding(item) for item in get_mappings(data, "findings")),
+        capacity=_parse_capacity(get_mapping(data, "capacity")),
+        curve=tuple(_parse_curve(get_mappings(data, "curve"))),
     )
+
+
+def _parse_capacity(data: RecordData) -> Capacity | None:
+    if not data:
+        return None
+    resource, unit, scope = (get_text(data, key) for key in ("resource", "unit", "scope"))
+    carried, exceeded, available = (get_number(data, key) for key in ("carried", "exceeded", "available"))
+    return Capacity(resource, unit, scope, carried, exceeded, available, get_text(data, "limited_by"))
+
+
+def _parse_curve(points: tuple[RecordData, ...]) -> Iterator[CurvePoint]:
+    for point in points:
+        load, value_s, low_s, high_s = (get_number(point, key) for key in ("load", "value_s", "low_s", "high_s"))
+        if load is not None and value_s is not None:
+            yield CurvePoint(get_text(point, "series"), load, value_s, low_s, high_s)
+
+
+def parse_headline(data: RecordData) -> Headline | None:
+    """Parse the headline of a JSON report; None if it has none."""
+    if get_text(data, "outcome") not in tuple(Outcome):
+        return None
+    return Headline(
+        outcome=Outcome(get_text(data, "outcome")),
+        title=get_text(data, "title"),
+        sentences=get_texts(data, "sentences"),
+        capacities=tuple(map(_parse_capacity_line, get_mappings(data, "capacities"))),
+        bottleneck=get_text(data, "bottleneck"),
+        fixes=tuple(
+            Fix(get_text(fix, "phase"), get_text(fix, "problem"), get_text(fix, "action"))
+            for fix in get_mappings(data, "fixes")
+        ),
+    )
+
+
+def _parse_capacity_line(data: RecordData) -> CapacityLine:
+    phase, resource, amount, detail = (get_text(data, key) for key in ("phase", "resource", "amount", "detail"))
+    return CapacityLine(phase, resource, _parse_verdict(get_text(data, "verdict")), amount, detail)
 
 
 def parse_skipped_phase(data: RecordData) -> SkipPhase:

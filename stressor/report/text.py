@@ -1,6 +1,6 @@
 """Terminal output for a run: the full report and the final summary.
 
-The verdict and next command come last, so that they stay on screen.
+Both start with the headline. The verdict and next command come last, so that they stay on screen.
 """
 
 from collections.abc import Iterator, Sequence
@@ -25,7 +25,18 @@ from stressor.common.workers_only import ETCD_NOT_WATCHED, describe_unwatched_et
 from stressor.controller.effects import Finish
 from stressor.errors import ExitCode
 from stressor.model import Verdict
-from stressor.report.model import BreachFact, GuardFact, ProofFact, RecoveryFact, RunReport, StepFact, StopFact
+from stressor.report.headline import build_headline, get_headline_tone
+from stressor.report.headline_text import render_headline
+from stressor.report.model import (
+    BreachFact,
+    GuardFact,
+    Headline,
+    ProofFact,
+    RecoveryFact,
+    RunReport,
+    StepFact,
+    StopFact,
+)
 from stressor.report.phases import NOT_RUN
 from stressor.report.recovery import render_recovery_details, render_recovery_outcome
 from stressor.report.scorecard import render_phase_lines, render_scorecard, render_short_scorecard
@@ -38,6 +49,8 @@ def render_text_report(report: RunReport, width: float = WIDTH) -> str:
 
 
 def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
+    yield from render_headline(build_headline(report))
+    yield RULE
     yield from _render_header(report)
     yield from _render_steps(report)
     yield from _render_phase_details(report)
@@ -250,6 +263,13 @@ def _suggest_command_after_report(report: RunReport) -> str:
 # The final summary does not read the journal, so that a hung disk cannot delay the verdict.
 
 
+_ANSI_COLOURS = {Verdict.PASS: 32, Verdict.FAIL: 31, Verdict.UNKNOWN: 33}
+
+
+def _paint(line: str, tone: Verdict) -> str:
+    return f"\x1b[1;{_ANSI_COLOURS[tone]}m{line}\x1b[0m"
+
+
 def render_run_summary(
     run: str,
     finish: Finish,
@@ -258,13 +278,20 @@ def render_run_summary(
     resume_command: str = "",
     *,
     workers_only: bool = False,
+    headline: Headline | None = None,
+    colour: bool = False,
 ) -> Iterator[str]:
-    """Render the phases, any etcd recovery, the verdict and the next command.
+    """Render the headline, the phases, any etcd recovery, the verdict and the next command.
 
     `resume_command` runs the phases that the plan deferred.
     """
     unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
     yield RULE
+    if headline is not None:
+        title, *details = render_headline(headline)
+        yield _paint(title, get_headline_tone(headline, finish.exit_code)) if colour else title
+        yield from details
+        yield RULE
     if phases:
         yield from render_short_scorecard(phases)
         yield RULE
@@ -273,8 +300,9 @@ def render_run_summary(
         yield from format_row("ETCD", ETCD_NOT_WATCHED)
     if recovery is not None:
         yield from render_recovery_outcome(recovery)
-    verdict = exit_code_to_verdict(finish.exit_code).upper()
-    yield from format_row("VERDICT", f"{verdict}  exit code {finish.exit_code}")
+    verdict = exit_code_to_verdict(finish.exit_code)
+    (verdict_line,) = format_row("VERDICT", f"{verdict.upper()}  exit code {finish.exit_code}")
+    yield _paint(verdict_line, Verdict.FAIL if unproven else verdict) if colour else verdict_line
     next_command = f"stressor {'abort --run' if unproven else 'report'} {run}"
     if resume_command and any(phase.measured == NOT_RUN for phase in phases):
         next_command = resume_command

@@ -7,7 +7,9 @@ import contextlib
 import json
 import sys
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from stressor import wire
 from stressor.common.concurrency import DeadlineExceeded
@@ -17,8 +19,10 @@ from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
 from stressor.report import records
+from stressor.report.headline import build_brief_headline
+from stressor.report.model import Headline
 from stressor.report.verdict import VERDICT_KIND, RunVerdict
-from stressor.run.subcommand import SubcommandRunner, run_subcommand
+from stressor.run.subcommand import SubcommandRunner, parse_json_object, run_subcommand
 from stressor.state.mark_ended import run_detached_write
 
 RECORD_LIMIT_S = 5.0
@@ -30,25 +34,53 @@ REPORT_LIMIT_SHARE = 0.1
 200 needs about half of that."""
 
 
+STOP_HEADLINE_LIMIT_S = 4.0
+"""How long the verdict of a stopped run waits for the details of its headline."""
+
+
+class RunEvaluation(NamedTuple):
+    """A run's final exit code and summary, and what its report says. A stopped run has no phases or headline here."""
+
+    finish: Finish
+    phases: tuple[PhaseResult, ...] = ()
+    headline: Headline | None = None
+
+
 def evaluate_run(
     run: str, finish: Finish, run_child: SubcommandRunner = run_subcommand, length_s: float = 0.0
-) -> tuple[Finish, tuple[PhaseResult, ...]]:
+) -> RunEvaluation:
     """Return `finish` with the exit code that the phase results imply, and those results.
 
     Without a report the run is inconclusive, or stays failed. The journal can be evaluated again later.
     """
     if finish.exit_code not in COMPLETED_CODES:
-        return finish, ()
+        return RunEvaluation(finish)
     try:
         report = json.loads(_fetch_report(run, run_child, length_s))
         code, phases = int(report["exit_code"]), tuple(map(records.parse_phase_result, report["phases"]))
         summary = records.get_text(report, "summary") or finish.summary
-        return replace(finish, exit_code=code, summary=summary), phases
+        headline = records.parse_headline(records.get_mapping(report, "headline"))
+        return RunEvaluation(replace(finish, exit_code=code, summary=summary), phases, headline)
     except _REPORT_ERRORS as error:
         detail = f"{finish.summary}; not evaluated: {type(error).__name__} {error}"
         failed = finish.exit_code == ExitCode.FAILED
         code = ExitCode.FAILED if failed else ExitCode.INCONCLUSIVE
-        return replace(finish, exit_code=code, summary=detail), ()
+        return RunEvaluation(replace(finish, exit_code=code, summary=detail))
+
+
+def fetch_stop_headline(run: str, finish: Finish, run_child: SubcommandRunner | None = None) -> Headline | None:
+    """Return the headline of a stopped run, from its report if that is ready in time.
+
+    Only a breach waits for it. After Ctrl-C or SIGTERM, or if load may be alive, the verdict is printed at once.
+    """
+    if finish.exit_code == ExitCode.BREACH:
+        run_child = run_child or partial(run_subcommand, grace_s=0.0)
+        with contextlib.suppress(*_REPORT_ERRORS):
+            report = parse_json_object(run_child(_build_report_argv(run), STOP_HEADLINE_LIMIT_S, _ignore_line).stdout)
+            headline = records.parse_headline(records.get_mapping(report, "headline"))
+            if headline is not None and report.get("exit_code") == finish.exit_code:
+                return headline
+    return build_brief_headline(finish)
 
 
 def record_verdict(journal: Path, finish: Finish) -> bool:
@@ -76,5 +108,12 @@ def fetch_json_report(
 
 
 def _fetch_report(run: str, run_child: SubcommandRunner, length_s: float) -> bytes:
-    argv = (sys.executable, "-m", "stressor", "report", run, "--output", "json")
-    return run_child(argv, REPORT_LIMIT_S + REPORT_LIMIT_SHARE * length_s, lambda _progress: None).stdout
+    return run_child(_build_report_argv(run), REPORT_LIMIT_S + REPORT_LIMIT_SHARE * length_s, _ignore_line).stdout
+
+
+def _build_report_argv(run: str) -> tuple[str, ...]:
+    return (sys.executable, "-m", "stressor", "report", run, "--output", "json")
+
+
+def _ignore_line(_: str) -> None:
+    pass

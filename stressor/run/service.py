@@ -58,10 +58,10 @@ from stressor.report.model import RecoveryFact
 from stressor.report.recovery import describe_recovery_policy
 from stressor.report.text import render_run_summary
 from stressor.run import factory
-from stressor.run.evaluation import evaluate_run, fetch_json_report, record_verdict
+from stressor.run.evaluation import evaluate_run, fetch_json_report, fetch_stop_headline, record_verdict
 from stressor.run.progress import NonBlockingStream
 from stressor.run.tui import open_live_screen
-from stressor.run.watch.terminal import is_interactive_terminal
+from stressor.run.watch.terminal import is_colour_terminal, is_interactive_terminal
 from stressor.ssh.standby import keep_standby_connections
 from stressor.state.lifeline import check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
 from stressor.state.protection import refuse_protected
@@ -97,7 +97,7 @@ def run_suite(options: RunOptions) -> int:
         request, source = _prepare_request(options, screen, preparation_log.enter_context(_start_logging(sys.stderr)))
         finish, recovery = _execute_with_display(request, screen, preparation_log, plain=options.plain)
     name, length_s = request.plan.run, request.plan.deadline_s
-    finish, phases = evaluate_run(name, finish, length_s=length_s)
+    finish, phases, headline = evaluate_run(name, finish, length_s=length_s)
     journal = get_journal_path(get_state_dir(os.environ), name)
     if not record_verdict(journal, finish):
         screen.write(f"WARNING  could not write the verdict to {journal}; check its disk\n")
@@ -114,6 +114,8 @@ def run_suite(options: RunOptions) -> int:
                     phases,
                     build_resume_command(name, source),
                     workers_only=request.plan.workers_only,
+                    headline=headline or fetch_stop_headline(name, finish),
+                    colour=not options.plain and is_colour_terminal(sys.stderr, os.environ),
                 ),
                 "",
             ]

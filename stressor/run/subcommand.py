@@ -37,13 +37,16 @@ class SubcommandResult:
 SubcommandRunner = Callable[[tuple[str, ...], float, Callable[[str], None]], SubcommandResult]
 
 
-def run_subcommand(argv: Sequence[str], limit_s: float, on_line: Callable[[str], None]) -> SubcommandResult:
+def run_subcommand(
+    argv: Sequence[str], limit_s: float, on_line: Callable[[str], None], *, grace_s: float | None = None
+) -> SubcommandResult:
     """Run `argv`, passing each stderr line to `on_line`. Main thread only.
 
-    SIGINT, SIGTERM and the expiry of `limit_s` all send the child SIGINT. Raises DeadlineExceeded, OSError or
-    RuntimeError if it cannot be started, and ChannelClosed for an overlong line.
+    SIGINT, SIGTERM and the expiry of `limit_s` all send the child SIGINT. It is killed `grace_s` later (default:
+    INTERRUPT_GRACE_S). Raises DeadlineExceeded, OSError or RuntimeError if it cannot be started, and ChannelClosed for
+    an overlong line.
     """
-    supervisor = _ChildSupervisor(on_line, Deadline.after(limit_s))
+    supervisor = _ChildSupervisor(on_line, Deadline.after(limit_s), INTERRUPT_GRACE_S if grace_s is None else grace_s)
     with handle_signals(dict.fromkeys((signal.SIGINT, signal.SIGTERM), lambda *_: supervisor.interrupt_child())):
         child = TimedCall(partial(start_child, argv), discard=kill_child).wait(Deadline.after(SPAWN_LIMIT_S))
         try:
@@ -65,6 +68,7 @@ def parse_json_object(output: bytes) -> dict[str, Any]:
 class _ChildSupervisor:
     on_line: Callable[[str], None]
     deadline: Deadline
+    grace_s: float = INTERRUPT_GRACE_S
     interrupted: bool = False
     _child: ChildProcess | None = field(default=None, init=False)
     _out: bytearray = field(default_factory=bytearray, init=False)
@@ -74,7 +78,7 @@ class _ChildSupervisor:
     def interrupt_child(self) -> None:
         """Send the child SIGINT. Safe in a signal handler and before the child exists."""
         if not self.interrupted:
-            self.deadline = Deadline.after(INTERRUPT_GRACE_S)
+            self.deadline = Deadline.after(self.grace_s)
         self.interrupted = True
         if self._child is not None:
             self._child.send_signal(signal.SIGINT)

@@ -23,7 +23,7 @@ def build_result(stdout: bytes) -> SubcommandResult:
 def test_exit_code_follows_phase_results() -> None:
     document = {"exit_code": 6, "phases": [PHASE], "summary": "measured: unknown"}
     report_json = json.dumps(document).encode()
-    finish, phases = evaluate_run("r1", COMPLETED_RUN, lambda *_: build_result(report_json))
+    finish, phases, _ = evaluate_run("r1", COMPLETED_RUN, lambda *_: build_result(report_json))
     assert finish == Finish(6, "measured: unknown")
     assert phases == (PhaseResult("cpu", "", Verdict.UNKNOWN, "1 of 2 steps carried"),)
 
@@ -32,19 +32,19 @@ def test_stopped_run_keeps_its_code_without_a_report() -> None:
     def never(*_: object) -> SubcommandResult:
         pytest.fail("a report was requested")
 
-    assert evaluate_run("r1", Finish(99, "stopped"), never) == (Finish(99, "stopped"), ())
+    assert evaluate_run("r1", Finish(99, "stopped"), never) == (Finish(99, "stopped"), (), None)
 
 
 @pytest.mark.parametrize("stdout", [b"", b"[]", b"{}", b'{"exit_code": null, "phases": []}'])
 def test_run_without_report_is_inconclusive(stdout: bytes) -> None:
-    finish, lines = evaluate_run("r1", COMPLETED_RUN, lambda *_: build_result(stdout))
+    finish, lines, _ = evaluate_run("r1", COMPLETED_RUN, lambda *_: build_result(stdout))
     assert (finish.exit_code, lines) == (6, ())
     assert "not evaluated" in finish.summary
 
 
 def test_failed_run_keeps_its_code_and_shows_phases() -> None:
     report_json = json.dumps({"exit_code": 7, "phases": [PHASE]}).encode()
-    finish, phases = evaluate_run("r1", Finish(7, "a step failed"), lambda *_: build_result(report_json))
+    finish, phases, _ = evaluate_run("r1", Finish(7, "a step failed"), lambda *_: build_result(report_json))
     assert (finish.exit_code, len(phases)) == (7, 1)
     assert evaluate_run("r1", Finish(7, "a step failed"), lambda *_: build_result(b""))[0].exit_code == 7
 

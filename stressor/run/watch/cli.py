@@ -15,13 +15,14 @@ from stressor.common.text import RULE, escape_to_ascii, format_row
 from stressor.errors import ExitCode
 from stressor.report.text import render_run_summary
 from stressor.report.tui.render import format_time_of_day, render_progress_line
-from stressor.run.evaluation import evaluate_run
+from stressor.run.evaluation import evaluate_run, fetch_stop_headline
 from stressor.run.progress import LOG_STATUS_INTERVAL_S
 from stressor.run.watch.terminal import (
     FRAME_S,
     RunFollower,
     encode_frame,
     get_terminal_view,
+    is_colour_terminal,
     is_interactive_terminal,
     use_alternate_screen,
 )
@@ -143,10 +144,14 @@ def _print_verdict(follower: RunFollower, *, as_json: bool) -> int:
         code, summary = int(ExitCode.NOT_PROVEN_DEAD), "the run stopped writing its journal without finishing"
         lines = [RULE, *format_row("SILENT", summary), *format_row("NEXT", "stressor abort")]
     else:
-        finish, phases = evaluate_run(str(follower.path), follower.dashboard.finish)
+        finish, phases, headline = evaluate_run(str(follower.path), follower.dashboard.finish)
         code, summary = finish.exit_code, finish.summary
         run, workers_only = format_run_argument(follower.path), follower.dashboard.plan.workers_only
-        lines = list(render_run_summary(run, finish, None, phases, workers_only=workers_only))
+        headline = None if as_json else headline or fetch_stop_headline(str(follower.path), finish)
+        colour = is_colour_terminal(sys.stdout, os.environ)
+        lines = list(
+            render_run_summary(run, finish, None, phases, workers_only=workers_only, headline=headline, colour=colour)
+        )
     if as_json:
         _print_record("end", follower.now_s, summary, as_json, exit_code=code)
     else:

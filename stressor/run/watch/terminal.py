@@ -42,6 +42,11 @@ def is_interactive_terminal(stream: TextIO | None, env: Mapping[str, str]) -> bo
         return False
 
 
+def is_colour_terminal(stream: TextIO | None, env: Mapping[str, str]) -> bool:
+    """Honours NO_COLOR (no-color.org)."""
+    return not env.get("NO_COLOR") and is_interactive_terminal(stream, env)
+
+
 def get_terminal_view(stream: TextIO, key_hints: str, *, wide: bool = False) -> Viewport:
     """Use the terminal's current size, or 80 by 24 if it is unknown."""
     try:

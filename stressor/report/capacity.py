@@ -1,0 +1,114 @@
+"""The capacity statement: what the cluster carries of each resource, its first bottleneck, and what to fix."""
+
+import math
+from collections import Counter
+from collections.abc import Sequence
+
+from stressor.common.results import Capacity, Finding, PhaseResult
+from stressor.common.units import format_number
+from stressor.model import Verdict
+from stressor.report.model import CapacityLine, Fix
+
+MAX_FIXES = 3
+STOP_FINDING = "load-stopped"
+_CLUSTER_NOTES = frozenset(
+    {
+        "cpu-knee-found",
+        "cpu-leader-vs-spread",
+        "cpu-leader-vs-follower",
+        "api-flow-control-throttled",
+        "disk-iops-below-target",
+        "node-eviction-config",
+        "streams-do-not-scale",
+    }
+)
+"""The notes whose advice improves the cluster. The advice of other notes only improves the test."""
+
+
+def format_amount(value: float, unit: str) -> str:
+    """Format a load level with its unit: `1 core`, `2.5 GiB`, `200 requests/s`."""
+    if unit == "bytes":
+        power = min(4, int(math.log2(max(1.0, value)) // 10))
+        return f"{format_number(value / 1024**power, 3)} {('B', 'KiB', 'MiB', 'GiB', 'TiB')[power]}"
+    number = format_number(value, 3)
+    return f"{number} {unit.removesuffix('s') if number == '1' and unit.isalpha() else unit}".rstrip()
+
+
+def describe_capacity(capacity: Capacity) -> str:
+    """Return `between A and B`, `at least A`, `less than B` or `unknown`, with the unit."""
+    carried, exceeded, unit = capacity.carried, capacity.exceeded, capacity.unit
+    if carried and exceeded is not None:
+        low = format_amount(carried, unit) if unit == "bytes" else format_number(carried, 3)
+        return f"between {low} and {format_amount(exceeded, unit)}"
+    if carried:
+        return f"at least {format_amount(carried, unit)}"
+    return "unknown" if exceeded is None else f"less than {format_amount(exceeded, unit)}"
+
+
+def build_capacity_line(phase: PhaseResult) -> CapacityLine:
+    """A phase without a capacity shows what it measured. An inconclusive phase shows no number as its answer."""
+    capacity = phase.capacity
+    resource = capacity.resource if capacity else phase.phase
+    if phase.verdict is Verdict.UNKNOWN:
+        return CapacityLine(phase.phase, resource, phase.verdict, "unknown", next(iter(phase.reasons), phase.measured))
+    if capacity is None or describe_capacity(capacity) == "unknown":
+        limit = f"limit: {phase.limit}" if phase.limit else ""
+        return CapacityLine(phase.phase, resource, phase.verdict, phase.measured, limit)
+    total = f"of {format_amount(capacity.available, capacity.unit)} available" if capacity.available else ""
+    detail = ", ".join(filter(None, (capacity.scope, total)))
+    return CapacityLine(phase.phase, resource, phase.verdict, describe_capacity(capacity), detail)
+
+
+def find_first_bottleneck(phases: Sequence[PhaseResult]) -> str:
+    """Prefer a failed phase, then the resource that ran out at the smallest share of the node, then run order."""
+    decided = [phase for phase in phases if phase.verdict is not Verdict.UNKNOWN]
+    limited = [phase for phase in decided if _describe_bottleneck(phase)]
+    if limited:
+        return _describe_bottleneck(min(limited, key=_rank_bottleneck))
+    if not decided:
+        return "unknown"
+    return "none found at the loads tested" + ("" if len(decided) == len(phases) else " in the conclusive phases")
+
+
+def select_fixes(phases: Sequence[PhaseResult], first: Sequence[Fix] = ()) -> tuple[Fix, ...]:
+    """Return `first`, failures, advice for the cluster, then what left a phase inconclusive: at most MAX_FIXES.
+
+    Within each group every phase gets a turn before any gets a second, and the same advice appears once.
+    """
+    turns: Counter[tuple[str, int]] = Counter()
+    ranked = []
+    for phase in phases:
+        for finding in phase.findings:
+            if (rank := _rank_fix(phase, finding)) is not None:
+                turns[phase.phase, rank] += 1
+                ranked.append(((rank, turns[phase.phase, rank]), Fix(phase.phase, finding.text, finding.advice)))
+    distinct: dict[str, Fix] = {}
+    for fix in (*first, *(fix for _, fix in sorted(ranked, key=lambda entry: entry[0]))):
+        distinct.setdefault(fix.action or fix.problem, fix)
+    return tuple(distinct.values())[:MAX_FIXES]
+
+
+def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
+    if finding.severity is Verdict.FAIL:
+        return None if finding.code == STOP_FINDING else 0
+    if not finding.advice:
+        return None
+    if finding.code in _CLUSTER_NOTES:
+        return 1
+    return 2 if finding.severity is phase.verdict is Verdict.UNKNOWN else None
+
+
+def _describe_bottleneck(phase: PhaseResult) -> str:
+    capacity = phase.capacity
+    if capacity is not None and capacity.exceeded is not None:
+        level = f"{capacity.resource}, at {format_amount(capacity.exceeded, capacity.unit)} {capacity.scope}".rstrip()
+        return f"{level}: {capacity.limited_by}" if capacity.limited_by else level
+    if phase.verdict is Verdict.FAIL:
+        return f"{phase.bottleneck or phase.measured} (phase {phase.phase})"
+    return f"{phase.bottleneck} (phase {phase.phase})" if phase.bottleneck else ""
+
+
+def _rank_bottleneck(phase: PhaseResult) -> tuple[bool, bool, float]:
+    exceeded, available = (phase.capacity.exceeded, phase.capacity.available) if phase.capacity else (None, None)
+    share = exceeded / available if exceeded is not None and available else math.inf
+    return phase.verdict is not Verdict.FAIL, exceeded is None, share

@@ -1,0 +1,148 @@
+"""The answer that every report format starts with: the cluster's capacity, or how the run was stopped."""
+
+from collections.abc import Iterator, Sequence
+
+from stressor.common.results import PhaseResult
+from stressor.common.text import format_name_list
+from stressor.common.units import format_duration
+from stressor.common.verdict import exit_code_to_verdict
+from stressor.controller.effects import Finish
+from stressor.errors import COMPLETED_CODES, ExitCode
+from stressor.model import StopReason, Verdict
+from stressor.report.capacity import STOP_FINDING, build_capacity_line, find_first_bottleneck, select_fixes
+from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
+from stressor.report.phases import list_inherited_phases
+from stressor.report.signal_text import describe_breach, describe_breached_component
+
+_TITLES = {
+    Outcome.STOPPED_SAFELY: "Stopped safely",
+    Outcome.ABORTED: "Aborted on request",
+    Outcome.ERROR: "Stopped by an error",
+    Outcome.NOT_PROVEN_DEAD: "Load may still be running",
+    Outcome.UNFINISHED: "The run has not finished",
+    Outcome.NO_LOAD: "No load was started",
+}
+_OUTCOMES_BY_REASON: dict[str, Outcome] = {
+    **dict.fromkeys((StopReason.OPERATOR, StopReason.TERMINATED, StopReason.ABORTED_ELSEWHERE), Outcome.ABORTED),
+    **dict.fromkeys((StopReason.START_FAILED, StopReason.LEFTOVERS, StopReason.INTERNAL), Outcome.ERROR),
+}
+_LEADER_SENTENCES = {
+    LeaderOutcome.KEPT: "etcd kept its leader.",
+    LeaderOutcome.KEPT_UNTIL_STOP: "etcd kept its leader up to the stop; there is no later sample.",
+    LeaderOutcome.CHANGED: "etcd did not keep its leader: there was an election.",
+    LeaderOutcome.LOST: "etcd did not keep its leader: a member reported that it had none.",
+    LeaderOutcome.UNKNOWN: "Whether etcd kept its leader is unknown.",
+}
+
+
+def build_headline(report: RunReport) -> Headline:
+    """Build the headline of a run, including the phases of the runs that it resumes."""
+    phases = (*list_inherited_phases(report.continued, report.phases), *report.phases)
+    outcome = _classify_run(report)
+    if outcome is Outcome.COMPLETED:
+        title = _describe_phases(phases, report.verdict)
+        lines = tuple(map(build_capacity_line, phases))
+        return Headline(outcome, title, (), lines, find_first_bottleneck(phases), select_fixes(phases))
+    measured = [phase for phase in phases if _has_result(phase)]
+    bottleneck, fixes = _explain_breach(report)
+    return Headline(
+        outcome,
+        _TITLES[outcome],
+        tuple(_describe_end(report, outcome)),
+        tuple(map(build_capacity_line, measured)),
+        bottleneck or (find_first_bottleneck(measured) if measured else ""),
+        select_fixes(measured, fixes),
+    )
+
+
+def build_brief_headline(finish: Finish) -> Headline | None:
+    """Say what the exit code alone proves, for when the journal is not read. None if that is nothing."""
+    if finish.exit_code == ExitCode.NOT_PROVEN_DEAD:
+        outcome = Outcome.NOT_PROVEN_DEAD
+        return Headline(outcome, _TITLES[outcome], ("Not every host is proven free of load. Abort it now.",))
+    if finish.exit_code in (ExitCode.INTERRUPTED, ExitCode.TERMINATED):
+        return Headline(Outcome.ABORTED, _TITLES[Outcome.ABORTED])
+    if finish.exit_code == ExitCode.BREACH:
+        sentences = ("The load was proven dead on every host.", "The report shows whether etcd kept its leader.")
+        return Headline(Outcome.STOPPED_SAFELY, _TITLES[Outcome.STOPPED_SAFELY], sentences)
+    return None
+
+
+def get_headline_tone(headline: Headline, exit_code: int | None) -> Verdict:
+    """Return the verdict whose colour the title gets. A safe stop is a warning: red is for what needs action now."""
+    if headline.outcome is Outcome.COMPLETED and exit_code is not None:
+        return exit_code_to_verdict(exit_code)
+    return Verdict.FAIL if headline.outcome in (Outcome.NOT_PROVEN_DEAD, Outcome.ERROR) else Verdict.UNKNOWN
+
+
+def _classify_run(report: RunReport) -> Outcome:
+    has_started = any(not step.never_started for step in report.steps)
+    is_proven = bool(report.proofs) and all(proof.proven for proof in report.proofs)
+    if report.exit_code == ExitCode.NOT_PROVEN_DEAD or (has_started and not is_proven):
+        return Outcome.NOT_PROVEN_DEAD
+    if report.stop is not None and has_started:
+        return _OUTCOMES_BY_REASON.get(report.stop.reason, Outcome.STOPPED_SAFELY)
+    if report.exit_code is None:
+        return Outcome.UNFINISHED
+    if report.exit_code in COMPLETED_CODES and report.stop is None and (has_started or report.continued):
+        return Outcome.COMPLETED
+    return Outcome.ERROR if has_started else Outcome.NO_LOAD
+
+
+def _describe_phases(phases: Sequence[PhaseResult], verdict: Verdict) -> str:
+    state = {Verdict.PASS: "passed", Verdict.FAIL: "failed", Verdict.UNKNOWN: "gave no answer"}[verdict]
+    count = sum(phase.verdict is verdict for phase in phases)
+    if not count or len(phases) == 1:
+        return f"The test {state}"
+    return f"All {count} phases {state}" if count == len(phases) else f"{count} of {len(phases)} phases {state}"
+
+
+def _has_result(phase: PhaseResult) -> bool:
+    """The phase that was stopped has a result only if it carried a lower level first."""
+    if phase.verdict is Verdict.UNKNOWN:
+        return False
+    was_stopped = any(finding.code == STOP_FINDING for finding in phase.findings)
+    return not was_stopped or (phase.capacity is not None and bool(phase.capacity.carried))
+
+
+def _explain_breach(report: RunReport) -> tuple[str, tuple[Fix, ...]]:
+    """Return the bottleneck and the fix that a breach shows. A stale signal shows neither."""
+    breach = report.stop.breach if report.stop else None
+    if breach is None or breach.stale or not report.steps:
+        return "", ()
+    phase, (component, advice) = report.steps[-1].phase, describe_breached_component(breach)
+    return f"{component} (phase {phase})", (Fix(phase, "", advice),) if advice else ()
+
+
+def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:
+    stop = report.stop
+    if outcome is Outcome.NOT_PROVEN_DEAD:
+        hosts = format_name_list(proof.host for proof in report.proofs if not proof.proven) or "every host"
+        yield f"There is no proof that the load is dead on {hosts}."
+    if stop is None:
+        if report.exit_code is None:
+            yield "The run's process was killed or is still running."
+        elif report.summary:
+            yield _to_sentence(report.summary)
+        return
+    yield _to_sentence(describe_breach(stop.breach, stop.slow_fsync) if stop.breach else stop.detail or stop.reason)
+    if outcome not in (Outcome.NOT_PROVEN_DEAD, Outcome.NO_LOAD, Outcome.UNFINISHED):
+        yield _describe_proof(stop, len(report.proofs))
+    if report.recovery is not None:
+        result = f" Recovery: {report.recovery.verdict}." if report.recovery.verdict else ""
+        yield f"etcd's quorum at the end of the run: {report.recovery.quorum or 'unknown'}.{result}"
+    if report.recovery is None or stop.leader in (LeaderOutcome.LOST, LeaderOutcome.CHANGED):
+        yield _LEADER_SENTENCES[stop.leader]
+
+
+def _describe_proof(stop: StopFact, host_count: int) -> str:
+    hosts = "its host" if host_count == 1 else f"all {host_count} hosts"
+    if stop.last_proven_s is None:
+        return f"The load was proven dead on {hosts}."
+    from_s, event = (stop.ordered_s, "the stop") if stop.sample_s is None else (stop.sample_s, "the breach was seen")
+    return f"The load was proven dead on {hosts} {format_duration(stop.last_proven_s - from_s)} after {event}."
+
+
+def _to_sentence(text: str) -> str:
+    """The first letter stays as it is, because the text may start with a name."""
+    return f"{text.rstrip('.')}."

@@ -1,0 +1,76 @@
+"""Signals and breaches in plain words, for readers who do not know the signals' names."""
+
+from stressor.common.text import format_compact, format_signal_value
+from stressor.common.units import format_duration
+from stressor.report.model import BreachFact, SlowFsyncFact
+
+SIGNAL_TITLES = {
+    "etcd_wal_fsync_slow_count": "Slow etcd fsyncs",
+    "etcd_wal_fsync_p99_s": "etcd fsync p99",
+    "etcd_wal_fsync_mean_s": "etcd mean fsync time",
+    "etcd_has_leader": "etcd has a leader",
+    "etcd_is_leader": "etcd member is the leader",
+    "etcd_leader_changes_count": "etcd leader changes",
+    "apiserver_ready": "API server readiness",
+    "apiserver_readyz_s": "API server /readyz latency",
+    "apiserver_read_p50_s": "API server read p50",
+    "apiserver_read_p99_s": "API server read p99",
+    "apiserver_read_mean_s": "API server mean read time",
+    "apiserver_write_p50_s": "API server write p50",
+    "apiserver_write_p99_s": "API server write p99",
+    "apiserver_write_mean_s": "API server mean write time",
+    "apiserver_queue_wait_p99_s": "API server queue wait p99",
+    "apiserver_throttled_count": "Throttled API requests",
+    "psi_cpu_some_ratio": "CPU pressure (some)",
+    "psi_io_some_ratio": "I/O pressure (some)",
+    "psi_io_full_ratio": "I/O pressure (full)",
+    "psi_memory_some_ratio": "Memory pressure (some)",
+    "psi_memory_full_ratio": "Memory pressure (full)",
+}
+_COMPONENTS = (
+    ("etcd_wal_fsync", "etcd's disk", "Give etcd on {} a disk that no workload shares, or lower the load"),
+    ("etcd_", "etcd", "Check etcd's log on {} for slow disk or network before you raise the load again"),
+    ("apiserver_", "the API server", "Reserve CPU and memory for the API server on {}, or lower the load"),
+    ("psi_cpu", "CPU", "Add CPU to {}, or lower the load"),
+    ("psi_io", "disk I/O", "Give {} faster storage, or lower the load"),
+    ("psi_memory", "memory", "Add memory to {}, or lower the load"),
+)
+"""A signal's prefix, the component that it measures, and the advice after a breach."""
+
+
+def get_signal_title(signal: str) -> str:
+    return SIGNAL_TITLES.get(signal, signal)
+
+
+def describe_breach(breach: BreachFact, slow_fsync: SlowFsyncFact | None = None) -> str:
+    """Describe the value and its limit in one sentence, without a full stop."""
+    subject = f"{get_signal_title(breach.signal)} on {breach.source}"
+    if breach.stale:
+        return f"{subject} could no longer be measured"
+    if slow_fsync is not None:
+        return _describe_slow_fsync(breach, slow_fsync)
+    if breach.value == 0 and breach.signal in ("etcd_has_leader", "apiserver_ready"):
+        state = "etcd on {} had no leader" if breach.signal == "etcd_has_leader" else "The API server on {} was unready"
+        has_times = breach.at_s is not None and breach.since_s is not None
+        lasted = f" for {format_duration((breach.at_s or 0.0) - (breach.since_s or 0.0))}" if has_times else ""
+        return f"{state.format(breach.source)}{lasted}"
+    value, limit = (format_signal_value(breach.signal, number) for number in (breach.value, breach.limit))
+    verb = "fell to" if breach.comparison == "below" else "reached"
+    return f"{subject} {verb} {value}, {breach.comparison} the limit of {limit}"
+
+
+def describe_breached_component(breach: BreachFact) -> tuple[str, str]:
+    """Return what reached its limit and what to do about it. The advice is empty for an unknown signal."""
+    for prefix, component, advice in _COMPONENTS:
+        if breach.signal.startswith(prefix):
+            return f"{component} on {breach.source}", advice.format(breach.source)
+    return f"{breach.signal} on {breach.source}", ""
+
+
+def _describe_slow_fsync(breach: BreachFact, slow: SlowFsyncFact) -> str:
+    count = f"{format_compact(breach.value)} fsync{'' if breach.value == 1 else 's'}"
+    excess = f"took longer than the limit of {format_duration(slow.limit_s)}"
+    if slow.p99_s is None:
+        return f"In etcd on {breach.source}, {count} {excess}"
+    p99 = f"{'up to ' if slow.is_upper_bound else ''}{format_duration(slow.p99_s)}"
+    return f"etcd fsync p99 on {breach.source} reached {p99}, and {count} {excess}"

@@ -1,0 +1,96 @@
+"""What the samples around a stop show: the slow fsync behind a breach, and whether etcd kept its leader."""
+
+import re
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from stressor.controller.election_timeout import compute_slow_fsync_s
+from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
+from stressor.journal.reader import Journal, JournalRecord
+from stressor.model import Plan, Sample
+from stressor.report import records
+from stressor.report.model import LeaderOutcome, SlowFsyncFact, StopFact
+from stressor.signals.etcd import QUANTILE_MIN_COUNT
+
+SLOW_FSYNC_SIGNAL, FSYNC_P99_SIGNAL = "etcd_wal_fsync_slow_count", "etcd_wal_fsync_p99_s"
+HAS_LEADER_SIGNAL = "etcd_has_leader"
+_SIGNALS = frozenset({SLOW_FSYNC_SIGNAL, FSYNC_P99_SIGNAL, HAS_LEADER_SIGNAL, LEADER_CHANGES_SIGNAL})
+_SLOW_LIMIT = re.compile(r"took more than (\d+(?:\.\d+)?) s")
+_SAME_SCRAPE_S = 0.5
+
+
+@dataclass(slots=True)
+class _LastStep:
+    """The samples since the last step started, by signal and source, and the leader moves requested since."""
+
+    plan: Plan = field(default_factory=lambda: records.parse_plan({}))
+    samples: dict[tuple[str, str], list[Sample]] = field(default_factory=lambda: defaultdict(list))
+    requested_moves: int = 0
+
+    def apply_record(self, record: JournalRecord) -> None:
+        if record.kind == "note.Plan":
+            self.plan = records.parse_plan(record.data)
+        elif record.kind == "effect.StartLoad":
+            self.samples.clear()
+            self.requested_moves = 0
+        elif record.kind == "effect.MoveLeader":
+            self.requested_moves += 1
+        else:
+            self._add_sample(records.get_mapping(record.data, "sample"), record.t)
+
+    def _add_sample(self, data: Mapping[str, object], arrived_s: float) -> None:
+        signal, source = records.get_text(data, "signal"), records.get_text(data, "source")
+        if signal in _SIGNALS:
+            at_s, value = records.get_number(data, "at_s") or arrived_s, records.get_number(data, "value")
+            count, detail = records.get_int(data, "n"), records.get_text(data, "detail")
+            self.samples[signal, source].append(Sample(at_s, signal, source, value, count, detail))
+
+
+def add_stop_evidence(stop: StopFact, journal: Journal) -> StopFact:
+    """Return `stop` with its `leader` and `slow_fsync`."""
+    step = _LastStep()
+    for record in journal.filter_records(("note.Plan", "effect.StartLoad", "effect.MoveLeader", "event.SampleTaken")):
+        step.apply_record(record)
+    return replace(stop, leader=_evaluate_leader(step, stop), slow_fsync=_find_slow_fsync(step, stop))
+
+
+def _evaluate_leader(step: _LastStep, stop: StopFact) -> LeaderOutcome:
+    """The leader was kept only if every watched member says so, without a gap (I4)."""
+    sampled = (source for signal, source in step.samples if signal == HAS_LEADER_SIGNAL)
+    members = {*step.plan.sources.get(HAS_LEADER_SIGNAL, ()), *sampled}
+    has_leader = [step.samples.get((HAS_LEADER_SIGNAL, member), []) for member in members]
+    changes = [step.samples.get((LEADER_CHANGES_SIGNAL, member), []) for member in members]
+    if any(sample.value == 0 for series in has_leader for sample in series):
+        return LeaderOutcome.LOST
+    if any(sum(sample.value or 0 for sample in series) > step.requested_moves for series in changes):
+        return LeaderOutcome.CHANGED
+    if step.plan.workers_only or not members or not all(map(_is_complete, (*has_leader, *changes))):
+        return LeaderOutcome.UNKNOWN
+    last_s = min(series[-1].at_s for series in (*has_leader, *changes))
+    if last_s > stop.ordered_s:
+        return LeaderOutcome.KEPT
+    period_s = step.plan.periods_s.get(HAS_LEADER_SIGNAL, records.DEFAULT_PERIOD_S)
+    return LeaderOutcome.KEPT_UNTIL_STOP if stop.ordered_s - last_s <= period_s else LeaderOutcome.UNKNOWN
+
+
+def _is_complete(series: Sequence[Sample]) -> bool:
+    return bool(series) and all(sample.value is not None for sample in series)
+
+
+def _find_slow_fsync(step: _LastStep, stop: StopFact) -> SlowFsyncFact | None:
+    """The gate only counts slow fsyncs. Their latency is in the p99 of the same scrape."""
+    breach = stop.breach
+    if breach is None or breach.stale or breach.signal != SLOW_FSYNC_SIGNAL:
+        return None
+    counts = step.samples.get((SLOW_FSYNC_SIGNAL, breach.source), [])
+    slow = next((sample for sample in reversed(counts) if sample.value and sample.at_s <= stop.ordered_s), None)
+    if slow is None:
+        return None
+    timeout_s = step.plan.member_timeouts_s.get(breach.source, step.plan.election_timeout_s)
+    stated = _SLOW_LIMIT.search(slow.detail)
+    limit_s = float(stated[1]) if stated else compute_slow_fsync_s(timeout_s)
+    for p99 in step.samples.get((FSYNC_P99_SIGNAL, breach.source), []):
+        if abs(p99.at_s - slow.at_s) < _SAME_SCRAPE_S:
+            return SlowFsyncFact(limit_s, p99.value, p99.n is not None and p99.n < QUANTILE_MIN_COUNT)
+    return SlowFsyncFact(limit_s, None, False)

@@ -1,0 +1,182 @@
+"""The headline: the capacity statement, or how a run was stopped."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.results import Capacity, CurvePoint, Finding, PhaseResult
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.dependencies import ResumedRun
+from stressor.errors import RemoteError
+from stressor.model import Sample, StopReason, Verdict
+from stressor.report.builder import build_report
+from stressor.report.capacity import build_capacity_line, describe_capacity, find_first_bottleneck, select_fixes
+from stressor.report.headline import build_brief_headline, build_headline
+from stressor.report.json import render_json_report
+from stressor.report.markdown import render_markdown_report
+from stressor.report.model import Headline, LeaderOutcome, Outcome
+from stressor.report.text import render_run_summary, render_text_report
+from stressor.run.evaluation import STOP_HEADLINE_LIMIT_S, evaluate_run, fetch_stop_headline
+from stressor.run.subcommand import SubcommandResult
+from tests.support import journals
+
+PASS, FAIL, UNKNOWN = Verdict.PASS, Verdict.FAIL, Verdict.UNKNOWN
+CORES = Capacity("CPU", "cores", "per control-plane node", 2.5, 3.0, 4.0, "API writes took twice as long")
+CPU = PhaseResult("cpu", "cpu", PASS, "knee", capacity=CORES, curve=(CurvePoint("cp-a", 1.0, 0.01, 0.009, 0.012),))
+
+
+def get_headline(items: list[journals.Item]) -> Headline:
+    return build_headline(build_report(journals.build_journal(items)))
+
+
+def build_sample(at_s: float, signal: str, value: float | None, source: str = "node1", **more) -> journals.Item:
+    return journals.build_event_item(ev.SampleTaken(at_s, Sample(at_s, signal, source, value, **more)))
+
+
+def add_to_aborted_run(*items: journals.Item) -> list[journals.Item]:
+    return sorted([*journals.build_aborted_run(), *items], key=lambda item: item[0])
+
+
+@pytest.mark.parametrize(
+    ("carried", "exceeded", "unit", "expected"),
+    [
+        (2.5, 3.0, "cores", "between 2.5 and 3 cores"),
+        (1.0, None, "cores", "at least 1 core"),
+        (None, 50.0, "requests/s", "less than 50 requests/s"),
+        (0.0, 10.0, "pods", "less than 10 pods"),
+        (2.0**29, 1.5 * 2**30, "bytes", "between 512 MiB and 1.5 GiB"),
+        (None, None, "cores", "unknown"),
+    ],
+)
+def test_capacity_in_words(carried: float | None, exceeded: float | None, unit: str, expected: str) -> None:
+    assert describe_capacity(Capacity("", unit, "", carried, exceeded)) == expected
+
+
+def test_phase_without_capacity_shows_its_measurement_and_unknown_stays_unknown() -> None:
+    assert build_capacity_line(replace(CPU, capacity=None)).amount == "knee"
+    line = build_capacity_line(replace(CPU, verdict=UNKNOWN, reasons=("no baseline",)))
+    assert (line.amount, line.detail) == ("unknown", "no baseline")
+
+
+def test_every_format_starts_with_the_capacity_of_a_resumed_run() -> None:
+    earlier = (0.0, "note.Continued", ResumedRun("r0", (CPU,), ()))
+    report = build_report(journals.build_journal([earlier, *journals.build_passed_run()]))
+    assert report.continued is not None
+    assert report.continued.phases == (CPU,)
+    for output in (render_text_report(report), render_markdown_report(report).replace("*", "")):
+        start = " ".join(output.split())[:150]
+        assert "Capacity: all 2 phases passed" in start
+        assert "CPU: between 2.5 and 3 cores (per control-plane node, of 4 cores available)" in start
+    document = render_json_report(report).encode()
+    assert json.loads(document)["headline"]["bottleneck"].startswith("CPU, at 3 cores per control-plane node: API")
+    evaluation = evaluate_run("r1", fx.Finish(0, ""), lambda *_: SubcommandResult(0, document))
+    assert evaluation.headline == build_headline(report)
+
+
+def test_first_bottleneck_is_a_failure_or_else_the_smallest_share_of_a_node() -> None:
+    memory = replace(CPU, phase="memory", capacity=Capacity("Memory", "GiB", "per node", 6.0, 8.0, 16.0))
+    disk = PhaseResult("disk", "disk", FAIL, "slow", bottleneck="the disk")
+    assert find_first_bottleneck([CPU, memory]) == "Memory, at 8 GiB per node"
+    assert find_first_bottleneck([CPU, memory, disk]) == "the disk (phase disk)"
+    assert find_first_bottleneck([replace(CPU, capacity=None)]) == "none found at the loads tested"
+    assert find_first_bottleneck([replace(CPU, verdict=UNKNOWN)]) == "unknown"
+
+
+def test_fixes_are_the_three_worst_and_never_filler() -> None:
+    filler = (Finding(PASS, "short", "raise cool_down", "api-recovery-unconfirmed"), Finding(UNKNOWN, "?", "retry"))
+    note = Finding(PASS, "knee", "reserve CPU", "cpu-knee-found")
+    failures = tuple(Finding(FAIL, "bad", advice) for advice in ("a", "a", "b", "c"))
+    disk, network = (PhaseResult(name, name, FAIL, "", findings=failures) for name in ("disk", "network"))
+    assert select_fixes([replace(CPU, findings=filler)]) == ()
+    assert [fix.action for fix in select_fixes([replace(CPU, findings=(*filler, note))])] == ["reserve CPU"]
+    phases = [replace(CPU, findings=(note,)), disk, replace(network, findings=(Finding(FAIL, "bad", "n"),))]
+    assert [fix.action for fix in select_fixes(phases)] == ["a", "n", "b"]
+
+
+def test_i5_safely_needs_proof_from_every_host() -> None:
+    items = journals.build_aborted_run()
+    assert get_headline(items).title == "Stopped safely"
+    without_far1 = [item for item in items if not (isinstance(item[2], ev.HostProven) and item[2].proof.host == "far1")]
+    for unproven in (journals.build_unproven_run(), journals.build_stopping_run(), without_far1):
+        report = build_report(journals.build_journal(unproven))
+        assert build_headline(report).outcome is Outcome.NOT_PROVEN_DEAD
+        assert "safely" not in render_text_report(report) + render_markdown_report(report)
+
+
+@pytest.mark.parametrize(
+    ("reason", "title"),
+    [
+        (StopReason.OPERATOR, "Aborted on request"),
+        (StopReason.ABORTED_ELSEWHERE, "Aborted on request"),
+        (StopReason.START_FAILED, "Stopped by an error"),
+    ],
+)
+def test_a_stop_without_a_breach_has_its_own_title_and_no_bottleneck(reason: StopReason, title: str) -> None:
+    stop = fx.StopLoad(reason, "Ctrl-C")
+    items = [(t, kind, stop if kind == "effect.StopLoad" else data) for t, kind, data in journals.build_aborted_run()]
+    headline = get_headline(items)
+    assert (headline.title, headline.sentences[0], headline.bottleneck, headline.fixes) == (title, "Ctrl-C.", "", ())
+
+
+def test_slow_fsync_is_stated_in_milliseconds() -> None:
+    slow = build_sample(12.1, "etcd_wal_fsync_slow_count", 7.0, detail="7 of 9 fsyncs took more than 0.512 s")
+    report = build_report(
+        journals.build_journal(add_to_aborted_run(slow, build_sample(12.1, "etcd_wal_fsync_p99_s", 1.024, n=9)))
+    )
+    assert build_headline(report).sentences == (
+        "etcd fsync p99 on node1 reached up to 1.02 s, and 7 fsyncs took longer than the limit of 512 ms.",
+        "The load was proven dead on all 3 hosts 700 ms after the breach was seen.",
+        "Whether etcd kept its leader is unknown.",
+    )
+
+
+@pytest.mark.parametrize(
+    ("at_s", "has_leader", "changes", "expected"),
+    [
+        (13.0, 1.0, 0.0, LeaderOutcome.KEPT),
+        (12.0, 1.0, 0.0, LeaderOutcome.KEPT_UNTIL_STOP),
+        (8.0, 1.0, 0.0, LeaderOutcome.UNKNOWN),
+        (13.0, 1.0, 1.0, LeaderOutcome.CHANGED),
+        (13.0, 0.0, 0.0, LeaderOutcome.LOST),
+        (13.0, None, 0.0, LeaderOutcome.UNKNOWN),
+        (13.0, 1.0, None, LeaderOutcome.UNKNOWN),
+    ],
+)
+def test_i4_leader_is_kept_only_if_every_member_shows_it(at_s, has_leader, changes, expected) -> None:
+    samples = [
+        build_sample(13.0, "etcd_has_leader", 1.0),
+        build_sample(13.0, "etcd_leader_changes_count", 0.0),
+        build_sample(at_s, "etcd_has_leader", has_leader, "node2"),
+        build_sample(at_s, "etcd_leader_changes_count", changes, "node2"),
+    ]
+    stop = build_report(journals.build_journal(add_to_aborted_run(*samples))).stop
+    assert stop is not None
+    assert stop.leader is expected
+
+
+def test_end_of_a_breached_run_waits_briefly_for_its_headline() -> None:
+    report, finish = build_report(journals.build_journal(journals.build_aborted_run())), fx.Finish(99, "stopped")
+
+    def answer(_argv: object, limit_s: float, _on_line: object) -> SubcommandResult:
+        assert limit_s == STOP_HEADLINE_LIMIT_S
+        return SubcommandResult(0, render_json_report(report).encode())
+
+    def fail(*_: object) -> SubcommandResult:
+        raise RemoteError("no process")
+
+    assert fetch_stop_headline("r1", finish, answer) == build_headline(report)
+    assert fetch_stop_headline("r1", finish, fail) == build_brief_headline(finish)
+
+
+@pytest.mark.parametrize(("code", "title"), [(98, "Load may still be running."), (130, "Aborted on request.")])
+def test_end_of_an_unproven_or_aborted_run_reads_no_journal(code: int, title: str) -> None:
+    finish = fx.Finish(code, "")
+    headline = fetch_stop_headline("r1", finish, lambda *_: pytest.fail("a report was requested"))
+    assert list(render_run_summary("r1", finish, headline=headline))[1] == title
+
+
+def test_verdict_is_coloured_only_on_request() -> None:
+    assert "\x1b[1;32mVERDICT   PASS  exit code 0\x1b[0m" in render_run_summary("r1", fx.Finish(0, ""), colour=True)
+    assert "VERDICT   PASS  exit code 0" in render_run_summary("r1", fx.Finish(0, ""))
