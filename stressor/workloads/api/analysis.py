@@ -23,6 +23,11 @@ from stressor.workloads.base.analysis import (
 from stressor.workloads.base.readiness import evaluate_readiness
 
 API_SERVED_TOPIC = "api_served"
+FAILED_RATIO_METRIC = "requests_failed_ratio"
+"""Errors, timeouts, 429s and requests that could not be sent, as a share of those offered."""
+WAITING_RATIO_METRIC = "waiting_for_server_ratio"
+MIN_WAITING_RATIO = 0.5
+"""If the clients waited for answers for this share of their time, the server caused a shortfall of requests."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -18,11 +18,23 @@ from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.controller.rate_limit import count_step_requests
 from stressor.errors import KubeError
-from stressor.model import LoadResult, Plan, Step, Verdict
+from stressor.model import ApiVerb, LoadResult, Plan, Step, Verdict
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.workloads.api import parse, spec
-from stressor.workloads.api.analysis import API_SERVED_TOPIC
-from stressor.workloads.api.client import ApiConnection, ApiLoadClient, ClientStats, HttpsApiConnection, RequestOutcome
+from stressor.workloads.api.analysis import (
+    API_SERVED_TOPIC,
+    FAILED_RATIO_METRIC,
+    MIN_WAITING_RATIO,
+    WAITING_RATIO_METRIC,
+)
+from stressor.workloads.api.client import (
+    WATCH_TIMEOUT_S,
+    ApiConnection,
+    ApiLoadClient,
+    ClientStats,
+    HttpsApiConnection,
+    RequestOutcome,
+)
 from stressor.workloads.api.parse import ApiMetricsScrape, ServedRequests
 from stressor.workloads.base.driver import STOP_POLL_PERIOD_S, FactRecorder, RequestGrants
 
@@ -152,29 +164,42 @@ def _build_fact(
 
 
 def build_api_result(step: Step, node: str, stats: ClientStats) -> LoadResult:
-    """Build one server's result. PASS means that all planned requests were sent, whatever the responses."""
-    problems = tuple(_find_problems(step, stats))
+    """Build one server's result. PASS means that the server was measured, whatever it answered: errors and a rate that
+    was not reached are results, which the analysis evaluates."""
+    planned, outcomes = count_step_requests(step), stats.outcomes
     metrics = {
         "requests_made_count": float(stats.request_count),
-        "requests_asked_count": float(count_step_requests(step)),
-        "requests_refused_count": float(stats.outcomes[RequestOutcome.REFUSED]),
-        "requests_failed_count": float(stats.outcomes[RequestOutcome.FAILED]),
+        "requests_asked_count": float(planned),
+        "requests_refused_count": float(outcomes[RequestOutcome.REFUSED]),
+        "requests_failed_count": float(outcomes[RequestOutcome.FAILED]),
+        FAILED_RATIO_METRIC: max(0, planned - outcomes[RequestOutcome.SERVED]) / planned,
+        WAITING_RATIO_METRIC: _compute_waiting_ratio(step, stats),
         "objects_left_count": float(stats.leftover_objects),
         **dict(_summarize_latencies(stats)),
     }
-    return LoadResult(node, Verdict.UNKNOWN if problems else Verdict.PASS, metrics, problems)
+    is_measured = stats.request_count > 0 and not outcomes[RequestOutcome.DENIED]
+    return LoadResult(node, Verdict.PASS if is_measured else Verdict.UNKNOWN, metrics, (*_find_problems(step, stats),))
+
+
+def _compute_waiting_ratio(step: Step, stats: ClientStats) -> float:
+    """Return the share of the clients' time spent waiting for the server. An open watch is not waiting."""
+    watches = stats.latencies_s[ApiVerb.WATCH].total() if ApiVerb.WATCH in stats.latencies_s else 0
+    return max(0.0, stats.busy_s - watches * WATCH_TIMEOUT_S) / (spec.get_client_count(step.params) * step.hold_s)
 
 
 def _find_problems(step: Step, stats: ClientStats) -> Iterator[str]:
     planned, clients = count_step_requests(step), spec.get_client_count(step.params)
     if denied := stats.outcomes[RequestOutcome.DENIED]:
         yield f"{denied} of {stats.request_count} requests were denied (401 or 403): check the credentials' permissions"
-    if stats.request_count < planned:
-        busy = stats.busy_s / (clients * step.hold_s)
-        cause = "this machine was too slow"
-        if busy >= BUSY_RATIO:
-            cause = f"its {clients} clients were waiting for answers: increase `clients`"
-        yield f"the client was the limit: {stats.request_count} of {planned} requests made; {cause}"
+    if stats.request_count >= planned:
+        return
+    made = f"{stats.request_count} of {planned} requests made"
+    if _compute_waiting_ratio(step, stats) >= MIN_WAITING_RATIO:
+        yield f"the server was the limit: {made}; all {clients} clients were waiting for answers"
+    elif stats.busy_s / (clients * step.hold_s) >= BUSY_RATIO:
+        yield f"the client was the limit: {made}; its {clients} clients were busy with watches: increase `clients`"
+    else:
+        yield f"the client was the limit: {made}; this machine was too slow"
 
 
 def _summarize_latencies(stats: ClientStats) -> Iterator[tuple[str, float]]:

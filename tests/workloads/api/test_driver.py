@@ -113,6 +113,7 @@ def test_clients_send_exactly_the_granted_requests() -> None:
         "requests_asked_count": 20.0,
         "requests_refused_count": 0.0,
         "requests_failed_count": 0.0,
+        "requests_failed_ratio": 0.0,
     }
     assert result.metrics["client_list_count"] == 12.0
     assert result.metrics["client_list_p50_s"] == pytest.approx(0.012, abs=1e-3)
@@ -132,8 +133,8 @@ def test_i2_expired_grant_allows_no_more_requests() -> None:
     harness.grant(1, last=True)
     result = harness.wait_for_result()
     assert len(harness.server.requests) == 5
-    assert result.verdict is Verdict.UNKNOWN
-    assert "the client was the limit: 5 of 20 requests made" in result.problems[0]
+    assert (result.verdict, result.metrics["requests_failed_ratio"]) == (Verdict.PASS, 0.75)
+    assert "5 of 20 requests made" in result.problems[0]
 
 
 def test_i3_stop_aborts_pending_requests_without_waiting() -> None:
@@ -193,6 +194,7 @@ def test_responses_are_classified_by_status(status: int, metric: str, problem: s
         "requests_asked_count",
         *([metric] if metric else []),
     }
+    assert result.metrics["requests_failed_ratio"] == 1.0
     assert not any(name.startswith("client") for name in result.metrics)
 
 
