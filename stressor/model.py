@@ -496,16 +496,29 @@ class Suite:
     recover_s: float | None = None
 
 
+@wire.names("kind nodes params duration_s omission_reason?")
+@dataclass(frozen=True, slots=True)
+class StepPart:
+    """Load of another kind that runs during a step. Without `nodes` it cannot run, and `omission_reason` says why."""
+
+    kind: str
+    nodes: tuple[str, ...]
+    params: Mapping[str, ParamValue]
+    duration_s: float
+    omission_reason: str = ""
+
+
 @wire.names(
     "index phase kind nodes params warm_up_s hold_s cool_down_s deadline_s gates leader",
-    "tolerations? control_plane_nodes?",
+    "tolerations? control_plane_nodes? parts? part?",
 )
 @dataclass(frozen=True, slots=True)
 class Step:
     """One load level of a phase, with merged parameters.
 
     `index` numbers the steps of the whole suite from 0. `leader` is the host that is made etcd leader before the load
-    starts (empty: no transfer).
+    starts (empty: no transfer). `parts` run at the same time as the step's own load. `part` is set only in the steps
+    that `controller.parts` derives from them.
     """
 
     index: int
@@ -521,6 +534,8 @@ class Step:
     leader: str = ""
     tolerations: tuple[Toleration, ...] = ()
     control_plane_nodes: tuple[str, ...] = ()
+    parts: tuple[StepPart, ...] = ()
+    part: str = ""
 
 
 @wire.names(

@@ -16,6 +16,7 @@ from urllib.parse import urlsplit
 
 from stressor.cluster.api_checks import THROUGH_SSH, ApiProblem, ReadyzResult
 from stressor.cluster.connect import API_DEADLINE_S, load_inventory_credentials
+from stressor.controller.parts import expand_parts
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError, RemoteError
 from stressor.kube.apiserver import ACCESS_DENIED_STATUSES, HealthProbe
@@ -124,7 +125,7 @@ class ApiServers:
     def prepare(self, plan: Plan) -> None:
         """Make every choice and SSH login that `plan` needs, so that none happens during the run."""
         self.get_probes(plan)
-        for node in {node for step in filter(is_apiserver_load, plan.steps) for node in step.nodes}:
+        for node in {node for step in filter(is_apiserver_load, expand_parts(plan.steps)) for node in step.nodes}:
             self.get_load_target(node)
 
     def close(self) -> None:

@@ -287,10 +287,11 @@ def _supervise_load(state: RunState, at_s: float) -> Decision:
         return rate_limit.grant_due_requests(state, at_s)
     if state.stage is Stage.LOADING and at_s >= (state.arrivals_until_s or math.inf):
         state = replace(state, arrivals_until_s=None)
+    state, grants = rate_limit.grant_part_requests(state, at_s)
     period_s = LOADING_SCAN_PERIOD_S if state.stage is Stage.LOADING else proving.SCAN_PERIOD_S
     if state.last_scan_s is not None and at_s - state.last_scan_s < period_s:
-        return state, ()
-    return replace(state, last_scan_s=at_s), (fx.WatchLoad(state.step.nodes),)
+        return state, grants
+    return replace(state, last_scan_s=at_s), (*grants, fx.WatchLoad(state.step.nodes))
 
 
 def _handle_load_event(

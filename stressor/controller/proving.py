@@ -10,6 +10,7 @@ from stressor.common.verdict import merge_verdicts
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.dependencies import skip_blocked_phases
+from stressor.controller.parts import is_part_source, list_result_sources
 from stressor.controller.pod_coverage import describe_unseen_load, find_unseen_load
 from stressor.controller.proof_order import has_survivors
 from stressor.controller.state import RunState, Stage
@@ -24,7 +25,7 @@ SCAN_PERIOD_S = 1.0
 
 def begin_proving(state: RunState, at_s: float) -> Decision:
     """Enter the proving stage once the load of every node is reported as finished."""
-    if not {r.node for r in state.finished} >= set(state.step.nodes):
+    if not {r.node for r in state.finished} >= set(list_result_sources(state.step)):
         return state, ()
     if state.stage not in (Stage.APPEARING, Stage.LOADING):
         return state, ()
@@ -37,8 +38,8 @@ def begin_proving(state: RunState, at_s: float) -> Decision:
 
 
 def _downgrade_unseen_verdict(state: RunState, node: str, verdict: Verdict) -> Verdict:
-    """Load that no guard saw cannot pass, whatever its output (I4)."""
-    return verdict if node in state.seen or verdict is Verdict.FAIL else Verdict.UNKNOWN
+    """Load that no guard saw cannot pass, whatever its output (I4). A node's own result covers its parts."""
+    return verdict if node in state.seen or verdict is Verdict.FAIL or is_part_source(node) else Verdict.UNKNOWN
 
 
 def _request_proofs(state: RunState, at_s: float) -> Decision:

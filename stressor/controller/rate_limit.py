@@ -9,7 +9,8 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 
 from stressor.controller.effects import GrantRequests
-from stressor.controller.state import RunState
+from stressor.controller.parts import list_part_steps
+from stressor.controller.state import RunState, Stage
 from stressor.model import ApiVerb, ParamValue, Step
 
 ETCDCTL, GATEWAY = "etcdctl", "gateway"
@@ -68,10 +69,20 @@ def count_step_requests(step: Step) -> int:
     return max(1, round(get_request_rate(step.params) * step.hold_s))
 
 
-def grant_due_requests(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantRequests, ...]]:
+def grant_part_requests(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantRequests, ...]]:
+    """Grant the requests of a step's API part, which begins when the guards have seen the other load."""
+    part = next(filter(is_apiserver_load, list_part_steps(state.step)), None)
+    if part is None or state.stage is not Stage.LOADING:
+        return state, ()
+    return grant_due_requests(state, at_s, part)
+
+
+def grant_due_requests(
+    state: RunState, at_s: float, part: Step | None = None
+) -> tuple[RunState, tuple[GrantRequests, ...]]:
     """Grant the requests due since the last grant. After a late tick, any backlog beyond GRANT_LIFETIME_S is dropped to
     avoid a burst."""
-    step, elapsed_s = state.step, at_s - state.stage_since_s
+    step, elapsed_s = part or state.step, at_s - state.stage_since_s
     step_total = count_step_requests(step)
     is_finished = elapsed_s >= step.hold_s
     due = step_total if is_finished else min(step_total - 1, int(step_total * max(0.0, elapsed_s) / step.hold_s))

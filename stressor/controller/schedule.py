@@ -197,7 +197,7 @@ def _validate_step(plan: Plan, position: int, step: Step) -> Iterable[str]:
         yield f"its index is {step.index}"
     if not step.nodes:
         yield "it has no nodes"
-    for node in step.nodes:
+    for node in dict.fromkeys((*step.nodes, *(node for part in step.parts for node in part.nodes))):
         if node not in plan.guarded:
             yield f"{node} would run load but has no guard"
 

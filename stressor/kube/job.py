@@ -117,9 +117,9 @@ def get_marker_volume_name(run: str) -> str:
     return f"stressor-{validate_run_id(run)}"
 
 
-def build_job_name(run: str, step: int, node: str) -> str:
-    """Return a name unique per run, step and node. The node name is hashed because it may be too long."""
-    digest = hashlib.sha256(node.encode()).hexdigest()[:8]
+def build_job_name(run: str, step: int, node: str, part: str = "") -> str:
+    """Return a name unique per run, step, node and part. The node name is hashed because it may be too long."""
+    digest = hashlib.sha256((f"{node}/{part}" if part else node).encode()).hexdigest()[:8]
     return f"stressor-{validate_run_id(run)}-{step}-{digest}"
 
 
@@ -157,7 +157,7 @@ def build_job_manifest(
         "apiVersion": "batch/v1",
         "kind": "Job",
         "metadata": {
-            "name": build_job_name(run, step.index, node),
+            "name": build_job_name(run, step.index, node, step.part),
             "namespace": namespace,
             "labels": labels,
             "annotations": annotations,

@@ -4,10 +4,12 @@ import textwrap
 from collections.abc import Iterator, Sequence
 
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
+from stressor.controller.parts import expand_parts
 from stressor.controller.state import sum_planned_s
 from stressor.model import Inventory, Plan, Role, Step
 from stressor.report.builder import describe_leader_moves
 from stressor.workloads.registry import get_workload, is_podless_step
+from stressor.workloads.soak.parts import describe_part
 
 _HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")
 _MAX_PHASE_WIDTH = 24
@@ -49,6 +51,17 @@ def _fit_nodes(nodes: Sequence[str], width: int) -> str:
     return next((text for text in lists if len(text) <= width), _format_count(len(nodes), "node"))
 
 
+def render_parts(plan: Plan) -> Iterator[str]:
+    """Render the load that runs beside a phase's own, and warn of the parts that cannot run."""
+    rows = (
+        ("PART" if part.nodes else "CAUTION", f"{step.phase}: {describe_part(part)}")
+        for step in plan.steps
+        for part in step.parts
+    )
+    for label, text in dict.fromkeys(rows):
+        yield from format_row(label, text)
+
+
 def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
     """Render what the load does beyond unprivileged pods on workers."""
     etcd_roles = {Role.CONTROL_PLANE, Role.ETCD}
@@ -58,7 +71,9 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
     features = dict.fromkeys(f"the {n.privileged_feature} of {phase}" for phase, n in needs if n.privileged_feature)
     if features:
         yield from format_row("CAUTION", f"the namespace is privileged, for {', '.join(features)}")
-    if writers := dict.fromkeys(step.phase for step in plan.steps if get_workload(step.kind).writes_to_etcd):
+    if writers := dict.fromkeys(
+        step.phase for step in expand_parts(plan.steps) if get_workload(step.kind).writes_to_etcd
+    ):
         yield from format_row("CAUTION", f"load writes to etcd in {', '.join(writers)}")
     if plan.members:
         yield from format_row("LEADER", describe_leader_moves(plan))
@@ -66,7 +81,7 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
 
 def describe_total(plan: Plan) -> str:
     """Describe the size of a plan, its expected duration and its worst case."""
-    jobs = sum(len(step.nodes) for step in plan.steps if not is_podless_step(step))
+    jobs = sum(len(step.nodes) for step in expand_parts(plan.steps) if not is_podless_step(step))
     counts = (
         _format_count(len({step.phase for step in plan.steps}), "phase"),
         _format_count(len(plan.steps), "step"),

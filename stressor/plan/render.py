@@ -19,6 +19,7 @@ from stressor.common.text import (
     render_json_document,
 )
 from stressor.common.units import format_number
+from stressor.controller.parts import expand_parts, list_part_steps
 from stressor.controller.schedule import compute_step_deadlines_s
 from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
@@ -28,7 +29,7 @@ from stressor.kube.nodes import is_same_node
 from stressor.kube.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.model import Comparison, Gate, Host, Inventory, Plan, Step, Transport, Trip, TripLimit
 from stressor.plan.drift import PlannedCluster
-from stressor.plan.overview import describe_total, render_phase_table, render_risks
+from stressor.plan.overview import describe_total, render_parts, render_phase_table, render_risks
 from stressor.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
 from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
 from stressor.report.recovery import describe_recovery_policy
@@ -167,6 +168,7 @@ def _render_summary_lines(preview: PlanPreview) -> Iterator[str]:
     yield ""
     yield from render_phase_table(plan)
     yield ""
+    yield from render_parts(plan)
     for text in describe_soak_levels(plan):
         yield from format_row("LEVEL", text)
     for text in describe_deferred_phases(plan):
@@ -208,6 +210,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
             yield from _render_step(preview, step, end_s)
         else:
             yield from format_row("STEP", f"{step.index} same as step {first.index}; ends by {_format_duration(end_s)}")
+    yield from render_parts(plan)
     for text in describe_soak_levels(plan):
         yield from format_row("LEVEL", text)
     for text in describe_deferred_phases(plan):
@@ -289,8 +292,24 @@ def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str
     if not needs.on_host:
         yield from _render_pod(needs, kind.touches_storage)
         yield from _render_tolerations(step)
+    for part in list_part_steps(step):
+        yield from _render_part(part)
     for gate in step.gates:
         yield from format_item(f"{gate.action}: {_format_gate(gate)} at {_format_sources(preview.plan, gate)}")
+
+
+def _render_part(part: Step) -> Iterator[str]:
+    kind = get_workload(part.kind)
+    needs = kind.get_requirements(part.params)
+    yield from format_item(f"at the same time: {part.kind} on {', '.join(part.nodes)}")
+    lines = list(kind.describe_step(part))
+    if not needs.on_host:
+        lines.append(f"runs: {' '.join(kind.build_command(part.params, part.hold_s))}")
+        lines.append(f"pods: {needs.pods} on each node, each {_format_limits(needs)}")
+    if needs.server:
+        lines.append(f"{part.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}")
+    for text in lines:
+        yield from format_item(text, 6)
 
 
 def _render_tolerations(step: Step) -> Iterator[str]:
@@ -423,7 +442,7 @@ def _list_objects(preview: PlanPreview) -> Iterator[str]:
         f"the {need.privileged_feature} of {phase}" for phase, need in needs if need.privileged_feature
     )
     level = f"privileged, for {', '.join(privileged_reasons)}" if privileged_reasons else "restricted"
-    pod_steps = tuple(step for step in plan.steps if not is_podless_step(step))
+    pod_steps = tuple(step for step in expand_parts(plan.steps) if not is_podless_step(step))
     jobs, pods = sum(len(step.nodes) for step in pod_steps), count_step_pods(pod_steps)
     yield f"Namespace stressor-RUN ({level}) with a ResourceQuota"
     yield f"ResourceQuota stressor-RUN/stressor: {pods} pods, {jobs} Jobs, nothing that restarts"
@@ -431,13 +450,13 @@ def _list_objects(preview: PlanPreview) -> Iterator[str]:
     for step in pod_steps:
         for node in step.nodes:
             yield f"Job stressor-RUN/{_format_job_name(preview, step, node)}: step {step.index} on {node}"
-    for step in plan.steps:
+    for step in expand_parts(plan.steps):
         yield from get_workload(step.kind).list_objects(step)
     yield f"Lease {LOCK_NAMESPACE}/{LEASE_NAME}, the cluster's lock"
 
 
 def _format_job_name(preview: PlanPreview, step: Step, node: str) -> str:
-    name = build_job_name("r", step.index, _find_hostname(preview, node))
+    name = build_job_name("r", step.index, _find_hostname(preview, node), step.part)
     return f"stressor-RUN-{name.removeprefix('stressor-r-')}"
 
 
@@ -467,12 +486,12 @@ def _list_cleanup_gaps(preview: PlanPreview) -> Iterator[str]:
 
 def _build_step_json(preview: PlanPreview, step: Step, end_s: float) -> dict[str, object]:
     kind = get_workload(step.kind)
-    needs = kind.get_requirements(step.params)
+    needs, loads = kind.get_requirements(step.params), expand_parts((step,))
     return {
         "step": step.index,
         "phase": step.phase,
-        "pods": count_step_pods((step,)),
-        "jobs": [] if needs.on_host else [_format_job_name(preview, step, node) for node in step.nodes],
+        "pods": count_step_pods(loads),
+        "jobs": [_format_job_name(preview, load, n) for load in loads if not is_podless_step(load) for n in load.nodes],
         "gone_by_s": end_s,
         "touches_storage": kind.touches_storage,
         "pod": encode_value(needs),

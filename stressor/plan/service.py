@@ -82,6 +82,8 @@ def make_plan(
         storage_notes=tuple(storage_notes),
         slow_fsync_s=compute_slow_fsync_s(election_timeout_s),
     )
+    steps = tuple(replace(step, parts=get_workload(step.kind).plan_parts(step, inventory)) for step in plan.steps)
+    plan = replace(plan, steps=steps)
     if errors := tuple(dict.fromkeys(_validate_node_pairs(plan))):
         raise ConfigError(tuple(f"{suite.source_path}: {text}" for text in errors))
     timeouts_s = map_member_timeouts_s(inventory.hosts, election_timeout_s)

@@ -3,11 +3,13 @@
 from collections.abc import Iterable, Iterator
 
 from stressor.common.workers_only import describe_unwatched_etcd
+from stressor.controller.parts import expand_parts
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.model import Inventory, Phase, Plan, Step
 from stressor.workloads.control_plane import spec as control_plane_spec
 from stressor.workloads.isolation import spec as isolation_spec
 from stressor.workloads.registry import get_workload
+from stressor.workloads.soak.parts import REQUESTS_PER_S
 
 UNWATCHED_ETCD_CHECK = "unwatched-etcd"
 ACCEPT_OPTION = f"--accept '{UNWATCHED_ETCD_CHECK}=REASON'"
@@ -40,8 +42,13 @@ def needs_written_reason(kind: str) -> bool:
 
 
 def list_phases_needing_reason(phases: Iterable[Phase | Step]) -> tuple[str, ...]:
-    names = (item.phase if isinstance(item, Step) else item.name for item in phases if needs_written_reason(item.kind))
-    return tuple(dict.fromkeys(names))
+    needing = (item for item in phases if needs_written_reason(item.kind) or _has_api_part(item))
+    return tuple(dict.fromkeys(item.phase if isinstance(item, Step) else item.name for item in needing))
+
+
+def _has_api_part(item: Phase | Step) -> bool:
+    overrides = item.steps if isinstance(item, Phase) else ()
+    return get_workload(item.kind).is_soak and any(REQUESTS_PER_S in params for params in (item.params, *overrides))
 
 
 def describe_workers_only_plan(plan: Plan) -> Iterator[str]:
@@ -49,7 +56,7 @@ def describe_workers_only_plan(plan: Plan) -> Iterator[str]:
     if not plan.workers_only:
         return
     yield describe_unwatched_etcd(plan.omitted_gates)
-    if phases := tuple(dict.fromkeys(step.phase for step in plan.steps if is_apiserver_load(step))):
+    if phases := tuple(dict.fromkeys(step.phase for step in expand_parts(plan.steps) if is_apiserver_load(step))):
         yield f"the requests of {', '.join(phases)} go to the kubeconfig's endpoint, not to the worker that is named"
     if phases := list_phases_needing_reason(plan.steps):
         yield f"the load of {', '.join(phases)} writes to storage or to etcd, so `run` needs {ACCEPT_OPTION}"

@@ -15,6 +15,7 @@ from stressor.cluster.connect import load_inventory_credentials, open_cluster
 from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.load_image import select_load_image
+from stressor.controller.parts import expand_parts
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError
@@ -163,7 +164,7 @@ class ClusterChecker:
             storage_class=plan is not None and bool(capacity.list_required_storage_classes(plan)),
             cluster_quotas=OPENSHIFT_QUOTA_GROUP in groups,
             calico=CALICO_GROUP in groups and network_spec.KIND in kinds,
-            api_load=plan is not None and any(map(is_apiserver_load, plan.steps)),
+            api_load=plan is not None and any(map(is_apiserver_load, expand_parts(plan.steps))),
             ceph=self.inventory.ceph_conf_path is not None,
             pod_watch=density_spec.KIND in kinds,
             rancher=RANCHER_GROUP in groups,

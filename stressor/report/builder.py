@@ -14,6 +14,7 @@ from stressor.common.verdict import merge_verdicts
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.events import LeaderMoved
 from stressor.controller.leader_transfer import LeaderState
+from stressor.controller.parts import is_part_source
 from stressor.errors import ExitCode
 from stressor.journal.reader import Journal, JournalHeader, JournalRecord
 from stressor.model import HostState, Plan, Verdict
@@ -396,7 +397,7 @@ def _finish_report(journal: Journal, builder: _ReportBuilder) -> RunReport:
 def _evaluate_step(step: StepFact, builder: _ReportBuilder) -> StepFact:
     """Set the step's verdict from its results (one per node) and from a stop during it."""
     verdicts = [result.verdict for result in step.results]
-    if {result.node for result in step.results} != set(step.nodes):
+    if {result.node for result in step.results if not is_part_source(result.node)} != set(step.nodes):
         verdicts.append(Verdict.UNKNOWN)
     if builder.stop is not None and step.index == builder.step:
         verdicts.append(Verdict.FAIL if builder.stop.breach else Verdict.UNKNOWN)

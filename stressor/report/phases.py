@@ -11,6 +11,7 @@ from stressor.common.results import Finding, PhaseResult
 from stressor.common.units import format_number, try_parse_size
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.dependencies import CPU, CPU_SHARE, MEMORY, ResumedRun, SustainedLoad, select_runnable_phases
+from stressor.controller.parts import is_part_source
 from stressor.journal.reader import Journal, JournalRecord
 from stressor.model import DeferredPhase, LoadResult, Verdict
 from stressor.prometheus.query import TimeSpan
@@ -113,8 +114,11 @@ class _EvidenceBuilder:
         self.step_info[index] = _StepInfo(records.get_text(step, "phase"), records.get_text(step, "kind"), *spans_s)
         nodes, params = records.get_texts(step, "nodes"), records.get_mapping(step, "params")
         leader = records.get_text(step, "leader")
+        parts = tuple(map(records.parse_step_part, records.get_mappings(step, "parts")))
         baseline = TimeWindow(self.leader_moved_s, record.t) if leader and self.leader_moved_s is not None else None
-        self.steps[index] = StepEvidence(index, nodes, params, record.t, None, leader=leader, idle=baseline)
+        self.steps[index] = StepEvidence(
+            index, nodes, params, record.t, None, leader=leader, idle=baseline, parts=parts
+        )
 
     def on_leader_moved(self, record: JournalRecord) -> None:
         self.leader_moved_s = None if records.get_text(record.data, "problem") else record.t
@@ -152,7 +156,8 @@ class _EvidenceBuilder:
             return
         fact = records.parse_load_result(records.get_mapping(record.data, "result"))
         result = LoadResult(fact.node, fact.verdict, fact.metrics, fact.problems)
-        self._end_step(index, record.t)
+        if not is_part_source(result.node):
+            self._end_step(index, record.t)
         step = self.steps[index]
         self.steps[index] = replace(step, results=(*step.results, result))
 
@@ -162,7 +167,8 @@ class _EvidenceBuilder:
         A result arrives a second or two after its load ends.
         """
         step = self.steps[index]
-        if step.held is not None and not step.results and not step.stopped:
+        has_ended = step.stopped or not all(is_part_source(result.node) for result in step.results)
+        if step.held is not None and not has_ended:
             from_s = step.held.from_s
             to_s = min(at_s, self.until_s[index])
             held = TimeWindow(from_s, to_s) if to_s > from_s else None

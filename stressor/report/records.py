@@ -11,7 +11,7 @@ from stressor.common.results import Capacity, CurvePoint, Finding, Measurement, 
 from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
 from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S
-from stressor.model import Comparison, DeferredPhase, Gate, GateAction, HostState, Plan, Step, Verdict
+from stressor.model import Comparison, DeferredPhase, Gate, GateAction, HostState, Plan, Step, StepPart, Verdict
 from stressor.report.model import (
     BreachFact,
     CapacityLine,
@@ -212,6 +212,12 @@ def parse_resumed_run(data: RecordData) -> ResumedRun:
     return ResumedRun(
         get_text(data, "run"), phases, skipped_phases, tuple(map(_parse_sustained_load, get_mappings(data, "borne")))
     )
+
+
+def parse_step_part(data: RecordData) -> StepPart:
+    params = {k: v for k, v in get_mapping(data, "params").items() if isinstance(v, str | int | float)}
+    duration_s, reason = get_number(data, "duration_s") or 0.0, get_text(data, "omission_reason")
+    return StepPart(get_text(data, "kind"), get_texts(data, "nodes"), params, duration_s, reason)
 
 
 def parse_deferred_phase(data: RecordData) -> DeferredPhase:

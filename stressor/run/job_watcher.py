@@ -13,6 +13,7 @@ from stressor.common.clock import Clock
 from stressor.common.verdict import merge_verdicts
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
+from stressor.controller.parts import expand_parts, format_result_source
 from stressor.controller.pod_start import describe_blocked_pods
 from stressor.errors import KubeError
 from stressor.kube.job import build_job_name
@@ -111,8 +112,8 @@ class JobWatcher:
     def list_expected_jobs(self) -> dict[str, JobProgress]:
         """Return all Jobs of the plan by name."""
         return {
-            build_job_name(self.plan.run, step.index, self.hostname(node)): JobProgress(step, node, pods)
-            for step in self.plan.steps
+            build_job_name(self.plan.run, step.index, self.hostname(node), step.part): JobProgress(step, node, pods)
+            for step in expand_parts(self.plan.steps)
             for pods in (get_workload(step.kind).get_requirements(step.params).pods,)
             for node in step.nodes
         }
@@ -142,6 +143,7 @@ class JobWatcher:
         if (cause := self.monitor.inspector.get_final_cause(job)) is not None:
             # The other problems only follow from this one: no output, no exit code.
             result = replace(result, problems=(describe_blocked_pods((cause,)),))
+        result = replace(result, node=format_result_source(progress.node, progress.step.part))
         self.events.put(ev.LoadFinished(self.clock.now_s(), progress.step.index, result))
 
     def _collect_results(self, progress: JobProgress, pods: Iterable[PodFacts]) -> None:

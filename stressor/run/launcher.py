@@ -2,13 +2,15 @@
 
 Each start runs in a thread and produces one event: LoadCreated, or StartDropped with the number of Jobs that may exist.
 A stop takes effect before the next request; a Job already in flight is handled by late-load killing and cleanup. If the
-load has a server, its Job starts first and the clients wait for its address.
+load has a server, its Job starts first and the clients wait for its address. A step's parts start before its
+own load.
 """
 
 import threading
 import time
-from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from http import HTTPStatus
 from typing import Protocol
@@ -17,6 +19,7 @@ from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
+from stressor.controller.parts import expand_parts, list_part_steps
 from stressor.controller.rate_limit import is_gateway_client
 from stressor.controller.schedule import START_MARGIN_S, compute_load_bounds_unix_s
 from stressor.errors import KubeError
@@ -47,6 +50,9 @@ PEER_LIMIT_S = 30.0
 """Time for the server pod to run and get an address. A slow kubelet has taken this long."""
 PEER_PERIOD_S = 1.0
 PEER_DEADLINE_S = 2.0
+PART_BURST_LIMIT_S, PARTS_LIMIT_S = 20.0, 40.0
+"""From the start request: how long the launcher waits for a part's burst of pods, and for all pods of a step with
+parts. Both are below the controller's limit for a start. Later pods may still start."""
 JOB_EXIT_MARGIN_S = 10.0
 """Time for the last pod to exit and for the Job controller to notice."""
 
@@ -130,27 +136,68 @@ class LoadLauncher:
             self.idle.set()
 
     def _launch_step(self, effect: fx.StartLoad) -> ev.Event:
-        created = 0
+        attempts: list[str] = []
         try:
             self._check_preconditions(effect)
             self._ensure_namespace()
-            self._dry_run_job(effect)
+            loads = [replace(effect, step=load) for load in (*_order_parts(effect.step), effect.step)]
+            for load in loads:
+                self._dry_run_job(load)
             self.open_watch(effect.step, self.halted.is_set)
-            peer = ""
-            for node in effect.step.nodes:
-                self._raise_if_halted()
-                created += 1
-                self._create_load(effect, node, peer)
-                peer = peer or self._wait_for_server(effect.step, node)
-            pods = get_workload(effect.step.kind).get_requirements(effect.step.params).pods
+            for load in loads:
+                self._start_load(load, attempts)
+            pods = self._count_pods_per_node(effect)
             return ev.LoadCreated(self.clock.now_s(), effect.step.index, pods)
         except KubeRefused as error:
             # With a slow etcd, the API server may time out although the Job was stored.
             timed_out = error.status in (HTTPStatus.REQUEST_TIMEOUT, CLIENT_CLOSED_REQUEST)
             refused = error.status < HTTPStatus.INTERNAL_SERVER_ERROR and not timed_out
-            return self._build_dropped_event(effect, str(error), created - refused)
+            return self._build_dropped_event(effect, str(error), len(set(attempts[:-1] if refused else attempts)))
         except (StartAbandonedError, KubeError) as error:
-            return self._build_dropped_event(effect, str(error), created)
+            return self._build_dropped_event(effect, str(error), len(set(attempts)))
+
+    def _start_load(self, effect: fx.StartLoad, attempts: list[str]) -> None:
+        """Start the step's own load or a part. Each node on which load may then exist is added to `attempts`."""
+        step, peer = effect.step, ""
+        for node in step.nodes:
+            self._raise_if_halted()
+            if not (step.part and is_podless_step(step)):
+                attempts.append(node)
+            self._create_load(effect, node, peer)
+            peer = peer or self._wait_for_server(step, node)
+        if step.part and _count_pods(step) > 1:
+            # The other parts must not queue behind this burst.
+            self._wait_for_pods((step,), effect.issued_at_s + PART_BURST_LIMIT_S)
+            self._verify_guards()
+
+    def _count_pods_per_node(self, effect: fx.StartLoad) -> int:
+        """Return 1 only if no pod can start on a node after its guard has seen load.
+
+        A guard cannot tell the parts apart, so the API must show that all their pods have started.
+        """
+        loads = [load for load in expand_parts((effect.step,)) if not is_podless_step(load)]
+        if len(loads) <= 1:
+            return _count_pods(effect.step)
+        if self._wait_for_pods(loads, effect.issued_at_s + PARTS_LIMIT_S):
+            return 1
+        return sum(map(_count_pods, loads))
+
+    def _wait_for_pods(self, loads: Sequence[Step], until_s: float) -> bool:
+        """Return whether the containers of all these loads started in time. Raises StartAbandonedError."""
+        expected = Counter(
+            {
+                build_job_name(self.plan.run, load.index, self.hostname(node), load.part): _count_pods(load)
+                for load in loads
+                for node in load.nodes
+            }
+        )
+        while self.clock.now_s() < until_s:
+            pods = (pod for pod in self._list_pods() if pod.is_owned_by_job)
+            if Counter(pod.job for pod in pods if pod.container_state == "running") >= expected:
+                return True
+            self.halted.wait(PEER_PERIOD_S)
+            self._raise_if_halted()
+        return False
 
     def _build_dropped_event(self, effect: fx.StartLoad, reason: str, created: int) -> ev.StartDropped:
         return ev.StartDropped(self.clock.now_s(), effect.step.index, reason, max(created, 0))
@@ -177,7 +224,7 @@ class LoadLauncher:
         """Create the namespace before the first load. Earlier steps may have been skipped."""
         if self._has_namespace:
             return
-        steps = self.plan.steps
+        steps = expand_parts(self.plan.steps)
         needs = [get_workload(s.kind).get_requirements(s.params) for s in steps]
         manifests = build_namespace_manifests(
             run=self.plan.run,
@@ -209,7 +256,7 @@ class LoadLauncher:
         """
         if not get_workload(step.kind).get_requirements(step.params).server:
             return ""
-        job = build_job_name(self.plan.run, step.index, self.hostname(node))
+        job = build_job_name(self.plan.run, step.index, self.hostname(node), step.part)
         end_s = self.clock.now_s() + PEER_LIMIT_S
         while self.clock.now_s() < end_s:
             for pod in self._list_pods():
@@ -279,6 +326,15 @@ class LoadLauncher:
             reason = driver.start(step, node, self.halted, requested_unix_s) or ""
         if reason:
             raise StartAbandonedError(reason)
+
+
+def _count_pods(step: Step) -> int:
+    return get_workload(step.kind).get_requirements(step.params).pods
+
+
+def _order_parts(step: Step) -> list[Step]:
+    """API load comes first, because it sends nothing until it is granted. Then come the slowest to start."""
+    return sorted(list_part_steps(step), key=lambda part: (not is_podless_step(part), -_count_pods(part)))
 
 
 def _build_pod_command(step: Step, peer: str) -> tuple[str, ...]:

@@ -6,12 +6,14 @@ start costs no further request (I10).
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from stressor import model
 from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue, PodFinding
+from stressor.controller.parts import list_part_steps
 from stressor.controller.pod_coverage import has_pods
 from stressor.controller.pod_start import list_awaited_nodes
 from stressor.controller.state import RunState, Stage
@@ -65,10 +67,11 @@ class PodChecker:
         if not state.started or not has_pods(state.step):
             return
         by_job: dict[str, list[PodFacts]] = {}
+        main_jobs = self._map_part_jobs(state)
         for pod in pods:
             self.jobs_with_pods.add(pod.job)
             if pod.is_owned_by_job:
-                by_job.setdefault(pod.job, []).append(pod)
+                by_job.setdefault(main_jobs.get(pod.job, pod.job), []).append(pod)
         run, index = state.plan.run, state.step.index
         nodes = {build_job_name(run, index, self.hostname(node)): node for node in state.step.nodes}
         for job, node in nodes.items():
@@ -76,6 +79,16 @@ class PodChecker:
                 self._check_job(state, job, node, by_job[job])
         for job in self._list_jobs_without_pods(state, nodes):
             self._send_if_changed(job, ev.PodsChecked(now_s, index, nodes[job], PodFinding.NO_POD))
+
+    def _map_part_jobs(self, state: RunState) -> dict[str, str]:
+        """Map the Job of each part to the step's own Job on that node. All pods of a node get one finding."""
+        name_job = partial(build_job_name, state.plan.run, state.step.index)
+        return {
+            name_job(self.hostname(node), part.part): name_job(self.hostname(node))
+            for part in list_part_steps(state.step)
+            for node in part.nodes
+            if has_pods(part)
+        }
 
     def _check_job(self, state: RunState, job: str, node: str, pods: Sequence[PodFacts]) -> None:
         """UNMARKED and INVISIBLE are final: a pod that ends or is deleted may leave processes."""
@@ -128,6 +141,7 @@ class PodChecker:
         except KubeError:
             return []
         self.jobs_with_pods.update(job.name for job in jobs if job.has_pods)
+        candidates -= {main for part, main in self._map_part_jobs(state).items() if part in self.jobs_with_pods}
         return [job.name for job in jobs if job.name in candidates and not job.has_pods]
 
     def _send_if_changed(self, job: str, check: ev.PodsChecked) -> None:

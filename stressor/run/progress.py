@@ -16,6 +16,7 @@ from stressor.common.text import escape_to_ascii, format_elapsed, wrap_hanging
 from stressor.common.units import format_duration, format_number
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller.parts import expand_parts
 from stressor.controller.state import RunState, Stage, estimate_remaining_time
 from stressor.controller.thresholds import GateState, evaluate_gate
 from stressor.model import Breach
@@ -201,7 +202,8 @@ def _format_effect(effect: fx.Effect) -> str | None:
     match effect:
         case fx.StartLoad():
             step = effect.step
-            size = "without pods" if is_podless_step(step) else f"{len(step.nodes)} jobs"
+            jobs = sum(len(load.nodes) for load in expand_parts((step,)) if not is_podless_step(load))
+            size = f"{jobs} jobs" if jobs else "without pods"
             return f"START  phase {step.phase} ({step.kind}), {size}"
         case fx.MoveLeader():
             return f"LEADER transferring etcd leadership to {effect.to}; no load is running"

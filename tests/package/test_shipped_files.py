@@ -39,6 +39,7 @@ AROUND_STEP_S = 10.0
         ("density", ["density"]),
         ("psi-containers", ["containers"]),
         ("soak", ["soak"]),
+        ("soak-full", ["soak"]),
         ("report-003", ["cpu-ramp", "memory", "fsync", "network", "etcd-writes", "density"]),
     ],
 )

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from stressor.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
 from stressor.common.framing import parse_unsigned_int
 from stressor.common.units import format_number
+from stressor.controller.parts import expand_parts
 from stressor.kube.capacity import FreeResources, compute_pod_capacity
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests, get_ephemeral_limit_bytes
 from stressor.kube.model import LimitFacts, LimitRangeFacts, QuotaFacts
@@ -172,10 +173,13 @@ def _compute_peak_usage(steps: Sequence[StepDemand]) -> Mapping[str, float]:
     """Return the plan's peak usage by quota resource name. Finished pods count only as objects."""
     peak: dict[str, float] = defaultdict(float)
     total: dict[str, float] = defaultdict(float)
+    by_step: dict[tuple[int, str], float] = defaultdict(float)
     for step in steps:
         pods = len(step.nodes) * step.pods
         for name, value in _get_compute_usage(step.pod).items():
-            peak[name] = max(peak[name], pods * value)
+            # The parts of a step share its index, and run at the same time.
+            by_step[step.index, name] += pods * value
+            peak[name] = max(peak[name], by_step[step.index, name])
         total["count/jobs.batch"] += len(step.nodes)
         for name, value in _get_object_usage(step.pod).items():
             total[name] += pods * value
@@ -430,7 +434,7 @@ def get_step_requirements(step: Step) -> LoadRequirements:
 
 def list_step_demands(plan: Plan) -> tuple[StepDemand, ...]:
     """Return each step's demand on quotas and nodes. Steps without pods have none."""
-    return tuple(_build_step_demand(step) for step in plan.steps if not is_podless_step(step))
+    return tuple(_build_step_demand(step) for step in expand_parts(plan.steps) if not is_podless_step(step))
 
 
 def _build_step_demand(step: Step) -> StepDemand:
@@ -482,14 +486,14 @@ def build_dry_run_manifests(
     `taints` are those of each host's node.
     """
     needs = [get_step_requirements(step) for step in plan.steps]
-    jobs = sum(len(step.nodes) for step in plan.steps if not is_podless_step(step))
+    jobs = sum(len(step.nodes) for step in expand_parts(plan.steps) if not is_podless_step(step))
     namespace_manifest, *_ = build_namespace_manifests(
         run=plan.run,
         namespace=plan.namespace,
         jobs=jobs,
         host_path=any(step_needs.host_path for step_needs in needs),
         host_network=any(step_needs.host_network for step_needs in needs),
-        pods=count_step_pods(plan.steps),
+        pods=count_step_pods(expand_parts(plan.steps)),
     )
     return (dict(namespace_manifest), *_build_dry_run_jobs(plan, namespace, taints))
 
@@ -498,7 +502,7 @@ def _build_dry_run_jobs(
     plan: Plan, namespace: str, taints: Mapping[str, tuple[Taint, ...]]
 ) -> Iterator[dict[str, object]]:
     far_unix_s = 4_000_000_000
-    for step in plan.steps:
+    for step in expand_parts(plan.steps):
         if is_podless_step(step):
             continue
         kind = get_workload(step.kind)

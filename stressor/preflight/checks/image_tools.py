@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterator, Mapping
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel
+from stressor.controller.parts import expand_parts
 from stressor.image.model import TOOLS
 from stressor.model import Plan, Step
 from stressor.preflight.checks.images import IMAGES_CHECK
@@ -36,7 +37,7 @@ def report_unknown_versions(reason: str) -> CheckFinding:
 
 
 def _find_problems(versions: Mapping[str, str], plan: Plan | None) -> Iterator[CheckFinding]:
-    steps = () if plan is None else tuple(step for step in plan.steps if not is_podless_step(step))
+    steps = () if plan is None else tuple(step for step in expand_parts(plan.steps) if not is_podless_step(step))
     for tool in TOOLS:
         if plan is not None and not any(_uses_tool(step, tool) for step in steps):
             continue

@@ -16,6 +16,7 @@ from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
+from stressor.controller.parts import format_result_source
 from stressor.controller.rate_limit import count_step_requests
 from stressor.errors import KubeError
 from stressor.model import ApiVerb, LoadResult, Plan, Step, Verdict
@@ -127,7 +128,8 @@ class ApiLoadDriver:
         served = parse.diff_api_metrics(before, self._read_metrics(node))
         route = {"through_endpoint": True} if self.uses_endpoint(node) else {}
         self.record_fact(step.index, API_SERVED_TOPIC, {**_build_fact(node, served, stats, queues), **route})
-        self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, build_api_result(step, node, stats)))
+        source = format_result_source(node, step.part)
+        self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, build_api_result(step, source, stats)))
 
 
 def _run_clients(clients: list[ApiLoadClient], halted: threading.Event) -> None:

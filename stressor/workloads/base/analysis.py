@@ -12,7 +12,7 @@ from statistics import median
 from typing import Any, TypeVar, cast
 
 from stressor.common.results import MIN_READINGS_RATIO, Finding, PhaseResult
-from stressor.model import LoadResult, ProbeWindow, Ramp, Verdict
+from stressor.model import LoadResult, ProbeWindow, Ramp, StepPart, Verdict
 
 READYZ_LATENCY_SIGNAL = "apiserver_readyz_s"
 """API latency as a client sees it, polled once a second."""
@@ -88,6 +88,7 @@ class StepEvidence:
     stopped: bool = False
     leader: str = ""
     idle: TimeWindow | None = None
+    parts: tuple[StepPart, ...] = ()
 
     def get_facts(self, topic: str) -> list[Mapping[str, object]]:
         """Return the data of the facts on a topic, in time order."""

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from stressor.common.results import PhaseResult
 from stressor.kube.job import LoadRequirements
-from stressor.model import Gate, Inventory, LoadResult, Plan, Step
+from stressor.model import Gate, Inventory, LoadResult, Plan, Step, StepPart
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.workloads.base.spec import Params
@@ -41,6 +41,8 @@ class Workload:
     """The extra deadline, beyond warm-up and hold, if pods start one by one."""
     divide_load: Callable[[Params, int], Params] | None = None
     """Divides one node's load among that many nodes, for `turns`. Raises ValueError if it does not divide."""
+    plan_parts: Callable[[Step, Inventory], tuple[StepPart, ...]] = lambda step, inventory: ()
+    """Returns the load of other kinds that runs during a step."""
     validate_plan: Callable[[Plan, Inventory], Iterable[str]] = lambda plan, inventory: ()
     """Returns the reasons why this kind's steps cannot run, without contacting the cluster."""
     describe_step: Callable[[Step], Iterable[str]] = lambda step: ()

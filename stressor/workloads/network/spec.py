@@ -56,6 +56,7 @@ _CHECKS: Mapping[str, ParamValidator] = {
     "streams": require_range(parse_int_param, "1", "16"),
     "datagram": require_range(parse_size_param, "16B", "1400B"),
     "rate_pps": require_range(parse_int_param, "1", "10000000"),
+    "rate_mbps": require_range(parse_int_param, "1", "100000"),
     "port": require_range(parse_int_param, "1024", "65535"),
 }
 
@@ -66,6 +67,8 @@ def validate_params(params: Params) -> tuple[str, ...]:
         for name in _UDP_ONLY_PARAMS:
             if params.get(name, DEFAULTS.get(name)) != DEFAULTS.get(name):
                 errors.setdefault(name, f"`{name}` requires protocol: udp")
+    elif "rate_mbps" in params:
+        errors.setdefault("rate_mbps", "`rate_mbps` requires protocol: tcp; use `rate_pps`")
     return tuple(errors.values())
 
 
@@ -82,7 +85,7 @@ def get_requirements(params: Params) -> LoadRequirements:
 
 
 def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
-    """Return the sender's command line for `hold_s` seconds. UDP is unlimited unless `rate_pps` is set."""
+    """Return the sender's command line for `hold_s` seconds. `rate_mbps` limits TCP, and `rate_pps` UDP."""
     merged = {**DEFAULTS, **params}
     duration_s = max(1, round(hold_s))
     protocol_options: tuple[str, ...] = ("--omit", str(OMIT_S))
@@ -92,6 +95,10 @@ def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
         protocol_options = ("--udp", "--length", str(size), "--bitrate", str(rate_bps))
     else:
         duration_s = max(1, duration_s - OMIT_S)
+        if "rate_mbps" in merged:
+            # iperf3's limit is per stream.
+            stream_bps = parse_int_param(merged["rate_mbps"]) * 10**6 // parse_int_param(merged["streams"])
+            protocol_options += ("--bitrate", str(stream_bps))
     return (
         *_IPERF3_COMMAND,
         *("--client", PEER),

@@ -1,6 +1,7 @@
 """The `soak` workload: CPU load and held memory together, for minutes to hours, by one stress-ng per node.
 
-It never writes to disk. That is a separate kind, `soak_disk`, because storage isolation is enforced by kind.
+Parameters add idle pods, network traffic and API load (see `parts`). Disk load is a separate kind, `soak_disk`, because
+storage isolation is enforced by kind.
 """
 
 from collections.abc import Mapping
@@ -12,11 +13,12 @@ from stressor.workloads.base import stress_ng
 from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors
 from stressor.workloads.cpu import spec as cpu_spec
 from stressor.workloads.memory import spec as memory_spec
+from stressor.workloads.soak import parts
 
 KIND = "soak"
 DEFAULTS: Params = {**cpu_spec.DEFAULTS, **memory_spec.DEFAULTS}
 
-CHECKS: Mapping[str, ParamValidator] = {**cpu_spec.CHECKS, **memory_spec.CHECKS}
+CHECKS: Mapping[str, ParamValidator] = {**cpu_spec.CHECKS, **memory_spec.CHECKS, **parts.CHECKS}
 
 
 def validate_params(params: Params) -> tuple[str, ...]:

@@ -2,7 +2,7 @@
 
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.soak import analysis, spec
+from stressor.workloads.soak import analysis, parts, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -12,6 +12,8 @@ WORKLOAD = Workload(
     build_command=spec.build_command,
     parse_result=spec.parse_result,
     is_soak=True,
+    plan_parts=parts.plan_parts,
+    validate_plan=parts.validate_part_deadlines,
     evaluate=analysis.evaluate_soak_phase,
     evaluates_api_recovery=lambda phase: True,
     worse_directions={"resident_bytes": WorseDirection.HIGHER},

@@ -1,0 +1,79 @@
+"""The optional parts of a soak: idle pods, network traffic and API load. Each is a load of its own kind."""
+
+from collections.abc import Iterator, Mapping
+
+from stressor.common.units import format_number
+from stressor.model import Inventory, Plan, Role, Step, StepPart
+from stressor.workloads.api import spec as api_spec
+from stressor.workloads.base.spec import ParamValidator, parse_int_param, require_range
+from stressor.workloads.density import spec as density_spec
+from stressor.workloads.network import spec as network_spec
+
+IDLE_PODS, NETWORK_MBPS, REQUESTS_PER_S = "idle_pods", "network_mbps", "requests_per_s"
+MAX_IDLE_PODS, MAX_NETWORK_MBPS, MAX_REQUESTS_PER_S = 100, 10_000, 100
+CHECKS: Mapping[str, ParamValidator] = {
+    IDLE_PODS: require_range(parse_int_param, "1", str(MAX_IDLE_PODS)),
+    NETWORK_MBPS: require_range(parse_int_param, "1", str(MAX_NETWORK_MBPS)),
+    REQUESTS_PER_S: require_range(parse_int_param, "1", str(MAX_REQUESTS_PER_S)),
+}
+PART_TITLES: Mapping[str, str] = {
+    density_spec.KIND: "idle pods",
+    network_spec.KIND: "network traffic",
+    api_spec.KIND: "API load",
+}
+IDLE_POD_LEAD_S = 10.0
+"""Idle pods start before the other parts, so they sleep this much longer."""
+STARTUP_ALLOWANCE_S = density_spec.STARTUP_ALLOWANCE_S + IDLE_POD_LEAD_S
+"""The parts start one after another, the last up to 60 s after the first."""
+_IDLE_POD_CPU_REQUEST = "10m"
+"""Small, so that the pods fit beside the other load."""
+
+
+def plan_parts(step: Step, inventory: Inventory) -> tuple[StepPart, ...]:
+    """Return the parts that the step's parameters request, including those that cannot run on this cluster."""
+    return tuple(_iter_parts(step, inventory))
+
+
+def _iter_parts(step: Step, inventory: Inventory) -> Iterator[StepPart]:
+    duration_s = step.warm_up_s + step.hold_s
+    if IDLE_PODS in step.params:
+        params = {"pods": step.params[IDLE_PODS], "cpu_request": _IDLE_POD_CPU_REQUEST}
+        yield StepPart(density_spec.KIND, step.nodes, params, duration_s + IDLE_POD_LEAD_S)
+    if NETWORK_MBPS in step.params:
+        pair = step.nodes[:2] if len(step.nodes) >= 2 else ()
+        reason = "" if pair else "it needs two nodes, and the phase has one: add a node to its `placement`"
+        yield StepPart(network_spec.KIND, pair, {"rate_mbps": step.params[NETWORK_MBPS]}, duration_s, reason)
+    if REQUESTS_PER_S in step.params:
+        servers = _select_api_nodes(step, inventory)
+        reason = "" if servers else "no control-plane host has an `apiserver_url`: run stressor preflight"
+        yield StepPart(api_spec.KIND, servers, {REQUESTS_PER_S: step.params[REQUESTS_PER_S]}, duration_s, reason)
+
+
+def _select_api_nodes(step: Step, inventory: Inventory) -> tuple[str, ...]:
+    """Never select a bystander's API server. In workers-only mode, one node stands for the API endpoint."""
+    if inventory.workers_only:
+        return step.nodes[:1]
+    return tuple(host.name for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE) if host.apiserver_url)
+
+
+def validate_part_deadlines(plan: Plan, inventory: Inventory) -> Iterator[str]:
+    """Yield an error for each step whose deadline leaves too little time to start its parts."""
+    for step in plan.steps:
+        needed_s = step.warm_up_s + step.hold_s + STARTUP_ALLOWANCE_S
+        if any(part.nodes for part in step.parts) and step.deadline_s < needed_s:
+            yield (
+                f"step {step.index} ({step.phase}): `deadline` is {format_number(step.deadline_s)} s, but its parts "
+                f"start one after another: set it to {format_number(needed_s)} s or more"
+            )
+
+
+def describe_part(part: StepPart) -> str:
+    """Describe a part's size and place, or why it is left out."""
+    title = PART_TITLES.get(part.kind, part.kind)
+    if not part.nodes:
+        return f"{title}: left out, because {part.omission_reason}"
+    if part.kind == density_spec.KIND:
+        return f"{title}: {part.params['pods']} on each node"
+    if part.kind == network_spec.KIND:
+        return f"{title}: {part.params['rate_mbps']} Mbit/s from {part.nodes[1]} to {part.nodes[0]}"
+    return f"{title}: {part.params[REQUESTS_PER_S]} requests/s to each API server"
