@@ -8,7 +8,7 @@ import math
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import groupby
+from itertools import groupby, pairwise
 from operator import attrgetter
 from statistics import fmean, median
 
@@ -290,3 +290,26 @@ def _conclude_without_knee(
         return InconclusiveRamp(tuple(above.values()), top.load)
     ratio = max(level.ratio for level in levels)
     return NoKnee(top.load, ratio, median(levels[0].latencies_s))
+
+
+_MAX_FITTED_RATIO = 1000.0
+"""Stands for the infinite ratio of a level at which most requests failed."""
+
+
+def interpolate_crossing(points: Iterable[tuple[float, float, float]], limit_ratio: float = SLO_RATIO) -> float | None:
+    """Return the load at which latency reaches `limit_ratio` times the baseline, or None if it never does.
+
+    `points` are (load, ratio, weight) by ascending load. Neighbours whose ratios fall are averaged until the curve only
+    rises, which is isotonic regression; the crossing is interpolated on a logarithmic latency scale.
+    """
+    blocks: list[tuple[float, float, float]] = []
+    for load, ratio, weight in points:
+        blocks.append((load, math.log(min(ratio, _MAX_FITTED_RATIO)), weight))
+        while len(blocks) > 1 and blocks[-2][1] > blocks[-1][1]:
+            loads, logs, weights = zip(blocks.pop(), blocks.pop(), strict=True)
+            blocks.append((fmean(loads, weights), fmean(logs, weights), sum(weights)))
+    limit = math.log(limit_ratio)
+    for (load, log, _), (next_load, next_log, _) in pairwise(((0.0, 0.0, 0.0), *blocks)):
+        if next_log > limit:
+            return load + (next_load - load) * (limit - log) / (next_log - log)
+    return None

@@ -1,10 +1,13 @@
 """Synthetic histograms of the latency probe."""
 
 import math
+from collections.abc import Callable
+from dataclasses import replace
 from random import Random
 
 from stressor.model import ProbeVerb, ProbeWindow
 from stressor.stats.latency import count_by_bucket
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
 
 IDLE_S = 0.014
 
@@ -29,3 +32,29 @@ def draw_windows(
         return count_by_bucket(draw_latency_s() for _ in range(rng.randint(4, 8)))
 
     return [ProbeWindow(server, verb, from_s + n, from_s + n + 1, draw_counts()) for n in range(seconds)]
+
+
+SERVERS = ("cp-a", "cp-b", "cp-c")
+
+
+def add_probe(
+    phase: PhaseEvidence,
+    get_ratio: Callable[[str, StepEvidence], float],
+    *,
+    seed: int = 1,
+    after_ratio: float = 1.0,
+    verb: ProbeVerb = ProbeVerb.WRITE,
+) -> PhaseEvidence:
+    """Add the probe's windows of three servers: idle in the baseline, and `get_ratio` times as slow in each step."""
+    rng = Random(seed)
+    windows: list[ProbeWindow] = []
+    for server in SERVERS:
+        steps = ((step.held, get_ratio(server, step)) for step in phase.steps)
+        for span, ratio in ((phase.before, 1.0), *steps, (phase.after, after_ratio)):
+            if span is not None:
+                windows += draw_windows(rng, int(span.length_s), ratio, from_s=span.from_s, server=server, verb=verb)
+    return replace(phase, probe=sorted(windows, key=lambda window: window.from_s))
+
+
+def shorten_hold(step: StepEvidence, hold_s: float) -> StepEvidence:
+    return replace(step, held=TimeWindow(step.ordered_s, step.ordered_s + hold_s))

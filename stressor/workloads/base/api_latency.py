@@ -15,6 +15,8 @@ from stressor.controller.thresholds import STALE_PERIODS
 from stressor.model import Verdict
 from stressor.stats import histogram
 from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO
+from stressor.stats.latency import list_latencies_s
+from stressor.stats.sequential import LatencyDecision
 from stressor.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
@@ -22,6 +24,7 @@ from stressor.workloads.base.analysis import (
     TimeWindow,
     sort_findings,
 )
+from stressor.workloads.base.probe_latency import PROBE_SOURCE, ProbedServer, list_probed_servers
 
 # Latency that stays high after the load means lasting damage, or a cause other than the load.
 
@@ -37,12 +40,13 @@ class LatencyRecoveryState(StrEnum):
 @dataclass(frozen=True, slots=True)
 class LatencyRecovery:
     """`within_s` is the time from the end of the load until latency stayed at baseline. `ratio` compares the last
-    latencies with the baseline. Both are None if unknown."""
+    latencies with the baseline. Both are None if unknown. `source` names the instrument, for the history."""
 
     state: LatencyRecoveryState
     within_s: float | None = None
     ratio: float | None = None
     reason: str = ""
+    source: str = "a client of each API server"
 
 
 def evaluate_latency_recovery(
@@ -109,12 +113,14 @@ def add_api_recovery(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     if phase.after is None or any(step.stopped for step in phase.steps):
         return result
     recoveries = evaluate_recoveries(phase)
-    added = tuple(_report_recovery(recoveries, phase.after.length_s))
+    added = tuple(report_recovery(phase, recoveries))
     findings = sort_findings((*result.findings, *added)) if added else result.findings
     return replace(result, measurements=(*result.measurements, *measure_recovery_time(recoveries)), findings=findings)
 
 
-def _report_recovery(recoveries: Mapping[str, LatencyRecovery], cool_down_s: float) -> Iterator[Finding]:
+def report_recovery(phase: PhaseEvidence, recoveries: Mapping[str, LatencyRecovery]) -> Iterator[Finding]:
+    """Warn of each server whose latency stayed high, and note if that could not be determined."""
+    cool_down_s = 0.0 if phase.after is None else phase.after.length_s
     slow = list(describe_unrecovered_servers(recoveries))
     if slow and cool_down_s >= MIN_COOL_DOWN_S:
         advice = "before more load, run `stressor diagnose` and check that host for other work"
@@ -122,16 +128,48 @@ def _report_recovery(recoveries: Mapping[str, LatencyRecovery], cool_down_s: flo
     elif slow:
         reason = f"it was still high when the {cool_down_s:.0f} s cool-down ended"
         recoveries = {"": LatencyRecovery(LatencyRecoveryState.UNKNOWN, reason=reason)}
-    advice = "set `cool_down` to at least 15s and `baseline` to at least 10s"
-    yield from (
-        Finding(Verdict.PASS, finding.text, advice, code=finding.code)
-        for finding in report_unconfirmed_recovery(recoveries)
-    )
+    yield from report_unconfirmed_recovery(recoveries)
 
 
 def evaluate_recoveries(phase: PhaseEvidence) -> dict[str, LatencyRecovery]:
-    """Return the recovery of each API server."""
+    """Return the recovery of each API server, by the latency probe if there is one."""
+    if servers := list_probed_servers(phase):
+        return {server.name: _evaluate_probed_recovery(phase, server) for server in servers}
     return {entry.source: evaluate_server_recovery(phase, entry) for entry in phase.get_series(READYZ_LATENCY_SIGNAL)}
+
+
+MIN_TAIL_S = 6.0
+"""The end of a cool-down that is compared with the baseline: its second half, but at least this."""
+_ROLLING_WINDOWS = 3
+
+
+def _evaluate_probed_recovery(phase: PhaseEvidence, server: ProbedServer) -> LatencyRecovery:
+    """Decide by the end of the cool-down. If that has too few requests, a fast cool-down as a whole suffices."""
+    unknown = LatencyRecovery(LatencyRecoveryState.UNKNOWN, source=PROBE_SOURCE)
+    after = phase.after
+    if phase.before is None or after is None:
+        return replace(unknown, reason="there was no baseline or no cool-down")
+    tail_s = min(after.length_s, max(MIN_TAIL_S, after.length_s / 2))
+    tail = server.compare_with_baseline(TimeWindow(after.to_s - tail_s, after.to_s))
+    if tail.ratio is None:
+        return replace(unknown, reason="the probe has too few results before or after the load")
+    if tail.decision is LatencyDecision.ABOVE:
+        return replace(unknown, state=LatencyRecoveryState.NOT_RECOVERED, ratio=tail.ratio)
+    is_fast_overall = tail.ratio <= SLO_RATIO and server.compare_with_baseline(after).decision is LatencyDecision.WITHIN
+    if tail.decision is LatencyDecision.WITHIN or is_fast_overall:
+        within_s = _find_first_fast_s(server, after)
+        return replace(unknown, state=LatencyRecoveryState.RECOVERED, within_s=within_s, ratio=tail.ratio)
+    return replace(unknown, ratio=tail.ratio, reason=f"the {after.length_s:.0f} s cool-down was too short to decide")
+
+
+def _find_first_fast_s(server: ProbedServer, after: TimeWindow) -> float:
+    """Return the time from the load's end to the end of the first few windows whose median is within the limit."""
+    limit_s, windows = SLO_RATIO * median(list_latencies_s(server.baseline)), server.get_windows(after)
+    for end in range(_ROLLING_WINDOWS, len(windows) + 1):
+        latencies_s = list_latencies_s(windows[end - _ROLLING_WINDOWS : end])
+        if latencies_s and median(latencies_s) <= limit_s:
+            return windows[end - 1].to_s - after.from_s
+    return after.length_s
 
 
 def evaluate_server_recovery(
@@ -150,7 +188,11 @@ def evaluate_server_recovery(
 def describe_unrecovered_servers(recoveries: Mapping[str, LatencyRecovery]) -> Iterator[str]:
     """Yield a message for each server whose latency did not return to baseline."""
     for name, recovery in recoveries.items():
-        if recovery.state is LatencyRecoveryState.NOT_RECOVERED:
+        if recovery.state is not LatencyRecoveryState.NOT_RECOVERED:
+            continue
+        if recovery.ratio == math.inf:
+            yield f"most requests to {name} still failed or timed out after the load: it has not recovered"
+        else:
             yield (
                 f"{name} still took {recovery.ratio or 0.0:.1f} times its baseline latency after the load: "
                 "it has not recovered, or other work is slowing it"
@@ -158,20 +200,21 @@ def describe_unrecovered_servers(recoveries: Mapping[str, LatencyRecovery]) -> I
 
 
 def report_unconfirmed_recovery(recoveries: Mapping[str, LatencyRecovery]) -> Iterator[Finding]:
-    """Yield a finding if recovery could not be determined for some server."""
+    """Yield a note if recovery could not be determined for some server."""
     reasons = dict.fromkeys(
         recovery.reason for recovery in recoveries.values() if recovery.state is LatencyRecoveryState.UNKNOWN
     )
     if reasons:
         text = f"could not confirm that API latency returned to baseline: {'; '.join(reasons)}"
-        yield Finding(Verdict.UNKNOWN, text, "set `cool_down` to at least 15s", code="api-recovery-unconfirmed")
+        advice = "set `cool_down` to at least 15s and `baseline` to at least 10s"
+        yield Finding(Verdict.PASS, text, advice, code="api-recovery-unconfirmed")
 
 
 def measure_recovery_time(recoveries: Mapping[str, LatencyRecovery]) -> Iterator[Measurement]:
     """Yield the longest recovery time, if all servers recovered."""
     times_s = [recovery.within_s for recovery in recoveries.values() if recovery.within_s is not None]
     if times_s and len(times_s) == len(recoveries):
-        yield Measurement("back_to_quiet_within_s", max(times_s), "a client of each API server")
+        yield Measurement("back_to_quiet_within_s", max(times_s), next(iter(recoveries.values())).source)
 
 
 # Server-side latency by verb and scope, summed over all resources and servers.

@@ -1,17 +1,17 @@
 """Evaluate a CPU phase: the load at which the API slows down (a ramp), or the effect of load placement.
 
-The verdict uses client-side /readyz latency, polled once a second. Server-side latency, etcd fsyncs and CPU pressure
-are reported beside it.
+The verdict uses the latency probe, or without one the client-side /readyz latency, polled once a second. Server-side
+latency, etcd fsyncs and CPU pressure are reported beside it.
 """
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from statistics import fmean, median
+from statistics import median
 
-from stressor.common.results import Finding, Measurement, PhaseResult
-from stressor.common.units import format_number, try_parse_percent
+from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
+from stressor.common.units import format_number
 from stressor.model import Verdict
 from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
 from stressor.workloads.base import api_latency
@@ -24,11 +24,13 @@ from stressor.workloads.base.analysis import (
     describe_leader_change,
     describe_missing_readings,
     evaluate_load_only_phase,
-    find_etcd_leaders,
     find_highest_median,
     find_invalid_reasons,
 )
-from stressor.workloads.cpu import placement, spec
+from stressor.workloads.base.capacity import describe_node_scope
+from stressor.workloads.base.probe_latency import ProbedServer, list_probed_servers
+from stressor.workloads.cpu import knee, placement
+from stressor.workloads.cpu.cores import BusyCores, find_ramp_invalid_reasons, format_cores, measure_busy_cores
 
 CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"
 RAMP_SIGNALS: Mapping[str, tuple[str, str]] = {
@@ -39,62 +41,34 @@ RAMP_SIGNALS: Mapping[str, tuple[str, str]] = {
     CPU_PRESSURE_SIGNAL: (CPU_PRESSURE_SIGNAL, "the kernel of {}"),
 }
 """By signal, the name and source of the measurement that is reported at each load."""
-MIN_CPU_RATIO = 0.7
-"""Of the requested CPU time. At 40 % load stress-ng itself can fall this short (ColinIanKing/stress-ng#288); below it,
-the load is not comparable."""
 HINGE_SEED = 1
 """Fixed, so that a journal always gives the same hinge interval."""
 
-KNEE_CORES, HINGE_CORES = "knee_cores", "hinge_cores"
+KNEE_CORES, HINGE_CORES = knee.KNEE_CORES, "hinge_cores"
 _LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {RAMP_SIGNALS[READYZ_LATENCY_SIGNAL][0]}")
 _NO_KNEE = re.compile(r"no knee up to (\S+) busy cores (?:a|per) node")
 
 RampOutcome = Knee | NoKnee | InconclusiveRamp
 
 
-@dataclass(frozen=True, slots=True)
-class BusyCores:
-    """The busy cores per node that a step requested, and achieved (None: unknown)."""
-
-    requested: float
-    achieved: float | None
-
-    @property
-    def is_starved(self) -> bool:
-        """Whether the load got much less CPU than it requested."""
-        return self.achieved is not None and self.achieved < MIN_CPU_RATIO * self.requested
-
-    def __str__(self) -> str:
-        achieved = "?" if self.achieved is None else format_number(self.achieved, 2)
-        return f"the load got {achieved} of the {format_number(self.requested, 2)} requested cores per node"
-
-
 def evaluate_cpu_phase(phase: PhaseEvidence) -> PhaseResult:
     """Evaluate a ramp, a leader rotation or a node rotation. A single load is only checked for having run."""
+    servers = list_probed_servers(phase)
     if is_ramp(phase):
-        return _evaluate_ramp(phase)
+        return _evaluate_probed_ramp(phase, servers) if servers else _evaluate_ramp(phase)
     if any(step.leader for step in phase.steps):
         return placement.evaluate_leader_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
     if len({step.nodes for step in phase.steps}) > 1:
         return placement.evaluate_node_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
-    return replace(evaluate_load_only_phase(phase), findings=tuple(_report_starvation(phase)))
+    capacity = knee.find_single_load_capacity(phase, servers)
+    return replace(evaluate_load_only_phase(phase), findings=tuple(_report_starvation(phase)), capacity=capacity)
 
 
 def is_ramp(phase: PhaseEvidence) -> bool:
     """Return whether the load, and nothing else, changes between steps."""
     steps = phase.steps
     same = len({step.nodes for step in steps}) == 1 and not any(step.leader for step in steps)
-    return same and len({measure_busy_cores(step).requested for step in steps}) > 1
-
-
-def measure_busy_cores(step: StepEvidence) -> BusyCores:
-    """Compute busy cores from the CPU time of stress-ng's workers, averaged over the nodes."""
-    params = {**spec.DEFAULTS, **step.params}
-    workers, load = params["workers"], try_parse_percent(params["load"])
-    requested = workers * load if isinstance(workers, int) and load else 0.0
-    times = [(result.metrics.get("cpu_time_s"), result.metrics.get("wall_s")) for result in step.results]
-    achieved = [cpu_s / wall_s for cpu_s, wall_s in times if cpu_s is not None and wall_s]
-    return BusyCores(requested, fmean(achieved) if achieved and len(achieved) == len(step.nodes) else None)
+    return same and (phase.ramp is not None or len({measure_busy_cores(step).requested for step in steps}) > 1)
 
 
 def _find_rotation_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
@@ -103,11 +77,22 @@ def _find_rotation_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> 
     return (*find_invalid_reasons(phase, step), *((str(busy),) if busy.is_starved else ()))
 
 
+def _evaluate_probed_ramp(phase: PhaseEvidence, servers: Sequence[ProbedServer]) -> PhaseResult:
+    """Add the other signals at each written level. A search's levels differ between runs, so they form no series."""
+    result = knee.evaluate_probed_ramp(phase, servers)
+    signals = _measure_signals(phase, _map_achieved_cores(phase)) if phase.ramp is None else ()
+    return replace(
+        result,
+        measurements=(*result.measurements, *signals),
+        findings=(*result.findings, *_report_starvation(phase), *_report_workers_only(phase)),
+    )
+
+
 def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
-    """Find a knee for each API server, because load may slow only the one beside it. The lowest counts."""
+    """Find a knee in the /readyz latency of each API server. The lowest counts."""
     servers = phase.get_series(READYZ_LATENCY_SIGNAL)
     outcomes = {
-        entry.source: find_knee(tuple(_build_load_steps(phase, entry)), seed=HINGE_SEED, format_load=_format_load)
+        entry.source: find_knee(tuple(_build_load_steps(phase, entry)), seed=HINGE_SEED, format_load=format_cores)
         for entry in servers
     }
     achieved = _map_achieved_cores(phase)
@@ -117,13 +102,13 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
     recoveries = api_latency.evaluate_recoveries(phase)
     unrecovered = tuple(api_latency.describe_unrecovered_servers(recoveries))
     invalid = (
-        f"step {step.index}: {reason}" for step in phase.steps for reason in _find_ramp_invalid_reasons(phase, step)
+        f"step {step.index}: {reason}" for step in phase.steps for reason in find_ramp_invalid_reasons(phase, step)
     )
-    valid = not isinstance(outcome, InconclusiveRamp)
+    valid = not isinstance(outcome, InconclusiveRamp) and not unrecovered
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=Verdict.PASS if valid and not unrecovered else Verdict.UNKNOWN,
+        verdict=Verdict.PASS if valid else Verdict.UNKNOWN,
         measured=_summarize_ramp(outcome),
         limit=f"{SLO_RATIO:g} times the baseline latency",
         bottleneck="CPU" if isinstance(outcome, Knee) else "",
@@ -140,28 +125,23 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
             *api_latency.report_unconfirmed_recovery(recoveries),
             *_report_workers_only(phase),
         ),
+        capacity=_build_capacity(phase, server, outcome) if valid else None,
     )
+
+
+def _build_capacity(phase: PhaseEvidence, server: str, outcome: RampOutcome) -> Capacity | None:
+    available = None if phase.ramp is None else phase.ramp.available
+    capacity = Capacity(knee.RESOURCE, knee.UNIT, describe_node_scope(phase), None, None, available)
+    if isinstance(outcome, Knee):
+        limit = f"/readyz of {server} took {outcome.ratio:.1f} times as long (limit {SLO_RATIO:g})"
+        return replace(capacity, carried=outcome.flat_up_to or None, exceeded=outcome.load, limited_by=limit)
+    return replace(capacity, carried=outcome.up_to) if isinstance(outcome, NoKnee) else None
 
 
 def _report_workers_only(phase: PhaseEvidence) -> Iterator[Finding]:
     if phase.workers_only:
         text = "the load ran on workers, which host no API server: this does not measure the control plane's capacity"
         yield Finding(Verdict.PASS, text, code="control-plane-not-loaded")
-
-
-def _format_load(load: float) -> str:
-    return f"{format_number(load, 2)} busy cores per node"
-
-
-def _find_ramp_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
-    """Return why a step is invalid. In a ramp, all steps must also have the same etcd leader."""
-    reasons = find_invalid_reasons(phase, step)
-    if reasons or step.held is None:
-        return reasons
-    windows = (phase.before, *(entry.held for entry in phase.steps))
-    first = next((hosts for entry in windows if entry and (hosts := find_etcd_leaders(phase, entry))), None)
-    new = find_etcd_leaders(phase, step.held) - first if first else None
-    return (f"the etcd leader is now {', '.join(sorted(new))}",) if new else ()
 
 
 def _build_load_steps(phase: PhaseEvidence, server: SignalSeries) -> Iterator[RampStep]:
@@ -171,7 +151,7 @@ def _build_load_steps(phase: PhaseEvidence, server: SignalSeries) -> Iterator[Ra
         if len(baseline) >= MIN_SAMPLES:
             yield RampStep(0.0, baseline)
     for step in phase.steps:
-        reasons, latencies_s = _find_ramp_invalid_reasons(phase, step), server.get_samples(step.held)
+        reasons, latencies_s = find_ramp_invalid_reasons(phase, step), server.get_samples(step.held)
         if step.held is not None and (gap := describe_missing_readings(server, step.held)):
             reasons = (*reasons, gap)
         yield RampStep(measure_busy_cores(step).requested, latencies_s, reasons)
@@ -233,7 +213,7 @@ def _summarize_ramp(outcome: RampOutcome) -> str:
 
 
 def _format_confidence(phase: PhaseEvidence) -> str:
-    valid = sum(not _find_ramp_invalid_reasons(phase, step) for step in phase.steps)
+    valid = sum(not find_ramp_invalid_reasons(phase, step) for step in phase.steps)
     return f"{valid} of {len(phase.steps)} steps, {len(phase.get_series(READYZ_LATENCY_SIGNAL))} API servers"
 
 
@@ -245,7 +225,7 @@ def get_ramp_latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]
 
 def is_ramp_result(result: PhaseResult) -> bool:
     """Return whether a CPU phase was evaluated as a ramp, whatever the outcome."""
-    return result.measured.startswith(("knee: ", "no knee ")) or any(
+    return result.measured.startswith(("knee", "no knee ")) or any(
         measurement.name == KNEE_CORES for measurement in result.measurements
     )
 
@@ -315,12 +295,15 @@ def _report_starvation(phase: PhaseEvidence) -> Iterator[Finding]:
     share of the time."""
     for step in phase.steps:
         busy = measure_busy_cores(step)
+        if phase.ramp is not None and phase.ramp.available:
+            # The ceiling requests more than the node has, on purpose.
+            busy = replace(busy, requested=min(busy.requested, phase.ramp.available))
         if not busy.is_starved or busy.achieved is None or step.held is None:
             continue
         pressures = [series for series in phase.get_series(CPU_PRESSURE_SIGNAL) if series.source in step.nodes]
         pressure = [v for series in pressures for v in series.get_values(step.held)]
         yield Finding(
-            Verdict.UNKNOWN,
+            Verdict.PASS,
             f"step {step.index}: {busy}; {_explain_starvation(busy, pressure)}",
             code="cpu-load-starved",
         )

@@ -123,7 +123,7 @@ def test_starved_load_is_reported_in_achieved_cores() -> None:
     busy = replace(evidence, series={**evidence.series, ("psi_cpu_some_ratio", "n1"): pressure})
     result = evaluate_phase(busy)
     assert result.measured == "no knee up to 0.6 busy cores per node"
-    assert [finding.severity for finding in result.findings] == [Verdict.UNKNOWN] * 3
+    assert [finding.severity for finding in result.findings] == [Verdict.PASS] * 3
     assert result.findings[2].code == "cpu-load-starved"
     assert result.findings[2].text.startswith("step 2: the load got 0.6 of the 1.5 requested cores")
     assert result.findings[2].text.endswith("80% of the time: other work used the rest")
@@ -141,11 +141,11 @@ def test_unrecovered_api_makes_ramp_unknown() -> None:
     assert get_value(build_ramp(0.1, 0.1, 0.3, 0.3), "back_to_quiet_within_s") == pytest.approx(4.0)
 
 
-def test_missing_cool_down_adds_unknown_finding() -> None:
+def test_missing_cool_down_adds_a_note() -> None:
     result = evaluate_phase(replace(build_ramp(0.1, 0.1, 0.1), after=None))
     assert result.verdict is Verdict.PASS
     (finding,) = result.findings
-    assert finding.severity is Verdict.UNKNOWN
+    assert finding.severity is Verdict.PASS
     assert finding.code == "api-recovery-unconfirmed"
     assert "no baseline or no cool-down" in finding.text
 

@@ -1,0 +1,237 @@
+"""Find the capacity in a phase's load levels: the highest that the cluster carries, and the lowest that it does not."""
+
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import accumulate
+
+from stressor.common.results import Capacity, CurvePoint, Finding
+from stressor.model import Verdict
+from stressor.stats.knee import SLO_RATIO, LoadFormatter, interpolate_crossing
+from stressor.stats.sequential import LatencyComparison, LatencyDecision, estimate_median
+from stressor.workloads.base.analysis import READYZ_LATENCY_SIGNAL, PhaseEvidence, TimeWindow
+from stressor.workloads.base.probe_latency import ProbedServer, drop_unbounded
+
+
+@dataclass(frozen=True, slots=True)
+class LoadLevel:
+    """The valid steps with the same parameters. `load` is what they achieved, and `spans` are their measured windows.
+    `failure` says why the level is bad whatever the latency, if it is."""
+
+    load: float
+    spans: tuple[TimeWindow, ...]
+    failure: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class LevelResult:
+    """A level with each server's latency against its baseline. Without servers, only a failure makes it bad."""
+
+    level: LoadLevel
+    comparisons: Mapping[str, LatencyComparison]
+
+    @property
+    def slow_server(self) -> str:
+        """The slowest of the servers that are proven to be above the limit, or an empty string."""
+        above = [name for name, entry in self.comparisons.items() if entry.decision is LatencyDecision.ABOVE]
+        return max(above, key=lambda name: self.comparisons[name].ratio or 0.0, default="")
+
+    @property
+    def is_bad(self) -> bool:
+        return bool(self.level.failure or self.slow_server)
+
+    @property
+    def is_good(self) -> bool:
+        is_within = all(entry.decision is LatencyDecision.WITHIN for entry in self.comparisons.values())
+        return is_within and not self.level.failure
+
+
+@dataclass(frozen=True, slots=True)
+class CapacityRange:
+    """All levels in ascending order, with the two that bound the capacity."""
+
+    servers: Sequence[ProbedServer]
+    results: tuple[LevelResult, ...]
+    carried: LevelResult | None
+    exceeded: LevelResult | None
+
+    @property
+    def is_known(self) -> bool:
+        return self.carried is not None or self.exceeded is not None
+
+    def describe_limit(self) -> str:
+        """Describe what happened at the lowest bad level, or return an empty string."""
+        if self.exceeded is None:
+            return ""
+        if self.exceeded.level.failure:
+            return self.exceeded.level.failure
+        server = next(server for server in self.servers if server.name == self.exceeded.slow_server)
+        return describe_slowdown(server, self.exceeded.comparisons[server.name])
+
+    def build_capacity(self, resource: str, unit: str, scope: str, available: float | None = None) -> Capacity | None:
+        """Return the capacity, or None if no level was decided."""
+        if not self.is_known:
+            return None
+        carried, exceeded = (None if entry is None else entry.level.load for entry in (self.carried, self.exceeded))
+        return Capacity(resource, unit, scope, carried, exceeded, available, self.describe_limit())
+
+
+@dataclass(frozen=True, slots=True)
+class KneeEstimate:
+    """The load at which a server's latency reaches the limit."""
+
+    load: float
+    server: ProbedServer
+
+
+def find_capacity_range(servers: Sequence[ProbedServer], levels: Iterable[LoadLevel]) -> CapacityRange:
+    """Evaluate levels in ascending order of the requested load.
+
+    A bad level below a good one had another cause than the load, so it bounds nothing.
+    """
+    ordered = tuple(levels)
+    # A saturated node may give a higher level slightly less than a lower one.
+    loads = accumulate((level.load for level in ordered), max)
+    results = tuple(
+        _evaluate_level(servers, replace(level, load=load)) for level, load in zip(ordered, loads, strict=True)
+    )
+    last_good = max((index for index, result in enumerate(results) if result.is_good), default=-1)
+    above = results[last_good + 1 :]
+    exceeded = next((result for result in above if result.is_bad), None) or _pool_highest_levels(servers, above)
+    return CapacityRange(servers, results, results[last_good] if last_good >= 0 else None, exceeded)
+
+
+def _evaluate_level(servers: Sequence[ProbedServer], level: LoadLevel) -> LevelResult:
+    return LevelResult(level, {server.name: server.compare_with_baseline(*level.spans) for server in servers})
+
+
+def _pool_highest_levels(servers: Sequence[ProbedServer], undecided: Sequence[LevelResult]) -> LevelResult | None:
+    """Return the highest level as bad if it is proven slow together with the undecided levels just below it. The median
+    of pooled levels is above the limit only if that of one of them is."""
+    for first in reversed(range(len(undecided) - 1)):
+        spans = tuple(span for result in undecided[first:] for span in result.level.spans)
+        pooled = _evaluate_level(servers, LoadLevel(undecided[-1].level.load, spans))
+        if pooled.is_bad:
+            return pooled
+    return None
+
+
+def describe_node_scope(phase: PhaseEvidence) -> str:
+    """Describe the loaded nodes for a capacity statement, such as "per control-plane node"."""
+    nodes = {node for step in phase.steps for node in step.nodes}
+    control_plane = {series.source for series in phase.get_series(READYZ_LATENCY_SIGNAL)}
+    return "per control-plane node" if nodes <= control_plane else "per node" if nodes & control_plane else "per worker"
+
+
+def describe_slowdown(server: ProbedServer, comparison: LatencyComparison) -> str:
+    """Describe a latency that is above the limit."""
+    if comparison.ratio is None or math.isinf(comparison.ratio):
+        return f"most {server.requests} through {server.name} failed or timed out"
+    return f"{server.requests} through {server.name} took {comparison.ratio:.1f} times as long (limit {SLO_RATIO:g})"
+
+
+def estimate_knee(bounds: CapacityRange) -> KneeEstimate | None:
+    """Return where the first server's fitted latency reaches the limit, or None if none does.
+
+    Every level contributes, including undecided ones, so this varies less between runs than the bounds do.
+    """
+    estimates = filter(None, (_estimate_server_knee(bounds, server) for server in bounds.servers))
+    return min(estimates, key=lambda estimate: estimate.load, default=None)
+
+
+def _estimate_server_knee(bounds: CapacityRange, server: ProbedServer) -> KneeEstimate | None:
+    """A search stays close to the knee, where levels may remain undecided. A proven rise there is enough."""
+    ratios = ((result.level, result.comparisons[server.name].ratio) for result in bounds.results)
+    known = [(level, ratio) for level, ratio in ratios if ratio is not None]
+    crossing = interpolate_crossing(
+        (level.load, ratio, sum(span.length_s for span in level.spans)) for level, ratio in known
+    )
+    lowest = 0.0 if bounds.carried is None else bounds.carried.level.load
+    highest = math.inf if bounds.exceeded is None else bounds.exceeded.level.load
+    if bounds.exceeded is not None and bounds.exceeded.slow_server == server.name:
+        return KneeEstimate(highest if crossing is None else min(max(crossing, lowest), highest), server)
+    if crossing is None or crossing > highest:
+        return None
+    beyond = [span for level, _ in known if level.load >= crossing and level.load > lowest for span in level.spans]
+    has_risen = server.compare_with_baseline(*beyond).low > 1.0
+    return KneeEstimate(max(crossing, lowest), server) if has_risen else None
+
+
+def build_curve(phase: PhaseEvidence, bounds: CapacityRange) -> tuple[CurvePoint, ...]:
+    """Return each server's median latency without load and at each level, except where most requests failed."""
+    levels = [(0.0, (phase.before,)), *((result.level.load, result.level.spans) for result in bounds.results)]
+    return tuple(
+        point
+        for server in bounds.servers
+        for load, spans in levels
+        for point in build_curve_point(server.name, load, server, spans)
+    )
+
+
+def build_curve_point(
+    series: str, load: float, server: ProbedServer, spans: Sequence[TimeWindow | None]
+) -> Iterator[CurvePoint]:
+    """Yield the server's median latency in the spans, if it is known and finite."""
+    estimate = estimate_median(server.get_covering_windows(*spans))
+    if estimate is not None and math.isfinite(estimate.value_s):
+        yield CurvePoint(series, load, estimate.value_s, *map(drop_unbounded, (estimate.low_s, estimate.high_s)))
+
+
+def format_capacity_range(bounds: CapacityRange, format_load: LoadFormatter) -> str:
+    """Format the bounds, such as "capacity is between 0.4 and 0.5 cores"."""
+    if bounds.exceeded is None:
+        return (
+            f"capacity is at least {format_load(bounds.carried.level.load)}" if bounds.carried else "capacity unknown"
+        )
+    if bounds.carried is None:
+        return f"capacity is below {format_load(bounds.exceeded.level.load)}"
+    lower, upper = format_load(bounds.carried.level.load), format_load(bounds.exceeded.level.load)
+    number, _, unit = lower.partition(" ")
+    return f"capacity is between {number if upper.partition(' ')[2] == unit else lower} and {upper}"
+
+
+def describe_undecided_levels(results: Iterable[LevelResult], format_load: LoadFormatter) -> Iterator[str]:
+    """Yield the least favourable server of each level that is neither good nor bad."""
+    for result in results:
+        if result.is_good or result.is_bad:
+            continue
+        name, comparison = max(result.comparisons.items(), key=lambda entry: entry[1].high)
+        detail = f"the probe has too few results for {name}"
+        if comparison.ratio is not None and math.isfinite(comparison.high):
+            interval = f"{comparison.low:.2f} to {comparison.high:.2f}"
+            detail = f"the latency of {name} is {interval} times its baseline (limit {SLO_RATIO:g})"
+        yield f"{format_load(result.level.load)}: {detail}; use a longer `hold` and `baseline`"
+
+
+def report_capacity_notes(phase: PhaseEvidence, bounds: CapacityRange, format_load: LoadFormatter) -> Iterator[Finding]:
+    """Note a bad level below a good one, and why a phase found no upper bound."""
+    if bounds.carried is None:
+        return
+    position = bounds.results.index(bounds.carried)
+    for result in bounds.results[:position]:
+        if result.slow_server:
+            text = (
+                f"{result.slow_server} was slow at {format_load(result.level.load)} but not at"
+                f" {format_load(bounds.carried.level.load)}, so other work probably slowed it"
+            )
+            yield Finding(Verdict.PASS, text, code="ramp-level-disturbed")
+    if bounds.exceeded is not None:
+        return
+    for text in describe_undecided_levels(bounds.results[position + 1 :], format_load):
+        yield Finding(Verdict.PASS, f"undecided at {text}", code="ramp-level-undecided")
+    yield from _report_ramp_end(phase, format_load(bounds.results[-1].level.load))
+
+
+def _report_ramp_end(phase: PhaseEvidence, highest: str) -> Iterator[Finding]:
+    if phase.ramp is None or any(step.stopped for step in phase.steps):
+        return
+    ceiling = phase.ramp.levels[-1].params
+    if any(ceiling.items() <= step.params.items() for step in phase.steps):
+        text = f"the ramp reached its ceiling at {highest}, so the capacity may be higher"
+        yield Finding(Verdict.PASS, text, code="ramp-ceiling-reached")
+        return
+    cause = "it had used all its steps" if len(phase.steps) >= phase.ramp.max_steps else "a gate was near its limit"
+    if len(phase.steps) < phase.ramp.max_steps:
+        cause += ", or a level could not be decided"
+    text = f"the ramp stopped at {highest}, below its ceiling: {cause}"
+    yield Finding(Verdict.PASS, text, code="ramp-stopped-early")
