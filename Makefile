@@ -16,6 +16,7 @@ ONLY :=
 SELECT = not evidence$(if $(ONLY), and $(ONLY))
 # These tests mostly wait, so there are more workers than cores.
 SYSTEM_WORKERS := 4
+ETCD_WORKERS := 3
 ISOLATED_WORKER := popen//python=scripts/pid-namespace.sh $(VENV)/python
 
 help: ## This list
@@ -57,11 +58,12 @@ test-system: ## Tier 2: slow tests and those with a real sshd, in parallel (root
 	$(PYTEST) --tx '$(SYSTEM_WORKERS)*$(ISOLATED_WORKER)' --dist worksteal \
 		-m "(ssh or slow) and not lab and not serial and $(SELECT)"
 
-test-serial: ## Tier 3: those of them that need the machine to themselves (root)
-	$(PYTEST) -m "serial and not lab and $(SELECT)"
+test-serial: lab-build ## Tier 3: tests of tiers 2 and 4 that need the machine to themselves (root)
+	$(PYTEST) -m "serial and (no_cluster or not lab) and $(SELECT)"
 
-test-etcd: lab-build ## Tier 4: tests with the lab's etcd and kubectl binaries, without a cluster (root)
-	$(PYTEST) -m "lab and no_cluster and $(SELECT)"
+test-etcd: lab-build ## Tier 4: tests with the lab's etcd and kubectl binaries but no cluster, in parallel (root)
+	$(PYTEST) --tx '$(ETCD_WORKERS)*$(ISOLATED_WORKER)' --dist worksteal \
+		-m "lab and no_cluster and not serial and $(SELECT)"
 
 test-lab: lab-build ## Tier 5: tests on the lab's Kubernetes; takes the lab down, also after a failure (root)
 	trap 'exit 130' INT TERM HUP; trap '$(VENV)/stressor lab down || exit 1' EXIT; \

@@ -30,6 +30,7 @@ def sshd(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Sshd]:
         yield server
 
 
+@pytest.mark.serial  # On a busy machine, diagnose may end before it has proven a member wedged.
 @pytest.mark.parametrize("case", SAMPLED, ids=lambda case: str(case.number))
 def test_sampled_run_has_no_false_positive(sshd: Sshd, tmp_path: Path, case: Case) -> None:
     with run_testbed(find_etcd_binary(resolve_lab_paths().cache), tmp_path / "etcds") as cluster:
