@@ -355,6 +355,18 @@ class Ramp:
     limits: Mapping[str, float] = field(default_factory=dict)
 
 
+@wire.names("from to step resolution all_etcd_hosts")
+@dataclass(frozen=True, slots=True)
+class RampRange:
+    """A phase's `ramp` as written (None: the default). Planning turns it into a `Ramp`."""
+
+    start: ParamValue | None = None
+    ceiling: ParamValue | None = None
+    step: ParamValue | None = None
+    resolution: ParamValue | None = None
+    allows_all_etcd_hosts: bool = False
+
+
 @wire.names("baseline_s hold_s cool_down_s")
 @dataclass(frozen=True, slots=True)
 class Extension:
@@ -390,7 +402,7 @@ class DeferredPhase:
 
 @wire.names(
     "name kind nodes hold_s deadline_s warm_up_s cool_down_s gates needs params steps turns",
-    "stands_on levels tolerations? control_plane_nodes? ramp? extension?",
+    "stands_on levels tolerations? control_plane_nodes? ramp? extension? ramp_range?",
 )
 @dataclass(frozen=True, slots=True)
 class Phase:
@@ -424,6 +436,7 @@ class Phase:
     control_plane_nodes: tuple[str, ...] = ()
     ramp: Ramp | None = None
     extension: Extension | None = None
+    ramp_range: RampRange | None = None
 
 
 class ApiVerb(StrEnum):

@@ -177,6 +177,39 @@ class GateEntry(StrictModel):
     action: Annotated[GateAction, Field(strict=False)] = GateAction.STOP
 
 
+class RampEntry(StrictModel):
+    """The levels stay as written: their unit depends on the kind of load."""
+
+    start: Any = Field(default=None, alias="from")
+    to: Any = None
+    step: Any = None
+    resolution: Any = None
+    all_etcd_hosts: bool = False
+
+
+class ExtendEntry(StrictModel):
+    """The longest baseline, total hold per level and final cool-down. An omitted one is not extended."""
+
+    baseline: Duration = 0.0
+    hold: Duration = 0.0
+    cool_down: Duration = 0.0
+
+
+def _parse_ramp_switch(value: object) -> object:
+    """`true` selects the defaults, and `off` removes an included phase's ramp."""
+    if value is None:
+        raise ValueError("is empty: write `ramp: true` for the defaults, or set `to`")
+    return {} if value is True else None if _is_off(value) else value
+
+
+def _parse_extend_switch(value: object) -> object:
+    if _is_off(value):
+        return None
+    if not isinstance(value, dict) or not value:
+        raise ValueError("must be `off`, or the longest durations, like {baseline: 30s, hold: 20s, cool_down: 30s}")
+    return value
+
+
 class PhaseEntry(StrictModel):
     """One item under `phases`."""
 
@@ -190,6 +223,8 @@ class PhaseEntry(StrictModel):
     cool_down: Duration = 0.0
     params: Params = Field(default_factory=dict)
     steps: list[Params] = Field(default=[{}], min_length=1)
+    ramp: Annotated[RampEntry | None, BeforeValidator(_parse_ramp_switch)] = None
+    extend: Annotated[ExtendEntry | None, BeforeValidator(_parse_extend_switch)] = None
     gates: list[GateEntry] = Field(default_factory=list)
     needs: list[str] = Field(default_factory=list)
     stands_on: list[str] = Field(default_factory=list)
@@ -218,6 +253,8 @@ _MODELS_BY_LOCATION: Mapping[tuple[str, ...], type[BaseModel]] = {
     ("phases", "placement"): PlacementEntry,
     ("phases", "placement", "workers_only"): NodeSelectionEntry,
     ("phases", "tolerations"): TolerationEntry,
+    ("phases", "ramp"): RampEntry,
+    ("phases", "extend"): ExtendEntry,
     ("phases", "gates"): GateEntry,
     ("guard",): GuardEntry,
 }
@@ -270,7 +307,8 @@ def _strip_union_member(loc: tuple[int | str, ...]) -> YamlPath:
 
 def _list_valid_keys(location: YamlPath, models: Mapping[tuple[str, ...], type[BaseModel]]) -> tuple[str, ...]:
     part = tuple(p for p in location[:-1] if isinstance(p, str))
-    return tuple(models[part].model_fields) if part in models else ()
+    fields = models[part].model_fields if part in models else {}
+    return tuple(field.alias or name for name, field in fields.items())
 
 
 def _describe_location(location: YamlPath) -> str:

@@ -50,8 +50,9 @@ def plan(
 ) -> None:
     """Show what a run would do: its phases, nodes, risks and duration.
 
-    No host is contacted, and only --dry-run=server reads the API. If a run would be refused, the exit
-    code is 3 and no plan file is written. Storage isolation is checked later, by `stressor run`.
+    Only --dry-run=server reads the API and, for ramps and relative levels, the load hosts' CPU and
+    memory. If a run would be refused, the exit code is 3 and no plan file is written. Storage isolation
+    is checked later, by `stressor run`.
 
     \b
     Example:

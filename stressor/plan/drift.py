@@ -5,11 +5,12 @@ is compared recursively, so new model fields are covered automatically.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, is_dataclass
+from dataclasses import dataclass, field, is_dataclass
 from enum import Enum
 
 from stressor import wire
 from stressor.model import Inventory, Step, Suite
+from stressor.workloads.base.scaling import UsableResources
 
 IGNORED_FIELDS = frozenset({"source_path", "agent_socket"})
 """Fields that are not compared: a file's location is not part of its content, and each session has its own agent."""
@@ -55,13 +56,14 @@ class PlannedCluster:
     nodes: tuple[PlannedNode, ...]
 
 
-@wire.names("stressor_version election_timeout_s image inventory known_hosts suite steps cluster")
+@wire.names("stressor_version election_timeout_s image inventory known_hosts suite steps cluster usable?")
 @dataclass(frozen=True, slots=True)
 class PlanInputs:
     """The suite, inventory, host keys and cluster state from which a plan was built.
 
     `steps` are derived from `suite` and include the built-in gates. `known_hosts` has the known_hosts keys
-    ("ssh-ed25519 AAAA...") of each host without a pinned key. `cluster` is None if the API was not queried.
+    ("ssh-ed25519 AAAA...") of each host without a pinned key. `cluster` is None if the API was not queried. `usable`
+    has the nodes' resources from which relative levels were resolved, by host.
     """
 
     stressor_version: str
@@ -72,6 +74,7 @@ class PlanInputs:
     suite: Suite
     steps: tuple[Step, ...]
     cluster: PlannedCluster | None = None
+    usable: Mapping[str, UsableResources] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,9 +96,9 @@ def detect_drift(planned: PlanInputs, current: PlanInputs) -> tuple[PlanDifferen
     """
     return tuple(
         difference
-        for field in wire.get_fields(PlanInputs)
-        if field.key != "cluster"
-        for difference in _diff_values(field.key, *_get_attribute_pair(field.attribute, planned, current))
+        for member in wire.get_fields(PlanInputs)
+        if member.key != "cluster"
+        for difference in _diff_values(member.key, *_get_attribute_pair(member.attribute, planned, current))
     ) + detect_cluster_drift(planned.cluster, current.cluster)
 
 
@@ -130,9 +133,11 @@ def _get_attribute_pair(name: str, planned: object, current: object) -> tuple[ob
 
 
 def _diff_records(location: str, planned: object, current: object) -> Iterator[PlanDifference]:
-    for field in wire.get_fields(type(planned)):
-        if field.key not in IGNORED_FIELDS:
-            yield from _diff_values(f"{location} {field.key}", *_get_attribute_pair(field.attribute, planned, current))
+    for member in wire.get_fields(type(planned)):
+        if member.key not in IGNORED_FIELDS:
+            yield from _diff_values(
+                f"{location} {member.key}", *_get_attribute_pair(member.attribute, planned, current)
+            )
 
 
 def _diff_mappings(

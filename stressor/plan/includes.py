@@ -1,7 +1,8 @@
 """Expand the includes of a phase file.
 
 `{from: cpu.yaml}` under `phases` expands to all phases of that file. Sibling keys replace the same key in each of them.
-Baseline, guard and recover come from the including suite.
+Baseline, guard and recover come from the including suite. An include that sets its own load levels does not inherit a
+`ramp`, and one that sets its own levels or `hold` does not inherit `extend`.
 """
 
 from collections.abc import Iterator, Mapping
@@ -18,6 +19,7 @@ from stressor.config.yaml_loader import (
     read_yaml,
 )
 from stressor.plan.suites import resolve_phase_file
+from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 INCLUDE_KEY, INCLUDE_FILTER_KEY = "from", "phases"
 """Keys of an include: the file, and the names of the phases to include."""
@@ -55,6 +57,27 @@ def expand_includes(document: YamlDocument) -> YamlDocument:
 
 def _is_include(item: object) -> bool:
     return isinstance(item, dict) and INCLUDE_KEY in item
+
+
+def _drop_superseded_keys(phase: Mapping[str, object], overrides: Mapping[str, object]) -> Mapping[str, object]:
+    """Drop the included keys that would change the meaning of what the include writes."""
+    dropped = {"extend"} if "hold" in overrides else set()
+    if _has_own_levels(str(phase.get("kind")), overrides):
+        dropped |= {"ramp", "extend"}
+    if overrides.get("ramp", False) not in (False, "off"):
+        dropped.add("steps")
+    return {key: value for key, value in phase.items() if key not in dropped}
+
+
+def _has_own_levels(kind: str, overrides: Mapping[str, object]) -> bool:
+    scale = WORKLOADS_BY_KIND[kind].scale if kind in WORKLOADS_BY_KIND else None
+    params, placement = overrides.get("params"), overrides.get("placement")
+    names = () if scale is None else (scale.param, *scale.other_params)
+    return (
+        "steps" in overrides
+        or (isinstance(params, dict) and any(name in params for name in names))
+        or (isinstance(placement, dict) and "turns" in placement)
+    )
 
 
 def _get_lines_below(document: YamlDocument, location: YamlPath) -> dict[YamlPath, int]:
@@ -103,9 +126,8 @@ class _IncludeExpander:
                 for subpath, n in _get_lines_below(included, source_location).items()
                 if not subpath or subpath[0] not in overrides
             }
-            self.add_phase(
-                {**phase, **overrides}, {**included_lines, **override_lines}, dict.fromkeys(included_lines, origin)
-            )
+            merged = {**_drop_superseded_keys(phase, overrides), **overrides}
+            self.add_phase(merged, {**included_lines, **override_lines}, dict.fromkeys(included_lines, origin))
 
     def _read_included_file(self, location: YamlPath, name: object) -> YamlDocument | None:
         if not isinstance(name, str):

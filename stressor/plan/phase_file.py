@@ -16,6 +16,7 @@ from stressor.config.schema import (
     GateEntry,
     NodeSelectionEntry,
     PhaseEntry,
+    RampEntry,
     SuiteEntry,
     TolerationEntry,
     describe_recover_not_allowed,
@@ -36,26 +37,31 @@ from stressor.errors import ConfigError
 from stressor.model import (
     BlockDesign,
     Comparison,
+    Extension,
     Gate,
     GuardRules,
     Inventory,
     ParamValue,
     Phase,
+    RampRange,
     Role,
     SignalSpec,
     Suite,
     Toleration,
 )
 from stressor.plan.includes import expand_includes
+from stressor.plan.levels import validate_level_params
 from stressor.plan.placement import (
     LOAD_ROLES,
     PLACEMENT_ROLES,
     get_node_selection,
+    limit_to_one_etcd_host,
     list_hosts,
     select_control_plane_nodes,
     select_nodes,
     validate_toleration,
 )
+from stressor.plan.ramps import validate_extension, validate_ramp_hosts, validate_ramp_range
 from stressor.plan.turns import build_turns, validate_leader_nodes, validate_turn_limits
 from stressor.plan.workers_only import NO_CONTROL_PLANE, NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
@@ -116,7 +122,10 @@ def _build_suite(entry: SuiteEntry, inventory: Inventory | None, selected: Colle
 
 
 def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
-    nodes = select_nodes(get_node_selection(entry.placement, inventory), inventory)
+    selection = get_node_selection(entry.placement, inventory)
+    nodes, ramp, extend = select_nodes(selection, inventory), entry.ramp, entry.extend
+    if ramp is not None and not ramp.all_etcd_hosts and inventory is not None:
+        nodes = limit_to_one_etcd_host(nodes, inventory)
     return Phase(
         name=entry.name,
         kind=entry.kind,
@@ -132,8 +141,14 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         steps=tuple(MappingProxyType(step) for step in entry.steps),
         turns=_build_phase_turns(entry, len(nodes)),
         tolerations=tuple(map(_build_toleration, entry.tolerations)),
-        control_plane_nodes=select_control_plane_nodes(entry.placement, inventory),
+        control_plane_nodes=tuple(n for n in select_control_plane_nodes(entry.placement, inventory) if n in nodes),
+        extension=None if extend is None else Extension(extend.baseline, extend.hold, extend.cool_down),
+        ramp_range=None if ramp is None else _build_ramp_range(ramp),
     )
+
+
+def _build_ramp_range(entry: RampEntry) -> RampRange:
+    return RampRange(entry.start, entry.to, entry.step, entry.resolution, entry.all_etcd_hosts)
 
 
 def _build_toleration(entry: TolerationEntry) -> Toleration:
@@ -201,6 +216,8 @@ class _SuiteValidator:
             yield from self._validate_tolerations(location, phase)
             yield from self._validate_deadline(location, phase)
             yield from host_validator._validate_turns(location, phase)
+            yield from host_validator._validate_ramp(location, phase)
+            yield from self._validate_extend((*location, "extend"), phase)
             for gate_location, gate in self._iter_items(phase, (*location, "gates")):
                 yield from self._validate_gate(gate_location, gate)
 
@@ -258,7 +275,8 @@ class _SuiteValidator:
         for index, step in enumerate(steps):
             if not isinstance(step, dict):
                 continue
-            for text in workload.validate_params(_filter_scalars({**params, **step})):
+            merged = _filter_scalars({**params, **step})
+            for text in workload.validate_params(merged) or validate_level_params(merged):
                 summary = text.split(" (", 1)[0]
                 named = next((key for key in step if f"`{key}`" in summary), None)
                 if named is not None:
@@ -411,6 +429,40 @@ class _SuiteValidator:
                 errors = tuple(validate_leader_nodes(nodes, self.inventory.hosts))
             yield from (self._make_error(field_location, text) for text in errors)
         yield from self._validate_load_split(location, phase, 0 if move else len(nodes))
+
+    def _validate_ramp(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
+        value, workload = phase.get("ramp"), self.workloads.get(str(phase.get("kind")))
+        try:
+            ramp = _build_ramp_range(RampEntry.model_validate({} if value is True else value))
+        except ValidationError:
+            return  # Absent, off, or reported by the schema.
+        placement, params = phase.get("placement"), phase.get("params")
+        if "steps" in phase:
+            yield self._make_error((*location, "steps"), "`steps` cannot be used with `ramp`, which chooses the steps")
+        if workload is not None:
+            for key, text in validate_ramp_range(ramp, workload):
+                yield self._make_error((*location, "ramp", key), text)
+            if workload.scale is not None and isinstance(params, dict) and (name := workload.scale.param) in params:
+                text = f"`{name}` cannot be used with `ramp`, which varies it: set the ramp's `to` instead"
+                yield self._make_error((*location, "params", name), text)
+        if not isinstance(placement, dict):
+            return
+        if placement.get("turns") is not None:
+            yield self._make_error((*location, "ramp"), "`ramp` cannot be used with `turns`")
+        elif self.inventory is not None and self._get_selection(placement).keys() & {"nodes", "count"}:
+            errors = validate_ramp_hosts(ramp, self._select_node_names(placement), self.inventory.hosts)
+            yield from (self._make_error((*location, "placement"), text) for text in errors)
+
+    def _validate_extend(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
+        extend, placement = phase.get("extend"), phase.get("placement")
+        if not isinstance(extend, dict):
+            return
+        durations_s = {key: _parse_duration_or_none(value) or 0.0 for key, value in extend.items()}
+        hold_s = _parse_duration_or_none(phase.get("hold")) or 0.0
+        has_turns = isinstance(placement, dict) and placement.get("turns") is not None
+        extension = Extension(*(durations_s.get(key, 0.0) for key in ("baseline", "hold", "cool_down")))
+        for key, text in validate_extension(extension, hold_s, has_turns=has_turns):
+            yield self._make_error((*location, key), text)
 
     def _validate_load_split(self, location: YamlPath, phase: dict[str, object], nodes: int) -> Iterator[FileError]:
         """Check that the load can be split across nodes, if its parameters are valid."""

@@ -1,7 +1,7 @@
 """Select the nodes of a phase, and validate its tolerations: the API server's rules, plus a ban on unsafe ones."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.config.schema import NodeSelectionEntry, PlacementEntry
 from stressor.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, is_node_condition
@@ -44,6 +44,18 @@ def select_control_plane_nodes(placement: PlacementEntry, inventory: Inventory |
         return ()
     control_plane = {host.name for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE)}
     return tuple(name for name in select_nodes(placement, inventory) if name in control_plane)
+
+
+def list_possible_etcd_hosts(nodes: Sequence[str], hosts: Iterable[Host]) -> tuple[str, ...]:
+    """Those of `nodes` that may run an etcd member."""
+    names = {host.name for host in hosts if _is_possible_etcd_host(host)}
+    return tuple(node for node in nodes if node in names)
+
+
+def limit_to_one_etcd_host(nodes: Sequence[str], inventory: Inventory) -> tuple[str, ...]:
+    """Drop every etcd host but the first, so that a saturated member leaves the quorum intact."""
+    dropped = list_possible_etcd_hosts(nodes, inventory.hosts)[1:]
+    return tuple(node for node in nodes if node not in dropped)
 
 
 def _prefer_hosts_without_etcd(hosts: Sequence[Host], count: int | None) -> tuple[Host, ...]:

@@ -31,15 +31,18 @@ from stressor.controller.quorum import can_recover_unattended
 from stressor.errors import ConfigError
 from stressor.model import Host, Inventory, Phase, Role
 from stressor.plan.drift import PlanInputs
+from stressor.plan.levels import has_planned_levels, validate_level_params
 from stressor.plan.placement import LOAD_ROLES, validate_toleration
+from stressor.plan.ramps import validate_phase_search
 from stressor.plan.turns import validate_phase_turns
 from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
-SCHEMAS = (1, 2, 3, 4)
+SCHEMAS = (1, 2, 3, 4, 5)
 """Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
-`ceph_secondary_pools`; version 4 adds workers-only mode and a host's etcd certificates and election timeout.
+`ceph_secondary_pools`; version 4 adds workers-only mode and a host's etcd certificates and election timeout;
+version 5 adds ramps, extensions and relative levels.
 A plan is written with the lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
@@ -117,6 +120,8 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
 
 
 def _choose_schema(plan: PlanFile) -> int:
+    if any(phase.ramp_range or phase.extension or has_planned_levels(phase) for phase in plan.inputs.suite.phases):
+        return 5
     if plan.inputs.inventory.workers_only:
         return 4
     hosts = plan.inputs.inventory.hosts
@@ -161,6 +166,7 @@ def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
             *_validate_nodes(phase, hosts),
             *(text for toleration in phase.tolerations for _, text in validate_toleration(toleration)),
             *validate_phase_turns(phase, hosts.values()),
+            *validate_phase_search(phase, hosts.values()),
             *filter(
                 None, (describe_unsupported_phase(phase.kind, inputs.inventory, has_turns=phase.turns is not None),)
             ),
@@ -191,7 +197,8 @@ def _validate_workload(phase: Phase) -> Iterator[str]:
         yield f"unknown kind `{phase.kind}`"
         return
     for step in phase.steps:
-        yield from kind.validate_params({**phase.params, **step})
+        params = {**phase.params, **step}
+        yield from kind.validate_params(params) or (() if phase.levels else validate_level_params(params))
     signal_names = {signal.name for signal in SIGNALS}
     yield from (f"unknown signal `{g.signal}`" for g in phase.gates if g.signal not in signal_names)
 

@@ -20,6 +20,7 @@ from stressor.plan.drift import (
     PlannedCluster,
     detect_cluster_drift,
 )
+from stressor.plan.level_service import resolve_on_cluster
 from stressor.plan.plan_file import PlanFile, write_plan
 from stressor.plan.render import PlanPreview
 from stressor.plan.service import (
@@ -46,8 +47,11 @@ def preview_plan(
     source: PlanSource, options: PlanOptions, *, use_api: bool, out: Path | None, force: bool
 ) -> PlanPreview:
     """Check the plan and, unless a run would be refused, save it to `out`. Raises ConfigError."""
+    source, level_problems = resolve_on_cluster(source) if use_api else (source, ())
     findings, cluster = _check_against_server(source) if use_api else ((), source.planned_cluster)
     errors = _find_errors(source, cluster)
+    if cluster is not None:  # Otherwise a finding already says that the API is unreachable.
+        errors |= dict.fromkeys(level_problems, "level-unresolved")
     preview = PlanPreview(
         plan=source.plan,
         inventory=source.inventory,
@@ -63,6 +67,8 @@ def preview_plan(
         inventory_option=options.inventory,
         needs_drill=_has_undrilled_host(source.inventory),
         phase_gates=tuple(gate for phase in source.suite.phases for gate in phase.gates),
+        phases=source.planned_phases,
+        usable=source.inputs.usable,
     )
     if out is None or preview.is_refused:
         return preview

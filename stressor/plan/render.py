@@ -3,7 +3,7 @@
 import math
 import shlex
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
 from stressor import wire
@@ -27,8 +27,10 @@ from stressor.kube.job import LEASE_NAME, MARK_MOUNT, MIB, PEER, SCRATCH_MOUNT, 
 from stressor.kube.model import LOCK_NAMESPACE
 from stressor.kube.nodes import is_same_node
 from stressor.kube.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
-from stressor.model import Comparison, Gate, Host, Inventory, Plan, Step, Transport, Trip, TripLimit
+from stressor.model import Comparison, Gate, Host, Inventory, Phase, Plan, Step, Transport, Trip, TripLimit
 from stressor.plan.drift import PlannedCluster
+from stressor.plan.level_summary import render_level_rows
+from stressor.plan.levels import UsableByHost, has_relative_level
 from stressor.plan.overview import describe_total, render_parts, render_phase_table, render_risks
 from stressor.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
 from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
@@ -77,6 +79,7 @@ class PlanPreview:
     means that the load writes to disk, so a run checks isolation first. `written_to` is the saved plan file.
     `error_code` identifies the first of `errors`. `argument` is the shortest PHASEFILE argument for `source`, and
     `inventory_option` the value of --inventory. `phase_gates` are the gates that the phase file sets itself.
+    `phases` are the planned phases as written, and `usable` has what was read about the size of their nodes.
     """
 
     plan: Plan
@@ -94,6 +97,8 @@ class PlanPreview:
     inventory_option: str | None = None
     needs_drill: bool = False
     phase_gates: tuple[Gate, ...] = ()
+    phases: tuple[Phase, ...] = ()
+    usable: UsableByHost = field(default_factory=dict)
 
     @property
     def is_refused(self) -> bool:
@@ -143,6 +148,7 @@ def render_plan_json(preview: PlanPreview) -> str:
         "storage_is_compared_by_run": preview.storage,
         "api_was_asked": bool(preview.findings),
         "findings": [encode_value(finding) for finding in preview.findings],
+        "unresolved_phases": list(dict.fromkeys(s.phase for s in plan.steps if has_relative_level(s.params))),
         "plan_file": preview.written_to,
         "objects": list(_list_objects(preview)),
         "node_names_are_of": "inventory" if preview.cluster is None else "api",
@@ -169,6 +175,7 @@ def _render_summary_lines(preview: PlanPreview) -> Iterator[str]:
     yield from render_phase_table(plan)
     yield ""
     yield from render_parts(plan)
+    yield from render_level_rows(preview.phases, preview.usable)
     for text in describe_soak_levels(plan):
         yield from format_row("LEVEL", text)
     for text in describe_deferred_phases(plan):
@@ -211,6 +218,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
         else:
             yield from format_row("STEP", f"{step.index} same as step {first.index}; ends by {_format_duration(end_s)}")
     yield from render_parts(plan)
+    yield from render_level_rows(preview.phases, preview.usable)
     for text in describe_soak_levels(plan):
         yield from format_row("LEVEL", text)
     for text in describe_deferred_phases(plan):
@@ -262,7 +270,10 @@ def _render_verdict(preview: PlanPreview) -> Iterator[str]:
     if preview.written_to is not None:
         yield from format_row("WRITTEN", preview.written_to)
     if not preview.is_refused and preview.findings:
-        yield from format_row("PLANNED", "nothing was started; the API was read, no host was contacted")
+        sources = (
+            "the API and the load hosts were read" if preview.usable else "the API was read, no host was contacted"
+        )
+        yield from format_row("PLANNED", f"nothing was started; {sources}")
     elif not preview.is_refused:
         yield from format_row("PLANNED", "nothing was started; no host or API was contacted")
     yield from format_row("TOTAL", describe_total(preview.plan))
@@ -278,7 +289,10 @@ def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str
         yield from format_item(f"skipped unless the load of {needed} was sustained")
     if step.leader:
         yield from format_item(f"etcd leadership is moved to {step.leader} first")
-    if argv := kind.build_command(step.params, step.warm_up_s + step.hold_s):
+    if has_relative_level(step.params):
+        levels = ", ".join(f"{name} {value}" for name, value in step.params.items())
+        yield from format_item(f"not resolved: {levels}; the command and the limits depend on the size of the nodes")
+    elif argv := kind.build_command(step.params, step.warm_up_s + step.hold_s):
         yield from format_item(f"runs: {' '.join(argv)}")
     if needs.server:
         yield from format_item(f"{step.nodes[0]} runs the server ({PEER}): {' '.join(needs.server)}")
@@ -290,7 +304,7 @@ def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str
     for text in kind.describe_step(step):
         yield from format_item(text)
     if not needs.on_host:
-        yield from _render_pod(needs, kind.touches_storage)
+        yield from () if has_relative_level(step.params) else _render_pod(needs, kind.touches_storage)
         yield from _render_tolerations(step)
     for part in list_part_steps(step):
         yield from _render_part(part)

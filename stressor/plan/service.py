@@ -32,7 +32,7 @@ from stressor.inventory.resolution import DEFAULT_RESOLVE_OPTIONS, ResolveOption
 from stressor.journal.reader import read_journal
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
-from stressor.model import Host, Inventory, Plan, Route, Step, Suite
+from stressor.model import Host, Inventory, Phase, Plan, Route, Step, Suite
 from stressor.plan.drift import (
     PlanDifference,
     PlanInputs,
@@ -42,6 +42,7 @@ from stressor.plan.drift import (
     detect_drift,
     detect_suite_drift,
 )
+from stressor.plan.levels import NO_NODES, UsableByHost, resolve_levels
 from stressor.plan.phase_file import load_suite
 from stressor.plan.placement import LOAD_ROLES
 from stressor.plan.plan_file import PlanFile, is_plan_file, read_plan
@@ -65,14 +66,16 @@ def make_plan(
     image: str | None,
     election_timeout_s: float,
     storage_notes: Iterable[str] = (),
+    usable: UsableByHost = NO_NODES,
 ) -> Plan:
     """Plan `suite` up to the first phase that needs an earlier phase's result.
 
-    Raises ConfigError if client-server load does not have exactly two nodes.
+    Relative levels stay unresolved on nodes that `usable` lacks. Raises ConfigError if client-server load does not have
+    exactly two nodes.
     """
     immediate, deferred = split_deferred_phases(suite.phases, SOAK_KINDS)
     plan = schedule.build_plan(
-        replace(suite, phases=immediate),
+        replace(suite, phases=tuple(resolve_levels(phase, usable) for phase in immediate)),
         inventory,
         run=run,
         image=select_load_image(image, inventory),
@@ -317,6 +320,12 @@ class PlanSource:
     levels_from: tuple[str, ...] = ()
 
     @property
+    def planned_phases(self) -> tuple[Phase, ...]:
+        """The phases of this run as written, without the deferred ones."""
+        names = {step.phase for step in self.plan.steps}
+        return tuple(phase for phase in self.suite.phases if phase.name in names)
+
+    @property
     def duration_errors(self) -> tuple[str, ...]:
         """Errors if the plan can exceed --max-duration."""
         return validate_plan_duration(self.plan, self.max_duration_s)
@@ -353,8 +362,14 @@ def restrict_to_phases(source: PlanSource, phase_names: tuple[str, ...]) -> Plan
         source.election_timeout_s,
         source.max_duration_s,
         phase_names,
+        source.inputs.usable,
     )
     return replace(source, suite=replanned.suite, phases=phase_names, plan=replanned.plan, inputs=replanned.inputs)
+
+
+def apply_usable_resources(source: PlanSource, usable: UsableByHost) -> PlanSource:
+    """Plan again with relative levels resolved from `usable`."""
+    return restrict_to_phases(replace(source, inputs=replace(source.inputs, usable=usable)), source.phases)
 
 
 def enforce_max_duration(source: PlanSource) -> None:
@@ -374,9 +389,13 @@ def refuse_cluster_drift(source: PlanSource, kube: Kube, deadline_s: float) -> N
     except KubeError as error:
         text = f"REFUSED: {source.path} records the cluster state, but the current state cannot be read: "
         raise Refused(f"{text}{error}. Nothing was started.", code="plan-cluster-unreadable") from error
-    _refuse_drift(
-        source.path, _build_replan_command(source.path, source), detect_cluster_drift(source.planned_cluster, current)
-    )
+    refuse_differences(source, detect_cluster_drift(source.planned_cluster, current))
+
+
+def refuse_differences(source: PlanSource, differences: tuple[PlanDifference, ...]) -> None:
+    """Raise Refused if there are differences between the saved plan and the current state."""
+    if differences:
+        _refuse_drift(source.path, _build_replan_command(source.path, source), differences)
 
 
 def _build_source(
@@ -387,8 +406,11 @@ def _build_source(
     election_timeout_s: float,
     max_duration_s: float | None,
     phase_names: tuple[str, ...],
+    usable: UsableByHost = NO_NODES,
 ) -> PlanSource:
-    plan = make_plan(suite, inventory, run=PLACEHOLDER_RUN_ID, image=image, election_timeout_s=election_timeout_s)
+    plan = make_plan(
+        suite, inventory, run=PLACEHOLDER_RUN_ID, image=image, election_timeout_s=election_timeout_s, usable=usable
+    )
     return PlanSource(
         path=str(path),
         phasefile=str(path.absolute()),
@@ -400,7 +422,9 @@ def _build_source(
         election_timeout_s=election_timeout_s,
         max_duration_s=max_duration_s,
         plan=plan,
-        inputs=collect_plan_inputs(suite, inventory, plan, election_timeout_s=election_timeout_s),
+        inputs=replace(
+            collect_plan_inputs(suite, inventory, plan, election_timeout_s=election_timeout_s), usable=usable
+        ),
         notes=describe_member_limits(plan, inventory),
     )
 
@@ -423,7 +447,7 @@ def _load_saved_plan(
     limits = (parse_max_duration(options.max_duration), plan.max_duration_s)
     lowest_s = min((limit for limit in limits if limit is not None), default=None)
     source = _build_source(
-        path, planned.suite, inventory, planned.image, planned.election_timeout_s, lowest_s, plan.phases
+        path, planned.suite, inventory, planned.image, planned.election_timeout_s, lowest_s, plan.phases, planned.usable
     )
     source = replace(source, phasefile=plan.phasefile, planned_cluster=planned.cluster)
     source = replace(source, is_saved_plan=True, levels_from=plan.levels_from)

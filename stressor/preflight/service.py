@@ -35,6 +35,7 @@ from stressor.kubelet import audit
 from stressor.kubelet.audit import KubeletConfig
 from stressor.kubelet.collector import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
+from stressor.plan.level_service import resolve_on_cluster
 from stressor.plan.service import (
     API_DEADLINE_S,
     PlanOptions,
@@ -129,6 +130,8 @@ NEEDS_DISCOVERY = frozenset(
     }
 )
 """Checks that use the hosts' etcd settings."""
+NEEDS_LEVELS = frozenset({capacity.MEMORY_CHECK, capacity.QUOTA_CHECK})
+"""Checks that compare the size of the load with the nodes."""
 
 ClusterCheck = Callable[[], tuple[CheckFinding, ...]]
 
@@ -208,6 +211,9 @@ def load_request(
         if phasefile is not None and inventory != stored:
             source = load_plan_source(phasefile, options, os.environ)
             inventory, notes = source.inventory, source.notes
+    if source is not None and (not only or only & NEEDS_LEVELS):
+        source, problems = resolve_on_cluster(source, discovery.connect)
+        notes = (*notes, *problems)
     for text in notes:
         echo(f"NOTE  {text}")
     suite, plan = (None, None) if source is None else (source.suite, source.plan)

@@ -30,6 +30,8 @@ from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
 from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Inventory, Plan, Suite
+from stressor.plan.level_service import refuse_unresolved_levels, resolve_on_cluster
+from stressor.plan.level_summary import render_level_rows
 from stressor.plan.overview import describe_total, render_phase_table, render_risks
 from stressor.plan.render import describe_deferred_phases, describe_soak_levels
 from stressor.plan.resume import build_resume_command, resume_run
@@ -171,8 +173,7 @@ def _prepare_request(
             options, load_plan_source(options.phasefile, plan_options, os.environ)
         )
         inventory, suite = override_pull_secret(source.inventory, options.pull_secret), source.suite
-    for text in source.notes:
-        print_stderr(f"NOTE  {text}")
+    source, level_problems = _resolve_levels(source, discovery)
     verify_hosts_unlocked(inventory.hosts, discovery.connect)
     slow_s = compute_slow_fsync_s(source.election_timeout_s)
     checks = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
@@ -193,6 +194,7 @@ def _prepare_request(
     log.info("preflight started", hosts=len(inventory.hosts), checks=len(checks))
     accepted_failures = require_preflight(preflight, reasons, print_stderr)
     log.info("preflight ended", accepted_failures=len(accepted_failures))
+    refuse_unresolved_levels(level_problems)
     storage = _check_storage_isolation(suite, inventory, options.accept_unknown_storage)
     kubeconfig = load_inventory_kubeconfig(inventory)
     login = build_login(kubeconfig)
@@ -208,13 +210,14 @@ def _prepare_request(
         image=source.image,
         election_timeout_s=source.election_timeout_s,
         storage_notes=storage.decision.notes,
+        usable=source.inputs.usable,
     )
     plan = replace(
         plan, accepted=accepted_failures, storage_apart=storage_isolation.collect_isolation_proofs(storage.pairs)
     )
     etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
-    _print_plan(plan, inventory, resumed_from)
+    _print_plan(plan, source, resumed_from)
     api = factory.ApiConnection(kube, api_servers, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
     request = factory.RunRequest(
         plan,
@@ -235,6 +238,16 @@ def _prepare_request(
         pull_secret=load_pull_secret(inventory, plan.image, kube),
     )
     return request, source
+
+
+def _resolve_levels(source: PlanSource, discovery: DiscoverySession) -> tuple[PlanSource, tuple[str, ...]]:
+    """Size the load for the nodes as they are now, and print the plan's notes. Problems are returned, because preflight
+    explains an unreachable host or API better."""
+    source, problems = resolve_on_cluster(source, discovery.connect)
+    enforce_max_duration(source)
+    for text in source.notes:
+        print_stderr(f"NOTE  {text}")
+    return source, problems
 
 
 def _select_remaining_phases(options: RunOptions, source: PlanSource) -> tuple[PlanSource, ResumedRun | None]:
@@ -307,13 +320,14 @@ def _check_load_nodes(suite: Suite, inventory: Inventory, kube: Kube) -> tuple[d
     return names, nodes
 
 
-def _print_plan(plan: Plan, inventory: Inventory, resumed_from: ResumedRun | None) -> None:
+def _print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None) -> None:
     print_stderr(f"RUN {plan.run}  suite {plan.suite}  cluster {plan.cluster}")
     if resumed_from is not None:
         print_stderr(f"  continues run {resumed_from.run}")
         for skip in resumed_from.skipped:
             print_stderr(f"  skipped: phase {skip.phase}: {skip.reason}")
-    print_stderr("\n".join((*render_phase_table(plan), *render_risks(plan, inventory))))
+    level_rows = render_level_rows(source.planned_phases, source.inputs.usable)
+    print_stderr("\n".join((*render_phase_table(plan), *level_rows, *render_risks(plan, source.inventory))))
     for text in (*describe_soak_levels(plan), *describe_deferred_phases(plan)):
         _print_row("NOTE", text)
     _print_row("guarded", format_name_list(plan.guarded))

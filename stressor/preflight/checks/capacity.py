@@ -17,6 +17,7 @@ from stressor.kube.capacity import FreeResources, compute_pod_capacity
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests, get_ephemeral_limit_bytes
 from stressor.kube.model import LimitFacts, LimitRangeFacts, QuotaFacts
 from stressor.kube.taints import list_tolerations
+from stressor.kubelet.limits import compute_memory_reserve_bytes
 from stressor.model import Host, Plan, Step, Taint
 from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
@@ -349,10 +350,6 @@ def _check_resource(
 MEMORY_CHECK = "memory-room"
 _MEMORY = Check(MEMORY_CHECK)
 _MEMINFO_SCRIPT = "grep -E '^Mem(Total|Available):' /proc/meminfo </dev/null | sed 's/: */=/'"
-MEMORY_RESERVE_FRACTION = 0.1
-MIN_MEMORY_RESERVE_BYTES = 512 * 2**20
-"""Memory that must stay free: 10 % of the node, and at least five times the kubelet's default 100Mi eviction threshold,
-because other pods, page tables and etcd's cache grow meanwhile. Chosen, not measured."""
 _MIB = 2**20
 
 
@@ -377,7 +374,7 @@ class MemoryCheck:
             return (
                 _MEMORY.fail_unknown(reason, "grep Mem /proc/meminfo", reading.host, code="available-memory-unknown"),
             )
-        reserve = max(MIN_MEMORY_RESERVE_BYTES, round(MEMORY_RESERVE_FRACTION * total))
+        reserve = compute_memory_reserve_bytes(total)
         text = f"the load needs {needed // _MIB} MiB, {free // _MIB} MiB are available"
         if needed + reserve <= free:
             return (_MEMORY.ok(text, reading.host),)

@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from stressor.controller.rate_limit import API_KIND, DEFAULT_RATE_PER_S, build_request_mix
 from stressor.kube.job import RUN_LABEL, STEP_LABEL, LoadRequirements, build_job_name, validate_run_id
 from stressor.model import ApiVerb, LoadResult, Step, Verdict
+from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import (
     Params,
     ParamValidator,
@@ -29,9 +30,12 @@ REQUEST_TIMEOUT_S = 5.0
 METRICS_TIMEOUT_S = 5.0
 """The timeout for one server's metrics. Starting a step may take this long per server."""
 OBJECT_BYTES = 1024
+MAX_RATE_PER_S = 100
+"""Per server. Above this, the threads of one Python process become the bottleneck."""
+MAX_FAILED_RATIO = 0.01
+"""A ramp's level is not carried if more of its requests fail."""
 _CHECKS: Mapping[str, ParamValidator] = {
-    # Above this, the threads of one Python process become the bottleneck.
-    "requests_per_s": require_range(parse_int_param, "1", "100"),
+    "requests_per_s": require_range(parse_int_param, "1", str(MAX_RATE_PER_S)),
     "lists": require_range(parse_ratio_param, "0%", "100%"),
     "watches": require_range(parse_ratio_param, "0%", "100%"),
     "clients": require_range(parse_int_param, "1", "50"),
@@ -94,3 +98,17 @@ def build_config_map(run: str, namespace: str, step: Step, node: str, client: in
 def _parse_shares(params: Params) -> tuple[float, float]:
     merged = {**DEFAULTS, **params}
     return parse_ratio_param(merged["lists"]), parse_ratio_param(merged["watches"])
+
+
+SCALE = LoadScale(
+    param="requests_per_s",
+    unit="requests/s",
+    parse_amount=parse_int_param,
+    build_params=lambda rate_per_s: {"requests_per_s": max(1, round(rate_per_s))},
+    measure_params=lambda params: parse_int_param(params["requests_per_s"]),
+    format_amount=lambda rate_per_s: f"{rate_per_s:g} requests/s",
+    minimum=1,
+    maximum=MAX_RATE_PER_S,
+    default_ceiling=MAX_RATE_PER_S,
+    build_limits=lambda params: {"requests_failed_ratio": MAX_FAILED_RATIO},
+)

@@ -12,6 +12,7 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
+    scale=spec.SCALE,
     writes_to_etcd=True,
     validate_plan=planning.validate_api_plan,
     describe_step=planning.describe_api_load,

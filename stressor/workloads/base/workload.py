@@ -8,6 +8,7 @@ from stressor.kube.job import LoadRequirements
 from stressor.model import Gate, Inventory, LoadResult, Plan, Step, StepPart
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
+from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import Params
 
 
@@ -43,6 +44,8 @@ class Workload:
     """Divides one node's load among that many nodes, for `turns`. Raises ValueError if it does not divide."""
     plan_parts: Callable[[Step, Inventory], tuple[StepPart, ...]] = lambda step, inventory: ()
     """Returns the load of other kinds that runs during a step."""
+    scale: LoadScale | None = None
+    """The parameter that a `ramp` varies."""
     validate_plan: Callable[[Plan, Inventory], Iterable[str]] = lambda plan, inventory: ()
     """Returns the reasons why this kind's steps cannot run, without contacting the cluster."""
     describe_step: Callable[[Step], Iterable[str]] = lambda step: ()

@@ -1,10 +1,14 @@
 """The `cpu` workload: CPU load by stress-ng."""
 
+import math
 from collections.abc import Mapping
 from functools import partial
 
+from stressor.common.units import format_number, parse_quantity
 from stressor.kube.job import LoadRequirements
+from stressor.model import ParamValue
 from stressor.workloads.base import stress_ng
+from stressor.workloads.base.scaling import LoadScale, allow_relative
 from stressor.workloads.base.spec import (
     Params,
     ParamValidator,
@@ -12,16 +16,31 @@ from stressor.workloads.base.spec import (
     parse_int_param,
     parse_ratio_param,
     require_range,
+    validate_bool,
 )
 
 KIND = "cpu"
 DEFAULTS: Params = {"workers": 1, "load": "100%"}
+_SMOOTH_OPTIONS = ("--cpu-load-slice", "2", "--cpu-method", "int64")
+"""By default a partly busy worker runs 64 operations and then sleeps, so the node alternates between saturated and
+idle. A slice ends only between operations, so a short slice also needs a method with short operations."""
+
+
+def _parse_cores(value: ParamValue) -> float:
+    cores = None if isinstance(value, bool) else parse_quantity(value)
+    if cores is None:
+        raise ValueError(f"is not an amount of CPU: {value!r}; write it like 50%, 500m or 1.5")
+    return cores
+
 
 # `--cpu -5` and `--cpu 0` silently mean all CPUs, so both are refused.
 CHECKS: Mapping[str, ParamValidator] = {
     "workers": require_range(parse_int_param, "1", "1024"),
     "load": require_range(parse_ratio_param, "1%", "100%"),
+    "cpu": allow_relative(require_range(_parse_cores, "10m", "1024")),
+    "smooth": validate_bool,
 }
+"""Planning replaces `cpu` with `workers`, `load` and `smooth`."""
 
 
 def validate_params(params: Params) -> tuple[str, ...]:
@@ -36,6 +55,8 @@ def get_requirements(params: Params) -> LoadRequirements:
 
 def divide_workers(params: Params, nodes: int) -> Params:
     """Divide the workers equally among `nodes`. Raise ValueError if they do not divide."""
+    if "cpu" in params:
+        return {}  # Divided when planning has replaced it with workers.
     workers = parse_int_param({**DEFAULTS, **params}["workers"])
     if workers % nodes:
         next_multiple = nodes * -(-workers // nodes)
@@ -53,7 +74,35 @@ def build_cpu_options(params: Params) -> tuple[str, ...]:
     """Return the stress-ng options for this load."""
     merged = {**DEFAULTS, **params}
     percent = max(1, round(parse_ratio_param(merged["load"]) * 100))
-    return ("--cpu", str(parse_int_param(merged["workers"])), "--cpu-load", str(percent))
+    smoothing = _SMOOTH_OPTIONS if merged.get("smooth") is True else ()
+    return ("--cpu", str(parse_int_param(merged["workers"])), "--cpu-load", str(percent), *smoothing)
+
+
+def build_core_params(cores: float) -> Params:
+    """Use the fewest workers that can keep `cores` busy. stress-ng takes whole percentages."""
+    workers = max(1, math.ceil(round(cores, 6)))
+    return {"workers": workers, "load": f"{max(1, round(100 * cores / workers))}%", "smooth": True}
+
+
+def build_saturating_params(host_cores: float) -> Params:
+    """Use workers that never sleep, on every core. A partly busy worker loses the time for which it was throttled, and
+    pods can use the cores that the kubelet reserves."""
+    return build_core_params(math.ceil(round(host_cores, 6)))
+
+
+SCALE = LoadScale(
+    param="cpu",
+    unit="cores",
+    parse_amount=_parse_cores,
+    build_params=build_core_params,
+    measure_params=lambda params: round(parse_int_param(params["workers"]) * parse_ratio_param(params["load"]), 6),
+    format_amount=lambda cores: f"{format_number(cores, 4)} core{'' if cores == 1 else 's'}",
+    minimum=0.01,
+    maximum=1024,
+    default_ceiling="100%",
+    get_usable=lambda node, params: node.cpu_cores,
+    other_params=("workers", "load"),
+)
 
 
 parse_result = partial(stress_ng.parse_result, "cpu")

@@ -11,6 +11,7 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
+    scale=spec.SCALE,
     divide_load=spec.divide_workers,
     evaluate=analysis.evaluate_cpu_phase,
     evaluates_api_recovery=analysis.is_ramp,

@@ -6,8 +6,10 @@ Startup latency comes from the pods' timestamps, not their output.
 from collections.abc import Mapping
 
 from stressor.common.units import parse_quantity
+from stressor.kube.capacity import compute_pod_capacity
 from stressor.kube.job import MIB, LoadRequirements
 from stressor.model import LoadResult, ParamValue, Verdict
+from stressor.workloads.base.scaling import LoadScale, UsableResources, allow_relative, is_relative
 from stressor.workloads.base.spec import (
     Params,
     ParamValidator,
@@ -28,6 +30,9 @@ DEFAULTS: Params = {
 STARTUP_ALLOWANCE_S = 75.0
 """The last pod may start 60 s after its Job was created, and must be seen to end. A shorter deadline would stop the run
 as if the cluster were unhealthy."""
+DEFAULT_STARTUP_LIMIT_S = 5.0
+"""The upstream SLO for the 99th percentile of pod startup latency."""
+MIN_PODS, MAX_PODS = 2, 500
 
 _MIN_CPU_CORES, _MIN_MEMORY_BYTES = 0.1, 64 * MIB
 """The smallest limits within which the runtime can start an idle pod."""
@@ -49,7 +54,7 @@ def _parse_seconds(value: ParamValue) -> float:
 
 
 _CHECKS: Mapping[str, ParamValidator] = {
-    "pods": require_range(parse_int_param, "2", "500"),
+    "pods": allow_relative(require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS))),
     "cpu_request": require_range(_parse_cores, "1m", "64"),
     "memory_request": require_range(parse_size_param, "1MiB", "64GiB"),
     "beyond_ceiling": validate_bool,
@@ -71,7 +76,8 @@ def get_requirements(params: Params) -> LoadRequirements:
         memory_limit_bytes=max(memory_bytes, _MIN_MEMORY_BYTES),
         memory_request_bytes=memory_bytes,
         scratch_bytes=MIB,
-        pods=parse_int_param(merged["pods"]),
+        # An unresolved percentage counts as the smallest load in offline checks. No run starts with one.
+        pods=MIN_PODS if is_relative(merged["pods"]) else parse_int_param(merged["pods"]),
         may_wait=merged["beyond_ceiling"] is True,
     )
 
@@ -89,3 +95,30 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
         return LoadResult(node, Verdict.FAIL, {}, ("came up too late to start",))
     problem = "the exit code is not known" if exit_code is None else f"exited with status {exit_code}"
     return LoadResult(node, Verdict.UNKNOWN, {}, (problem,))
+
+
+def count_free_slots(node: UsableResources, params: Params) -> int | None:
+    """Return how many more pods with these requests fit on the node, or None if any of its limits is unknown."""
+    needs = get_requirements(params)
+    capacity = node.free and compute_pod_capacity(node.free, needs.cpu_request_cores, needs.memory_request_bytes)
+    return None if capacity is None or capacity.unknown else capacity.pods
+
+
+def _build_ramp_limits(params: Params) -> Mapping[str, float]:
+    limit_s = _parse_seconds(params.get("startup_limit_s", DEFAULT_STARTUP_LIMIT_S))
+    return {"pod_startup_p99_s": limit_s, "pods_not_started_count": 0.0}
+
+
+SCALE = LoadScale(
+    param="pods",
+    unit="pods",
+    parse_amount=parse_int_param,
+    build_params=lambda pods: {"pods": int(round(pods, 6))},
+    measure_params=lambda params: parse_int_param(params["pods"]),
+    format_amount=lambda pods: f"{pods:g} pods",
+    minimum=MIN_PODS,
+    maximum=MAX_PODS,
+    default_ceiling="80%",
+    get_usable=count_free_slots,
+    build_limits=_build_ramp_limits,
+)

@@ -10,6 +10,7 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
+    scale=spec.SCALE,
     startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
     evaluate=analysis.evaluate_density_phase,
     spread_measurements=("node_pods_per_s",),

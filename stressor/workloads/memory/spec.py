@@ -9,8 +9,9 @@ from dataclasses import replace
 
 from stressor.common.verdict import merge_verdicts
 from stressor.kube.job import MIB, LoadRequirements
-from stressor.model import LoadResult, ParamValue, Verdict
+from stressor.model import LoadResult, Verdict
 from stressor.workloads.base import stress_ng
+from stressor.workloads.base.scaling import LoadScale, allow_relative, is_relative
 from stressor.workloads.base.spec import (
     Params,
     ParamValidator,
@@ -28,16 +29,10 @@ HANG_S = 5
 BYTES_PER_BOGO_OP = MIB
 """One bogo operation of the write64 method: 4096 times 32 words (stress-vm.c)."""
 _OOM_KILL_MARKER = "killed by OOM killer"
-_SIZE = require_range(parse_size_param, "1MiB", "16TiB")
+_FILL_BYTES_PER_S = 512 * MIB
+"""A cautious rate at which one worker touches new pages. Chosen, not measured on large nodes."""
 
-
-def _validate_bytes(value: ParamValue) -> str | None:
-    if isinstance(value, str) and value.strip().endswith("%"):
-        return f"must be absolute, like 4GiB: {value!r} would depend on each node's free memory at that moment"
-    return _SIZE(value)
-
-
-CHECKS: Mapping[str, ParamValidator] = {"bytes": _validate_bytes}
+CHECKS: Mapping[str, ParamValidator] = {"bytes": allow_relative(require_range(parse_size_param, "1MiB", "16TiB"))}
 """Parameters of the load itself, which a soak takes too."""
 _VERDICT_CHECKS: Mapping[str, ParamValidator] = {"compare_latency": validate_bool}
 """With `compare_latency: false` the verdict covers OOM kills and evictions, not API latency."""
@@ -47,10 +42,16 @@ def validate_params(params: Params) -> tuple[str, ...]:
     return tuple(find_param_errors(params, {**CHECKS, **_VERDICT_CHECKS}).values())
 
 
+def _get_held_bytes(params: Params) -> int:
+    """An unresolved percentage counts as the smallest load in offline checks. No run starts with one."""
+    value = {**DEFAULTS, **params}["bytes"]
+    return MIB if is_relative(value) else parse_size_param(value)
+
+
 def get_requirements(params: Params) -> LoadRequirements:
     """Allow for stress-ng itself (a few MiB) and page tables (1/512). The request stays small, so that the load is
     evicted and OOM-killed first."""
-    held_bytes = parse_size_param({**DEFAULTS, **params}["bytes"])
+    held_bytes = _get_held_bytes(params)
     limit_bytes = held_bytes + held_bytes // 32 + 64 * MIB
     return LoadRequirements(memory_limit_bytes=limit_bytes, held_bytes=held_bytes)
 
@@ -63,7 +64,7 @@ def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
 def build_vm_options(params: Params) -> tuple[str, ...]:
     """Return the stress-ng options for this load. Without `--vm-madvise normal`, stress-ng picks random advice, which
     may let the kernel merge or reclaim the pages."""
-    held_bytes = parse_size_param({**DEFAULTS, **params}["bytes"])
+    held_bytes = _get_held_bytes(params)
     return (
         *("--vm", "1"),
         *("--vm-bytes", f"{held_bytes}b"),
@@ -85,3 +86,18 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
         return result
     problems = (f"the stress-ng worker was OOM-killed ({kills}x)", *result.problems)
     return replace(result, verdict=merge_verdicts((result.verdict, Verdict.UNKNOWN)), problems=problems)
+
+
+SCALE = LoadScale(
+    param="bytes",
+    unit="bytes",
+    parse_amount=parse_size_param,
+    build_params=lambda size_bytes: {"bytes": f"{max(1, int(size_bytes) // MIB)}MiB"},
+    measure_params=_get_held_bytes,
+    format_amount=lambda size_bytes: f"{int(size_bytes) // MIB} MiB",
+    minimum=MIB,
+    maximum=16 * 2**40,
+    default_ceiling="80%",
+    get_usable=lambda node, params: node.memory_bytes,
+    estimate_warm_up_s=lambda size_bytes: float(size_bytes // _FILL_BYTES_PER_S),
+)

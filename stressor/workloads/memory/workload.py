@@ -13,6 +13,7 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
+    scale=spec.SCALE,
     evaluate=analysis.evaluate_memory_phase,
     evaluates_api_recovery=analysis.is_latency_compared,
     worse_directions={

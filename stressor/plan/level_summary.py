@@ -1,0 +1,78 @@
+"""Describe a plan's ramps, extensions and relative levels in a few rows."""
+
+from collections.abc import Iterator, Sequence
+from itertools import pairwise
+
+from stressor.common.text import format_name_list, format_row
+from stressor.common.units import format_number
+from stressor.model import Extension, Phase, Ramp
+from stressor.plan.levels import (
+    PERCENT_UNIT,
+    UsableByHost,
+    find_smallest_amount,
+    list_sized_scales,
+    map_usable_amounts,
+    resolve_levels,
+)
+from stressor.workloads.base.scaling import LoadScale
+from stressor.workloads.registry import get_workload
+
+_RESOURCE_NAMES = {"cpu": "usable CPU", "bytes": "spare memory", "pods": "free pod slots"}
+
+
+def render_level_rows(phases: Sequence[Phase], usable: UsableByHost) -> Iterator[str]:
+    """Render the rows for `phases` as written, with their levels resolved from `usable`."""
+    resolved = [resolve_levels(phase, usable) for phase in phases]
+    for phase in resolved:
+        if phase.ramp is not None:
+            yield from format_row("RAMP", f"{phase.name}: {_describe_ramp(phase.kind, phase.ramp)}")
+    for phase in phases:
+        if phase.extension is not None:
+            yield from format_row("EXTEND", f"{phase.name}: while undecided, {_describe_extension(phase.extension)}")
+    unresolved = []
+    for phase, planned in zip(phases, resolved, strict=True):
+        sizes = [_describe_size(phase, scale, usable) for scale in list_sized_scales(phase)]
+        if None in sizes:
+            unresolved.append(phase.name)
+        elif sizes:
+            if planned.warm_up_s > phase.warm_up_s:
+                sizes.append(f"the warm-up is raised to {format_number(planned.warm_up_s)} s to fill it")
+            yield from format_row("SIZE", f"{phase.name}: {'; '.join(map(str, sizes))}")
+    if unresolved:
+        text = f"not resolved for {format_name_list(unresolved)}: a run reads the size of the nodes first"
+        yield from format_row("SIZE", f"{text}, and so does --dry-run=server")
+
+
+def _describe_ramp(kind: str, ramp: Ramp) -> str:
+    scale = get_workload(kind).scale
+    assert scale is not None
+    values = [level.value for level in ramp.levels]
+    first = min(ramp.stride, len(values)) - 1
+    visited = [*values[first :: ramp.stride], values[-1]]
+    rise = max(high - low for low, high in pairwise(visited))
+    is_relative = ramp.unit == PERCENT_UNIT
+    start, ceiling, step = (
+        f"{value:g}%" if is_relative else scale.format_amount(value) for value in (values[first], values[-1], rise)
+    )
+    if is_relative:
+        ceiling += f" of {_RESOURCE_NAMES[scale.param]}"
+    path = f"starts at {start}, rises by up to {step}" if rise else f"starts at {start}"
+    return f"{path}; ceiling {ceiling}"
+
+
+def _describe_extension(extension: Extension) -> str:
+    spans_s = {"baseline": extension.baseline_s, "hold": extension.hold_s, "cool-down": extension.cool_down_s}
+    return "up to " + ", ".join(f"{format_number(span_s)} s {name}" for name, span_s in spans_s.items() if span_s)
+
+
+def _describe_size(phase: Phase, scale: LoadScale, usable: UsableByHost) -> str | None:
+    """Say what 100% stands for. Return None if it is unknown."""
+    amounts = map_usable_amounts(phase, scale, usable)
+    smallest = find_smallest_amount(amounts)
+    if smallest is None:
+        return None
+    text = f"100% is {scale.format_amount(smallest)}, the {_RESOURCE_NAMES[scale.param]}"
+    if len(set(amounts.values())) == 1:
+        return f"{text} of {format_name_list(phase.nodes)}"
+    node = next(node for node, amount in amounts.items() if amount == smallest)
+    return f"{text} of {node}, the smallest of {len(amounts)} nodes"

@@ -1,0 +1,182 @@
+"""Resolve a phase's relative levels and its ramp from what pods can use on its nodes.
+
+With nodes of different sizes the smallest counts. A level stays a percentage if any node's size is unknown: such a plan
+can be shown and saved, but not run.
+"""
+
+import math
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from types import MappingProxyType
+
+from stressor.model import Phase, Ramp, RampLevel
+from stressor.plan.ramps import RampGrid, build_grid, count_max_steps
+from stressor.plan.turns import build_turns
+from stressor.workloads.base.scaling import LoadScale, UsableResources, is_relative
+from stressor.workloads.base.spec import Params, parse_int_param, parse_ratio_param
+from stressor.workloads.cpu import spec as cpu_spec
+from stressor.workloads.registry import WORKLOADS, get_workload
+
+UsableByHost = Mapping[str, UsableResources]
+NO_NODES: UsableByHost = MappingProxyType({})
+PERCENT_UNIT = "%"
+"""The unit of a ramp whose levels are not resolved."""
+_SCALES = tuple(workload.scale for workload in WORKLOADS if workload.scale and workload.scale.get_usable)
+"""A parameter means the same in every kind that accepts it, such as a soak."""
+_CPU = cpu_spec.SCALE
+_TOLERANCE = 1e-9
+
+
+def validate_level_params(params: Params) -> tuple[str, ...]:
+    """Return an error for each amount that the parameters set in two ways."""
+    return tuple(
+        f"`{other}` cannot be used with `{scale.param}`, which sets it: remove one of them"
+        for scale in _SCALES
+        for other in scale.other_params
+        if scale.param in params and other in params
+    )
+
+
+def has_planned_levels(phase: Phase) -> bool:
+    """Return whether planning rewrites a written level: a percentage of the node, or `cpu`."""
+    return any(_CPU.param in params or has_relative_level(params) for params in _list_step_params(phase))
+
+
+def has_relative_level(params: Params) -> bool:
+    return any(is_relative(params.get(scale.param)) for scale in _SCALES)
+
+
+def list_sized_scales(phase: Phase) -> tuple[LoadScale, ...]:
+    """Return the scales for which the phase needs the size of its nodes."""
+    ramped = get_workload(phase.kind).scale if phase.ramp_range else None
+    return tuple(
+        scale
+        for scale in _SCALES
+        if scale is ramped or any(is_relative(params.get(scale.param)) for params in _list_step_params(phase))
+    )
+
+
+def map_usable_amounts(
+    phase: Phase, scale: LoadScale, usable: UsableByHost, params: Params | None = None
+) -> Mapping[str, float | None]:
+    """Return what 100% stands for on each of the phase's nodes, for a step with `params` (default: the first)."""
+    params = next(_list_step_params(phase)) if params is None else params
+    get_usable = scale.get_usable
+    return {node: get_usable(usable[node], params) if get_usable and node in usable else None for node in phase.nodes}
+
+
+def find_smallest_amount(amounts: Mapping[str, float | None]) -> float | None:
+    """Return the lowest amount, or None if any is unknown."""
+    known = [amount for amount in amounts.values() if amount is not None]
+    return min(known) if known and len(known) == len(amounts) else None
+
+
+def resolve_levels(phase: Phase, usable: UsableByHost) -> Phase:
+    """Return the phase with absolute parameters and its ramp's levels, as far as `usable` allows."""
+    if phase.ramp_range is not None:
+        return _resolve_ramp(phase, usable)
+    if not has_planned_levels(phase):
+        return phase
+    steps = tuple(_resolve_params(phase, params, usable) for params in _list_step_params(phase))
+    warm_up_s = max(
+        (
+            scale.estimate_warm_up_s(scale.measure_params(params))
+            for scale in list_sized_scales(phase)
+            for params in steps
+            if scale.param in params and not is_relative(params[scale.param])
+        ),
+        default=0.0,
+    )
+    phase = _ensure_warm_up(phase, warm_up_s)
+    if phase.turns is None:
+        return replace(phase, params={}, steps=steps)
+    turns = phase.turns
+    divided = build_turns(phase.kind, steps[0], len(phase.nodes), turns.blocks, turns.seed, turns.move_leader)
+    return replace(phase, params=steps[0], turns=replace(turns, share=divided.share))
+
+
+def _list_step_params(phase: Phase) -> Iterator[Params]:
+    return ({**phase.params, **step} for step in phase.steps)
+
+
+def _resolve_params(phase: Phase, params: Params, usable: UsableByHost) -> Params:
+    resolved = dict(params)
+    for scale in _SCALES:
+        value = params.get(scale.param)
+        if value is not None and any(name in level.params for level in phase.levels for name in scale.other_params):
+            del resolved[scale.param]  # A soak's level from an earlier run replaces the written one.
+        elif value is not None and (is_relative(value) or scale is _CPU):
+            available = find_smallest_amount(map_usable_amounts(phase, scale, usable, params))
+            if is_relative(value) and available is None:
+                continue
+            amount = parse_ratio_param(value) * (available or 0.0) if is_relative(value) else scale.parse_amount(value)
+            del resolved[scale.param]
+            is_full = is_relative(value) and parse_ratio_param(value) >= 1.0
+            resolved |= _build_level_params(phase, scale, amount, usable, is_full=is_full)
+    return resolved
+
+
+def _build_level_params(
+    phase: Phase, scale: LoadScale, amount: float, usable: UsableByHost, *, is_full: bool
+) -> Params:
+    """`is_full` means that the amount is all that the smallest node has."""
+    amount = min(max(amount, scale.minimum), scale.maximum)
+    if scale is not _CPU:
+        return scale.build_params(amount)
+    if phase.turns is not None and not phase.turns.move_leader and phase.nodes:
+        # The workers must divide equally among the nodes.
+        share = scale.build_params(amount / len(phase.nodes))
+        return {**share, "workers": parse_int_param(share["workers"]) * len(phase.nodes)}
+    if is_full:
+        return cpu_spec.build_saturating_params(min(usable[node].host_cpu_cores or amount for node in phase.nodes))
+    return scale.build_params(amount)
+
+
+def _ensure_warm_up(phase: Phase, needed_s: float) -> Phase:
+    """Lengthen the warm-up, and the deadline with it, if a large node takes longer to fill."""
+    added_s = max(0.0, needed_s - phase.warm_up_s)
+    return replace(phase, warm_up_s=phase.warm_up_s + added_s, deadline_s=phase.deadline_s + added_s)
+
+
+def _resolve_ramp(phase: Phase, usable: UsableByHost) -> Phase:
+    scale = get_workload(phase.kind).scale
+    assert scale is not None
+    assert phase.ramp_range is not None
+    grid = build_grid(phase.ramp_range, scale)
+    available = find_smallest_amount(map_usable_amounts(phase, scale, usable))
+    if grid.is_relative and available is None:
+        percentages = (round(100 * share, 6) for share in grid.list_values())
+        levels = tuple(RampLevel(percent, {scale.param: f"{percent:g}%"}) for percent in percentages)
+        unit, max_rise = PERCENT_UNIT, 100 * grid.step
+    else:
+        levels = _list_ramp_levels(phase, scale, grid, available, usable)
+        unit, max_rise = scale.unit, grid.step * (available or 0.0 if grid.is_relative else 1.0)
+        phase = _ensure_warm_up(phase, scale.estimate_warm_up_s(levels[-1].value))
+    stride = _choose_stride(levels, grid, max_rise)
+    max_steps = count_max_steps(phase, len(levels), stride)
+    return replace(phase, ramp=Ramp(unit, levels, stride, max_steps, available, scale.build_limits(phase.params)))
+
+
+def _list_ramp_levels(
+    phase: Phase, scale: LoadScale, grid: RampGrid, available: float | None, usable: UsableByHost
+) -> tuple[RampLevel, ...]:
+    """Return the distinct levels, none of them above what the smallest node has."""
+    limit = math.inf if available is None else available
+    levels: dict[float, RampLevel] = {}
+    for value in grid.list_values():
+        amount = min(value * limit if grid.is_relative else value, limit)
+        is_full = scale is _CPU and amount >= limit - _TOLERANCE
+        params = _build_level_params(phase, scale, amount, usable, is_full=is_full)
+        size = float(limit if is_full else scale.measure_params(params))
+        if is_full or scale is not _CPU or size < limit:
+            levels[size] = RampLevel(size, params)
+    return tuple(levels.values()) or (RampLevel(size, params),)
+
+
+def _choose_stride(levels: tuple[RampLevel, ...], grid: RampGrid, max_rise: float) -> int:
+    """Return the levels per rise. They are fewer than on the grid if rounding merged levels, as with few pods."""
+    stride = max(1, math.floor(grid.step / grid.resolution + _TOLERANCE))
+    if len(levels) < 2 or len(levels) == len(grid.list_values()):
+        return stride
+    mean_gap = (levels[-1].value - levels[0].value) / (len(levels) - 1)
+    return max(1, min(stride, math.floor(max_rise / mean_gap + _TOLERANCE)))

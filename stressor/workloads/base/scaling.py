@@ -1,0 +1,62 @@
+"""The parameter that sets the size of a load, for levels relative to a node and for ramps."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from stressor import wire
+from stressor.common.units import try_parse_percent
+from stressor.kube.capacity import FreeResources
+from stressor.model import ParamValue
+from stressor.workloads.base.spec import Params, ParamValidator, parse_ratio_param, require_range
+
+
+@wire.names("cpu_cores host_cpu_cores memory_bytes free")
+@dataclass(frozen=True, slots=True)
+class UsableResources:
+    """What pods can use on a node. None is unknown.
+
+    `host_cpu_cores` is the lowest of the CPU count, cgroup quota and cpuset. `cpu_cores` is also at most the Node's
+    allocatable. `memory_bytes` is what load may fill, after current usage, the eviction threshold and a reserve.
+    """
+
+    cpu_cores: float | None = None
+    host_cpu_cores: float | None = None
+    memory_bytes: int | None = None
+    free: FreeResources | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LoadScale:
+    """How a parameter maps to an amount of load per node, in `unit`."""
+
+    param: str
+    unit: str
+    parse_amount: Callable[[ParamValue], float]
+    """Parses an absolute value. Raises ValueError."""
+    build_params: Callable[[float], Params]
+    """Returns the parameters for an amount, rounded to what the load's tool can produce."""
+    measure_params: Callable[[Params], float]
+    """Returns the amount that the result of `build_params` stands for."""
+    format_amount: Callable[[float], str]
+    minimum: float
+    maximum: float
+    default_ceiling: ParamValue
+    get_usable: Callable[[UsableResources, Params], float | None] | None = None
+    """Returns the amount that 100% stands for on a node. Without it, the parameter cannot be relative."""
+    build_limits: Callable[[Params], Mapping[str, float]] = lambda params: {}
+    """Returns `Ramp.limits`."""
+    estimate_warm_up_s: Callable[[float], float] = lambda amount: 0.0
+    """Returns the time that the load needs to reach an amount."""
+    other_params: tuple[str, ...] = ()
+    """Parameters that set the same amount in another way."""
+
+
+def is_relative(value: object) -> bool:
+    """Return whether a level is written as a percentage of the node."""
+    return try_parse_percent(value) is not None
+
+
+def allow_relative(validate_absolute: ParamValidator) -> ParamValidator:
+    """Return a validator that also accepts a percentage of the node."""
+    validate_share = require_range(parse_ratio_param, "1%", "100%")
+    return lambda value: validate_share(value) if str(value).endswith("%") else validate_absolute(value)
