@@ -492,13 +492,13 @@ class GuardRules:
     limits: tuple[TripLimit, ...] = TRIP_LIMITS
 
 
-@wire.names("name baseline_s phases source_path guard recover_s")
+@wire.names("name baseline_s phases source_path guard recover_s probe_rate_per_s?")
 @dataclass(frozen=True, slots=True)
 class Suite:
     """A phase file.
 
     `baseline_s` is the observation time without load before each phase. `recover_s` is the time allowed for automatic
-    etcd recovery after a breach (None: only print the steps).
+    etcd recovery after a breach (None: only print the steps). `probe_rate_per_s` is 0 without a latency probe.
     """
 
     name: str
@@ -507,6 +507,7 @@ class Suite:
     source_path: str = ""
     guard: GuardRules = GuardRules()
     recover_s: float | None = None
+    probe_rate_per_s: float = 0.0
 
 
 @wire.names("kind nodes params duration_s omission_reason?")
@@ -556,7 +557,7 @@ class Step:
     "storage_notes accepted beat_timeout_s limits recover_s needs storage_apart members later",
     "levels workers_only? omitted_gates?",
     "election_timeout_s? member_timeouts_s?",
-    "probe_rate_per_s? ramps? extensions?",
+    "probe_rate_per_s? ramps? extensions? probe_write_phases? probe_note?",
     tag="Plan",
 )
 @dataclass(frozen=True, slots=True)
@@ -579,6 +580,7 @@ class Plan:
     `election_timeout_s`: the setting that the gates and `limits` are derived from.
     `member_timeouts_s`: the etcd members for which another election timeout is used.
     `probe_rate_per_s`: the latency probe's requests per API server (0: no probe).
+    `probe_write_phases`: in all other phases it only reads. `probe_note`: why it is off or never writes.
     `ramps`, `extensions`: by phase. Such a phase's `steps` are the most that it may run, each at its highest load.
     """
 
@@ -610,6 +612,8 @@ class Plan:
     probe_rate_per_s: float = 0.0
     ramps: Mapping[str, Ramp] = field(default_factory=dict)
     extensions: Mapping[str, Extension] = field(default_factory=dict)
+    probe_write_phases: tuple[str, ...] = ()
+    probe_note: str = ""
 
 
 class HostState(StrEnum):

@@ -116,6 +116,21 @@ def parse_recover_budget(value: object) -> float | None:
     return seconds
 
 
+PROBE_DEFAULT_PER_S, PROBE_MIN_PER_S, PROBE_MAX_PER_S = 10.0, 1.0, 50.0
+
+
+def parse_probe_rate(value: object) -> float:
+    """Parse the latency probe's requests per second and API server, or 0 for `off`. Raises ValueError."""
+    if _is_off(value):
+        return 0.0
+    rate = value["requests_per_s"] if isinstance(value, dict) and set(value) == {"requests_per_s"} else None
+    if not isinstance(rate, int | float) or isinstance(rate, bool):
+        raise ValueError("must be `off`, or `{requests_per_s: 10}` with a number")
+    if not PROBE_MIN_PER_S <= rate <= PROBE_MAX_PER_S:
+        raise ValueError(f"{rate} requests/s is not between {PROBE_MIN_PER_S:g} and {PROBE_MAX_PER_S:g}")
+    return float(rate)
+
+
 def describe_recover_not_allowed(cluster: str) -> str:
     return (
         f"`recover`: unattended recovery is not allowed for {cluster}: to allow it, set "
@@ -244,6 +259,7 @@ class SuiteEntry(StrictModel):
     baseline: Duration = 0.0
     guard: GuardEntry = GuardEntry()
     recover: Annotated[float | None, BeforeValidator(parse_recover_budget)] = None
+    probe: Annotated[float, BeforeValidator(parse_probe_rate)] = PROBE_DEFAULT_PER_S
     phases: list[PhaseEntry] = Field(min_length=1)
 
 

@@ -51,6 +51,21 @@ class GrantRequests:
     last: bool = False
 
 
+@wire.names("until_s may_write", tag="GrantProbe")
+@dataclass(frozen=True, slots=True)
+class GrantProbe:
+    """Allow the latency probe to start requests until `until_s`. The journal keeps only changes of `may_write`."""
+
+    until_s: float
+    may_write: bool
+
+
+@wire.names(tag="StopProbe")
+@dataclass(frozen=True, slots=True)
+class StopProbe:
+    """End the latency probe and cut its pending requests."""
+
+
 @wire.names("to issued_at_s", tag="MoveLeader")
 @dataclass(frozen=True, slots=True)
 class MoveLeader:
@@ -141,6 +156,8 @@ Effect = (
     | WatchLoad
     | StartLoad
     | GrantRequests
+    | GrantProbe
+    | StopProbe
     | MoveLeader
     | SkipPhase
     | ProveClean

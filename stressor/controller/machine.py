@@ -16,6 +16,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller import leader_transfer, pod_coverage, pod_start, proving, rate_limit, stop
 from stressor.controller.dependencies import skip_current_phase
+from stressor.controller.probe_grants import add_probe_effects
 from stressor.controller.schedule import validate_plan
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision, stop_run
@@ -59,7 +60,7 @@ def handle_event(state: RunState, event: ev.Event) -> Decision:
     state = pod_coverage.record_evidence(state, event)
     if state.stage in STOPPED_STAGES:
         return stop.handle_event_after_stop(state, event)
-    return _dispatch_event(state, event)
+    return add_probe_effects(event, _dispatch_event(state, event))
 
 
 def _dispatch_event(state: RunState, event: ev.Event) -> Decision:

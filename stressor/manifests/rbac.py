@@ -13,6 +13,7 @@ from stressor.preflight.checks.rbac import (
     list_profiling_permissions,
     list_run_permissions,
 )
+from stressor.probe.spec import list_probe_permissions
 
 Manifest = Mapping[str, object]
 
@@ -58,7 +59,7 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
         sccs=sccs,
         **optional,
     )
-    return (*permissions, *_list_pull_secret_permissions(extras.pull_secret))
+    return (*permissions, *list_probe_permissions(""), *_list_pull_secret_permissions(extras.pull_secret))
 
 
 def _list_pull_secret_permissions(source: str | None) -> Iterator[AccessQuery]:
@@ -112,14 +113,17 @@ def _is_covered(permission: AccessQuery, permissions: Sequence[AccessQuery]) -> 
 
 
 def _build_rules(scoped: Sequence[AccessQuery]) -> Iterator[Mapping[str, object]]:
-    """Build one rule per resource, and one more for each named object."""
-    verbs = defaultdict(list)
+    """Build one rule per resource, and one more for its named objects that have the same verbs."""
+    verbs = defaultdict[tuple[str, str, str], list[str]](list)
     for permission in scoped:
         resource = f"{permission.resource}/{permission.subresource}" if permission.subresource else permission.resource
         verbs[permission.group, resource, permission.name].append(permission.verb)
-    for (group, resource, name), granted in verbs.items():
+    names_by_rule = defaultdict(list)
+    for (group, resource, name), listed in verbs.items():
+        names_by_rule[group, resource, bool(name), tuple(dict.fromkeys(listed))].append(name)
+    for (group, resource, is_named, granted), object_names in names_by_rule.items():
         if resource.startswith("/"):
-            yield {"nonResourceURLs": [resource], "verbs": granted}
+            yield {"nonResourceURLs": [resource], "verbs": list(granted)}
             continue
-        names = {"resourceNames": [name]} if name else {}
-        yield {"apiGroups": [group], "resources": [resource], **names, "verbs": granted}
+        names = {"resourceNames": object_names} if is_named else {}
+        yield {"apiGroups": [group], "resources": [resource], **names, "verbs": list(granted)}

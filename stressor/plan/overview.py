@@ -7,6 +7,7 @@ from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, forma
 from stressor.controller.parts import expand_parts
 from stressor.controller.state import sum_planned_s
 from stressor.model import Inventory, Plan, Role, Step
+from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
 from stressor.workloads.registry import get_workload, is_podless_step
 from stressor.workloads.soak.parts import describe_part
@@ -75,6 +76,8 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
         step.phase for step in expand_parts(plan.steps) if get_workload(step.kind).writes_to_etcd
     ):
         yield from format_row("CAUTION", f"load writes to etcd in {', '.join(writers)}")
+    if plan.probe_rate_per_s or plan.probe_note:
+        yield from format_row("PROBE", describe_probe(plan))
     if plan.members:
         yield from format_row("LEADER", describe_leader_moves(plan))
 

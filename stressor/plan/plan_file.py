@@ -23,6 +23,8 @@ from stressor.config.schema import (
     DEADLINE_LIMIT_S,
     HEARTBEAT_MAX_S,
     HEARTBEAT_MIN_S,
+    PROBE_MAX_PER_S,
+    PROBE_MIN_PER_S,
     RECOVER_MAX_S,
     RECOVER_MIN_S,
     describe_recover_not_allowed,
@@ -42,7 +44,7 @@ from stressor.workloads.registry import WORKLOADS_BY_KIND
 SCHEMAS = (1, 2, 3, 4, 5)
 """Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
 `ceph_secondary_pools`; version 4 adds workers-only mode and a host's etcd certificates and election timeout;
-version 5 adds ramps, extensions and relative levels.
+version 5 adds the latency probe, ramps, extensions and relative levels.
 A plan is written with the lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
@@ -120,6 +122,8 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
 
 
 def _choose_schema(plan: PlanFile) -> int:
+    if plan.inputs.suite.probe_rate_per_s:
+        return 5
     if any(phase.ramp_range or phase.extension or has_planned_levels(phase) for phase in plan.inputs.suite.phases):
         return 5
     if plan.inputs.inventory.workers_only:
@@ -157,6 +161,8 @@ def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
     """Repeat the phase file rules, because the plan file may have been produced by other means."""
     if not HEARTBEAT_MIN_S <= inputs.suite.guard.beat_timeout_s <= HEARTBEAT_MAX_S:
         yield f"the heartbeat timeout is not between {HEARTBEAT_MIN_S:g}s and {HEARTBEAT_MAX_S:g}s"
+    if inputs.suite.probe_rate_per_s and not PROBE_MIN_PER_S <= inputs.suite.probe_rate_per_s <= PROBE_MAX_PER_S:
+        yield f"the `probe` rate is not between {PROBE_MIN_PER_S:g} and {PROBE_MAX_PER_S:g} requests/s"
     yield from _validate_recover(inputs.suite.recover_s, inputs.inventory)
     hosts = {host.name: host for host in inputs.inventory.hosts}
     for phase in inputs.suite.phases:

@@ -13,6 +13,7 @@ from stressor.common.discovered import strip_discovered_hosts
 from stressor.common.text import escape_to_ascii
 from stressor.common.units import format_number, parse_duration
 from stressor.config.load_image import select_load_image
+from stressor.config.schema import PROBE_DEFAULT_PER_S
 from stressor.config.settings import ELECTION_TIMEOUT_S, Settings, load_settings
 from stressor.config.yaml_loader import did_you_mean
 from stressor.controller import schedule
@@ -46,6 +47,7 @@ from stressor.plan.levels import NO_NODES, UsableByHost, resolve_levels
 from stressor.plan.phase_file import load_suite
 from stressor.plan.placement import LOAD_ROLES
 from stressor.plan.plan_file import PlanFile, is_plan_file, read_plan
+from stressor.probe.planning import add_probe
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport
 from stressor.report.phases import list_sustained_loads
@@ -89,6 +91,7 @@ def make_plan(
     plan = replace(plan, steps=steps)
     if errors := tuple(dict.fromkeys(_validate_node_pairs(plan))):
         raise ConfigError(tuple(f"{suite.source_path}: {text}" for text in errors))
+    plan = add_probe(plan, suite.probe_rate_per_s, inventory, list_storage_kinds())
     timeouts_s = map_member_timeouts_s(inventory.hosts, election_timeout_s)
     levels = {phase.name: tuple(level.explanation for level in phase.levels) for phase in immediate if phase.levels}
     return replace(
@@ -483,6 +486,9 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
     if not any(phase.control_plane_nodes for phase in plan.inputs.suite.phases):
         # Version 1 of the plan file has no such field, which is no change in the phase file.
         phases = tuple(replace(phase, control_plane_nodes=()) for phase in phases)
+    if not plan.inputs.suite.probe_rate_per_s and suite.probe_rate_per_s == PROBE_DEFAULT_PER_S:
+        # A plan from a release without the probe has none, although its phase file is unchanged.
+        suite = replace(suite, probe_rate_per_s=0.0)
     for difference in detect_suite_drift(plan.inputs.suite, replace(suite, phases=phases)):
         yield f"{path} has changed; using the saved steps: {difference}"
 

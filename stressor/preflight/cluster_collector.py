@@ -38,6 +38,7 @@ from stressor.plan.service import API_DEADLINE_S, list_pod_placements, list_stor
 from stressor.preflight.checks import admission, capacity, images, rbac, routes, storage
 from stressor.preflight.checks.storage import NO_PROVISIONER
 from stressor.preflight.image_collector import RuntimeInspector, check_load_image
+from stressor.probe.planning import list_needed_permissions
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect_with_fallback
 from stressor.storage import collector as storage_collector
@@ -170,7 +171,11 @@ class ClusterChecker:
             rancher=RANCHER_GROUP in groups,
             sccs=sccs if openshift.SCC_GROUP in groups else (),
         )
-        return rbac.check_permissions(kube.review_access(permissions, deadline_s=API_DEADLINE_S))
+        findings = rbac.check_permissions(kube.review_access(permissions, deadline_s=API_DEADLINE_S))
+        if plan is None or not plan.probe_rate_per_s:
+            return findings
+        for_probe = list_needed_permissions(plan.namespace, self.inventory)
+        return (*findings, *rbac.check_probe_permissions(kube.review_access(for_probe, deadline_s=API_DEADLINE_S)))
 
     def _check_failure_domains(self, kube: Kube) -> tuple[CheckFinding, ...]:
         if self.inventory.workers_only:

@@ -25,6 +25,7 @@ _COMPACTION_KEYS: Mapping[str, tuple[tuple[str, ...], ...]] = MappingProxyType(
         "event.SampleTaken": (("sample", "signal"), ("sample", "source")),
         "event.GuardAcknowledged": (("host",), ("verb",)),
         "event.LoadSeen": (("host",),),
+        "event.ProbeMeasured": (),
         "effect.GrantRequests": (),
         "effect.WatchLoad": (),
         "event.Tick": (),

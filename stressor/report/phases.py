@@ -17,6 +17,7 @@ from stressor.model import DeferredPhase, LoadResult, Verdict
 from stressor.prometheus.query import TimeSpan
 from stressor.report import records
 from stressor.report.model import RecordData, RunReport, StepFact
+from stressor.report.probe_windows import add_probe_evidence
 from stressor.workloads.base import analysis
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.workloads.cpu import analysis as cpu_analysis
@@ -38,7 +39,7 @@ def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
         for (signal, source), readings in builder.readings.items()
     }
     phases = dict.fromkeys((info.phase, info.kind) for info in builder.step_info.values())
-    return tuple(_build_phase_evidence(builder, name, kind, series, end_s) for name, kind in phases)
+    return add_probe_evidence(journal, (_build_phase_evidence(builder, *phase, series, end_s) for phase in phases))
 
 
 class _Readings(Sequence[float | None]):

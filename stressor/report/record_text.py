@@ -43,7 +43,7 @@ def _describe_proof(data: RecordData) -> str | None:
 
 
 def _describe_note(data: RecordData) -> str | None:
-    prefixes = {"results": "results cannot be read:", "waiting": "pod is not starting on"}
+    prefixes = {"results": "results cannot be read:", "waiting": "pod is not starting on", "probe": "latency probe:"}
     prefix = prefixes.get(get_text(data, "topic"))
     return None if prefix is None else f"{prefix} {get_text(data, 'text')}"
 

@@ -18,6 +18,7 @@ from stressor.controller.events import EventQueue
 from stressor.guard.pool import GuardPool, backdate_proof
 from stressor.guard.script import build_unseen_args
 from stressor.model import Breach, Host, HostProof, HostState, Plan
+from stressor.run.latency_probe import LatencyProbe
 from stressor.run.launcher import LoadLauncher
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 
@@ -48,13 +49,14 @@ class EffectExecutor:
     build_cleanup_command: Callable[[bool], tuple[str, ...]]
     warn: Callable[[Breach], None]
     leader_mover: LeaderMover | None = None
+    probe: LatencyProbe | None = None
 
     def execute_effect(self, effect: fx.Effect) -> None:
         """Start one effect without waiting for its outcome."""
         match effect:
             case fx.ArmGuards() | fx.SendHeartbeat() | fx.WatchLoad() | fx.ProveClean():
                 self._command_guards(effect)
-            case fx.StartLoad() | fx.GrantRequests():
+            case fx.StartLoad() | fx.GrantRequests() | fx.GrantProbe() | fx.StopProbe():
                 self._dispatch_load(effect)
             case fx.MoveLeader():
                 assert self.leader_mover is not None
@@ -99,11 +101,13 @@ class EffectExecutor:
             election_timeout_s=self.plan.election_timeout_s,
         )
 
-    def _dispatch_load(self, effect: fx.StartLoad | fx.GrantRequests) -> None:
+    def _dispatch_load(self, effect: fx.StartLoad | fx.GrantRequests | fx.GrantProbe | fx.StopProbe) -> None:
         if isinstance(effect, fx.StartLoad):
             self.launcher.start(effect)
-        else:
+        elif isinstance(effect, fx.GrantRequests):
             self.launcher.grant(effect)
+        elif self.probe is not None:
+            self.probe.execute_effect(effect)
 
     def _stop_load(self, effect: fx.StopLoad) -> None:
         self.launcher.halted.set()

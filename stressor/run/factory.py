@@ -40,6 +40,7 @@ from stressor.run.control_server import ControlServer
 from stressor.run.event_log import EventLogger
 from stressor.run.executor import EffectExecutor
 from stressor.run.job_watcher import JobWatcher
+from stressor.run.latency_probe import LatencyProbe, open_latency_probe
 from stressor.run.launcher import LoadLauncher
 from stressor.run.leader_transfer import EtcdLeaderMover
 from stressor.run.loop import EventLoop, install_signal_handlers
@@ -112,10 +113,11 @@ def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
     with closing(request.api.servers) as servers:
         # This may log in to hosts, so it comes before the run's clock starts.
         servers.prepare(request.plan)
-        return _execute_with_journal(request)
+        with open_latency_probe(request.plan, request.inventory, servers) as probe:
+            return _execute_with_journal(request, probe)
 
 
-def _execute_with_journal(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
+def _execute_with_journal(request: RunRequest, probe: LatencyProbe) -> tuple[Finish, RecoveryFact | None]:
     state_path = get_state_dir(os.environ)
     clock = BootClock.start()
     started_unix_s = clock.unix_s()
@@ -139,10 +141,11 @@ def _execute_with_journal(request: RunRequest) -> tuple[Finish, RecoveryFact | N
             if listen_error is not None:
                 record_note("control", f"no control socket; abort will use new SSH connections: {listen_error}")
             record_run(state_path, plan.cluster, _build_run_entry(request, path, started_unix_s))
-            finish = _run_event_loop(request, clock, journal, record_note, control, observer)
+            finish = _run_event_loop(request, clock, journal, record_note, control, observer, probe)
             control.close(CONTROL_CLOSE_S)
             # Keep the lock, so that no other run loads an etcd that is being recovered.
             recovery = _check_etcd_after_run(request, clock, journal, control.events, observer, finish)
+            probe.delete_unused_namespace()
             print_line = _build_etcd_line_printer(request, clock)
             SpaceReclaimer(plan, _build_fact_recorder(clock, journal), print_line).reclaim_space(finish)
         finally:
@@ -248,6 +251,7 @@ def _run_event_loop(
     note: Callable[[str, str], None],
     control: ControlServer,
     observer: EtcdHealthObserver,
+    probe: LatencyProbe,
 ) -> Finish:
     preload_abort_modules()
     plan, events = request.plan, control.events
@@ -291,7 +295,8 @@ def _run_event_loop(
     hosts = {host.name: host for host in request.inventory.hosts}
     components = (guards, launcher, killer, partial(_build_cleanup_command, plan.run), printer.print_warning)
     leader_mover = _build_leader_mover(request, clock, events, journal, launcher)
-    executor = EffectExecutor(plan, hosts, clock, events, *components, leader_mover)
+    executor = EffectExecutor(plan, hosts, clock, events, *components, leader_mover, probe)
+    probe.attach(clock, launcher, partial(note_and_print, "probe"))
     recorder = ServerStatsRecorder(clock.now_s, record_fact)
     observers = (
         recorder.observe_event,
@@ -299,6 +304,7 @@ def _run_event_loop(
         EventLogger(request.log).observe_event,
         control.observe_event,
         observer.observe_event,
+        probe.observe_event,
         _add_node_collectors(request, record_fact, launcher, lambda *_: None),
         job_watcher.monitor.observe_event,
     )
@@ -353,6 +359,8 @@ def _wrap_note_with_output(
             print_line(f"api    pod is not starting on {text}")
         elif topic == "admission":
             print_line(f"api    {text}")
+        elif topic == "probe":
+            print_line(f"probe  {text}")
 
     return note_and_print
 

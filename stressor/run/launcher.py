@@ -110,6 +110,7 @@ class LoadLauncher:
     """Called before a step's first Job is created."""
     idle: threading.Event = field(default_factory=threading.Event, init=False)
     _has_namespace: bool = field(default=False, init=False)
+    _namespace_lock: threading.Lock = field(default_factory=threading.Lock, init=False)
     _admission: PodAdmission = field(init=False)
 
     def __post_init__(self) -> None:
@@ -139,7 +140,7 @@ class LoadLauncher:
         attempts: list[str] = []
         try:
             self._check_preconditions(effect)
-            self._ensure_namespace()
+            self.ensure_namespace()
             loads = [replace(effect, step=load) for load in (*_order_parts(effect.step), effect.step)]
             for load in loads:
                 self._dry_run_job(load)
@@ -220,10 +221,13 @@ class LoadLauncher:
         if self.halted.is_set():
             raise StartAbandonedError("the run was stopped")
 
-    def _ensure_namespace(self) -> None:
-        """Create the namespace before the first load. Earlier steps may have been skipped."""
-        if self._has_namespace:
-            return
+    def ensure_namespace(self) -> None:
+        """Create the namespace before the first load or probe request. Thread-safe. Raises KubeError."""
+        with self._namespace_lock:
+            if not self._has_namespace:
+                self._create_namespace()
+
+    def _create_namespace(self) -> None:
         steps = expand_parts(self.plan.steps)
         needs = [get_workload(s.kind).get_requirements(s.params) for s in steps]
         manifests = build_namespace_manifests(

@@ -61,6 +61,7 @@ class EventLoop:
     _ticked: bool = field(default=False, init=False)
     _journal_late: bool = field(default=False, init=False)
     _started: bool = field(default=False, init=False)
+    _probe_may_write: bool | None = field(default=None, init=False)
 
     def run(self) -> fx.Finish:
         """Return the final effect. Any exception after load was requested becomes NotProvenDead: heartbeats stop and
@@ -141,6 +142,10 @@ class EventLoop:
     def _append_to_journal(self, item: ev.Event | fx.Effect) -> None:
         if isinstance(item, fx.SendHeartbeat) or (isinstance(item, ev.Tick) and item.lateness_s < TICK_S):
             return
+        if isinstance(item, fx.GrantProbe):
+            if item.may_write == self._probe_may_write:
+                return
+            self._probe_may_write = item.may_write
         family, at_s = ("effect", self.clock.now_s()) if isinstance(item, fx.Effect) else ("event", item.at_s)
         self.journal.append(get_record_kind(family, item), at_s, item)
 

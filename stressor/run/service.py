@@ -61,6 +61,7 @@ from stressor.report.recovery import describe_recovery_policy
 from stressor.report.text import render_run_summary
 from stressor.run import factory
 from stressor.run.evaluation import evaluate_run, fetch_json_report, fetch_stop_headline, record_verdict
+from stressor.run.probe_plan import adapt_probe
 from stressor.run.progress import NonBlockingStream
 from stressor.run.tui import open_live_screen
 from stressor.run.watch.terminal import is_colour_terminal, is_interactive_terminal
@@ -215,6 +216,7 @@ def _prepare_request(
     plan = replace(
         plan, accepted=accepted_failures, storage_apart=storage_isolation.collect_isolation_proofs(storage.pairs)
     )
+    plan = adapt_probe(plan, inventory, kube, reasons)
     etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     _print_plan(plan, source, resumed_from)

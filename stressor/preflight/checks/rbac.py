@@ -18,6 +18,7 @@ from stressor.kube.model import (
     AccessResult,
 )
 from stressor.kube.openshift import RBAC_GROUP, SCC_GROUP
+from stressor.probe.planning import RBAC_REMEDY, describe_missing_permission
 
 RBAC_CHECK = "rbac"
 _RBAC = Check(RBAC_CHECK)
@@ -156,6 +157,12 @@ def check_permissions(results: Sequence[AccessResult]) -> tuple[CheckFinding, ..
     findings = (*_report_denied(results), *_report_unknown(results))
     text = f"all {len(results)} permissions that a run needs are granted"
     return findings or (_RBAC.ok(text),)
+
+
+def check_probe_permissions(results: Sequence[AccessResult]) -> tuple[CheckFinding, ...]:
+    """WARN if the latency probe lacks a permission. The run then uses /readyz, as with the role of an older release."""
+    reason = describe_missing_permission(results)
+    return (_RBAC.warn(f"the latency probe is off: {reason}", RBAC_REMEDY, code="probe-not-allowed"),) if reason else ()
 
 
 def _report_denied(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:

@@ -1,0 +1,31 @@
+"""Grants for the latency probe, which is load: it runs only while the controller is armed and ticking (I1, I2)."""
+
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.rate_limit import GRANT_LIFETIME_S
+from stressor.controller.state import STOPPED_STAGES, RunState, Stage
+from stressor.controller.stop import Decision
+
+
+def add_probe_effects(event: ev.Event, decision: Decision) -> Decision:
+    """Add to the decision of a run that had not stopped: a grant on each tick, or the probe's final stop (I3).
+
+    A grant comes first, so that writes end before storage load starts. The stop follows the kill of the load.
+    """
+    state, effects = decision
+    if not state.plan.probe_rate_per_s:
+        return decision
+    if state.stage in STOPPED_STAGES:
+        kills = tuple(effect for effect in effects if isinstance(effect, fx.StopLoad))
+        return state, (*kills, fx.StopProbe(), *(effect for effect in effects if effect not in kills))
+    if isinstance(event, ev.Tick) and state.stage is not Stage.ARMING:
+        return state, (fx.GrantProbe(event.at_s + GRANT_LIFETIME_S, _may_write(state, event.at_s)), *effects)
+    return decision
+
+
+def _may_write(state: RunState, at_s: float) -> bool:
+    """The end of a cool-down is the next phase's baseline, and gets the same requests as that phase."""
+    step = state.step
+    if state.stage is Stage.COOLING and at_s - state.stage_since_s >= step.cool_down_s - state.plan.baseline_s:
+        step = next(iter(state.upcoming_steps), step)
+    return step.phase in state.plan.probe_write_phases

@@ -1,0 +1,1 @@
+"""The latency probe: real API requests at a low rate, timed at the client in a process of its own."""

@@ -1,0 +1,115 @@
+"""The probe's process. It reads its configuration from stdin, and ends when the run closes the channel or dies.
+
+It has its own interpreter and SSH logins, so the controller's work cannot delay a timed request.
+"""
+
+import contextlib
+import gc
+import os
+import signal
+import socket
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from stressor.kube.connection import ApiServerCredentials, ApiTarget
+from stressor.kube.dialers import Dialer, dial_directly, dial_through_proxy, dial_through_ssh
+from stressor.kube.model import Credential
+from stressor.probe import messages, spec
+from stressor.probe.engine import Grant, ProbeEngine, ProbeServer, ProbeSettings
+from stressor.probe.messages import ProbeConfig, ProbeRoute
+from stressor.ssh.base import Remote
+from stressor.ssh.connect import connect_with_fallback
+
+LOGIN_S = 14.0
+_SWITCH_INTERVAL_S = 0.0002
+"""How long a thread with a due request or a response waits for the interpreter. The default is 5 ms."""
+
+
+class _ForwardedCredential:
+    """The credential that the run sent last. The run refreshes it, so no request waits for a plugin."""
+
+    def __init__(self, credential: Credential, channel: socket.socket) -> None:
+        self.current, self._channel = credential, channel
+
+    def get_credential(self, wait_s: float) -> Credential:
+        return self.current
+
+    def replace_rejected(self, rejected: Credential, wait_s: float) -> Credential | None:
+        if rejected == self.current:
+            messages.send_message(self._channel, messages.CredentialRejected())
+        return None
+
+
+def serve_run(config: ProbeConfig, channel: socket.socket) -> None:
+    """Probe as the run grants it, until the channel closes."""
+    source, failed = _ForwardedCredential(config.credential, channel), set[str]()
+    credentials = ApiServerCredentials(
+        source, config.authority, config.server_name, config.name_is_fixed, config.headers
+    )
+
+    def report_first_failure(server: str, reason: str) -> None:
+        if server not in failed:
+            failed.add(server)
+            messages.send_message(channel, messages.RequestFailed(server, reason))
+
+    with contextlib.ExitStack() as stack:
+        remotes = {r.server: connect_with_fallback(r.tunnel_host) for r in config.routes if r.tunnel_host is not None}
+        for remote in remotes.values():
+            stack.callback(remote.close)
+        targets = (ApiTarget(r.url, credentials, _select_dialer(r, remotes.get(r.server))) for r in config.routes)
+        servers = [
+            ProbeServer(route.server, target, config.namespace, spec.get_object_name(index))
+            for index, (route, target) in enumerate(zip(config.routes, targets, strict=True))
+        ]
+        engine = ProbeEngine(servers, ProbeSettings(config.rate_per_s), report_first_failure)
+        stack.callback(engine.stop)
+        work = partial(_run_engine, engine, tuple(remotes.values()), channel)
+        threading.Thread(target=work, name="probe-schedule", daemon=True).start()
+        while (message := messages.receive_message(channel)) is not None:
+            if isinstance(message, Grant):
+                engine.grant = message
+            elif isinstance(message, Credential):
+                source.current = message
+
+
+def _select_dialer(route: ProbeRoute, remote: Remote | None) -> Dialer:
+    if remote is not None:
+        return partial(dial_through_ssh, remote, route.tunnel_address)
+    return dial_directly if route.proxy_url is None else partial(dial_through_proxy, route.proxy_url)
+
+
+def _run_engine(engine: ProbeEngine, remotes: tuple[Remote, ...], channel: socket.socket) -> None:
+    def report(message: object) -> None:
+        messages.send_message(channel, message)
+
+    try:
+        with ThreadPoolExecutor(spec.MAX_SERVERS) as pool:
+            # A failed login shows in the requests.
+            list(pool.map(lambda remote: remote.run(("true",), deadline_s=LOGIN_S), remotes))
+        engine.warm_up()
+        # Without this, a full collection would scan all imported modules during a request.
+        gc.freeze()
+        report(messages.Ready())
+        engine.run(report)
+    finally:
+        channel.shutdown(socket.SHUT_WR)
+
+
+def main() -> None:
+    # The run decides what a signal to its process group means, and then closes the channel.
+    for number in (signal.SIGINT, signal.SIGHUP, signal.SIGTERM):
+        signal.signal(number, lambda *_: None)
+    sys.setswitchinterval(_SWITCH_INTERVAL_S)
+    config = messages.decode_message(sys.stdin.buffer.read())
+    assert isinstance(config, ProbeConfig)
+    channel = socket.socket(fileno=int(sys.argv[1]))
+    channel.set_inheritable(False)
+    serve_run(config, channel)
+    # Do not wait for a thread that is still logging in.
+    os._exit(0)
+
+
+if __name__ == "__main__":
+    main()

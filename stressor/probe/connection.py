@@ -1,0 +1,98 @@
+"""A persistent connection for timed requests. Encoding a request and parsing its response are not part of the time."""
+
+import io
+from collections.abc import Callable
+from http import HTTPStatus
+from typing import Any
+from urllib.parse import urlsplit
+
+from stressor import USER_AGENT
+from stressor.common.concurrency import Deadline
+from stressor.errors import KubeError, RemoteError
+from stressor.kube.connection import ApiTarget
+from stressor.kube.model import Credential
+from stressor.net.http import read_response
+from stressor.probe.spec import ProbeRequest
+from stressor.ssh.base import Stream
+
+REQUEST_ERRORS = (OSError, ValueError, RemoteError, KubeError)
+GIVE_UP_S = 5.0
+"""A connection waits this long, although its request already counts as a timeout: new handshakes would add load to a
+slow server."""
+MAX_IDLE_S = 25.0
+"""An API server closes a new connection that sends no request for 32 s."""
+_MAX_BODY_BYTES = 2**20
+
+
+class ProbeConnection:
+    """A verified connection for one thread. It never repeats a request. Its methods raise REQUEST_ERRORS."""
+
+    def __init__(self, target: ApiTarget, now_s: Callable[[], float]) -> None:
+        self._target, self._now_s, self._url = target, now_s, urlsplit(target.url)
+        self._stream: Stream | None = None
+        self._credential = Credential()
+        self._used_s = 0.0
+
+    def is_ready(self) -> bool:
+        """Return whether a request needs no handshake."""
+        if self._stream is None or self._now_s() - self._used_s > MAX_IDLE_S:
+            return False
+        return self._target.credentials.source.get_credential(0.0).client_pem == self._credential.client_pem
+
+    def connect(self) -> None:
+        """Take the current credential, and open a new connection unless this one is ready."""
+        is_ready = self.is_ready()
+        credential = self._target.credentials.source.get_credential(0.0)
+        if not is_ready:
+            self.close()
+            self._stream = self._target.open_tls_stream(credential, Deadline.after(GIVE_UP_S))
+            self._used_s = self._now_s()
+        self._credential = credential
+
+    def encode_request(self, request: ProbeRequest) -> bytes:
+        """Encode a request with the credential of the last `connect`."""
+        headers = [("Host", self._url.netloc), ("User-Agent", USER_AGENT), ("Accept", "application/json")]
+        headers += self._target.credentials.list_headers(self._credential)
+        if request.body:
+            headers += (("Content-Type", "application/merge-patch+json"), ("Content-Length", str(len(request.body))))
+        lines = (f"{request.method} {self._url.path.rstrip('/')}{request.path} HTTP/1.1", *map(": ".join, headers))
+        if not all(line.isprintable() for line in lines):
+            raise ValueError("a request header contains a control character")
+        return "\r\n".join((*lines, "", "")).encode() + request.body
+
+    def exchange(self, encoded: bytes) -> tuple[int, float]:
+        """Send a request. Return the HTTP status, and the time at which the response's last byte arrived."""
+        stream = self._stream
+        if stream is None:
+            raise ValueError("the connection is closed")
+        stream.settimeout(GIVE_UP_S)
+        stream.sendall(encoded)
+        reader = _TimedReader(stream, self._now_s)
+        response = read_response(io.BufferedReader(reader), limit_bytes=_MAX_BODY_BYTES)
+        self._used_s = reader.received_s
+        if not response.reusable:
+            self.close()
+        if response.status == HTTPStatus.UNAUTHORIZED:
+            self._target.credentials.source.replace_rejected(self._credential, 0.0)
+        return response.status, reader.received_s
+
+    def close(self) -> None:
+        """Close the connection. Another thread may call this to cut a pending request."""
+        stream, self._stream = self._stream, None
+        if stream is not None:
+            stream.close()
+
+
+class _TimedReader(io.RawIOBase):
+    def __init__(self, stream: Stream, now_s: Callable[[], float]) -> None:
+        self._stream, self._now_s = stream, now_s
+        self.received_s = 0.0
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        data = self._stream.recv(len(buffer))
+        self.received_s = self._now_s()
+        buffer[: len(data)] = data
+        return len(data)

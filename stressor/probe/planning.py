@@ -1,0 +1,89 @@
+"""Decide whether the latency probe runs and when it writes, and describe it for `stressor plan`."""
+
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import replace
+from itertools import pairwise
+
+from stressor.kube.model import AccessQuery, AccessResult
+from stressor.model import Inventory, Plan, Role
+from stressor.probe import spec
+from stressor.storage.isolation import check_bystanders_declared
+
+UNWATCHED_ETCD = "etcd is not watched; to allow writes, run with --accept 'unwatched-etcd=REASON'"
+NO_BYSTANDERS = "no bystanders are declared; list them, or set stressor_bystanders_none: REASON"
+ETCD_SPACE = "--accept etcd-room allows a database near its quota"
+RBAC_REMEDY = "apply the role from `stressor manifests rbac --profile run`"
+
+
+def list_probe_hosts(inventory: Inventory) -> tuple[str, ...]:
+    """Return the hosts with an API server of this cluster. A bystander's server belongs to another."""
+    return tuple(host.name for host in inventory.hosts if host.apiserver_url and Role.BYSTANDER not in host.roles)
+
+
+def list_needed_permissions(namespace: str, inventory: Inventory) -> tuple[AccessQuery, ...]:
+    return spec.list_probe_permissions(namespace, max(1, len(list_probe_hosts(inventory))))
+
+
+def find_read_only_reason(
+    inventory: Inventory, *, accepts_unwatched_etcd: bool = False, lacks_etcd_space: bool = False
+) -> str:
+    """Return why the probe must not write, or "". These are the conditions that refuse an `api` phase."""
+    if check_bystanders_declared(inventory):
+        return NO_BYSTANDERS
+    if inventory.workers_only and not accepts_unwatched_etcd:
+        return UNWATCHED_ETCD
+    return ETCD_SPACE if lacks_etcd_space else ""
+
+
+def add_probe(plan: Plan, rate_per_s: float, inventory: Inventory, storage_kinds: Collection[str]) -> Plan:
+    """Return the plan with the probe.
+
+    The idle time between two phases is one's cool-down and the other's baseline. If only one of them is a storage
+    phase, they need different requests, so the second gets a baseline of its own.
+    """
+    if not rate_per_s:
+        return plan
+    switches = {a.index for a, b in pairwise(plan.steps) if (a.kind in storage_kinds) != (b.kind in storage_kinds)}
+    steps = (replace(s, cool_down_s=s.cool_down_s + plan.baseline_s) if s.index in switches else s for s in plan.steps)
+    deadline_s = plan.deadline_s + len(switches) * plan.baseline_s
+    plan = replace(plan, steps=tuple(steps), deadline_s=deadline_s, probe_rate_per_s=rate_per_s)
+    return select_write_phases(plan, storage_kinds, find_read_only_reason(inventory))
+
+
+def select_write_phases(plan: Plan, storage_kinds: Collection[str], read_only_reason: str) -> Plan:
+    """Let the probe write in all but storage phases, or in none if there is a reason."""
+    phases = () if read_only_reason else (step.phase for step in plan.steps if step.kind not in storage_kinds)
+    note = f"it only reads, because {read_only_reason}" if read_only_reason else ""
+    return replace(plan, probe_write_phases=tuple(dict.fromkeys(phases)), probe_note=note)
+
+
+def describe_missing_permission(results: Sequence[AccessResult]) -> str:
+    """Return why the probe is off, or "" if all its permissions are known to be granted (I11)."""
+    missing = next((result for result in results if result.allowed is not True), None)
+    if missing is None:
+        return ""
+    action = f"{missing.query.verb} {missing.query.resource}"
+    cause = f"the login may not {action}" if missing.allowed is False else f"the permission to {action} is unknown"
+    return f"{cause}, so API latency comes from /readyz"
+
+
+def remove_probe(plan: Plan, reason: str) -> Plan:
+    return replace(plan, probe_rate_per_s=0.0, probe_write_phases=(), probe_note=reason)
+
+
+def describe_probe(plan: Plan) -> str:
+    """Describe the probe's load, or why there is none."""
+    if not plan.probe_rate_per_s:
+        return f"off: {plan.probe_note}"
+    return "; ".join(_list_probe_facts(plan))
+
+
+def _list_probe_facts(plan: Plan) -> Iterator[str]:
+    servers = "the API endpoint" if plan.workers_only else "each API server"
+    yield f"{plan.probe_rate_per_s:g} requests/s to {servers}"
+    if not plan.probe_write_phases:
+        yield plan.probe_note or "it only reads during storage phases"
+        return
+    yield f"{spec.WRITE_SHARE:.0%} write a ConfigMap"
+    if others := dict.fromkeys(step.phase for step in plan.steps if step.phase not in plan.probe_write_phases):
+        yield f"it only reads in {', '.join(others)}"

@@ -1,0 +1,133 @@
+"""Start the probe's process, pass grants and credentials to it, and receive its histograms."""
+
+import contextlib
+import os
+import pickle
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Sequence
+
+from stressor.common.fs import create_memory_file
+from stressor.kube.connection import ApiServerCredentials
+from stressor.kube.model import CredentialError
+from stressor.model import ProbeWindow
+from stressor.probe import messages
+from stressor.probe.engine import Grant
+from stressor.probe.messages import ProbeConfig, ProbeRoute
+
+READY_LIMIT_S = 20.0
+"""An SSH login and a TLS handshake. A slower process joins the run later."""
+EXIT_LIMIT_S = 2.0
+CREDENTIAL_PERIOD_S = 0.5
+_ERROR_TAIL_BYTES = 300
+
+
+class ProbeProcess:
+    """The run's handle of the probe. Times are CLOCK_BOOTTIME. `grant` and `stop` never block.
+
+    The callbacks run in a thread. `on_problem` gets a message for the operator. The constructor raises OSError,
+    RuntimeError (no thread) or CredentialError.
+    """
+
+    def __init__(
+        self,
+        routes: Sequence[ProbeRoute],
+        credentials: ApiServerCredentials,
+        namespace: str,
+        rate_per_s: float,
+        on_windows: Callable[[tuple[ProbeWindow, ...]], None],
+        on_problem: Callable[[str], None],
+    ) -> None:
+        self._source, self._on_windows, self._on_problem = credentials.source, on_windows, on_problem
+        self._credential = self._source.get_credential(READY_LIMIT_S)
+        self._ready, self._stopped = threading.Event(), threading.Event()
+        trust = (credentials.authority, credentials.server_name, credentials.name_is_fixed, credentials.headers)
+        config = ProbeConfig(tuple(routes), namespace, rate_per_s, self._credential, *trust)
+        with contextlib.ExitStack() as on_failure:
+            self._channel, child_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
+            on_failure.callback(self._channel.close)
+            with child_end:
+                self._stderr_fd = create_memory_file("probe-errors")
+                on_failure.callback(os.close, self._stderr_fd)
+                self._child = _start_child(config, child_end, self._stderr_fd)
+            on_failure.callback(self._end_child)
+            threading.Thread(target=self._forward_credentials, name="probe-credentials", daemon=True).start()
+            self._reader = threading.Thread(target=self._read_messages, name="probe-reader", daemon=True)
+            self._reader.start()
+            on_failure.pop_all()
+
+    @property
+    def pid(self) -> int:
+        return self._child.pid
+
+    def wait_until_ready(self) -> None:
+        """Wait until the connections are open, the process has ended or READY_LIMIT_S has passed."""
+        self._ready.wait(READY_LIMIT_S)
+
+    def grant(self, until_s: float, *, may_write: bool) -> None:
+        if not self._stopped.is_set():
+            messages.send_message(self._channel, Grant(until_s, may_write))
+
+    def stop(self) -> None:
+        """End the probe for good (I3). It sees the same end of the channel as when this process is killed."""
+        self._stopped.set()
+        with contextlib.suppress(OSError):
+            self._channel.shutdown(socket.SHUT_RDWR)
+
+    def close(self) -> None:
+        self._end_child()
+        self._reader.join(EXIT_LIMIT_S)
+        self._channel.close()
+        os.close(self._stderr_fd)
+
+    def _end_child(self) -> None:
+        self.stop()
+        try:
+            self._child.wait(EXIT_LIMIT_S)
+        except subprocess.TimeoutExpired:
+            self._child.kill()
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                self._child.wait(EXIT_LIMIT_S)
+
+    def _read_messages(self) -> None:
+        while (message := messages.receive_message(self._channel)) is not None:
+            match message:
+                case tuple():
+                    self._on_windows(message)
+                case messages.Ready():
+                    self._ready.set()
+                case messages.CredentialRejected():
+                    with contextlib.suppress(CredentialError):
+                        self._source.replace_rejected(self._credential, 0.0)
+                case messages.RequestFailed():
+                    self._on_problem(f"first failed request to {message.server}: {message.reason}")
+        if not self._stopped.is_set():
+            self._end_child()
+            self._on_problem(f"the process ended early ({self._describe_exit()}); the run continues without its data")
+        self._ready.set()
+
+    def _describe_exit(self) -> str:
+        offset = max(0, os.fstat(self._stderr_fd).st_size - _ERROR_TAIL_BYTES)
+        lines = os.pread(self._stderr_fd, _ERROR_TAIL_BYTES, offset).decode(errors="replace").splitlines()
+        return ": ".join((f"exit code {self._child.returncode}", *lines[-1:]))
+
+    def _forward_credentials(self) -> None:
+        while not self._stopped.wait(CREDENTIAL_PERIOD_S):
+            # If the refresh fails, the servers reject the old credential and the requests count as errors.
+            with contextlib.suppress(CredentialError):
+                credential = self._source.get_credential(0.0)
+                if credential != self._credential and messages.send_message(self._channel, credential):
+                    self._credential = credential
+
+
+def _start_child(config: ProbeConfig, channel: socket.socket, stderr_fd: int) -> subprocess.Popen[bytes]:
+    with open(create_memory_file("probe-config"), "r+b") as stdin:
+        pickle.dump(config, stdin)
+        stdin.seek(0)
+        # -P: modules in the working directory must not be imported by a process that holds credentials.
+        argv = (sys.executable, "-P", "-m", "stressor.probe.child", str(channel.fileno()))
+        return subprocess.Popen(
+            argv, stdin=stdin, stdout=subprocess.DEVNULL, stderr=stderr_fd, pass_fds=(channel.fileno(),)
+        )

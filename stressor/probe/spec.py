@@ -1,0 +1,68 @@
+"""The latency probe's limits, objects, requests and permissions."""
+
+import json
+from collections.abc import Mapping
+from typing import NamedTuple, assert_never
+
+from stressor.kube.job import RUN_LABEL
+from stressor.kube.model import AccessQuery
+from stressor.model import ProbeVerb
+
+VERB_MIX = (*(ProbeVerb.WRITE,) * 6, *(ProbeVerb.GET,) * 3, ProbeVerb.LIST)
+"""Ten consecutive requests, in random order. Where writes are not allowed, a GET replaces each."""
+WRITE_SHARE = VERB_MIX.count(ProbeVerb.WRITE) / len(VERB_MIX)
+TIMEOUT_S = 1.0
+"""A slower request counts as a timeout. Kubernetes' objective for a single-object request is a p99 of 1 s."""
+MAX_IN_FLIGHT = 16
+"""Per server."""
+MAX_SERVERS = 9
+"""The role of `manifests rbac` names this many objects. Further servers are not probed."""
+
+
+class ProbeRequest(NamedTuple):
+    method: str
+    path: str
+    body: bytes = b""
+
+
+def get_object_name(server_index: int) -> str:
+    """Each server has its own ConfigMap. On a shared one, a slow server would keep losing etcd's compare-and-swap."""
+    return f"stressor-probe-{server_index}"
+
+
+def build_config_map(run: str, namespace: str, server_index: int) -> Mapping[str, object]:
+    labels = {"app.kubernetes.io/name": "stressor", RUN_LABEL: run}
+    metadata = {"name": get_object_name(server_index), "namespace": namespace, "labels": labels}
+    return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"value": ""}}
+
+
+def build_request(verb: ProbeVerb, namespace: str, name: str, value: str) -> ProbeRequest:
+    """Build a request. `value` must be new, because the API server does not store an unchanged object.
+
+    A merge patch has no resourceVersion, so it is never rejected as a conflict. The LIST reads the namespace's one
+    ResourceQuota: its size does not change with the load, and it is not counted as part of an `api` phase.
+    """
+    prefix = f"/api/v1/namespaces/{namespace}"
+    match verb:
+        case ProbeVerb.GET:
+            return ProbeRequest("GET", f"{prefix}/configmaps/{name}")
+        case ProbeVerb.LIST:
+            return ProbeRequest("GET", f"{prefix}/resourcequotas")
+        case ProbeVerb.WRITE:
+            return ProbeRequest("PATCH", f"{prefix}/configmaps/{name}", json.dumps({"data": {"value": value}}).encode())
+        case _:
+            assert_never(verb)
+
+
+def list_probe_permissions(namespace: str, server_count: int = MAX_SERVERS) -> tuple[AccessQuery, ...]:
+    """List the permissions for probing that many servers. A run does without the probe if one is missing."""
+    names = map(get_object_name, range(min(server_count, MAX_SERVERS)))
+    return (
+        AccessQuery("create", "configmaps", namespace=namespace, is_optional=True),
+        *(
+            AccessQuery(verb, "configmaps", namespace=namespace, name=name, is_optional=True)
+            for name in names
+            for verb in ("get", "patch")
+        ),
+        AccessQuery("list", "resourcequotas", namespace=namespace, is_optional=True),
+    )

@@ -1,0 +1,62 @@
+"""Read the latency probe's histograms from a journal."""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+
+from stressor.journal.reader import Journal
+from stressor.model import ProbeVerb, ProbeWindow
+from stressor.report import records
+from stressor.report.model import RecordData
+from stressor.workloads.base.analysis import PhaseEvidence
+
+_MIN_IDLE_S = 0.5
+"""In a suite without a baseline, the probe switches as the second phase starts."""
+_MAX_BUCKET, _MAX_COUNT = 1000, 10_000
+"""Far above what the probe can write. Larger values are damage, and would overflow or exhaust memory."""
+
+
+def add_probe_evidence(journal: Journal, phases: Iterable[PhaseEvidence]) -> tuple[PhaseEvidence, ...]:
+    """Give each phase the probe's windows. Where the probe starts or stops writing between two phases, the idle time
+    before that belongs to the first phase, and the rest to the second."""
+    windows = read_probe_windows(journal)
+    switches_s = [record.t for record in journal.filter_records(("effect.GrantProbe",))][1:]
+    return tuple(replace(_trim_idle_windows(phase, switches_s), probe=windows) for phase in phases)
+
+
+def _trim_idle_windows(phase: PhaseEvidence, switches_s: Iterable[float]) -> PhaseEvidence:
+    before, after = phase.before, phase.after
+    for at_s in switches_s:
+        if before is not None and before.from_s < at_s < before.to_s - _MIN_IDLE_S:
+            before = replace(before, from_s=at_s)
+        if after is not None and after.from_s < at_s < after.to_s:
+            after = replace(after, to_s=at_s)
+    return replace(phase, before=before, after=after)
+
+
+def read_probe_windows(journal: Journal) -> tuple[ProbeWindow, ...]:
+    """Return the windows in time order. A damaged one is left out whole: a part of it could look fast."""
+    return tuple(
+        window
+        for record in journal.filter_records(("event.ProbeMeasured",))
+        for data in records.get_mappings(record.data, "windows")
+        for window in _parse_window(data)
+    )
+
+
+def _parse_window(data: RecordData) -> Iterator[ProbeWindow]:
+    from_s, to_s = records.get_number(data, "from_s"), records.get_number(data, "to_s")
+    timeouts, errors = records.get_int(data, "timeouts"), records.get_int(data, "errors")
+    verb, counts = records.get_text(data, "verb"), data.get("counts")
+    if from_s is None or to_s is None or timeouts is None or errors is None or verb not in tuple(ProbeVerb):
+        return
+    if isinstance(counts, list) and all(map(_is_bucket, counts)) and _is_count(timeouts) and _is_count(errors):
+        buckets = tuple((bucket, count) for bucket, count in counts)
+        yield ProbeWindow(records.get_text(data, "server"), ProbeVerb(verb), from_s, to_s, buckets, timeouts, errors)
+
+
+def _is_bucket(entry: object) -> bool:
+    return isinstance(entry, list) and len(entry) == 2 and all(map(_is_count, entry)) and entry[0] <= _MAX_BUCKET
+
+
+def _is_count(value: object) -> bool:
+    return isinstance(value, int) and 0 <= value <= _MAX_COUNT

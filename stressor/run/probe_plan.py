@@ -1,0 +1,28 @@
+"""Adapt a plan's latency probe to what a run finds: the login's permissions and the accepted preflight failures."""
+
+from collections.abc import Collection
+
+from stressor.kube.model import Kube
+from stressor.model import Inventory, Plan
+from stressor.plan.service import API_DEADLINE_S, list_storage_kinds
+from stressor.plan.workers_only import UNWATCHED_ETCD_CHECK
+from stressor.preflight.checks.etcd import DB_SIZE_CHECK
+from stressor.probe import planning
+
+
+def adapt_probe(plan: Plan, inventory: Inventory, kube: Kube, accepted_checks: Collection[str]) -> Plan:
+    """Turn the probe off without its permissions, and let it write only where an `api` phase may.
+
+    Accepting etcd's lack of space lets the run start, but the probe then adds no writes.
+    """
+    if not plan.probe_rate_per_s:
+        return plan
+    permissions = planning.list_needed_permissions(plan.namespace, inventory)
+    if reason := planning.describe_missing_permission(kube.review_access(permissions, deadline_s=API_DEADLINE_S)):
+        return planning.remove_probe(plan, f"{reason}; {planning.RBAC_REMEDY}")
+    read_only_reason = planning.find_read_only_reason(
+        inventory,
+        accepts_unwatched_etcd=UNWATCHED_ETCD_CHECK in accepted_checks,
+        lacks_etcd_space=DB_SIZE_CHECK in accepted_checks,
+    )
+    return planning.select_write_phases(plan, list_storage_kinds(), read_only_reason)
