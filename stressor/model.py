@@ -367,6 +367,26 @@ class RampRange:
     allows_all_etcd_hosts: bool = False
 
 
+class RampStopReason(StrEnum):
+    """Why a ramp ended. BRACKETED: a bad level lies directly above the highest good one, or is the lowest level."""
+
+    BRACKETED = "bracketed"
+    CEILING = "ceiling"
+    NEAR_GATE = "near_gate"
+    NOT_RECOVERED = "not_recovered"
+    INVALID_STEP = "invalid_step"
+    STEP_LIMIT = "step_limit"
+
+
+@wire.names("reason detail")
+@dataclass(frozen=True, slots=True)
+class RampStop:
+    """The end of a ramp. `detail` explains it to the operator."""
+
+    reason: RampStopReason
+    detail: str
+
+
 @wire.names("baseline_s hold_s cool_down_s")
 @dataclass(frozen=True, slots=True)
 class Extension:
@@ -524,7 +544,7 @@ class StepPart:
 
 @wire.names(
     "index phase kind nodes params warm_up_s hold_s cool_down_s deadline_s gates leader",
-    "tolerations? control_plane_nodes? parts? part?",
+    "tolerations? control_plane_nodes? parts? part? spare? max_extension_s?",
 )
 @dataclass(frozen=True, slots=True)
 class Step:
@@ -532,7 +552,8 @@ class Step:
 
     `index` numbers the steps of the whole suite from 0. `leader` is the host that is made etcd leader before the load
     starts (empty: no transfer). `parts` run at the same time as the step's own load. `part` is set only in the steps
-    that `controller.parts` derives from them.
+    that `controller.parts` derives from them. A spare step runs only if a ramp or an undecided result needs it.
+    `max_extension_s` is the most that extended idle periods can add to the step's duration.
     """
 
     index: int
@@ -550,6 +571,8 @@ class Step:
     control_plane_nodes: tuple[str, ...] = ()
     parts: tuple[StepPart, ...] = ()
     part: str = ""
+    is_spare: bool = False
+    max_extension_s: float = 0.0
 
 
 @wire.names(
@@ -614,6 +637,11 @@ class Plan:
     extensions: Mapping[str, Extension] = field(default_factory=dict)
     probe_write_phases: tuple[str, ...] = ()
     probe_note: str = ""
+
+    @property
+    def is_adaptive(self) -> bool:
+        """Whether the run chooses some of its levels or durations."""
+        return bool(self.ramps or self.extensions)
 
 
 class HostState(StrEnum):

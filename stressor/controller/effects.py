@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.model import Breach, Step, StopReason
+from stressor.model import Breach, RampStop, Step, StopReason
 
 
 @wire.names("hosts", tag="ArmGuards")
@@ -85,6 +85,40 @@ class SkipPhase:
     reason: str
 
 
+@wire.names("phase text dropped_steps? stop?", tag="RecordDecision")
+@dataclass(frozen=True, slots=True)
+class RecordDecision:
+    """Record how a step of a ramp or an extended hold was evaluated, and what follows.
+
+    The next `dropped_steps` planned steps are not needed. `stop` is set if a ramp ends.
+    """
+
+    phase: str
+    text: str
+    dropped_steps: int = 0
+    stop: RampStop | None = None
+
+
+@wire.names("phase period limit_s reason", tag="ExtendIdle")
+@dataclass(frozen=True, slots=True)
+class ExtendIdle:
+    """Record that a phase's `period`, "baseline" or "cool-down", continues for up to `limit_s` in total."""
+
+    phase: str
+    period: str
+    limit_s: float
+    reason: str
+
+
+@wire.names("phase from_s", tag="SetBaseline")
+@dataclass(frozen=True, slots=True)
+class SetBaseline:
+    """Record that a phase's baseline starts at `from_s`, because latency was still high from the previous phase."""
+
+    phase: str
+    from_s: float
+
+
 @wire.names("hosts", tag="ProveClean")
 @dataclass(frozen=True, slots=True)
 class ProveClean:
@@ -160,6 +194,9 @@ Effect = (
     | StopProbe
     | MoveLeader
     | SkipPhase
+    | RecordDecision
+    | ExtendIdle
+    | SetBaseline
     | ProveClean
     | WarnOperator
     | StopLoad

@@ -14,7 +14,16 @@ from typing import assert_never
 from stressor.common.verdict import merge_load_result
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.controller import leader_transfer, pod_coverage, pod_start, proving, rate_limit, stop
+from stressor.controller import (
+    leader_transfer,
+    pod_coverage,
+    pod_start,
+    proving,
+    rate_limit,
+    search,
+    search_evidence,
+    stop,
+)
 from stressor.controller.dependencies import skip_current_phase
 from stressor.controller.probe_grants import add_probe_effects
 from stressor.controller.schedule import validate_plan
@@ -60,7 +69,8 @@ def handle_event(state: RunState, event: ev.Event) -> Decision:
     state = pod_coverage.record_evidence(state, event)
     if state.stage in STOPPED_STAGES:
         return stop.handle_event_after_stop(state, event)
-    return add_probe_effects(event, _dispatch_event(state, event))
+    state, effects = add_probe_effects(event, _dispatch_event(state, event))
+    return search_evidence.record_event(state, event) if state.plan.is_adaptive else state, effects
 
 
 def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
@@ -179,18 +189,24 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
             missing = ", ".join(sorted(frozenset(state.plan.guarded) - state.armed))
             detail = f"{missing} did not arm within {arming_s:.0f} s"
             return stop_run(state, at_s, StopReason.GUARD_LOST, detail)
-        case Stage.BASELINE if elapsed_s >= state.plan.baseline_s and _has_all_gate_samples(state):
-            return _begin_step(state, at_s)
+        case Stage.BASELINE | Stage.COOLING:
+            return _advance_idle_stage(state, at_s)
         case Stage.MOVING:
             return _await_leader(state, at_s)
         case Stage.STARTING | Stage.APPEARING | Stage.LOADING:
             return _supervise_load(state, at_s)
         case Stage.PROVING:
             return proving.advance_proving(state, at_s)
-        case Stage.COOLING if elapsed_s >= state.step.cool_down_s and _has_all_gate_samples(state):
-            return _advance_to_next_step(state, at_s)
         case _:
             return state, ()
+
+
+def _advance_idle_stage(state: RunState, at_s: float) -> Decision:
+    state, decisions, may_end = search.advance_idle_period(state, at_s)
+    if not may_end or not _has_all_gate_samples(state):
+        return state, decisions
+    state, effects = (_begin_step if state.stage is Stage.BASELINE else _advance_to_next_step)(state, at_s)
+    return state, (*decisions, *effects)
 
 
 def _has_all_gate_samples(state: RunState) -> bool:
@@ -204,8 +220,10 @@ def _has_all_gate_samples(state: RunState) -> bool:
 
 def _begin_step(state: RunState, at_s: float) -> Decision:
     """Start the current step, after a leader transfer if it needs one."""
+    state, decisions = search.begin_step(state, at_s)
     to = state.step.leader
-    return _request_transfer(state, to, at_s) if to else _start_load(state, at_s)
+    state, effects = _request_transfer(state, to, at_s) if to else _start_load(state, at_s)
+    return state, (*decisions, *effects)
 
 
 def _request_transfer(state: RunState, to: str, at_s: float, *, is_restoring: bool = False) -> Decision:
@@ -259,7 +277,7 @@ def _start_load(state: RunState, at_s: float) -> Decision:
     # This process sends API load itself, so none can start late on a host.
     until_s = None if rate_limit.is_request_load(state.step) else at_s + stop.START_BY_S
     state = replace(state, pods=1, granted=0, arrivals_until_s=until_s)
-    return state.monitor_gates(state.step.gates, at_s), (fx.StartLoad(state.step, at_s),)
+    return search.watch_load(state.monitor_gates(state.step.gates, at_s)), (fx.StartLoad(state.step, at_s),)
 
 
 def _handle_pods(state: RunState, event: ev.PodsPending | ev.PodsChecked) -> Decision:

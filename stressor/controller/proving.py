@@ -10,6 +10,7 @@ from stressor.common.verdict import merge_verdicts
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.dependencies import skip_blocked_phases
+from stressor.controller.latency_log import LatencyLog
 from stressor.controller.parts import is_part_source, list_result_sources
 from stressor.controller.pod_coverage import describe_unseen_load, find_unseen_load
 from stressor.controller.proof_order import has_survivors
@@ -117,8 +118,16 @@ def _get_step_deadline_s(state: RunState) -> float:
 
 
 def begin_cooldown(state: RunState, at_s: float) -> Decision:
-    """Enter the cool-down and start monitoring the next step's gates, so that they have samples before it starts."""
+    """Enter the cool-down. If the next step depends on this one's latencies, `controller.search` prepares it later."""
+    state = state.enter_stage(Stage.COOLING, at_s)
+    if state.plan.is_adaptive:
+        state = replace(state, search=replace(state.search, idle=LatencyLog(at_s)))
+    return (state, ()) if state.search.is_pending else prepare_next_step(state, at_s)
+
+
+def prepare_next_step(state: RunState, at_s: float) -> Decision:
+    """Skip blocked phases and start monitoring the next step's gates, so that they have samples before it starts."""
     verdicts, skipped = skip_blocked_phases(state.plan, state.verdicts)
     state = replace(state, verdicts=verdicts)
     gates = dict.fromkeys((*state.step.gates, *(g for s in state.upcoming_steps for g in s.gates)))
-    return state.enter_stage(Stage.COOLING, at_s).monitor_gates(tuple(gates), at_s), skipped
+    return state.monitor_gates(tuple(gates), at_s), skipped

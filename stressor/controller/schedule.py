@@ -3,6 +3,7 @@
 All times are relative to the run's anchor.
 """
 
+import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import chain, pairwise
@@ -12,9 +13,11 @@ from stressor.common.units import format_number
 from stressor.controller import leader_transfer
 from stressor.controller.arms import order_arms
 from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.search_state import PROBE_WAIT_S, RECOVERY_LIMIT_S
 from stressor.controller.stop import ABORT_BUDGET_S
 from stressor.model import (
     API_ENDPOINT_SOURCE,
+    Extension,
     Gate,
     GateAction,
     Host,
@@ -22,6 +25,7 @@ from stressor.model import (
     ParamValue,
     Phase,
     Plan,
+    Ramp,
     Role,
     SignalSpec,
     SignalSubject,
@@ -61,7 +65,10 @@ def build_plan(
         _build_step(index, phase, load, tuple(gate for gate in built_in[phase.kind] if gate.signal not in omitted))
         for index, (phase, load) in enumerate(placements)
     )
+    ramps = {phase.name: phase.ramp for phase in suite.phases if phase.ramp}
+    extensions = {phase.name: phase.extension for phase in suite.phases if phase.extension}
     steps = _extend_phase_cooldowns(steps, suite.baseline_s)
+    steps = tuple(replace(s, max_extension_s=_compute_max_extension_s(steps, s, ramps, extensions)) for s in steps)
     return Plan(
         run=run,
         cluster=inventory.cluster,
@@ -82,6 +89,8 @@ def build_plan(
         members=members if any(step.leader for step in steps) else (),
         workers_only=inventory.workers_only,
         omitted_gates=omitted,
+        ramps=ramps,
+        extensions=extensions,
     )
 
 
@@ -100,6 +109,29 @@ def _extend_phase_cooldowns(steps: tuple[Step, ...], baseline_s: float) -> tuple
         for step, following in pairwise(steps)
     )
     return (*extended, *steps[-1:])
+
+
+def _compute_max_extension_s(
+    steps: Sequence[Step], step: Step, ramps: Mapping[str, Ramp], extensions: Mapping[str, Extension]
+) -> float:
+    """Return the most idle time that `controller.search` can add around a step.
+
+    A phase that ends early takes its last cool-down from the time of the steps that it drops.
+    """
+    extension = extensions.get(step.phase)
+    if extension is None and step.phase not in ramps:
+        return 0.0
+    extension = extension or Extension()
+    is_first = step.index == 0 or steps[step.index - 1].phase != step.phase
+    is_last = all(following.phase != step.phase for following in steps[step.index + 1 : step.index + 2])
+    wait_s = RECOVERY_LIMIT_S if step.phase in ramps else PROBE_WAIT_S
+    cool_down_s = max(wait_s, extension.cool_down_s if is_last else 0.0)
+    return (extension.baseline_s if is_first else 0.0) + max(0.0, cool_down_s - step.cool_down_s)
+
+
+def count_steps_per_level(hold_s: float, extension: Extension | None) -> int:
+    """Return how many holds of `hold_s` fit into the longest total hold of one level; at least one."""
+    return 1 if extension is None or hold_s <= 0 else max(1, math.floor(round(extension.hold_s / hold_s, 6)))
 
 
 def resolve_trip_limits(limits: Iterable[TripLimit], slow_fsync_s: float) -> tuple[TripLimit, ...]:
@@ -149,10 +181,11 @@ def compute_step_deadlines_s(baseline_s: float, steps: Sequence[Step]) -> tuple[
 
 
 def _list_step_overheads_s(steps: Sequence[Step]) -> Iterator[float]:
-    """Yield the worst-case overhead before each step, including a leader transfer or restore."""
+    """Yield the worst-case overhead before each step, including a leader transfer or restore, and its extensions."""
     previous_moved_leader = False
     for step in steps:
-        yield STEP_OVERHEAD_S + (leader_transfer.MAX_TRANSFER_S if step.leader or previous_moved_leader else 0.0)
+        transfer_s = leader_transfer.MAX_TRANSFER_S if step.leader or previous_moved_leader else 0.0
+        yield STEP_OVERHEAD_S + transfer_s + step.max_extension_s
         previous_moved_leader = bool(step.leader)
 
 
@@ -234,12 +267,18 @@ class _Placement:
     nodes: tuple[str, ...]
     params: Mapping[str, ParamValue]
     leader: str = ""
+    is_spare: bool = False
 
 
 def _list_placements(phase: Phase, members: Sequence[str]) -> Iterator[_Placement]:
     """Yield one placement per step of the phase. `members` are the etcd hosts."""
+    if phase.ramp is not None:
+        ceiling = phase.ramp.levels[-1].params
+        yield from (_Placement(phase.nodes, ceiling, is_spare=number > 0) for number in range(phase.ramp.max_steps))
+        return
     if phase.turns is None:
-        yield from (_Placement(phase.nodes, step) for step in phase.steps)
+        repeats = range(count_steps_per_level(phase.hold_s, phase.extension))
+        yield from (_Placement(phase.nodes, step, is_spare=number > 0) for step in phase.steps for number in repeats)
         return
     if phase.turns.move_leader:
         yield from _list_leader_placements(phase, members)
@@ -283,4 +322,5 @@ def _build_step(index: int, phase: Phase, placement: _Placement, safety_gates: t
         leader=placement.leader,
         tolerations=phase.tolerations,
         control_plane_nodes=tuple(n for n in placement.nodes if n in phase.control_plane_nodes),
+        is_spare=placement.is_spare,
     )

@@ -9,6 +9,7 @@ from stressor.controller.election_timeout import adjust_gate
 from stressor.controller.events import PodsChecked
 from stressor.controller.leader_transfer import LEADER_SETTLE_S, LeaderState
 from stressor.controller.proof_order import ScanTime, has_survivors
+from stressor.controller.search_state import SearchState
 from stressor.controller.thresholds import GateMonitor, build_monitors
 from stressor.model import PROVEN, Gate, HostProof, LoadResult, PendingPod, Plan, Step, StopReason, Verdict
 
@@ -70,6 +71,7 @@ class RunState:
     `pod_checks`: what the API showed of those pods. `unseen_load`: hosts that stay unproven.
     `ssh_kill_sent_s`: when each host was last sent a kill over a new SSH connection.
     `cleaned`: the last API cleanup has ended.
+    `dropped_steps`: the number of spare steps that were not needed. Their verdict is PASS.
     """
 
     plan: Plan
@@ -103,6 +105,8 @@ class RunState:
     cleaned: bool = False
     stop: StopCause | None = None
     leader_state: LeaderState = field(default_factory=LeaderState)
+    search: SearchState = field(default_factory=SearchState)
+    dropped_steps: int = 0
 
     @property
     def step(self) -> Step:
@@ -118,6 +122,11 @@ class RunState:
     def upcoming_steps(self) -> tuple[Step, ...]:
         """The next step, or an empty tuple after the last."""
         return self.plan.steps[self.next_step_index : self.next_step_index + 1]
+
+    @property
+    def is_phase_complete(self) -> bool:
+        """Whether the current step is the last of its phase to run."""
+        return all(step.phase != self.step.phase for step in self.upcoming_steps)
 
     def enter_stage(self, stage: Stage, at_s: float) -> "RunState":
         return replace(self, stage=stage, stage_since_s=at_s)

@@ -112,6 +112,8 @@ class _ReportBuilder:
     rules_version: int = 1
     unknown_kinds: dict[str, None] = field(default_factory=dict)
     continued: ResumedRun | None = None
+    ramp_phases: frozenset[str] = frozenset()
+    dropped_steps: int = 0
 
     @property
     def exit_code(self) -> int | None:
@@ -142,6 +144,13 @@ class _ReportBuilder:
     def on_plan(self, record: JournalRecord) -> None:
         self.plan = records.parse_plan_summary(record.data)
         self.guarded = self.plan.guarded
+        self.ramp_phases = frozenset(records.get_mapping(record.data, "ramps"))
+
+    def on_decision(self, record: JournalRecord) -> None:
+        """Steps that a search does not need no longer count as planned."""
+        if self.plan is not None and (dropped := records.get_int(record.data, "dropped_steps")):
+            plan, self.dropped_steps = self.plan, self.dropped_steps + dropped
+            self.plan = replace(plan, steps=plan.steps - dropped, spare_steps=max(0, plan.spare_steps - dropped))
 
     def on_continued(self, record: JournalRecord) -> None:
         self.continued = records.parse_resumed_run(record.data)
@@ -191,6 +200,9 @@ class _ReportBuilder:
         if index is None:
             return
         self.step, self.proofs = index, ProofTracker()
+        if self.plan is not None:
+            spare_steps = max(0, self.plan.spare_steps - (step.get("spare") is True))
+            self.plan = replace(self.plan, spare_steps=spare_steps, dropped_before=self.dropped_steps)
         self.steps[index] = StepFact(
             index=index,
             phase=records.get_text(step, "phase"),
@@ -306,6 +318,7 @@ _HANDLERS: Mapping[str, Callable[[_ReportBuilder, JournalRecord], None]] = {
     "event.GuardTripped": _ReportBuilder.on_tripped,
     "event.SampleTaken": _ReportBuilder.on_sample,
     "effect.StartLoad": _ReportBuilder.on_start,
+    "effect.RecordDecision": _ReportBuilder.on_decision,
     "event.LoadCreated": _ReportBuilder.on_created,
     "effect.GrantRequests": _ReportBuilder.on_granted,
     "event.StartDropped": _ReportBuilder.on_dropped,
@@ -333,6 +346,8 @@ _IGNORED_KINDS = frozenset(
         "effect.StopProbe",
         "effect.Beat",
         "effect.SkipPhase",
+        "effect.ExtendIdle",
+        "effect.SetBaseline",
         "effect.WatchLoad",
         "effect.MoveLeader",
         "event.LeaderMoved",
@@ -357,7 +372,8 @@ def _finish_report(journal: Journal, builder: _ReportBuilder) -> RunReport:
     proofs = builder.proofs.get_final_proofs(builder.guarded, accepted=accepted) if started else ()
     steps = tuple(_evaluate_step(step, builder) for step in builder.steps.values())
     phases = evaluate_phases(journal)
-    evidence = _list_evidence(steps, proofs)
+    # A level that a ramp could not carry is a result, so only the phase's analysis judges such steps.
+    evidence = _list_evidence(tuple(step for step in steps if step.phase not in builder.ramp_phases), proofs)
     computed = builder.finish and evaluate_run(
         builder.finish, phases, builder.continued, evidence, builder.rules_version
     )

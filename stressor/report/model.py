@@ -181,10 +181,13 @@ class GateFact:
     action: str
 
 
-@wire.names("guarded steps deadline_s namespace storage_notes accepted gates workers_only? omitted_gates?")
+@wire.names(
+    "guarded steps deadline_s namespace storage_notes accepted gates workers_only? omitted_gates? spare_steps? dropped_before?"
+)
 @dataclass(frozen=True, slots=True)
 class PlanFact:
-    """The plan as recorded before any load started."""
+    """The plan as recorded before any load started, less the steps that a search has dropped since. `spare_steps` of
+    the `steps` may still be dropped. `dropped_before` were dropped before the last step that started."""
 
     guarded: tuple[str, ...]
     steps: int
@@ -195,6 +198,8 @@ class PlanFact:
     gates: tuple[GateFact, ...]
     workers_only: bool = False
     omitted_gates: tuple[str, ...] = ()
+    spare_steps: int = 0
+    dropped_before: int = 0
 
 
 @wire.names("ok detail")

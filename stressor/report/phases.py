@@ -13,11 +13,12 @@ from stressor.common.verdict import merge_verdicts
 from stressor.controller.dependencies import CPU, CPU_SHARE, MEMORY, ResumedRun, SustainedLoad, select_runnable_phases
 from stressor.controller.parts import is_part_source
 from stressor.journal.reader import Journal, JournalRecord
-from stressor.model import DeferredPhase, LoadResult, Verdict
+from stressor.model import DeferredPhase, LoadResult, Ramp, RampStop, Verdict
 from stressor.prometheus.query import TimeSpan
 from stressor.report import records
 from stressor.report.model import RecordData, RunReport, StepFact
 from stressor.report.probe_windows import add_probe_evidence
+from stressor.report.ramp_records import parse_ramp_stop, parse_ramps
 from stressor.workloads.base import analysis
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.workloads.cpu import analysis as cpu_analysis
@@ -73,7 +74,7 @@ class _EvidenceBuilder:
     """The evidence so far. `until_s`: when each step's earliest load is due to end.
 
     `clean_s`: when the hosts were last proven clean or armed. `leader_moved_s`: when the last requested leader took
-    over. `cleaning_s`: when the last cool-down ended.
+    over. `cleaning_s`: when the last cool-down ended. `baseline_from_s`: by phase, a later start of its baseline.
     """
 
     periods_s: dict[str, float] = field(default_factory=dict)
@@ -88,6 +89,9 @@ class _EvidenceBuilder:
     stopped_s: float | None = None
     leader_moved_s: float | None = None
     cleaning_s: float = math.inf
+    ramps: dict[str, Ramp] = field(default_factory=dict)
+    ramp_stops: dict[str, RampStop] = field(default_factory=dict)
+    baseline_from_s: dict[str, float] = field(default_factory=dict)
     readings: dict[tuple[str, str], _Readings] = field(default_factory=lambda: defaultdict(_Readings))
 
     def on_plan(self, record: JournalRecord) -> None:
@@ -97,6 +101,14 @@ class _EvidenceBuilder:
         isolation = records.get_mapping(record.data, "storage_apart")
         self.storage_isolation = {host: records.get_text(isolation, host) for host in isolation}
         self.workers_only = record.data.get("workers_only") is True
+        self.ramps = parse_ramps(record.data)
+
+    def on_decision(self, record: JournalRecord) -> None:
+        if (stop := parse_ramp_stop(record.data)) is not None:
+            self.ramp_stops[records.get_text(record.data, "phase")] = stop
+
+    def on_baseline(self, record: JournalRecord) -> None:
+        self.baseline_from_s[records.get_text(record.data, "phase")] = records.get_number(record.data, "from_s") or 0.0
 
     def on_armed(self, record: JournalRecord) -> None:
         if self.current_step is None:
@@ -214,6 +226,8 @@ _EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], Non
     "event.LoadFinished": _EvidenceBuilder.on_finished,
     "event.HostProven": _EvidenceBuilder.on_proven,
     "effect.StartLoad": _EvidenceBuilder.on_start,
+    "effect.RecordDecision": _EvidenceBuilder.on_decision,
+    "effect.SetBaseline": _EvidenceBuilder.on_baseline,
     "effect.StopLoad": _EvidenceBuilder.on_stop,
     "effect.CleanUp": _EvidenceBuilder.on_cleaning,
 }
@@ -226,11 +240,15 @@ def _build_phase_evidence(
         _drop_open_window(step) for index, step in builder.steps.items() if builder.step_info[index][:2] == (name, kind)
     )
     first, last = steps[0].index, steps[-1].index
-    after = builder.idle_before.get(last + 1)
+    # Steps that were dropped or skipped leave gaps in the indexes.
+    after = builder.idle_before.get(min((index for index in builder.steps if index > last), default=-1))
     if last == max(builder.steps) and builder.clean_s is not None:
         after = TimeWindow(builder.clean_s, min(end_s, builder.cleaning_s))
     before = builder.idle_before.get(first)
-    return PhaseEvidence(name, kind, steps, series, before, after, builder.storage_isolation, builder.workers_only)
+    if before is not None:
+        before = replace(before, from_s=max(before.from_s, builder.baseline_from_s.get(name, 0.0)))
+    evidence = PhaseEvidence(name, kind, steps, series, before, after, builder.storage_isolation, builder.workers_only)
+    return replace(evidence, ramp=builder.ramps.get(name), ramp_stop=builder.ramp_stops.get(name))
 
 
 def _drop_open_window(step: StepEvidence) -> StepEvidence:
@@ -308,6 +326,11 @@ class _PlanProgress:
         severity = Verdict.FAIL if is_breach else Verdict.UNKNOWN
         self.stopped = Finding(severity, f"load was stopped: {records.get_text(data, 'detail')}", code="load-stopped")
 
+    def on_decision(self, data: RecordData) -> None:
+        """Spare steps that were not needed are not missing."""
+        if (phase := records.get_text(data, "phase")) in self.steps:
+            self.steps[phase] -= records.get_int(data, "dropped_steps") or 0
+
     def on_skip(self, data: RecordData) -> None:
         skip = records.parse_skipped_phase(data)
         self.skipped[skip.phase], self.kinds[skip.phase] = skip.reason, skip.kind
@@ -322,6 +345,7 @@ _PROGRESS_HANDLERS = {
     "note.Plan": _PlanProgress.on_plan,
     "note.Continued": _PlanProgress.on_continued,
     "effect.StartLoad": _PlanProgress.on_start,
+    "effect.RecordDecision": _PlanProgress.on_decision,
     "effect.SkipPhase": _PlanProgress.on_skip,
     "effect.StopLoad": _PlanProgress.on_stop,
     "effect.Finish": _PlanProgress.on_end,

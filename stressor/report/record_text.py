@@ -70,6 +70,8 @@ _DESCRIBERS: Mapping[str, Callable[[RecordData], str | None]] = MappingProxyType
         "effect.StartLoad": _describe_start,
         "effect.MoveLeader": _build_formatter("moving etcd leadership to {}", "to"),
         "effect.SkipPhase": _build_formatter("SKIP {}: {}", "phase", "why"),
+        "effect.RecordDecision": _build_formatter("{}: {}", "phase", "text"),
+        "effect.ExtendIdle": _build_formatter("extending the {}: {}", "period", "reason"),
         "effect.WarnOperator": _describe_warning,
         "effect.StopLoad": _build_formatter("ABORT {}", "detail"),
         "effect.ColdKill": _build_formatter("{}: no proof yet, killing over a new SSH connection", "host"),

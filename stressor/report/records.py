@@ -123,6 +123,7 @@ def parse_plan_summary(data: RecordData) -> PlanFact:
         gates=tuple(gates),
         workers_only=data.get("workers_only") is True,
         omitted_gates=get_texts(data, "omitted_gates"),
+        spare_steps=sum(step.get("spare") is True for step in steps),
     )
 
 
@@ -312,6 +313,7 @@ def parse_step(data: RecordData) -> Step:
         deadline_s=_get_duration(data, "deadline_s"),
         gates=tuple(_parse_gates(data)),
         leader=get_text(data, "leader"),
+        is_spare=data.get("spare") is True,
     )
 
 

@@ -31,9 +31,10 @@ def _render_status_lines(report: RunReport, now_s: float) -> Iterator[str]:
     yield from format_row("stage", f"{report.stage}  elapsed {format_seconds(now_s)}")
     if report.steps:
         step = report.steps[-1]
-        total = f" of {report.plan.steps}" if report.plan else ""
+        total = f" of {'at most ' if report.plan.spare_steps else ''}{report.plan.steps}" if report.plan else ""
         since = None if step.ordered_s is None else now_s - step.ordered_s
-        yield from format_row("step", f"{step.index + 1}{total} {step.phase}, ordered {format_seconds(since)} ago")
+        number = step.index + 1 - (report.plan.dropped_before if report.plan else 0)
+        yield from format_row("step", f"{number}{total} {step.phase}, ordered {format_seconds(since)} ago")
     for gate in report.plan.gates if report.plan else ():
         yield from _render_gate_status(gate, report.signals, now_s)
     for guard in report.guards:

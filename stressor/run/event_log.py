@@ -117,6 +117,8 @@ def _log_effect(log: Logger, effect: fx.Effect) -> None:
             log.info("leader transfer requested", to=effect.to)
         case fx.SkipPhase():
             log.warning("phase skipped", skipped=effect.phase, why=effect.reason)
+        case fx.RecordDecision():
+            log.info("next step chosen", decision=effect.text)
         case fx.WarnOperator():
             log.warning("gate warning", **_get_breach_fields(effect.breach))
         case fx.StopLoad():

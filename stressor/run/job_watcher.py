@@ -123,6 +123,7 @@ class JobWatcher:
         pods_by_job: dict[str, list[PodFacts]] = defaultdict(list)
         pods = self.kube.list_pods(self.plan.run, deadline_s=POLL_DEADLINE_S)
         self.startup_watcher.add_poll(pods)
+        self._apply_ramp_level(expected)
         for pod in pods:
             pods_by_job[pod.job].append(pod)
         startups.mark_poll(self.clock.unix_s())
@@ -135,6 +136,15 @@ class JobWatcher:
             self._report_finished(job, expected.pop(job))
         for job in self._find_terminated_jobs(expected, pods_by_job):
             self._report_finished(job, expected.pop(job))
+
+    def _apply_ramp_level(self, expected: Mapping[str, JobProgress]) -> None:
+        """Expect the number of pods of the level that the controller chose. The plan has that of the ceiling."""
+        step = self.monitor.get_started_step()
+        if step is None or step.phase not in self.plan.ramps:
+            return
+        for progress in expected.values():
+            if progress.step.index == step.index:
+                progress.step, progress.pods = step, get_workload(step.kind).get_requirements(step.params).pods
 
     def _report_finished(self, job: str, progress: JobProgress) -> None:
         result = merge_pod_results(progress.node, progress.pods, progress.ended.values())

@@ -184,6 +184,11 @@ class PodMonitor:
         self._state, nodes = state, list_awaited_nodes(state)
         self._awaited = (state.step, nodes, state.load_since_s or 0.0) if nodes else None
 
+    def get_started_step(self) -> Step | None:
+        """Return the latest started step. A ramp runs it with other parameters than were planned."""
+        state = self._state
+        return state.step if state is not None and state.started else None
+
     def report_pods(self, pods: Sequence[PodFacts]) -> None:
         """Evaluate a fresh list of all pods of the run. An empty report is sent once, to withdraw
         the one before it."""

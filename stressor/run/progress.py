@@ -8,6 +8,7 @@ import sys
 import time
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import TextIO
 
 from stressor.abort.console import DRAIN_S, start_stream_writer
@@ -137,8 +138,14 @@ def _format_progress(state: RunState, at_s: float) -> str:
     remaining = estimate_remaining_time(state, at_s)
     if remaining is None:
         return ""
-    position = f"step {state.plan.steps.index(state.step) + 1} of {len(state.plan.steps)}"
-    phase_left = f"{format_elapsed(remaining.phase_s)} left in {state.step.phase}"
+    steps, step = state.plan.steps, state.step
+    later = steps[state.next_step_index :]
+    # Steps that were dropped after the current one do not count towards its position.
+    dropped_after = len(list(takewhile(lambda other: other.is_spare, steps[step.index + 1 : state.next_step_index])))
+    number = step.index + 1 - state.dropped_steps + dropped_after
+    at_most = "at most " if any(other.is_spare for other in later) else ""
+    position = f"step {number} of {at_most}{len(steps) - state.dropped_steps}"
+    phase_left = f"{'up to ' if at_most else ''}{format_elapsed(remaining.phase_s)} left in {step.phase}"
     return f"; {position}, {phase_left}, {format_elapsed(remaining.run_s)} in total"
 
 
@@ -212,6 +219,10 @@ def _format_effect(effect: fx.Effect) -> str | None:
         case fx.KillOverSsh():
             detail = effect.unseen_load or "no proof yet, killing over a new SSH connection"
             return f"abort  {effect.host}: {detail}"
+        case fx.RecordDecision():
+            return f"search {effect.phase}: {effect.text}"
+        case fx.ExtendIdle():
+            return f"wait   extending the {effect.period} to at most {effect.limit_s:g} s: {effect.reason}"
         case fx.SkipPhase():
             return f"SKIP   phase {effect.phase}: {effect.reason}"
         case _:

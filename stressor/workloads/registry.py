@@ -7,6 +7,7 @@ from stressor.common.results import PhaseResult
 from stressor.model import Step
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.workloads.base.api_latency import add_api_recovery
+from stressor.workloads.base.ramp_stop import add_ramp_stop
 from stressor.workloads.base.workload import Workload
 
 _PACKAGES = (
@@ -53,5 +54,5 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     """Evaluate a phase, including whether API latency returned to baseline afterwards. A phase of an unknown kind is
     only checked for having run its load."""
     workload = WORKLOADS_BY_KIND.get(phase.kind)
-    result = workload.evaluate(phase) if workload else evaluate_load_only_phase(phase)
+    result = add_ramp_stop(phase, workload.evaluate(phase) if workload else evaluate_load_only_phase(phase))
     return result if workload and workload.evaluates_api_recovery(phase) else add_api_recovery(phase, result)

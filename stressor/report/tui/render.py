@@ -234,7 +234,10 @@ def _format_phase(dashboard: DashboardState) -> str:
 def _format_step_position(dashboard: DashboardState) -> str:
     assert dashboard.step is not None
     same = [step.index for step in dashboard.plan.steps if step.phase == dashboard.step.phase]
-    return f"{sum(index <= dashboard.step.index for index in same)}/{len(same)}"
+    may_end_early = any(step.is_spare and step.phase == dashboard.step.phase for step in dashboard.upcoming)
+    return (
+        f"{sum(index <= dashboard.step.index for index in same)}{' of at most ' if may_end_early else '/'}{len(same)}"
+    )
 
 
 def _render_safety_state(dashboard: DashboardState, now_s: float) -> ScreenLine:

@@ -244,6 +244,14 @@ class DashboardState:
     def on_skip(self, record: JournalRecord) -> None:
         self.skipped.add(get_text(record.data, "phase"))
 
+    def on_decision(self, record: JournalRecord) -> None:
+        """Remove the steps that a search does not need. The current step takes over the last one's cool-down."""
+        if self.step is None or not (dropped := self.upcoming[: get_int(record.data, "dropped_steps") or 0]):
+            return
+        self.plan = replace(self.plan, steps=tuple(step for step in self.plan.steps if step not in dropped))
+        self.step = replace(self.step, cool_down_s=dropped[-1].cool_down_s)
+        self._watch_gates((self.step, *self.upcoming[:1]), record.t)
+
     def on_stop(self, record: JournalRecord) -> None:
         self.proofs, self.cause = ProofTracker(), parse_breach(get_mapping(record.data, "breach"))
         self.proofs.record_request(self.plan.guarded, record.t)
@@ -278,6 +286,7 @@ _HANDLERS: Mapping[str, Callable[[DashboardState, JournalRecord], None]] = {
     "effect.GrantRequests": DashboardState.on_granted,
     "effect.ProveClean": DashboardState.on_prove,
     "effect.SkipPhase": DashboardState.on_skip,
+    "effect.RecordDecision": DashboardState.on_decision,
     "effect.StopLoad": DashboardState.on_stop,
     "effect.CleanUp": DashboardState.on_cleaning,
     "effect.Finish": DashboardState.on_end,

@@ -1,0 +1,95 @@
+"""Detect that a step brought a stopping gate, or a guard's limit, near to firing.
+
+"Near" means halfway, in value and in time: the signal used more than half of the headroom between its idle value and
+the limit, for half of the gate's hold time. The next level could then use the other half. Measuring from the idle value
+leaves out signals that rest at their limit, such as etcd_has_leader, and those that were already high without load.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from statistics import median
+
+from stressor.common.units import format_number
+from stressor.controller.election_timeout import compute_slow_fsync_s
+from stressor.controller.thresholds import GateMonitor, GateState, apply_sample, evaluate_gate
+from stressor.model import Comparison, Gate, GateAction, Plan, Sample, Step, Trip
+
+NEAR_SHARE = 0.5
+IDLE_SAMPLES = 9
+"""The idle value is the median of this many samples, so that one spike does not move it."""
+_FSYNC_SIGNAL = "etcd_wal_fsync_p99_s"
+
+IdleValues = Mapping[tuple[str, str], tuple[float, ...]]
+"""The last samples before a phase, by signal and source."""
+
+
+@dataclass(frozen=True, slots=True)
+class MarginMonitor:
+    """Watches the halfway mark of `limit`. `owner` says what enforces that limit."""
+
+    monitor: GateMonitor
+    limit: float
+    owner: str
+
+
+def record_idle_value(idle: IdleValues, sample: Sample) -> IdleValues:
+    if sample.value is None:
+        return idle
+    key = sample.signal, sample.source
+    return {**idle, key: (*idle.get(key, ())[1 - IDLE_SAMPLES :], sample.value)}
+
+
+def build_margin_monitors(
+    plan: Plan, step: Step, monitors: Iterable[GateMonitor], idle: IdleValues
+) -> tuple[MarginMonitor, ...]:
+    """Return a monitor for each stopping gate among `monitors`, and for each guard limit that has a signal."""
+    gates = (
+        _build_margin_monitor(monitor, "the gate", step, idle)
+        for monitor in monitors
+        if monitor.gate.action is GateAction.STOP
+    )
+    trips = (_build_margin_monitor(monitor, "the guard", step, idle) for monitor in _list_trip_monitors(plan))
+    return (*gates, *trips)
+
+
+def _list_trip_monitors(plan: Plan) -> Iterator[GateMonitor]:
+    """Express the guards' limits as gates. The disk flush time is not a signal, so the controller cannot see it."""
+    for limit in plan.limits:
+        signal = _FSYNC_SIGNAL if limit.trip is Trip.ETCD_FSYNC else f"{limit.trip}_ratio"
+        if limit.above is None or signal not in plan.periods_s:
+            continue
+        for source in plan.sources.get(signal, ()):
+            gate = Gate(signal, Comparison.ABOVE, limit.above, hold_s=limit.window_s)
+            if limit.trip is Trip.ETCD_FSYNC:
+                # One slow fsync trips the guard, and a member with a shorter election timeout has a lower limit.
+                timeout_s = plan.member_timeouts_s.get(source)
+                above = limit.above if timeout_s is None else min(limit.above, compute_slow_fsync_s(timeout_s))
+                gate = Gate(signal, Comparison.ABOVE, above)
+            yield GateMonitor(gate, source, plan.periods_s[signal], 0.0)
+
+
+def _build_margin_monitor(monitor: GateMonitor, owner: str, step: Step, idle: IdleValues) -> MarginMonitor:
+    gate, values = monitor.gate, idle.get((monitor.gate.signal, monitor.source))
+    # A summed signal starts from what is already in its window.
+    idle_value = median(values) if values and not gate.window_s else monitor.value or 0.0
+    halfway = idle_value + NEAR_SHARE * (gate.limit - idle_value)
+    stricter = min if gate.comparison is Comparison.ABOVE else max
+    # A step that is shorter than the gate's hold time could never fire it, but a longer load at that level would.
+    near = replace(gate, limit=stricter(halfway, gate.limit), hold_s=NEAR_SHARE * min(gate.hold_s, step.hold_s))
+    return MarginMonitor(replace(monitor, gate=near, bad_since_s=None), gate.limit, owner)
+
+
+def check_margins(margins: tuple[MarginMonitor, ...], sample: Sample) -> tuple[tuple[MarginMonitor, ...], str]:
+    """Apply a sample. Also return a description of the limit that it came near to, or ""."""
+    updated, description = list(margins), ""
+    for index, margin in enumerate(margins):
+        monitor = apply_sample(margin.monitor, sample)
+        if monitor is margin.monitor:
+            continue
+        updated[index] = MarginMonitor(monitor, margin.limit, margin.owner)
+        if monitor.value is not None and evaluate_gate(monitor, sample.at_s) is GateState.FIRING:
+            description = (
+                f"{sample.signal} at {sample.source} reached {format_number(monitor.value, 3)}, and {margin.owner} "
+                f"stops the run {monitor.gate.comparison} {format_number(margin.limit)}"
+            )
+    return tuple(updated), description

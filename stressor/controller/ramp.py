@@ -1,0 +1,168 @@
+"""Choose a ramp's next level from the steps that it has run.
+
+A ramp rises by a stride until a level is bad, then bisects between the highest good and the lowest bad level. The
+choice is computed from all steps each time, so a repeat that overturns a noisy step lets the ramp rise again.
+"""
+
+import math
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from stressor.common.units import format_number
+from stressor.controller.latency_log import LatencyLog, Slowdown
+from stressor.model import Ramp, RampStop, RampStopReason
+from stressor.stats.knee import SLO_RATIO
+from stressor.stats.sequential import LatencyDecision
+
+MAX_INVALID_STEPS = 2
+"""An invalid step is repeated once. A second one at the same level is unlikely to be chance."""
+AT_KNEE_RATIO = 1.1
+"""A level whose latency is within this factor of the limit is at the knee. It would take minutes to decide, and either
+decision leads to nearly the same capacity."""
+
+
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """One step at the level with index `level`.
+
+    `invalid`: why the step says nothing about its level. `overload`: how the load failed, or which of its metrics
+    exceeded a limit. `near_gate`: the limit that it came near to. Each is empty if it does not apply. `slowdown`
+    compares this step with the baseline, and `pooled` all valid steps at its level so far.
+    """
+
+    level: int
+    latencies: LatencyLog
+    slowdown: Slowdown | None = None
+    pooled: Slowdown | None = None
+    invalid: str = ""
+    overload: str = ""
+    near_gate: str = ""
+
+    @property
+    def is_bad(self) -> bool:
+        """Whether the level is bad, as of this step. Missing latencies never make it good (I4)."""
+        return bool(self.overload) or self.pooled is None or self.pooled.is_high
+
+    @property
+    def is_undecided(self) -> bool:
+        """Whether more probe data could decide the level."""
+        if self.invalid or self.overload or self.pooled is None:
+            return False
+        return self.pooled.is_from_probe and self.pooled.decision is LatencyDecision.UNDECIDED
+
+    def describe_evidence(self) -> str:
+        return self.invalid or self.overload or ("" if self.pooled is None else self.pooled.describe())
+
+
+@dataclass(frozen=True, slots=True)
+class Choice:
+    """The index of the next level, or the reason to stop. `text` says which, for the operator."""
+
+    text: str
+    level: int | None = None
+    stop: RampStop | None = None
+
+
+def choose_next_level(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_steps_per_level: int = 1) -> Choice:
+    """Choose the next step. `max_steps_per_level` limits the repeats of an undecided level."""
+    if not trials:
+        first = min(ramp.stride, len(ramp.levels)) - 1
+        return Choice(f"starting at {format_level(ramp, first)}", first)
+    choice = _choose_repeat(ramp, trials, steps_left, max_steps_per_level) or _choose_move(ramp, trials)
+    if choice.level is not None and steps_left <= 0:
+        if trials[-1].invalid:
+            return build_stop(RampStopReason.INVALID_STEP, f"its last step was invalid: {trials[-1].invalid}")
+        return build_stop(RampStopReason.STEP_LIMIT, f"all {len(trials)} planned steps were used")
+    return choice
+
+
+def build_stop(reason: RampStopReason, detail: str) -> Choice:
+    return Choice(f"the ramp ends: {detail}", stop=RampStop(reason, detail))
+
+
+def format_level(ramp: Ramp, level: int) -> str:
+    value = ramp.levels[level].value
+    if ramp.unit == "bytes":
+        return f"{value / 2**20:.0f} MiB"
+    return f"{format_number(value, 4)} {ramp.unit}"
+
+
+def find_bracket(trials: Sequence[Trial]) -> tuple[int, int | None]:
+    """Return the highest good level below every bad one (-1: none), and the lowest bad level (None: none)."""
+    latest = {trial.level: trial for trial in trials if not trial.invalid}
+    bad = min((level for level, trial in latest.items() if trial.is_bad), default=None)
+    return max((level for level in latest if bad is None or level < bad), default=-1), bad
+
+
+def _choose_repeat(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_steps_per_level: int) -> Choice | None:
+    """Decide whether the last level needs another step. A level that came near a gate never gets one."""
+    last = trials[-1]
+    name, same_level = format_level(ramp, last.level), [trial for trial in trials if trial.level == last.level]
+    valid = [trial for trial in same_level if not trial.invalid]
+    if last.near_gate:
+        return _stop_before_gate(ramp, last) if last.invalid else None
+    if last.invalid:
+        if len(same_level) - len(valid) >= MAX_INVALID_STEPS:
+            detail = f"{MAX_INVALID_STEPS} steps at {name} were invalid: {last.invalid}"
+            return build_stop(RampStopReason.INVALID_STEP, detail)
+        return Choice(f"repeating {name}", last.level)
+    if not last.overload and len({trial.slowdown.is_high for trial in valid if trial.slowdown}) == len(valid) == 2:
+        if steps_left > 0 and not _is_at_knee(last):
+            return Choice(f"repeating {name}, because its two steps disagree", last.level)
+    has_spare_step = len(valid) < max_steps_per_level and steps_left > _count_needed_steps(ramp, trials)
+    if last.is_undecided and has_spare_step and not _is_at_knee(last) and not _has_measured_neighbours(trials):
+        return Choice(f"repeating {name}", last.level)
+    return None
+
+
+def _is_at_knee(trial: Trial) -> bool:
+    return trial.pooled is not None and SLO_RATIO / AT_KNEE_RATIO <= trial.pooled.ratio <= SLO_RATIO * AT_KNEE_RATIO
+
+
+def _has_measured_neighbours(trials: Sequence[Trial]) -> bool:
+    """Return whether the last level lies directly between a good and a bad one, so it moves the result by one level."""
+    level = trials[-1].level
+    return find_bracket([trial for trial in trials if trial.level != level]) == (level - 1, level + 1)
+
+
+def _count_needed_steps(ramp: Ramp, trials: Sequence[Trial]) -> int:
+    """Return the most steps that rising and bisecting may still take."""
+    good, bad = find_bracket(trials)
+    if bad is not None:
+        return math.ceil(math.log2(bad - good))
+    rises = math.ceil((len(ramp.levels) - 1 - good) / ramp.stride)
+    return rises + math.ceil(math.log2(ramp.stride)) if rises else 0
+
+
+def _choose_move(ramp: Ramp, trials: Sequence[Trial]) -> Choice:
+    good, bad = find_bracket(trials)
+    near = min((trial for trial in trials if trial.near_gate), key=lambda trial: trial.level, default=None)
+    if near is not None and near.level <= good:
+        return _stop_before_gate(ramp, near)
+    if bad is None:
+        ceiling = len(ramp.levels) - 1
+        if good == ceiling:
+            return build_stop(RampStopReason.CEILING, f"the ceiling of {format_level(ramp, good)} was carried")
+        level = min(good + ramp.stride, ceiling)
+        return Choice(f"rising to {format_level(ramp, level)}", level)
+    if bad - good > 1:
+        level = min((good + bad) // 2, good + ramp.stride)
+        return Choice(f"bisecting at {format_level(ramp, level)}", level)
+    if _needs_confirmation(trials, bad):
+        return Choice(f"repeating {format_level(ramp, bad)}, because only one step found it bad", bad)
+    if good < 0:
+        return build_stop(RampStopReason.BRACKETED, f"the lowest level, {format_level(ramp, bad)}, was not carried")
+    detail = f"capacity is between {format_level(ramp, good)} and {format_level(ramp, bad)}"
+    return build_stop(RampStopReason.BRACKETED, detail)
+
+
+def _needs_confirmation(trials: Sequence[Trial], bad: int) -> bool:
+    """Return whether the result rests on the latency of one step, which may have been noise. A bad level directly above
+    is a confirmation too. A level that overloaded the cluster or came near a gate is not run again."""
+    steps = [trial for trial in trials if not trial.invalid and trial.level in (bad, bad + 1) and trial.is_bad]
+    is_repeated = sum(trial.level == bad and not trial.invalid for trial in trials) > 1
+    return len(steps) == 1 and not (is_repeated or steps[0].overload or steps[0].near_gate)
+
+
+def _stop_before_gate(ramp: Ramp, trial: Trial) -> Choice:
+    return build_stop(RampStopReason.NEAR_GATE, f"at {format_level(ramp, trial.level)}, {trial.near_gate}")

@@ -1,0 +1,125 @@
+"""Collect the evidence for ramps and extensions from events, and evaluate a finished step.
+
+A hold is timed as `report.phases` times it, so that the search and the analyses compare the same latencies.
+"""
+
+import math
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from stressor.common.units import format_number
+from stressor.controller import events as ev
+from stressor.controller import rate_limit
+from stressor.controller.gate_margin import check_margins, record_idle_value
+from stressor.controller.latency_log import READYZ_SIGNAL, LatencyLog, measure_slowdown
+from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
+from stressor.controller.ramp import Trial
+from stressor.controller.search_state import PROBE_WAIT_S, SearchState
+from stressor.controller.state import RunState, Stage
+from stressor.model import Sample, Verdict
+
+_IS_LEADER_SIGNAL = "etcd_is_leader"
+_OUT_OF_MEMORY_REASONS = ("OOMKilled", "Evicted")
+"""Kubernetes' reasons for ending a pod that its node cannot carry. Such a level must not be repeated."""
+
+
+def record_event(state: RunState, event: ev.Event) -> RunState:
+    """Record what `event` shows. `state` is the state after the event."""
+    search = state.search
+    match event:
+        case ev.ProbeMeasured():
+            search = _record_probe_windows(search, event)
+        case ev.SampleTaken():
+            search = _record_sample(state, event.sample)
+        case ev.GuardArmed() if state.stage is Stage.BASELINE and math.isinf(search.idle.from_s):
+            search = replace(search, idle=LatencyLog(event.at_s))
+        case ev.LoadSeen() | ev.Tick() if search.is_pending and math.isinf(search.hold.from_s):
+            search = _begin_hold(state, event.at_s)
+        case ev.LoadFinished() if search.is_pending and state.finished and event.at_s < search.hold.to_s:
+            search = replace(search, hold=search.hold.restrict_to(min(search.hold.from_s, event.at_s), event.at_s))
+        case _:
+            pass
+    return state if search is state.search else replace(state, search=search)
+
+
+def _record_probe_windows(search: SearchState, event: ev.ProbeMeasured) -> SearchState:
+    return replace(
+        search,
+        baseline=search.baseline.add_probe_windows(event.windows),
+        hold=search.hold.add_probe_windows(event.windows),
+        idle=search.idle.add_probe_windows(event.windows),
+        probe_until_s={**search.probe_until_s, **{window.server: window.to_s for window in event.windows}},
+    )
+
+
+def _record_sample(state: RunState, sample: Sample) -> SearchState:
+    search = state.search
+    if sample.signal == READYZ_SIGNAL:
+        search = replace(search, hold=search.hold.add_readyz_sample(sample), idle=search.idle.add_readyz_sample(sample))
+    if not search.is_pending:
+        is_before_phase = state.stage is Stage.BASELINE or (state.stage is Stage.COOLING and state.is_phase_complete)
+        return replace(search, idle_values=record_idle_value(search.idle_values, sample)) if is_before_phase else search
+    margins, near_gate = check_margins(search.margins, sample)
+    search = replace(search, margins=margins, near_gate=search.near_gate or near_gate)
+    if sample.signal == LEADER_CHANGES_SIGNAL and sample.value:
+        return replace(search, has_leader_changed=True)
+    if sample.signal == _IS_LEADER_SIGNAL and sample.value is not None:
+        has_changed = search.has_leader_changed or search.leaders.get(sample.source, sample.value) != sample.value
+        return replace(search, leaders={**search.leaders, sample.source: sample.value}, has_leader_changed=has_changed)
+    return search
+
+
+def _begin_hold(state: RunState, at_s: float) -> SearchState:
+    """The hold lasts from the end of the last node's warm-up until the first node's load is due to end."""
+    search, step = state.search, state.step
+    if rate_limit.is_request_load(step):
+        return replace(search, hold=LatencyLog(at_s, at_s + step.hold_s)) if state.granted else search
+    if state.seen and search.first_seen_s is None:
+        search = replace(search, first_seen_s=at_s)
+    if state.stage is not Stage.LOADING or search.first_seen_s is None:
+        return search
+    return replace(search, hold=LatencyLog(at_s + step.warm_up_s, search.first_seen_s + step.warm_up_s + step.hold_s))
+
+
+def is_probe_data_due(search: SearchState, at_s: float) -> bool:
+    """Return whether windows of the hold may still arrive. The slowest windows arrive last."""
+    end_s = search.hold.to_s
+    return end_s <= at_s < end_s + PROBE_WAIT_S and any(until_s < end_s for until_s in search.probe_until_s.values())
+
+
+def evaluate_step(state: RunState, limits: Mapping[str, float]) -> Trial:
+    """Evaluate the step that has just finished. `limits` apply to the metrics of its load."""
+    search = state.search
+    latencies = search.hold.drop_sparse_probe_series()
+    trial = Trial(search.level, latencies, near_gate=search.near_gate)
+    if search.has_leader_changed:
+        return replace(trial, invalid="etcd's leader changed")
+    if overload := next(_list_overloads(state, limits), ""):
+        return replace(trial, overload=overload)
+    if problem := next(_list_load_problems(state), ""):
+        return replace(trial, invalid=problem)
+    slowdown = measure_slowdown(search.baseline, (latencies,))
+    if slowdown is None:
+        return replace(trial, invalid="there are too few API latency samples from the baseline or the hold")
+    earlier = [other.latencies for other in search.trials if other.level == search.level and not other.invalid]
+    pooled = measure_slowdown(search.baseline, (*earlier, latencies)) if earlier else slowdown
+    return replace(trial, slowdown=slowdown, pooled=pooled)
+
+
+def _list_overloads(state: RunState, limits: Mapping[str, float]) -> Iterator[str]:
+    for result in state.finished:
+        if result.node not in state.step.nodes:
+            continue
+        for name, limit in limits.items():
+            if (value := result.metrics.get(name)) is not None and value > limit:
+                yield f"{name} on {result.node} is {format_number(value, 3)} (limit {format_number(limit)})"
+        problems = "; ".join(result.problems)
+        if result.verdict is Verdict.FAIL or any(reason in problems for reason in _OUT_OF_MEMORY_REASONS):
+            yield f"the load on {result.node} failed{': ' if problems else ''}{problems}"
+
+
+def _list_load_problems(state: RunState) -> Iterator[str]:
+    for result in state.finished:
+        if result.verdict is not Verdict.PASS:
+            yield f"no valid result from {result.node}{': ' if result.problems else ''}{'; '.join(result.problems)}"
+    yield from (f"no guard saw the load on {node}" for node in state.step.nodes if node not in state.seen)

@@ -1,0 +1,43 @@
+"""What the controller remembers for ramps and extensions. It covers only the current phase, so its size is bounded."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+from stressor.controller.gate_margin import IdleValues, MarginMonitor
+from stressor.controller.latency_log import LatencyLog
+from stressor.controller.ramp import Trial
+
+PROBE_WAIT_S = 8.0
+"""How long after a hold its last probe windows may take. A window is complete once its slowest request has timed out."""
+RECOVERY_LIMIT_S = 30.0
+"""How long a ramp waits between steps for latency to return to the baseline."""
+
+
+@dataclass(frozen=True, slots=True)
+class SearchState:
+    """`baseline` is the current phase's, `hold` the current step's, and `idle` covers the time since the last load.
+
+    `trials`: the evaluated steps of the ramp, or of the written step that is being repeated.
+    `level`: the index of the current or next step's level. `is_pending`: the step has started and is not yet evaluated.
+    `first_seen_s`: when its load was first seen. `leaders`: the last etcd_is_leader sample of each member during it.
+    `probe_until_s`: the end of the last probe window of each server.
+    `quiet_since_s`: when latency was last still high after a load. The next baseline starts there.
+    `checked_s`: when latencies were last compared. `announced`: the extensions of this idle period in the journal.
+    """
+
+    baseline: LatencyLog = field(default_factory=LatencyLog)
+    hold: LatencyLog = field(default_factory=LatencyLog)
+    idle: LatencyLog = field(default_factory=LatencyLog)
+    trials: tuple[Trial, ...] = ()
+    level: int = 0
+    is_pending: bool = False
+    first_seen_s: float | None = None
+    leaders: Mapping[str, float] = field(default_factory=dict)
+    has_leader_changed: bool = False
+    idle_values: IdleValues = field(default_factory=dict)
+    margins: tuple[MarginMonitor, ...] = ()
+    near_gate: str = ""
+    probe_until_s: Mapping[str, float] = field(default_factory=dict)
+    quiet_since_s: float = 0.0
+    checked_s: float = -1.0
+    announced: frozenset[str] = frozenset()

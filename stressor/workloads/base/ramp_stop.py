@@ -1,0 +1,34 @@
+"""Add the reason why a ramp ended to its phase's result. The analyses see only the levels that ran."""
+
+from dataclasses import replace
+
+from stressor.common.results import Finding, PhaseResult
+from stressor.model import RampStopReason, Verdict
+from stressor.workloads.base.analysis import PhaseEvidence
+
+_SUMMARY_AND_ADVICE = {
+    RampStopReason.NEAR_GATE: (
+        "stopped before a gate",
+        "find out why that signal rises with the load; more load would probably stop the run",
+    ),
+    RampStopReason.NOT_RECOVERED: (
+        "stopped because latency stayed high",
+        "run `stressor diagnose` and check that host for other work, then run the phase again",
+    ),
+    RampStopReason.INVALID_STEP: ("stopped at an invalid step", "remove the cause, then run the phase again"),
+    RampStopReason.STEP_LIMIT: ("ran out of steps", "use a longer `hold`, so that fewer steps have to be repeated"),
+}
+
+
+def add_ramp_stop(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """Add a note if the ramp ended before it reached its ceiling or narrowed down a bad level. Without a bad level,
+    that reason is also what limits the capacity."""
+    stop = phase.ramp_stop
+    if stop is None or stop.reason not in _SUMMARY_AND_ADVICE:
+        return result
+    summary, advice = _SUMMARY_AND_ADVICE[stop.reason]
+    text, capacity = f"the ramp {summary}: {stop.detail}", result.capacity
+    if capacity is not None and capacity.exceeded is None:
+        capacity = replace(capacity, limited_by=text)
+    note = Finding(Verdict.PASS, text, advice, code="ramp-stopped-early")
+    return replace(result, capacity=capacity, findings=(*result.findings, note))
