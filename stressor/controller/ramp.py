@@ -5,12 +5,13 @@ choice is computed from all steps each time, so a repeat that overturns a noisy 
 """
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 
-from stressor.common.units import format_number
+from stressor.common.units import format_number, parse_quantity, try_parse_percent, try_parse_size
 from stressor.controller.latency_log import LatencyLog, Slowdown
-from stressor.model import Ramp, RampStop, RampStopReason
+from stressor.model import ParamValue, Ramp, RampStop, RampStopReason, Step
 from stressor.stats.knee import SLO_RATIO
 from stressor.stats.sequential import LatencyDecision
 
@@ -63,6 +64,45 @@ class Choice:
     stop: RampStop | None = None
 
 
+def validate_ramp(ramp: Ramp, steps: Sequence[Step]) -> Iterator[str]:
+    """Yield the reasons why a ramp could exceed its planned `steps`, which preflight checks at the ceiling."""
+    if not ramp.levels or ramp.stride < 1:
+        yield "it needs at least one level and a stride of at least 1"
+        return
+    if not all(0 < low.value < high.value < math.inf for low, high in pairwise(ramp.levels)):
+        yield "its levels must be positive and ascending"
+    if len(steps) != ramp.max_steps or not steps or not all(step.is_spare for step in steps[1:]):
+        yield f"it needs {ramp.max_steps} planned steps, all but the first of them spare; the plan has {len(steps)}"
+    ceiling = ramp.levels[-1].params
+    if any({**step.params, **ceiling} != step.params for step in steps):
+        yield "its planned steps do not have the parameters of its ceiling"
+    for level in ramp.levels:
+        if level.params.keys() != ceiling.keys() or _exceeds_ceiling(level.params, ceiling):
+            yield f"the parameters of the level {format_number(level.value)} exceed or differ from those of its ceiling"
+
+
+def _exceeds_ceiling(params: Mapping[str, ParamValue], ceiling: Mapping[str, ParamValue]) -> bool:
+    """A share such as `load` may be higher than the ceiling's if a count such as `workers` makes up for it."""
+    amounts = {name: (_parse_amount(value), _parse_amount(ceiling[name])) for name, value in params.items()}
+    product = ceiling_product = 1.0
+    for name, (amount, highest) in amounts.items():
+        if params[name] == ceiling[name]:
+            continue
+        if amount is None or highest is None or amount <= 0:
+            return True
+        is_share = str(params[name]).endswith("%") and amount <= 1.0
+        if amount > highest and not is_share:
+            return True
+        product, ceiling_product = product * amount, ceiling_product * highest
+    return product > ceiling_product
+
+
+def _parse_amount(value: ParamValue) -> float | None:
+    if isinstance(value, bool):
+        return None
+    return try_parse_percent(value) if str(value).endswith("%") else try_parse_size(value) or parse_quantity(value)
+
+
 def choose_next_level(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_steps_per_level: int = 1) -> Choice:
     """Choose the next step. `max_steps_per_level` limits the repeats of an undecided level."""
     if not trials:
@@ -106,9 +146,9 @@ def _choose_repeat(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_ste
             detail = f"{MAX_INVALID_STEPS} steps at {name} were invalid: {last.invalid}"
             return build_stop(RampStopReason.INVALID_STEP, detail)
         return Choice(f"repeating {name}", last.level)
-    if not last.overload and len({trial.slowdown.is_high for trial in valid if trial.slowdown}) == len(valid) == 2:
-        if steps_left > 0 and not _is_at_knee(last):
-            return Choice(f"repeating {name}, because its two steps disagree", last.level)
+    is_tied = len({trial.slowdown.is_high for trial in valid if trial.slowdown}) == len(valid) == 2
+    if is_tied and steps_left > 0 and _are_far_apart(valid):
+        return Choice(f"repeating {name}, because its two steps disagree", last.level)
     has_spare_step = len(valid) < max_steps_per_level and steps_left > _count_needed_steps(ramp, trials)
     if last.is_undecided and has_spare_step and not _is_at_knee(last) and not _has_measured_neighbours(trials):
         return Choice(f"repeating {name}", last.level)
@@ -117,6 +157,12 @@ def _choose_repeat(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_ste
 
 def _is_at_knee(trial: Trial) -> bool:
     return trial.pooled is not None and SLO_RATIO / AT_KNEE_RATIO <= trial.pooled.ratio <= SLO_RATIO * AT_KNEE_RATIO
+
+
+def _are_far_apart(trials: Sequence[Trial]) -> bool:
+    """Return whether the steps' latencies differ so much that one of them was probably disturbed."""
+    ratios = [trial.slowdown.ratio for trial in trials if trial.slowdown]
+    return max(ratios) > AT_KNEE_RATIO**2 * min(ratios)
 
 
 def _has_measured_neighbours(trials: Sequence[Trial]) -> bool:

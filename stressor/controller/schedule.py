@@ -13,6 +13,7 @@ from stressor.common.units import format_number
 from stressor.controller import leader_transfer
 from stressor.controller.arms import order_arms
 from stressor.controller.quorum import list_etcd_hosts
+from stressor.controller.ramp import validate_ramp
 from stressor.controller.search_state import PROBE_WAIT_S, RECOVERY_LIMIT_S
 from stressor.controller.stop import ABORT_BUDGET_S
 from stressor.model import (
@@ -67,8 +68,7 @@ def build_plan(
     )
     ramps = {phase.name: phase.ramp for phase in suite.phases if phase.ramp}
     extensions = {phase.name: phase.extension for phase in suite.phases if phase.extension}
-    steps = _extend_phase_cooldowns(steps, suite.baseline_s)
-    steps = tuple(replace(s, max_extension_s=_compute_max_extension_s(steps, s, ramps, extensions)) for s in steps)
+    steps = _add_max_extensions(_extend_phase_cooldowns(steps, suite.baseline_s), ramps, extensions)
     return Plan(
         run=run,
         cluster=inventory.cluster,
@@ -109,6 +109,12 @@ def _extend_phase_cooldowns(steps: tuple[Step, ...], baseline_s: float) -> tuple
         for step, following in pairwise(steps)
     )
     return (*extended, *steps[-1:])
+
+
+def _add_max_extensions(
+    steps: Sequence[Step], ramps: Mapping[str, Ramp], extensions: Mapping[str, Extension]
+) -> tuple[Step, ...]:
+    return tuple(replace(s, max_extension_s=_compute_max_extension_s(steps, s, ramps, extensions)) for s in steps)
 
 
 def _compute_max_extension_s(
@@ -218,11 +224,35 @@ def validate_plan(plan: Plan) -> tuple[str, ...]:
     """
     if not plan.steps:
         return ("the plan has no steps",)
-    return tuple(
+    step_errors = tuple(
         f"step {position} ({step.phase}): {error}"
         for position, step in enumerate(plan.steps)
         for error in (*_validate_step(plan, position, step), *_validate_gates(plan, step))
     )
+    return step_errors or tuple(_validate_searches(plan))
+
+
+def _validate_searches(plan: Plan) -> Iterator[str]:
+    """Check that no search can exceed the load or the time that was planned and checked."""
+    for previous, step in pairwise((None, *plan.steps)):
+        is_first = previous is None or previous.phase != step.phase
+        if step.is_spare and (is_first or step.phase not in {*plan.ramps, *plan.extensions}):
+            yield f"step {step.index} ({step.phase}): it is a spare step, but has no step to repeat"
+    for phase, ramp in plan.ramps.items():
+        steps = [step for step in plan.steps if step.phase == phase]
+        yield from (f"the ramp of phase {phase}: {error}" for error in validate_ramp(ramp, steps))
+    for phase, extension in plan.extensions.items():
+        if not all(
+            0 <= span_s < math.inf for span_s in (extension.baseline_s, extension.hold_s, extension.cool_down_s)
+        ):
+            yield f"the extension of phase {phase}: its durations must be finite and not negative"
+    if plan.is_adaptive:
+        needed_s = compute_run_deadline_s(plan.baseline_s, _add_max_extensions(plan.steps, plan.ramps, plan.extensions))
+        if plan.deadline_s < needed_s - 1.0:
+            yield (
+                f"the deadline of {format_number(plan.deadline_s)} s does not cover the worst case of"
+                f" {format_number(needed_s)} s; run stressor plan again"
+            )
 
 
 def _validate_step(plan: Plan, position: int, step: Step) -> Iterable[str]:

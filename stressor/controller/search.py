@@ -224,7 +224,7 @@ def _find_baseline_extension(state: RunState, at_s: float) -> fx.ExtendIdle | No
 
 
 def _get_baseline_start_s(state: RunState, step: Step) -> float:
-    """Leave out the time in which latency was still high from the previous phase, if the baseline can make up for it."""
+    """Leave out the time in which latency was still high from the previous phase, if the baseline can be extended."""
     search = state.search
     return max(search.idle.from_s, search.quiet_since_s if _get_extension(state, step).baseline_s else 0.0)
 

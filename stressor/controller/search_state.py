@@ -8,7 +8,7 @@ from stressor.controller.latency_log import LatencyLog
 from stressor.controller.ramp import Trial
 
 PROBE_WAIT_S = 8.0
-"""How long after a hold its last probe windows may take. A window is complete once its slowest request has timed out."""
+"""How long after a hold its last probe windows may take. A window waits for its slowest request."""
 RECOVERY_LIMIT_S = 30.0
 """How long a ramp waits between steps for latency to return to the baseline."""
 

@@ -182,7 +182,8 @@ class GateFact:
 
 
 @wire.names(
-    "guarded steps deadline_s namespace storage_notes accepted gates workers_only? omitted_gates? spare_steps? dropped_before?"
+    "guarded steps deadline_s namespace storage_notes accepted gates workers_only? omitted_gates?",
+    "spare_steps? dropped_before?",
 )
 @dataclass(frozen=True, slots=True)
 class PlanFact:

@@ -9,16 +9,20 @@ from stressor.errors import ExitCode
 from stressor.journal.reader import Journal
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.lab.simulation.incident import to_journal_records
+from stressor.lab.simulation.ramps import create_seeded_search
 from stressor.model import Verdict
 from stressor.report.builder import build_report
 from tests.etcd.recover.test_simulated_clusters import plan_for_seed
 from tests.support.journals import HEADER
 from tests.support.simulated_abort import simulate_abort
 
+SEARCH_EVERY = 8
+"""One seed in so many runs ramps and extensions, which take more simulated time."""
+
 
 def run_seed(seed: int) -> SimCluster:
     """Raises AssertionError with the command that replays the seed."""
-    sim = SimCluster.from_seed(seed)
+    sim = create_seeded_search(seed) if seed % SEARCH_EVERY == SEARCH_EVERY - 1 else SimCluster.from_seed(seed)
     sim.run()
     try:
         assert _is_replay_identical(sim), "replaying the events gave different effects (I9)"

@@ -19,6 +19,7 @@ from stressor.controller.schedule import START_MARGIN_S
 from stressor.controller.state import STOPPED_STAGES, RunState
 from stressor.errors import ExitCode
 from stressor.lab.simulation.invariants import InvariantChecker
+from stressor.lab.simulation.latency import LatencyModel
 from stressor.lab.simulation.scenarios import HOSTS, make_plan, make_step
 from stressor.model import HostProof, HostState, LoadResult, Plan, Sample, Step, StopReason, Survivor, Verdict
 
@@ -259,7 +260,9 @@ def generate_bogus_results(step: Step, rng: random.Random) -> Iterator[tuple[flo
 TICK_S = 0.25
 HEARTBEAT_S = 1.0
 END_LIMIT_S = 600.0
-"""Far longer than any simulated plan. A run that is still going by then has hung."""
+"""Far longer than any simulated plan without a search. A run that is still going by then, and past its own deadline,
+has hung."""
+READYZ_SIGNAL = "apiserver_readyz_s"
 POST_RUN_WATCH_S = 120.0
 """How long hosts are checked after the run ends."""
 RESCAN_S = 5.0
@@ -279,7 +282,7 @@ class SimCluster:
     """One seeded run. `rng` is the only source of randomness; `history` lists events and effects.
 
     `initial_hosts` is the state left by an earlier process. `leftover_hosts` is what this one leaves, shortly after it
-    is killed or when it ends without proof.
+    is killed or when it ends without proof. `latency` applies to /readyz, and to the latency probe if the plan has one.
     """
 
     seed: int
@@ -298,6 +301,8 @@ class SimCluster:
     killed_s: float | None = None
     ended_s: float | None = None
     stop_sent: bool = False
+    latency: LatencyModel = field(default_factory=LatencyModel)
+    _last_loads: dict[str, tuple[Step, float]] = field(default_factory=dict, init=False)
     _state: RunState = field(init=False)
     _observer: InvariantChecker = field(init=False)
     _hosts: dict[str, SimHost] = field(init=False)
@@ -331,12 +336,13 @@ class SimCluster:
         self._schedule(0.0, self._step_guards)
         self._schedule(0.5, self._take_samples)
         self._perform_effects(effects)
-        while self._queue and self.at_s <= END_LIMIT_S:
+        limit_s = max(END_LIMIT_S, self.plan.deadline_s + POST_RUN_WATCH_S if self.plan.is_adaptive else 0.0)
+        while self._queue and self.at_s <= limit_s:
             self.at_s, _, action = heapq.heappop(self._queue)
             action()
             self._check_invariants()
         if self.exit_code is None and self.killed_s is None:
-            self._raise_violation(f"still running after {END_LIMIT_S:g} s, in {self._state.stage}")
+            self._raise_violation(f"still running after {limit_s:g} s, in {self._state.stage}")
         return self.exit_code
 
     # --- the loop
@@ -557,6 +563,7 @@ class SimCluster:
             return
         host.started_s = self.at_s
         host.load_until_s = self.at_s + hold_s
+        self._last_loads[name] = effect.step, host.load_until_s
         self._schedule(hold_s + 0.5, partial(self._end_pod_load, name, effect))
 
     def _end_pod_load(self, name: str, effect: fx.StartLoad) -> None:
@@ -581,7 +588,27 @@ class SimCluster:
         """Return the current value of a signal."""
         if self._has_fault(SimFault.PROBE_NONE):
             return None
+        if signal == READYZ_SIGNAL:
+            return self.latency.draw_latency_s(self.find_slowing_step(source), self.rng)
         return 0.6 if self._has_fault(SimFault.SLOW_FSYNC) else 0.005
+
+    def find_slowing_step(self, host: str) -> Step | None:
+        """Return the step whose load slows the host's API server now, if any."""
+        step, until_s = self._last_loads.get(host, (None, 0.0))
+        return step if self.at_s < until_s + self.latency.linger_s else None
+
+    def _measure_probe(self) -> None:
+        rate_per_s = self.plan.probe_rate_per_s
+        if not rate_per_s or self.at_s >= self.latency.probe_until_s or self.stop_sent:
+            return
+        windows = (
+            window
+            for server in self.plan.sources.get(READYZ_SIGNAL, ())
+            for window in self.latency.draw_windows(
+                server, self.find_slowing_step(server), self.at_s, rate_per_s, self.rng
+            )
+        )
+        self._dispatch_event(ev.ProbeMeasured(self.at_s, tuple(windows)))
 
     def _take_samples(self) -> None:
         if not self._is_running():
@@ -591,6 +618,7 @@ class SimCluster:
                 for source in sources:
                     reading = Sample(self.at_s, signal, source, self.read_signal(signal, source))
                     self._dispatch_event(ev.SampleTaken(self.at_s, reading))
+        self._measure_probe()
         self._schedule(1.0, self._take_samples)
 
     def _has_fault(self, fault: SimFault) -> bool:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.errors import ExitCode
+from stressor.lab.simulation.search_invariants import SearchChecker
 from stressor.model import Comparison, Gate, GateAction, HostProof, HostState, Plan, Sample, Step
 
 SILENCE_S = 3.0
@@ -49,8 +50,10 @@ class InvariantChecker:
     verdict_by_s: float = math.inf
     stop_cause: str = ""
     is_complete: bool = False
+    search: SearchChecker = field(default_factory=SearchChecker)
 
     def observe_event(self, event: ev.Event) -> None:
+        self.search.observe_event(event)
         match event:
             case ev.GuardArmed():
                 self.armed_s[event.host] = self.acknowledged_s[event.host] = event.at_s
@@ -78,6 +81,8 @@ class InvariantChecker:
 
     def check_effect(self, effect: fx.Effect, at_s: float) -> Iterator[str]:
         """Yield the invariants that `effect` violates. Call it for every effect, and exhaust the iterator."""
+        if self.plan.is_adaptive:
+            yield from self.search.check_effect(self.plan, effect, at_s)
         match effect:
             case fx.StartLoad():
                 yield from self._check_start(effect.step, at_s)

@@ -1,0 +1,68 @@
+"""Check ramps and extensions from the controller's events and effects alone, without its code."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.model import Plan, Step, Verdict
+
+
+@dataclass(slots=True)
+class SearchChecker:
+    """`step` started last, and `passed` has its nodes with a passing result. `levels` has the level of each step of its
+    ramp so far. `ended` holds the phases whose ramp has ended."""
+
+    step: Step | None = None
+    passed: set[str] = field(default_factory=set)
+    levels: list[int] = field(default_factory=list)
+    ended: set[str] = field(default_factory=set)
+    is_stopped: bool = False
+
+    def observe_event(self, event: ev.Event) -> None:
+        if not isinstance(event, ev.LoadFinished) or self.step is None:
+            return
+        if event.step == self.step.index and event.result.verdict is Verdict.PASS:
+            self.passed.add(event.result.node)
+
+    def check_effect(self, plan: Plan, effect: fx.Effect, at_s: float) -> Iterator[str]:
+        """Yield the rules that `effect` violates."""
+        match effect:
+            case fx.StartLoad():
+                yield from self._check_start(plan, effect.step, at_s)
+                self.step, self.passed = effect.step, set()
+            case fx.StopLoad():
+                self.is_stopped = True
+            case fx.RecordDecision() | fx.ExtendIdle() if self.is_stopped:
+                yield "the search continued after a stop (I3)"
+            case fx.RecordDecision() if effect.stop is not None:
+                self.ended.add(effect.phase)
+            case fx.CleanUp(suspend_only=False) if at_s > plan.deadline_s:
+                yield f"the last cool-down ended after the run's deadline of {plan.deadline_s:g} s (I2)"
+            case _:
+                pass
+
+    def _check_start(self, plan: Plan, step: Step, at_s: float) -> Iterator[str]:
+        planned, ramp = plan.steps[step.index], plan.ramps.get(step.phase)
+        if self.step is not None and step.index <= self.step.index:
+            yield f"step {step.index} started after step {self.step.index}"
+        if at_s + step.deadline_s > plan.deadline_s:
+            yield f"step {step.index} could outlive the run's deadline (I2)"
+        if planned != (step if ramp is None else replace(step, params=planned.params)):
+            yield f"step {step.index} differs from the plan"
+        if ramp is None:
+            return
+        if step.phase in self.ended:
+            yield "a step started after its ramp had ended"
+        if self.step is None or self.step.phase != step.phase:
+            self.levels = []
+        params = [{**planned.params, **level.params} for level in ramp.levels]
+        if step.params not in params:
+            yield f"{step.params} is not a level of the ramp, and may exceed its ceiling"
+            return
+        level = params.index(dict(step.params))
+        if level > max(self.levels, default=-1) + ramp.stride:
+            yield f"the ramp rose to level {level}, by more than its stride"
+        if self.levels and level > self.levels[-1] and not self.passed >= set(step.nodes):
+            yield "the ramp rose after a step without a passing result (I4)"
+        self.levels.append(level)
