@@ -28,7 +28,8 @@ def is_run_silent(report: RunReport, now_s: float) -> bool:
 
 def _render_status_lines(report: RunReport, now_s: float) -> Iterator[str]:
     yield from format_row("RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}")
-    yield from format_row("stage", f"{report.stage}  elapsed {format_seconds(now_s)}")
+    elapsed_s = now_s if report.exit_code is None else report.last_s
+    yield from format_row("stage", f"{report.stage}  elapsed {format_seconds(elapsed_s)}")
     if report.steps:
         step = report.steps[-1]
         total = f" of {'at most ' if report.plan.spare_steps else ''}{report.plan.steps}" if report.plan else ""

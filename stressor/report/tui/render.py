@@ -1,11 +1,11 @@
-"""Render one frame of the live screen as printable ASCII that fits any terminal.
+"""Render one frame of the live screen as text that fits any terminal: printable ASCII, except for sparklines.
 
 When space is short, the worst items stay and the rest are counted. Colour only repeats what the text says.
 """
 
 import textwrap
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 
 from stressor.common.text import escape_to_ascii, format_elapsed, format_signal_value, format_timestamp
@@ -22,6 +22,8 @@ from stressor.report.tui.state import SPARKLINE_WINDOW_S, DashboardState, format
 SPARKLINE_LEVELS = "_.:-=+*"
 """From zero up to the limit."""
 OVER_LIMIT_MARK = "#"
+_BLOCKS = str.maketrans(SPARKLINE_LEVELS + OVER_LIMIT_MARK, "".join(map(chr, range(0x2581, 0x2589))))
+"""The same levels as block elements, from one eighth to the full block."""
 NEAR_LIMIT_RATIO = 0.75
 """For display only; it affects no decision."""
 
@@ -120,6 +122,7 @@ SPARKLINE_WIDTH = 12
 MIN_FULL_WIDTH = 74
 """Below this width, gate rows have no source, hold or sparkline."""
 MAX_WIDTH = 120
+MAX_NOTICE_LINES = 2
 MAX_ABORT_LINES = 3
 """For the reason of an abort; other events get one line."""
 
@@ -135,20 +138,23 @@ class LineStyle(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ScreenLine:
-    """One line of a frame."""
+    """One line of a frame. `sparkline_at` is the column at which its sparkline starts."""
 
     text: str
     style: LineStyle = LineStyle.PLAIN
+    sparkline_at: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Viewport:
-    """Terminal size and options. `keys` is the footer; `wide` shows each gate at every source."""
+    """Terminal size and options. `keys` is the footer; `wide` shows each gate at every source; `blocks` draws
+    sparklines with Unicode block elements."""
 
     columns: int = 80
     lines: int = 24
     keys: str = ""
     wide: bool = False
+    blocks: bool = False
 
 
 def render_frame(header: JournalHeader, dashboard: DashboardState, now_s: float, view: Viewport) -> list[ScreenLine]:
@@ -161,7 +167,15 @@ def render_frame(header: JournalHeader, dashboard: DashboardState, now_s: float,
     events = _render_events(header, dashboard, width, available - len(gates))
     lines = [*head, *gates, *hosts, *events, *(ScreenLine("") for _ in foot)]
     visible = [*lines[: max(1, view.lines - len(foot))], *foot][: view.lines]
-    return [ScreenLine(_truncate_text(line.text, width), line.style) for line in visible]
+    escaped = (replace(line, text=_truncate_text(line.text, width)) for line in visible)
+    return [_draw_blocks(line) if view.blocks else line for line in escaped]
+
+
+def _draw_blocks(line: ScreenLine) -> ScreenLine:
+    if line.sparkline_at is None:
+        return line
+    text, start, end = line.text, line.sparkline_at, line.sparkline_at + SPARKLINE_WIDTH
+    return replace(line, text=text[:start] + text[start:end].translate(_BLOCKS) + text[end:])
 
 
 def render_progress_line(header: JournalHeader, dashboard: DashboardState, now_s: float) -> str:
@@ -200,6 +214,9 @@ def _justify_pair(left: str, right: str, width: int) -> str:
 def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: float, width: int) -> Iterator[ScreenLine]:
     name = f"run {header.run}  cluster {header.cluster}  suite {header.suite}"
     yield ScreenLine(_justify_pair(name, format_time_of_day(header, now_s), width), LineStyle.HEADING)
+    if header.reason.startswith("SIMULATED"):
+        notice = textwrap.wrap(escape_to_ascii(header.reason), width)[:MAX_NOTICE_LINES]
+        yield from (ScreenLine(line, LineStyle.WARNING) for line in notice)
     safety = _render_safety_state(dashboard, now_s)
     yield ScreenLine(_justify_pair(_format_phase(dashboard), safety.text, width), safety.style)
     yield _render_progress(header, dashboard, now_s, width)
@@ -255,7 +272,8 @@ def _render_safety_state(dashboard: DashboardState, now_s: float) -> ScreenLine:
         return ScreenLine("NO LOAD", LineStyle.HEADING)
     if any(_get_guard_problem(dashboard, host, now_s) for host in dashboard.plan.guarded):
         return ScreenLine("GUARD MISSING", LineStyle.ERROR)
-    return ScreenLine("GUARDS READY", LineStyle.HEADING)
+    count = len(dashboard.plan.guarded)
+    return ScreenLine(f"{count}/{count} GUARDS READY", LineStyle.HEADING)
 
 
 def _render_progress(header: JournalHeader, dashboard: DashboardState, now_s: float, width: int) -> ScreenLine:
@@ -277,12 +295,18 @@ def _render_gates(dashboard: DashboardState, now_s: float, width: int, available
     all_rows = build_gate_rows(dashboard, now_s) if wide else select_worst_rows(build_gate_rows(dashboard, now_s))
     if not all_rows:
         return []
-    visible = set(sorted(all_rows, key=lambda row: row.state.rank)[:available])
-    name = "GATE" if len(visible) == len(all_rows) else f"GATE ({len(all_rows) - len(visible)} more)"
-    source_heading = "at" if wide else "worst at"
-    head = (name, source_heading, "now", "limit", "hold", f"last {SPARKLINE_WINDOW_S:.0f} s", "state")
-    lines = (_render_gate(dashboard, row, now_s, width) for row in all_rows if row in visible)
-    return [ScreenLine(""), ScreenLine(_format_columns(head, width), LineStyle.HEADING), *lines]
+    worst = sorted(all_rows, key=lambda row: (row.state.rank, row.gate.action is GateAction.WARN))[:available]
+    if len(worst) == available and len({row.gate.action for row in worst}) > 1:
+        worst.pop()  # Makes room for the second heading.
+    hidden, visible, lines = len(all_rows) - len(worst), set(worst), [ScreenLine("")]
+    for action, name in ((GateAction.STOP, "GATE"), (GateAction.WARN, "WARNING GATE")):
+        if rows := [row for row in all_rows if row in visible and row.gate.action is action]:
+            title = f"{name} ({hidden} more)" if hidden and len(lines) == 1 else name
+            history = f"last {SPARKLINE_WINDOW_S:.0f} s".rjust(SPARKLINE_WIDTH)
+            head = (title, "at" if wide else "worst at", "now", f"{action}s if", "for", history, "state")
+            lines.append(ScreenLine(_format_columns(head, width), LineStyle.HEADING))
+            lines += (_render_gate(dashboard, row, now_s, width) for row in rows)
+    return lines
 
 
 def _render_gate(dashboard: DashboardState, row: GateRow, now_s: float, width: int) -> ScreenLine:
@@ -292,7 +316,9 @@ def _render_gate(dashboard: DashboardState, row: GateRow, now_s: float, width: i
     hold = f"{gate.hold_s:g}s" if gate.hold_s else "-"
     cells = (gate.signal, row.source, _format_current_value(row), limit, hold, history, row.state)
     style = LineStyle.ERROR if row.state.rank <= GateDisplayState.STALE.rank else LineStyle.WARNING
-    return ScreenLine(_format_columns(cells, width), LineStyle.PLAIN if row.state is GateDisplayState.OK else style)
+    text = _format_columns(cells, width)
+    sparkline_at = None if width < MIN_FULL_WIDTH else len(text) - len(row.state) - 1 - SPARKLINE_WIDTH
+    return ScreenLine(text, LineStyle.PLAIN if row.state is GateDisplayState.OK else style, sparkline_at)
 
 
 def _format_current_value(row: GateRow) -> str:
@@ -305,10 +331,10 @@ def _format_columns(cells: Sequence[str], width: int) -> str:
     signal, source, value, limit, hold, history, state = cells
     if width < MIN_FULL_WIDTH:
         return _justify_pair(signal, f"{value:>8} {limit:>8} {state:<5}", width)
-    available = width - 67
+    available = width - 68
     # Keep the end of the host name, where names differ.
     host = escape_to_ascii(source) if len(source) <= available else f"~{escape_to_ascii(source)[1 - available :]}"
-    numbers = f"{value:>7} {limit:>7} {hold:>4}"
+    numbers = f"{value:>7} {limit:>8} {hold:>4}"
     return f"{_truncate_text(signal, 26):<26} {host:<{available}} {numbers} {history:<{SPARKLINE_WIDTH}} {state}"
 
 

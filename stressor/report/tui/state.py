@@ -66,7 +66,8 @@ def format_step_params(plan: Plan, step: Step, *, only_varying: bool = False) ->
     others = [other.params for other in plan.steps if other.phase == step.phase]
     varying = [name for name, value in step.params.items() if any(o.get(name) != value for o in others)]
     names = varying if only_varying else dict.fromkeys((*varying, *step.params))
-    return " ".join(f"{name}={step.params[name]}" for name in names)
+    # fio's `jobs` would be read as the number of Kubernetes Jobs.
+    return " ".join(f"{'fio_jobs' if name == 'jobs' else name}={step.params[name]}" for name in names)
 
 
 SPARKLINE_WINDOW_S = 60.0

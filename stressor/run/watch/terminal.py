@@ -53,7 +53,15 @@ def get_terminal_view(stream: TextIO, key_hints: str, *, wide: bool = False) -> 
         columns, lines = os.get_terminal_size(stream.fileno())
     except (OSError, ValueError):
         columns = lines = 0
-    return Viewport(columns or 80, lines or 24, key_hints, wide)
+    blocks = columns > 0 and stream.encoding == "utf-8" and _is_utf8_locale(os.environ)
+    return Viewport(columns or 80, lines or 24, key_hints, wide, blocks)
+
+
+def _is_utf8_locale(env: Mapping[str, str]) -> bool:
+    """Python itself sets LC_CTYPE to C.UTF-8 in the C locale (PEP 538), which says nothing about the terminal."""
+    ctype = "" if env.get("LC_CTYPE") == "C.UTF-8" else env.get("LC_CTYPE")
+    name = env.get("LC_ALL") or ctype or env.get("LANG", "")
+    return "utf8" in name.lower().replace("-", "")
 
 
 def encode_frame(lines: Iterable[ScreenLine], env: Mapping[str, str]) -> str:

@@ -55,6 +55,28 @@ def test_frame_fits_any_terminal_and_keeps_the_worst_gate() -> None:
             assert columns < 40 or count < 8 or any("OVER" in line.text for line in lines)
 
 
+def test_warning_gates_have_their_own_heading() -> None:
+    lines = [line.text for line in render_frame(journals.HEADER, build_state_at(12.0), 12.0, Viewport())]
+    stops, warns = (next(n for n, line in enumerate(lines) if f"{verb} if" in line) for verb in ("stops", "warns"))
+    assert lines[stops + 1].startswith("etcd_")
+    assert [line[:4] for line in lines[warns + 1 : warns + 4]] == ["psi_", "psi_", ""]
+
+
+def test_only_sparklines_use_block_elements() -> None:
+    plain, blocks = (
+        "\n".join(line.text for line in render_frame(journals.HEADER, build_state_at(12.0), 12.0, view))
+        for view in (Viewport(), Viewport(blocks=True))
+    )
+    changed = {pair for pair in zip(plain, blocks, strict=True) if pair[0] != pair[1]}
+    assert {("_", "\N{LOWER ONE EIGHTH BLOCK}"), ("#", "\N{FULL BLOCK}")} <= changed
+    assert ("etcd_wal_fsync_p99_s" in blocks, "mgmt-1" in blocks, "[###" in blocks) == (True,) * 3
+
+
+def test_a_simulated_run_says_so_in_every_frame() -> None:
+    header = replace(journals.HEADER, reason="SIMULATED: no real host")
+    assert render_frame(header, build_state_at(1.0), 1.0, Viewport())[1].text == "SIMULATED: no real host"
+
+
 def test_i4_a_run_that_is_silent_is_neither_armed_nor_ok() -> None:
     output = render_screen(journals.build_loading_run(), 30.0)
     assert ("SILENT" in output, "STALE" in output, "stressor abort" in output) == (True,) * 3
@@ -136,8 +158,8 @@ def test_remaining_time_includes_step_overhead() -> None:
     output = render_screen(items, 70.0)
     assert "left 3:20 (phase 2:10)" in output
     assert "done  one 1:10\nnext  three" in output
-    assert "starting  jobs=1 size=1MiB" in output
-    assert "START two on node1, node2  jobs=1" in output
+    assert "starting  fio_jobs=1 size=1MiB" in output
+    assert "START two on node1, node2  fio_jobs=1" in output
 
 
 @pytest.mark.parametrize("state", [HostState.UNVERIFIED, HostState.SURVIVORS])
