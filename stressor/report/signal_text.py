@@ -28,12 +28,12 @@ SIGNAL_TITLES = {
     "psi_memory_full_ratio": "Memory pressure (full)",
 }
 _COMPONENTS = (
-    ("etcd_wal_fsync", "etcd's disk", "Give etcd on {} a disk that no workload shares, or lower the load"),
-    ("etcd_", "etcd", "Check etcd's log on {} for slow disk or network before you raise the load again"),
-    ("apiserver_", "the API server", "Reserve CPU and memory for the API server on {}, or lower the load"),
-    ("psi_cpu", "CPU", "Add CPU to {}, or lower the load"),
-    ("psi_io", "disk I/O", "Give {} faster storage, or lower the load"),
-    ("psi_memory", "memory", "Add memory to {}, or lower the load"),
+    ("etcd_wal_fsync", "etcd's disk", "give etcd on {} a disk that no workload shares, or lower the load"),
+    ("etcd_", "etcd", "check etcd's log on {} for slow disk or network before you raise the load again"),
+    ("apiserver_", "the API server", "reserve CPU and memory for the API server on {}, or lower the load"),
+    ("psi_cpu", "CPU", "add CPU to {}, or lower the load"),
+    ("psi_io", "disk I/O", "give {} faster storage, or lower the load"),
+    ("psi_memory", "memory", "add memory to {}, or lower the load"),
 )
 """A signal's prefix, the component that it measures, and the advice after a breach."""
 

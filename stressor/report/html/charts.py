@@ -6,7 +6,7 @@ keeps its size on any screen.
 
 import math
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import groupby
 
@@ -15,7 +15,7 @@ from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.thresholds import STALE_PERIODS
 from stressor.journal.reader import JournalRecord
 from stressor.model import Comparison, Gate, Plan
-from stressor.report.model import BreachFact
+from stressor.report.model import BreachFact, StopFact
 from stressor.report.record_text import describe_record
 from stressor.report.records import (
     DEFAULT_PERIOD_S,
@@ -26,6 +26,8 @@ from stressor.report.records import (
     parse_plan,
     parse_step,
 )
+from stressor.report.signal_text import describe_breach, get_signal_title
+from stressor.report.stop_evidence import FSYNC_P99_SIGNAL
 from stressor.signals.registry import SIGNALS
 
 # Readings are downsampled into buckets. Each keeps its minimum and maximum: a mean would hide the single slow fsync
@@ -43,6 +45,9 @@ class MarkKind(StrEnum):
     ABORT = "abort"
     WARNING = "warning"
     LEADER = "leader"
+
+
+MARK_LABELS = {MarkKind.ABORT: "load stopped", MarkKind.WARNING: "warning", MarkKind.LEADER: "new etcd leader"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -126,7 +131,13 @@ class Timeline:
     def _add_mark(self, record: JournalRecord, kind: MarkKind) -> None:
         breach = parse_breach(get_mapping(record.data, "breach"))
         signal = breach.signal if breach is not None and kind is MarkKind.WARNING else ""
-        self.marks.append(TimelineMark(record.t, kind, describe_record(record) or "", signal, breach))
+        if breach is None:
+            text = describe_record(record) or ""
+        elif kind is MarkKind.WARNING:
+            text = f"Warning: {describe_breach(breach)}"
+        else:
+            text = f"Load stopped by the gate {breach.signal} on {breach.source}"
+        self.marks.append(TimelineMark(record.t, kind, text, signal, breach))
 
     def _end_band(self, at_s: float) -> None:
         if self.bands and self.bands[-1].to_s is None:
@@ -179,13 +190,17 @@ class Trace:
     path: str
     span: str
 
+    @property
+    def is_constant(self) -> bool:
+        return bool(self.path) and " to " not in self.span
+
 
 @dataclass(frozen=True, slots=True)
 class SignalChart:
     """One signal, from 0 to `top`.
 
     `hidden` counts sources that are healthier than all drawn ones. `rank` is 0 if a gate fired, 1 if the signal has a
-    gate, else 2. `gates` maps each gate to its phases; empty means all.
+    gate, else 2. `gates` maps each gate to its phases; empty means all. `slow_limit_s` is the limit for a single fsync.
     """
 
     signal: str
@@ -196,18 +211,35 @@ class SignalChart:
     gates: Mapping[Gate, tuple[str, ...]]
     marks: tuple[TimelineMark, ...]
     rank: int
+    slow_limit_s: float | None = None
+
+    @property
+    def title(self) -> str:
+        return get_signal_title(self.signal)
 
     @property
     def is_flat(self) -> bool:
-        """Whether all readings are equal, so that the chart can be short."""
-        spans = {trace.span for trace in self.traces}
-        return self.rank > 0 and len(spans) == 1 and " to " not in spans.pop()
+        """Whether no source's value ever changed, so that the chart can be folded away."""
+        return self.rank > 0 and all(trace.is_constant for trace in self.traces)
 
 
 def build_signal_charts(timeline: Timeline, fired: frozenset[str]) -> list[SignalChart]:
     """Build a chart for each sampled signal, those with a fired gate first."""
     charts = (_build_chart(timeline, signal, signal in fired) for signal in timeline.series)
     return sorted(charts, key=lambda chart: (chart.rank, chart.signal))
+
+
+def build_breach_chart(timeline: Timeline, stop: StopFact | None) -> SignalChart | None:
+    """Chart the signal that stopped the run. For a slow fsync that is the latency, which says more than the count."""
+    if stop is None or stop.breach is None:
+        return None
+    breach, slow = stop.breach, stop.slow_fsync
+    if slow is None or slow.p99_s is None or FSYNC_P99_SIGNAL not in timeline.series:
+        return _build_chart(timeline, breach.signal, True) if breach.signal in timeline.series else None
+    chart = _build_chart(timeline, FSYNC_P99_SIGNAL, True, slow.limit_s)
+    as_latency = replace(breach, signal=FSYNC_P99_SIGNAL, value=slow.p99_s)
+    marks = tuple(replace(mark, breach=as_latency) if mark.breach == breach else mark for mark in chart.marks)
+    return replace(chart, marks=marks, slow_limit_s=slow.limit_s)
 
 
 def round_up_axis(highest: float) -> float:
@@ -218,13 +250,15 @@ def round_up_axis(highest: float) -> float:
     return next(unit * step for step in (1, 1.5, 2, 3, 4, 6, 8, 10, 15) if unit * step >= highest)
 
 
-def _build_chart(timeline: Timeline, signal: str, fired: bool) -> SignalChart:
+def _build_chart(timeline: Timeline, signal: str, fired: bool, min_top: float = 0.0) -> SignalChart:
     sources = timeline.series[signal]
     gates = _find_gate_phases(timeline.plan, signal)
     low_is_bad = any(gate.comparison is Comparison.BELOW for gate in gates)
     drawn = sorted(sorted(sources, key=lambda name: _score_health(sources[name], low_is_bad))[:MAX_TRACES])
     highest = max((bucket.high for name in drawn for bucket in sources[name].values()), default=0.0)
-    top = round_up_axis(max([highest, *(gate.limit for gate in gates if gate.limit < MAX_LIMIT_RATIO * highest)]))
+    top = round_up_axis(
+        max([highest, min_top, *(gate.limit for gate in gates if gate.limit < MAX_LIMIT_RATIO * highest)])
+    )
     # Keep each host's colour across charts if there are enough colours.
     hosts = sorted({name for by_source in timeline.series.values() for name in by_source})
     order = hosts if len(hosts) <= MAX_TRACES else drawn

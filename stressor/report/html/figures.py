@@ -1,31 +1,24 @@
-"""Phase charts. They draw the report's measurements and compute nothing."""
+"""The chart that answers each phase's question. The values are the phase's results; none is computed here."""
 
-from dataclasses import dataclass
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
 
-from stressor.common.results import Measurement, PhaseResult
-from stressor.common.text import format_compact, format_signal_value
-from stressor.report.html.charts import round_up_axis
-from stressor.workloads.cpu.analysis import HINGE_CORES, KNEE_CORES, get_ramp_latencies_s
-from stressor.workloads.density.analysis import STAGE_MEASUREMENTS
+from stressor.common.results import Capacity, CurvePoint, Measurement, PhaseResult
+from stressor.common.text import format_compact, format_elapsed, format_signal_value
+from stressor.common.units import format_duration, format_number
+from stressor.report.capacity import describe_capacity, format_amount
+from stressor.report.html.plots import Axis, Bar, BarChart, LineChart, Marker, Point, build_axis, build_time_axis
+from stressor.stats.knee import SLO_RATIO
+from stressor.workloads.cpu.analysis import KNEE_CORES, get_ramp_latencies_s
+from stressor.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
 
-
-@dataclass(frozen=True, slots=True)
-class RampChart:
-    """`points` are (busy cores per node, seconds); the axes end at `right` and `top`."""
-
-    points: tuple[tuple[float, float], ...]
-    right: float
-    top: float
-    knee: Measurement | None
-    hinge: Measurement | None
-
-
-@dataclass(frozen=True, slots=True)
-class StartupChart:
-    """Percentiles of each pod startup stage, in seconds; the axis ends at `right`."""
-
-    measurements: tuple[Measurement, ...]
-    right: float
+_CONTRAST = re.compile(r"(without_load_)?(\w+)_against_(\w+)_ratio")
+_STARTUP_STAGE = re.compile(r"(?!.*(?:api|probe))(\w+)_(p50|p90|p99)_s")
+_THROUGHPUT = re.compile(r"(host|pod)_(\w+)_received_bps")
+_FSYNC = re.compile(r"fsync_(p50|p95|p99|max)_s")
+_PATHS = {"host": "node network (underlay)", "pod": "pod network (overlay)"}
+_INTERVAL_NOTE = "Thin lines are 95 % intervals."
 
 
 def format_measurement(measurement: Measurement, value: float | None) -> str:
@@ -33,16 +26,143 @@ def format_measurement(measurement: Measurement, value: float | None) -> str:
     return format_signal_value(measurement.name, value) if measurement.name.endswith("_s") else format_compact(value)
 
 
-def build_ramp_chart(phase: PhaseResult) -> RampChart | None:
-    """Return None if the phase has fewer than two load levels."""
-    points, by_name = get_ramp_latencies_s(phase), {measurement.name: measurement for measurement in phase.measurements}
-    if len(points) < 2:
+def build_phase_charts(phase: PhaseResult) -> list[LineChart | BarChart]:
+    """Return the charts for which the phase has values."""
+    builders = (_build_curve_chart, _build_placement_chart, _build_startup_chart, _build_network_chart)
+    return [chart for build in (*builders, _build_fsync_chart) if (chart := build(phase)) is not None]
+
+
+# Latency against load or time.
+
+
+def _build_curve_chart(phase: PhaseResult) -> LineChart | None:
+    curve, capacity = (phase.curve, phase.capacity) if phase.curve else _read_readyz_ramp(phase)
+    if len(curve) < 2:
         return None
-    right, top = (round_up_axis(max(axis)) for axis in zip(*points, strict=True))
-    return RampChart(points, right, top, by_name.get(KNEE_CORES), by_name.get(HINGE_CORES))
+    if phase.kind.startswith("soak"):
+        x, y = build_time_axis(max(point.load for point in curve)), _get_highest_s(curve, None)
+        lines = _group_lines(curve, format_elapsed)
+        caption = "A line that keeps rising is drift."
+        return LineChart("Latency over the soak", caption, "time under load", x, build_axis(y, format_duration), lines)
+    unit = capacity.unit if capacity else ""
+    limit, band = _find_latency_limit(phase, curve), _build_knee_band(capacity)
+    right = max(band.value if band else 0.0, *(point.load for point in curve))
+    scale = 1024.0 ** (max(0, int(right).bit_length() - 1) // 10) if unit == "bytes" else 1.0
+    x = build_axis(right, (lambda load: format_amount(load, unit)) if unit == "bytes" else format_compact, scale)
+    return LineChart(
+        title=f"{'Pod start-up time' if phase.kind == 'density' else 'API latency'} against load",
+        caption=_INTERVAL_NOTE if any(point.high_s is not None for point in curve) else "",
+        x_label=f"{'memory' if unit == 'bytes' else unit} {capacity.scope}" if capacity else "load",
+        x=x,
+        y=build_axis(_get_highest_s(curve, limit), format_duration),
+        lines=_group_lines(curve, lambda load: format_amount(load, unit)),
+        limit=limit,
+        band=band,
+    )
 
 
-def build_startup_chart(phase: PhaseResult) -> StartupChart | None:
-    """Return None if no pod startup was timed."""
-    stages = tuple(measurement for measurement in phase.measurements if measurement.name in STAGE_MEASUREMENTS)
-    return StartupChart(stages, round_up_axis(max(f.high or f.value or 0.0 for f in stages))) if stages else None
+def _read_readyz_ramp(phase: PhaseResult) -> tuple[tuple[CurvePoint, ...], Capacity]:
+    """Without the latency probe, a CPU ramp has its curve and its knee only as measurements."""
+    curve = tuple(CurvePoint("slowest API server, /readyz", *point) for point in get_ramp_latencies_s(phase))
+    knee = next((item for item in phase.measurements if item.name == KNEE_CORES and item.value), None)
+    bounds = (knee.low, knee.value) if knee else (None, None)
+    return curve, phase.capacity or Capacity("CPU", "cores", "per node", *bounds)
+
+
+def _group_lines(
+    curve: Sequence[CurvePoint], format_load: Callable[[float], str]
+) -> tuple[tuple[str, tuple[Point, ...]], ...]:
+    lines: dict[str, list[Point]] = defaultdict(list)
+    for point in sorted(curve, key=lambda point: (point.series, point.load)):
+        text = f"{point.series} at {format_load(point.load)}: {format_duration(point.value_s)}"
+        lines[point.series].append(Point(point.load, point.value_s, text, point.low_s, point.high_s))
+    return tuple((series, tuple(points)) for series, points in lines.items())
+
+
+def _get_highest_s(curve: Sequence[CurvePoint], limit: Marker | None) -> float:
+    """Intervals are left out: a wide one would flatten the lines."""
+    return 1.05 * max(limit.value if limit else 0.0, *(point.value_s for point in curve))
+
+
+def _find_latency_limit(phase: PhaseResult, curve: Sequence[CurvePoint]) -> Marker | None:
+    """Each server's limit is a multiple of its own idle latency. Draw that of the server that slowed down most."""
+    idle_s = {point.series: point.value_s for point in curve if point.load == 0 and point.value_s > 0}
+    if not idle_s or not phase.curve or phase.kind not in ("cpu", "memory", "api"):
+        return None
+    worst = max((point for point in curve if point.series in idle_s), key=lambda p: p.value_s / idle_s[p.series])
+    limit_s = SLO_RATIO * idle_s[worst.series]
+    return Marker(limit_s, f"limit {format_duration(limit_s)}: {SLO_RATIO:g} times the idle latency of {worst.series}")
+
+
+def _build_knee_band(capacity: Capacity | None) -> Marker | None:
+    if capacity is None or capacity.exceeded is None:
+        return None
+    return Marker(capacity.exceeded, f"knee: {describe_capacity(capacity)}", capacity.carried or 0.0)
+
+
+# Bars.
+
+
+def _match_measurements(phase: PhaseResult, pattern: re.Pattern[str]) -> Iterator[tuple[re.Match[str], Measurement]]:
+    return ((match, item) for item in phase.measurements if (match := pattern.fullmatch(item.name)))
+
+
+def _build_bar(label: str, item: Measurement, format_value: Callable[[float], str], colour: int = 0) -> Bar:
+    text = "unknown" if item.value is None else format_value(item.value)
+    return Bar(label, item.value, text, colour, item.low, item.high)
+
+
+def _build_bar_chart(
+    title: str, caption: str, groups: dict[str, list[Bar]], limit: Marker | None = None
+) -> BarChart | None:
+    """Return None if no value is known."""
+    ends = [max(bar.value, bar.high or 0.0) for bars in groups.values() for bar in bars if bar.value is not None]
+    if not ends:
+        return None
+    axis = Axis(1.05 * max(limit.value if limit else 0.0, 0.0, *ends) or 1.0, ())
+    return BarChart(title, caption, axis, tuple((name, tuple(bars)) for name, bars in groups.items()), limit)
+
+
+def _format_times(ratio: float) -> str:
+    return f"{format_number(ratio, 3)}x"
+
+
+def _build_placement_chart(phase: PhaseResult) -> BarChart | None:
+    groups: dict[str, list[Bar]] = defaultdict(list)
+    for match, item in _match_measurements(phase, _CONTRAST):
+        label = f"{match[2]} against {match[3]}".replace("_", " ")
+        groups["Without load" if match[1] else "Under load"].append(_build_bar(label, item, _format_times))
+    caption = f"API latency with the load in one place, as a multiple of that in the other. {_INTERVAL_NOTE}"
+    return _build_bar_chart("Leader against follower", caption, groups, Marker(1.0, "no difference"))
+
+
+def _build_startup_chart(phase: PhaseResult) -> BarChart | None:
+    if phase.kind != "density":
+        return None
+    groups: dict[str, list[Bar]] = defaultdict(list)
+    for match, item in _match_measurements(phase, _STARTUP_STAGE):
+        bar = _build_bar(match[2], item, lambda value_s: format_duration(value_s) if value_s else "under 1 s")
+        groups[f"{match[1].replace('_', ' ')} ({item.source})"].append(bar)
+    return _build_bar_chart("Pod start-up by stage", "Thin lines are the timing's precision.", groups)
+
+
+def _format_bit_rate(bps: float) -> str:
+    return f"{format_number(bps / 1e9, 3)} Gbit/s" if bps >= 1e9 else f"{format_number(bps / 1e6, 3)} Mbit/s"
+
+
+def _build_network_chart(phase: PhaseResult) -> BarChart | None:
+    groups: dict[str, list[Bar]] = defaultdict(list)
+    for match, item in _match_measurements(phase, _THROUGHPUT):
+        protocol, _, rest = match[2].partition("_")
+        variant = f"{rest} stream{'' if rest == '1' else 's'}" if rest.isdigit() else rest.replace("_", " ")
+        bar = _build_bar(_PATHS[match[1]], item, _format_bit_rate, int(match[1] == "pod"))
+        groups[f"{protocol.upper()} {variant}"].append(bar)
+    return _build_bar_chart("Overlay against underlay", "Throughput at the receiver.", groups)
+
+
+def _build_fsync_chart(phase: PhaseResult) -> BarChart | None:
+    groups: dict[str, list[Bar]] = defaultdict(list)
+    for match, item in _match_measurements(phase, _FSYNC):
+        groups[item.source].append(_build_bar(match[1], item, format_duration))
+    limit = Marker(ETCD_FSYNC_P99_LIMIT_S, f"etcd's limit for the p99: {format_duration(ETCD_FSYNC_P99_LIMIT_S)}")
+    return _build_bar_chart("fsync distribution", "Time to flush a small write.", groups, limit)

@@ -38,7 +38,7 @@ function draw() {
   for (const chart of selectAll(".timeline")) {
     select(".zoomed", chart).setAttribute("x", `${(-100 * from) / (to - from)}%`);
     select(".zoomed", chart).setAttribute("width", `${(100 * getSetting("end")) / (to - from)}%`);
-    selectAll(".time", chart).forEach((label, at) => (label.textContent = formatClock(from + (at * (to - from)) / 4)));
+    selectAll(".time", chart).forEach((label) => (label.textContent = formatClock(from + (parseFloat(label.getAttribute("x")) / 100) * (to - from))));
   }
   for (const control of selectAll("#zoom, #save")) control.hidden = false;
 }

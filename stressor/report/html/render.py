@@ -1,4 +1,6 @@
-"""Render the HTML report: one self-contained file whose verdict is readable without JavaScript.
+"""Render the HTML report: one self-contained file.
+
+The file has no script. Only a page that `stressor watch` serves has one, for refresh, hover and zoom.
 
 The template escapes all text. As a second defence, the Content-Security-Policy allows only the page's own script and
 style, by hash.
@@ -24,7 +26,9 @@ from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.journal.reader import Journal
 from stressor.report import scorecard
 from stressor.report.builder import build_report
-from stressor.report.html import charts, figures
+from stressor.report.capacity import STOP_FINDING
+from stressor.report.headline import build_headline, get_headline_tone
+from stressor.report.html import charts, figures, plots
 from stressor.report.html.charts import Timeline
 from stressor.report.json import render_json_report
 from stressor.report.live import LiveRunStatus
@@ -34,32 +38,38 @@ from stressor.report.tui.render import Viewport, render_frame
 from stressor.report.tui.state import DashboardState
 
 
-def render_html_report(journal: Journal) -> str:
-    """Render the report of a run, as far as its journal goes."""
+def render_html_report(journal: Journal, *, interactive: bool = False) -> str:
+    """Render the report of a run, as far as its journal goes. `interactive` adds the script."""
     report, timeline = build_report(journal), Timeline()
     timeline.apply_records(journal.records)
     data = json.loads(render_json_report(report))
-    return _render_page(report, timeline, live="", phases=scorecard.list_all_phases(report), data=data)
+    headline = build_headline(report)
+    context = {"headline": headline, "tone": get_headline_tone(headline, report.exit_code), "data": data}
+    return _render_page(report, timeline, interactive, live="", phases=scorecard.list_all_phases(report), **context)
 
 
 def render_live_page(status: LiveRunStatus, timeline: Timeline, dashboard: DashboardState, now_s: float) -> str:
     """Render a self-refreshing page for a run in progress, with the live screen in place of the scorecard."""
-    screen = render_frame(status.header, dashboard, now_s, Viewport(100, 30))
+    screen = render_frame(status.header, dashboard, now_s, Viewport(100, 30, blocks=True))
     live = "silent" if dashboard.is_silent(now_s) else "aborting" if status.report.stop else "running"
-    return _render_page(status.report, timeline, live=live, phases=(), screen=screen)
+    return _render_page(status.report, timeline, True, live=live, phases=(), screen=screen)
 
 
-def _render_page(report: RunReport, timeline: Timeline, **context: object) -> str:
+def _render_page(report: RunReport, timeline: Timeline, interactive: bool, **context: object) -> str:
     breaches = (*report.warnings, report.stop.breach if report.stop else None)
     fired = frozenset(breach.signal for breach in breaches if breach is not None)
-    style, script = _read_asset("page.css"), _read_asset("page.js")
+    style, script = _read_asset("page.css"), _read_asset("page.js") if interactive else ""
+    breach_chart = charts.build_breach_chart(timeline, report.stop)
+    shown = breach_chart.signal if breach_chart else None
+    script_policy = f"; script-src '{_hash_for_csp(script)}'" if script else ""
     return _load_template().render(
         report=report,
         timeline=timeline,
-        charts=charts.build_signal_charts(timeline, fired),
+        breach_chart=breach_chart,
+        charts=[chart for chart in charts.build_signal_charts(timeline, fired) if chart.signal != shown],
         style=style,
         script=script,
-        policy=f"style-src '{_hash_for_csp(style)}'; script-src '{_hash_for_csp(script)}'",
+        policy=f"style-src '{_hash_for_csp(style)}'{script_policy}",
         **context,
     )
 
@@ -86,8 +96,10 @@ def _load_template() -> jinja2.Template:
         "describe_unwatched_etcd": describe_unwatched_etcd,
         "get_resume_hint": scorecard.get_resume_hint,
         "rank_findings": scorecard.rank_findings,
-        "build_ramp_chart": figures.build_ramp_chart,
-        "build_startup_chart": figures.build_startup_chart,
+        "build_phase_charts": figures.build_phase_charts,
+        "build_time_axis": plots.build_time_axis,
+        "MARK_LABELS": charts.MARK_LABELS,
+        "STOP_FINDING": STOP_FINDING,
         "format_measurement": figures.format_measurement,
         "format_value": format_signal_value,
         "format_count": format_sample_count,

@@ -1,6 +1,7 @@
 """The report page in Chromium (the `page` experiment). Writes the pictures in docs/pictures/."""
 
 import json
+import re
 import shutil
 import subprocess
 from collections.abc import Callable
@@ -28,7 +29,7 @@ BROWSER = ("node", str(FIXTURE_DIR / "browser.js"))
 
 def inspect_page(journal: Journal, folder: Path, *pictures: Path) -> dict[str, Any]:
     """Open the page and assert that it makes no requests, has no errors, and passes axe in both themes."""
-    (path := folder / "page.html").write_text(render_html_report(journal))
+    (path := folder / "page.html").write_text(render_html_report(journal, interactive=True))
     output = subprocess.check_output((*BROWSER, "file", path.as_uri(), *pictures), timeout=500)
     observed: dict[str, Any] = json.loads(output)
     assert (observed["requests"], observed["errors"], observed["violations"]) == ([], [], [])
@@ -44,9 +45,9 @@ def test_incident_page_supports_hover_zoom_and_save(tmp_path: Path) -> None:
     )
     observed = inspect_page(journal, tmp_path, tmp_path / "report")
     assert (observed["without_script"], observed["saved"]) == ("FAIL exit code 99", "fail")
-    assert observed["tip"] == "0:08  14:13:27Z\ncp-1: about 0\nmgmt-1: about 0"
+    assert re.fullmatch(r"0:08  14:13:27Z\ncp-1: about \d+ ms\nmgmt-1: about \d+ ms", observed["tip"])
     full_range, zoomed, again = observed["axes"]
-    assert (zoomed[::2], again) == (full_range[2:], full_range)
+    assert (full_range[:2], zoomed[0], again) == (["0:00", "0:05"], "0:08", full_range)
     for name in ("report-light.png", "report-dark.png"):
         shutil.copy(tmp_path / name, ROOT / "docs" / "pictures")
 
@@ -60,7 +61,7 @@ def test_hostile_names_are_rendered_as_text(tmp_path: Path) -> None:
     assert "<img src=x" in inspect_page(build_hostile_journal(), tmp_path)["tip"]
 
 
-@pytest.mark.parametrize("title", ["FAIL: demo on lab", "NOT UP TO DATE"])
+@pytest.mark.parametrize("title", ["Stopped safely: demo on lab", "NOT UP TO DATE"])
 def test_live_page_shows_the_verdict_or_a_stale_warning(tmp_path: Path, title: str) -> None:
     path = write_journal(tmp_path, journals.build_loading_run(), 8.0)
     with ExitStack() as serving:
@@ -68,7 +69,7 @@ def test_live_page_shows_the_verdict_or_a_stale_warning(tmp_path: Path, title: s
         with subprocess.Popen((*argv, tmp_path / "live"), stdout=subprocess.PIPE) as browser:
             assert browser.stdout is not None
             assert browser.stdout.readline() == b"open\n"
-            if title.startswith("FAIL"):
+            if title.startswith("Stopped"):
                 append_records(path, journals.build_aborted_run()[len(journals.build_loading_run()) :])
             else:
                 serving.close()

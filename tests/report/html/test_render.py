@@ -14,10 +14,11 @@ from stressor.journal.reader import Journal, parse_journal
 from stressor.model import Sample, Verdict
 from stressor.report import json as as_json
 from stressor.report.builder import build_report
-from stressor.report.html import figures
 from stressor.report.html.charts import MAX_BUCKETS, SignalChart, Timeline, build_signal_charts
 from stressor.report.html.render import render_html_report
+from tests.report.tui.test_render import load_incident_records
 from tests.support import journals
+from tests.support.capacity_results import build_suite_journal
 from tests.support.soak_journal import build_soak_journal
 
 HOSTILE = "</script><img src=x onerror=alert(1)>\"'\x1b[2J\ud800{{7*7}}"
@@ -112,7 +113,7 @@ def test_i8_truncated_journal_renders_and_does_not_pass() -> None:
 def test_names_are_escaped() -> None:
     page = render_html_report(build_hostile_journal()).encode()
     assert page.count(b"&lt;img src=x") > 10
-    assert (page.count(b"</script>"), page.count(b"<img"), page.count(b"\x1b")) == (2, 0, 0)
+    assert (page.count(b"</script>"), page.count(b"<img"), page.count(b"\x1b")) == (1, 0, 0)
 
 
 def test_one_reading_among_thousands_is_still_drawn() -> None:
@@ -134,18 +135,29 @@ def test_of_many_hosts_the_worst_and_the_silent_are_drawn() -> None:
     assert (chart.hidden, chart.traces[0].span) == (20, "no value")
 
 
-def test_a_ramp_has_its_known_points_and_its_knee() -> None:
-    latencies = {0: 0.01, 0.5: None, 2: 0.05}
-    points = (Measurement(f"at {n} cores: apiserver_readyz_p50_s", s, "") for n, s in latencies.items())
-    knee = Measurement("knee_cores", 2.0, "", low=0.5, high=2.0)
-    phase = PhaseResult("p", "cpu", Verdict.PASS, "", measurements=(knee, *points))
-    assert figures.build_ramp_chart(phase) == figures.RampChart(((0.0, 0.01), (2.0, 0.05)), 2.0, 0.06, knee, None)
-    assert figures.build_startup_chart(phase) is None
-    startup_phase = replace(phase, phase="q", measurements=(STARTUP_STAGE,))
-    earlier = (0.0, "note.Continued", ResumedRun("r0", (phase, startup_phase), ()))
-    page = render_html_report(journals.build_journal([earlier, *journals.build_passed_run()]))
-    assert '<rect class="band" x="25.00%" width="75.00%"' in page
-    assert '<line y1="9" y2="9" x1="50.00%" x2="100.00%"/>' in page
+def test_file_has_no_script_and_no_link_to_the_network() -> None:
+    page = render_html_report(build_resumed_journal())
+    assert re.findall(r"<script[^>]*>", page) == ['<script type="application/json" id="data">']
+    assert ("script-src" in page, "://" in page) == (False, False)
+    assert "<script>" in render_html_report(build_resumed_journal(), interactive=True)
+
+
+def test_breach_leads_with_the_latency_and_folds_flat_signals() -> None:
+    page = render_html_report(Journal(journals.HEADER, load_incident_records(), is_truncated=False))
+    visible, _, folded = page.partition('id="data"')[0].partition("Signals that never changed")
+    assert re.findall(r"<h1>(.*)</h1>", page) == ["Stopped safely"]
+    assert re.findall(r'data-signal="(\w+)"', visible)[:2] == ["etcd_wal_fsync_p99_s", "etcd_wal_fsync_slow_count"]
+    assert "limit for one fsync: 500 ms" in visible
+    assert ('"etcd_has_leader"' in visible, '"etcd_has_leader"' in folded) == (False, True)
+    assert "mgmt-1: <span>always 1</span>" in folded
+    assert ("above the limit of 0" in visible, "Confidence" in visible) == (False, False)
+
+
+def test_page_starts_with_the_capacity_and_charts_each_phase() -> None:
+    page = render_html_report(build_suite_journal())
+    assert page.index("<strong>between 2.5 and 3 cores") < page.index("First bottleneck") < page.index('id="verdict"')
+    assert (page.count('<figure class="curve">'), page.count('<figure class="bars">')) == (2, 4)
+    assert '<rect class="knee" x="62.50%" width="12.50%"' in page
 
 
 @pytest.mark.slow

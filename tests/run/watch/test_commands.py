@@ -68,7 +68,7 @@ class Terminal:
         while text not in self.unread:
             assert time.monotonic() < end_s, f"no {text!r} in {self.unread[-2000:]!r}"
             if select.select([self.fd], [], [], 0.2)[0]:
-                self.unread += os.read(self.fd, 2**16).decode()
+                self.unread += os.read(self.fd, 2**16).decode(errors="replace")
         before, _, self.unread = self.unread.partition(text)
         return before
 
@@ -186,7 +186,7 @@ def test_page_needs_the_secret_url_and_does_not_delay_shutdown(tmp_path: Path) -
             assert fetch_page(link, b"abort")[0] == 501
             append_records(path, journals.build_aborted_run()[len(journals.build_loading_run()) :])
             idle.connect(("127.0.0.1", urlsplit(link).port))
-            assert "<title>FAIL" in fetch_page(link)[1]
+            assert "<title>Stopped safely" in fetch_page(link)[1]
         assert not select.select([idle], [], [], 0)[0], "shutdown waited for the idle connection"
 
 
