@@ -221,6 +221,27 @@ def _restart_with_locked_db(node: LabNode) -> None:
         raise LabError(f"{node.host.name} did not restart etcd within {_RESTART_LIMIT_S:g} s")
 
 
+POD_START_DELAY_S = 1.0
+_CNI_PLUGIN = "/usr/lib/cni/bridge"
+_DELAY_PODS_SCRIPT = """\
+[ -e "$1.undelayed" ] || ln "$1" "$1.undelayed"
+printf '#!/bin/sh\\n[ "$CNI_COMMAND" != ADD ] || sleep %s\\nexec "$0.undelayed"\\n' "$2" >"$1.new"
+chmod 755 "$1.new"
+mv "$1.new" "$1"
+"""
+_RESTORE_PLUGIN_SCRIPT = '[ ! -e "$1.undelayed" ] || { mv "$1.undelayed" "$1" || rm "$1.undelayed"; }'
+"""mv refuses two links to one file, which an interrupted injection leaves."""
+
+
+def _delay_pod_starts(node: LabNode) -> None:
+    """Wrap the CNI plugin so that every pod's network takes POD_START_DELAY_S longer. The delays run in parallel."""
+    _run_on_node(node, "sh", "-euc", _DELAY_PODS_SCRIPT, "sh", _CNI_PLUGIN, f"{POD_START_DELAY_S:g}")
+
+
+def _restore_cni_plugin(node: LabNode) -> None:
+    _run_on_node(node, "sh", "-euc", _RESTORE_PLUGIN_SCRIPT, "sh", _CNI_PLUGIN)
+
+
 HOST_FAULTS: Mapping[str, HostFault] = MappingProxyType(
     {
         "freeze": HostFault(lambda node: _set_host_frozen(node, True), lambda node: _set_host_frozen(node, False)),
@@ -235,6 +256,7 @@ HOST_FAULTS: Mapping[str, HostFault] = MappingProxyType(
         "logpipe": HostFault(_block_log_pipe, _unblock_log_pipe),
         "nospace": HostFault(_raise_nospace_alarm, _disarm_alarms),
         "certificate": HostFault(expire_certificate, restore_certificate),
+        "podstart": HostFault(_delay_pod_starts, _restore_cni_plugin),
         "twin": HostFault(_start_second_etcd, lambda node: _kill_helper_unit(node, _TWIN_UNIT)),
         "lock": HostFault(_restart_with_locked_db, lambda node: _kill_helper_unit(node, _LOCK_HOLDER_UNIT)),
     }
@@ -260,12 +282,19 @@ class LabFault(StrEnum):
     CERTIFICATE = "certificate"
     TWIN = "twin"
     LOCK = "lock"
+    PODSTART = "podstart"
 
 
 _COMPONENT_FAULTS = frozenset({LabFault.APISERVER, LabFault.ETCD, LabFault.KUBELET, LabFault.CONTAINERD})
 _ANY_HOST_FAULTS = frozenset({LabFault.SSHD, LabFault.FREEZE, LabFault.CUT, LabFault.DISKHANG})
 """Faults that also apply to a host without Kubernetes."""
-_WORKER_FAULTS = _ANY_HOST_FAULTS | {LabFault.KUBELET, LabFault.CONTAINERD, LabFault.PARTITION, LabFault.FSFREEZE}
+_WORKER_FAULTS = _ANY_HOST_FAULTS | {
+    LabFault.KUBELET,
+    LabFault.CONTAINERD,
+    LabFault.PARTITION,
+    LabFault.FSFREEZE,
+    LabFault.PODSTART,
+}
 """Faults that need neither an etcd member nor an API server."""
 
 

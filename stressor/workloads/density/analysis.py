@@ -1,291 +1,127 @@
-"""Evaluate pod startup latency in a burst of pods.
+"""Evaluate a `density` phase: pod startup latency, and how many pods a node can start at once.
 
-Each stage has a separate verdict, so a slow kubelet or network is never blamed on the scheduler.
+Measurements come from one level, so that they mean the same in every run: the largest of written steps, and the first
+of a searched ramp, which is the only one that always runs.
 """
 
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 
-from stressor.common.results import Finding, Measurement, PhaseResult
-from stressor.common.units import format_number
+from stressor.common.results import Capacity, Finding, PhaseResult
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
-from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow, describe_leader_change, get_number
+from stressor.workloads.base.analysis import PhaseEvidence, format_step_reasons, sort_findings
 from stressor.workloads.base.readiness import evaluate_readiness
-from stressor.workloads.density.startup_latency import (
-    IMAGE_TOPIC,
-    MAX_CLOCK_OFFSET_S,
-    ImageState,
-    PodStartup,
-    StartupStage,
-    compute_median_rate,
-    compute_start_rates,
-    estimate_clock_offsets_s,
-    measure_kubelet_stage,
-    measure_scheduler_stage,
-    split_kubelet_stage,
+from stressor.workloads.density.burst import (
+    TIMESTAMP_STAGE_MEASUREMENTS,
+    Burst,
+    describe_image_pulls,
+    evaluate_timestamps,
+    read_burst,
+    report_nodes,
+    select_largest_burst,
 )
+from stressor.workloads.density.levels import (
+    DensityLevel,
+    build_curve,
+    evaluate_levels,
+    find_capacity,
+    get_ramp_limit_s,
+)
+from stressor.workloads.density.timeline import WATCH_STATUS_TOPIC
+from stressor.workloads.density.watched_stages import WATCH_STAGE_MEASUREMENTS
 
-STARTUP_LIMIT_S = 5.0
-"""The pod startup SLO (sig-scalability) is a p99 of 5 s overall, with images present. A burst is harder than the churn
-that it assumes, so here the limit applies to the p50 of each stage."""
-START_WINDOW_S = 60.0
-"""A pod may start up to this long after its Job was created (enforced by the entrypoint)."""
-_QUANTILES = {"p50": 0.5, "p90": 0.9, "p99": 0.99}
-_SOURCES = {
-    "scheduler": "API stamps of 1 s",
-    "kubelet": "API and node stamps of 1 s",
-    "sandbox": "API and node stamps of 1 s",
-    "container": "node stamps of 1 s",
-}
-STAGE_MEASUREMENTS = frozenset(f"{stage}_{share}_s" for stage in _SOURCES for share in _QUANTILES)
+STAGE_MEASUREMENTS = TIMESTAMP_STAGE_MEASUREMENTS | WATCH_STAGE_MEASUREMENTS
 """The names of the measurements that time a startup stage."""
-_COMPONENTS = {"scheduler": "the scheduler", "kubelet": "kubelet, runtime and network"}
-_ADVICE = {
-    "scheduler": "check the scheduler's log, and measure etcd writes with a control-plane phase",
-    "kubelet": "on a node, check the kubelet and CNI logs and the container runtime's disk",
-}
-
-
-@dataclass(frozen=True, slots=True)
-class _Burst:
-    """The pods of one step. `late_s` has the reporting delay of each node that reports late."""
-
-    step: StepEvidence
-    pods: tuple[PodStartup, ...]
-    expected: int
-    invalid_reasons: tuple[str, ...]
-    late_s: Mapping[str, float]
-
-
-@dataclass(frozen=True, slots=True)
-class _StageResult:
-    """A startup stage with its verdict, and the reason for an UNKNOWN."""
-
-    stage: StartupStage
-    verdict: Verdict
-    reason: str = ""
 
 
 def evaluate_density_phase(phase: PhaseEvidence) -> PhaseResult:
-    """Evaluate the largest valid burst stage by stage, and API readiness over all steps. If no burst is valid, show the
-    largest and return UNKNOWN."""
-    bursts = [_read_burst(phase, step) for step in phase.steps]
-    invalid = tuple(f"step {entry.step.index}: {reason}" for entry in bursts for reason in entry.invalid_reasons)
-    candidates = [entry for entry in bursts if not entry.invalid_reasons] or bursts
-    if not candidates:
+    """Written steps FAIL if the largest starts too slowly. For a searched ramp, any capacity is a PASS."""
+    bursts = [read_burst(phase, step) for step in phase.steps]
+    if not bursts:
         return PhaseResult(phase.phase, phase.kind, Verdict.UNKNOWN, "no steps ran")
-    burst = max(candidates, key=lambda entry: entry.expected)
-    limit_s = get_number(burst.step.params, "startup_limit_s") or STARTUP_LIMIT_S
-    stages = tuple(_evaluate_stage(burst, stage, limit_s) for stage in _measure_stages(burst))
+    invalid = format_step_reasons({burst.step.index: burst.invalid_reasons for burst in bursts})
+    if not any(step.get_facts(WATCH_STATUS_TOPIC) for step in phase.steps):
+        return _evaluate_without_watch(phase, select_largest_burst(bursts), invalid)
+    levels = evaluate_levels(phase, bursts)
+    reference, capacity = levels[0 if phase.ramp else -1], find_capacity(levels)
+    if phase.ramp:
+        result = _summarize_ramp(phase, levels, capacity, invalid)
+    elif reference.is_valid:
+        result = reference.startup
+    else:
+        result = replace(reference.startup, verdict=Verdict.UNKNOWN, reasons=(*invalid, *reference.startup.reasons))
+    if phase.ramp and not reference.is_valid:
+        unknown = (replace(item, value=None, low=None, high=None) for item in result.measurements)
+        result = replace(result, measurements=tuple(unknown))
     ready = evaluate_readiness(phase)
-    verdict = merge_verdicts((ready.verdict, *(entry.verdict for entry in stages)))
-    rates = compute_start_rates(_select_pods_without_pull(burst))
-    capacities = _read_capacities(burst.step)
-    return PhaseResult(
-        phase=phase.phase,
-        kind=phase.kind,
-        verdict=Verdict.UNKNOWN if burst.invalid_reasons else verdict,
-        measured=_summarize_stages(stages, compute_median_rate(rates)),
-        limit=f"p50 under {limit_s:g} s per stage, API ready",
-        bottleneck=_find_bottleneck(capacities),
-        confidence=f"{len(burst.pods)} of {burst.expected} pods, 1 s resolution",
-        measurements=(*_measure_quantiles(burst), _measure_start_rate(burst, rates), *ready.measurements),
-        reasons=(*invalid, *(entry.reason for entry in stages if entry.reason), *ready.reasons),
-        findings=(
-            *_report_slow_stages(stages, limit_s),
-            *ready.findings,
-            *_report_late_kubelets(burst),
-            *_report_capacity(capacities),
-        ),
+    tracked_steps = tuple(burst.step for burst in reference.bursts) if phase.ramp else phase.steps
+    doubts = (reason for reason in (*invalid, *ready.reasons) if reason not in result.reasons)
+    side_findings = (*ready.findings, *report_nodes(reference.bursts[0]), *_report_watch_problems(levels))
+    notes = (*_downgrade_doubts(side_findings), *(Finding(Verdict.PASS, text, code="density-doubt") for text in doubts))
+    return replace(
+        result,
+        verdict=Verdict.FAIL if ready.verdict is Verdict.FAIL else result.verdict,
+        measurements=(*result.measurements, *evaluate_readiness(replace(phase, steps=tracked_steps)).measurements),
+        findings=sort_findings((*result.findings, *notes)),
+        capacity=capacity,
+        curve=tuple(build_curve(levels)),
     )
 
 
-def _read_burst(phase: PhaseEvidence, step: StepEvidence) -> _Burst:
-    records: dict[tuple[str, str], Mapping[str, object]] = {}
-    per_node = 0
-    for data in step.get_facts("pods"):
-        pods = data.get("pods")
-        per_node = max(per_node, int(get_number(data, "expected") or 0))
-        for name, record in pods.items() if isinstance(pods, Mapping) else ():
-            records[str(data.get("node")), str(name)] = record if isinstance(record, Mapping) else {}
-    startups = tuple(_parse_startup(node, record) for (node, _), record in records.items())
-    invalid = tuple(_find_invalid_reasons(phase, step, startups))
-    return _Burst(step, startups, per_node * len(step.nodes), invalid, _find_reporting_delays_s(startups))
-
-
-def _parse_startup(node: str, record: Mapping[str, object]) -> PodStartup:
-    events = ("created", "scheduled", "networked", "started", "created_seen", "started_seen")
-    return PodStartup(node, *(get_number(record, f"{event}_unix_s") for event in events))
-
-
-def _find_invalid_reasons(phase: PhaseEvidence, step: StepEvidence, pods: tuple[PodStartup, ...]) -> Iterator[str]:
-    """Only startup is measured, so later pod failures do not matter. But pods that completed unseen by their node's
-    guard ran elsewhere."""
-    if step.stopped:
-        yield "the run was stopped during this step"
-    if not pods:
-        yield "the API showed none of its pods"
-    for result in step.results:
-        if result.verdict is Verdict.PASS and not step.seen.get(result.node):
-            yield f"{result.node}: no guard saw the load"
-    end_s = step.held.to_s if step.held else step.ordered_s + START_WINDOW_S
-    if reason := describe_leader_change(phase, TimeWindow(step.ordered_s, end_s)):
-        yield reason
-
-
-def _measure_stages(burst: _Burst) -> tuple[StartupStage, StartupStage]:
-    scheduler = measure_scheduler_stage(burst.pods, burst.expected)
-    return scheduler, measure_kubelet_stage(_select_pods_without_pull(burst), burst.expected)
-
-
-def _select_pods_without_pull(burst: _Burst) -> tuple[PodStartup, ...]:
-    """Return no pods if an image pull may be included, to keep pull times out of measurements and history."""
-    return () if _describe_image_pulls(burst.step) else burst.pods
-
-
-def _evaluate_stage(burst: _Burst, stage: StartupStage, limit_s: float) -> _StageResult:
-    if stage.name == "kubelet" and (reason := _describe_image_pulls(burst.step)):
-        return _StageResult(stage, Verdict.UNKNOWN, reason)
-    if not stage.has_majority:
-        reason = f"{len(stage.durations_s)} of {stage.expected} pods got past {_COMPONENTS[stage.name]}"
-        return _StageResult(stage, Verdict.UNKNOWN, reason)
-    if stage.name == "kubelet" and (reason := _describe_clock_offsets(burst)):
-        return _StageResult(stage, Verdict.UNKNOWN, reason)
-    p50_s, lag_s = stage.get_quantile(0.5) or 0.0, _get_stage_lag_s(burst, stage)
-    if p50_s - stage.error_s <= limit_s < p50_s + stage.error_s + lag_s:
-        took = f"p50 for {_COMPONENTS[stage.name]} is {_format_seconds(p50_s)}"
-        error_s = stage.error_s + lag_s
-        reason = f"{took}, give or take {error_s:.0f} s: too close to the limit of {limit_s:g} s to decide"
-        return _StageResult(stage, Verdict.UNKNOWN, reason)
-    return _StageResult(stage, Verdict.FAIL if p50_s > limit_s else Verdict.PASS)
-
-
-def _describe_image_pulls(step: StepEvidence) -> str:
-    """Describe the nodes whose pods may have waited for a pull. Any report of a pull takes precedence. Journals without
-    image facts predate this check."""
-    states_by_node: dict[str, set[str]] = {}
-    for nodes in (data.get("nodes") for data in step.get_facts(IMAGE_TOPIC)):
-        for node, image in nodes.items() if isinstance(nodes, Mapping) else ():
-            states_by_node.setdefault(node, set()).add(str(image))
-    if pulled := ", ".join(node for node, states in states_by_node.items() if ImageState.PULLED in states):
-        return f"the image was pulled on {pulled}, which inflates kubelet latency: run `stressor pull` first"
-    if unknown := ", ".join(node for node, states in states_by_node.items() if ImageState.PRESENT not in states):
-        return f"whether the image was pulled on {unknown} is unknown: run `stressor pull` first"
-    return ""
-
-
-def _describe_clock_offsets(burst: _Burst) -> str:
-    """Describe the nodes whose clocks differ too much from the API servers'."""
-    skewed = {
-        node: offset_s
-        for node, offset_s in estimate_clock_offsets_s(burst.pods).items()
-        if abs(offset_s) > MAX_CLOCK_OFFSET_S and node not in burst.late_s
-    }
-    if not skewed:
-        return ""
-    offsets = ", ".join(f"{node} {offset_s:+.0f} s" for node, offset_s in sorted(skewed.items()))
-    return f"kubelet latency is invalid because node clocks differ from the API servers': {offsets}"
-
-
-def _find_reporting_delays_s(pods: tuple[PodStartup, ...]) -> dict[str, float]:
-    """Return the delay of each node whose timestamps are seen late.
-
-    The cause is a starved kubelet or a clock that is behind. The latter only makes a stage look shorter, so it still
-    counts, unless a pod appears to have started before it was scheduled.
-    """
-    behind = {
-        pod.node for pod in pods if any(s < -MAX_CLOCK_OFFSET_S for s in measure_kubelet_stage((pod,), 1).durations_s)
-    }
-    offsets = estimate_clock_offsets_s(pods).items()
-    return {node: -offset_s for node, offset_s in offsets if offset_s < -MAX_CLOCK_OFFSET_S and node not in behind}
-
-
-def _get_stage_lag_s(burst: _Burst, stage: StartupStage) -> float:
-    """Return the extra uncertainty that late reporting adds to a stage."""
-    return max(burst.late_s.values(), default=0.0) if stage.name in ("kubelet", "sandbox") else 0.0
-
-
-def _report_late_kubelets(burst: _Burst) -> Iterator[Finding]:
-    if late_s := burst.late_s:
-        delays = ", ".join(f"{node} by {delay_s:.0f} s" for node, delay_s in sorted(late_s.items()))
-        text = f"kubelets report late, or their clocks are behind and startup took longer than shown: {delays}"
-        yield Finding(
-            Verdict.UNKNOWN, text, "run `stressor preflight --only clock` to find out", code="kubelet-reports-late"
-        )
-
-
-def _summarize_stages(stages: tuple[_StageResult, ...], rate_per_s: float | None) -> str:
-    cells = [f"{result.stage.name} p50 {_format_seconds(result.stage.get_quantile(0.5))}" for result in stages]
-    if rate_per_s is not None:
-        cells.append(f"{format_number(rate_per_s, 2)} pods/s per node")
-    return ", ".join(cells)
-
-
-def _format_seconds(value: float | None) -> str:
-    """Timestamps are truncated to seconds, so 0 means under 1 s."""
-    if value is None:
-        return "unknown"
-    return f"{value:g} s" if value else "under 1 s"
-
-
-def _measure_quantiles(burst: _Burst) -> Iterator[Measurement]:
-    for stage in (*_measure_stages(burst), *split_kubelet_stage(_select_pods_without_pull(burst), burst.expected)):
-        for name, share in _QUANTILES.items():
-            value = stage.get_quantile(share)
-            yield Measurement(
-                name=f"{stage.name}_{name}_s",
-                value=value,
-                source=_SOURCES[stage.name],
-                n=len(stage.durations_s),
-                expected=stage.expected,
-                low=None if value is None else max(0.0, value - stage.error_s),
-                high=None if value is None else value + stage.error_s + _get_stage_lag_s(burst, stage),
-            )
-
-
-def _measure_start_rate(burst: _Burst, rates: Mapping[str, float]) -> Measurement:
-    """Measure pods per second. The interval runs from the slowest node to the fastest."""
-    return Measurement(
-        name="node_pods_per_s",
-        value=compute_median_rate(rates),
-        source="node stamps of 1 s",
-        n=len(rates),
-        expected=len(burst.step.nodes),
-        low=min(rates.values(), default=None),
-        high=max(rates.values(), default=None),
+def _evaluate_without_watch(phase: PhaseEvidence, burst: Burst, invalid: Sequence[str]) -> PhaseResult:
+    """Evaluate a journal from a release without the watch as that release did."""
+    result, ready = evaluate_timestamps(phase, burst), evaluate_readiness(phase)
+    return replace(
+        result,
+        verdict=Verdict.UNKNOWN if burst.invalid_reasons else merge_verdicts((ready.verdict, result.verdict)),
+        measurements=(*result.measurements, *ready.measurements),
+        reasons=(*invalid, *result.reasons, *ready.reasons),
+        findings=(*result.findings, *ready.findings, *report_nodes(burst)),
     )
 
 
-def _report_slow_stages(stages: tuple[_StageResult, ...], limit_s: float) -> Iterator[Finding]:
-    for result in stages:
-        if result.verdict is not Verdict.FAIL:
-            continue
-        others = (
-            f"; {_COMPONENTS[other.stage.name]}: {_format_seconds(other.stage.get_quantile(0.5))}, not slow"
-            for other in stages
-            if other.verdict is Verdict.PASS
-        )
-        took = _format_seconds(result.stage.get_quantile(0.5))
-        text = f"{_COMPONENTS[result.stage.name]}: p50 {took} (limit {limit_s:g} s){''.join(others)}"
-        yield Finding(Verdict.FAIL, text, _ADVICE[result.stage.name], code=f"{result.stage.name}-startup-slow")
+def _summarize_ramp(
+    phase: PhaseEvidence, levels: Sequence[DensityLevel], capacity: Capacity | None, invalid: Sequence[str]
+) -> PhaseResult:
+    first, limit_s = levels[0], get_ramp_limit_s(phase)
+    limit = "every pod starts" if limit_s is None else f"every pod starts, p99 under {limit_s:g} s"
+    result = replace(first.startup, limit=limit, reasons=(), findings=())
+    if capacity is None:
+        pulls = dict.fromkeys(describe_image_pulls(step) for step in phase.steps)
+        reasons = (*invalid, *filter(None, pulls)) or ("no level has a result from its pods",)
+        return replace(result, verdict=Verdict.UNKNOWN, reasons=reasons)
+    return replace(
+        result,
+        verdict=Verdict.PASS,
+        measured=f"{_describe_capacity(capacity)}; at {first.pods}: {first.startup.measured}",
+        bottleneck=capacity.limited_by or result.bottleneck,
+    )
 
 
-def _read_capacities(step: StepEvidence) -> Mapping[str, tuple[int, str]]:
-    """Return, by node, the pod capacity before the step and the limiting resource."""
-    records = step.get_facts("ceiling")
-    return {str(data.get("node")): (int(get_number(data, "pods") or 0), str(data.get("binds"))) for data in records}
+def _describe_capacity(capacity: Capacity) -> str:
+    if capacity.exceeded is None:
+        return f"at least {capacity.carried:g} pods per node"
+    if capacity.carried is None:
+        return f"fewer than {capacity.exceeded:g} pods per node"
+    return f"between {capacity.carried:g} and {capacity.exceeded:g} pods per node"
 
 
-def _find_bottleneck(capacities: Mapping[str, tuple[int, str]]) -> str:
-    if not capacities:
-        return ""
-    return f"{min(capacities.values())[1]}, at {sum(pods for pods, _ in capacities.values())} pods"
+def _downgrade_doubts(findings: Iterable[Finding]) -> Iterator[Finding]:
+    return (replace(item, severity=Verdict.PASS) if item.severity is Verdict.UNKNOWN else item for item in findings)
 
 
-def _report_capacity(capacities: Mapping[str, tuple[int, str]]) -> Iterator[Finding]:
-    if capacities:
-        node, (pods, resource) = min(capacities.items(), key=lambda item: item[1])
-        total = sum(pods for pods, _ in capacities.values())
-        text = f"capacity was {total} such pods; lowest on {node} with {pods}, limited by {resource}"
-        yield Finding(Verdict.PASS, text, code="pod-capacity")
+def _report_watch_problems(levels: Sequence[DensityLevel]) -> Iterator[Finding]:
+    affected = [level.watched for level in levels if level.watched.unknown and level.is_valid]
+    if not affected:
+        return
+    unknown, expected = sum(pods.unknown for pods in affected), sum(level.watched.expected for level in levels)
+    cause = next((pods.problem for pods in affected if pods.problem), "its events arrived late or not at all")
+    advice = "run stressor on an idle machine, with no proxy that buffers responses"
+    if not any(pods.was_opened for pods in affected):
+        advice = "allow `watch` on pods, as the role from `stressor manifests rbac` does, also in any proxy"
+    text = (
+        f"the watch did not time {unknown} of {expected} pods ({cause}); where that matters, the result is from API"
+        " timestamps, which are good to 3 s"
+    )
+    yield Finding(Verdict.PASS, text, advice, code="pod-watch-incomplete")

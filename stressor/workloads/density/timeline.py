@@ -24,7 +24,7 @@ MIN_STARTUP_S = 0.02
 """No container starts this fast. Such a pod's events were buffered and arrived together."""
 
 
-@wire.names("created_s scheduled_s sandbox_s running_s is_reliable")
+@wire.names("created_s scheduled_s sandbox_s running_s is_reliable was_unschedulable")
 @dataclass(frozen=True, slots=True)
 class PodTiming:
     """When the watch showed each stage of a pod. None: not reached, or for `sandbox_s` not reported separately.
@@ -37,6 +37,7 @@ class PodTiming:
     sandbox_s: float | None = None
     running_s: float | None = None
     is_reliable: bool = True
+    was_unschedulable: bool = False
 
 
 @dataclass(slots=True)
@@ -82,7 +83,14 @@ class StartupTimeline:
                 None if at_s is None else round(at_s, 3) for at_s in times_s
             )
             timings[history.job].append(
-                PodTiming(created_s, scheduled_s, sandbox_s, running_s, _is_reliable(history, stalls))
+                PodTiming(
+                    created_s,
+                    scheduled_s,
+                    sandbox_s,
+                    running_s,
+                    _is_reliable(history, stalls),
+                    history.was_unschedulable,
+                )
             )
         return timings
 
