@@ -213,6 +213,7 @@ def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> N
     certificate NODE etcd serves an expired certificate
     twin NODE        start a second etcd on the same data directory
     lock NODE        restart the member while another process locks its db
+    podstart NODE    each pod's network setup takes 1 s longer
     quorum-loss      shared-disk load causes a lasting quorum loss (takes 5 s)
     incident-003     the same as quorum-loss
     """
