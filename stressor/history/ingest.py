@@ -8,22 +8,29 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 
 from stressor import __version__, wire
-from stressor.cluster.config_snapshot import deserialize_snapshot
+from stressor.cluster.config_snapshot import ConfigSnapshot, ConfigTopic, deserialize_snapshot
 from stressor.common.ci import CiJob
 from stressor.common.results import Measurement, PhaseResult
 from stressor.errors import JournalError
-from stressor.history.model import ComponentVersion, StoredMeasurement, StoredPhase, StoredRun
+from stressor.history.measurements import (
+    STEP_REFERENCE,
+    has_sound_measurements,
+    list_sound_measurements,
+    name_ramp_levels,
+)
+from stressor.history.model import ComponentVersion, RunConditions, StoredMeasurement, StoredPhase, StoredRun
 from stressor.journal.reader import Journal
 from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.builder import build_report
 from stressor.report.model import RecordData, RunReport
+from stressor.report.verdict import RULES_KIND
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 _TOLERATION_KEYS = ("tolerations", "control_plane_nodes")
 RUN_SPECIFIC_KEYS = ("run", "namespace", "storage_notes", "storage_apart", "accepted", "later", "levels")
 """Plan keys that differ between runs of the same load."""
-_STEP = re.compile(r"(^|, )step (\d{1,9})(?=$|: )")
+_LOAD_KEYS = ("kind", "params", "warm_up_s", "hold_s")
 
 
 def build_stored_run(journal: Journal) -> StoredRun:
@@ -35,6 +42,10 @@ def build_stored_run(journal: Journal) -> StoredRun:
     report = build_report(journal)
     plan = _get_first_record_data(journal, "note.Plan")
     mask_hosts = _build_host_masker(plan)
+    snapshot = deserialize_snapshot(_get_first_record_data(journal, "note.Setup"))
+    is_first_release = next(iter(journal.filter_records((RULES_KIND,))), None) is None
+    starts = journal.filter_records(("effect.StartLoad",))
+    started = None if is_first_release else [records.get_mapping(record.data, "step") for record in starts]
     return StoredRun(
         run=run,
         cluster=records.get_text(header, "cluster"),
@@ -46,10 +57,11 @@ def build_stored_run(journal: Journal) -> StoredRun:
         version=records.get_text(header, "version"),
         evaluator_version=__version__,
         job=CiJob(records.get_text(header, "revision"), records.get_text(header, "build_url")),
-        config_snapshot=deserialize_snapshot(_get_first_record_data(journal, "note.Setup")),
+        config_snapshot=snapshot,
         versions=tuple(_parse_versions(_get_first_record_data(journal, "note.Versions"))),
-        phases=tuple(build_stored_phase(phase, plan, report, mask_hosts) for phase in report.phases),
+        phases=tuple(build_stored_phase(phase, plan, report, mask_hosts, started) for phase in report.phases),
         workers_only=report.plan is not None and report.plan.workers_only,
+        conditions=None if is_first_release else _read_conditions(plan, snapshot),
     )
 
 
@@ -62,6 +74,20 @@ def hash_plan(plan: RecordData) -> str:
     if steps := records.get_mappings(plan, "steps"):
         stable["steps"] = [{key: value for key, value in step.items() if key not in _TOLERATION_KEYS} for step in steps]
     return hashlib.sha256(json.dumps(stable, sort_keys=True).encode("ascii")).hexdigest()
+
+
+def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot) -> RunConditions:
+    loads: dict[str, list[object]] = {}
+    for step in records.get_mappings(plan, "steps"):
+        phase = records.get_text(step, "phase")
+        load = loads.setdefault(phase, [records.get_mapping(plan, "ramps").get(phase)])
+        load.append([len(records.get_texts(step, "nodes")), *map(step.get, _LOAD_KEYS)])
+    return RunConditions(
+        probe_rate_per_s=records.get_number(plan, "probe_rate_per_s") or 0.0,
+        image=records.get_text(plan, "image"),
+        tools=dict(pair for group in snapshot if group.topic is ConfigTopic.LOAD_TOOLS for pair in group.settings),
+        loads={phase: hash_plan({"load": load})[:16] for phase, load in loads.items()},
+    )
 
 
 def _get_first_record_data(journal: Journal, kind: str) -> RecordData:
@@ -89,16 +115,28 @@ def _build_host_masker(plan: RecordData) -> Callable[[str], str]:
 
 
 def build_stored_phase(
-    result: PhaseResult, plan: RecordData, report: RunReport, mask_hosts: Callable[[str], str]
+    result: PhaseResult,
+    plan: RecordData,
+    report: RunReport,
+    mask_hosts: Callable[[str], str],
+    started: Sequence[RecordData] | None = None,
 ) -> StoredPhase:
+    """`started` has the steps that ran. None applies the first release's rule: a doubt voids the whole phase."""
     steps = [step for step in records.get_mappings(plan, "steps") if records.get_text(step, "phase") == result.phase]
+    if started is None:
+        is_sound = _is_beyond_doubt(result, len(steps))
+    else:
+        own = [step for step in started if records.get_text(step, "phase") == result.phase]
+        ramp = records.get_mapping(records.get_mapping(plan, "ramps"), result.phase)
+        is_sound = has_sound_measurements(result, own, 0 if ramp else len(steps))
+        result = name_ramp_levels(replace(result, measurements=tuple(list_sound_measurements(result))), ramp, own)
     phase = _renumber_steps(result, records.get_int(steps[0], "index") or 0) if steps else result
     return StoredPhase(
         phase=phase.phase,
         kind=phase.kind,
         verdict=phase.verdict,
         measured=phase.measured,
-        invalid_reason=_get_invalid_reason(phase, len(steps), report),
+        invalid_reason=_get_invalid_reason(phase, report, is_sound=is_sound),
         measurements=tuple(
             StoredMeasurement(measurement, mask_hosts(measurement.source))
             for measurement in _number_duplicates(phase.measurements)
@@ -110,7 +148,7 @@ def _renumber_steps(phase: PhaseResult, first: int) -> PhaseResult:
     """Number the phase's steps from 0, so that adding a step to another phase does not shift its series."""
 
     def renumber_step(text: str) -> str:
-        return _STEP.sub(lambda match: f"{match[1]}step {int(match[2]) - first}", text)
+        return STEP_REFERENCE.sub(lambda match: f"{match[1]}step {int(match[2]) - first}", text)
 
     measurements = tuple(
         replace(measurement, source=renumber_step(measurement.source)) for measurement in phase.measurements
@@ -118,19 +156,20 @@ def _renumber_steps(phase: PhaseResult, first: int) -> PhaseResult:
     return replace(phase, measurements=measurements, reasons=tuple(map(renumber_step, phase.reasons)))
 
 
-def _get_invalid_reason(phase: PhaseResult, steps: int, report: RunReport) -> str:
-    """Return why the phase's measurements are invalid, or "".
+def _is_beyond_doubt(phase: PhaseResult, steps: int) -> bool:
+    workload = WORKLOADS_BY_KIND.get(phase.kind)
+    is_mixed = steps > 1 and workload and workload.merges_steps and phase.reasons
+    return phase.verdict is not Verdict.UNKNOWN and not is_mixed
 
-    They are invalid if its verdict is UNKNOWN, or if it ended early, even with FAIL.
-    """
+
+def _get_invalid_reason(phase: PhaseResult, report: RunReport, *, is_sound: bool) -> str:
+    """Return why all measurements of the phase are invalid, or "". They are if it ended early, even with FAIL."""
     if report.steps and report.steps[-1].phase == phase.phase:
         if report.stop is not None:
             return f"load was stopped: {report.stop.detail}"
         if report.exit_code is None:
             return "the run did not finish"
-    workload = WORKLOADS_BY_KIND.get(phase.kind)
-    mixed = steps > 1 and workload and workload.merges_steps and phase.reasons
-    if phase.verdict is not Verdict.UNKNOWN and not mixed:
+    if is_sound:
         return ""
     unknown = (finding.text for finding in phase.findings if finding.severity is Verdict.UNKNOWN)
     return "; ".join(phase.reasons) or next(unknown, "") or phase.measured or "no valid measurement"

@@ -14,6 +14,8 @@ from stressor.prometheus.query import QueryResult
 from stressor.stats.changepoint import WorseDirection
 
 NOT_MEASURED = "not measured"
+CAPACITY_PREFIX = "capacity_"
+"""Starts the name of the measurement that holds a phase's capacity. The unit follows."""
 UNITS: Mapping[str, str] = MappingProxyType(
     {
         "_bytes_per_s": "B/s",
@@ -63,9 +65,23 @@ class StoredPhase:
     measurements: tuple[StoredMeasurement, ...] = ()
 
 
+@wire.names("probe_rate_per_s image tools loads")
+@dataclass(frozen=True, slots=True)
+class RunConditions:
+    """What stressor itself contributed to a run's measurements.
+
+    `tools` has the known versions of the image's tools, and `loads` a digest of each phase's load.
+    """
+
+    probe_rate_per_s: float
+    image: str
+    tools: Mapping[str, str]
+    loads: Mapping[str, str]
+
+
 @wire.names(
     "run cluster suite started_unix_s verdict exit_code plan version judged_by job versions",
-    "phases setup workers_only?",
+    "phases setup workers_only? conditions?",
 )
 @dataclass(frozen=True, slots=True)
 class StoredRun:
@@ -73,6 +89,7 @@ class StoredRun:
 
     `plan` is the plan's digest, `version` the stressor that ran, and `evaluator_version` the stressor that evaluated
     the journal. Unknown values are empty. With `workers_only`, the cluster's etcd was not watched.
+    `conditions` is None for a run of the first release.
     """
 
     run: str
@@ -89,6 +106,7 @@ class StoredRun:
     phases: tuple[StoredPhase, ...] = ()
     config_snapshot: ConfigSnapshot = ()
     workers_only: bool = False
+    conditions: RunConditions | None = None
 
 
 @wire.names("cluster suite phase name source")

@@ -7,11 +7,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from itertools import chain
 from math import nan
 from operator import itemgetter
 from typing import Any
 
+from pydantic import TypeAdapter
 from sqlalchemy import ColumnElement, Connection, Engine, Row, Select, Table, and_, delete, func, insert, or_, select
 
 from stressor import wire
@@ -34,6 +36,7 @@ from stressor.history.model import (
     ComponentVersion,
     HistoryMetric,
     HistoryPoint,
+    RunConditions,
     StoredMeasurement,
     StoredPhase,
     StoredRun,
@@ -185,6 +188,8 @@ setting would be half a million rows per run on a large cluster."""
 _WORKERS_ONLY_KEY = ("", "workers-only")
 """Node and component of the `versions` row that marks a run in workers-only mode. A new column would lock older
 releases out of a shared database."""
+_CONDITIONS_KEY = ("", "conditions")
+"""Node and component of the `versions` row that holds a run's `RunConditions` as JSON."""
 
 RowValues = dict[str, object]
 
@@ -265,12 +270,14 @@ class HistoryStore:
             }
             config_snapshot = _parse_config_snapshot(versions.pop(_CONFIG_SNAPSHOT_KEY, ""))
             workers_only = versions.pop(_WORKERS_ONLY_KEY, None) is not None
+            conditions = _parse_conditions(versions.pop(_CONDITIONS_KEY, ""))
             return replace(
                 _row_to_run(row),
                 phases=tuple(_row_to_phase(entry, measurements.get(entry.phase, ())) for entry in phases),
                 versions=tuple(ComponentVersion(*key, version) for key, version in versions.items()),
                 config_snapshot=config_snapshot,
                 workers_only=workers_only,
+                conditions=conditions,
             )
 
     def list_metrics(self) -> tuple[HistoryMetric, ...]:
@@ -312,7 +319,13 @@ class HistoryStore:
         """
         suite = _match_suite(RUNS, last.cluster, last.suite)
         condition = and_(suite, RUNS.c.started_unix_s <= last.started_unix_s)
-        by_start = select(RUNS).where(condition).order_by(RUNS.c.started_unix_s, RUNS.c.run)
+        node, component = _CONDITIONS_KEY
+        stored = select(VERSIONS.c.version).filter_by(run_id=RUNS.c.id, node=node, component=component)
+        by_start = (
+            select(RUNS, stored.scalar_subquery().label("conditions"))
+            .where(condition)
+            .order_by(RUNS.c.started_unix_s, RUNS.c.run)
+        )
         with read_transaction(self.engine) as connection:
             rows = connection.execute(by_start).all()
             ids = [row.id for row in rows]
@@ -321,7 +334,8 @@ class HistoryStore:
                 HistoryMetric(rows[0].cluster, rows[0].suite, phase, name, source): series
                 for phase, name, source, series in build_series(connection, condition, ids, column_cache)
             }
-        return tuple(map(_row_to_run, rows)), dict(sorted(by_metric.items(), key=itemgetter(0))), column_cache
+        runs = tuple(replace(_row_to_run(row), conditions=_parse_conditions(row.conditions or "")) for row in rows)
+        return runs, dict(sorted(by_metric.items(), key=itemgetter(0))), column_cache
 
     def save_evaluation_cache(self, cluster: str, suite: str, content: str) -> None:
         """Replace the suite's cached evaluation. `content` is opaque to the store."""
@@ -391,6 +405,8 @@ def _list_versions_and_config(run: StoredRun) -> Iterator[ComponentVersion]:
     yield from run.versions
     if run.workers_only:
         yield ComponentVersion(*_WORKERS_ONLY_KEY, "true")
+    if run.conditions:
+        yield ComponentVersion(*_CONDITIONS_KEY, json.dumps(wire.to_dict(run.conditions)))
     if run.config_snapshot:
         yield ComponentVersion(
             *_CONFIG_SNAPSHOT_KEY, json.dumps(serialize_snapshot(run.config_snapshot), separators=(",", ":"))
@@ -437,6 +453,15 @@ def _parse_config_snapshot(text: str) -> ConfigSnapshot:
         return deserialize_snapshot(json.loads(text))
     except ValueError:
         return ()
+
+
+@lru_cache(maxsize=64)
+def _parse_conditions(text: str) -> RunConditions | None:
+    """Most runs of a suite have the same text."""
+    try:
+        return TypeAdapter(RunConditions).validate_json(text) if text else None
+    except ValueError:
+        return None
 
 
 def _row_to_phase(row: Row[tuple[object, ...]], measurements: Sequence[StoredMeasurement]) -> StoredPhase:

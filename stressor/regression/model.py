@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 
-from stressor.history.model import PROMETHEUS_PREFIXES
+from stressor.history.model import CAPACITY_PREFIX, PROMETHEUS_PREFIXES
 from stressor.stats.changepoint import (
     MIN_DATA_POINTS,
     DataPoint,
@@ -91,6 +91,8 @@ _DIRECTION_BY_UNIT = {"_(?:per_s|iops|bps|cores)": WorseDirection.LOWER, "_(?:s|
 
 def infer_worse_direction(name: str, kind: str = "") -> WorseDirection | None:
     """Return the direction that the workload `kind` declares for a measurement, or else that of its unit, if any."""
+    if name.startswith(CAPACITY_PREFIX):
+        return WorseDirection.LOWER
     for direction, prefix in PROMETHEUS_PREFIXES.items():
         if name.startswith(prefix):
             return direction

@@ -60,7 +60,8 @@ class RegressionContext:
 
     `cluster`, `suite` and `causes` are empty for a file. `too_new` maps metrics that are not evaluated yet to their
     number of runs. `causes` and `profiles` are keyed by metric and the change's first run. `label_columns` are a file's
-    non-metric columns.
+    non-metric columns. `learning` has the series of the `too_new` metrics, and `new_series` says by phase why earlier
+    runs do not count.
     """
 
     cluster: str = ""
@@ -72,6 +73,8 @@ class RegressionContext:
     profiles: Mapping[tuple[str, int], Sequence[profiling_render.ProfileRegression]] = field(default_factory=dict)
     label_columns: Sequence[str] = ()
     unmatched_acks: Sequence[UnmatchedAck] = ()
+    learning: Mapping[str, MetricSeries] = field(default_factory=dict)
+    new_series: Mapping[str, str] = field(default_factory=dict)
 
     def with_acks(self, status: RegressionStatus) -> "RegressionContext":
         """Add the state of the acks. One for a metric that is too new to evaluate does not count as unmatched."""
@@ -120,6 +123,8 @@ def render_changepoints_body(
     if context.too_new:
         reason = f"fewer than {MIN_DATA_POINTS} runs have measured them"
         yield from format_row("TOO NEW", f"{len(context.too_new)} metrics: {reason}")
+    for text in describe_new_series(context):
+        yield from format_row("NEW SERIES", text)
     for label, regressions, state in (
         ("ACKED", context.acknowledged, "until"),
         ("EXPIRED", context.expired, "was acknowledged until"),
@@ -135,6 +140,13 @@ def render_changepoints_body(
     not_unchanged = {entry.metric for entry in context.acknowledged}
     not_unchanged |= {name for name, changes in changed.items() if changes or evaluations[name].unknown}
     yield from format_row("UNCHANGED", f"{len(evaluations.keys() - not_unchanged)} of {len(evaluations)} metrics")
+
+
+def describe_new_series(context: RegressionContext) -> Iterator[str]:
+    """Yield each reason why earlier runs are not compared, with its phases."""
+    for reason in dict.fromkeys(context.new_series.values()):
+        phases = ", ".join(phase for phase, text in context.new_series.items() if text == reason)
+        yield f"{phases}: earlier runs are not compared, because {reason}"
 
 
 def _describe_unmatched_ack(history: RunHistory, entry: UnmatchedAck) -> str:
@@ -353,6 +365,7 @@ def changepoints_to_dict(
         "cluster": context.cluster or None,
         "suite": context.suite or None,
         "too_new": dict(context.too_new),
+        **({"new_series": dict(context.new_series)} if context.new_series else {}),
         "known": [_acknowledged_to_dict(history, entry) for entry in context.acknowledged],
         "expired": [_acknowledged_to_dict(history, entry) for entry in context.expired],
         "unmatched_acks": [

@@ -48,9 +48,17 @@ def evaluate_stored_history(
     with open_existing_store(store) as database:
         last = sources.find_latest_run(database, cluster, suite)
         stored = sources.read_suite_history(database, last, query.overrides.defaults)
-        result = _evaluate_query(query, stored.history, RegressionContext(last.cluster, last.suite, stored.too_new))
+        result = _evaluate_query(query, stored.history, build_context(stored))
         causes = sources.find_causes(database, stored.stored_runs, result.evaluations)
     return result._replace(context=replace(result.context, causes=causes))
+
+
+def build_context(stored: sources.SuiteHistory) -> RegressionContext:
+    """Describe a stored history. The causes and acks are added after its evaluation."""
+    last = stored.stored_runs[-1]
+    return RegressionContext(
+        last.cluster, last.suite, stored.too_new, learning=stored.learning, new_series=stored.new_series
+    )
 
 
 def evaluate_history_file(query: ChangeQuery, file: str, options: ReadOptions) -> EvaluatedHistory:
@@ -75,7 +83,8 @@ def _evaluate_query(query: ChangeQuery, history: RunHistory, context: Regression
     if names:
         acks = acks and [ack for ack in acks if ack.metric in names or ack.metric not in available]
         history = replace(history, metrics={name: history.metrics[name] for name in names if name in history.metrics})
-        context = replace(context, too_new={name: runs for name, runs in context.too_new.items() if name in names})
+        too_new = {name: runs for name, runs in context.too_new.items() if name in names}
+        context = replace(context, too_new=too_new, learning={name: context.learning[name] for name in too_new})
     history = overrides.apply_to(history)
     first_run = _find_first_run(history, query.since)
     if acks is None:

@@ -16,30 +16,38 @@ from stressor import wire
 from stressor.errors import ConfigError, HistoryError
 from stressor.history import store as history_store
 from stressor.history.compare import RunDiff, diff_runs
-from stressor.history.model import HistoryMetric, StoredPhase, StoredRun
+from stressor.history.conditions import select_comparable_runs
+from stressor.history.model import CAPACITY_PREFIX, HistoryMetric, StoredPhase, StoredRun
 from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore, StoredSeries
+from stressor.model import Verdict
 from stressor.regression import detect
 from stressor.regression.detect import CachedEvaluation
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory, infer_worse_direction, is_spread_measurement
 from stressor.stats import changepoint, edivisive, inference
 from stressor.stats.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation
+from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 MIN_CHANGE_RATIO = 0.1
 """By default, a change below this share of the level is ignored. With dozens of metrics, small drifts would otherwise
 alert every week (docs/benchmarks.md)."""
+MIN_CAPACITY_LEVELS = 1.5
+"""A capacity near a level falls on either side of it by chance, so it must move by more than one level."""
 
 
 @dataclass(frozen=True, slots=True)
 class SuiteHistory:
     """The runs of one suite on one cluster, with the metrics that the latest run has or should have.
 
-    `stored_runs` have no phases. `too_new` maps metrics that are not evaluated yet to their number of runs.
+    `stored_runs` have no phases. `too_new` maps metrics that are not evaluated yet to their number of runs, and
+    `learning` has their series. `new_series` says, by phase, why earlier runs do not count for them.
     """
 
     stored_runs: tuple[StoredRun, ...]
     history: RunHistory
     too_new: Mapping[str, int]
     column_cache: ColumnCache = EMPTY_COLUMN_CACHE
+    learning: Mapping[str, MetricSeries] = field(default_factory=dict)
+    new_series: Mapping[str, str] = field(default_factory=dict)
 
 
 def find_latest_run(store: HistoryStore, cluster: str | None, suite: str | None) -> StoredRun:
@@ -62,25 +70,52 @@ def read_suite_history(
     """Read the history of the suite and cluster of `last`, up to `last`.
 
     A metric's direction comes from its name, and its precision from its uncertainty, but at least MIN_CHANGE_RATIO of
-    its level. `defaults` apply otherwise.
+    its level. `defaults` apply otherwise. Runs that measured a phase in another way than `last` have no value.
     """
     runs, all_series, column_cache = store.read_suite(last, cached)
     full_run = store.get_run(last.run)
     phases = {phase.phase: phase for phase in full_run.phases} if full_run else {}
     metrics: dict[str, MetricSeries] = {}
-    too_new: dict[str, int] = {}
-    # Derive names from all metrics ever stored, so that they stay stable for acks.
+    learning: dict[str, MetricSeries] = {}
+    new_series: dict[str, str] = {}
+    comparable = {name: select_comparable_runs(runs, name, _get_tools(phase.kind)) for name, phase in phases.items()}
+    all_series = {
+        metric: kept
+        for metric, series in all_series.items()
+        if metric.phase in phases and (kept := _keep_runs(series, comparable[metric.phase].positions))
+    }
+    # Derive names from all metrics of the comparable runs, so that they stay stable for acks.
     for name, (metric, series) in zip(_build_metric_names(tuple(all_series)), all_series.items(), strict=True):
-        if not _is_metric_expected(metric, phases.get(metric.phase)):
+        if not _is_metric_expected(metric, phases[metric.phase]):
             continue
-        measured = len(runs) - series.values.count(None)
-        if measured < MIN_DATA_POINTS:
-            too_new[name] = measured
-        else:
-            rules = _derive_rules(metric.name, phases[metric.phase].kind, series, defaults)
-            metrics[name] = MetricSeries(series.values, rules)
+        is_too_new = _count_values(series.values) < MIN_DATA_POINTS
+        rules = _derive_rules(metric.name, phases[metric.phase].kind, series, defaults)
+        (learning if is_too_new else metrics)[name] = MetricSeries(series.values, rules)
+        runs_of_phase = comparable[metric.phase]
+        if runs_of_phase.difference and len(runs_of_phase.positions) < MIN_DATA_POINTS:
+            new_series[metric.phase] = runs_of_phase.difference
+    too_new = {name: _count_values(series.values) for name, series in learning.items()}
     history_runs = tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs)
-    return SuiteHistory(runs, RunHistory(history_runs, metrics), too_new, column_cache)
+    return SuiteHistory(runs, RunHistory(history_runs, metrics), too_new, column_cache, learning, new_series)
+
+
+def _get_tools(kind: str) -> tuple[str, ...]:
+    return WORKLOADS_BY_KIND[kind].tools if kind in WORKLOADS_BY_KIND else ()
+
+
+def _count_values(values: Sequence[float | None]) -> int:
+    return len(values) - values.count(None)
+
+
+def _keep_runs(series: StoredSeries, positions: frozenset[int]) -> StoredSeries | None:
+    """Drop the values of all other runs. None if the series has ended, because only they measured it."""
+    if len(positions) == len(series.values):
+        return series
+    values, uncertainty = (
+        tuple(value if position in positions else None for position, value in enumerate(column))
+        for column in (series.values, series.uncertainty)
+    )
+    return StoredSeries(values, uncertainty) if _count_values(values) else None
 
 
 def find_causes(
@@ -97,16 +132,16 @@ def find_causes(
     return {change: diff_runs(good, bad) for change, (good, bad) in pairs.items() if good and bad}
 
 
-def _is_metric_expected(metric: HistoryMetric, phase: StoredPhase | None) -> bool:
-    """Return whether the run has the measurement, or lacks it only because its phase is invalid.
+def _is_metric_expected(metric: HistoryMetric, phase: StoredPhase) -> bool:
+    """Return whether the run has the measurement, or lacks it only because its phase is invalid or undecided.
 
     Some measurements exist only in some runs, such as the waits of a rarely full queue.
     """
-    if phase is None:
-        return False
     same_name = (stored for stored in phase.measurements if stored.measurement.name == metric.name)
-    return bool(phase.invalid_reason) or any(
-        metric.source in (candidate.source_pattern, candidate.measurement.source) for candidate in same_name
+    return (
+        bool(phase.invalid_reason)
+        or phase.verdict is Verdict.UNKNOWN
+        or any(metric.source in (candidate.source_pattern, candidate.measurement.source) for candidate in same_name)
     )
 
 
@@ -119,7 +154,9 @@ def _build_metric_names(metrics: Sequence[HistoryMetric]) -> Iterator[str]:
 
 def _derive_rules(name: str, kind: str, series: StoredSeries, defaults: DetectionRules) -> DetectionRules:
     uncertainties = [] if is_spread_measurement(name, kind) else [v for v in series.uncertainty if v is not None]
-    level = median([abs(value) for value in series.values if value is not None])
+    if name.startswith(CAPACITY_PREFIX):
+        uncertainties = [MIN_CAPACITY_LEVELS * gap for gap in uncertainties]
+    level = median([abs(value) for value in series.values if value is not None] or [0.0])
     minimum = _round_to_two_digits(MIN_CHANGE_RATIO * level)
     precision = (
         max(minimum, _round_to_two_digits(median(uncertainties))) if uncertainties else defaults.precision or minimum

@@ -64,6 +64,8 @@ class Workload:
     # History and regression detection
     worse_directions: Mapping[str, WorseDirection] = field(default_factory=dict)
     """By a regular expression for the end of a measurement's name. Needed only where the unit misleads."""
+    tools: tuple[str, ...] = ()
+    """The load image's tools that it runs. Another version of one starts new series."""
     spread_measurements: tuple[str, ...] = ()
     """Measurements whose interval is the spread across hosts, not an uncertainty."""
     merges_steps: bool = False

@@ -6,6 +6,7 @@ from stressor.workloads.cpu import analysis, spec
 # No gate on CPU pressure, which alone says little: a throttled pod shows 58 % on a healthy node.
 WORKLOAD = Workload(
     kind=spec.KIND,
+    tools=("stress-ng",),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,

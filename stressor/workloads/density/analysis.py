@@ -56,7 +56,8 @@ def evaluate_density_phase(phase: PhaseEvidence) -> PhaseResult:
         result = replace(result, measurements=tuple(unknown))
     ready = evaluate_readiness(phase)
     tracked_steps = tuple(burst.step for burst in reference.bursts) if phase.ramp else phase.steps
-    doubts = (reason for reason in (*invalid, *ready.reasons) if reason not in result.reasons)
+    pulls = dict.fromkeys(filter(None, map(describe_image_pulls, phase.steps)))
+    doubts = (reason for reason in (*invalid, *pulls, *ready.reasons) if reason not in result.reasons)
     side_findings = (*ready.findings, *report_nodes(reference.bursts[0]), *_report_watch_problems(levels))
     notes = (*_downgrade_doubts(side_findings), *(Finding(Verdict.PASS, text, code="density-doubt") for text in doubts))
     return replace(

@@ -5,6 +5,7 @@ from stressor.workloads.disk import analysis, fio, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
+    tools=("fio",),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,

@@ -7,6 +7,7 @@ from stressor.workloads.isolation import analysis, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
+    tools=("fio",),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,

@@ -8,6 +8,7 @@ from stressor.workloads.memory import analysis, spec
 # warn of memory stalls, and guards kill on them where PSI is on.
 WORKLOAD = Workload(
     kind=spec.KIND,
+    tools=("stress-ng",),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,

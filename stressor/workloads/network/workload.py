@@ -6,6 +6,7 @@ from stressor.workloads.network import analysis, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
+    tools=("iperf3",),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,

@@ -6,6 +6,7 @@ from stressor.workloads.soak import analysis, parts, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
+    tools=("fio", "iperf3", "stress-ng"),
     defaults=spec.DEFAULTS,
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,

@@ -1,0 +1,83 @@
+"""Decide which stored runs measured a phase in the same way as the latest one.
+
+A change on stressor's side must not look like a regression, so it starts a new series. A change in the cluster never
+does, whatever its version. That includes etcdctl, which comes with the cluster's etcd.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from stressor.history.model import RunConditions, StoredRun
+
+
+@dataclass(frozen=True, slots=True)
+class ComparableRuns:
+    """The positions of the comparable runs. `difference` says how the newest of the others differs, if any."""
+
+    positions: frozenset[int]
+    difference: str
+
+
+def select_comparable_runs(runs: Sequence[StoredRun], phase: str, tools: Sequence[str]) -> ComparableRuns:
+    """Compare the runs, oldest first, with the last one. `tools` are the load image's tools that the phase uses.
+
+    One run under other conditions, such as a night with another image, does not end the series around it.
+    """
+    latest, positions, difference = runs[-1], set[int](), ""
+    versions = _resolve_tool_versions(runs, tools)
+    first, upgrade = _find_changed_load(runs, phase)
+    for position, run in enumerate(runs):
+        reason = upgrade if position < first else _compare_instruments(run, latest, uses_tools=bool(tools))
+        if not reason and versions[position] != versions[-1]:
+            reason = f"{versions[position]} was replaced by {versions[-1]}"
+        if not reason:
+            positions.add(position)
+        elif run.conditions is None or phase in run.conditions.loads:
+            difference = reason
+    return ComparableRuns(frozenset(positions), difference)
+
+
+def _compare_instruments(run: StoredRun, latest: StoredRun, *, uses_tools: bool) -> str:
+    """Return the difference, or "". The first release had no probe, and stored only a digest of its whole plan."""
+    old_rate, new_rate = (item.conditions.probe_rate_per_s if item.conditions else 0.0 for item in (run, latest))
+    if old_rate != new_rate:
+        return f"the latency probe's load changed from {old_rate:g} to {new_rate:g} requests/s per API server"
+    if (run.conditions is None) == (latest.conditions is None):
+        return ""
+    if run.plan != latest.plan:
+        return "another release of stressor ran another plan"
+    return "another release of stressor did not record the versions of the load tools" if uses_tools else ""
+
+
+def _find_changed_load(runs: Sequence[StoredRun], phase: str) -> tuple[int, str]:
+    """Return the first run after the last upgrade of stressor that changed the phase's load, and a description.
+
+    Without an upgrade a changed load stays in its series, where it is listed as a possible cause: a level that is
+    relative to the node also changes with the cluster.
+    """
+    loads = [
+        (position, run.version, run.conditions.loads[phase])
+        for position, run in enumerate(runs)
+        if run.conditions and phase in run.conditions.loads
+    ]
+    for (_, old_version, old_load), (position, version, load) in zip(loads[-2::-1], loads[:0:-1], strict=True):
+        if old_version != version and old_load != load:
+            return position, f"its load changed with the upgrade of stressor from {old_version} to {version}"
+    return 0, ""
+
+
+def _resolve_tool_versions(runs: Sequence[StoredRun], tools: Sequence[str]) -> list[str]:
+    """Describe each run's tools. A run that could not read them is assumed to have those last read for its image."""
+
+    def describe_tools(conditions: RunConditions) -> str:
+        is_known = conditions.tools.keys() >= set(tools)
+        return ", ".join(f"{tool} {conditions.tools[tool]}" for tool in tools) if is_known else ""
+
+    recorded = [run.conditions for run in runs]
+    by_image = {item.image: text for item in reversed(recorded) if item and (text := describe_tools(item))}
+    versions = []
+    for conditions in recorded:
+        if conditions and (text := describe_tools(conditions)):
+            by_image[conditions.image] = text
+        versions.append(by_image.get(conditions.image, f"image {conditions.image}") if conditions and tools else "")
+    return versions
