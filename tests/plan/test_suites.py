@@ -14,7 +14,7 @@ from stressor.plan.phase_file import load_suite
 from stressor.plan.suites import list_builtin_suites, resolve_phase_file
 from stressor.stats.inference import count_pairs_needed
 from stressor.stats.knee import MIN_SAMPLES
-from stressor.workloads.density import analysis as density_analysis
+from stressor.workloads.density import spec as density_spec
 from stressor.workloads.network import analysis as network_analysis
 from stressor.workloads.soak import trends
 
@@ -127,7 +127,7 @@ def list_missing_evidence(phase, baseline_s):
         "cool-down": compares_memory and phase.cool_down_s < 2 * MIN_SAMPLES,
         "thirds": phase.kind == "soak" and phase.hold_s / 3 < trends.MIN_GROUP_SIZE * count_pairs_needed(),
         "limit": phase.kind == "density"
-        and steps[0].get("startup_limit_s", density_analysis.STARTUP_LIMIT_S) <= 2 * STAMP_ERROR_S,
+        and steps[0].get("startup_limit_s", density_spec.DEFAULT_STARTUP_LIMIT_S) <= 2 * STAMP_ERROR_S,
     }
     return [name for name, applies in problems.items() if applies]
 

@@ -11,6 +11,7 @@ from stressor.common.units import format_number
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow, describe_leader_change, get_number
+from stressor.workloads.density.spec import DEFAULT_STARTUP_LIMIT_S
 from stressor.workloads.density.startup_latency import (
     IMAGE_TOPIC,
     MAX_CLOCK_OFFSET_S,
@@ -26,9 +27,6 @@ from stressor.workloads.density.startup_latency import (
 )
 from stressor.workloads.density.watched_stages import QUANTILES
 
-STARTUP_LIMIT_S = 5.0
-"""The pod startup SLO (sig-scalability) is a p99 of 5 s overall, with images present. A burst is harder than the churn
-that it assumes, so here the limit applies to the p50 of each stage."""
 START_WINDOW_S = 60.0
 """A pod may start up to this long after its Job was created (enforced by the entrypoint)."""
 _SOURCES = {
@@ -58,7 +56,9 @@ class Burst:
 
     @property
     def limit_s(self) -> float:
-        return get_number(self.step.params, "startup_limit_s") or STARTUP_LIMIT_S
+        """The pod startup SLO (sig-scalability) is a p99 of 5 s overall, with images present. A burst is harder than
+        the churn that it assumes, so for written steps the limit applies to the p50 of each stage."""
+        return get_number(self.step.params, "startup_limit_s") or DEFAULT_STARTUP_LIMIT_S
 
 
 @dataclass(frozen=True, slots=True)
