@@ -14,6 +14,7 @@ from stressor.plan.levels import (
     map_usable_amounts,
     resolve_levels,
 )
+from stressor.plan.overview import format_span
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import get_workload
 
@@ -25,7 +26,7 @@ def render_level_rows(phases: Sequence[Phase], usable: UsableByHost) -> Iterator
     resolved = [resolve_levels(phase, usable) for phase in phases]
     for phase in resolved:
         if phase.ramp is not None:
-            yield from format_row("RAMP", f"{phase.name}: {_describe_ramp(phase.kind, phase.ramp)}")
+            yield from format_row("RAMP", f"{phase.name}: {_describe_ramp(phase, phase.ramp)}")
     for phase in phases:
         if phase.extension is not None:
             yield from format_row("EXTEND", f"{phase.name}: while undecided, {_describe_extension(phase.extension)}")
@@ -43,8 +44,8 @@ def render_level_rows(phases: Sequence[Phase], usable: UsableByHost) -> Iterator
         yield from format_row("SIZE", f"{text}, and so does --dry-run=server")
 
 
-def _describe_ramp(kind: str, ramp: Ramp) -> str:
-    scale = get_workload(kind).scale
+def _describe_ramp(phase: Phase, ramp: Ramp) -> str:
+    scale = get_workload(phase.kind).scale
     assert scale is not None
     values = [level.value for level in ramp.levels]
     first = min(ramp.stride, len(values)) - 1
@@ -57,7 +58,8 @@ def _describe_ramp(kind: str, ramp: Ramp) -> str:
     if is_relative:
         ceiling += f" of {_RESOURCE_NAMES[scale.param]}"
     path = f"starts at {start}, rises by up to {step}" if rise else f"starts at {start}"
-    return f"{path}; ceiling {ceiling}"
+    longest_s = ramp.max_steps * (phase.warm_up_s + phase.hold_s + phase.cool_down_s)
+    return f"{path}; ceiling {ceiling}; {format_span(longest_s)} if all {ramp.max_steps} steps run"
 
 
 def _describe_extension(extension: Extension) -> str:

@@ -2,11 +2,13 @@
 
 import textwrap
 from collections.abc import Iterator, Sequence
+from itertools import groupby
 
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
 from stressor.controller.parts import expand_parts
 from stressor.controller.state import sum_planned_s
 from stressor.model import Inventory, Plan, Role, Step
+from stressor.plan.ramps import count_typical_steps
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
 from stressor.workloads.registry import get_workload, is_podless_step
@@ -30,7 +32,8 @@ def render_phase_table(plan: Plan) -> Iterator[str]:
     rows: list[tuple[Sequence[str], Sequence[str]]] = [(_HEADINGS[:-1], _HEADINGS[-1:])]
     for phase in dict.fromkeys(step.phase for step in plan.steps):
         steps = [step for step in plan.steps if step.phase == phase]
-        cells = (escape_to_ascii(phase), steps[0].kind, str(len(steps)), format_span(sum_planned_s(steps)))
+        count_text = f"up to {len(steps)}" if steps[-1].is_spare else str(len(steps))
+        cells = (escape_to_ascii(phase), steps[0].kind, count_text, format_span(_estimate_typical_s(plan, steps)))
         rows.append((cells, _list_nodes(steps)))
     widths = [max(len(cells[column]) for cells, _ in rows) for column in range(len(_HEADINGS) - 1)]
     widths[0] = min(widths[0], _MAX_PHASE_WIDTH)
@@ -41,6 +44,15 @@ def render_phase_table(plan: Plan) -> Iterator[str]:
         name = "" if is_too_long else phase
         start = f"{name:<{widths[0]}}  {kind:<{widths[1]}}  {count:>{widths[2]}}  {span:>{widths[3]}}  "
         yield start + _fit_nodes(nodes, WIDTH - len(start))
+
+
+def _estimate_typical_s(plan: Plan, steps: Sequence[Step]) -> float:
+    """Return the planned time of a phase's steps if none is repeated. The last cool-down always counts."""
+    ramp = plan.ramps.get(steps[0].phase)
+    used = [step for step in steps if not step.is_spare]
+    if ramp is not None:
+        used = list(steps[: count_typical_steps(len(ramp.levels), ramp.stride)])
+    return sum_planned_s(used) - used[-1].cool_down_s + steps[-1].cool_down_s
 
 
 def _list_nodes(steps: Sequence[Step]) -> tuple[str, ...]:
@@ -87,10 +99,11 @@ def describe_total(plan: Plan) -> str:
     jobs = sum(len(step.nodes) for step in expand_parts(plan.steps) if not is_podless_step(step))
     counts = (
         _format_count(len({step.phase for step in plan.steps}), "phase"),
-        _format_count(len(plan.steps), "step"),
+        ("up to " if any(step.is_spare for step in plan.steps) else "") + _format_count(len(plan.steps), "step"),
         _format_count(jobs, "Job"),
     )
-    expected_s = plan.baseline_s + sum_planned_s(plan.steps)
+    phases = (list(steps) for _, steps in groupby(plan.steps, key=lambda step: step.phase))
+    expected_s = plan.baseline_s + sum(_estimate_typical_s(plan, steps) for steps in phases)
     return f"{', '.join(counts)}; about {format_span(expected_s)}, at most {format_span(plan.deadline_s)}"
 
 

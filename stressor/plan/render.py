@@ -32,6 +32,7 @@ from stressor.plan.drift import PlannedCluster
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.levels import UsableByHost, has_relative_level
 from stressor.plan.overview import describe_total, render_parts, render_phase_table, render_risks
+from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
 from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
 from stressor.report.recovery import describe_recovery_policy
@@ -101,6 +102,11 @@ class PlanPreview:
     usable: UsableByHost = field(default_factory=dict)
 
     @property
+    def warnings(self) -> tuple[str, ...]:
+        """The reasons why phases could never reach a verdict."""
+        return tuple(list_verdict_warnings(self.phases, self.usable, self.plan))
+
+    @property
     def is_refused(self) -> bool:
         """Whether the checks so far would refuse a run of this plan."""
         return bool(self.errors) or any(f.level is CheckLevel.FAIL for f in self.findings)
@@ -145,6 +151,7 @@ def render_plan_json(preview: PlanPreview) -> str:
         "code": preview.error_code or next(failures, None),
         "flaws": list(preview.errors),
         "notes": list(preview.notes),
+        "warnings": list(preview.warnings),
         "storage_is_compared_by_run": preview.storage,
         "api_was_asked": bool(preview.findings),
         "findings": [encode_value(finding) for finding in preview.findings],
@@ -212,7 +219,9 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
     yield from format_row("baseline", f"{format_number(plan.baseline_s)} s of monitoring without load")
     for step, end_s in zip(plan.steps, compute_step_deadlines_s(plan.baseline_s, plan.steps), strict=True):
         first = next(other for other in plan.steps if replace(other, index=step.index) == step)
-        if first is step:
+        if step.is_spare:
+            yield from format_row("STEP", f"{step.index} of {step.phase}, if needed; ends by {_format_duration(end_s)}")
+        elif first is step:
             yield ""
             yield from _render_step(preview, step, end_s)
         else:
@@ -261,6 +270,8 @@ def _render_verdict(preview: PlanPreview) -> Iterator[str]:
         yield from format_row("ETCD", text)
     for note in preview.notes:
         yield from format_row("NOTE", note)
+    for warning in preview.warnings:
+        yield from format_row("WARN", warning)
     for finding in select_problems(preview.findings):
         yield from render_finding(finding)
     for error in preview.errors:
@@ -287,6 +298,8 @@ def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str
     if step.phase in preview.plan.needs:
         needed = ", ".join(preview.plan.needs[step.phase])
         yield from format_item(f"skipped unless the load of {needed} was sustained")
+    if step.phase in preview.plan.ramps:
+        yield from format_item("shown at the ramp's ceiling; the run chooses each step's level")
     if step.leader:
         yield from format_item(f"etcd leadership is moved to {step.leader} first")
     if has_relative_level(step.params):

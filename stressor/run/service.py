@@ -45,6 +45,7 @@ from stressor.plan.service import (
     refuse_cluster_drift,
 )
 from stressor.plan.suites import format_phase_file_argument
+from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.preflight import cluster_collector
 from stressor.preflight.etcd_access import require_etcdctls, require_gateways
 from stressor.preflight.host_discovery import DiscoverySession
@@ -332,6 +333,8 @@ def _print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None)
     print_stderr("\n".join((*render_phase_table(plan), *level_rows, *render_risks(plan, source.inventory))))
     for text in (*describe_soak_levels(plan), *describe_deferred_phases(plan)):
         _print_row("NOTE", text)
+    for text in list_verdict_warnings(source.planned_phases, source.inputs.usable, plan):
+        _print_row("WARN", text)
     _print_row("guarded", format_name_list(plan.guarded))
     if plan.workers_only:
         _print_row("ETCD", ETCD_NOT_WATCHED)

@@ -1,7 +1,7 @@
 """Built-in suites are found by name, fit clusters other than the lab, and can reach a verdict."""
 
 import json
-from collections import Counter
+from dataclasses import replace
 
 import pytest
 import yaml
@@ -11,18 +11,14 @@ from stressor import shipped
 from stressor.inventory.schema import load_inventory
 from stressor.main import stressor
 from stressor.plan.phase_file import load_suite
+from stressor.plan.service import make_plan
 from stressor.plan.suites import list_builtin_suites, resolve_phase_file
-from stressor.stats.inference import count_pairs_needed
-from stressor.stats.knee import MIN_SAMPLES
-from stressor.workloads.density import spec as density_spec
-from stressor.workloads.network import analysis as network_analysis
-from stressor.workloads.soak import trends
+from stressor.plan.verdict_warnings import list_verdict_warnings
 
 LAB_SUITES = {"demo", "demo-cpu", "demo-disk", "report-003", "storage-bound"}
 PORTABLE = sorted(set(list_builtin_suites()) - LAB_SUITES)
 CONTROL_PLANE = ("master-0", "master-1", "master-2")
 WORKERS = ("pool-7f", "pool-9c")
-STAMP_ERROR_S = 3
 OWN_SUITE = """\
 suite: own
 phases:
@@ -113,30 +109,14 @@ def test_cpu_placement_loads_each_of_five_members_because_any_may_be_the_leader(
     assert len(load_phases("cpu-placement", inventory_path)[0].nodes) == 5
 
 
-def list_missing_evidence(phase, baseline_s):
-    """Why the phase could not reach a verdict even on a quiet cluster, at one sample a second."""
-    steps = [{**phase.params, **step} for step in phase.steps]
-    is_ramp = phase.kind == "cpu" and len(steps) > 1
-    compares_memory = phase.kind == "memory" and steps[0].get("compare_latency", True)
-    turns = Counter((s.get("protocol"), s.get("streams"), s.get("path")) for s in steps)
-    compares_paths = phase.kind == "network" and len({path for *_, path in turns}) > 1
-    problems = {
-        "blocks": phase.turns is not None and phase.turns.blocks < count_pairs_needed(),
-        "pairs": compares_paths and min(turns.values()) < network_analysis.MIN_PAIRS,
-        "samples": (is_ramp or compares_memory) and min(baseline_s, phase.hold_s / 2) <= MIN_SAMPLES,
-        "cool-down": compares_memory and phase.cool_down_s < 2 * MIN_SAMPLES,
-        "thirds": phase.kind == "soak" and phase.hold_s / 3 < trends.MIN_GROUP_SIZE * count_pairs_needed(),
-        "limit": phase.kind == "density"
-        and steps[0].get("startup_limit_s", density_spec.DEFAULT_STARTUP_LIMIT_S) <= 2 * STAMP_ERROR_S,
-    }
-    return [name for name, applies in problems.items() if applies]
-
-
+@pytest.mark.parametrize("probe_rate_per_s", [10.0, 0.0])
 @pytest.mark.parametrize("name", PORTABLE)
-def test_every_phase_measures_enough_to_reach_a_verdict(name, inventory_path):
-    suite = load_suite(resolve_phase_file(name), inventory=load_inventory(inventory_path))
-    missing = {phase.name: list_missing_evidence(phase, suite.baseline_s) for phase in suite.phases}
-    assert missing == {phase.name: [] for phase in suite.phases}
+def test_every_phase_measures_enough_to_reach_a_verdict(name, probe_rate_per_s, inventory_path):
+    inventory = load_inventory(inventory_path)
+    suite = replace(load_suite(resolve_phase_file(name), inventory=inventory), probe_rate_per_s=probe_rate_per_s)
+    suite = replace(suite, phases=tuple(replace(phase, needs=(), depends_on=()) for phase in suite.phases))
+    plan = make_plan(suite, inventory, run="r", image="i", election_timeout_s=1.0)
+    assert list(list_verdict_warnings(suite.phases, {}, plan)) == []
 
 
 @pytest.mark.parametrize("file_name", ["smoke", "smoke.yaml"])

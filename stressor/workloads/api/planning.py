@@ -7,6 +7,7 @@ from stressor.controller.rate_limit import GRANT_LIFETIME_S, count_step_requests
 from stressor.model import Inventory, Plan, Step
 from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.api import spec
+from stressor.workloads.base.evidence_gaps import PlannedEvidence, find_latency_gaps
 
 
 def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
@@ -28,6 +29,12 @@ def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
         needed_s = step.hold_s + spec.REQUEST_TIMEOUT_S + spec.METRICS_TIMEOUT_S * (len(step.nodes) + 1)
         if step.deadline_s < needed_s:
             yield f"{label} `deadline` must be {needed_s:g} s or more, to allow time to read the API servers' metrics"
+
+
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[str]:
+    """Only a ramp compares latency with the baseline."""
+    if planned.phase.ramp is not None:
+        yield from find_latency_gaps(planned)
 
 
 def describe_api_load(step: Step) -> Iterator[str]:

@@ -17,6 +17,7 @@ WORKLOAD = Workload(
     validate_plan=planning.validate_api_plan,
     describe_step=planning.describe_api_load,
     list_objects=planning.list_config_maps,
+    find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_api_phase,
     needs_verb_latencies=True,
     worse_directions={"requests_made_count": WorseDirection.LOWER},

@@ -8,6 +8,7 @@ from stressor.kube.job import LoadRequirements
 from stressor.model import Gate, Inventory, LoadResult, Plan, Step, StepPart
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
+from stressor.workloads.base.evidence_gaps import PlannedEvidence
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import Params
 
@@ -48,6 +49,8 @@ class Workload:
     """The parameter that a `ramp` varies."""
     validate_plan: Callable[[Plan, Inventory], Iterable[str]] = lambda plan, inventory: ()
     """Returns the reasons why this kind's steps cannot run, without contacting the cluster."""
+    find_evidence_gaps: Callable[[PlannedEvidence], Iterable[str]] = lambda planned: ()
+    """Returns the reasons why `evaluate` could never reach a verdict, each with its remedy."""
     describe_step: Callable[[Step], Iterable[str]] = lambda step: ()
     """Returns additional lines for a step in `stressor plan`."""
     list_objects: Callable[[Step], Iterable[str]] = lambda step: ()

@@ -1,7 +1,7 @@
 """The definition of the `cpu` workload."""
 
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.cpu import analysis, spec
+from stressor.workloads.cpu import analysis, planning, spec
 
 # No gate on CPU pressure, which alone says little: a throttled pod shows 58 % on a healthy node.
 WORKLOAD = Workload(
@@ -14,6 +14,7 @@ WORKLOAD = Workload(
     parse_result=spec.parse_result,
     scale=spec.SCALE,
     divide_load=spec.divide_workers,
+    find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_cpu_phase,
     evaluates_api_recovery=analysis.is_ramp,
     needs_verb_latencies=True,

@@ -1,7 +1,7 @@
 """The definition of the `disk` workload."""
 
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.disk import analysis, fio, spec
+from stressor.workloads.disk import analysis, fio, planning, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -13,6 +13,7 @@ WORKLOAD = Workload(
     parse_result=fio.parse_result,
     touches_storage=True,
     gates=spec.DISK_GATES,
+    find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_disk_phase,
     merges_steps=True,
 )

@@ -18,7 +18,7 @@ from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEv
 # the median fsync faster and CPU work alone made the tail 3.6 times slower. So tails are compared, and a pulse must
 # also stand out from the sham.
 
-_MIN_ROUNDS = count_pairs_needed(2 * ALPHA)
+MIN_ROUNDS = count_pairs_needed(2 * ALPHA)
 MIN_EFFECT_RATIO = 2.0
 """The slowdown of the tail that counts as an effect. etcd's buckets are no finer."""
 
@@ -52,7 +52,7 @@ def evaluate_pulse_rounds(rounds: Sequence[PulseRound], proof: str = "") -> Isol
         reason = f"{count} etcd fsyncs exceeded the limit during a pulse"
         return IsolationVerdict(Isolation.UNKNOWN, reason)
     complete = sum(all(arms.get(arm) for arm in PulseArm) for arms in rounds)
-    if proof and complete >= _MIN_ROUNDS:
+    if proof and complete >= MIN_ROUNDS:
         return IsolationVerdict(Isolation.DISJOINT, proof)
     return pulses
 
@@ -60,9 +60,9 @@ def evaluate_pulse_rounds(rounds: Sequence[PulseRound], proof: str = "") -> Isol
 def _test_pulse_effect(rounds: Sequence[PulseRound]) -> IsolationVerdict:
     """Return SHARED or UNKNOWN from the pulses alone."""
     sham, rest = _compare_pulse_with(rounds, PulseArm.SHAM), _compare_pulse_with(rounds, PulseArm.REST)
-    if sham is None or rest is None or min(sham.pairs, rest.pairs) < _MIN_ROUNDS:
+    if sham is None or rest is None or min(sham.pairs, rest.pairs) < MIN_ROUNDS:
         complete = min(0 if ratio is None else ratio.pairs for ratio in (sham, rest))
-        reason = f"only {complete} complete rounds of pulses (minimum {_MIN_ROUNDS})"
+        reason = f"only {complete} complete rounds of pulses (minimum {MIN_ROUNDS})"
         return IsolationVerdict(Isolation.UNKNOWN, reason)
     if _is_significant(sham) and _is_significant(rest):
         reason = f"pulses made etcd's fsyncs {sham.ratio:.1f} times slower than CPU work alone"

@@ -3,7 +3,7 @@
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.disk import fio
 from stressor.workloads.disk.spec import DISK_GATES
-from stressor.workloads.isolation import analysis, spec
+from stressor.workloads.isolation import analysis, planning, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -15,5 +15,6 @@ WORKLOAD = Workload(
     parse_result=fio.parse_result,
     touches_storage=True,
     gates=DISK_GATES,
+    find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_isolation_phase,
 )

@@ -2,7 +2,7 @@
 
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.memory import analysis, spec
+from stressor.workloads.memory import analysis, planning, spec
 
 # No gate on memory pressure: many kernels have PSI off, and a stopping gate would refuse their nodes. The safety gates
 # warn of memory stalls, and guards kill on them where PSI is on.
@@ -15,6 +15,7 @@ WORKLOAD = Workload(
     build_command=spec.build_command,
     parse_result=spec.parse_result,
     scale=spec.SCALE,
+    find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_memory_phase,
     evaluates_api_recovery=analysis.is_latency_compared,
     worse_directions={

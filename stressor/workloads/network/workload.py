@@ -2,7 +2,7 @@
 
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.network import analysis, spec
+from stressor.workloads.network import analysis, planning, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -13,6 +13,7 @@ WORKLOAD = Workload(
     build_command=spec.build_command,
     parse_result=spec.parse_result,
     is_client_server=True,
+    find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_network_phase,
     # Pod throughput relative to the host's.
     worse_directions={r"pod_of_host_\w+_ratio": WorseDirection.LOWER},

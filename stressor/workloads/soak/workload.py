@@ -2,7 +2,7 @@
 
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.soak import analysis, parts, spec
+from stressor.workloads.soak import analysis, parts, planning, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -15,6 +15,7 @@ WORKLOAD = Workload(
     is_soak=True,
     plan_parts=parts.plan_parts,
     validate_plan=parts.validate_part_deadlines,
+    find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_soak_phase,
     evaluates_api_recovery=lambda phase: True,
     worse_directions={"resident_bytes": WorseDirection.HIGHER},

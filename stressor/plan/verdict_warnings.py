@@ -1,0 +1,24 @@
+"""Warn of the phases of a plan that could never reach a verdict."""
+
+from collections.abc import Iterator, Sequence
+
+from stressor.model import Phase, Plan, ProbeVerb
+from stressor.plan.levels import UsableByHost, resolve_levels
+from stressor.probe import spec as probe_spec
+from stressor.workloads.base.evidence_gaps import PlannedEvidence
+from stressor.workloads.registry import get_workload
+
+_READ_ONLY_GET_SHARE = 1 - probe_spec.VERB_MIX.count(ProbeVerb.LIST) / len(probe_spec.VERB_MIX)
+"""Where the probe does not write, GETs replace the writes, and verdicts use them."""
+
+
+def list_verdict_warnings(phases: Sequence[Phase], usable: UsableByHost, plan: Plan) -> Iterator[str]:
+    """Yield a warning for each gap in the evidence of `phases`, which are the plan's, as written."""
+    baseline_s = plan.baseline_s
+    for phase in phases:
+        cool_down_s = next(step.cool_down_s for step in reversed(plan.steps) if step.phase == phase.name)
+        share = probe_spec.WRITE_SHARE if phase.name in plan.probe_write_phases else _READ_ONLY_GET_SHARE
+        planned = PlannedEvidence(resolve_levels(phase, usable), baseline_s, cool_down_s, share * plan.probe_rate_per_s)
+        for gap in dict.fromkeys(get_workload(phase.kind).find_evidence_gaps(planned)):
+            yield f"{phase.name} cannot reach a verdict: {gap}"
+        baseline_s = cool_down_s

@@ -1,0 +1,21 @@
+"""Check whether a planned CPU phase measures enough to reach a verdict."""
+
+from collections.abc import Iterator
+
+from stressor.stats.inference import count_pairs_needed
+from stressor.workloads.base.evidence_gaps import PlannedEvidence, describe_short_span, find_latency_gaps
+from stressor.workloads.cpu import placement, spec
+
+
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[str]:
+    """A phase with a single load is only checked for having run, so it has no gaps."""
+    phase = planned.phase
+    if phase.turns is not None:
+        if phase.turns.blocks < (needed := count_pairs_needed()):
+            yield f"`turns` is {phase.turns.blocks}, too few blocks to show a difference: use {needed} or more"
+        if not planned.probe_per_s:
+            yield from describe_short_span("hold", phase.hold_s, placement.MIN_READINGS, "samples of /readyz")
+        return
+    loads = {(params.get("cpu"), spec.build_cpu_options(params)) for params in planned.list_step_params()}
+    if phase.ramp is not None or len(loads) > 1:
+        yield from find_latency_gaps(planned)
