@@ -116,5 +116,11 @@ def _parse_resources(output: str, node: NodeFacts) -> UsableResources:
     return UsableResources(
         cpu_cores=None if cores is None or node.cpu_cores is None else min(cores, node.cpu_cores),
         host_cpu_cores=cores,
-        memory_bytes=None if size is None or node.memory_bytes is None else min(size, node.memory_bytes),
+        memory_bytes=None if size is None or node.memory_bytes is None else _round_down(min(size, node.memory_bytes)),
     )
+
+
+def _round_down(size_bytes: int) -> int:
+    """Keep five significant bits, so that a small change in usage does not give the next run other levels."""
+    dropped_bits = max(0, size_bytes.bit_length() - 5)
+    return size_bytes >> dropped_bits << dropped_bits

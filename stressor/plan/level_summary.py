@@ -21,14 +21,14 @@ from stressor.workloads.registry import get_workload
 _RESOURCE_NAMES = {"cpu": "usable CPU", "bytes": "spare memory", "pods": "free pod slots"}
 
 
-def render_level_rows(phases: Sequence[Phase], usable: UsableByHost) -> Iterator[str]:
+def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose: bool = False) -> Iterator[str]:
     """Render the rows for `phases` as written, with their levels resolved from `usable`."""
     resolved = [resolve_levels(phase, usable) for phase in phases]
     for phase in resolved:
         if phase.ramp is not None:
             yield from format_row("RAMP", f"{phase.name}: {_describe_ramp(phase, phase.ramp)}")
     for phase in phases:
-        if phase.extension is not None:
+        if verbose and phase.extension is not None:
             yield from format_row("EXTEND", f"{phase.name}: while undecided, {_describe_extension(phase.extension)}")
     unresolved = []
     for phase, planned in zip(phases, resolved, strict=True):
@@ -57,9 +57,9 @@ def _describe_ramp(phase: Phase, ramp: Ramp) -> str:
     )
     if is_relative:
         ceiling += f" of {_RESOURCE_NAMES[scale.param]}"
-    path = f"starts at {start}, rises by up to {step}" if rise else f"starts at {start}"
+    path = f"from {start}, in rises of up to {step}" if rise else f"from {start}"
     longest_s = ramp.max_steps * (phase.warm_up_s + phase.hold_s + phase.cool_down_s)
-    return f"{path}; ceiling {ceiling}; {format_span(longest_s)} if all {ramp.max_steps} steps run"
+    return f"ceiling {ceiling}; {path}; {format_span(longest_s)} if all {ramp.max_steps} steps run"
 
 
 def _describe_extension(extension: Extension) -> str:

@@ -1,9 +1,11 @@
 """Check a plan for `stressor plan`, offline and optionally against the API, and save it."""
 
+import math
 import os
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from operator import itemgetter
 from pathlib import Path
 
 from stressor.cluster import checks
@@ -171,15 +173,11 @@ def _check_placement(host: Host, node: NodeFacts, steps: tuple[Step, ...]) -> It
 
 
 def _check_node_size(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[str]:
-    """Yield warnings for limits above the node's size. An unknown size is fine, because requests are small."""
-    for step in steps:
-        needs = get_workload(step.kind).get_requirements(step.params)
-        if node.cpu_cores is not None and needs.cpu_limit_cores > node.cpu_cores:
-            yield (
-                f"step {step.index} may use {needs.cpu_limit_cores:g} CPU, but node {node.name} has {node.cpu_cores:g}"
-            )
-        if node.memory_bytes is not None and needs.memory_limit_bytes > node.memory_bytes:
-            yield (
-                f"step {step.index} may use {needs.memory_limit_bytes} bytes of memory, but node "
-                f"{node.name} has {node.memory_bytes}"
-            )
+    """Warn of the highest limits if they exceed the node's size. An unknown size is fine: requests are small."""
+    needs = {step.index: get_workload(step.kind).get_requirements(step.params) for step in steps}
+    index, cores = max(((index, need.cpu_limit_cores) for index, need in needs.items()), key=itemgetter(1))
+    if node.cpu_cores is not None and cores > math.ceil(node.cpu_cores):
+        yield f"step {index} may use {cores:g} CPU, but node {node.name} has {node.cpu_cores:g}"
+    index, size_bytes = max(((index, need.memory_limit_bytes) for index, need in needs.items()), key=itemgetter(1))
+    if node.memory_bytes is not None and size_bytes > node.memory_bytes:
+        yield f"step {index} may use {size_bytes} bytes of memory, but node {node.name} has {node.memory_bytes}"

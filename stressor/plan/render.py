@@ -227,7 +227,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
         else:
             yield from format_row("STEP", f"{step.index} same as step {first.index}; ends by {_format_duration(end_s)}")
     yield from render_parts(plan)
-    yield from render_level_rows(preview.phases, preview.usable)
+    yield from render_level_rows(preview.phases, preview.usable, verbose=True)
     for text in describe_soak_levels(plan):
         yield from format_row("LEVEL", text)
     for text in describe_deferred_phases(plan):

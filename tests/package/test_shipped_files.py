@@ -1,5 +1,6 @@
 """The phase files and the example inventory that ship with stressor are valid."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from stressor.errors import ConfigError
 from stressor.inventory.routes import ALL_HOST_VARIABLES
 from stressor.inventory.schema import load_inventory
 from stressor.model import Host, Inventory, Role, Route
+from stressor.plan.levels import resolve_levels
 from stressor.plan.phase_file import load_suite
 from tests.support.paths import ROOT
 from tests.support.pulses import plan_pulse_rounds
@@ -36,6 +38,7 @@ AROUND_STEP_S = 10.0
         ("cpu", ["cpu-ramp"]),
         ("cpu-placement", ["cpu-placement"]),
         ("memory", ["memory"]),
+        ("api", ["api-ramp"]),
         ("density", ["density"]),
         ("psi-containers", ["containers"]),
         ("soak", ["soak"]),
@@ -54,7 +57,8 @@ def test_a_suite_takes_no_longer_than_it_says(name: str, minutes: int) -> None:
     """Uses the planned durations, plus time to start and prove each step."""
     suite = load_suite(ROOT / "phases" / f"{name}.yaml", inventory=LAB)
     assert suite.name == name
-    planned = schedule.build_plan(suite, LAB, run="r", image="i", signals=(), safety_gates=())
+    resolved = replace(suite, phases=tuple(resolve_levels(phase, {}) for phase in suite.phases))
+    planned = schedule.build_plan(resolved, LAB, run="r", image="i", signals=(), safety_gates=())
     spans_s = (s.warm_up_s + s.hold_s + s.cool_down_s + AROUND_STEP_S for s in planned.steps)
     assert suite.baseline_s + sum(spans_s) <= 60 * minutes
 

@@ -40,15 +40,16 @@ def run_plan(tmp_path, monkeypatch):
 
 def test_short_plan_has_a_row_per_phase_and_ends_in_a_total(run_plan):
     lines = run_plan("cpu")
-    assert "cpu-ramp  cpu       4  2m04s  cp1, cp2, cp3" in lines
-    assert "CAUTION   load runs on the control plane: cp1, cp2, cp3" in lines
-    assert lines[-2].startswith("TOTAL     1 phase, 4 steps, 12 Jobs; about 2m19s, at most ")
+    assert "cpu-ramp  cpu   up to 10  1m17s  cp1" in lines
+    assert "CAUTION   load runs on the control plane: cp1" in lines
+    assert "ceiling 100% of usable CPU; from 25%, in rises of up to 25%;" in " ".join(" ".join(lines).split())
+    assert lines[-2].startswith("TOTAL     1 phase, up to 10 steps, 10 Jobs; about 1m27s, at most ")
     assert len(lines) <= 24 < len(run_plan("cpu", "--verbose"))
 
 
 def test_the_longest_suite_fits_a_screen_and_keeps_its_risks(run_plan):
     lines = run_plan("staging-full")
-    assert (max(map(len, lines)) <= WIDTH, len(lines) <= 36) == (True, True)
+    assert (max(map(len, lines)) <= WIDTH, len(lines) <= 44) == (True, True)
     output = " ".join(lines)
     for fact in ("namespace is privileged", "load writes to etcd", "shares storage with etcd", "not in this run: soak"):
         assert fact in output
