@@ -1,10 +1,15 @@
 """Grants for the latency probe, which is load: it runs only while the controller is armed and ticking (I1, I2)."""
 
+from dataclasses import replace
+
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.rate_limit import GRANT_LIFETIME_S
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision
+
+MAX_BASELINE_DELAY_S = 10.0
+"""With the time limit for arming, this fits the allowance that a run's deadline makes before the baseline."""
 
 
 def add_probe_effects(event: ev.Event, decision: Decision) -> Decision:
@@ -18,9 +23,19 @@ def add_probe_effects(event: ev.Event, decision: Decision) -> Decision:
     if state.stage in STOPPED_STAGES:
         kills = tuple(effect for effect in effects if isinstance(effect, fx.StopLoad))
         return state, (*kills, fx.StopProbe(), *(effect for effect in effects if effect not in kills))
+    if isinstance(event, ev.ProbeMeasured) and not state.has_probe_data:
+        return _restart_baseline(replace(state, has_probe_data=True), event), effects
     if isinstance(event, ev.Tick) and state.stage is not Stage.ARMING:
         return state, (fx.GrantProbe(event.at_s + GRANT_LIFETIME_S, _may_write(state, event.at_s)), *effects)
     return decision
+
+
+def _restart_baseline(state: RunState, first: ev.ProbeMeasured) -> RunState:
+    """The probe's objects are created only once the run is armed. That time does not count as baseline."""
+    delay_s = min((window.from_s for window in first.windows), default=0.0) - state.stage_since_s
+    if state.stage is not Stage.BASELINE or delay_s <= 0:
+        return state
+    return replace(state, stage_since_s=state.stage_since_s + min(delay_s, MAX_BASELINE_DELAY_S))
 
 
 def _may_write(state: RunState, at_s: float) -> bool:

@@ -103,6 +103,7 @@ class RunState:
     ssh_kill_sent_s: Mapping[str, float] = field(default_factory=dict)
     ssh_kills_pending: frozenset[str] = frozenset()
     cleaned: bool = False
+    has_probe_data: bool = False
     stop: StopCause | None = None
     leader_state: LeaderState = field(default_factory=LeaderState)
     search: SearchState = field(default_factory=SearchState)

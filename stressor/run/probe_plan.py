@@ -1,6 +1,7 @@
 """Adapt a plan's latency probe to what a run finds: the login's permissions and the accepted preflight failures."""
 
-from collections.abc import Collection
+from collections.abc import Mapping
+from dataclasses import replace
 
 from stressor.kube.model import Kube
 from stressor.model import Inventory, Plan
@@ -10,10 +11,10 @@ from stressor.preflight.checks.etcd import DB_SIZE_CHECK
 from stressor.probe import planning
 
 
-def adapt_probe(plan: Plan, inventory: Inventory, kube: Kube, accepted_checks: Collection[str]) -> Plan:
+def adapt_probe(plan: Plan, inventory: Inventory, kube: Kube, reasons: Mapping[str, str]) -> Plan:
     """Turn the probe off without its permissions, and let it write only where an `api` phase may.
 
-    Accepting etcd's lack of space lets the run start, but the probe then adds no writes.
+    `reasons` are those of --accept, by check. Accepting etcd's lack of space lets the run start, but the probe then adds no writes.
     """
     if not plan.probe_rate_per_s:
         return plan
@@ -22,7 +23,11 @@ def adapt_probe(plan: Plan, inventory: Inventory, kube: Kube, accepted_checks: C
         return planning.remove_probe(plan, f"{reason}; {planning.RBAC_REMEDY}")
     read_only_reason = planning.find_read_only_reason(
         inventory,
-        accepts_unwatched_etcd=UNWATCHED_ETCD_CHECK in accepted_checks,
-        lacks_etcd_space=DB_SIZE_CHECK in accepted_checks,
+        accepts_unwatched_etcd=UNWATCHED_ETCD_CHECK in reasons,
+        lacks_etcd_space=DB_SIZE_CHECK in reasons,
     )
-    return planning.select_write_phases(plan, list_storage_kinds(), read_only_reason)
+    plan = planning.select_write_phases(plan, list_storage_kinds(), read_only_reason)
+    if plan.workers_only and plan.probe_write_phases:
+        text = f"cluster: {UNWATCHED_ETCD_CHECK}: the latency probe writes; accepted: {reasons[UNWATCHED_ETCD_CHECK]}"
+        return replace(plan, accepted=(*plan.accepted, text))
+    return plan

@@ -213,10 +213,14 @@ def _prepare_request(
         storage_notes=storage.decision.notes,
         usable=source.inputs.usable,
     )
-    plan = replace(
-        plan, accepted=accepted_failures, storage_apart=storage_isolation.collect_isolation_proofs(storage.pairs)
+    plan = adapt_probe(
+        replace(
+            plan, accepted=accepted_failures, storage_apart=storage_isolation.collect_isolation_proofs(storage.pairs)
+        ),
+        inventory,
+        kube,
+        reasons,
     )
-    plan = adapt_probe(plan, inventory, kube, reasons)
     etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     _print_plan(plan, source, resumed_from)

@@ -18,7 +18,8 @@ from stressor.kube.job import LoadRequirements, build_job_manifest, build_namesp
 from stressor.kube.model import LimitFacts, LimitRangeFacts, QuotaFacts
 from stressor.kube.taints import list_tolerations
 from stressor.kubelet.limits import compute_memory_reserve_bytes
-from stressor.model import Host, Plan, Step, Taint
+from stressor.model import Host, Plan, ProbeVerb, Step, Taint
+from stressor.workloads.base.analysis import READYZ_LATENCY_SIGNAL
 from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
 
@@ -394,14 +395,18 @@ JOURNAL_CHECK = "journal-room"
 _JOURNAL = Check(JOURNAL_CHECK)
 JOURNAL_RECORD_BYTES = 200
 """A sample record takes 140 to 170 bytes plus its host's name."""
+JOURNAL_BUCKET_BYTES = 10
 _JOURNAL_REMEDY = "free up space, or set STRESSOR_STATE to a directory on another disk"
 
 
 def estimate_journal_bytes(plan: Plan) -> int:
-    """Estimate the worst-case journal size: per second, one record per signal and three per guard."""
+    """Estimate the worst-case journal size: per second, one record per signal and three per guard, and the
+    probe's histograms."""
     records_per_s = sum(map(len, plan.sources.values())) + 3 * len(plan.guarded)
     record_bytes = JOURNAL_RECORD_BYTES + max(map(len, plan.guarded), default=0)
-    return int(records_per_s * record_bytes * plan.deadline_s)
+    servers = len(plan.sources.get(READYZ_LATENCY_SIGNAL, ())) if plan.probe_rate_per_s else 0
+    probe_bytes = servers * (len(ProbeVerb) * record_bytes + plan.probe_rate_per_s * JOURNAL_BUCKET_BYTES)
+    return int((records_per_s * record_bytes + probe_bytes) * plan.deadline_s)
 
 
 def check_journal_space(plan: Plan | None, free_bytes: int | None) -> tuple[CheckFinding, ...]:
