@@ -14,7 +14,8 @@ from stressor.probe import planning
 def adapt_probe(plan: Plan, inventory: Inventory, kube: Kube, reasons: Mapping[str, str]) -> Plan:
     """Turn the probe off without its permissions, and let it write only where an `api` phase may.
 
-    `reasons` are those of --accept, by check. Accepting etcd's lack of space lets the run start, but the probe then adds no writes.
+    `reasons` are those of --accept, by check. Accepting etcd's lack of space lets the run start, but the probe then
+    adds no writes.
     """
     if not plan.probe_rate_per_s:
         return plan

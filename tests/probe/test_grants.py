@@ -1,10 +1,14 @@
 """When the controller lets the probe run and write."""
 
+import random
+
 import pytest
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller import probe_grants
 from stressor.controller.state import Stage
+from stressor.lab.simulation.cluster import InvariantViolation, SimCluster, SimFault
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import ProbeVerb, ProbeWindow
 
@@ -61,3 +65,12 @@ def test_baseline_counts_from_the_first_probe_data():
         run.send_events(ev.ProbeMeasured(run.at_s, (ProbeWindow("cp", ProbeVerb.GET, from_s, from_s + 1, ((9, 1),)),)))
     assert run.run_healthy(1.0).is_at(Stage.BASELINE)
     assert run.run_healthy(0.25).is_at(Stage.STARTING)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "invariant"), [("GRANT_LIFETIME_S", 2.0, "I2"), ("STOPPED_STAGES", frozenset(), "I3")]
+)
+def test_simulator_detects_a_probe_that_outlives_its_controller_or_the_run(monkeypatch, name, value, invariant):
+    monkeypatch.setattr(probe_grants, name, value)
+    with pytest.raises(InvariantViolation, match=rf"a probe request .*\({invariant}\)"):
+        SimCluster(1, random.Random(1), faults={SimFault.OPERATOR_STOPS: 6.0}).run()

@@ -20,6 +20,7 @@ from stressor.controller.state import STOPPED_STAGES, RunState
 from stressor.errors import ExitCode
 from stressor.lab.simulation.invariants import InvariantChecker
 from stressor.lab.simulation.latency import LatencyModel
+from stressor.lab.simulation.probe import SimProbe
 from stressor.lab.simulation.scenarios import HOSTS, make_plan, make_step
 from stressor.model import HostProof, HostState, LoadResult, Plan, Sample, Step, StopReason, Survivor, Verdict
 
@@ -289,7 +290,7 @@ class SimCluster:
     rng: random.Random
     plan: Plan = field(
         default_factory=lambda: make_plan(
-            make_step(deadline_s=20.0, hold_s=8.0), make_step(1, deadline_s=20.0, hold_s=8.0)
+            make_step(deadline_s=20.0, hold_s=8.0), make_step(1, deadline_s=20.0, hold_s=8.0), probe_rate_per_s=10.0
         )
     )
     faults: dict[SimFault, float] = field(default_factory=dict)
@@ -303,6 +304,7 @@ class SimCluster:
     stop_sent: bool = False
     latency: LatencyModel = field(default_factory=LatencyModel)
     _last_loads: dict[str, tuple[Step, float]] = field(default_factory=dict, init=False)
+    _probe: SimProbe = field(default_factory=SimProbe, init=False)
     _state: RunState = field(init=False)
     _observer: InvariantChecker = field(init=False)
     _hosts: dict[str, SimHost] = field(init=False)
@@ -374,6 +376,7 @@ class SimCluster:
         self._state, effects = handle_event(self._state, event)
         self.history.append(("event", event))
         self._observer.observe_event(event)
+        self._probe.observe_event(event)
         if self._state.stop is not None and self._state.stage not in STOPPED_STAGES:
             self._raise_violation("a stopped run continued (I3)")
         if previous_stage in STOPPED_STAGES and self._state.stage not in STOPPED_STAGES:
@@ -389,7 +392,11 @@ class SimCluster:
                 self._raise_violation(f"{type(effect).__name__} after the stop (I3)")
             for message in self._observer.check_effect(effect, self.at_s):
                 self._raise_violation(message)
+            self._probe.apply_effect(effect)
             self._apply_guard_effect(effect)
+        if effects:
+            for message in self._probe.check_requests(self.plan, self.at_s, is_armed=self._observer.is_armed()):
+                self._raise_violation(message)
 
     def _apply_guard_effect(self, effect: fx.Effect) -> None:
         match effect:
@@ -599,7 +606,7 @@ class SimCluster:
 
     def _measure_probe(self) -> None:
         rate_per_s = self.plan.probe_rate_per_s
-        if not rate_per_s or self.at_s >= self.latency.probe_until_s or self.stop_sent:
+        if not self._probe.is_sending(self.at_s) or self.at_s >= self.latency.probe_until_s:
             return
         windows = (
             window
@@ -608,7 +615,8 @@ class SimCluster:
                 server, self.find_slowing_step(server), self.at_s, rate_per_s, self.rng
             )
         )
-        self._dispatch_event(ev.ProbeMeasured(self.at_s, tuple(windows)))
+        if measured := tuple(windows):
+            self._dispatch_event(ev.ProbeMeasured(self.at_s, measured))
 
     def _take_samples(self) -> None:
         if not self._is_running():

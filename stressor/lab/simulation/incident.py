@@ -69,11 +69,11 @@ def _build_incident_plan(run: str) -> Plan:
 
 
 def to_journal_records(sim: SimCluster) -> Iterator[JournalRecord]:
-    """Yield the journal records of a finished simulation. As in a real run, ticks and heartbeats are omitted."""
+    """Yield the journal records of a finished simulation. Ticks, heartbeats and probe grants are omitted."""
     at_s = 0.0
     for family, item in (("note", sim.plan), *sim.history):
         at_s = item.at_s if isinstance(item, ev.Event) else at_s
-        if not isinstance(item, ev.Tick | fx.SendHeartbeat):
+        if not isinstance(item, ev.Tick | fx.SendHeartbeat | fx.GrantProbe):
             data = encode_value(item)
             assert isinstance(data, dict)
             yield JournalRecord(at_s, get_record_kind(family, item), data)

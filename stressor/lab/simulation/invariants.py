@@ -71,7 +71,7 @@ class InvariantChecker:
                 self.starts -= 1
             case ev.GuardLost() | ev.GuardTripped() | ev.GuardRefused() | ev.StopRequested():
                 self._require_stop(type(event).__name__)
-            case ev.Tick() if event.lateness_s > LATENESS_S and self._is_armed():
+            case ev.Tick() if event.lateness_s > LATENESS_S and self.is_armed():
                 self._require_stop("a late tick")
                 self.verdict_by_s += event.lateness_s
             case ev.Tick():
@@ -103,7 +103,7 @@ class InvariantChecker:
             case _:
                 pass
 
-    def _is_armed(self) -> bool:
+    def is_armed(self) -> bool:
         return self.armed_s.keys() >= set(self.plan.guarded)
 
     def _require_stop(self, cause: str) -> None:
@@ -117,7 +117,7 @@ class InvariantChecker:
         return ((g.signal, source) for g in self._list_stop_gates() for source in self.plan.sources.get(g.signal, ()))
 
     def _observe_sample(self, sample: Sample) -> None:
-        if sample.value is None or not self._is_armed():
+        if sample.value is None or not self.is_armed():
             return
         self.sampled_s[sample.signal, sample.source] = sample.at_s
         for gate in self._list_stop_gates():
@@ -149,7 +149,7 @@ class InvariantChecker:
             yield f"a start before the previous load was proven dead on {self._list_unproven()} (I5)"
         self.step, self.starts, self.proven, self.last_start_s = step, self.starts + 1, set(), at_s
         self.unseen |= {(step.index, node) for node in step.nodes if step.kind != "api"}
-        if not self._is_armed():
+        if not self.is_armed():
             yield "a start before every guard is armed (I1)"
         if not self.sampled_s.keys() >= set(self._list_required_signals()):
             yield "a start before every gate has had a value (I1)"
@@ -158,7 +158,7 @@ class InvariantChecker:
     def _check_may_continue(self, at_s: float) -> Iterator[str]:
         if self.stop_cause:
             yield f"the run continued after {self.stop_cause} (I3)"
-        if not self._is_armed():
+        if not self.is_armed():
             return
         if at_s - min(self.acknowledged_s.values()) > SILENCE_S + SLACK_S:
             yield "the run continued with a silent guard (I1)"

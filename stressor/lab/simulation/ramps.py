@@ -47,7 +47,9 @@ def make_search_plan(*phases: Phase, has_probe: bool = True) -> Plan:
     host = Host("cp", (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="simulated", apiserver_url="simulated")
     suite, inventory = Suite("s", 6.0, phases), Inventory("c", (host,))
     plan = schedule.build_plan(suite, inventory, run="r1", image="load:1", signals=_SIGNALS, safety_gates=(FSYNC_GATE,))
-    return replace(plan, probe_rate_per_s=PROBE_RATE_PER_S if has_probe else 0.0)
+    if not has_probe:
+        return plan
+    return replace(plan, probe_rate_per_s=PROBE_RATE_PER_S, probe_write_phases=tuple(phase.name for phase in phases))
 
 
 def create_seeded_search(seed: int) -> SimCluster:
