@@ -512,13 +512,14 @@ class GuardRules:
     limits: tuple[TripLimit, ...] = TRIP_LIMITS
 
 
-@wire.names("name baseline_s phases source_path guard recover_s probe_rate_per_s?")
+@wire.names("name baseline_s phases source_path guard recover_s probe_rate_per_s? follow_up?")
 @dataclass(frozen=True, slots=True)
 class Suite:
     """A phase file.
 
     `baseline_s` is the observation time without load before each phase. `recover_s` is the time allowed for automatic
-    etcd recovery after a breach (None: only print the steps). `probe_rate_per_s` is 0 without a latency probe.
+    etcd recovery after a breach (None: only print the steps). `probe_rate_per_s` is 0 without a latency probe. With
+    `follow_up`, deferred phases start automatically.
     """
 
     name: str
@@ -528,6 +529,7 @@ class Suite:
     guard: GuardRules = GuardRules()
     recover_s: float | None = None
     probe_rate_per_s: float = 0.0
+    follow_up: bool = False
 
 
 @wire.names("kind nodes params duration_s omission_reason?")

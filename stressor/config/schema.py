@@ -260,6 +260,7 @@ class SuiteEntry(StrictModel):
     guard: GuardEntry = GuardEntry()
     recover: Annotated[float | None, BeforeValidator(parse_recover_budget)] = None
     probe: Annotated[float, BeforeValidator(parse_probe_rate)] = PROBE_DEFAULT_PER_S
+    follow_up: bool = False
     phases: list[PhaseEntry] = Field(min_length=1)
 
 

@@ -309,6 +309,7 @@ kill_main() {
     put "$DIR/proof" ''
     store_unseen
     if [ "$RUN" = all ]; then mark_all_killed; else mark_killed; fi
+    cancel_follow_ups
     store_proof ''
     kill_and_report
     store_proof "$PROOF"
@@ -340,6 +341,21 @@ mark_killed() {
     line "$DIR/tombstone" || return 0
     token "$LINE"
     [ "$TOKEN" = "$REASON" ] || echo "! before $TOKEN"
+}
+
+# cancel_follow_ups: write a tombstone for every reserved run that has not armed yet, and for the one that follows RUN.
+# The kill with which `cleanup` ends every run cancels nothing.
+cancel_follow_ups() {
+    [ "$REASON $LATE_MIN" != 'cleanup 0' ] || return 0
+    cf_dir=$DIR
+    set +f
+    for cf_file in "$BASE"/*/follows; do
+        DIR=${cf_file%/*}
+        [ -e "$cf_file" ] || continue
+        if [ ! -e "$DIR/armed" ] || ! line "$cf_file" || [ "$LINE" = "$RUN" ]; then tombstone "$REASON"; fi
+    done
+    set -f
+    DIR=$cf_dir
 }
 
 # mark_all_killed: write a tombstone for every run armed here. Earlier reasons are not reported.

@@ -10,12 +10,14 @@ from stressor.model import RUN_ID_PATTERN, Host
 NAME = "leftovers"
 RECOVERY_DIR = "recover"
 """The directory of etcd recovery state, beside the run directories."""
+# A reserved follow-up run that has not armed has no load, and is skipped.
 # Only the state and start time in /proc/PID/stat are used, because a process can choose its name.
 _SCRIPT = """\
 [ -e /run/stressor ] || echo folder=none
 [ -d /run/stressor ] && [ -r /run/stressor ] && [ -x /run/stressor ] && echo folder=read
 for dir in /run/stressor/*/; do
     [ -d "$dir" ] || continue
+    [ -e "$dir/follows" ] && [ ! -e "$dir/armed" ] && continue
     run=${dir%/}
     run=${run##*/}
     case $run in *[!a-z0-9-]*) run='?' ;; esac

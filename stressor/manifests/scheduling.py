@@ -37,6 +37,11 @@ def compute_job_timeout_s(max_duration_s: float, nightly_args: NightlyArgs) -> i
     return sum(math.ceil(load_s) + RUN_OVERHEAD_S for load_s in loads_s)
 
 
+def _build_fixed_args(max_duration: str) -> tuple[str, ...]:
+    """A scheduler treats exit code 6 as a failure, so the first nights would fail only for want of a baseline."""
+    return ("--max-duration", max_duration, "--pass-while-learning")
+
+
 SECRET_FILES = ("inventory.yaml", "phases.yaml", "kubeconfig", "id_ed25519", "known_hosts")
 """The keys of the Secret. The inventory refers to the last three by file name only."""
 _RESOURCE_NAME = "stressor"
@@ -101,7 +106,7 @@ def _build_failure_rule(code: ExitCode) -> Manifest:
 
 
 def _build_pod_spec(options: CronJobOptions) -> Manifest:
-    fixed_args = ("--max-duration", options.max_duration, "--accept", f"orchestrator={options.why_in_pod}")
+    fixed_args = (*_build_fixed_args(options.max_duration), "--accept", f"orchestrator={options.why_in_pod}")
     args = ("stressor", "nightly", f"{_CONFIG_DIR}/phases.yaml", *fixed_args, *options.nightly_args.args)
     # Kubernetes expands $(NAME) in a command; $$ escapes $.
     command = [arg.replace("$", "$$") for arg in args]
@@ -213,7 +218,7 @@ def _quote_unit_argument(text: str) -> str:
 
 def render_service_unit(options: SystemdServiceOptions) -> str:
     """Render the .service file. Only a timer or an operator starts it, and it never restarts."""
-    args = (options.phases_path, "--max-duration", options.max_duration, *options.nightly_args.args)
+    args = (options.phases_path, *_build_fixed_args(options.max_duration), *options.nightly_args.args)
     return f"""\
 [Unit]
 Description=stressor nightly {options.phases_path}

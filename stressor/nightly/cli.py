@@ -33,6 +33,11 @@ from stressor.regression.options import RuleOverrides, ack_option, load_acks, ru
     metavar="DURATION",
     help="Rerun the phases with a suspected regression, if they fit within this time, like 30m.",
 )
+@click.option(
+    "--pass-while-learning",
+    is_flag=True,
+    help="Exit 0 instead of 6 while the history is too short for a baseline. Failed runs still fail.",
+)
 @click.option("--junit", metavar="FILE", help="Also write a JUnit report.")
 @click.option("--markdown", metavar="FILE", help='Append a Markdown summary, for example to "$GITHUB_STEP_SUMMARY".')
 @click.option(
@@ -51,6 +56,7 @@ def nightly_command(
     max_p: float,
     ack: str | None,
     confirm_within: str | None,
+    pass_while_learning: bool,
     junit: str | None,
     markdown: str | None,
     textfile: Path | None,
@@ -84,5 +90,6 @@ def nightly_command(
         junit=junit,
         markdown=markdown,
         as_json=output == "json",
+        pass_while_learning=pass_while_learning,
     )
     run_nightly(request)

@@ -1,8 +1,9 @@
 """Rerun the phases with a suspected regression immediately, while the cluster is unchanged."""
 
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass, replace
+from itertools import chain
 from pathlib import Path
 
 import click
@@ -14,16 +15,18 @@ from stressor.common.fs import open_private
 from stressor.common.process import print_stderr
 from stressor.common.units import parse_duration
 from stressor.config.yaml_loader import read_yaml
-from stressor.errors import COMPLETED_CODES, ConfigError, StressorError
+from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ConfigError, StressorError
 from stressor.history.model import StoredRun
 from stressor.history.service import load_run_from_journal
 from stressor.history.store import open_store
 from stressor.nightly.result import NightlyResult, RerunCheck
 from stressor.plan.includes import expand_includes
 from stressor.plan.plan_file import is_plan_file
+from stressor.plan.suites import format_phase_file_argument
 from stressor.regression.detect import classify_rerun, find_suspects, get_rerun_suite_name
 from stressor.regression.model import get_data_points
 from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
+from stressor.run.follow_up import FOLLOWS_VARIABLE, load_reservation
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
 
@@ -93,12 +96,23 @@ def parse_run_args(run_args: Sequence[str]) -> click.Context:
     return run.make_context("run", list(run_args), resilient_parsing=True)
 
 
+def list_plan_args(run_args: Sequence[str]) -> tuple[str, ...]:
+    """Return the arguments with which `plan` and `preflight` see the same phases and cluster as the run."""
+    params = parse_run_args(run_args).params
+    path = params.get("phasefile")
+    options = ((f"--{name}", params[name]) for name in ("inventory", "image", "phases") if params.get(name))
+    return (*([format_phase_file_argument(path)] if isinstance(path, Path) else ()), *chain.from_iterable(options))
+
+
 def _list_inherited_args(context: click.Context) -> Iterator[str]:
     for parameter in context.command.params:
         name = str(parameter.name)
         source = context.get_parameter_source(name)
         if source is ParameterSource.COMMANDLINE and name not in _NOT_INHERITED:
             value = context.params[name]
+            if isinstance(parameter, click.Option) and parameter.is_flag:
+                yield parameter.opts[0]
+                continue
             for item in value if parameter.multiple else (value,):
                 yield from (parameter.opts[0], str(item))
 
@@ -133,18 +147,35 @@ def rerun_suspects(
     rerun_args = ("--max-duration", options.within, "--reason", f"rerun of suspected phases of {nightly.run_id}")
     silence = ExitStack()
     silence.enter_context(silence_alerts())
-    with supervise_run(build_run_command((str(path), *options.run_args, *rerun_args)), env) as outcome:
+    argv = build_run_command((str(path), *options.run_args, *rerun_args))
+    with supervise_run(argv, {**env, FOLLOWS_VARIABLE: nightly.run_id}) as outcome:
         stopped = replace(nightly, rerun=NightlyResult(outcome.exit_code, outcome.took_s)).combined_run_code
         with preserve_exit_code(stopped), silence:
             query_metrics(outcome)
             yield add_rerun_result(nightly, outcome, location, env)
 
 
+def release_unused_reservation(nightly: NightlyResult) -> None:
+    """Remove the rerun's reservation from the hosts, if the run left one and no rerun has used it."""
+    has_rerun_started = nightly.rerun is not None and nightly.rerun.run_exit_code not in NOT_STARTED_CODES
+    if nightly.run_id and nightly.run_exit_code in COMPLETED_CODES and not has_rerun_started:
+        # Without the lifeline file the reservation stays, which is harmless.
+        with suppress(ConfigError):
+            load_reservation(nightly.run_id).release()
+
+
+def build_run_result(outcome: ChildRunResult) -> NightlyResult:
+    """Return the result of a run that is not stored or evaluated yet."""
+    return NightlyResult(
+        outcome.exit_code, outcome.took_s, outcome.run, refusal_code=outcome.refusal_code, report=outcome.report
+    )
+
+
 def add_rerun_result(
     nightly: NightlyResult, outcome: ChildRunResult, location: str, env: Mapping[str, str]
 ) -> NightlyResult:
     """Store the rerun under its own suite name, and compare it with the first run."""
-    rerun = NightlyResult(outcome.exit_code, outcome.took_s, outcome.run)
+    rerun = build_run_result(outcome)
     if outcome.exit_code in COMPLETED_CODES and outcome.run:
         try:
             stored_run = load_run_from_journal(get_journal_path(get_state_dir(env), outcome.run))

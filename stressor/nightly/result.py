@@ -5,16 +5,17 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from stressor import wire
-from stressor.common.text import RULE, format_compact, format_row, render_json_document
+from stressor.common.text import RULE, NextStep, format_compact, format_next_step, format_row, render_json_document
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, SIGNAL_EXIT_BASE, ExitCode
 from stressor.history.model import StoredRun
 from stressor.history.render import count_valid_measurements
+from stressor.nightly import run_details
 from stressor.regression import render as regression_render
 from stressor.regression.detect import RegressionUpdate, RerunOutcome
 from stressor.regression.model import RunHistory
 from stressor.regression.render import EMPTY_CONTEXT, RegressionContext
-from stressor.stats.changepoint import MetricEvaluation
+from stressor.stats.changepoint import MIN_DATA_POINTS, MetricEvaluation
 
 _WORST_FIRST = (ExitCode.REGRESSION, ExitCode.FAILED, ExitCode.INCONCLUSIVE, ExitCode.PASS)
 _EXIT_REASONS: Mapping[int, str] = {
@@ -50,7 +51,8 @@ class NightlyResult:
     `run_id` is empty if the run did not report one. `run` is None if it was not stored; `problem` may say why.
     `evaluations`, `context` and `updates` describe `history`, which ends with this run. They are computed once; reports
     and notifications only format them. `rerun` has no history. `unmeasured` maps each Prometheus metric without a
-    value to the reason.
+    value to the reason. `report` is the JSON document of the run, and `plan_args` select its phases and inventory.
+    With `pass_while_learning`, a history that is too short to evaluate is not inconclusive.
     """
 
     run_exit_code: int
@@ -66,6 +68,15 @@ class NightlyResult:
     rerun_checks: Mapping[str, RerunCheck] = field(default_factory=dict)
     unmeasured: Mapping[str, str] = field(default_factory=dict)
     refusal_code: str | None = None
+    report: Mapping[str, object] = field(default_factory=dict)
+    plan_args: Sequence[str] = ()
+    pass_while_learning: bool = False
+
+    @property
+    def is_learning(self) -> bool:
+        """Whether the run was measured and stored, but no metric has enough runs to be evaluated yet."""
+        has_only_new_metrics = bool(self.context.too_new) and not self.evaluations
+        return has_only_new_metrics and not self.problem and self.measurement_counts[0] > 0
 
     @property
     def measurement_counts(self) -> tuple[int, int]:
@@ -88,7 +99,10 @@ class NightlyResult:
         if self.combined_run_code not in COMPLETED_CODES:
             return self.combined_run_code
         queries_code = ExitCode.INCONCLUSIVE if self.unmeasured else ExitCode.PASS
-        codes = (self.run_exit_code, regression_render.get_history_exit_code(self.evaluations, 0), queries_code)
+        history_code = regression_render.get_history_exit_code(self.evaluations, 0)
+        if self.pass_while_learning and self.is_learning:
+            history_code = ExitCode.PASS
+        codes = (self.run_exit_code, history_code, queries_code)
         return next(code for code in _WORST_FIRST if code in codes)
 
 
@@ -96,6 +110,10 @@ def describe_run_problem(nightly: NightlyResult) -> str:
     """Return why measurements are missing, or ""."""
     if _was_killed(nightly):
         return "the run was killed, and its load is not proven dead"
+    if nightly.refusal_code == "follow-up-aborted":
+        return "an abort arrived after the first run started; nothing more was started"
+    if nightly.run_exit_code == ExitCode.BREACH and run_details.is_aborted(nightly.report):
+        return "the run was aborted and the load was stopped"
     if nightly.run_exit_code not in COMPLETED_CODES:
         return _EXIT_REASONS.get(nightly.run_exit_code, "the run ended with an error")
     if nightly.problem:
@@ -103,6 +121,22 @@ def describe_run_problem(nightly: NightlyResult) -> str:
     if not nightly.measurement_counts[0]:
         return "no measurement is valid"
     return f"Prometheus returned no value for {len(nightly.unmeasured)} metric(s)" if nightly.unmeasured else ""
+
+
+def describe_run_details(nightly: NightlyResult) -> Iterator[str]:
+    """Yield why the run was refused, or how it was stopped and what became of etcd."""
+    if nightly.run_exit_code in NOT_STARTED_CODES:
+        return run_details.describe_refusal(nightly.report)
+    return run_details.describe_stop(nightly.report)
+
+
+def describe_learning(nightly: NightlyResult) -> str:
+    """Return how far the baseline is, or "" once there is one."""
+    if not nightly.is_learning:
+        return ""
+    progress = f"the baseline has {max(nightly.context.too_new.values())} of {MIN_DATA_POINTS} runs"
+    hint = "" if nightly.pass_while_learning else "; use --pass-while-learning to exit 0 until then"
+    return f"{progress}, so regressions are not detected yet{hint}"
 
 
 def describe_missing_values(nightly: NightlyResult) -> Iterator[str]:
@@ -164,6 +198,8 @@ def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
         yield from format_row("RERUN", format_rerun_headline(nightly))
     if nightly.history.runs:
         yield from regression_render.render_changepoints_body(nightly.history, nightly.evaluations, 0, nightly.context)
+    if describe_learning(nightly):
+        yield from format_row("LEARNING", describe_learning(nightly))
     yield RULE
     verdict = exit_code_to_verdict(nightly.exit_code).upper()
     yield from format_row("VERDICT", f"{verdict}  exit code {nightly.exit_code}")
@@ -171,7 +207,7 @@ def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
         nightly.history, nightly.evaluations, 0, describe_rerun_checks(nightly)
     )
     if suggest_next_command(nightly):
-        yield from format_row("NEXT", suggest_next_command(nightly))
+        yield from format_next_step(NextStep(suggest_next_command(nightly)))
 
 
 def suggest_next_command(nightly: NightlyResult) -> str:
@@ -180,9 +216,14 @@ def suggest_next_command(nightly: NightlyResult) -> str:
         return f"stressor abort --run {nightly.run_id}" if nightly.run_id else "stressor abort"
     if nightly.rerun and is_load_possibly_alive(nightly.rerun):
         return suggest_next_command(nightly.rerun)
+    for run in (nightly, nightly.rerun):
+        if run is not None and (command := run_details.get_recovery_command(run.report)):
+            return command
     if nightly.run_id:
         return f"stressor report {nightly.run_id}"
-    return "stressor preflight" if nightly.run_exit_code == ExitCode.REFUSED else ""
+    if nightly.run_exit_code in (ExitCode.REFUSED, ExitCode.LOCK_HELD):
+        return run_details.suggest_after_refusal(nightly.report, nightly.plan_args)
+    return ""
 
 
 def render_nightly_json(nightly: NightlyResult) -> str:
@@ -199,6 +240,7 @@ def render_nightly_json(nightly: NightlyResult) -> str:
         "figures_that_count": valid,
         "not_measured": describe_run_problem(nightly) or None,
         "problem": nightly.problem or None,
+        **({"learning": True} if nightly.is_learning else {}),
         "again": _rerun_to_dict(nightly),
         **({"no_value": dict(nightly.unmeasured)} if nightly.unmeasured else {}),
         **regression_render.changepoints_to_dict(nightly.history, nightly.evaluations, 0, nightly.context),

@@ -11,17 +11,25 @@ from typing import NoReturn
 
 import click
 
+from stressor.cluster.reservation import derive_follow_up_name
 from stressor.common.ci import detect_ci_job
 from stressor.common.process import print_stderr
 from stressor.config import cli as config_cli
-from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
+from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode, StressorError
+from stressor.history.model import StoredRun
 from stressor.history.service import load_run_from_journal
 from stressor.history.store import open_store
 from stressor.nightly import render
 from stressor.nightly.metrics import NightlyMetricsOptions, query_run_metrics
 from stressor.nightly.notify.sender import Notifier
 from stressor.nightly.profiles import NightlyProfileOptions, add_profile_diffs, record_profiles
-from stressor.nightly.rerun import RerunOptions, rerun_suspects
+from stressor.nightly.rerun import (
+    RerunOptions,
+    build_run_result,
+    list_plan_args,
+    release_unused_reservation,
+    rerun_suspects,
+)
 from stressor.nightly.result import NightlyResult, render_nightly_json, render_nightly_text
 from stressor.nightly.textfile import export_nightly_metrics
 from stressor.preflight.checks.cold_abort import NIGHTLY_VARIABLE
@@ -29,7 +37,9 @@ from stressor.regression import sources
 from stressor.regression.detect import Ack, evaluate_regressions
 from stressor.regression.options import RuleOverrides
 from stressor.regression.render import RegressionContext
+from stressor.report import records
 from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
+from stressor.run.follow_up import RESERVE_VARIABLE
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
 
@@ -49,6 +59,7 @@ class NightlyRequest:
     junit: str | None
     markdown: str | None
     as_json: bool
+    pass_while_learning: bool = False
 
 
 def run_nightly(request: NightlyRequest) -> NoReturn:
@@ -61,10 +72,11 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
     silence.enter_context(notifier.silence_alerts())
     env = {**os.environ, **_build_logging_env(), NIGHTLY_VARIABLE: "1"}
     query_metrics = partial(query_run_metrics, request.queries, env)
+    reserve_env = {} if request.rerun is None else {RESERVE_VARIABLE: "1"}
     # Ending the silence can block. An interrupt during that wait still exits with the run's code.
     with (
         record_profiles(request.profiles, env) as stop_recording,
-        supervise_run(build_run_command(request.run_args), env) as outcome,
+        supervise_run(build_run_command(request.run_args), {**env, **reserve_env}) as outcome,
         preserve_exit_code(outcome.exit_code),
         silence,
     ):
@@ -72,7 +84,10 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
         stop_recording(outcome)
         unmeasured = query_metrics(outcome)
         first = evaluate_nightly_run(outcome, location, request.overrides, request.acks, os.environ)
-        first = add_profile_diffs(replace(first, unmeasured=unmeasured), request.profiles, outcome, env)
+        first = replace(first, unmeasured=unmeasured, pass_while_learning=request.pass_while_learning)
+        if outcome.exit_code in NOT_STARTED_CODES:
+            first = replace(first, plan_args=list_plan_args(request.run_args))
+        first = add_profile_diffs(first, request.profiles, outcome, env)
         rerun = None if outcome.was_signalled else request.rerun
         with rerun_suspects(first, rerun, location, env, notifier.silence_alerts, query_metrics) as nightly:
             if request.junit:
@@ -86,6 +101,8 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
             with suppress(OSError):
                 click.echo(report_text, nl=False)
             notifier.send(nightly, request.run_args)
+            if request.rerun is not None:
+                release_unused_reservation(nightly)
             raise SystemExit(nightly.exit_code)
 
 
@@ -105,18 +122,28 @@ def _build_logging_env() -> dict[str, str]:
     return {f"STRESSOR_{key.upper()}": str(value) for key, value in given.items()}
 
 
+def _load_chain(outcome: ChildRunResult, state_dir: Path) -> StoredRun:
+    """Load the run. A follow-up also gets the phases of the run before it, so that a night is one data point."""
+    run = load_run_from_journal(get_journal_path(state_dir, outcome.run))
+    previous = records.get_text(records.get_mapping(outcome.report, "continued"), "run")
+    if not previous or derive_follow_up_name(previous) != outcome.run:
+        return run
+    earlier = load_run_from_journal(get_journal_path(state_dir, previous))
+    return replace(run, phases=tuple({phase.phase: phase for phase in (*earlier.phases, *run.phases)}.values()))
+
+
 def evaluate_nightly_run(
     outcome: ChildRunResult, location: str, overrides: RuleOverrides, acks: Sequence[Ack], env: Mapping[str, str]
 ) -> NightlyResult:
     """Store the run and evaluate it against the history. Skipped if load may be alive, so that the exit is prompt."""
-    nightly = NightlyResult(outcome.exit_code, outcome.took_s, outcome.run, refusal_code=outcome.refusal_code)
+    nightly = build_run_result(outcome)
     if outcome.exit_code == ExitCode.NOT_PROVEN_DEAD:
         return replace(nightly, problem="not stored yet: run `stressor history import`")
     if not outcome.run:
         message = "the run did not report its ID: run `stressor history import`"
         return replace(nightly, problem=message if outcome.exit_code in COMPLETED_CODES else "")
     try:
-        run = load_run_from_journal(get_journal_path(get_state_dir(env), outcome.run))
+        run = _load_chain(outcome, get_state_dir(env))
         with open_store(location) as store:
             store.save_run(run, detect_ci_job(env))
             cache = sources.load_nightly_cache(store, run)

@@ -118,7 +118,7 @@ def _build_suite(entry: SuiteEntry, inventory: Inventory | None, selected: Colle
         _build_phase(phase, inventory if _is_selected(phase.name, selected) else None) for phase in entry.phases
     )
     guard = GuardRules(entry.guard.beat, entry.guard.limits)
-    return Suite(entry.suite, entry.baseline, phases, path, guard, entry.recover, entry.probe)
+    return Suite(entry.suite, entry.baseline, phases, path, guard, entry.recover, entry.probe, entry.follow_up)
 
 
 def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:

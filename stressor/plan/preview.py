@@ -63,6 +63,7 @@ def preview_plan(
         args=options.to_args(),
         findings=findings,
         cluster=cluster,
+        has_follow_up=source.has_follow_up and out is None,
         notes=source.notes,
         error_code=next(iter(errors.values()), None),
         argument=format_phase_file_argument(Path(source.path)),

@@ -44,12 +44,13 @@ def describe_soak_levels(plan: Plan) -> Iterator[str]:
     return (f"{phase}: {text}" for phase, descriptions in plan.levels.items() for text in descriptions)
 
 
-def describe_deferred_phases(plan: Plan) -> Iterator[str]:
+def describe_deferred_phases(plan: Plan, *, has_follow_up: bool = False) -> Iterator[str]:
     """Describe the phases that are deferred to a later run, if any."""
     if plan.deferred:
         first, names = plan.deferred[0], ", ".join(phase.name for phase in plan.deferred)
         prerequisites = ", ".join(dict.fromkeys((*first.depends_on, *first.needs)))
-        yield f"not in this run: {names}; continue with --resume once {prerequisites} can be evaluated"
+        action = "a follow-up run starts automatically" if has_follow_up else "continue with --resume"
+        yield f"not in this run: {names}; {action} once {prerequisites} can be evaluated"
 
 
 _RUN_ONLY = ("--max-duration", "--levels-from")
@@ -100,6 +101,7 @@ class PlanPreview:
     phase_gates: tuple[Gate, ...] = ()
     phases: tuple[Phase, ...] = ()
     usable: UsableByHost = field(default_factory=dict)
+    has_follow_up: bool = False
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -185,7 +187,7 @@ def _render_summary_lines(preview: PlanPreview) -> Iterator[str]:
     yield from render_level_rows(preview.phases, preview.usable)
     for text in describe_soak_levels(plan):
         yield from format_row("LEVEL", text)
-    for text in describe_deferred_phases(plan):
+    for text in describe_deferred_phases(plan, has_follow_up=preview.has_follow_up):
         yield from format_row("LATER", text)
     yield from render_risks(plan, preview.inventory)
     if gates := dict.fromkeys(f"{_format_gate(gate)} ({gate.action})" for gate in preview.phase_gates):
@@ -230,7 +232,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
     yield from render_level_rows(preview.phases, preview.usable, verbose=True)
     for text in describe_soak_levels(plan):
         yield from format_row("LEVEL", text)
-    for text in describe_deferred_phases(plan):
+    for text in describe_deferred_phases(plan, has_follow_up=preview.has_follow_up):
         yield from format_row("LATER", text)
     yield ""
     if plan.members:

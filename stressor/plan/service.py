@@ -329,6 +329,11 @@ class PlanSource:
         return tuple(phase for phase in self.suite.phases if phase.name in names)
 
     @property
+    def has_follow_up(self) -> bool:
+        """Whether deferred phases start automatically. Not for a saved plan: their steps were not reviewed."""
+        return self.suite.follow_up and bool(self.plan.deferred) and not self.is_saved_plan
+
+    @property
     def duration_errors(self) -> tuple[str, ...]:
         """Errors if the plan can exceed --max-duration."""
         return validate_plan_duration(self.plan, self.max_duration_s)

@@ -26,7 +26,7 @@ _POLL_S = 0.2
 class ChildRunResult:
     """The outcome of a child run. `run` is empty and `pid` is 0 if unknown. `was_signalled`: a signal was forwarded;
     one that arrives after the load has ended does not change the exit code. `refusal_code` is set if the run was
-    refused before it had an ID."""
+    refused before it had an ID. `report` is the JSON document that it printed."""
 
     exit_code: int
     run: str
@@ -34,6 +34,7 @@ class ChildRunResult:
     pid: int = 0
     was_signalled: bool = False
     refusal_code: str | None = None
+    report: Mapping[str, object] = field(default_factory=dict)
 
 
 @contextmanager
@@ -61,7 +62,7 @@ def supervise_run(
         code, took_s = SIGNAL_EXIT_BASE - code if code < 0 else code, time.monotonic() - began_s
         forwarder.is_finished = True
         name, refusal_code = records.get_text(document, "run"), records.get_text(document, "code") or None
-        yield ChildRunResult(code, name, took_s, child.pid, forwarder.has_forwarded, refusal_code)
+        yield ChildRunResult(code, name, took_s, child.pid, forwarder.has_forwarded, refusal_code, document)
 
 
 @contextmanager

@@ -19,6 +19,7 @@ from stressor.abort.manual_commands import list_manual_abort_commands
 from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_snapshot import ConfigSnapshot, serialize_snapshot
 from stressor.cluster.lock import ClusterLock, get_lock_holder_id
+from stressor.cluster.reservation import Reservation
 from stressor.common.ci import detect_ci_job
 from stressor.common.clock import BootClock
 from stressor.common.log import Logger, NullLogger, TextStream
@@ -101,6 +102,16 @@ class RunRequest:
     taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
     """By hostname label."""
     pull_secret: PullSecret | None = None
+    reservation: Reservation | None = None
+    """Of the run that may follow this one."""
+    events: EventQueue = field(default_factory=queue.SimpleQueue)
+    observer: EtcdHealthObserver = field(default_factory=EtcdHealthObserver)
+
+    def was_stop_requested(self) -> bool:
+        """Return whether the finished run got a signal or an abort, even one too late to change its exit code."""
+        while not self.events.empty():
+            self.observer.record_event(self.events.get(), ())
+        return bool(self.observer.reasons)
 
 
 def generate_run_name() -> str:
@@ -131,8 +142,8 @@ def _execute_with_journal(request: RunRequest, probe: LatencyProbe) -> tuple[Fin
         request.log.info("note recorded", topic=topic, text=text)
 
     _record_inputs(request, clock, journal)
-    control = ControlServer(plan.run, clock, queue.SimpleQueue())
-    observer = EtcdHealthObserver()
+    control = ControlServer(plan.run, clock, request.events)
+    observer = request.observer
     try:
         lock = ClusterLock.acquire(request.api.kube, get_lock_holder_id(), plan.run, record_note)
         try:

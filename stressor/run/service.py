@@ -16,16 +16,18 @@ from stressor.cluster.identity import verify_cluster_identity
 from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.cluster.lock import verify_hosts_unlocked
 from stressor.cluster.pull_secret import load_pull_secret, override_pull_secret
+from stressor.cluster.reservation import derive_follow_up_name
 from stressor.common.log import Logger, TextStream
 from stressor.common.process import print_stderr
-from stressor.common.text import format_name_list, format_row
+from stressor.common.results import PhaseResult
+from stressor.common.text import escape_to_ascii, format_name_list, format_row
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.cli import get_global_flags, start_logging
 from stressor.config.settings import resolve_settings
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
 from stressor.controller.election_timeout import compute_slow_fsync_s
-from stressor.errors import Refused
+from stressor.errors import NOT_STARTED_CODES, LockHeld, Refused, StressorError
 from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
 from stressor.kube.model import Kube, NodeFacts
@@ -57,10 +59,13 @@ from stressor.preflight.service import (
     parse_accept_options,
     require_preflight,
 )
-from stressor.report.model import RecoveryFact
+from stressor.report.headline import build_headline
+from stressor.report.json import render_json_report
+from stressor.report.model import Headline, RecoveryFact, RunReport
 from stressor.report.recovery import describe_recovery_policy
+from stressor.report.scorecard import list_all_phases
 from stressor.report.text import render_run_summary
-from stressor.run import factory
+from stressor.run import factory, follow_up
 from stressor.run.evaluation import evaluate_run, fetch_json_report, fetch_stop_headline, record_verdict
 from stressor.run.probe_plan import adapt_probe
 from stressor.run.progress import NonBlockingStream
@@ -92,19 +97,35 @@ class RunOptions:
     output: str
     debug_hang_after: float | None
     pull_secret: str | None = None
+    follows: str | None = None
+    """The run that reserved this one as its follow-up."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunOutcome:
+    """A finished and evaluated run. `phases` includes those of the runs that it followed automatically."""
+
+    request: factory.RunRequest
+    source: PlanSource
+    finish: Finish
+    recovery: RecoveryFact | None
+    phases: tuple[PhaseResult, ...]
+    headline: Headline | None
 
 
 def run_suite(options: RunOptions) -> int:
-    """Return the run's exit code. Raises ConfigError, Refused or LockHeld before anything is started."""
+    """Run the suite, with its follow-up runs, and return one exit code.
+
+    Raises ConfigError, Refused or LockHeld before anything is started.
+    """
     screen = NonBlockingStream(sys.stderr)
-    with contextlib.ExitStack() as preparation_log:
-        request, source = _prepare_request(options, screen, preparation_log.enter_context(_start_logging(sys.stderr)))
-        finish, recovery = _execute_with_display(request, screen, preparation_log, plain=options.plain)
+    try:
+        outcome = _run_once(replace(options, follows=os.environ.get(follow_up.FOLLOWS_VARIABLE)), screen)
+    except follow_up.ChainComplete as complete:
+        return _print_completed_chain(complete.report, options)
+    outcome = _run_follow_ups(outcome, options, screen)
+    request, finish = outcome.request, outcome.finish
     name, length_s = request.plan.run, request.plan.deadline_s
-    finish, phases, headline = evaluate_run(name, finish, length_s=length_s)
-    journal = get_journal_path(get_state_dir(os.environ), name)
-    if not record_verdict(journal, finish):
-        screen.write(f"WARNING  could not write the verdict to {journal}; check its disk\n")
     if options.output == "json":
         with contextlib.suppress(OSError):
             click.echo(fetch_json_report(name, finish, length_s=length_s), nl=False)
@@ -114,11 +135,11 @@ def run_suite(options: RunOptions) -> int:
                 *render_run_summary(
                     name,
                     finish,
-                    recovery,
-                    phases,
-                    build_resume_command(name, source),
+                    outcome.recovery,
+                    outcome.phases,
+                    build_resume_command(name, outcome.source),
                     workers_only=request.plan.workers_only,
-                    headline=headline or fetch_stop_headline(name, finish),
+                    headline=outcome.headline or fetch_stop_headline(name, finish),
                     colour=not options.plain and is_colour_terminal(sys.stderr, os.environ),
                 ),
                 "",
@@ -126,6 +147,78 @@ def run_suite(options: RunOptions) -> int:
         )
     )
     screen.drain()
+    return finish.exit_code
+
+
+def _run_once(options: RunOptions, screen: NonBlockingStream) -> RunOutcome:
+    with contextlib.ExitStack() as preparation_log:
+        request, source = _prepare_request(options, screen, preparation_log.enter_context(_start_logging(sys.stderr)))
+        if options.follows:
+            # From here on the guards check: they refuse to arm, or trip, on the tombstone that an abort writes.
+            follow_up.load_reservation(options.follows, request.plan.guarded).verify()
+        if request.reservation is not None:
+            request.reservation.create()
+        try:
+            finish, recovery = _execute_with_display(request, screen, preparation_log, plain=options.plain)
+        except LockHeld:
+            follow_up.release_reservation(request.reservation)
+            raise
+    finish, phases, headline = evaluate_run(request.plan.run, finish, length_s=request.plan.deadline_s)
+    journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
+    if not record_verdict(journal, finish):
+        screen.write(f"WARNING  could not write the verdict to {journal}; check its disk\n")
+    return RunOutcome(request, source, finish, recovery, phases, headline)
+
+
+def _run_follow_ups(outcome: RunOutcome, options: RunOptions, screen: NonBlockingStream) -> RunOutcome:
+    """Start each follow-up that is due. Return the outcome of the last run that started."""
+    while follow_up.is_follow_up_due(outcome.request.plan, outcome.source, outcome.finish.exit_code, outcome.phases):
+        later = _try_follow_up(outcome, options, screen)
+        if isinstance(later, str):
+            # Also under `nightly`: after an abort or a refusal, no rerun may start either.
+            follow_up.release_reservation(outcome.request.reservation)
+            summary = f"{outcome.finish.summary}; the follow-up run was not started: {later}"
+            return replace(outcome, finish=replace(outcome.finish, summary=summary))
+        outcome = replace(later, phases=follow_up.merge_phase_results(outcome.phases, later.phases))
+    if not follow_up.is_reservation_kept(outcome.finish.exit_code):
+        follow_up.release_reservation(outcome.request.reservation)
+    return outcome
+
+
+def _try_follow_up(previous: RunOutcome, options: RunOptions, screen: NonBlockingStream) -> RunOutcome | str:
+    """Run the deferred phases. Return the reason instead if no load was started."""
+    name = previous.request.plan.run
+    follow_up.restore_default_signals()
+    if previous.request.was_stop_requested():
+        return "a stop was requested while the first run was ending"
+    deferred = ", ".join(phase.name for phase in previous.source.plan.deferred)
+    screen.write(f"FOLLOW-UP run {name} has ended; starting {deferred} as a new run\n")
+    screen.drain()
+    try:
+        later = _run_once(replace(options, resume=name, follows=name), screen)
+    except StressorError as error:
+        if error.exit_code not in NOT_STARTED_CODES:
+            raise
+        print_stderr("\n".join(map(escape_to_ascii, str(error).splitlines())))
+        return str(error).partition("\n")[0].removeprefix("REFUSED: ")
+    if later.finish.exit_code not in NOT_STARTED_CODES:
+        return later
+    follow_up.release_reservation(later.request.reservation)
+    return later.finish.summary
+
+
+def _print_completed_chain(report: RunReport, options: RunOptions) -> int:
+    """Print the result again, for a script that resumes a suite whose follow-up has already run."""
+    assert report.exit_code is not None
+    finish = Finish(report.exit_code, report.summary)
+    print_stderr(f"NOTE  nothing to resume: run {report.run} completed the suite. Nothing was started.")
+    if options.output == "json":
+        click.echo(render_json_report(report), nl=False)
+    print_stderr(
+        "\n".join(
+            render_run_summary(report.run, finish, None, list_all_phases(report), headline=build_headline(report))
+        )
+    )
     return finish.exit_code
 
 
@@ -207,7 +300,7 @@ def _prepare_request(
     plan = make_plan(
         suite,
         inventory,
-        run=factory.generate_run_name(),
+        run=derive_follow_up_name(options.follows) if options.follows else factory.generate_run_name(),
         image=source.image,
         election_timeout_s=source.election_timeout_s,
         storage_notes=storage.decision.notes,
@@ -242,6 +335,7 @@ def _prepare_request(
         config_snapshot=collector.close(inventory, nodes),
         taints={node.hostname: node.taints for node in nodes},
         pull_secret=load_pull_secret(inventory, plan.image, kube),
+        reservation=follow_up.plan_reservation(plan.run, source),
     )
     return request, source
 
@@ -251,6 +345,7 @@ def _resolve_levels(source: PlanSource, discovery: DiscoverySession) -> tuple[Pl
     explains an unreachable host or API better."""
     source, problems = resolve_on_cluster(source, discovery.connect)
     enforce_max_duration(source)
+    follow_up.enforce_chain_duration(source)
     for text in source.notes:
         print_stderr(f"NOTE  {text}")
     return source, problems
@@ -258,8 +353,12 @@ def _resolve_levels(source: PlanSource, discovery: DiscoverySession) -> tuple[Pl
 
 def _select_remaining_phases(options: RunOptions, source: PlanSource) -> tuple[PlanSource, ResumedRun | None]:
     """Apply --resume, then raise Refused if the plan can exceed --max-duration."""
-    source, resumed_from = resume_run(options.resume, source)
+    resume = options.resume
+    if resume is not None and source.suite.follow_up:
+        resume = follow_up.select_run_to_resume(resume, source)
+    source, resumed_from = resume_run(resume, source)
     enforce_max_duration(source)
+    follow_up.enforce_chain_duration(source)
     return source, resumed_from
 
 
@@ -334,7 +433,7 @@ def _print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None)
             print_stderr(f"  skipped: phase {skip.phase}: {skip.reason}")
     level_rows = render_level_rows(source.planned_phases, source.inputs.usable)
     print_stderr("\n".join((*render_phase_table(plan), *level_rows, *render_risks(plan, source.inventory))))
-    for text in (*describe_soak_levels(plan), *describe_deferred_phases(plan)):
+    for text in (*describe_soak_levels(plan), *describe_deferred_phases(plan, has_follow_up=source.has_follow_up)):
         _print_row("NOTE", text)
     for text in list_verdict_warnings(source.planned_phases, source.inputs.usable, plan):
         _print_row("WARN", text)

@@ -215,13 +215,13 @@ def test_rerun_inherits_options_except_phase_selection() -> None:
     args = (
         "--inventory", "a.yaml", "--accept", "x=y", str(PHASES / "smoke.yaml"), "--accept=z=1",
         "--phases", "density", "--max-duration", "2h", "--resume", "r1", "--reason", "weekly",
-        "--election-timeout", "5",
+        "--election-timeout", "5", "--plain",
     )  # fmt: skip
     options = parse_rerun_options(args, "30m")
     assert options is not None
     assert (options.phasefile, options.within) == (PHASES / "smoke.yaml", "30m")
     assert options.run_args == (
-        "--inventory", "a.yaml", "--accept", "x=y", "--accept", "z=1", "--election-timeout", "5.0",
+        "--inventory", "a.yaml", "--accept", "x=y", "--accept", "z=1", "--election-timeout", "5.0", "--plain",
     )  # fmt: skip
     assert parse_rerun_options(("none.yaml",), "30m") is None, "`run` reports the missing file"
 

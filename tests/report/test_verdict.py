@@ -75,7 +75,7 @@ def path(state, monkeypatch):
 def finish_run(path, monkeypatch):
     """The output of `stressor run -o json` for the journal at `path`."""
     (end,) = read_journal(path).filter_records(("effect.Finish",))
-    request = SimpleNamespace(plan=journals.PLAN)
+    request = SimpleNamespace(plan=journals.PLAN, reservation=None)
     monkeypatch.setattr(run_service, "_prepare_request", lambda *_: (request, None))
     monkeypatch.setattr(run_service, "_execute_with_display", lambda *_, **__: (fx.Finish(**end.data), None))
     monkeypatch.setattr(run_service, "build_resume_command", lambda *_: "")

@@ -12,12 +12,14 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from stressor.common.text import SCHEMA_VERSION, escape_to_ascii, format_timestamp
+from stressor.errors import ExitCode
 from stressor.history.ingest import build_stored_run
 from stressor.history.model import StoredRun
 from stressor.journal.reader import Journal
 from stressor.nightly.render import SAFE_URL
 from stressor.nightly.result import (
     NightlyResult,
+    describe_run_details,
     describe_run_problem,
     format_run_headline,
     is_load_possibly_alive,
@@ -74,6 +76,11 @@ class Notification:
     lines: tuple[str, ...]
     link: str = ""
     change: Mapping[str, object] = field(default_factory=dict)
+    custom_title: str = ""
+
+    @property
+    def title(self) -> str:
+        return self.custom_title or _TITLES[self.event]
 
 
 def build_notifications(nightly: NightlyResult, command_line: str, build_url: str) -> list[Notification]:
@@ -83,16 +90,25 @@ def build_notifications(nightly: NightlyResult, command_line: str, build_url: st
     """
     notifications = []
     if describe_run_problem(nightly):
-        event = NotificationEvent.LOAD_MAY_BE_ALIVE if is_load_possibly_alive(nightly) else NotificationEvent.UNMEASURED
-        command = suggest_next_command(nightly)
-        lines = (format_run_headline(nightly), f"next: {command}" if command else "", f"arguments: {command_line}")
-        notifications.append(Notification(event, tuple(filter(None, lines)), build_url))
+        notifications.append(_build_run_notification(nightly, command_line, build_url))
+    if nightly.rerun is not None and nightly.combined_run_code != nightly.run_exit_code:
+        notifications.append(_build_run_notification(nightly.rerun, command_line, build_url))
     shown, omitted = nightly.updates[:MAX_METRIC_NOTIFICATIONS], nightly.updates[MAX_METRIC_NOTIFICATIONS:]
     notifications += (_build_metric_notification(nightly, update) for update in shown)
     if omitted:
         summary = f"{len(omitted)} more: run stressor changepoints"
         notifications.append(Notification(NotificationEvent.MORE, (summary,), build_url))
     return notifications
+
+
+def _build_run_notification(nightly: NightlyResult, command_line: str, build_url: str) -> Notification:
+    """The next command comes before the details, because a chat message is cut at its end."""
+    event = NotificationEvent.LOAD_MAY_BE_ALIVE if is_load_possibly_alive(nightly) else NotificationEvent.UNMEASURED
+    command = suggest_next_command(nightly)
+    head = (format_run_headline(nightly), f"next: {command}" if command else "")
+    lines = (*head, *describe_run_details(nightly), f"arguments: {command_line}")
+    title = "Nightly run was stopped" if nightly.run_exit_code == ExitCode.BREACH else ""
+    return Notification(event, tuple(filter(None, lines)), build_url, custom_title=title)
 
 
 def _build_metric_notification(nightly: NightlyResult, update: RegressionUpdate) -> Notification:
@@ -144,7 +160,7 @@ def render_json_notification(nightly: NightlyResult, notification: Notification)
     document = {
         "schema_version": SCHEMA_VERSION,
         "event": notification.event,
-        "title": _TITLES[notification.event],
+        "title": notification.title,
         "text": "\n".join(notification.lines),
         "cluster": nightly.context.cluster or (nightly.run.cluster if nightly.run else None),
         "suite": nightly.context.suite or (nightly.run.suite if nightly.run else None),
@@ -176,7 +192,7 @@ def _render_slack_section(notification: Notification, scope: str, limit: int) ->
 
     Neither the link nor one line may use them all, so that the next command survives a long line before it.
     """
-    head, tail = f"*stressor: {_TITLES[notification.event]}*\n```\n", "\n```"
+    head, tail = f"*stressor: {notification.title}*\n```\n", "\n```"
     link = _escape_slack(notification.link)
     if SAFE_URL.fullmatch(notification.link) and len(link) <= limit // 2:
         tail += f"\n<{link}>"

@@ -208,7 +208,7 @@ class Notifier:
             print_notify_message(f"some notifications were not sent: {type(error).__name__}")
 
     def _send_all(self, nightly: NightlyResult, run_args: Sequence[str]) -> None:
-        alive = is_load_possibly_alive(nightly)
+        alive = any(is_load_possibly_alive(run) for run in (nightly, nightly.rerun) if run is not None)
         batches = [*self._build_webhook_batches(nightly, shlex.join(run_args))]
         # Do not wait for the disk if load may be alive.
         if self.config.grafana is not None and nightly.run_id and not alive:

@@ -1,0 +1,79 @@
+"""Describe a refused or stopped run from the JSON document that it printed. No disk is read: it may hang."""
+
+import shlex
+from collections.abc import Iterator, Mapping, Sequence
+
+from stressor.common.text import format_name_list
+from stressor.controller.quorum import QuorumStatus
+from stressor.errors import ExitCode
+from stressor.model import PROVEN, StopReason
+from stressor.report import records
+
+MAX_REFUSAL_LINES = 6
+
+
+def describe_refusal(report: Mapping[str, object]) -> Iterator[str]:
+    """Yield the first lines of the refusal, without its next command."""
+    message = records.get_text(report, "message") or records.get_text(report, "summary")
+    yield from (line.strip() for line in message.partition("\nNEXT ")[0].splitlines()[:MAX_REFUSAL_LINES])
+
+
+def suggest_after_refusal(report: Mapping[str, object], plan_args: Sequence[str]) -> str:
+    """Return the command that makes progress after a refusal. `plan_args` select the run's phases and inventory."""
+    message, code = records.get_text(report, "message"), records.get_text(report, "code")
+    if code == "plan-out-of-date" or (code == "preflight-failed" and "\nNEXT " in message):
+        # The last line holds a command, whose arguments may contain the word too.
+        _, has_command, command = message.splitlines()[-1].partition("stressor ")
+        # `stressor run` would load the cluster now, and store nothing in the history.
+        if has_command and not command.startswith("run "):
+            return f"stressor {command}"
+    return shlex.join(("stressor", "plan" if code == "max-duration-exceeded" else "preflight", *plan_args))
+
+
+def describe_stop(report: Mapping[str, object]) -> Iterator[str]:
+    """Yield why the load was stopped, the proof of each host, and what became of etcd's quorum."""
+    stop = records.get_mapping(report, "stop")
+    if not stop:
+        return
+    yield f"stopped: {records.get_text(stop, 'detail')}"
+    yield _describe_proofs(report, stop)
+    cleanup = records.get_mapping(report, "cleanup")
+    if cleanup.get("ok") is False:
+        yield "Kubernetes API: the Jobs were not cleaned up; run `stressor cleanup` when it answers"
+    if recovery := records.get_mapping(report, "recovery"):
+        yield from _describe_recovery(recovery)
+
+
+def is_aborted(report: Mapping[str, object]) -> bool:
+    """Return whether `stressor abort` stopped the run."""
+    return records.get_text(records.get_mapping(report, "stop"), "reason") == StopReason.ABORTED_ELSEWHERE
+
+
+def get_recovery_command(report: Mapping[str, object]) -> str:
+    """Return the command that etcd still needs after the run, or ""."""
+    return records.get_text(records.get_mapping(report, "recovery"), "next_command")
+
+
+def _describe_proofs(report: Mapping[str, object], stop: Mapping[str, object]) -> str:
+    proofs = records.get_mappings(report, "proofs")
+    unproven = [records.get_text(proof, "host") for proof in proofs if records.get_text(proof, "state") not in PROVEN]
+    if unproven or not proofs:
+        return f"load NOT proven dead on {format_name_list(unproven) or 'any host'}"
+    times_s = [records.get_number(host, "proven_s") for host in records.get_mappings(stop, "hosts")]
+    known_s, ordered_s = [at_s for at_s in times_s if at_s is not None], records.get_number(stop, "ordered_s")
+    text = f"load proven dead over SSH on all {len(proofs)} hosts"
+    if ordered_s is None or not known_s or len(known_s) < len(times_s):
+        return text
+    return f"{text}, {max(known_s) - ordered_s:.1f} s after the stop"
+
+
+def _describe_recovery(recovery: Mapping[str, object]) -> Iterator[str]:
+    state = "lost its quorum" if records.get_text(recovery, "quorum") == QuorumStatus.LOST else "quorum was unknown"
+    yield f"etcd {state}: {records.get_text(recovery, 'why')}"
+    verdict, levels = records.get_text(recovery, "verdict") or "did not finish", records.get_texts(recovery, "rungs")
+    if records.get_number(recovery, "budget_s") is None:
+        yield f"automatic recovery did not run; diagnosis: {verdict}"
+        return
+    is_restored = bool(levels) and records.get_int(recovery, "exit_code") == ExitCode.PASS
+    steps = f" ({'; '.join(levels)})" if levels else ""
+    yield f"automatic recovery{' restored the quorum' if is_restored else ''}: {verdict}{steps}"
