@@ -280,6 +280,7 @@ Description=Schedule for stressor nightly
 
 [Timer]
 OnCalendar={on_calendar}
+AccuracySec=1s
 # Skip a missed run: load must not start during working hours just because
 # this machine booted then.
 Persistent=false

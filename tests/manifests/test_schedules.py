@@ -133,8 +133,9 @@ def test_service_runs_once_and_has_time_to_prove_its_stop(tmp_path: Path) -> Non
     assert parsed["Type"] == ["exec"]
     assert int(parsed["RuntimeMaxSec"][0]) > LONGEST_S
     assert int(parsed["TimeoutStopSec"][0]) > STOPPING_S
-    python, *module, subcommand, phases, limit, value = parsed["ExecStart"][0].split()
-    args = [phases, limit, value]
+    python, *module, subcommand, phases, limit, value, learning = parsed["ExecStart"][0].split()
+    args = [phases, limit, value, learning]
+    assert learning == "--pass-while-learning"
     assert (python, module, subcommand) == (sys.executable, ["-m", "stressor"], "nightly")
     assert parse_run_options(args, tmp_path)["max_duration"] == "2h"
     assert f"STRESSOR_INVENTORY={Path('site.yaml').absolute()}" in parsed["Environment"]
@@ -154,11 +155,12 @@ def test_history_outlives_the_pod(cronjob: dict[str, Any]) -> None:
 def test_extra_options_reach_nightly_and_extend_the_deadline() -> None:
     more = ("--", "--confirm-within", "30m", "--set", 'job=^(a|"b")\\d 5%$')
     parsed = parse_unit(render_manifest("systemd", "service", "phases.yaml", *flatten_options(SERVICE), *more))
-    assert parsed["ExecStart"][0].endswith(r'2h --confirm-within 30m --set "job=^(a|\"b\")\\d 5%%$$"')
+    assert parsed["ExecStart"][0].endswith(r'learning --confirm-within 30m --set "job=^(a|\"b\")\\d 5%%$$"')
     assert int(parsed["RuntimeMaxSec"][0]) > LONGEST_S + 1800
     _, job = yaml.safe_load_all(render_manifest("cronjob", *flatten_options(CRONJOB), *more))
     spec = job["spec"]["jobTemplate"]["spec"]
     assert spec["template"]["spec"]["containers"][0]["command"][-4:] == [*more[1:4], f"{more[4]}$"]
+    assert "--pass-while-learning" in spec["template"]["spec"]["containers"][0]["command"]
     assert spec["activeDeadlineSeconds"] > int(parsed["RuntimeMaxSec"][0])
 
 

@@ -103,6 +103,19 @@ def test_each_run_is_stored_and_evaluated_against_history(evaluate_day: NightlyE
     assert {item["unknown"] for item in document["metrics"]} == {"not measured in the latest run"}
 
 
+def test_first_nights_pass_while_learning_but_failures_still_fail(evaluate_day: NightlyEvaluator) -> None:
+    first = evaluate_day(0, build_journal_with_iops(812.5), 0)
+    assert first.exit_code == 6
+    assert "use --pass-while-learning" in " ".join(nightly_result_module.render_nightly_text(first).split())
+    learning = replace(first, pass_while_learning=True)
+    assert learning.exit_code == 0
+    assert "LEARNING  the baseline has 1 of 10 runs" in nightly_result_module.render_nightly_text(learning)
+    assert json.loads(nightly_result_module.render_nightly_json(learning))["learning"] is True
+    assert [replace(learning, run_exit_code=code).exit_code for code in (6, 7, 99)] == [6, 7, 99]
+    assert replace(learning, unmeasured={"disk/query": "no series"}).exit_code == 6
+    assert replace(learning, problem="not evaluated: disk full").exit_code == 6
+
+
 def test_history_is_skipped_if_load_may_be_alive(evaluate_day: NightlyEvaluator, tmp_path: Path) -> None:
     nightly_result = evaluate_day(0, encode_journal(build_passed_run()), 98)
     assert not (tmp_path / "history.db").exists()

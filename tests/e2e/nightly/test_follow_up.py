@@ -1,0 +1,56 @@
+"""A suite with `follow_up: true` ends in one command, unless an abort arrives between its runs."""
+
+import json
+import signal
+from pathlib import Path
+
+import pytest
+
+from stressor.cluster.reservation import derive_follow_up_name
+from tests.e2e.harness import LabHarness
+from tests.e2e.nightly.nights import (
+    LOAD_NODE,
+    abort_and_prove,
+    build_phase,
+    read_document,
+    start_command,
+    wait_for_text,
+)
+
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(300, func_only=True)]
+
+
+@pytest.fixture
+def suite(tmp_path: Path) -> str:
+    phases = [
+        build_phase("memory", "memory", "3s", params={"bytes": "32MiB"}),
+        build_phase("soak", "soak", "3s", params={"workers": 1, "load": "10%"}, stands_on=["memory"]),
+    ]
+    path = tmp_path / "chain.yaml"
+    path.write_text(json.dumps({"suite": "chain", "baseline": "2s", "follow_up": True, "phases": phases}))
+    return str(path)
+
+
+def test_both_runs_give_one_document_and_resume_starts_nothing(runner: LabHarness, suite: str, tmp_path: Path) -> None:
+    with start_command(runner, tmp_path, "run", suite) as run:
+        code = run.wait_for_exit(200.0)
+    document = read_document(tmp_path)
+    assert (document["run"], document["exit_code"]) == (derive_follow_up_name(run.name), code), run.read_output()
+    assert [phase["phase"] for phase in (*document["continued"]["phases"], *document["phases"])] == ["memory", "soak"]
+    assert [step["verdict"] for step in document["steps"]] == ["pass"]
+    resumed = runner.stressor("run", suite, "--resume", run.name)
+    assert (resumed.returncode, "nothing to resume" in resumed.stderr) == (code, True), resumed.stderr
+
+
+def test_abort_from_another_machine_cancels_the_soak(
+    runner: LabHarness, laptop: LabHarness, suite: str, tmp_path: Path
+) -> None:
+    with start_command(runner, tmp_path, "run", suite) as run:
+        wait_for_text(run, "FOLLOW-UP")
+        run.signal(signal.SIGSTOP)
+        abort_and_prove(laptop)
+        run.signal(signal.SIGCONT)
+        assert run.wait_for_exit() == 6, run.read_output()
+    assert read_document(tmp_path)["run"] == run.name
+    assert "an abort reached" in run.read_output()
+    assert derive_follow_up_name(run.name) not in runner.ssh(LOAD_NODE, "ls", "/run/stressor")

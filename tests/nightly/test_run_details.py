@@ -1,0 +1,78 @@
+"""What a night says after a refusal, a stop and a recovery."""
+
+import json
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from stressor.nightly.notify.messages import build_notifications, render_json_notification, render_slack_messages
+from stressor.nightly.rerun import list_plan_args
+from stressor.nightly.result import NightlyResult, format_rerun_headline, render_nightly_text
+from stressor.report.builder import build_report
+from stressor.report.json import render_json_report
+from tests.support import journals
+
+
+def build_document(items: list[journals.Item]) -> dict[str, Any]:
+    document: dict[str, Any] = json.loads(render_json_report(build_report(journals.build_journal(items))))
+    return document
+
+
+def render_notification(nightly: NightlyResult) -> dict[str, Any]:
+    (notification,) = build_notifications(nightly, "phases.yaml", "")
+    message: dict[str, Any] = json.loads(render_json_notification(nightly, notification))
+    return message
+
+
+def test_notification_describes_the_stop_the_proof_and_the_recovery() -> None:
+    document = build_document(journals.build_recovered_run())
+    nightly = NightlyResult(99, 60.0, "r1", report=document)
+    message = render_notification(nightly)
+    assert (message["event"], message["title"]) == ("not_measured", "Nightly run was stopped")
+    (chat,) = render_slack_messages(nightly, build_notifications(nightly, "phases.yaml", ""))
+    for text in (message["text"], json.loads(chat)["text"]):
+        assert f"stopped: {document['stop']['detail']}" in text
+        assert "load proven dead over SSH on all 3 hosts, 0.7 s after the stop" in text
+        assert "Kubernetes API: the Jobs were not cleaned up" in text
+        assert f"etcd lost its quorum: {document['recovery']['why']}" in text
+        assert "automatic recovery restored the quorum: " in text
+        assert document["recovery"]["rungs"][0] in text
+
+
+@pytest.mark.parametrize("change", [{"exit_code": 7}, {"exit_code": 4}, {"exit_code": None}, {"budget_s": None}])
+def test_unfinished_recovery_is_not_called_restored_and_gives_the_next_command(change: dict[str, object]) -> None:
+    document = build_document(journals.build_recovered_run())
+    document["recovery"] |= {**change, "next_command": "stressor recover --cluster lab"}
+    text = render_notification(NightlyResult(99, 60.0, "r1", report=document))["text"]
+    assert "restored" not in text
+    assert "next: stressor recover --cluster lab" in text
+
+
+def test_rerun_with_unproven_load_is_notified() -> None:
+    rerun = NightlyResult(98, 60.0, "r2", report=build_document(journals.build_unproven_run()))
+    *_, notification = build_notifications(NightlyResult(0, 60.0, "r1", rerun=rerun), "phases.yaml", "")
+    assert notification.event == "load_may_be_alive"
+    assert "next: stressor abort --run r2" in notification.lines
+    assert any(line.startswith("load NOT proven dead on node") for line in notification.lines)
+
+
+def test_cancelled_rerun_names_the_abort() -> None:
+    rerun = NightlyResult(3, 1.0, refusal_code="follow-up-aborted")
+    assert "an abort arrived" in format_rerun_headline(NightlyResult(0, 60.0, "r1", rerun=rerun))
+
+
+@pytest.mark.parametrize(
+    ("code", "last_lines", "command"),
+    [
+        ("preflight-failed", "NEXT      stressor preflight --prepare cpu", "stressor preflight --prepare cpu"),
+        ("preflight-failed", "NEXT      fix it, then run:\n  stressor run cpu", "stressor preflight cpu --inventory i"),
+        ("max-duration-exceeded", "", "stressor plan cpu --inventory i"),
+        ("storage-not-isolated", "", "stressor preflight cpu --inventory i"),
+    ],
+)
+def test_refused_night_ends_with_a_command_for_its_own_suite(code: str, last_lines: str, command: str) -> None:
+    refused = NightlyResult(3, 1.0, report={"code": code, "message": f"REFUSED: the reason\n{last_lines}"})
+    refused = replace(refused, plan_args=list_plan_args(("cpu", "--inventory", "i", "--max-duration", "2h")))
+    assert render_nightly_text(refused).endswith(f"NEXT      {command}\n")
+    assert "REFUSED: the reason" in render_notification(refused)["text"]

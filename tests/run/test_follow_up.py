@@ -1,0 +1,150 @@
+"""`follow_up: true`: when the deferred phases start, and the one result of both runs. Runs are imitated."""
+
+import json
+import signal
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from click.testing import CliRunner, Result
+
+from stressor.cluster.reservation import derive_follow_up_name
+from stressor.common.results import PhaseResult
+from stressor.controller import events as ev
+from stressor.controller.dependencies import ResumedRun
+from stressor.controller.effects import Finish
+from stressor.errors import Refused
+from stressor.model import StopReason, Verdict
+from stressor.plan.service import PlanOptions, PlanSource, load_plan_source, restrict_to_phases
+from stressor.report.phases import NOT_RUN
+from stressor.run import cli, factory, follow_up, service
+from stressor.state.lifeline import get_journal_path
+from tests.support import journals
+
+SUITE = """\
+suite: demo
+follow_up: true
+phases:
+  - {name: memory, kind: memory, placement: {nodes: [node1]}, hold: 5s, deadline: 40s, params: {bytes: 32MiB}}
+  - {name: soak, kind: soak, stands_on: [memory], placement: {nodes: [node1]}, hold: 5s, deadline: 40s}
+"""
+INVENTORY = """\
+all:
+  vars: {stressor_cluster: lab, stressor_kubeconfig: kubeconfig, ansible_ssh_private_key_file: key}
+  children:
+    control_plane:
+      hosts:
+        cp1: {ansible_host: 192.0.2.11, etcd_metrics_url: "http://127.0.0.1:2381/metrics"}
+    workers:
+      hosts:
+        node1: {ansible_host: 192.0.2.21}
+"""
+MEMORY = PhaseResult("memory", "memory", Verdict.PASS, "32 MiB held")
+WAITING = PhaseResult("soak", "soak", Verdict.UNKNOWN, NOT_RUN)
+SOAK = PhaseResult("soak", "soak", Verdict.PASS, "no drift")
+
+
+@pytest.fixture
+def source(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[PlanSource]:
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
+    (tmp_path / "demo.yaml").write_text(SUITE)
+    (tmp_path / "inventory.yaml").write_text(INVENTORY)
+    monkeypatch.setenv("HOME", str(tmp_path))
+    options = PlanOptions(str(tmp_path / "inventory.yaml"), "image")
+    handlers = {number: signal.getsignal(number) for number in (signal.SIGINT, signal.SIGTERM)}
+    yield load_plan_source(tmp_path / "demo.yaml", options, {"STRESSOR_CONFIG": "/dev/null"})
+    for number, handler in handlers.items():
+        signal.signal(number, handler)
+
+
+def build_outcome(source: PlanSource, run: str, code: int, *phases: PhaseResult) -> service.RunOutcome:
+    request = factory.RunRequest(replace(source.plan, run=run), source.inventory, None, {}, 0.5, "", None)  # type: ignore[arg-type]
+    return service.RunOutcome(request, source, Finish(code, f"summary of {run}"), None, phases, None)
+
+
+@dataclass
+class FakeRuns:
+    """Replaces each run with the next prepared outcome or refusal."""
+
+    monkeypatch: pytest.MonkeyPatch
+    started: list[service.RunOptions] = field(default_factory=list)
+    written: list[str] = field(default_factory=list)
+
+    def invoke(self, *outcomes: service.RunOutcome | Refused) -> Result:
+        def run_once(options: service.RunOptions, _screen: object) -> service.RunOutcome:
+            outcome = outcomes[len(self.started)]
+            self.started.append(options)
+            if isinstance(outcome, Refused):
+                raise outcome
+            return outcome
+
+        screen = SimpleNamespace(write=self.written.append, drain=lambda: None)
+        self.monkeypatch.setattr(service, "_run_once", run_once)
+        self.monkeypatch.setattr(service, "NonBlockingStream", lambda _: screen)
+        self.monkeypatch.setattr(service, "fetch_stop_headline", lambda *_: None)
+        return CliRunner().invoke(cli.run, ["smoke"])
+
+
+@pytest.fixture
+def runs(monkeypatch: pytest.MonkeyPatch) -> FakeRuns:
+    return FakeRuns(monkeypatch)
+
+
+def test_both_runs_end_in_one_verdict(source: PlanSource, runs: FakeRuns) -> None:
+    second = build_outcome(restrict_to_phases(source, ("soak",)), "r2", 0, SOAK)
+    assert runs.invoke(build_outcome(source, "r1", 6, MEMORY, WAITING), second).exit_code == 0
+    assert [(options.resume, options.follows) for options in runs.started] == [(None, None), ("r1", "r1")]
+    output = "".join(runs.written)
+    assert output.count("VERDICT") == 1
+    assert "32 MiB held" in output
+    assert "no drift" in output
+
+
+@pytest.mark.parametrize("code", [98, 99, 130, 143, 3])
+def test_i3_no_follow_up_after_a_stop(source: PlanSource, runs: FakeRuns, code: int) -> None:
+    assert runs.invoke(build_outcome(source, "r1", code, MEMORY, WAITING)).exit_code == code
+    assert len(runs.started) == 1
+
+
+def test_i3_no_follow_up_after_a_signal_that_came_after_the_load(source: PlanSource, runs: FakeRuns) -> None:
+    first = build_outcome(source, "r1", 6, MEMORY, WAITING)
+    first.request.events.put(ev.StopRequested(9.0, StopReason.TERMINATED, "SIGTERM"))
+    assert runs.invoke(first).exit_code == 6
+    assert len(runs.started) == 1
+
+
+def test_no_follow_up_without_the_key_or_from_a_saved_plan(source: PlanSource) -> None:
+    assert follow_up.is_follow_up_due(source.plan, source, 6, (MEMORY, WAITING))
+    for other in (replace(source, is_saved_plan=True), replace(source, suite=replace(source.suite, follow_up=False))):
+        assert not follow_up.is_follow_up_due(other.plan, other, 6, (MEMORY, WAITING))
+        assert follow_up.plan_reservation("r1", other) is None
+
+
+def test_refused_follow_up_keeps_the_first_verdict(source: PlanSource, runs: FakeRuns) -> None:
+    refusal = Refused("REFUSED: an abort reached node1", code="follow-up-aborted")
+    assert runs.invoke(build_outcome(source, "r1", 6, MEMORY, WAITING), refusal).exit_code == 6
+    output = " ".join("".join(runs.written).split())
+    assert "the follow-up run was not started: an abort reached node1" in output
+    assert output.endswith("--resume r1")
+
+
+def test_max_duration_covers_both_runs(source: PlanSource) -> None:
+    follow_up.enforce_chain_duration(replace(source, max_duration_s=3 * source.plan.deadline_s))
+    with pytest.raises(Refused, match="with the follow-up run"):
+        follow_up.enforce_chain_duration(replace(source, max_duration_s=source.plan.deadline_s))
+
+
+def test_resume_of_a_completed_chain_repeats_its_result(source: PlanSource, tmp_path: Path) -> None:
+    last = derive_follow_up_name("r1")
+    continued = (0.0, "note.Continued", ResumedRun("r1", (MEMORY,), (), ()))
+    for run, items in (("r1", journals.build_passed_run()), (last, [continued, *journals.build_passed_run()])):
+        path = get_journal_path(tmp_path, run)
+        path.parent.mkdir(parents=True)
+        path.write_bytes(journals.encode_journal(items).replace(journals.HEADER.run.encode(), run.encode()))
+    for run in ("r1", last):
+        args = [source.path, "--inventory", source.inventory_path, "--image", "image", "--resume", run, "-o", "json"]
+        result = CliRunner().invoke(cli.run, args, env={"STRESSOR_CONFIG": "/dev/null"})
+        assert (result.exit_code, json.loads(result.stdout)["run"]) == (0, last)
+        assert "Nothing was started" in result.stderr
