@@ -1,7 +1,8 @@
 """Collect memory facts from the nodes before, during and after a step. For a soak, also identify the API servers.
 
 The facts go to the journal for later analysis; the run never waits for them. Each query has a thread and a deadline,
-and a failure is recorded as such. A stopped step is not queried further.
+and a failure is recorded as such. A stopped step is not queried further, except that a soak stopped by a gate
+identifies the API servers again once the kill is over: a restart usually fires the readiness gate.
 """
 
 from collections.abc import Callable, Mapping
@@ -19,7 +20,7 @@ from stressor.kube.model import EventFacts, Kube
 from stressor.kubelet import audit
 from stressor.kubelet import parse as kubelet_parse
 from stressor.kubelet.audit import SettingSeverity
-from stressor.model import Host, Step
+from stressor.model import Host, Step, StopReason
 from stressor.ssh.base import Completed, Remote
 from stressor.ssh.dialer import try_start_thread
 from stressor.workloads.base.driver import FactRecorder, RunObserver, identify_api_servers
@@ -54,9 +55,19 @@ class MemoryCollector:
             if when is not None and (state.step.index, when) not in self._done:
                 self._done.add((state.step.index, when))
                 self._start_queries(state.step, when)
+            if self._is_soak_stopped_by_gate(state) and (state.step.index, CollectionPoint.AFTER) not in self._done:
+                self._done.add((state.step.index, CollectionPoint.AFTER))
+                try_start_thread(partial(self.collect_api_processes, state.step, CollectionPoint.AFTER), "api-servers")
             watch(state, event, effects)
 
         return observe_event
+
+    def _is_soak_stopped_by_gate(self, state: RunState) -> bool:
+        """Only in the cleaning stage, so that these logins never compete with a kill."""
+        if state.stage is not Stage.CLEANING or state.stop is None or state.list_unproven(state.plan.guarded):
+            return False
+        is_gate = state.stop.reason in (StopReason.THRESHOLD, StopReason.STALE)
+        return is_gate and self.get_workload(state.step.kind).is_soak
 
     def get_due_point(self, state: RunState, at_s: float) -> CollectionPoint | None:
         """Return the collection point that is due, if any."""

@@ -26,6 +26,7 @@ from stressor.workloads.base.analysis import (
     format_step_reasons,
     sort_findings,
 )
+from stressor.workloads.base.probe_latency import list_probed_servers
 from stressor.workloads.base.readiness import (
     ApiReadiness,
     evaluate_readiness,
@@ -35,7 +36,7 @@ from stressor.workloads.base.readiness import (
 )
 from stressor.workloads.memory import analysis as memory_analysis
 from stressor.workloads.memory import parse as memory_parse
-from stressor.workloads.soak import trends
+from stressor.workloads.soak import part_results, probe_drift, trends
 from stressor.workloads.soak.trends import LatencyDrift, get_outer_thirds, measure_drift
 
 DRIFT_SIGNALS: Mapping[str, str] = {
@@ -80,14 +81,34 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
 
     If leaks and pressure could not be evaluated, a finding says so and the verdict covers the rest.
     """
-    drifts = tuple(_iter_drifts(phase))
+    holds = [step.held for step in phase.steps if step.held is not None]
+    probed = tuple(probe_drift.measure_probe_drifts(list_probed_servers(phase), holds))
+    # The probe replaces /readyz.
+    signals = (FSYNC_MEAN_SIGNAL,) if probed else tuple(DRIFT_SIGNALS)
+    drifts = tuple(_iter_drifts(phase, signals))
     ready = evaluate_readiness(phase)
     recoveries = api_latency.evaluate_recoveries(phase)
     usage = [_evaluate_resource_trends(phase, step, step.held) for step in phase.steps if step.held is not None]
     trend_findings = dict.fromkeys(finding for entry in usage for finding in entry.findings)
-    findings = (*_report_instability(phase, drifts), *ready.findings, *_collect_notes(phase, drifts), *trend_findings)
-    drifted = (entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL)
-    reasons = (*_collect_reasons(phase, drifts), *ready.reasons, *api_latency.describe_unrecovered_servers(recoveries))
+    findings = (
+        *probe_drift.report_probe_drifts(probed),
+        *_report_instability(phase, drifts),
+        *dict.fromkeys(finding for step in phase.steps for finding in part_results.report_parts(step)),
+        *ready.findings,
+        *_collect_notes(phase, drifts),
+        *trend_findings,
+        *probe_drift.report_smallest_visible_drift(probed),
+    )
+    drifted = (
+        *(entry.subject for entry in probed if entry.is_above_limit),
+        *(entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL),
+    )
+    reasons = (
+        *_collect_reasons(phase, signals, drifts),
+        *probe_drift.explain_undecided_drifts(probed),
+        *ready.reasons,
+        *api_latency.describe_unrecovered_servers(recoveries),
+    )
     has_failure = any(entry.severity is Verdict.FAIL for entry in findings)
     verdict = merge_verdicts(
         (Verdict.FAIL if has_failure else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS)
@@ -99,14 +120,16 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         measured=_summarize_stability(phase, verdict),
         limit=_describe_limit(phase, is_long=any(entry.is_conclusive for entry in usage)),
         bottleneck="; ".join((*drifted, *(bottleneck for entry in usage for bottleneck in entry.bottlenecks))),
-        confidence=_format_confidence(drifts),
+        confidence=_format_confidence(drifts, probed),
         measurements=(
+            *probe_drift.list_drift_measurements(probed),
             *_collect_measurements(phase, drifts, ready),
             *(measurement for entry in usage for measurement in entry.measurements),
             *api_latency.measure_recovery_time(recoveries),
         ),
         reasons=reasons,
         findings=sort_findings((*findings, *api_latency.report_unconfirmed_recovery(recoveries))),
+        curve=tuple(probe_drift.build_drift_curve(probed)),
     )
 
 
@@ -116,12 +139,12 @@ def _describe_limit(phase: PhaseEvidence, *, is_long: bool) -> str:
     return LONG_SOAK_LIMIT_TEXT if is_long else SOAK_LIMIT_TEXT
 
 
-def _iter_drifts(phase: PhaseEvidence) -> Iterator[_SignalDrift]:
+def _iter_drifts(phase: PhaseEvidence, signals: Sequence[str]) -> Iterator[_SignalDrift]:
     """Yield the drifts of every step that held load, including a stopped one."""
     for step in phase.steps:
         if step.held is None:
             continue
-        for signal in DRIFT_SIGNALS:
+        for signal in signals:
             missing_value = math.inf if signal == READYZ_LATENCY_SIGNAL else None
             for series in phase.get_series(signal):
                 yield _SignalDrift(signal, measure_drift(series, step.held, missing_value=missing_value))
@@ -132,19 +155,27 @@ def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: Ti
     measurements = tuple(trends.measure_memory_growth(memory_trends))
     # The measured window is a few seconds shorter than `hold`, because it ends with the first node.
     if held.length_s < 0.95 * trends.MIN_LEAK_HOLD_S:
-        text = f"{_format_hold_time(held.length_s)} is too short to detect a leak or rising pressure"
+        invisible = trends.describe_invisible_leaks(memory_trends, held, is_long=False)
+        text = f"{_format_hold_time(held.length_s)} is too short to detect {invisible} or rising pressure"
         advice = f"set `hold` to at least {trends.MIN_LEAK_HOLD_S / 60:g}m"
         too_short = Finding(Verdict.PASS, text, advice, code="soak-too-short")
-        return _ResourceTrends(
-            False, (), measurements, (*trends.report_pressure_rises(pressure_rises, long_enough=False), too_short)
-        )
+        leaks = [
+            entry for entry in memory_trends if entry.is_fast_leak and held.length_s >= trends.MIN_FAST_LEAK_HOLD_S
+        ]
+        notes = (*trends.report_pressure_rises(pressure_rises, long_enough=False), too_short)
+        bottlenecks = tuple(f"memory of {entry.subject}" for entry in leaks)
+        return _ResourceTrends(False, bottlenecks, measurements, (*map(trends.report_leak, leaks), *notes))
     leaking = (f"memory of {entry.subject}" for entry in memory_trends if entry.is_leak)
-    findings = (
+    findings: tuple[Finding, ...] = (
         *trends.report_memory_trends(memory_trends, needs_all_programs=not phase.workers_only),
         *trends.report_pressure_rises(pressure_rises, long_enough=True),
         *trends.report_unknown_pressure(phase, step.nodes, held),
     )
     is_complete = all(entry.severity is not Verdict.UNKNOWN for entry in findings)
+    if is_complete and phase.probe and not phase.workers_only:
+        text = f"this soak could not have seen {trends.describe_invisible_leaks(memory_trends, held, is_long=True)}"
+        advice = "use a longer `hold` to see slower leaks"
+        findings += (Finding(Verdict.PASS, text, advice, code="soak-leak-resolution"),)
     return _ResourceTrends(
         is_complete,
         (*leaking, *(entry.subject for entry in pressure_rises if entry.is_significant)),
@@ -156,20 +187,21 @@ def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: Ti
 def _find_soak_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
     """Return why a step is invalid, ignoring leader changes."""
     leader_change = "" if step.held is None else describe_leader_change(phase, step.held)
-    return tuple(reason for reason in find_invalid_reasons(phase, step) if reason != leader_change)
+    reasons = (reason for reason in find_invalid_reasons(phase, step) if reason != leader_change)
+    return (*reasons, *part_results.find_part_problems(step))
 
 
-def _collect_reasons(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iterator[str]:
+def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str], drifts: Sequence[_SignalDrift]) -> Iterator[str]:
     # Memory facts are not collected for a stopped step.
     invalid = {
         step.index: _find_soak_invalid_reasons(phase, step) or tuple(memory_analysis.find_oom_uncertainties(step))
         for step in phase.steps
     }
     yield from format_step_reasons(invalid)
-    for signal, subject in DRIFT_SIGNALS.items():
+    for signal in signals:
         is_expected = not (phase.workers_only and signal == FSYNC_MEAN_SIGNAL)
         if is_expected and not phase.get_series(signal):
-            yield f"no readings for {subject.partition(' on ')[0]}"
+            yield f"no readings for {DRIFT_SIGNALS[signal].partition(' on ')[0]}"
     unknown: dict[tuple[str, str], list[str]] = {}
     for signal_drift in drifts:
         if signal_drift.drift.verdict is Verdict.UNKNOWN:
@@ -201,10 +233,8 @@ def _has_readiness_gaps(phase: PhaseEvidence) -> bool:
 def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iterator[Finding]:
     for signal_drift in drifts:
         if signal_drift.drift.verdict is Verdict.FAIL:
-            advice = "reduce the load, or find what is being exhausted: disk burst credit, a cache, a database"
-            yield Finding(
-                Verdict.FAIL, f"{_describe_drift(signal_drift)}, under the same load", advice, code="latency-drift"
-            )
+            text = f"{_describe_drift(signal_drift)}, under the same load"
+            yield Finding(Verdict.FAIL, text, trends.DRIFT_ADVICE, code="latency-drift")
     for step in phase.steps:
         if step.held is not None and (leader_change := describe_leader_change(phase, step.held)):
             text = f"step {step.index}: {leader_change} under load"
@@ -247,7 +277,10 @@ def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iter
 
 def _summarize_stability(phase: PhaseEvidence, verdict: Verdict) -> str:
     held_s = sum(step.held.length_s for step in phase.steps if step.held is not None)
-    return f"{_STABILITY_BY_VERDICT[verdict]} over {_format_hold_time(held_s)}" if held_s else "no load was held"
+    if not held_s:
+        return "no load was held"
+    parts = ", ".join(dict.fromkeys(title for step in phase.steps for title in part_results.list_completed_parts(step)))
+    return f"{_STABILITY_BY_VERDICT[verdict]} over {_format_hold_time(held_s)}{parts and f', with {parts}'}"
 
 
 def _format_hold_time(time_s: float) -> str:
@@ -256,9 +289,10 @@ def _format_hold_time(time_s: float) -> str:
     return f"{time_s / 60:.0f} min" if time_s < 7200 else f"{time_s / 3600:.1f} h"
 
 
-def _format_confidence(drifts: Sequence[_SignalDrift]) -> str:
+def _format_confidence(drifts: Sequence[_SignalDrift], probed: Sequence[probe_drift.ProbeDrift]) -> str:
     compared = sum(signal_drift.drift.verdict is not Verdict.UNKNOWN for signal_drift in drifts)
-    return f"{compared} of {len(drifts)} latencies compared" if drifts else ""
+    compared, total = compared + sum(entry.is_decided for entry in probed), len(drifts) + len(probed)
+    return f"{compared} of {total} latencies compared" if total else ""
 
 
 def _collect_measurements(

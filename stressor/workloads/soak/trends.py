@@ -12,6 +12,7 @@ from itertools import pairwise
 from statistics import median
 
 from stressor.common.results import Finding, Measurement
+from stressor.common.units import format_number
 from stressor.model import API_ENDPOINT_SOURCE, Verdict
 from stressor.stats.inference import (
     ALPHA,
@@ -32,6 +33,7 @@ from stressor.workloads.base.analysis import (
 )
 
 LONGER_HOLD_ADVICE = "use a longer `hold` to see if it continues"
+DRIFT_ADVICE = "reduce the load, or find what is being exhausted: disk burst credit, a cache, a database"
 MAX_PAIRS = 12
 """The most that the sign-flip test handles."""
 MIN_GROUP_SIZE = 3
@@ -197,6 +199,11 @@ MIN_LEAK_HOLD_S = LEAK_INTERVALS * 300.0
 one compaction."""
 MIN_LEAK_BYTES = 128 * 2**20
 """Our own choice: warming caches take tens of MiB, and less endangers no node."""
+FAST_LEAK_RATIO, FAST_LEAK_BYTES = 2.0, 2 * MIN_LEAK_BYTES
+"""The growth of an API server that is a leak even in a short soak. Go lets the heap reach twice its live size before it
+collects (GOGC=100), so new load explains less. etcd has no such bound: it keeps every write until a compaction."""
+MIN_FAST_LEAK_HOLD_S = LEAK_INTERVALS * 15.0
+"""An API server's memory is read about every 10 s, and each interval needs a reading."""
 REPORTED_GROWTH_RATIO = 1.1
 """Our own choice: steady growth by this factor is reported, although it passes."""
 
@@ -233,6 +240,16 @@ class MemoryTrend:
         first, last = self.floors[0], self.floors[-1]
         return last >= SLO_RATIO * first and last - first >= MIN_LEAK_BYTES
 
+    @property
+    def is_fast_leak(self) -> bool:
+        """Whether an API server grew steadily, by more than a short soak can cause."""
+        is_eligible = self.program == APISERVER_PROGRAM and self.is_steady
+        return is_eligible and self.floors[-1] - self.floors[0] >= _compute_fast_leak_bytes(self.floors[0])
+
+
+def _compute_fast_leak_bytes(first_floor: float) -> float:
+    return max(FAST_LEAK_BYTES, (FAST_LEAK_RATIO - 1) * first_floor)
+
 
 def build_resident_bytes_fact(minimums: Mapping[tuple[str, str], float]) -> Mapping[str, object]:
     """Build the fact of minimum resident bytes by program and host."""
@@ -259,8 +276,7 @@ def report_memory_trends(trends: Sequence[MemoryTrend], *, needs_all_programs: b
     """Report leaks in a step that lasted at least MIN_LEAK_HOLD_S, and the programs that could not be checked."""
     for trend in trends:
         if trend.is_leak:
-            advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
-            yield Finding(Verdict.FAIL, _describe_growth(trend), advice, code="memory-leak")
+            yield report_leak(trend)
         elif trend.is_steady and (trend.ratio or 0.0) >= REPORTED_GROWTH_RATIO:
             yield Finding(Verdict.PASS, _describe_growth(trend), LONGER_HOLD_ADVICE, code="memory-growth-minor")
     unknown = [trend.subject for trend in trends if not trend.floors]
@@ -272,6 +288,24 @@ def report_memory_trends(trends: Sequence[MemoryTrend], *, needs_all_programs: b
         yield Finding(
             Verdict.UNKNOWN, text, "run `stressor preflight` to check access to them", code="memory-trend-unknown"
         )
+
+
+def report_leak(trend: MemoryTrend) -> Finding:
+    advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
+    return Finding(Verdict.FAIL, _describe_growth(trend), advice, code="memory-leak")
+
+
+def describe_invisible_leaks(trends: Sequence[MemoryTrend], held: TimeWindow, *, is_long: bool) -> str:
+    """Describe the leaks that a hold of this length cannot detect, given the largest process."""
+    eligible = [trend for trend in trends if is_long or trend.program == APISERVER_PROGRAM]
+    if not eligible or not all(trend.floors for trend in eligible) or held.length_s < MIN_FAST_LEAK_HOLD_S:
+        return "a leak"
+    floor = max(trend.floors[0] for trend in eligible)
+    growth = max(MIN_LEAK_BYTES, (SLO_RATIO - 1) * floor) if is_long else _compute_fast_leak_bytes(floor)
+    # The first and the last floor are one interval less than the hold apart.
+    minutes = held.length_s / 60 * (LEAK_INTERVALS - 1) / LEAK_INTERVALS
+    rate = f"less than {format_number(growth / 2**20 / minutes, 3)} MiB a minute"
+    return f"a leak of {rate}" if is_long else f"an API server leak of {rate}, any leak in etcd,"
 
 
 def measure_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Measurement]:

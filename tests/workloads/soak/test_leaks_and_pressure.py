@@ -87,11 +87,27 @@ def test_other_pressure_passes(io: Curve) -> None:
 
 
 def test_short_soak_skips_leak_check_with_finding() -> None:
-    result = evaluate_phase(build_long_soak(lambda part: 500 + 900 * part, lambda part: part, hold_s=300))
+    result = evaluate_phase(build_long_soak(lambda part: 500 + 500 * part, lambda part: part, hold_s=300))
     assert (result.verdict, result.bottleneck, "leak" in result.limit) == (Verdict.PASS, "", False)
     risen, short = result.findings
     assert risen.text.startswith("tasks on n2 waited for I/O")
     assert short.code == "soak-too-short"
+    assert "an API server leak of less than 120 MiB a minute" in short.text
+
+
+@pytest.mark.parametrize(
+    ("mib", "hold_s", "codes"),
+    [
+        pytest.param(lambda part: 300 + 400 * part, 120, ["memory-leak"], id="more than doubled"),
+        pytest.param(lambda part: 1000 + 1000 * part, 120, [], id="within the collector's headroom"),
+        pytest.param(lambda part: 100 + 250 * part, 120, [], id="few bytes"),
+        pytest.param(lambda part: 1500 - 1200 * 0.01**part, 120, [], id="a cache fills up"),
+        pytest.param(lambda part: 300 + 400 * part, 80, [], id="too few readings"),
+    ],
+)
+def test_short_soak_fails_only_on_a_fast_leak(mib: Curve, hold_s: int, codes: list[str]) -> None:
+    result = evaluate_phase(build_long_soak(mib, hold_s=hold_s))
+    assert [finding.code for finding in result.findings if finding.severity is Verdict.FAIL] == codes
 
 
 def test_i4_missing_memory_and_pressure_data_are_reported() -> None:

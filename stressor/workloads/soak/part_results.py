@@ -1,0 +1,78 @@
+"""Check that each part of a soak ran at its level. A part without a good result is never assumed to have run."""
+
+from collections.abc import Iterator
+
+from stressor.common.results import Finding
+from stressor.common.units import format_number
+from stressor.controller.parts import format_result_source
+from stressor.model import LoadResult, StepPart, Verdict
+from stressor.workloads.base.analysis import StepEvidence, get_number
+from stressor.workloads.soak.parts import PART_TITLES, describe_part
+
+MAX_FAILED_REQUEST_RATIO = 0.01
+"""Our own choice: hours of requests may meet a dropped connection."""
+MIN_DELIVERED_RATIO = 0.9
+"""The share of the planned requests or traffic below which a part did not run at its level."""
+
+
+def find_part_problems(step: StepEvidence) -> Iterator[str]:
+    """Yield why a part cannot be shown to have run. A stopped step has no results."""
+    for part, node, result in () if step.stopped else _iter_results(step):
+        subject = f"{_get_title(part)} on {node}"
+        if result is None:
+            yield f"{subject}: no result"
+        elif result.verdict is not Verdict.PASS or _has_unsent_requests(result):
+            yield f"{subject}: {'; '.join(result.problems) or result.verdict}"
+
+
+def report_parts(step: StepEvidence) -> Iterator[Finding]:
+    """Report the parts that were left out, and load that the cluster did not carry."""
+    for part in step.parts:
+        if not part.nodes:
+            yield Finding(Verdict.PASS, describe_part(part), code="soak-part-left-out")
+    for part, node, result in _iter_results(step):
+        if result is not None and result.verdict is Verdict.PASS:
+            yield from _report_failed_requests(node, result)
+            yield from _report_low_throughput(part, result)
+
+
+def list_completed_parts(step: StepEvidence) -> tuple[str, ...]:
+    """Return the titles of the parts that passed on all their nodes."""
+    incomplete = [part for part, _, result in _iter_results(step) if not result or result.verdict is not Verdict.PASS]
+    return tuple(_get_title(part) for part in step.parts if part.nodes and part not in incomplete)
+
+
+def _get_title(part: StepPart) -> str:
+    return PART_TITLES.get(part.kind, part.kind)
+
+
+def _iter_results(step: StepEvidence) -> Iterator[tuple[StepPart, str, LoadResult | None]]:
+    by_source = {result.node: result for result in step.results}
+    for part in step.parts:
+        for node in part.nodes:
+            yield part, node, by_source.get(format_result_source(node, part.kind))
+
+
+def _has_unsent_requests(result: LoadResult) -> bool:
+    metrics = result.metrics
+    return metrics.get("requests_made_count", 0.0) < MIN_DELIVERED_RATIO * metrics.get("requests_asked_count", 0.0)
+
+
+def _report_failed_requests(server: str, result: LoadResult) -> Iterator[Finding]:
+    sent = result.metrics.get("requests_made_count", 0.0)
+    failed = result.metrics.get("requests_failed_count", 0.0) + result.metrics.get("requests_refused_count", 0.0)
+    if failed > MAX_FAILED_REQUEST_RATIO * sent:
+        text = (
+            f"{failed:.0f} of {sent:.0f} requests to {server} failed, timed out or were throttled "
+            f"(limit {MAX_FAILED_REQUEST_RATIO:.0%})"
+        )
+        advice = "read that API server's log, or lower `requests_per_s`"
+        yield Finding(Verdict.FAIL, text, advice, code="soak-requests-failed")
+
+
+def _report_low_throughput(part: StepPart, result: LoadResult) -> Iterator[Finding]:
+    planned_mbps, received_bps = get_number(part.params, "rate_mbps"), result.metrics.get("received_bps")
+    if planned_mbps and received_bps is not None and received_bps < MIN_DELIVERED_RATIO * planned_mbps * 1e6:
+        text = f"the pod network carried {format_number(received_bps / 1e6, 3)} of {planned_mbps:g} Mbit/s"
+        advice = "run the `network` suite to find the limit, or lower `network_mbps`"
+        yield Finding(Verdict.FAIL, text, advice, code="soak-throughput-low")
