@@ -3,7 +3,7 @@
 #
 # It starts only where storage isolation is settled, and `host_path` must exist on each worker and be
 # writable by user 65534. To soak without disk load, copy this file, set `kind: soak`, and remove the
-# last line. For a real soak, hold for hours and take the levels from `--levels-from RUN`.
+# last two lines. For a real soak, hold for hours and take the levels from `--levels-from RUN`.
 suite: soak-full
 baseline: 20s
 phases:
@@ -21,4 +21,5 @@ phases:
       idle_pods: 3           # on each node
       network_mbps: 20       # from the second node to the first
       requests_per_s: 5      # to each API server
+      rate_iops: 5           # synced writes a second on each node
       host_path: /var/lib/stressor-scratch

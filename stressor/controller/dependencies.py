@@ -15,21 +15,24 @@ from stressor.common.verdict import merge_verdicts
 from stressor.controller.effects import SkipPhase
 from stressor.model import DeferredPhase, ParamValue, Phase, Plan, SoakLevel, Verdict
 
-CPU, MEMORY = "cpu", "memory"
+CPU, MEMORY, API, DENSITY, NETWORK, DISK = "cpu", "memory", "api", "density", "network", "disk"
 """The phase kinds that provide a level."""
 CPU_SHARE = 0.7
 """Fraction of the knee, or of the highest step of a ramp without one. This is a chosen margin: a step lasts seconds, a
 soak lasts hours, and its memory workers use CPU too."""
-_PARAMS = {CPU: ("workers", "load"), MEMORY: ("bytes",)}
+_PARAMS = {CPU: ("workers", "load", "cpu"), MEMORY: ("bytes",)}
+_PART_PARAMS = {DENSITY: "idle_pods", NETWORK: "network_mbps", API: "requests_per_s", DISK: "rate_iops"}
 _VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 
 
-@wire.names("run phase kind nodes amount why")
+@wire.names("run phase kind nodes amount why fraction?")
 @dataclass(frozen=True, slots=True)
 class SustainedLoad:
-    """The load per node that a phase of `run` allows a soak: busy cores for CPU, bytes for MEMORY.
+    """The load per node that a phase of `run` allows a soak: busy cores for CPU, bytes for MEMORY, and otherwise the
+    unit of the soak's parameter.
 
-    `amount` is None if the phase gives no level. `reason` explains the amount or its absence.
+    `amount` is None if the phase gives no level. `reason` explains the amount or its absence. `fraction` is the amount
+    as a share of what the phase's nodes had, if known.
     """
 
     run: str
@@ -38,25 +41,37 @@ class SustainedLoad:
     nodes: tuple[str, ...]
     amount: float | None
     reason: str
+    fraction: float | None = None
 
 
 def apply_sustained_levels(phase: Phase, loads: Iterable[SustainedLoad]) -> Phase:
     """Set the soak's levels from `loads`. Where they give none, keep its earlier levels or those in the phase file."""
     relevant = select_level_sources(phase, loads)
-    levels = [_derive_level(phase, kind, [source for source in relevant if source.kind == kind]) for kind in _PARAMS]
+    kinds = _list_level_kinds(phase)
+    levels = [_derive_level(phase, kind, [source for source in relevant if source.kind == kind]) for kind in kinds]
     pairs = zip(levels, phase.levels or levels, strict=True)
     return override_levels(phase, tuple(old if old.params and not new.params else new for new, old in pairs))
 
 
 def select_level_sources(phase: Phase, loads: Iterable[SustainedLoad]) -> tuple[SustainedLoad, ...]:
-    """Return the loads of the phases that the soak names, or all loads if it names none."""
-    return tuple(source for source in loads if not phase.depends_on or source.phase in phase.depends_on)
+    """Return the loads of the phases that the soak names, or all loads of its kinds if it names none."""
+    named = (source for source in loads if not phase.depends_on or source.phase in phase.depends_on)
+    return tuple(source for source in named if source.kind in _list_level_kinds(phase))
+
+
+def _list_level_kinds(phase: Phase) -> tuple[str, ...]:
+    """A level never adds a part. A soak of only CPU, memory and disk keeps its written disk rate."""
+    parts = tuple(kind for kind, name in _PART_PARAMS.items() if name in phase.params)
+    return (*_PARAMS, *(() if parts == (DISK,) else parts))
 
 
 def override_levels(phase: Phase, levels: tuple[SoakLevel, ...]) -> Phase:
     """Return the phase with its parameters overridden by `levels`."""
     overrides = {name: value for level in levels for name, value in level.params.items()}
-    return replace(phase, params={**phase.params, **overrides}, levels=levels)
+    # `cpu` and `workers` are two ways to set one amount.
+    replaced = _PARAMS[CPU] if overrides.keys() & _PARAMS[CPU] else ()
+    kept = {name: value for name, value in phase.params.items() if name not in replaced}
+    return replace(phase, params={**kept, **overrides}, levels=levels)
 
 
 def _derive_level(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> SoakLevel:
@@ -66,33 +81,48 @@ def _derive_level(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> So
     lowest = min((source for source in loads if source.amount), key=lambda load: load.amount or 0.0, default=None)
     if lowest is None or (problems and not _exceeds_sustained_cpu(phase, lowest)):
         return SoakLevel({}, f"{kind} level from the phase file: {problems}")
-    params = (_build_cpu_params if kind == CPU else _build_memory_params)(lowest.amount or 0.0)
+    params, caveat = _build_level_params(phase, lowest)
     summary = ", ".join(f"{name} {value}" for name, value in params.items())
-    caveat = "" if set(phase.nodes) <= set(lowest.nodes) else ", which ran on other nodes"
     return SoakLevel(params, f"{kind} level ({summary}) from {_describe_source(lowest)}{caveat}: {lowest.reason}")
+
+
+def _build_level_params(phase: Phase, source: SustainedLoad) -> tuple[Mapping[str, ParamValue], str]:
+    """Return the parameters, and a clause on how they were adapted to the soak's nodes."""
+    amount, has_same_nodes = source.amount or 0.0, set(phase.nodes) <= set(source.nodes)
+    if source.fraction and not has_same_nodes:
+        percent = f"{max(1, math.floor(round(100 * source.fraction, 6)))}%"
+        return {"cpu" if source.kind == CPU else "bytes": percent}, ", scaled to the size of the soak's nodes"
+    if source.kind == DISK and len(phase.nodes) > len(source.nodes):
+        rate = int(amount * len(source.nodes) / len(phase.nodes))
+        return {_PART_PARAMS[DISK]: max(1, rate)}, f", divided among {len(phase.nodes)} nodes"
+    caveat = "" if has_same_nodes or source.kind in (API, NETWORK) else ", which ran on other nodes"
+    if source.kind in _PART_PARAMS:
+        return {_PART_PARAMS[source.kind]: max(1, int(amount))}, caveat
+    return (_build_cpu_params if source.kind == CPU else _build_memory_params)(amount), caveat
 
 
 def _exceeds_sustained_cpu(phase: Phase, sustained: SustainedLoad) -> bool:
     """Return whether the configured CPU load is higher. The default is one fully busy worker."""
     workers, load = phase.params.get("workers", 1), try_parse_percent(phase.params.get("load")) or 1.0
-    is_set_by_steps = _has_step_levels(phase, CPU)
-    return sustained.kind == CPU and not is_set_by_steps and int(workers) * load > (sustained.amount or 0.0)
+    is_comparable = not _has_step_levels(phase, CPU) and "cpu" not in phase.params
+    return sustained.kind == CPU and is_comparable and int(workers) * load > (sustained.amount or 0.0)
 
 
 def _has_step_levels(phase: Phase, kind: str) -> bool:
-    return any(name in step for step in phase.steps for name in _PARAMS[kind])
+    names = _PARAMS.get(kind) or (_PART_PARAMS[kind],)
+    return any(name in step for step in phase.steps for name in names)
 
 
 def _list_level_problems(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> Iterator[str]:
     if _has_step_levels(phase, kind):
         yield "its steps set their own levels"
     if not loads:
-        yield f"no {'CPU ramp' if kind == CPU else 'memory phase'} result is available"
+        yield f"no {'CPU ramp' if kind == CPU else f'{kind} phase'} result is available"
     for source in loads:
         untested = [node for node in phase.nodes if node not in source.nodes]
         if source.amount is None:
             yield f"{_describe_source(source)} gives no level: {source.reason}"
-        elif kind == MEMORY and untested:
+        elif kind == MEMORY and untested and not source.fraction:
             # Excess CPU load is only throttled, but excess memory causes OOM kills.
             yield f"{_describe_source(source)} did not test memory on {', '.join(untested)}"
 

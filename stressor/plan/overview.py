@@ -12,7 +12,6 @@ from stressor.plan.ramps import count_typical_steps
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
 from stressor.workloads.registry import get_workload, is_podless_step
-from stressor.workloads.soak.parts import describe_part
 
 _HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")
 _MAX_PHASE_WIDTH = 24
@@ -62,17 +61,6 @@ def _list_nodes(steps: Sequence[Step]) -> tuple[str, ...]:
 def _fit_nodes(nodes: Sequence[str], width: int) -> str:
     lists = (escape_to_ascii(format_name_list(nodes, limit)) for limit in range(min(len(nodes), width), 0, -1))
     return next((text for text in lists if len(text) <= width), _format_count(len(nodes), "node"))
-
-
-def render_parts(plan: Plan) -> Iterator[str]:
-    """Render the load that runs beside a phase's own, and warn of the parts that cannot run."""
-    rows = (
-        ("PART" if part.nodes else "CAUTION", f"{step.phase}: {describe_part(part)}")
-        for step in plan.steps
-        for part in step.parts
-    )
-    for label, text in dict.fromkeys(rows):
-        yield from format_row(label, text)
 
 
 def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:

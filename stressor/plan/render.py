@@ -31,7 +31,8 @@ from stressor.model import Comparison, Gate, Host, Inventory, Phase, Plan, Step,
 from stressor.plan.drift import PlannedCluster
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.levels import UsableByHost, has_relative_level
-from stressor.plan.overview import describe_total, render_parts, render_phase_table, render_risks
+from stressor.plan.overview import describe_total, render_phase_table, render_risks
+from stressor.plan.part_rows import render_parts
 from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
 from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
@@ -183,7 +184,7 @@ def _render_summary_lines(preview: PlanPreview) -> Iterator[str]:
     yield ""
     yield from render_phase_table(plan)
     yield ""
-    yield from render_parts(plan)
+    yield from render_parts(plan, preview.inventory)
     yield from render_level_rows(preview.phases, preview.usable)
     for text in describe_soak_levels(plan):
         yield from format_row("LEVEL", text)
@@ -228,7 +229,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
             yield from _render_step(preview, step, end_s)
         else:
             yield from format_row("STEP", f"{step.index} same as step {first.index}; ends by {_format_duration(end_s)}")
-    yield from render_parts(plan)
+    yield from render_parts(plan, preview.inventory)
     yield from render_level_rows(preview.phases, preview.usable, verbose=True)
     for text in describe_soak_levels(plan):
         yield from format_row("LEVEL", text)

@@ -24,6 +24,7 @@ from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEv
 from stressor.workloads.cpu import analysis as cpu_analysis
 from stressor.workloads.memory import spec as memory_spec
 from stressor.workloads.registry import WORKLOADS_BY_KIND, evaluate_phase
+from stressor.workloads.soak.levels import derive_capacity_share
 
 # Evidence is a separate pass over the journal: analysis needs every reading, and the report only summaries.
 
@@ -421,7 +422,7 @@ def _get_load_span(phase: PhaseEvidence, anchor_unix_s: float) -> TimeSpan:
     return TimeSpan(phase.phase, anchor_unix_s + held[0].from_s, anchor_unix_s + held[-1].to_s)
 
 
-# The load that ramps and memory phases sustained, from which soak levels are derived.
+# The load that phases sustained, from which soak levels are derived.
 
 _AmountAndReason = tuple[float | None, str]
 
@@ -438,8 +439,12 @@ def list_sustained_loads(report: RunReport) -> tuple[SustainedLoad, ...]:
 def _iter_sustained_loads(report: RunReport) -> Iterator[SustainedLoad]:
     for phase in report.phases:
         steps = [step for step in report.steps if step.phase == phase.phase]
-        if steps and (phase.kind == MEMORY or (phase.kind == CPU and cpu_analysis.is_ramp_result(phase))):
-            identity = (report.run, phase.phase, phase.kind, steps[0].nodes)
+        if not steps or (phase.kind == CPU and not cpu_analysis.is_ramp_result(phase)):
+            continue
+        identity = (report.run, phase.phase, phase.kind, steps[0].nodes)
+        if share := derive_capacity_share(phase):
+            yield SustainedLoad(*identity, share.amount, share.reason, share.fraction)
+        elif phase.kind in (CPU, MEMORY):
             yield from (SustainedLoad(*identity, *entry) for entry in _iter_amounts(phase, steps))
 
 

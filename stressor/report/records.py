@@ -229,7 +229,8 @@ def parse_deferred_phase(data: RecordData) -> DeferredPhase:
 
 def _parse_sustained_load(data: RecordData) -> SustainedLoad:
     identity = (get_text(data, "run"), get_text(data, "phase"), get_text(data, "kind"))
-    return SustainedLoad(*identity, get_texts(data, "nodes"), get_number(data, "amount"), get_text(data, "why"))
+    amount, fraction = get_number(data, "amount"), get_number(data, "fraction")
+    return SustainedLoad(*identity, get_texts(data, "nodes"), amount, get_text(data, "why"), fraction)
 
 
 def _parse_measurement(data: RecordData) -> Measurement:

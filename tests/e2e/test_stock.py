@@ -26,7 +26,12 @@ OTHER_KINDS = {
     "disk": {**ON_WORKER, "params": {"host_path": SCRATCH_DIR, "size": "8MiB", "rate_iops": 20}},
     "isolation": {**ON_WORKER, "params": {"host_path": SCRATCH_DIR, "arm": "pulse"}},
     "soak": {**ON_WORKER, "params": LIGHT},
-    "soak_disk": {**ON_WORKER, "params": {**LIGHT, "host_path": SCRATCH_DIR}},
+    "soak_disk": {
+        **ON_WORKER,
+        "placement": {"role": "worker"},
+        "deadline": "120s",
+        "params": {**LIGHT, "host_path": SCRATCH_DIR, "idle_pods": 1, "network_mbps": 10, "requests_per_s": 5},
+    },
     "api": {**ON_MEMBER, "hold": "4s", "params": {"requests_per_s": 5}},
     "control_plane": {**ON_MEMBER, "hold": "60s"},
 }

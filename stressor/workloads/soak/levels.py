@@ -1,0 +1,66 @@
+"""The load that a soak may take from the capacity that an earlier phase measured. The shares are our own choice."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from stressor.common.results import Capacity, PhaseResult
+from stressor.common.units import format_number
+from stressor.controller.dependencies import API, CPU, DENSITY, DISK, MEMORY, NETWORK
+from stressor.model import Verdict
+from stressor.workloads.base.probe_latency import PROBE_SOURCE
+from stressor.workloads.soak.parts import MAX_IDLE_PODS, MAX_REQUESTS_PER_S
+
+
+@dataclass(frozen=True, slots=True)
+class _Rule:
+    """The share of a capacity and its reason. The level is in `unit`, which is `unit_size` of the capacity's units."""
+
+    share: float
+    reason: str
+    unit: str
+    unit_size: float = 1.0
+    maximum: float = float("inf")
+
+
+_TOGETHER = "because it runs beside the other load, and for longer"
+_RULES: Mapping[str, _Rule] = {
+    CPU: _Rule(0.5, _TOGETHER, "cores"),
+    MEMORY: _Rule(0.5, "to leave room for the other pods and for growth", "MiB", 2**20),
+    API: _Rule(0.5, _TOGETHER, "requests/s", maximum=MAX_REQUESTS_PER_S),
+    DENSITY: _Rule(0.5, "so that all start in time beside the other load", "pods", maximum=MAX_IDLE_PODS),
+    NETWORK: _Rule(0.1, "because etcd may share the links", "Mbit/s", 1e6, maximum=1000),
+    DISK: _Rule(0.5, "because etcd may share the disks", "writes/s", maximum=20),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class CapacityShare:
+    """A soak's level. `fraction` is that of the node's total, if the level scales with the node."""
+
+    amount: float
+    fraction: float | None
+    reason: str
+
+
+def derive_capacity_share(result: PhaseResult) -> CapacityShare | None:
+    """Return the level that a passed phase allows: bytes of memory, Mbit/s of traffic, or else the capacity's unit."""
+    rule, capacity = _RULES.get(result.kind), result.capacity
+    if rule is None or capacity is None or not capacity.carried or result.verdict is not Verdict.PASS:
+        return None
+    if not _supersedes_steps(result, capacity):
+        return None
+    carried = capacity.carried / rule.unit_size
+    amount = min(rule.share * carried, rule.maximum)
+    reason = f"{rule.share:.0%} of the {format_number(carried, 4)} {rule.unit} that it carried, {rule.reason}"
+    if amount < rule.share * carried:
+        reason += f"; at most {rule.maximum:g} {rule.unit}"
+    is_scaled = result.kind in (CPU, MEMORY)
+    fraction = rule.share * capacity.carried / capacity.available if is_scaled and capacity.available else None
+    return CapacityShare(amount * rule.unit_size if result.kind == MEMORY else amount, fraction, reason)
+
+
+def _supersedes_steps(result: PhaseResult, capacity: Capacity) -> bool:
+    """CPU and memory phases with written steps and no probe keep the rules of `report.phases`."""
+    if result.kind not in (CPU, MEMORY) or capacity.available is not None:
+        return True
+    return any(measurement.source == PROBE_SOURCE for measurement in result.measurements)
