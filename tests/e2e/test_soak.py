@@ -118,7 +118,7 @@ def test_evidence_soak_faults(stock, tmp_path, record):
     assert control["measured"].endswith("with idle pods, network traffic, API load")
     assert {"soak-drift-resolution", "soak-too-short"} <= {finding["code"] for finding in control["findings"]}
     # 99 if the restart took long enough to fire the readiness gate.
-    assert (faulty["exit_code"] in (1, 99), faulty["verdict"]) == (True, "fail"), faulty
+    assert (faulty["exit_code"] in (7, 99), faulty["verdict"]) == (True, "fail"), faulty
     assert ["cp-a" in text for text in list_failures(faulty, "memory-leak")] == [True], faulty
     assert any(text.startswith("writes through cp-b") for text in list_failures(faulty, "latency-drift")), faulty
     assert list_failures(faulty, "apiserver-restarted") == ["API servers were restarted: cp-c"], faulty

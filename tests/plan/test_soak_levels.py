@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from stressor.common.results import PhaseResult
+from stressor.common.results import Capacity, PhaseResult
 from stressor.controller.dependencies import SustainedLoad, apply_sustained_levels
 from stressor.controller.effects import Finish
 from stressor.errors import ConfigError, Refused
-from stressor.model import DeferredPhase, Plan, Verdict
+from stressor.model import DeferredPhase, Phase, Plan, Verdict
 from stressor.plan import render as plan_render
 from stressor.plan.plan_file import write_plan
 from stressor.plan.preview import build_plan_file
@@ -213,3 +213,54 @@ def test_run_with_deferred_phase_is_inconclusive_and_suggests_resume() -> None:
 def test_the_report_says_where_a_level_came_from() -> None:
     (phase,) = build_level_report(replace(PLAN, levels={"disk": ("from there",)}), build_passed_run()).phases
     assert (phase.verdict, phase.findings[-1].text) == (Verdict.PASS, "from there")
+
+
+FULL_SOAK = """\
+suite: s
+phases:
+  - name: soak
+    kind: soak_disk
+    placement: {nodes: [NODES]}
+    hold: 10s
+    deadline: 120s
+    params: {workers: 1, load: 20%, bytes: 128MiB, rate_iops: 5, idle_pods: 3, network_mbps: 20, requests_per_s: 5}
+"""
+CAPACITIES = {
+    "cpu": Capacity("CPU", "cores", "", 3.0, 3.5, 4.0),
+    "memory": Capacity("memory", "bytes", "", 2.0**32, None, 5.0 * 2**30),
+    "disk": Capacity("disk", "fsyncs/s", "", 16.0, None),
+    "density": Capacity("pods", "pods", "", 21.0, 30.0, 100.0),
+    "network": Capacity("network", "bit/s", "", 50e9, None),
+    "api": Capacity("API", "requests/s", "", 60.0, 80.0),
+}
+
+
+def apply_capacities(folder: Path, suite: str, verdict: Verdict = Verdict.PASS) -> Phase:
+    """Return the soak after phases on n1 that measured CAPACITIES."""
+    ramp = evaluate_phase(build_ramp(*FLAT))
+    phases = tuple(replace(ramp, phase=k, kind=k, verdict=verdict, capacity=c) for k, c in CAPACITIES.items())
+    steps = tuple(StepFact(index, kind, kind, ("n1",), {}, Verdict.PASS) for index, kind in enumerate(CAPACITIES))
+    report = replace(make_first_report(), phases=phases, steps=steps)
+    return apply_levels_from_reports([report], load_source(folder, suite).suite, "c").phases[0]
+
+
+def test_each_part_gets_a_share_of_its_capacity(tmp_path: Path) -> None:
+    soak = apply_capacities(tmp_path, FULL_SOAK.replace("NODES", "n1"))
+    parts = {"rate_iops": 8, "idle_pods": 10, "network_mbps": 1000, "requests_per_s": 30}
+    assert soak.params == {"workers": 2, "load": "75%", "bytes": "2048MiB", **parts}
+    assert "from api of run r1: 50% of the 60 requests/s that it carried, because" in soak.levels[4].explanation
+
+
+def test_levels_are_scaled_to_other_nodes(tmp_path: Path) -> None:
+    params = apply_capacities(tmp_path, FULL_SOAK.replace("NODES", "n1, n2")).params
+    assert (params["cpu"], params["bytes"], params["rate_iops"], "workers" in params) == ("37%", "40%", 4, False)
+
+
+def test_levels_add_no_part_and_keep_the_disk_rate_of_a_soak_without_parts(tmp_path: Path) -> None:
+    suite = FULL_SOAK.replace("NODES", "n1").replace(", idle_pods: 3, network_mbps: 20, requests_per_s: 5", "")
+    assert apply_capacities(tmp_path, suite).params == {"workers": 2, "load": "75%", "bytes": "2048MiB", "rate_iops": 5}
+
+
+def test_capacity_of_an_inconclusive_phase_gives_no_level(tmp_path: Path) -> None:
+    soak = apply_capacities(tmp_path, FULL_SOAK.replace("NODES", "n1"), Verdict.UNKNOWN)
+    assert [level.params for level in soak.levels] == [{}] * 6

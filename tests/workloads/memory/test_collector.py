@@ -6,6 +6,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
+from unittest.mock import patch
 
 import pytest
 
@@ -13,7 +14,7 @@ from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.journal.writer import encode_value
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
-from stressor.model import Host, Verdict
+from stressor.model import Host, StopReason, Verdict
 from stressor.ssh.base import Completed, Remote
 from stressor.workloads.base.analysis import StepFact
 from stressor.workloads.base.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC
@@ -218,3 +219,14 @@ def test_collected_facts_feed_the_phase_analysis(harness: Harness) -> None:
     (setup,) = result.findings
     assert setup.code == "node-eviction-config"
     assert setup.text.startswith("n1: no memory.available")
+
+
+def test_soak_stopped_by_a_gate_identifies_the_api_servers_after_the_kill(harness: Harness) -> None:
+    story = ControllerScenario(make_plan(make_step(kind="soak"))).advance_to_loading()
+    observe = harness.build_collector().wrap_observer(lambda *_: None)
+    story.request_stop(StopReason.STALE)
+    with patch("stressor.workloads.memory.collector.try_start_thread", lambda work, _: work()):
+        observe(story.state, ev.Tick(story.at_s, 0.0), ())
+        assert STARTS_AFTER_TOPIC not in harness.facts
+        observe(story.report_proofs().tick().state, ev.Tick(story.at_s, 0.0), ())
+    assert len(harness.facts[STARTS_AFTER_TOPIC]) == 1
