@@ -228,9 +228,9 @@ phases:
 CAPACITIES = {
     "cpu": Capacity("CPU", "cores", "", 3.0, 3.5, 4.0),
     "memory": Capacity("memory", "bytes", "", 2.0**32, None, 5.0 * 2**30),
-    "disk": Capacity("disk", "fsyncs/s", "", 16.0, None),
+    "disk": Capacity("disk", "IOPS", "", 16.0, None),
     "density": Capacity("pods", "pods", "", 21.0, 30.0, 100.0),
-    "network": Capacity("network", "bit/s", "", 50e9, None),
+    "network": Capacity("network", "Gbit/s", "", 50.0, None),
     "api": Capacity("API", "requests/s", "", 60.0, 80.0),
 }
 

@@ -23,14 +23,20 @@ class _Rule:
 
 
 _TOGETHER = "because it runs beside the other load, and for longer"
-_RULES: Mapping[str, _Rule] = {
-    CPU: _Rule(0.5, _TOGETHER, "cores"),
-    MEMORY: _Rule(0.5, "to leave room for the other pods and for growth", "MiB", 2**20),
-    API: _Rule(0.5, _TOGETHER, "requests/s", maximum=MAX_REQUESTS_PER_S),
-    DENSITY: _Rule(0.5, "so that all start in time beside the other load", "pods", maximum=MAX_IDLE_PODS),
-    NETWORK: _Rule(0.1, "because etcd may share the links", "Mbit/s", 1e6, maximum=1000),
-    DISK: _Rule(0.5, "because etcd may share the disks", "writes/s", maximum=20),
+_SHARED_DISKS = "because etcd may share the disks"
+_MAX_WRITES_PER_S = 20
+"""The most that the fsync probe may write."""
+_RULES: Mapping[tuple[str, str], _Rule] = {
+    (CPU, "cores"): _Rule(0.5, _TOGETHER, "cores"),
+    (MEMORY, "bytes"): _Rule(0.5, "to leave room for the other pods and for growth", "MiB", 2**20),
+    (API, "requests/s"): _Rule(0.5, _TOGETHER, "requests/s", maximum=MAX_REQUESTS_PER_S),
+    (DENSITY, "pods"): _Rule(0.5, "so that all start in time beside the other load", "pods", maximum=MAX_IDLE_PODS),
+    (NETWORK, "Gbit/s"): _Rule(0.1, "because etcd may share the links", "Mbit/s", 1e-3, maximum=1000),
+    (DISK, "IOPS"): _Rule(0.5, _SHARED_DISKS, "IOPS", maximum=_MAX_WRITES_PER_S),
+    # This is the most that the disk could do, while IOPS are usually paced.
+    (DISK, "fsyncs/s"): _Rule(0.1, _SHARED_DISKS, "fsyncs/s", maximum=_MAX_WRITES_PER_S),
 }
+"""By the phase's kind and the unit of its capacity."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,15 +50,16 @@ class CapacityShare:
 
 def derive_capacity_share(result: PhaseResult) -> CapacityShare | None:
     """Return the level that a passed phase allows: bytes of memory, Mbit/s of traffic, or else the capacity's unit."""
-    rule, capacity = _RULES.get(result.kind), result.capacity
+    capacity = result.capacity
+    rule = _RULES.get((result.kind, capacity.unit)) if capacity else None
     if rule is None or capacity is None or not capacity.carried or result.verdict is not Verdict.PASS:
         return None
     if not _supersedes_steps(result, capacity):
         return None
     carried = capacity.carried / rule.unit_size
-    amount = min(rule.share * carried, rule.maximum)
+    amount = min(round(rule.share * carried, 6), rule.maximum)
     reason = f"{rule.share:.0%} of the {format_number(carried, 4)} {rule.unit} that it carried, {rule.reason}"
-    if amount < rule.share * carried:
+    if rule.share * carried > rule.maximum:
         reason += f"; at most {rule.maximum:g} {rule.unit}"
     is_scaled = result.kind in (CPU, MEMORY)
     fraction = rule.share * capacity.carried / capacity.available if is_scaled and capacity.available else None

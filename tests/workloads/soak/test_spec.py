@@ -43,7 +43,7 @@ def test_pod_limits_cover_cpu_and_memory_load() -> None:
 
 
 def test_cpu_and_memory_errors_are_reported_together() -> None:
-    errors = soak_spec.validate_params({"workers": 0, "bytes": "40%", "rate_iops": 10})
+    errors = soak_spec.validate_params({"workers": 0, "bytes": "much", "rate_iops": 10})
     assert len(errors) == 3
     assert "unknown parameter `rate_iops`" in errors[2]
 
