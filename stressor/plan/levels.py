@@ -27,13 +27,13 @@ _CPU = cpu_spec.SCALE
 _TOLERANCE = 1e-9
 
 
-def validate_level_params(params: Params) -> tuple[str, ...]:
-    """Return an error for each amount that the parameters set in two ways."""
+def validate_level_params(params: Params, step: Params) -> tuple[str, ...]:
+    """Return an error for each amount that is set in two ways. A step's `cpu` may replace its phase's `workers`."""
     return tuple(
         f"`{other}` cannot be used with `{scale.param}`, which sets it: remove one of them"
         for scale in _SCALES
         for other in scale.other_params
-        if scale.param in params and other in params
+        if (scale.param in step and other in step) or (scale.param in params and other in {**params, **step})
     )
 
 
@@ -125,11 +125,17 @@ def _build_level_params(
         return scale.build_params(amount)
     if phase.turns is not None and not phase.turns.move_leader and phase.nodes:
         # The workers must divide equally among the nodes.
-        share = scale.build_params(amount / len(phase.nodes))
+        total = _find_host_cores(phase, usable, amount) if is_full else amount
+        share = scale.build_params(total / len(phase.nodes))
         return {**share, "workers": parse_int_param(share["workers"]) * len(phase.nodes)}
     if is_full:
-        return cpu_spec.build_saturating_params(min(usable[node].host_cpu_cores or amount for node in phase.nodes))
+        return cpu_spec.build_saturating_params(_find_host_cores(phase, usable, amount))
     return scale.build_params(amount)
+
+
+def _find_host_cores(phase: Phase, usable: UsableByHost, cores: float) -> float:
+    """Return the cores that saturate the smallest node, of which pods are allotted `cores`."""
+    return min(usable[node].host_cpu_cores or cores for node in phase.nodes)
 
 
 def _ensure_warm_up(phase: Phase, needed_s: float) -> Phase:

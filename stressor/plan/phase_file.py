@@ -276,7 +276,7 @@ class _SuiteValidator:
             if not isinstance(step, dict):
                 continue
             merged = _filter_scalars({**params, **step})
-            for text in workload.validate_params(merged) or validate_level_params(merged):
+            for text in workload.validate_params(merged) or validate_level_params(params, step):
                 summary = text.split(" (", 1)[0]
                 named = next((key for key in step if f"`{key}`" in summary), None)
                 if named is not None:

@@ -203,8 +203,8 @@ def _validate_workload(phase: Phase) -> Iterator[str]:
         yield f"unknown kind `{phase.kind}`"
         return
     for step in phase.steps:
-        params = {**phase.params, **step}
-        yield from kind.validate_params(params) or (() if phase.levels else validate_level_params(params))
+        yield from kind.validate_params({**phase.params, **step})
+        yield from () if phase.levels else validate_level_params(phase.params, step)
     signal_names = {signal.name for signal in SIGNALS}
     yield from (f"unknown signal `{g.signal}`" for g in phase.gates if g.signal not in signal_names)
 
