@@ -295,6 +295,7 @@ def parse_plan(data: RecordData) -> Plan:
         workers_only=data.get("workers_only") is True,
         omitted_gates=get_texts(data, "omitted_gates"),
         members=get_texts(data, "members"),
+        deferred=tuple(map(parse_deferred_phase, get_mappings(data, "later"))),
         election_timeout_s=_get_duration(data, "election_timeout_s") or DEFAULT_TIMEOUT_S,
         member_timeouts_s={name: _get_duration(timeouts_s, name) for name in timeouts_s},
     )

@@ -20,6 +20,8 @@ from stressor.model import StopReason, Verdict
 from stressor.plan.service import PlanOptions, PlanSource, load_plan_source, restrict_to_phases
 from stressor.report.phases import NOT_RUN
 from stressor.run import cli, factory, follow_up, service
+from stressor.run.watch.follow_up import wait_for_follow_up
+from stressor.run.watch.terminal import RunFollower
 from stressor.state.lifeline import get_journal_path
 from tests.support import journals
 
@@ -136,13 +138,30 @@ def test_max_duration_covers_both_runs(source: PlanSource) -> None:
         follow_up.enforce_chain_duration(replace(source, max_duration_s=source.plan.deadline_s))
 
 
+def write_journal(state: Path, run: str, items: list[journals.Item]) -> Path:
+    path = get_journal_path(state, run)
+    path.parent.mkdir(parents=True)
+    path.write_bytes(journals.encode_journal(items).replace(journals.HEADER.run.encode(), run.encode()))
+    return path
+
+
+def test_watch_continues_with_the_follow_up(source: PlanSource, tmp_path: Path) -> None:
+    plan = replace(journals.PLAN, deferred=source.plan.deferred)
+    items = [(at_s, kind, plan if kind == "note.Plan" else data) for at_s, kind, data in journals.build_passed_run()]
+    first = RunFollower(write_journal(tmp_path, "r1", items))
+    first.poll_journal()
+    assert wait_for_follow_up(first) is None, "the run's process has ended"
+    path = write_journal(tmp_path, derive_follow_up_name("r1"), journals.build_passed_run())
+    later = wait_for_follow_up(first)
+    assert later is not None
+    assert (later.path, wait_for_follow_up(later)) == (path, None)
+
+
 def test_resume_of_a_completed_chain_repeats_its_result(source: PlanSource, tmp_path: Path) -> None:
     last = derive_follow_up_name("r1")
     continued = (0.0, "note.Continued", ResumedRun("r1", (MEMORY,), (), ()))
-    for run, items in (("r1", journals.build_passed_run()), (last, [continued, *journals.build_passed_run()])):
-        path = get_journal_path(tmp_path, run)
-        path.parent.mkdir(parents=True)
-        path.write_bytes(journals.encode_journal(items).replace(journals.HEADER.run.encode(), run.encode()))
+    write_journal(tmp_path, "r1", journals.build_passed_run())
+    write_journal(tmp_path, last, [continued, *journals.build_passed_run()])
     for run in ("r1", last):
         args = [source.path, "--inventory", source.inventory_path, "--image", "image", "--resume", run, "-o", "json"]
         result = CliRunner().invoke(cli.run, args, env={"STRESSOR_CONFIG": "/dev/null"})

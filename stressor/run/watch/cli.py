@@ -17,6 +17,7 @@ from stressor.report.text import render_run_summary
 from stressor.report.tui.render import format_time_of_day, render_progress_line
 from stressor.run.evaluation import evaluate_run, fetch_stop_headline
 from stressor.run.progress import LOG_STATUS_INTERVAL_S
+from stressor.run.watch.follow_up import wait_for_follow_up
 from stressor.run.watch.terminal import (
     FRAME_S,
     RunFollower,
@@ -71,10 +72,14 @@ def watch(run: str | None, once: bool, exit_code: bool, plain: bool, serve: bool
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(ExitCode.TERMINATED))
     with ExitStack() as stack:
         key_hints = _start_web_view(stack, follower, port) if serve else KEY_HINTS
-        if plain or output == "jsonl" or not is_interactive_terminal(sys.stdout, os.environ):
-            _print_events(follower, as_json=output == "jsonl")
-        else:
-            _show_live_screen(follower, key_hints, wide)
+        while True:
+            if plain or output == "jsonl" or not is_interactive_terminal(sys.stdout, os.environ):
+                _print_events(follower, as_json=output == "jsonl")
+            else:
+                _show_live_screen(follower, key_hints, wide)
+            if (later := wait_for_follow_up(follower)) is None:
+                break
+            follower = later
         code = _print_verdict(follower, as_json=output == "jsonl")
         if serve:
             time.sleep(SERVE_LINGER_S)

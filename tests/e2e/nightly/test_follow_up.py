@@ -31,15 +31,19 @@ def suite(tmp_path: Path) -> str:
     return str(path)
 
 
-def test_both_runs_give_one_document_and_resume_starts_nothing(runner: LabHarness, suite: str, tmp_path: Path) -> None:
-    with start_command(runner, tmp_path, "run", suite) as run:
-        code = run.wait_for_exit(200.0)
-    document = read_document(tmp_path)
-    assert (document["run"], document["exit_code"]) == (derive_follow_up_name(run.name), code), run.read_output()
+def test_detached_suite_ends_in_one_result_and_resume_starts_nothing(runner: LabHarness, suite: str) -> None:
+    detached = runner.stressor("run", suite, "--detach")
+    assert detached.returncode == 0, detached.stderr
+    first = detached.stdout.strip()
+    watched = runner.stressor("watch", first, "--exit-code", timeout_s=200)
+    assert watched.stdout.count("VERDICT") == 1
+    resumed = runner.stressor("run", suite, "--resume", first, "-o", "json")
+    assert "nothing to resume" in resumed.stderr, watched.stdout + resumed.stderr
+    document = json.loads(resumed.stdout)
+    assert document["run"] == derive_follow_up_name(first)
+    assert document["exit_code"] == watched.returncode == resumed.returncode
     assert [phase["phase"] for phase in (*document["continued"]["phases"], *document["phases"])] == ["memory", "soak"]
     assert [step["verdict"] for step in document["steps"]] == ["pass"]
-    resumed = runner.stressor("run", suite, "--resume", run.name)
-    assert (resumed.returncode, "nothing to resume" in resumed.stderr) == (code, True), resumed.stderr
 
 
 def test_abort_from_another_machine_cancels_the_soak(
