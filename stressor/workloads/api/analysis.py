@@ -1,215 +1,49 @@
 """Evaluate an API load phase: failed requests, server-side latency, and API Priority and Fairness."""
 
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
 
 from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.rate_limit import DEFAULT_RATE_PER_S
 from stressor.model import API_ENDPOINT_SOURCE, ApiVerb, LoadResult, Verdict
-from stressor.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests
-from stressor.workloads.base import api_latency
+from stressor.workloads.api import rates
+from stressor.workloads.api.parse import ServedRequests
+from stressor.workloads.api.step_stats import (
+    API_SERVED_TOPIC,
+    ApiServerStats,
+    describe_throttling,
+    find_exempting_servers,
+    measure_api_step,
+    measure_client_latency,
+    measure_request_count,
+    read_server_stats,
+)
+from stressor.workloads.base import api_latency, capacity
 from stressor.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,
-    decode_record,
     describe_leader_change,
     find_invalid_reasons,
     format_step_reasons,
     sort_findings,
 )
+from stressor.workloads.base.capacity import CapacityRange, LoadLevel
+from stressor.workloads.base.probe_latency import (
+    PROBE_SOURCE,
+    list_probed_servers,
+    measure_slowest_median,
+    report_long_round_trip,
+)
 from stressor.workloads.base.readiness import evaluate_readiness
-
-API_SERVED_TOPIC = "api_served"
-FAILED_RATIO_METRIC = "requests_failed_ratio"
-"""Errors, timeouts, 429s and requests that could not be sent, as a share of those offered."""
-WAITING_RATIO_METRIC = "waiting_for_server_ratio"
-MIN_WAITING_RATIO = 0.5
-"""If the clients waited for answers for this share of their time, the server caused a shortfall of requests."""
-
-
-@dataclass(frozen=True, slots=True)
-class ApiServerStats:
-    """One server's statistics for a step. If `served` is None, `error` says why.
-
-    `responses` counts what its clients received, by HTTP status. `inqueue` is the longest queue of each priority level
-    over `polls` polls, or None if it was never read.
-    """
-
-    server: str
-    served: ServedRequests | None
-    error: str = ""
-    responses: Mapping[str, int] | None = None
-    inqueue: Mapping[str, int] | None = None
-    polls: int = 0
-
-    @property
-    def verbs(self) -> Mapping[str, RequestLatencies]:
-        return {} if self.served is None else self.served.verbs
-
-    @property
-    def levels(self) -> tuple[PriorityLevelStats, ...]:
-        return () if self.served is None else self.served.levels or ()
-
-
-def read_server_stats(step: StepEvidence) -> Iterator[ApiServerStats]:
-    """Yield the statistics of each server. Missing or malformed facts are unknown."""
-    by_server = {data.get("server"): data for data in step.get_facts(API_SERVED_TOPIC)}
-    for server in step.nodes:
-        try:
-            yield _parse_server_stats(server, by_server[server])
-        except (KeyError, TypeError, ValueError):
-            yield ApiServerStats(server, None, "its metrics were not read")
-
-
-def _parse_server_stats(server: str, data: Mapping[str, Any]) -> ApiServerStats:
-    served, inqueue = data["served"], data["inqueue"]
-    return ApiServerStats(
-        server,
-        None if served is None else decode_record(ServedRequests, served),
-        data["why"],
-        dict(data["answers"]),
-        None if inqueue is None else dict(inqueue),
-        data["looks"],
-    )
-
-
-# Measurements of one step: latencies are those of the slowest server, and counts are summed over all.
-
-QUEUE_POLL_PERIOD_S = 10.0
-"""The shortest interval at which the sampler reads a server's queues."""
-MIN_QUEUE_WAIT_S = 0.005
-"""The first bucket of the flow control histogram: shorter waits are not resolved."""
-
-
-def _measure_request_count(step: StepEvidence) -> Measurement:
-    made, planned = (
-        int(sum(result.metrics.get(f"requests_{kind}_count", 0.0) for result in step.results))
-        for kind in ("made", "asked")
-    )
-    source = f"this run's clients, step {step.index}"
-    return Measurement("requests_made_count", float(made), source, made, planned)
-
-
-def measure_api_step(step: StepEvidence, server_stats: Sequence[ApiServerStats]) -> Iterator[Measurement]:
-    """Yield all measurements of a step."""
-    yield _measure_request_count(step)
-    for verb in ApiVerb:
-        yield from _measure_server_latency(step, server_stats, verb)
-        yield from _measure_client_latency(step, verb)
-    yield _measure_rejections(step, server_stats)
-    yield from _measure_flow_control(step, server_stats)
-
-
-def describe_throttling(server_stats: Sequence[ApiServerStats]) -> Iterator[str]:
-    """Yield a message for each priority level that queued or rejected requests."""
-    for stats in server_stats:
-        for level in stats.levels:
-            if level.rejected:
-                yield f"{stats.server} rejected {level.rejected} requests at priority level {level.name}"
-            elif level.waits is not None and level.waits.above_s >= MIN_QUEUE_WAIT_S:
-                wait = format_duration(level.waits.p99_s)
-                yield f"on {stats.server} requests at priority level {level.name} waited up to {wait}"
-
-
-def find_exempting_servers(server_stats: Sequence[ApiServerStats]) -> Iterator[str]:
-    """Yield the servers that certainly exempted this run from flow control.
-
-    Flow control times every request except at the `exempt` level (apf_filter.go), so a server that timed fewer requests
-    than it answered for these clients exempted them.
-    """
-    for stats in server_stats:
-        answered = sum(n for status, n in (stats.responses or {}).items() if status.isdigit())
-        timed = sum(0 if level.waits is None else level.waits.count for level in stats.levels)
-        if stats.served is not None and stats.served.levels is not None and timed < answered:
-            yield stats.server
-
-
-def _measure_server_latency(
-    step: StepEvidence, server_stats: Sequence[ApiServerStats], verb: ApiVerb
-) -> Iterator[Measurement]:
-    """Yield server-side latencies. Watch durations are meaningless, so they are skipped."""
-    if verb is ApiVerb.WATCH:
-        return
-    by_server = [(stats.server, stats.verbs[verb]) for stats in server_stats if verb in stats.verbs]
-    server, latencies = max(by_server, key=lambda entry: entry[1].p99_s, default=("the API servers", None))
-    source = f"apiserver_request_duration_seconds of {server}, step {step.index}"
-    expected = next((_get_client_count(entry, verb) for entry in step.results if entry.node == server), None)
-    p50_s, p99_s, count = (latencies.p50_s, latencies.p99_s, latencies.count) if latencies else (None, None, 0)
-    yield Measurement(f"api_{verb}_p50_s", p50_s, source, count, expected)
-    yield Measurement(f"api_{verb}_p99_s", p99_s, source, count, expected)
-
-
-def _get_client_count(result: LoadResult, verb: ApiVerb) -> int | None:
-    count = result.metrics.get(f"client_{verb}_count")
-    return None if count is None else int(count)
-
-
-def _measure_client_latency(step: StepEvidence, verb: ApiVerb) -> Iterator[Measurement]:
-    """Yield the client-side latencies of the slowest server."""
-    results = [result for result in step.results if f"client_{verb}_p99_s" in result.metrics]
-    if not results:
-        return
-    slowest = max(results, key=lambda result: result.metrics[f"client_{verb}_p99_s"])
-    source = f"this run's clients of {slowest.node}, step {step.index}"
-    for name in (f"client_{verb}_p50_s", f"client_{verb}_p99_s"):
-        yield Measurement(name, slowest.metrics.get(name), source, _get_client_count(slowest, verb))
-
-
-def _measure_rejections(step: StepEvidence, server_stats: Sequence[ApiServerStats]) -> Measurement:
-    """Count 429 responses to all clients. The sum is unknown if any server does not report them."""
-    reported = [stats.served.throttled for stats in server_stats if stats.served is not None]
-    counts = [count for count in reported if count is not None]
-    total = float(sum(counts)) if counts and len(counts) == len(server_stats) else None
-    source = f"apiserver_request_total, step {step.index}"
-    return Measurement("api_429_count", total, source, len(counts), len(server_stats))
-
-
-def _measure_flow_control(step: StepEvidence, server_stats: Sequence[ApiServerStats]) -> Iterator[Measurement]:
-    names = sorted({level.name for stats in server_stats for level in stats.levels})
-    if not names:
-        # The source identifies a series in the history, so its wording must not change.
-        source = f"no API server tells of flow control, step {step.index}"
-        yield Measurement("queue_wait_p99_s", None, source, 0, len(server_stats))
-    for name in names:
-        yield from _measure_priority_level(step, server_stats, name)
-
-
-def _measure_priority_level(
-    step: StepEvidence, server_stats: Sequence[ApiServerStats], name: str
-) -> Iterator[Measurement]:
-    reporting = [entry for entry in server_stats if entry.served is not None and entry.served.levels is not None]
-    matching = [(entry.server, lv) for entry in reporting for lv in entry.levels if lv.name == name]
-    waits = [(server, level.waits) for server, level in matching if level.waits is not None]
-    source = f"priority level {name}, step {step.index}"
-    if waits:
-        server, slowest = max(waits, key=lambda entry: entry[1].p99_s)
-        yield Measurement("queue_wait_p99_s", slowest.p99_s, f"{server}, {source}", slowest.count)
-    rejected = float(sum(level.rejected for _, level in matching))
-    complete = len(reporting) == len(server_stats)
-    yield Measurement("queue_rejected_count", rejected if complete else None, source, len(reporting), len(server_stats))
-    yield _measure_queue_length(step, server_stats, name, source)
-
-
-def _measure_queue_length(
-    step: StepEvidence, server_stats: Sequence[ApiServerStats], name: str, source: str
-) -> Measurement:
-    """Measure the longest queue that any poll saw."""
-    lengths = [stats.inqueue.get(name, 0) for stats in server_stats if stats.inqueue is not None]
-    held_s = 0.0 if step.held is None else step.held.length_s
-    polls, expected = sum(stats.polls for stats in server_stats), int(held_s / QUEUE_POLL_PERIOD_S)
-    longest = float(max(lengths)) if lengths else None
-    return Measurement("queue_inqueue_count", longest, source, polls, expected * len(server_stats))
-
-
-# The verdict of the phase.
 
 WRITE_LIMIT_S = 1.0
 """The p99 limit for single-object writes: the Kubernetes API call latency SLO (sig-scalability). The SLO for lists is
 longer than the clients' timeout."""
 _WRITE_VERBS = (ApiVerb.CREATE, ApiVerb.DELETE)
+_RATE_ADVICE = "add API servers, give etcd faster disks, or reduce the clients that list and watch"
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,13 +67,19 @@ class ApiStep:
         rate = self.step.params.get("requests_per_s", DEFAULT_RATE_PER_S)
         return rate if isinstance(rate, int) else DEFAULT_RATE_PER_S
 
+    @property
+    def reached_rate_per_s(self) -> int:
+        """The configured rate, or the lower one that this machine could send."""
+        is_limited = rates.is_limited_by_clients(self.step)
+        return int(self.rate_per_s * rates.compute_sent_ratio(self.step)) if is_limited else self.rate_per_s
+
 
 def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
-    """PASS if every step made all its requests, all succeeded, server-side write latency is within the limit, and every
-    server stayed ready.
+    """PASS if all requests succeeded, server-side write latency is within the limit, and every server stayed ready.
 
-    An invalid step or missing server metrics give UNKNOWN. Failed requests count even if timeouts left the step short
-    of its request count. Through the kubeconfig's endpoint, write latency is measured at the clients.
+    In a search, a rate that fails only bounds the capacity, unless no lower rate worked. So does a written rate that a
+    slow server kept the clients from reaching. An invalid written step gives UNKNOWN, but its failed requests count.
+    Through the kubeconfig's endpoint, write latency is measured at the clients.
     """
     if phase.workers_only:
         phase = replace(phase, steps=tuple(map(_attribute_to_endpoint, phase.steps)))
@@ -250,40 +90,112 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
     ]
     valid_steps = [entry for entry in steps if not invalid[entry.step.index]]
     ready = evaluate_readiness(phase)
-    completed_steps = [
-        entry
-        for entry in steps
-        if entry.step.held and not entry.step.stopped and not describe_leader_change(phase, entry.step.held)
-    ]
-    failed_steps = [(entry, lines) for entry in completed_steps if (lines := tuple(_describe_failures(entry)))]
+    bounds = capacity.find_capacity_range(list_probed_servers(phase), _list_levels(phase, valid_steps))
+    failures = tuple(_report_failures(phase, steps, bounds))
     throttling = tuple(_report_throttling(valid_steps))
     per_server_steps = [entry for entry in valid_steps if not entry.via_endpoint]
-    missing_metrics = tuple(_describe_missing_metrics(per_server_steps))
-    validity = Verdict.PASS if len(valid_steps) == len(phase.steps) and not missing_metrics else Verdict.UNKNOWN
-    sustained = Verdict.FAIL if failed_steps else Verdict.PASS
+    reasons = tuple(_find_gaps(phase, per_server_steps, bounds))
+    is_known = not reasons and (bounds.is_known if phase.ramp else len(valid_steps) == len(steps))
+    verdicts = (Verdict.PASS if is_known else Verdict.UNKNOWN, ready.verdict, *(entry.severity for entry in failures))
+    scope = "through the API endpoint" if phase.workers_only else "per API server"
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=merge_verdicts((sustained, validity, ready.verdict)),
-        measured=_summarize_best_rate([entry for entry in valid_steps if not any(_describe_failures(entry))]),
+        verdict=merge_verdicts(verdicts),
+        measured=f"{capacity.format_capacity_range(bounds, _format_rate)} {scope}"
+        if phase.ramp and is_known
+        else _summarize_best_rate([entry for entry in valid_steps if not _describe_overload(phase, entry)]),
         limit=f"no errors, write p99 under {WRITE_LIMIT_S:g} s, API ready",
         bottleneck="flow control" if throttling else "",
         confidence=f"{len(valid_steps)} of {len(phase.steps)} steps valid",
-        measurements=(
-            *(f for entry in valid_steps for f in _measure_step_and_verbs(phase, entry)),
-            *ready.measurements,
-        ),
-        reasons=(*format_step_reasons(invalid), *missing_metrics, *ready.reasons),
+        measurements=tuple(_collect_measurements(phase, valid_steps, bounds, ready.measurements)),
+        reasons=(*format_step_reasons(invalid), *reasons, *ready.reasons),
         findings=sort_findings(
             (
-                *_report_failures(failed_steps),
+                *failures,
+                *_report_limits(phase, valid_steps, bounds),
                 *_report_exemption(per_server_steps),
                 *_report_redirection(phase),
                 *throttling,
                 *ready.findings,
             )
         ),
+        capacity=bounds.build_capacity("API requests", "requests/s", scope) if not reasons else None,
+        curve=capacity.build_curve(phase, bounds) if len(bounds.results) > 1 else (),
     )
+
+
+def _format_rate(rate_per_s: float) -> str:
+    return f"{rate_per_s:.0f} requests/s"
+
+
+def _list_levels(phase: PhaseEvidence, valid_steps: Sequence[ApiStep]) -> Iterator[LoadLevel]:
+    groups = defaultdict[int, list[ApiStep]](list)
+    for entry in valid_steps:
+        groups[entry.reached_rate_per_s].append(entry)
+    for rate_per_s, group in sorted(groups.items()):
+        failure = next((text for entry in group for text in _describe_overload(phase, entry)), "")
+        yield LoadLevel(rate_per_s, tuple(entry.step.held for entry in group if entry.step.held), failure)
+
+
+def _describe_overload(phase: PhaseEvidence, api_step: ApiStep) -> tuple[str, ...]:
+    """Return why the step's rate was not carried. A search tolerates errors up to its limit."""
+    max_error_ratio = phase.ramp.limits.get(rates.FAILED_RATIO_METRIC, 0.0) if phase.ramp else 0.0
+    return (*_describe_failures(api_step, max_error_ratio), *rates.describe_server_shortfalls(api_step.step))
+
+
+def _find_gaps(phase: PhaseEvidence, per_server_steps: Sequence[ApiStep], bounds: CapacityRange) -> Iterator[str]:
+    """Yield what is missing for a verdict. With the probe, the clients' write latency stands in for a server's."""
+    unmeasured = [entry for entry in per_server_steps if not (bounds.servers and _has_fast_client_writes(entry))]
+    yield from _describe_missing_metrics(unmeasured)
+    if phase.ramp and not bounds.is_known:
+        yield from capacity.describe_undecided_levels(bounds.results, _format_rate)
+
+
+def _has_fast_client_writes(api_step: ApiStep) -> bool:
+    """A client's latency includes the server's, so it proves that the server was within the limit."""
+    return api_step.client_write_p99_s is not None and api_step.client_write_p99_s < WRITE_LIMIT_S
+
+
+def _collect_measurements(
+    phase: PhaseEvidence, valid_steps: Sequence[ApiStep], bounds: CapacityRange, readiness: Sequence[Measurement]
+) -> Iterator[Measurement]:
+    """Leave out what would change the meaning of a series: steps below their rate, and a search's varying levels."""
+    steps = [entry for entry in valid_steps if rates.compute_sent_ratio(entry.step) >= rates.MIN_SENT_RATIO]
+    if phase.ramp is not None:
+        steps = [entry for entry in steps if entry.step is phase.steps[0]]
+        readiness = [entry for entry in readiness if entry.name.startswith("quiet_") or "flap" in entry.name]
+    for entry in steps:
+        label = capacity.FIRST_LEVEL if phase.ramp else f"step {entry.step.index}"
+        for measurement in _measure_step_and_verbs(phase, entry):
+            yield replace(measurement, source=measurement.source.replace(f"step {entry.step.index}", label))
+        if bounds.servers:
+            label = capacity.FIRST_LEVEL if phase.ramp else f"at {_format_rate(entry.rate_per_s)}"
+            yield measure_slowest_median(label, bounds.servers, entry.step.held)
+    yield from readiness
+    if bounds.servers:
+        yield measure_slowest_median("baseline", bounds.servers, phase.before)
+    if len(bounds.results) > 1 and (knee := capacity.estimate_knee(bounds)):
+        yield Measurement("knee_per_s", knee.load, PROBE_SOURCE)
+
+
+def _report_limits(phase: PhaseEvidence, valid_steps: Sequence[ApiStep], bounds: CapacityRange) -> Iterator[Finding]:
+    """Note what limits the capacity other than failed requests, and what the result lacks."""
+    if bounds.exceeded is not None and not bounds.exceeded.level.failure:
+        text = f"at {_format_rate(bounds.exceeded.level.load)} per API server, {bounds.describe_limit()}"
+        yield Finding(Verdict.PASS, text, _RATE_ADVICE, code="api-load-slows-api")
+    limited = [entry for entry in valid_steps if rates.is_limited_by_clients(entry.step)]
+    if limited:
+        lowest = min(limited, key=lambda entry: entry.rate_per_s)
+        text = (
+            f"stressor sent only {lowest.reached_rate_per_s} of {_format_rate(lowest.rate_per_s)}, although the servers"
+            " kept up, so the capacity may be higher"
+        )
+        advice = "increase `clients`, or run stressor on a faster machine"
+        yield Finding(Verdict.PASS, text, advice, code="api-load-generator-limit")
+    else:
+        yield from capacity.report_capacity_notes(phase, bounds, _format_rate)
+    yield from report_long_round_trip(phase, bounds.servers)
 
 
 def _attribute_to_endpoint(step: StepEvidence) -> StepEvidence:
@@ -301,8 +213,8 @@ def _attribute_to_endpoint(step: StepEvidence) -> StepEvidence:
 def _measure_step_and_verbs(phase: PhaseEvidence, api_step: ApiStep) -> Iterator[Measurement]:
     """Yield measurements of this run's requests, then of all clients' requests."""
     if phase.workers_only:
-        yield _measure_request_count(api_step.step)
-        yield from (entry for verb in ApiVerb for entry in _measure_client_latency(api_step.step, verb))
+        yield measure_request_count(api_step.step)
+        yield from (entry for verb in ApiVerb for entry in measure_client_latency(api_step.step, verb))
         return
     yield from measure_api_step(api_step.step, api_step.server_stats)
     if api_step.step.held is not None:
@@ -314,18 +226,20 @@ def _measure_step_and_verbs(phase: PhaseEvidence, api_step: ApiStep) -> Iterator
 def _summarize_best_rate(sustained: Sequence[ApiStep]) -> str:
     if not sustained:
         return "no step was sustained"
-    best = max(sustained, key=lambda api_step: api_step.rate_per_s)
+    best = max(sustained, key=lambda api_step: api_step.reached_rate_per_s)
     writes_s = (stats.verbs[verb].p99_s for stats in best.server_stats for verb in _WRITE_VERBS if verb in stats.verbs)
     slowest = best.client_write_p99_s if best.via_endpoint else max(writes_s, default=None)
     within = "" if slowest is None else f", write p99 {format_duration(slowest)}"
     target = "the API endpoint" if best.via_endpoint else "each API server"
-    rate_per_s = best.rate_per_s * (len(best.step.nodes) if best.via_endpoint else 1)
+    rate_per_s = best.reached_rate_per_s * (len(best.step.nodes) if best.via_endpoint else 1)
     return f"{rate_per_s} requests/s to {target}{within}"
 
 
-def _describe_failures(api_step: ApiStep) -> Iterator[str]:
+def _describe_failures(api_step: ApiStep, max_error_ratio: float = 0.0) -> Iterator[str]:
     """Yield a message for each rejection, failure or slow write."""
     for result in api_step.step.results:
+        if rates.compute_error_ratio(result) <= max_error_ratio:
+            continue
         made = result.metrics.get("requests_made_count", 0.0)
         if refused := result.metrics.get("requests_refused_count"):
             yield f"{result.node} rejected {refused:.0f} of {made:.0f} requests (429)"
@@ -367,11 +281,16 @@ def _find_untimed_verbs(results: Sequence[LoadResult], server: str, served: Serv
             yield verb
 
 
-def _report_failures(failed_steps: Sequence[tuple[ApiStep, tuple[str, ...]]]) -> Iterator[Finding]:
-    for api_step, lines in failed_steps:
-        text = f"{api_step.rate_per_s} requests/s per API server was not sustained: {'; '.join(lines)}"
-        advice = "add API servers, give etcd faster disks, or reduce the clients that list and watch"
-        yield Finding(Verdict.FAIL, text, advice, code="api-rate-not-sustained")
+def _report_failures(phase: PhaseEvidence, steps: Sequence[ApiStep], bounds: CapacityRange) -> Iterator[Finding]:
+    """Report each completed step whose rate was not carried."""
+    for entry in steps:
+        held, lines = entry.step.held, _describe_overload(phase, entry)
+        if held is None or entry.step.stopped or describe_leader_change(phase, held) or not lines:
+            continue
+        has_lower_rate = any(not r.level.failure and r.level.load < entry.rate_per_s for r in bounds.results)
+        is_failure = not has_lower_rate or (phase.ramp is None and any(_describe_failures(entry)))
+        text = f"{entry.rate_per_s} requests/s per API server was not sustained: {'; '.join(lines)}"
+        yield Finding(Verdict.FAIL if is_failure else Verdict.PASS, text, _RATE_ADVICE, code="api-rate-not-sustained")
 
 
 def _report_exemption(api_steps: Sequence[ApiStep]) -> Iterator[Finding]:
@@ -381,7 +300,7 @@ def _report_exemption(api_steps: Sequence[ApiStep]) -> Iterator[Finding]:
         names = ", ".join(servers)
         text = f"these credentials are exempt from flow control on {names}, so flow control was not tested"
         advice = "use a kubeconfig whose user is not in the group system:masters"
-        yield Finding(Verdict.UNKNOWN, text, advice, code="api-flow-control-exempt")
+        yield Finding(Verdict.PASS, text, advice, code="api-flow-control-exempt")
 
 
 def _list_redirected_servers(step: StepEvidence) -> list[str]:

@@ -22,12 +22,6 @@ from stressor.errors import KubeError
 from stressor.model import ApiVerb, LoadResult, Plan, Step, Verdict
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.workloads.api import parse, spec
-from stressor.workloads.api.analysis import (
-    API_SERVED_TOPIC,
-    FAILED_RATIO_METRIC,
-    MIN_WAITING_RATIO,
-    WAITING_RATIO_METRIC,
-)
 from stressor.workloads.api.client import (
     WATCH_TIMEOUT_S,
     ApiConnection,
@@ -37,6 +31,8 @@ from stressor.workloads.api.client import (
     RequestOutcome,
 )
 from stressor.workloads.api.parse import ApiMetricsScrape, ServedRequests
+from stressor.workloads.api.rates import FAILED_RATIO_METRIC, MIN_WAITING_RATIO, WAITING_RATIO_METRIC
+from stressor.workloads.api.step_stats import API_SERVED_TOPIC
 from stressor.workloads.base.driver import STOP_POLL_PERIOD_S, FactRecorder, RequestGrants
 
 BUSY_RATIO = 0.8

@@ -3,7 +3,7 @@
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
-from itertools import accumulate
+from itertools import accumulate, takewhile
 
 from stressor.common.results import Capacity, CurvePoint, Finding
 from stressor.model import Verdict
@@ -11,6 +11,9 @@ from stressor.stats.knee import SLO_RATIO, LoadFormatter, interpolate_crossing
 from stressor.stats.sequential import LatencyComparison, LatencyDecision, estimate_median
 from stressor.workloads.base.analysis import READYZ_LATENCY_SIGNAL, PhaseEvidence, TimeWindow
 from stressor.workloads.base.probe_latency import ProbedServer, drop_unbounded
+
+FIRST_LEVEL = "first level"
+"""The label of a search's measurements. Only its first level is the same in every run, so only that forms a series."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +90,7 @@ class KneeEstimate:
 def find_capacity_range(servers: Sequence[ProbedServer], levels: Iterable[LoadLevel]) -> CapacityRange:
     """Evaluate levels in ascending order of the requested load.
 
-    A bad level below a good one had another cause than the load, so it bounds nothing.
+    A slow level below a good one had another cause than the load, so it bounds nothing. A failure always does.
     """
     ordered = tuple(levels)
     # A saturated node may give a higher level slightly less than a lower one.
@@ -95,7 +98,8 @@ def find_capacity_range(servers: Sequence[ProbedServer], levels: Iterable[LoadLe
     results = tuple(
         _evaluate_level(servers, replace(level, load=load)) for level, load in zip(ordered, loads, strict=True)
     )
-    last_good = max((index for index, result in enumerate(results) if result.is_good), default=-1)
+    below_failure = takewhile(lambda result: not result.level.failure, results)
+    last_good = max((index for index, result in enumerate(below_failure) if result.is_good), default=-1)
     above = results[last_good + 1 :]
     exceeded = next((result for result in above if result.is_bad), None) or _pool_highest_levels(servers, above)
     return CapacityRange(servers, results, results[last_good] if last_good >= 0 else None, exceeded)

@@ -3,7 +3,7 @@ readiness."""
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.rate_limit import PERF_LOADS, get_load_name, is_gateway_client
@@ -166,7 +166,21 @@ def evaluate_control_plane_phase(phase: PhaseEvidence) -> PhaseResult:
         measurements=(*_measure_writes(valid_steps), *measure_db_growth(phase), *ready.measurements),
         reasons=(*format_step_reasons(invalid), *ready.reasons),
         findings=sort_findings((*stalled, *_collect_findings(phase, valid_steps, ready.findings))),
+        capacity=_find_capacity(perfs),
     )
+
+
+def _find_capacity(perfs: Sequence[WritePerf]) -> Capacity | None:
+    """A load is carried if it and all smaller ones met the limits in every step."""
+    missed = min(filter(describe_missed_limits, perfs), key=lambda perf: perf.target_per_s, default=None)
+    exceeded = None if missed is None else missed.target_per_s
+    sustained = [perf for perf in perfs if perf.writes_per_s and (exceeded is None or perf.target_per_s < exceeded)]
+    best = max(sustained, key=lambda perf: (perf.target_per_s, -(perf.writes_per_s or 0.0)), default=None)
+    if best is None and missed is None:
+        return None
+    limited_by = "" if missed is None else "; ".join(describe_missed_limits(missed))
+    carried = None if best is None else best.writes_per_s
+    return Capacity("etcd writes", "writes/s", "for the cluster", carried, exceeded, limited_by=limited_by)
 
 
 def _read_write_perf(step: StepEvidence) -> WritePerf:

@@ -127,11 +127,12 @@ def _measure_knee(bounds: CapacityRange, knee: KneeEstimate | None) -> Iterator[
 def _measure_latencies(
     phase: PhaseEvidence, servers: Sequence[ProbedServer], steps_by_cores: Mapping[float, Sequence[StepEvidence]]
 ) -> Iterator[Measurement]:
-    """A search picks other levels in each run, so only written levels become series in the history."""
     yield measure_slowest_median("baseline", servers, phase.before)
-    if phase.ramp is None:
-        for cores, steps in steps_by_cores.items():
-            yield measure_slowest_median(f"at {cores:.3g} cores", servers, *(step.held for step in steps))
+    if phase.ramp is not None:
+        yield measure_slowest_median(capacity.FIRST_LEVEL, servers, phase.steps[0].held)
+        return
+    for cores, steps in steps_by_cores.items():
+        yield measure_slowest_median(f"at {cores:.3g} cores", servers, *(step.held for step in steps))
 
 
 def _report_knee(phase: PhaseEvidence, bounds: CapacityRange, knee: KneeEstimate | None) -> Iterator[Finding]:

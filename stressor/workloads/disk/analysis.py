@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from math import comb
 from statistics import median
 
-from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.common.units import format_duration, format_number
 from stressor.common.verdict import merge_verdicts
 from stressor.model import LoadResult, Verdict
@@ -133,7 +133,7 @@ def _report_probe_impact(per_s: float | None, etcd_mean_s: Mapping[str, float]) 
     impact = None if per_s is None else estimate_probe_share(per_s, etcd_mean_s)
     if impact is None:
         text = "the probe's impact on etcd's disk is unknown: too few baseline fsync readings"
-        yield Finding(Verdict.UNKNOWN, text, "set `baseline: 10s`", code="fsync-probe-impact-unknown")
+        yield Finding(Verdict.PASS, text, "set `baseline: 10s`", code="fsync-probe-impact-unknown")
     elif impact[1] >= MAX_PROBE_SHARE:
         host, used = impact
         safe_rate = max(1, compute_safe_probe_rate(etcd_mean_s[host]))
@@ -265,7 +265,16 @@ def evaluate_disk_phase(phase: PhaseEvidence) -> PhaseResult:
         measurements=tuple(measurement for part in parts for measurement in part.measurements),
         reasons=(*format_step_reasons(invalid), *(part.reason for part in parts if part.reason)),
         findings=sort_findings(findings),
+        capacity=None if verdict is Verdict.UNKNOWN else _find_capacity(tuple(_select_slowest(parts))),
     )
+
+
+def _find_capacity(slowest: Sequence[NodeStepResult]) -> Capacity | None:
+    """Return the slowest node's sequential fsyncs, or without the probe the IOPS of its slowest profile."""
+    if probe := next((part for part in slowest if part.label == "fsync"), None):
+        return Capacity("disk", "fsyncs/s", "in sequence", probe.per_s, None)
+    part = min(slowest, key=lambda entry: entry.per_s, default=None)
+    return None if part is None else Capacity("disk", "IOPS", f"per pod, profile {part.label}", part.per_s, None)
 
 
 def _describe_no_measurement(phase: PhaseEvidence) -> str:

@@ -1,53 +1,33 @@
 """Evaluate a memory phase: OOM kills, evictions, and API latency while the memory is held."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
-from statistics import median
 
 from stressor.common.results import Finding, Measurement, PhaseResult
-from stressor.common.units import format_number
-from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
-from stressor.stats.knee import SLO_RATIO, InconclusiveRamp, Knee, RampStep, find_knee
-from stressor.workloads.base import api_latency
+from stressor.stats.knee import SLO_RATIO
+from stressor.workloads.base import capacity
 from stressor.workloads.base.analysis import (
-    READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
-    SignalSeries,
     StepEvidence,
-    TimeWindow,
-    describe_missing_readings,
     find_invalid_reasons,
     format_step_reasons,
     get_number,
     sort_findings,
 )
-from stressor.workloads.base.api_latency import LatencyRecoveryState
-from stressor.workloads.memory import parse
+from stressor.workloads.base.probe_latency import list_probed_servers
+from stressor.workloads.memory import latency, parse
+from stressor.workloads.memory.latency import MemoryLatency, format_size
 from stressor.workloads.memory.parse import SETUP_TOPIC, CollectionPoint, get_node_state
 
 LIMIT_WITHOUT_LATENCY = "no OOM kill or eviction"
 LIMIT_WITH_LATENCY = f"no OOM kill or eviction, API below {SLO_RATIO:g}x"
-_SEED = 7
 _SETUP_KEYS = ("severity", "reason", "fix")
-_VERDICT_BY_SEVERITY = {"serious": Verdict.FAIL, "unknown": Verdict.UNKNOWN}
-_GIB, _MIB = 2**30, 2**20
-
-
-@dataclass(frozen=True, slots=True)
-class _ServerLatency:
-    """One API server's latency against its baseline. `slowdown` describes a proven slowdown, if any. `unknown_reasons`
-    says what could not be determined."""
-
-    source: str
-    slowdown: str = ""
-    unknown_reasons: tuple[str, ...] = ()
-    ratio: float | None = None
+_MIB = 2**20
 
 
 def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
-    """FAIL if memory ran out or the API slowed down. UNKNOWN if the load was incomplete, or kills and evictions could
-    not be determined."""
+    """FAIL if memory ran out, or if the API slowed down at a written step; in a search, a slowdown only bounds the
+    capacity. UNKNOWN if the load was incomplete, or kills and evictions could not be determined."""
     exhaustions = [
         f"step {step.index}: {reason}" for step in phase.steps for reason in parse.describe_memory_exhaustion(step)
     ]
@@ -55,33 +35,39 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
         step.index: find_invalid_reasons(phase, step) or tuple(_find_incomplete_reasons(step)) for step in phase.steps
     }
     valid_steps = [step for step in phase.steps if not invalid[step.index]]
-    compare = bool(valid_steps) and is_latency_compared(phase)
-    latencies = (
-        tuple(_evaluate_latency(phase, series, valid_steps) for series in phase.get_series(READYZ_LATENCY_SIGNAL))
-        if compare
-        else ()
-    )
-    reasons = [*format_step_reasons(invalid)]
-    reasons += [f"{latency.source}: {reason}" for latency in latencies for reason in latency.unknown_reasons]
-    if compare and not latencies:
-        reasons.append("API latency was not measured")
-    slow = [latency.slowdown for latency in latencies if latency.slowdown]
-    verdicts = (
-        *((Verdict.FAIL,) if exhaustions or slow else ()),
-        Verdict.UNKNOWN if reasons or not valid_steps else Verdict.PASS,
-    )
+    result = _evaluate_latency(phase, valid_steps)
+    bounds, is_search = result.bounds, phase.ramp is not None
+    # A search's bounds rest on its valid steps, whatever became of the others.
+    is_known = bool(valid_steps) and not result.reasons and (is_search or not any(invalid.values()))
+    verdict = Verdict.PASS if is_known else Verdict.UNKNOWN
+    available = None if phase.ramp is None else phase.ramp.available
+    scope = capacity.describe_node_scope(phase)
+    notes = capacity.report_capacity_notes(phase, bounds, format_size) if is_known else ()
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=merge_verdicts(verdicts),
-        measured=_summarize_load(valid_steps, len(phase.steps)),
+        verdict=Verdict.FAIL if exhaustions or (result.slowdowns and not is_search) else verdict,
+        measured=capacity.format_capacity_range(bounds, format_size)
+        if is_search and is_known
+        else _summarize_load(valid_steps, len(phase.steps)),
         limit=LIMIT_WITH_LATENCY if is_latency_compared(phase) else LIMIT_WITHOUT_LATENCY,
-        bottleneck="memory" if exhaustions else "",
-        confidence=_format_confidence(latencies),
-        measurements=tuple(_collect_measurements(phase, valid_steps, latencies)),
-        reasons=tuple(reasons),
-        findings=sort_findings(_collect_findings(phase, exhaustions, slow)),
+        bottleneck="memory" if exhaustions or (is_search and result.slowdowns) else "",
+        confidence=result.confidence,
+        measurements=tuple(_collect_measurements(phase, valid_steps, result)),
+        reasons=(*format_step_reasons(invalid), *result.reasons),
+        findings=sort_findings((*_collect_findings(phase, exhaustions, result.slowdowns), *result.findings, *notes)),
+        capacity=None if result.reasons else bounds.build_capacity("memory", "bytes", scope, available),
+        curve=capacity.build_curve(phase, bounds) if len(bounds.results) > 1 else (),
     )
+
+
+def _evaluate_latency(phase: PhaseEvidence, valid_steps: Sequence[StepEvidence]) -> MemoryLatency:
+    levels = latency.list_levels(phase, valid_steps)
+    if not valid_steps or not levels or not is_latency_compared(phase):
+        return MemoryLatency(capacity.find_capacity_range((), levels))
+    if servers := list_probed_servers(phase):
+        return latency.evaluate_probed_latency(phase, servers, levels)
+    return latency.evaluate_readyz_latency(phase, valid_steps, levels)
 
 
 def is_latency_compared(phase: PhaseEvidence) -> bool:
@@ -98,7 +84,7 @@ def _find_incomplete_reasons(step: StepEvidence) -> Iterator[str]:
         written = result.metrics.get("written_bytes", 0.0)
         # One bogo operation is a whole MiB.
         if requested is not None and result.verdict is Verdict.PASS and written < requested - _MIB:
-            yield f"{result.node}: only {_format_size(written)} of {_format_size(requested)} were written"
+            yield f"{result.node}: only {format_size(written)} of {format_size(requested)} were written"
     yield from find_oom_uncertainties(step)
 
 
@@ -111,78 +97,29 @@ def find_oom_uncertainties(step: StepEvidence) -> Iterator[str]:
             yield f"{node}: the kernel OOM-killed {unidentified} unidentified processes"
 
 
-def _evaluate_latency(phase: PhaseEvidence, series: SignalSeries, steps: Sequence[StepEvidence]) -> _ServerLatency:
-    """Test each step in two halves: a slowdown in only one has another cause."""
-    if phase.before is None:
-        return _ServerLatency(series.source, unknown_reasons=("no baseline before the load",))
-    loads = [_build_load_step(0.0, series, phase.before)]
-    for step in steps:
-        halves = () if step.held is None else _split_window(step.held)
-        loads += [_build_load_step(parse.get_requested_bytes(step) or 0.0, series, half) for half in halves]
-    outcome = find_knee(loads, seed=_SEED, format_load=lambda size: f"{_format_size(size)} held")
-    reasons = tuple(_check_recovery(phase, series, steps[-1]))
-    if isinstance(outcome, InconclusiveRamp):
-        return _ServerLatency(series.source, unknown_reasons=(*outcome.reasons, *reasons))
-    slow = ""
-    if isinstance(outcome, Knee):
-        held = f"while {_format_size(outcome.load)} are held"
-        slow = f"requests to {series.source} take {format_number(outcome.ratio, 2)} times as long {held}"
-    return _ServerLatency(series.source, slow, reasons, outcome.ratio)
-
-
-def _build_load_step(load: float, series: SignalSeries, window: TimeWindow) -> RampStep:
-    return RampStep(load, series.get_samples(window), tuple(filter(None, (describe_missing_readings(series, window),))))
-
-
-def _split_window(window: TimeWindow) -> tuple[TimeWindow, TimeWindow]:
-    middle_s = (window.from_s + window.to_s) / 2
-    return TimeWindow(window.from_s, middle_s), TimeWindow(middle_s, window.to_s)
-
-
-def _check_recovery(phase: PhaseEvidence, series: SignalSeries, last: StepEvidence) -> Iterator[str]:
-    """Yield why recovery to the baseline latency is not confirmed."""
-    if phase.after is None or last.held is None:
-        yield "no cool-down after the load"
-        return
-    recovery = api_latency.evaluate_server_recovery(phase, series, last.held.to_s)
-    if recovery.state is LatencyRecoveryState.NOT_RECOVERED:
-        # As in a CPU phase, lasting damage cannot be distinguished from other work.
-        end_s = phase.after.to_s - last.held.to_s
-        still = f"requests take {format_number(recovery.ratio, 2)} times as long {end_s:.0f} s after the load"
-        yield f"{still}: it has not recovered, or other work is slowing it"
-    elif recovery.state is LatencyRecoveryState.UNKNOWN:
-        reason = f"could not confirm that latency returned to baseline: {recovery.reason}"
-        yield f"{reason}; try a longer cool_down"
-
-
 def _summarize_load(valid_steps: Sequence[StepEvidence], steps: int) -> str:
     if not valid_steps:
         return f"0 of {steps} steps completed"
     largest = max(valid_steps, key=lambda step: parse.get_requested_bytes(step) or 0.0)
     held_s = 0.0 if largest.held is None else largest.held.length_s
     nodes = f"{len(largest.nodes)} node{'s' if len(largest.nodes) != 1 else ''}"
-    return f"{_format_size(parse.get_requested_bytes(largest) or 0.0)} held on {nodes} for {held_s:.0f} s"
-
-
-def _format_confidence(latencies: Sequence[_ServerLatency]) -> str:
-    ratios = [latency.ratio for latency in latencies if latency.ratio is not None]
-    return f"{len(ratios)} of {len(latencies)} API servers compared" if latencies else ""
+    return f"{format_size(parse.get_requested_bytes(largest) or 0.0)} held on {nodes} for {held_s:.0f} s"
 
 
 def _collect_measurements(
-    phase: PhaseEvidence, valid_steps: Sequence[StepEvidence], latencies: Sequence[_ServerLatency]
+    phase: PhaseEvidence, valid_steps: Sequence[StepEvidence], result: MemoryLatency
 ) -> Iterator[Measurement]:
-    for step in valid_steps:
-        yield from _measure_step(step)
-    for latency in latencies:
-        yield Measurement("apiserver_readyz_ratio", latency.ratio, f"a client of {latency.source}")
-    for series in phase.get_series(READYZ_LATENCY_SIGNAL):
-        yield _measure_latency("quiet", series, phase.before)
-        yield from (_measure_latency(_format_step_label(step), series, step.held) for step in valid_steps)
+    labelled = [(f"at {format_size(parse.get_requested_bytes(step) or 0.0)}", step) for step in valid_steps]
+    if phase.ramp is not None:
+        labelled = [(capacity.FIRST_LEVEL, step) for step in valid_steps if step is phase.steps[0]]
+    for label, step in labelled:
+        yield from _measure_step(label, step)
+    yield from result.measurements
+    yield from latency.measure_readyz_latencies(phase, labelled)
 
 
-def _measure_step(step: StepEvidence) -> Iterator[Measurement]:
-    nodes, label = len(step.nodes), _format_step_label(step)
+def _measure_step(label: str, step: StepEvidence) -> Iterator[Measurement]:
+    nodes = len(step.nodes)
     held_s = None if step.held is None else step.held.length_s
     yield Measurement(f"{label}: held_s", held_s, "guards", nodes, nodes)
     written = [result.metrics.get("written_bytes", 0.0) for result in step.results]
@@ -201,24 +138,13 @@ def _measure_step(step: StepEvidence) -> Iterator[Measurement]:
         yield Measurement(name, min(free, default=None), "/proc/meminfo", len(free), nodes)
 
 
-def _format_step_label(step: StepEvidence) -> str:
-    return f"at {_format_size(parse.get_requested_bytes(step) or 0.0)}"
-
-
-def _measure_latency(label: str, series: SignalSeries, window: TimeWindow | None) -> Measurement:
-    readings = series.get_values(window)
-    expected = 0 if window is None else int(window.length_s / series.period_s)
-    value, source = median(readings) if readings else None, f"a client of {series.source}"
-    return Measurement(f"{label}: apiserver_readyz_p50_s", value, source, len(readings), expected)
-
-
 def _collect_findings(phase: PhaseEvidence, exhaustions: Iterable[str], slow: Iterable[str]) -> Iterator[Finding]:
     for text in exhaustions:
         advice = "schedule less on this node, or give it more memory"
         yield Finding(Verdict.FAIL, text, advice, code="node-out-of-memory")
     for text in slow:
         advice = "keep workloads that use this much memory off control-plane nodes"
-        yield Finding(Verdict.FAIL, text, advice, code="memory-load-slows-api")
+        yield Finding(Verdict.PASS if phase.ramp else Verdict.FAIL, text, advice, code="memory-load-slows-api")
     yield from _report_eviction_config(phase)
     for step in phase.steps:
         for node in step.nodes:
@@ -236,11 +162,6 @@ def _report_eviction_config(phase: PhaseEvidence) -> Iterator[Finding]:
         if data.get("node") not in group:
             group.append(str(data.get("node")))
     for (severity, reason, fix), names in nodes.items():
-        level = _VERDICT_BY_SEVERITY.get(severity, Verdict.PASS)
-        prefix = "could not determine the out-of-memory behaviour: " if level is Verdict.UNKNOWN else ""
+        level = Verdict.FAIL if severity == "serious" else Verdict.PASS
+        prefix = "could not determine the out-of-memory behaviour: " if severity == "unknown" else ""
         yield Finding(level, f"{', '.join(names)}: {prefix}{reason}", fix, code="node-eviction-config")
-
-
-def _format_size(size_bytes: float) -> str:
-    unit, unit_name = (_GIB, "GiB") if size_bytes >= _GIB else (_MIB, "MiB")
-    return f"{format_number(size_bytes / unit, 3)} {unit_name}"

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
 
-from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
 from stressor.stats.inference import CONFIDENCE, PairedRatio, compare_pairs
@@ -111,7 +111,7 @@ class NetworkVariant:
 
 @dataclass(frozen=True, slots=True)
 class VariantResult:
-    """The evaluation of a variant. `reason` explains an UNKNOWN."""
+    """The evaluation of a variant. `reason` explains an UNKNOWN, or the doubt about a PASS."""
 
     variant: NetworkVariant
     share: PairedRatio | None
@@ -122,23 +122,26 @@ class VariantResult:
 
 def evaluate_network_phase(phase: PhaseEvidence) -> PhaseResult:
     """FAIL if pods reach too small a share of node TCP throughput and no rate limit explains it. UNKNOWN if a variant
-    has too few valid pairs."""
+    lost pairs to invalid steps, or if the share may be too small and no other TCP variant shows that it is not."""
     invalid = {step.index: find_invalid_reasons(phase, step) for step in phase.steps}
     variants = tuple(_group_into_variants(phase.steps, invalid))
-    results = tuple(_evaluate_variant(variant) for variant in variants)
+    results = _accept_confirmed_variants(tuple(map(_evaluate_variant, variants)))
+    verdict = merge_verdicts(result.verdict for result in results)
+    undecided = [result for result in results if result.reason and result.verdict is Verdict.UNKNOWN]
     fabric_result = _check_fabric(phase.steps, variants)
     worst = min((c for c in results if c.variant.tcp and c.share), key=_get_pod_share, default=None)
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=merge_verdicts(result.verdict for result in results),
+        verdict=verdict,
         measured=_summarize_throughput(variants, worst),
         limit=f"at least {MIN_OVERLAY_RATIO:.0%} of node throughput" if worst else "",
         bottleneck=_find_bottleneck(worst),
         confidence=_format_confidence(worst, fabric_result),
         measurements=tuple(_collect_measurements(results)),
-        reasons=(*format_step_reasons(invalid), *(f"{c.variant.name}: {c.reason}" for c in results if c.reason)),
+        reasons=(*format_step_reasons(invalid), *(f"{c.variant.name}: {c.reason}" for c in undecided)),
         findings=sort_findings(_collect_findings(results, worst, fabric_result)),
+        capacity=None if verdict is Verdict.UNKNOWN else _find_capacity(variants),
     )
 
 
@@ -189,20 +192,45 @@ def _evaluate_variant(variant: NetworkVariant) -> VariantResult:
     cause = diagnose_overlay(
         variant.summarize_throughput("host"), variant.summarize_throughput("pod"), variant.get_node_facts("pod")
     )
+    is_complete = all(network_step.received_bps is not None for network_step in variant.steps)
     if len({network_step.path for network_step in variant.steps}) == 1:
         # Only one path was planned, so there is nothing to compare.
-        is_complete = all(network_step.received_bps is not None for network_step in variant.steps)
         return VariantResult(variant, None, cause, Verdict.PASS if is_complete else Verdict.UNKNOWN)
     if share is None or share.pairs < MIN_PAIRS:
         pairs = 0 if share is None else share.pairs
         reason = f"only {pairs} valid pairs of pod and host steps (minimum {MIN_PAIRS})"
-        return VariantResult(variant, share, cause, Verdict.UNKNOWN, reason)
+        if share is None or not is_complete or (variant.tcp and share.ratio < MIN_OVERLAY_RATIO):
+            return VariantResult(variant, share, cause, Verdict.UNKNOWN, reason)
+        reason = f"pods reach {share.ratio:.2f} of node throughput, but one pair of steps gives no range"
+        return VariantResult(variant, share, cause, Verdict.PASS, reason)
     if not variant.tcp or share.low >= MIN_OVERLAY_RATIO or cause.cause is OverlayCause.RATE_LIMIT:
         return VariantResult(variant, share, cause, Verdict.PASS)
     if share.high < MIN_OVERLAY_RATIO:
         return VariantResult(variant, share, cause, Verdict.FAIL)
     reason = f"pods reach {share.low:.2f} to {share.high:.2f} of node throughput: too wide a range to decide"
     return VariantResult(variant, share, cause, Verdict.UNKNOWN, reason)
+
+
+def _accept_confirmed_variants(results: Sequence[VariantResult]) -> tuple[VariantResult, ...]:
+    """A range that includes the limit is only a doubt, if its mean is above and another TCP variant passed clearly."""
+    shares = [(result, result.share) for result in results if result.variant.tcp and result.share]
+    compared = [(result, share) for result, share in shares if share.pairs >= MIN_PAIRS]
+    if not any(share.low >= MIN_OVERLAY_RATIO for _, share in compared):
+        return tuple(results)
+    accepted = [result for result, share in compared if share.ratio >= MIN_OVERLAY_RATIO]
+    return tuple(replace(result, verdict=Verdict.PASS) if result in accepted else result for result in results)
+
+
+def _find_capacity(variants: Sequence[NetworkVariant]) -> Capacity | None:
+    """Return the best TCP throughput between pods, beside that between their nodes."""
+    pod_gbit, host_gbit = (
+        max((t.median_bps / 1e9 for v in variants if v.tcp and (t := v.summarize_throughput(path))), default=None)
+        for path in ("pod", "host")
+    )
+    if pod_gbit is None:
+        return None
+    available = host_gbit if host_gbit and host_gbit >= pod_gbit else None
+    return Capacity("network", "Gbit/s", "between two pods", pod_gbit, None, available)
 
 
 def _check_fabric(steps: Sequence[StepEvidence], variants: Sequence[NetworkVariant]) -> FabricResult:
@@ -257,6 +285,10 @@ def _collect_findings(
         evidence = "; ".join((f"cause: {cause.replace('_', ' ')}", *worst.cause.evidence))
         text = f"pod vs node throughput, {worst.variant.name}: {evidence}"
         yield Finding(worst.verdict, text, _ADVICE[cause], code=f"overlay-cause-{cause.replace('_', '-')}")
+    for result in results:
+        if result.reason and result.verdict is Verdict.PASS:
+            text, advice = f"{result.variant.name}: {result.reason}", "add steps in the order host, pod, pod, host"
+            yield Finding(Verdict.PASS, text, advice, code="overlay-share-uncertain")
     if fabric_result.measured:
         yield Finding(
             Verdict.PASS, f"the fabric was measured: {'; '.join(fabric_result.evidence)}", code="fabric-measured"
@@ -267,11 +299,11 @@ def _collect_findings(
             "set stressor_hypervisor or stressor_openstack_server for the nodes,"
             " and choose two on different hypervisors"
         )
-        yield Finding(Verdict.UNKNOWN, text, advice, code="fabric-not-measured")
+        yield Finding(Verdict.PASS, text, advice, code="fabric-not-measured")
     limited = [result.variant.name for result in results if _is_tool_limited(result.variant)]
     if limited:
         text = f"{', '.join(limited)}: one thread sent all streams, so iperf3 may be the limit"
-        yield Finding(Verdict.UNKNOWN, text, "use a load image with iperf3 3.16 or later", code="iperf3-single-thread")
+        yield Finding(Verdict.PASS, text, "use a load image with iperf3 3.16 or later", code="iperf3-single-thread")
     yield from _report_stream_scaling([result.variant for result in results if result.variant.tcp])
 
 

@@ -1,0 +1,179 @@
+"""API latency while memory is held, from the latency probe or else from /readyz."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from statistics import median
+
+from stressor.common.results import Finding, Measurement
+from stressor.common.units import format_number
+from stressor.stats.knee import InconclusiveRamp, Knee, RampStep, find_knee
+from stressor.workloads.base import api_latency, capacity
+from stressor.workloads.base.analysis import (
+    READYZ_LATENCY_SIGNAL,
+    PhaseEvidence,
+    SignalSeries,
+    StepEvidence,
+    TimeWindow,
+    describe_missing_readings,
+)
+from stressor.workloads.base.api_latency import LatencyRecovery, LatencyRecoveryState
+from stressor.workloads.base.capacity import CapacityRange, LoadLevel
+from stressor.workloads.base.probe_latency import ProbedServer, measure_slowest_median, report_long_round_trip
+from stressor.workloads.memory import parse
+
+_SEED = 7
+_GIB, _MIB = 2**30, 2**20
+
+
+@dataclass(frozen=True, slots=True)
+class MemoryLatency:
+    """`slowdowns` describes each proven slowdown, and `reasons` why it is unknown whether there was one."""
+
+    bounds: CapacityRange
+    slowdowns: tuple[str, ...] = ()
+    reasons: tuple[str, ...] = ()
+    confidence: str = ""
+    measurements: tuple[Measurement, ...] = ()
+    findings: tuple[Finding, ...] = ()
+
+
+def list_levels(phase: PhaseEvidence, valid_steps: Sequence[StepEvidence]) -> list[LoadLevel]:
+    """Group steps by size, in ascending order. A step in which memory ran out counts even if its load was killed."""
+    groups = defaultdict[float, list[StepEvidence]](list)
+    for step in phase.steps:
+        if (size := parse.get_requested_bytes(step)) and (
+            step in valid_steps or parse.describe_memory_exhaustion(step)
+        ):
+            groups[size].append(step)
+    return [
+        LoadLevel(
+            size,
+            tuple(step.held for step in steps if step.held is not None),
+            next((text for step in steps for text in parse.describe_memory_exhaustion(step)), ""),
+        )
+        for size, steps in sorted(groups.items())
+    ]
+
+
+def evaluate_probed_latency(
+    phase: PhaseEvidence, servers: Sequence[ProbedServer], levels: Sequence[LoadLevel]
+) -> MemoryLatency:
+    """A search needs one decided level. Written steps ask whether their largest is carried, so that must be decided."""
+    bounds = capacity.find_capacity_range(servers, levels)
+    slowdowns: tuple[str, ...] = ()
+    if bounds.exceeded is not None and bounds.exceeded.slow_server and not bounds.exceeded.level.failure:
+        slowdowns = (f"{bounds.describe_limit()} while {format_size(bounds.exceeded.level.load)} were held",)
+    is_decided = bounds.is_known if phase.ramp else bounds.exceeded is not None or bounds.results[-1].is_good
+    recoveries = api_latency.evaluate_recoveries(phase)
+    return MemoryLatency(
+        bounds,
+        slowdowns,
+        reasons=() if is_decided else tuple(capacity.describe_undecided_levels(bounds.results, format_size)),
+        confidence=f"{len(servers)} API servers compared",
+        measurements=(
+            *_measure_probed_levels(phase, servers, levels),
+            *api_latency.measure_recovery_time(recoveries),
+        ),
+        findings=(*api_latency.report_recovery(phase, recoveries), *report_long_round_trip(phase, servers)),
+    )
+
+
+def _measure_probed_levels(
+    phase: PhaseEvidence, servers: Sequence[ProbedServer], levels: Sequence[LoadLevel]
+) -> Iterator[Measurement]:
+    yield measure_slowest_median("baseline", servers, phase.before)
+    if phase.ramp is not None:
+        yield measure_slowest_median(capacity.FIRST_LEVEL, servers, phase.steps[0].held)
+        return
+    for level in levels:
+        yield measure_slowest_median(f"at {format_size(level.load)}", servers, *level.spans)
+
+
+def evaluate_readyz_latency(
+    phase: PhaseEvidence, valid_steps: Sequence[StepEvidence], levels: Sequence[LoadLevel]
+) -> MemoryLatency:
+    """Look for a knee at each API server."""
+    servers = [_evaluate_server(phase, series, valid_steps) for series in phase.get_series(READYZ_LATENCY_SIGNAL)]
+    reasons = tuple(f"{server.source}: {reason}" for server in servers for reason in server.unknown_reasons)
+    slow = sorted((server.slow_from_bytes, server.slowdown) for server in servers if server.slowdown)
+    if slow:
+        levels = [replace(e, failure=e.failure or slow[0][1]) if e.load >= slow[0][0] else e for e in levels]
+    compared = sum(server.ratio is not None for server in servers)
+    return MemoryLatency(
+        capacity.find_capacity_range((), levels),
+        tuple(server.slowdown for server in servers if server.slowdown),
+        reasons if servers else ("API latency was not measured",),
+        f"{compared} of {len(servers)} API servers compared" if servers else "",
+        tuple(Measurement("apiserver_readyz_ratio", s.ratio, f"a client of {s.source}") for s in servers),
+        tuple(api_latency.report_unconfirmed_recovery({s.source: s.recovery for s in servers if s.recovery})),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _ServerLatency:
+    """One API server's /readyz latency against its baseline. `slowdown` describes a proven slowdown, if any.
+    `unknown_reasons` says what could not be determined."""
+
+    source: str
+    slowdown: str = ""
+    unknown_reasons: tuple[str, ...] = ()
+    ratio: float | None = None
+    slow_from_bytes: float = 0.0
+    recovery: LatencyRecovery | None = None
+
+
+def _evaluate_server(phase: PhaseEvidence, series: SignalSeries, steps: Sequence[StepEvidence]) -> _ServerLatency:
+    """Test each step in two halves: a slowdown in only one has another cause."""
+    if phase.before is None:
+        return _ServerLatency(series.source, unknown_reasons=("no baseline before the load",))
+    loads = [_build_load_step(0.0, series, phase.before)]
+    for step in steps:
+        halves = () if step.held is None else _split_window(step.held)
+        loads += [_build_load_step(parse.get_requested_bytes(step) or 0.0, series, half) for half in halves]
+    outcome = find_knee(loads, seed=_SEED, format_load=lambda size: f"{format_size(size)} held")
+    ended_s = max(step.held.to_s for step in steps if step.held is not None)
+    recovery = api_latency.evaluate_server_recovery(phase, series, ended_s)
+    reasons: tuple[str, ...] = ()
+    if recovery.state is LatencyRecoveryState.NOT_RECOVERED and phase.after is not None:
+        # As in a CPU phase, lasting damage cannot be distinguished from other work.
+        still = f"{format_number(recovery.ratio, 2)} times as long {phase.after.to_s - ended_s:.0f} s after the load"
+        reasons = (f"requests take {still}: it has not recovered, or other work is slowing it",)
+    if isinstance(outcome, InconclusiveRamp):
+        return _ServerLatency(series.source, unknown_reasons=(*outcome.reasons, *reasons), recovery=recovery)
+    if not isinstance(outcome, Knee):
+        return _ServerLatency(series.source, "", reasons, outcome.ratio, recovery=recovery)
+    held = f"while {format_size(outcome.load)} are held"
+    slow = f"requests to {series.source} take {format_number(outcome.ratio, 2)} times as long {held}"
+    return _ServerLatency(series.source, slow, reasons, outcome.ratio, outcome.load, recovery)
+
+
+def _build_load_step(load: float, series: SignalSeries, window: TimeWindow) -> RampStep:
+    return RampStep(load, series.get_samples(window), tuple(filter(None, (describe_missing_readings(series, window),))))
+
+
+def _split_window(window: TimeWindow) -> tuple[TimeWindow, TimeWindow]:
+    middle_s = (window.from_s + window.to_s) / 2
+    return TimeWindow(window.from_s, middle_s), TimeWindow(middle_s, window.to_s)
+
+
+def measure_readyz_latencies(
+    phase: PhaseEvidence, labelled: Sequence[tuple[str, StepEvidence]]
+) -> Iterator[Measurement]:
+    """Yield each server's median /readyz latency at baseline and in each step."""
+    for series in phase.get_series(READYZ_LATENCY_SIGNAL):
+        yield _measure_latency("quiet", series, phase.before)
+        yield from (_measure_latency(label, series, step.held) for label, step in labelled)
+
+
+def _measure_latency(label: str, series: SignalSeries, window: TimeWindow | None) -> Measurement:
+    readings = series.get_values(window)
+    expected = 0 if window is None else int(window.length_s / series.period_s)
+    value, source = median(readings) if readings else None, f"a client of {series.source}"
+    return Measurement(f"{label}: apiserver_readyz_p50_s", value, source, len(readings), expected)
+
+
+def format_size(size_bytes: float) -> str:
+    """Format a size in MiB or GiB. Measurement names contain the result, so its format must not change."""
+    unit, unit_name = (_GIB, "GiB") if size_bytes >= _GIB else (_MIB, "MiB")
+    return f"{format_number(size_bytes / unit, 3)} {unit_name}"
