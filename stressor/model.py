@@ -285,20 +285,21 @@ class Toleration:
     effect: str = ""
 
 
-@wire.names("blocks seed share move_leader")
+@wire.names("blocks seed share move_leader spread?")
 @dataclass(frozen=True, slots=True)
 class BlockDesign:
     """A randomised block design: the same load on each node alone and on all nodes together.
 
     `seed` determines the order within each of the `blocks`. `share` holds the per-node parameters that keep the total
     load constant on all nodes. With `move_leader`, the load stays on one node, and the etcd leader alternates between
-    that node and another.
+    that node and another. Without `spread`, the load is never on all nodes together.
     """
 
     blocks: int
     seed: int
     share: Mapping[str, ParamValue]
     move_leader: bool = False
+    spread: bool = True
 
 
 class ProbeVerb(StrEnum):

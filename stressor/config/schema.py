@@ -164,12 +164,14 @@ class NodeSelectionEntry(StrictModel):
 
 class PlacementEntry(NodeSelectionEntry):
     """`turns` rotates the load (or, with `move_leader`, the etcd leader) over the selected nodes in an order drawn from
-    `seed`. On a cluster in workers-only mode, `workers_only` selects the nodes instead."""
+    `seed`. `spread: false` omits the turn in which all nodes share the load. On a cluster in workers-only mode,
+    `workers_only` selects the nodes instead."""
 
     workers_only: NodeSelectionEntry | None = None
     turns: int | None = Field(default=None, ge=1)
     seed: int | None = None
     move_leader: bool = False
+    spread: bool = True
 
 
 class TolerationEntry(StrictModel):

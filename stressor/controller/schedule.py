@@ -314,7 +314,7 @@ def _list_placements(phase: Phase, members: Sequence[str]) -> Iterator[_Placemen
         yield from _list_leader_placements(phase, members)
         return
     alone = (_Placement((node,), phase.steps[0]) for node in phase.nodes)
-    placements = (*alone, _Placement(phase.nodes, phase.turns.share))
+    placements = (*alone, _Placement(phase.nodes, phase.turns.share)) if phase.turns.spread else tuple(alone)
     for block in order_arms(placements, phase.turns.blocks, phase.turns.seed):
         yield from block
 

@@ -160,7 +160,7 @@ def _build_phase_turns(entry: PhaseEntry, nodes: int) -> BlockDesign | None:
     if blocks is None:
         return None
     move = entry.placement.move_leader
-    return build_turns(entry.kind, entry.params, nodes, blocks, seed, move)
+    return build_turns(entry.kind, entry.params, nodes, blocks, seed, move, spread=entry.placement.spread)
 
 
 def _build_gate(entry: GateEntry) -> Gate:
@@ -413,8 +413,8 @@ class _SuiteValidator:
         if not isinstance(placement, dict):
             return
         blocks, field_location = placement.get("turns"), (*location, "placement", "turns")
-        move = placement.get("move_leader", False) is not False
-        for key in ("seed", "move_leader") if blocks is None else ():
+        move, spread = placement.get("move_leader", False) is not False, placement.get("spread") is not False
+        for key in ("seed", "move_leader", "spread") if blocks is None else ():
             if placement.get(key) is not None:
                 yield self._make_error((*location, "placement", key), f"`{key}` requires `turns`")
         if not isinstance(blocks, int) or blocks < 1:
@@ -424,11 +424,11 @@ class _SuiteValidator:
         nodes = self._select_node_names(placement)
         load_s, cool_down_s = (_parse_duration_or_none(phase.get(key, 0)) or 0.0 for key in ("deadline", "cool_down"))
         if nodes:
-            errors = tuple(validate_turn_limits(blocks, len(nodes), load_s, cool_down_s, move))
+            errors = tuple(validate_turn_limits(blocks, len(nodes), load_s, cool_down_s, move, spread=spread))
             if move and not errors and self.inventory is not None:
                 errors = tuple(validate_leader_nodes(nodes, self.inventory.hosts))
             yield from (self._make_error(field_location, text) for text in errors)
-        yield from self._validate_load_split(location, phase, 0 if move else len(nodes))
+        yield from self._validate_load_split(location, phase, len(nodes) if spread and not move else 0)
 
     def _validate_ramp(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
         value, workload = phase.get("ramp"), self.workloads.get(str(phase.get("kind")))

@@ -23,25 +23,35 @@ MAX_TURN_STEPS = 200
 
 
 def build_turns(
-    kind: str, params: Mapping[str, ParamValue], nodes: int, blocks: int, seed: int, move_leader: bool = False
+    kind: str,
+    params: Mapping[str, ParamValue],
+    nodes: int,
+    blocks: int,
+    seed: int,
+    move_leader: bool = False,
+    *,
+    spread: bool = True,
 ) -> BlockDesign:
     """Split the load across nodes. Raises ValueError if the kind or node count does not allow it.
 
-    Nothing is split with `move_leader` or without nodes (a role without an inventory).
+    Nothing is split with `move_leader`, without `spread` or without nodes (a role without an inventory).
     """
     dividers = {workload.kind: workload.divide_load for workload in WORKLOADS if workload.divide_load}
     if kind not in dividers:
         supported = ", ".join(f"`{name}`" for name in dividers)
         raise ValueError(f"`turns`: load of kind `{kind}` cannot be split across nodes (supported: {supported})")
-    if move_leader or not nodes:
-        return BlockDesign(blocks, seed, {}, move_leader)
+    if move_leader or not spread or not nodes:
+        return BlockDesign(blocks, seed, {}, move_leader, spread)
     return BlockDesign(blocks, seed, dividers[kind](params, nodes))
 
 
 def validate_turn_limits(
-    blocks: int, nodes: int, deadline_s: float, cool_down_s: float, move_leader: bool = False
+    blocks: int, nodes: int, deadline_s: float, cool_down_s: float, move_leader: bool = False, *, spread: bool = True
 ) -> Iterator[str]:
     """Yield errors for too many turns, or too few nodes to compare."""
+    if move_leader and not spread:
+        yield "`spread` cannot be used with `move_leader`, which never spreads the load: remove `spread`"
+        return
     if move_leader and nodes != 1:
         yield f"`move_leader` needs exactly 1 node, but the phase has {nodes}"
         return
@@ -50,7 +60,7 @@ def validate_turn_limits(
         return
     if blocks > MAX_TURN_BLOCKS:
         yield f"`turns` is {blocks} (limit {MAX_TURN_BLOCKS}): choose fewer blocks"
-    steps = 2 * blocks * (nodes + 1)
+    steps = 2 * blocks * (nodes + 1 if spread else nodes)
     summary = f"`turns`: {blocks} blocks on {nodes} node{'s' if nodes > 1 else ''} are {steps} steps"
     transfer_s = leader_transfer.MAX_TRANSFER_S if move_leader else 0.0
     worst_s = steps * (STEP_OVERHEAD_S + transfer_s + deadline_s + cool_down_s)
@@ -77,10 +87,10 @@ def validate_phase_turns(phase: Phase, hosts: Iterable[Host]) -> Iterator[str]:
         return
     if phase.steps != ({},):
         yield "it has both `turns` and `steps`"
-    nodes, move = len(phase.nodes), configured.move_leader
-    yield from validate_turn_limits(configured.blocks, nodes, phase.deadline_s, phase.cool_down_s, move)
+    nodes, move, spread = len(phase.nodes), configured.move_leader, configured.spread
+    yield from validate_turn_limits(configured.blocks, nodes, phase.deadline_s, phase.cool_down_s, move, spread=spread)
     try:
-        expected = build_turns(phase.kind, phase.params, nodes, configured.blocks, configured.seed, move)
+        expected = build_turns(phase.kind, phase.params, nodes, configured.blocks, configured.seed, move, spread=spread)
     except ValueError as error:
         yield str(error)
         return

@@ -121,7 +121,8 @@ def test_an_api_server_that_flaps_under_the_burst_is_named(replica: LabHarness, 
 def test_load_beside_the_leader_is_compared_with_its_interval(replica: LabHarness, tmp_path: Path) -> None:
     """Nodes that share cores, and only three blocks, cannot show a difference."""
     path = tmp_path / "placement.yaml"
-    written = SERIES.with_name("cpu-placement.yaml").read_text().replace("turns: 6", "turns: 3")
+    written = SERIES.with_name("cpu-placement.yaml").read_text()
+    written = written.replace("turns: 2, spread: false", "turns: 3").replace("cpu: 100%", "workers: 15, load: 6%")
     path.write_text(written + "    gates: [{signal: etcd_wal_fsync_p99_s, above: 256ms, hold: 10s}]")
     phase_result = run_phase(replica, tmp_path, "cpu-placement", series=path)
     (ratio,) = (item for item in phase_result["figures"] if item["name"] == "leader_against_spread_ratio")

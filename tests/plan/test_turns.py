@@ -63,6 +63,8 @@ SINGLE_MEMBER = replace(INVENTORY, hosts=(INVENTORY.hosts[0], *INVENTORY.hosts[3
         ("control_plane", "worker", "`move_leader`: w1 has no etcd member", INVENTORY),
         ("turns", "turns", "`move_leader`: cp1 has the only etcd member", SINGLE_MEMBER),
         ("turns: 6, ", "", "`move_leader` requires `turns`", INVENTORY),
+        ("turns: 6", "turns: 6, spread: false", "`spread` cannot be used with `move_leader`", INVENTORY),
+        ("turns: 6, move_leader: true", "spread: false", "`spread` requires `turns`", INVENTORY),
         ("true", "1", "`move_leader` must be true or false", INVENTORY),
         ("turns: 6", "turns: 13", "`turns` is 13 (limit 12)", INVENTORY),
     ],
@@ -115,3 +117,8 @@ def test_each_error_is_reported_once_with_its_line(tmp_path: Path, old: str, new
         load_phase(tmp_path, text)
     errors = [line.removeprefix(f"{tmp_path}/p.yaml:") for line in error.value.problems]
     assert [line.startswith(expected) for line in errors] == [True], errors
+
+
+def test_load_that_is_never_spread_need_not_divide(tmp_path: Path) -> None:
+    text = GOOD.replace("turns: 6", "turns: 2, spread: false").replace("workers: 6", "workers: 1")
+    assert load_phase(tmp_path, text).turns == BlockDesign(2, 0, {}, spread=False)

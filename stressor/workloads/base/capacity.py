@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from itertools import accumulate, takewhile
 
 from stressor.common.results import Capacity, CurvePoint, Finding
-from stressor.model import Verdict
+from stressor.model import RampStopReason, Verdict
 from stressor.stats.knee import SLO_RATIO, LoadFormatter, interpolate_crossing
 from stressor.stats.sequential import LatencyComparison, LatencyDecision, estimate_median
 from stressor.workloads.base.analysis import READYZ_LATENCY_SIGNAL, PhaseEvidence, TimeWindow
@@ -208,7 +208,7 @@ def describe_undecided_levels(results: Iterable[LevelResult], format_load: LoadF
 
 
 def report_capacity_notes(phase: PhaseEvidence, bounds: CapacityRange, format_load: LoadFormatter) -> Iterator[Finding]:
-    """Note a bad level below a good one, and why a phase found no upper bound."""
+    """Note a bad level below a good one, and why no level was bad."""
     if bounds.carried is None:
         return
     position = bounds.results.index(bounds.carried)
@@ -223,19 +223,6 @@ def report_capacity_notes(phase: PhaseEvidence, bounds: CapacityRange, format_lo
         return
     for text in describe_undecided_levels(bounds.results[position + 1 :], format_load):
         yield Finding(Verdict.PASS, f"undecided at {text}", code="ramp-level-undecided")
-    yield from _report_ramp_end(phase, format_load(bounds.results[-1].level.load))
-
-
-def _report_ramp_end(phase: PhaseEvidence, highest: str) -> Iterator[Finding]:
-    if phase.ramp is None or any(step.stopped for step in phase.steps):
-        return
-    ceiling = phase.ramp.levels[-1].params
-    if any(ceiling.items() <= step.params.items() for step in phase.steps):
-        text = f"the ramp reached its ceiling at {highest}, so the capacity may be higher"
+    if phase.ramp_stop is not None and phase.ramp_stop.reason is RampStopReason.CEILING:
+        text = f"the ramp reached its ceiling at {format_load(bounds.results[-1].level.load)}: capacity may be higher"
         yield Finding(Verdict.PASS, text, code="ramp-ceiling-reached")
-        return
-    cause = "it had used all its steps" if len(phase.steps) >= phase.ramp.max_steps else "a gate was near its limit"
-    if len(phase.steps) < phase.ramp.max_steps:
-        cause += ", or a level could not be decided"
-    text = f"the ramp stopped at {highest}, below its ceiling: {cause}"
-    yield Finding(Verdict.PASS, text, code="ramp-stopped-early")

@@ -29,7 +29,7 @@ from stressor.workloads.base.analysis import (
 )
 from stressor.workloads.base.capacity import describe_node_scope
 from stressor.workloads.base.probe_latency import ProbedServer, list_probed_servers
-from stressor.workloads.cpu import knee, placement
+from stressor.workloads.cpu import knee, leader_effect, placement
 from stressor.workloads.cpu.cores import BusyCores, find_ramp_invalid_reasons, format_cores, measure_busy_cores
 
 CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"
@@ -58,7 +58,11 @@ def evaluate_cpu_phase(phase: PhaseEvidence) -> PhaseResult:
         return _evaluate_probed_ramp(phase, servers) if servers else _evaluate_ramp(phase)
     if any(step.leader for step in phase.steps):
         return placement.evaluate_leader_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
-    if len({step.nodes for step in phase.steps}) > 1:
+    placements = {step.nodes for step in phase.steps}
+    if len(placements) > 1 and all(len(nodes) == 1 for nodes in placements):
+        result = leader_effect.evaluate_leader_effect(phase)
+        return replace(result, findings=(*result.findings, *_report_achieved_load(phase)))
+    if len(placements) > 1:
         return placement.evaluate_node_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
     capacity = knee.find_single_load_capacity(phase, servers)
     return replace(evaluate_load_only_phase(phase), findings=tuple(_report_starvation(phase)), capacity=capacity)
@@ -288,6 +292,16 @@ def _report_knee(phase: PhaseEvidence, server: str, outcome: RampOutcome) -> Ite
     nodes = ", ".join(phase.steps[0].nodes)
     advice = f"keep pod CPU usage on {nodes} below that, with CPU limits, a quota or a taint"
     yield Finding(Verdict.PASS, text, advice, code="cpu-knee-found")
+
+
+def _report_achieved_load(phase: PhaseEvidence) -> Iterator[Finding]:
+    """A saturating load never gets all that it requests, so one note covers all steps."""
+    per_step = [measure_busy_cores(step) for step in phase.steps]
+    achieved = [busy.achieved for busy in per_step if busy.achieved is not None]
+    if any(busy.is_starved for busy in per_step):
+        cores = f"{format_number(min(achieved), 2)} to {format_number(max(achieved), 2)}"
+        text = f"the load got {cores} of the {format_number(per_step[0].requested, 2)} requested cores per node"
+        yield Finding(Verdict.PASS, text, code="cpu-load-starved")
 
 
 def _report_starvation(phase: PhaseEvidence) -> Iterator[Finding]:

@@ -15,6 +15,7 @@ from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.controller.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison
 from stressor.model import Verdict
 from stressor.stats.inference import count_pairs_needed
+from stressor.stats.latency import list_latencies_s
 from stressor.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
@@ -22,10 +23,12 @@ from stressor.workloads.base.analysis import (
     TimeWindow,
     find_etcd_leaders,
 )
+from stressor.workloads.base.probe_latency import PROBE_SOURCE, ProbedServer, drop_unbounded, list_probed_servers
 
 MIN_READINGS = 3
 """Per server and step: the median of three tolerates one outlier."""
-_BOTTLENECK = "CPU on the etcd leader"
+_READYZ_SOURCE, _PROBE_SOURCE = "a client of each API server, in blocks", f"{PROBE_SOURCE}, in blocks"
+BOTTLENECK = "CPU on the etcd leader"
 PLACEMENT_ADVICE = (
     "keep CPU-heavy pods off the etcd leader's node, and preferably off all etcd nodes, "
     "since any member can become leader"
@@ -58,14 +61,16 @@ StepValidator = Callable[[StepEvidence], Sequence[str]]
 def evaluate_node_rotation(phase: PhaseEvidence, validate_step: StepValidator) -> PhaseResult:
     """Compare API latency under load on the leader with spread load, and with load on a follower.
     PASS if there were enough blocks to detect a difference, whether or not there is one."""
-    latencies = [_measure_step(phase, step, validate_step) for step in phase.steps]
+    servers = list_probed_servers(phase)
+    source = _PROBE_SOURCE if servers else _READYZ_SOURCE
+    latencies = [_measure_step(phase, servers, step, validate_step) for step in phase.steps]
     blocks = _group_into_blocks(phase, latencies)
     spread = compare_arms(blocks, PlacementArm.LEADER, PlacementArm.SPREAD)
     follower = compare_arms(blocks, PlacementArm.LEADER, PlacementArm.FOLLOWER)
     return replace(
         _build_result(phase, spread, "spread load", [latency.reason for latency in latencies]),
-        bottleneck=_BOTTLENECK if is_significantly_slower(spread) else "",
-        measurements=(measure_contrast(spread), measure_contrast(follower)),
+        bottleneck=BOTTLENECK if is_significantly_slower(spread) else "",
+        measurements=(measure_contrast(spread, source), measure_contrast(follower, source)),
         findings=tuple(_report_node_rotation(spread, follower)),
     )
 
@@ -83,18 +88,20 @@ def _build_result(phase: PhaseEvidence, main: ArmComparison, reference: str, rea
     return PhaseResult(phase.phase, phase.kind, verdict, measured, confidence=confidence, reasons=invalid)
 
 
-def _measure_step(phase: PhaseEvidence, step: StepEvidence, validate_step: StepValidator) -> _StepLatency:
+def _measure_step(
+    phase: PhaseEvidence, servers: Sequence[ProbedServer], step: StepEvidence, validate_step: StepValidator
+) -> _StepLatency:
     reason, held = "; ".join(validate_step(step)), step.held
     arm = PlacementArm.SPREAD if len(step.nodes) > 1 else None
     if held is None:
         return _StepLatency(arm, None, reason)
-    arm = arm or _classify_node(phase, step.nodes[0], held)
+    arm = arm or classify_node(phase, step.nodes[0], held)
     if reason or arm is None or not find_etcd_leaders(phase, held):
         return _StepLatency(arm, None, reason or "the etcd leader is unknown")
-    return _StepLatency(arm, *_compute_mean_latency(phase, held))
+    return _StepLatency(arm, *_compute_mean_latency(phase, servers, held))
 
 
-def _classify_node(phase: PhaseEvidence, node: str, held: TimeWindow) -> PlacementArm | None:
+def classify_node(phase: PhaseEvidence, node: str, held: TimeWindow) -> PlacementArm | None:
     """Classify load on a single node by what its etcd reported."""
     series = phase.series.get(("etcd_is_leader", node))
     if series is None:
@@ -105,17 +112,29 @@ def _classify_node(phase: PhaseEvidence, node: str, held: TimeWindow) -> Placeme
     return PlacementArm.LEADER if values == {1.0} else PlacementArm.FOLLOWER
 
 
-def _compute_mean_latency(phase: PhaseEvidence, held: TimeWindow) -> tuple[float | None, str]:
-    """Return the geometric mean of the servers' medians, which weights them equally, or None and a reason. A timeout
-    counts as infinitely slow."""
-    medians = []
-    for server in phase.get_series(READYZ_LATENCY_SIGNAL):
-        readings = [math.inf if value is None else value for value in server.get_samples(held)]
-        median_s = median(readings) if len(readings) >= MIN_READINGS else math.inf
-        if not 0.0 < median_s < math.inf:
-            return None, f"{server.signal} of {server.source} has too few readings"
-        medians.append(median_s)
-    return (_compute_geometric_mean(medians), "") if medians else (None, "API latency was not measured")
+def measure_server_medians(
+    phase: PhaseEvidence, servers: Sequence[ProbedServer], held: TimeWindow
+) -> dict[str, float | None]:
+    """Return each server's median latency from the probe, or without one from /readyz. A failed request counts as
+    infinitely slow. None: too few were answered."""
+    readings = {server.name: list_latencies_s(server.get_covering_windows(held)) for server in servers} or {
+        series.source: [math.inf if value is None else value for value in series.get_samples(held)]
+        for series in phase.get_series(READYZ_LATENCY_SIGNAL)
+    }
+    medians_s = {name: median(values) if len(values) >= MIN_READINGS else 0.0 for name, values in readings.items()}
+    return {name: drop_unbounded(median_s) for name, median_s in medians_s.items()}
+
+
+def _compute_mean_latency(
+    phase: PhaseEvidence, servers: Sequence[ProbedServer], held: TimeWindow
+) -> tuple[float | None, str]:
+    """Return the geometric mean of the servers' medians, which weights them equally, or None and a reason."""
+    medians_s = measure_server_medians(phase, servers, held)
+    for name, median_s in medians_s.items():
+        if median_s is None:
+            return None, f"{PROBE_SOURCE if servers else READYZ_LATENCY_SIGNAL} of {name} has too few readings"
+    known_s = list(filter(None, medians_s.values()))
+    return (_compute_geometric_mean(known_s), "") if known_s else (None, "API latency was not measured")
 
 
 def _compute_geometric_mean(latencies_s: Sequence[float]) -> float:
@@ -150,14 +169,14 @@ def is_significantly_slower(comparison: ArmComparison) -> bool:
     return comparison.is_significant and comparison.ratio is not None and comparison.ratio.ratio > 1.0
 
 
-def measure_contrast(comparison: ArmComparison, prefix: str = "") -> Measurement:
+def measure_contrast(comparison: ArmComparison, source: str, prefix: str = "") -> Measurement:
     """Measure the ratio, with its interval and number of blocks."""
     ratio = comparison.ratio
     pairs = 0 if ratio is None else ratio.pairs
     return Measurement(
         name=f"{prefix}{comparison.arm}_against_{comparison.reference}_ratio",
         value=None if ratio is None else ratio.ratio,
-        source="a client of each API server, in blocks",
+        source=source,
         n=pairs,
         expected=pairs + comparison.invalid_blocks,
         low=None if ratio is None else ratio.low,
@@ -193,19 +212,23 @@ TURNS_PER_BLOCK = 4
 def evaluate_leader_rotation(phase: PhaseEvidence, validate_step: StepValidator) -> PhaseResult:
     """Compare API latency when the loaded node leads etcd with when another does. PASS if there were
     enough blocks to detect a difference, whether or not there is one."""
-    latencies = [_measure_loaded_latency(phase, step, validate_step) for step in phase.steps]
+    servers = list_probed_servers(phase)
+    source = _PROBE_SOURCE if servers else _READYZ_SOURCE
+    latencies = [_measure_loaded_latency(phase, servers, step, validate_step) for step in phase.steps]
     loaded = _compare_leader_with_follower(phase.steps, [latency_s for latency_s, _ in latencies])
-    idle = _compare_leader_with_follower(phase.steps, [_measure_idle_latency(phase, step) for step in phase.steps])
+    idle = _compare_leader_with_follower(
+        phase.steps, [_measure_idle_latency(phase, servers, step) for step in phase.steps]
+    )
     return replace(
         _build_result(phase, loaded, "load on a follower", [reason for _, reason in latencies]),
-        bottleneck=_BOTTLENECK if is_significantly_slower(loaded) and _has_equal_idle_latency(idle) else "",
-        measurements=(measure_contrast(loaded), measure_contrast(idle, "without_load_")),
+        bottleneck=BOTTLENECK if is_significantly_slower(loaded) and _has_equal_idle_latency(idle) else "",
+        measurements=(measure_contrast(loaded, source), measure_contrast(idle, source, "without_load_")),
         findings=tuple(_report_leader_rotation(phase, loaded, idle)),
     )
 
 
 def _measure_loaded_latency(
-    phase: PhaseEvidence, step: StepEvidence, validate_step: StepValidator
+    phase: PhaseEvidence, servers: Sequence[ProbedServer], step: StepEvidence, validate_step: StepValidator
 ) -> tuple[float | None, str]:
     """Return the latency under load, or None and the reason why the step is invalid."""
     reason = "; ".join(validate_step(step))
@@ -214,12 +237,12 @@ def _measure_loaded_latency(
     series = phase.series.get(("etcd_is_leader", step.leader))
     if series is None or set(series.get_values(step.held)) != {1.0}:
         return None, f"{step.leader} was not confirmed as the etcd leader"
-    return _compute_mean_latency(phase, step.held)
+    return _compute_mean_latency(phase, servers, step.held)
 
 
-def _measure_idle_latency(phase: PhaseEvidence, step: StepEvidence) -> float | None:
+def _measure_idle_latency(phase: PhaseEvidence, servers: Sequence[ProbedServer], step: StepEvidence) -> float | None:
     """Return the latency before the load, under the same leader."""
-    return None if step.idle is None else _compute_mean_latency(phase, step.idle)[0]
+    return None if step.idle is None else _compute_mean_latency(phase, servers, step.idle)[0]
 
 
 def _compare_leader_with_follower(steps: Sequence[StepEvidence], latencies_s: Sequence[float | None]) -> ArmComparison:

@@ -7,11 +7,12 @@ import pytest
 
 from stressor.common.results import PhaseResult
 from stressor.journal.writer import encode_value
-from stressor.model import LoadResult, Verdict
+from stressor.model import LoadResult, Ramp, RampLevel, Verdict
 from stressor.workloads.api.analysis import evaluate_api_phase
 from stressor.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests
 from stressor.workloads.base.analysis import SignalSeries, StepEvidence, StepFact
 from tests.support.phase_evidence import build_phase, build_series, build_step
+from tests.support.probe_windows import add_probe
 
 NODES = ("cp1", "cp2")
 FAST = RequestLatencies(60, 0.004, 0.025, 0.01)
@@ -159,7 +160,7 @@ def test_flow_control_exemption_is_reported_once() -> None:
     answers = {"200": 190, "429": 5, "no answer": 5}
     steps = [build_api_step(index, served, answers=answers) for index in (0, 1)]
     (finding,) = [entry for entry in evaluate_steps(*steps).findings if "cp1" in entry.text]
-    assert finding.severity is Verdict.UNKNOWN
+    assert finding.severity is Verdict.PASS
     assert finding.code == "api-flow-control-exempt"
     few = evaluate_steps(build_api_step(0, served, answers={"200": 60, "no answer": 140})).findings
     assert not any(entry.code == "api-flow-control-exempt" for entry in few)
@@ -180,3 +181,65 @@ def test_load_through_the_endpoint_is_reported_and_not_expected_on_a_particular_
     assert (result.verdict, result.measured) == (Verdict.PASS, "20 requests/s to the API endpoint, write p99 30 ms")
     (finding,) = (finding for finding in result.findings if finding.code == "api-load-through-endpoint")
     assert "cp1 went through the kubeconfig's endpoint" in finding.text
+
+
+RAMP = Ramp("requests/s", (RampLevel(100, {"requests_per_s": 100}),), 1, 5, None, {"requests_failed_ratio": 0.01})
+REJECTED = {"requests_refused_count": 20.0}
+SLOW_SERVER = {"requests_made_count": 100.0, "waiting_for_server_ratio": 0.9}
+
+
+def evaluate_search(*steps: StepEvidence, slow_from_per_s: int = 1000) -> PhaseResult:
+    phase = replace(build_phase("api", steps, READY), ramp=RAMP)
+    slow = [step for step in steps if int(str(step.params["requests_per_s"])) >= slow_from_per_s]
+    return evaluate_api_phase(add_probe(phase, lambda _, step: 3.0 if step in slow else 1.0))
+
+
+def get_bounds(result: PhaseResult) -> tuple[Verdict, float | None, float | None]:
+    assert result.capacity is not None
+    return result.verdict, result.capacity.carried, result.capacity.exceeded
+
+
+@pytest.mark.parametrize("metrics", [REJECTED, {"requests_failed_count": 20.0}, SLOW_SERVER])
+def test_rate_that_a_search_cannot_sustain_bounds_the_capacity(metrics: Mapping[str, float]) -> None:
+    steps = (build_api_step(rate=20), build_api_step(1, metrics=metrics, rate=40), build_api_step(2, rate=30))
+    result = evaluate_search(*steps)
+    assert get_bounds(result) == (Verdict.PASS, 30, 40)
+    assert result.measured == "capacity is between 30 and 40 requests/s per API server"
+    assert not any("step" in entry.source for entry in result.measurements)
+
+
+def test_search_tolerates_errors_up_to_its_limit() -> None:
+    assert get_bounds(evaluate_search(build_api_step(metrics={"requests_refused_count": 1.0})))[:2] == (
+        Verdict.PASS,
+        10,
+    )
+
+
+def test_search_that_sustains_no_rate_fails() -> None:
+    assert get_bounds(evaluate_search(build_api_step(metrics=REJECTED))) == (Verdict.FAIL, None, 10)
+
+
+def test_slow_probe_bounds_the_capacity() -> None:
+    result = evaluate_search(build_api_step(rate=20), build_api_step(1, rate=40), slow_from_per_s=40)
+    assert get_bounds(result) == (Verdict.PASS, 20, 40)
+    assert {point.load for point in result.curve} == {0, 20, 40}
+
+
+def test_written_rate_that_a_slow_server_prevents_is_a_result() -> None:
+    result = evaluate_steps(build_api_step(rate=50), build_api_step(1, metrics=SLOW_SERVER, rate=100))
+    assert get_bounds(result) == (Verdict.PASS, 50, 100)
+    assert result.measured.startswith("50 requests/s")
+
+
+def test_rate_that_this_machine_cannot_send_counts_as_the_rate_that_it_sent() -> None:
+    result = evaluate_steps(
+        build_api_step(rate=50), build_api_step(1, metrics={"requests_made_count": 140.0}, rate=100)
+    )
+    assert get_bounds(result) == (Verdict.PASS, 70, None)
+    assert [finding.code for finding in result.findings] == ["api-load-generator-limit"]
+    assert not any(entry.source.endswith("step 1") for entry in result.measurements)
+
+
+def test_client_latency_stands_in_for_missing_server_metrics() -> None:
+    assert evaluate_search(build_api_step(served=None)).verdict is Verdict.PASS
+    assert evaluate_search(build_api_step(served=None, metrics={"client_create_p99_s": 2.0})).verdict is Verdict.UNKNOWN

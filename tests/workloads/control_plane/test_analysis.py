@@ -176,3 +176,10 @@ def test_gateway_step_is_valid_without_guard_and_is_labelled() -> None:
     assert result.measurements[0].source.startswith("own client over the JSON gateway, SSH hop included")
     assert "SSH hop, which took 4 ms on average and 30 ms at most" in result.findings[0].text
     assert evaluate_steps([replace(gateway_step, facts=())]).findings[0].code == "etcd-keys-left-behind"
+
+
+def test_capacity_lies_between_the_sustained_and_the_missed_load() -> None:
+    capacity = evaluate_steps([build_write_step(0, GOOD), build_write_step(1, SLOW, "m")]).capacity
+    assert capacity is not None
+    assert (capacity.carried, capacity.exceeded) == (149, 1000)
+    assert capacity.limited_by.startswith("105 writes/s (minimum 900)")

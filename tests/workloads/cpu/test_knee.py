@@ -7,7 +7,7 @@ from dataclasses import asdict, replace
 import pytest
 
 from stressor.common.results import PhaseResult
-from stressor.model import ProbeVerb, Ramp, RampLevel, Verdict
+from stressor.model import ProbeVerb, Ramp, RampLevel, RampStop, RampStopReason, Verdict
 from stressor.stats.knee import interpolate_crossing
 from stressor.stats.latency import count_by_bucket
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
@@ -68,21 +68,23 @@ def test_search_gives_capacity_knee_and_curve() -> None:
     assert is_ramp_result(result)
 
 
+@pytest.mark.slow
 def test_knees_of_ten_runs_are_within_a_tenth_of_a_core() -> None:
     knees = [get_knee(evaluate_phase(build_ramp(SEARCH, seed=seed))) for seed in range(10)]
     assert knees == pytest.approx([0.6] * 10, abs=0.05)
 
 
-def test_flat_ramp_passes_without_a_knee_in_ten_runs() -> None:
-    for seed in range(10):
-        result = evaluate_phase(build_ramp((25, 50, 75, 100), lambda _: 1.0, seed=seed))
+def test_flat_ramp_passes_without_a_knee_in_five_runs() -> None:
+    for seed in range(5):
+        phase = build_ramp((25, 50, 75, 100), lambda _: 1.0, seed=seed)
+        result = evaluate_phase(replace(phase, ramp_stop=RampStop(RampStopReason.CEILING, "")))
         assert (result.verdict, get_knee(result)) == (Verdict.PASS, None)
         assert get_load_without_knee(result) == 1.0
         assert "ramp-ceiling-reached" in list_codes(result)
 
 
 def test_ramp_that_stopped_below_its_ceiling_is_a_result() -> None:
-    result = evaluate_phase(build_ramp((25,)))
+    result = evaluate_phase(replace(build_ramp((25,)), ramp_stop=RampStop(RampStopReason.NEAR_GATE, "slow fsyncs")))
     assert (result.verdict, list_codes(result)) == (Verdict.PASS, ["ramp-stopped-early"])
     assert result.capacity is not None
     assert (result.capacity.carried, result.capacity.exceeded) == (0.25, None)

@@ -222,3 +222,9 @@ def test_output_without_metrics_is_unknown() -> None:
     for params in (PROBE, {}):
         result = evaluate_phase(build_phase("disk", [build_step(0, ["n1"], params, {"runtime_s": 30.0})]))
         assert (result.verdict, len(result.reasons)) == (Verdict.UNKNOWN, 1)
+
+
+def test_capacity_is_the_rate_of_sequential_fsyncs() -> None:
+    capacity = evaluate_phase(build_probe_phase(build_fsync_metrics(0.004))).capacity
+    assert capacity is not None
+    assert (capacity.carried, capacity.unit) == (250, "fsyncs/s")

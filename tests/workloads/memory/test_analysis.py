@@ -6,10 +6,11 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import PhaseResult
-from stressor.model import LoadResult, Verdict
+from stressor.model import LoadResult, Ramp, RampLevel, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
+from tests.support.probe_windows import add_probe
 
 GIB = 2**30
 NODES = ("n1", "n2")
@@ -203,11 +204,15 @@ def test_unrecovered_api_gives_unknown() -> None:
     assert "3 times as long 40 s after the load" in result.reasons[0]
 
 
-def test_missing_baseline_or_cool_down_gives_unknown() -> None:
-    for window in ("before", "after"):
-        result = evaluate_phase(replace(build_memory_phase(), **{window: None}))  # type: ignore[arg-type]
-        assert result.verdict is Verdict.UNKNOWN
-        assert any(window in reason for reason in result.reasons)
+def test_missing_cool_down_is_a_note() -> None:
+    result = evaluate_phase(replace(build_memory_phase(), after=None))
+    assert result.verdict is Verdict.PASS
+    assert [(entry.code, entry.severity) for entry in result.findings] == [("api-recovery-unconfirmed", Verdict.PASS)]
+
+
+def test_missing_baseline_gives_unknown() -> None:
+    result = evaluate_phase(replace(build_memory_phase(), before=None))
+    assert (result.verdict, result.reasons) == (Verdict.UNKNOWN, ("n1: no baseline before the load",))
     assert evaluate_phase(build_phase("memory", [build_memory_step()])).reasons == ("API latency was not measured",)
 
 
@@ -230,8 +235,8 @@ def test_findings_are_sorted_by_severity() -> None:
     findings = evaluate_phase(build_memory_phase((*FACTS, *setups))).findings
     assert [entry.text for entry in findings] == [
         "n3: serious",
-        "n2: could not determine the out-of-memory behaviour: unknown",
         "n1: good",
+        "n2: could not determine the out-of-memory behaviour: unknown",
     ]
 
 
@@ -262,3 +267,42 @@ def test_kills_and_missing_answers_still_count_without_the_latency_comparison():
     killed = build_node_facts("n1", {"oom_kills": 4, "killed": ["node etcd[9]"]})
     assert evaluate_phase(without_latency((*FACTS, *killed))).verdict is Verdict.FAIL
     assert evaluate_phase(without_latency(omit_topics("events"))).verdict is Verdict.UNKNOWN
+
+
+def build_search(*sizes_gib: int) -> PhaseEvidence:
+    """Build a search in which writes are three times as slow from 6 GiB on."""
+    steps = [
+        replace(
+            build_step(index, NODES, {"bytes": size}, {"written_bytes": 40 * GIB}),
+            facts=(StepFact(30.0, "load", {"held_bytes": size * GIB}), *omit_topics("load")),
+        )
+        for index, size in enumerate(sizes_gib)
+    ]
+    ramp = Ramp("bytes", (RampLevel(8 * GIB, {"bytes": "8GiB"}),), 1, 5, 10 * GIB)
+    phase = replace(build_phase("memory", steps), ramp=ramp)
+    return add_probe(phase, lambda _, step: 3.0 if int(str(step.params["bytes"])) >= 6 else 1.0)
+
+
+def test_search_gives_a_capacity_and_the_same_series_whatever_its_levels() -> None:
+    result = evaluate_phase(build_search(4, 8, 6, 5))
+    assert (result.verdict, result.measured) == (Verdict.PASS, "capacity is between 5 and 6 GiB")
+    assert result.capacity is not None
+    assert (result.capacity.carried, result.capacity.exceeded, result.capacity.available) == (
+        5 * GIB,
+        6 * GIB,
+        10 * GIB,
+    )
+    assert get_values(result).keys() == get_values(evaluate_phase(build_search(4, 5))).keys()
+
+
+@pytest.mark.parametrize(("ratio", "verdict"), [(1.0, Verdict.PASS), (1.5, Verdict.UNKNOWN), (3.0, Verdict.FAIL)])
+def test_probe_decides_a_written_step(ratio: float, verdict: Verdict) -> None:
+    result = evaluate_phase(add_probe(build_memory_phase(FACTS, build_latency_series(0.26)), lambda *_: ratio))
+    assert result.verdict is verdict
+    assert (result.capacity is not None and result.capacity.carried == 4 * GIB) is (verdict is Verdict.PASS)
+
+
+def test_probed_latency_that_stays_high_is_a_warning() -> None:
+    result = evaluate_phase(add_probe(build_memory_phase(), lambda *_: 1.0, after_ratio=3.0))
+    assert result.verdict is Verdict.PASS
+    assert (result.findings[0].code, result.findings[0].severity) == ("api-latency-not-recovered", Verdict.UNKNOWN)

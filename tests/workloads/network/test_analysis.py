@@ -185,3 +185,24 @@ def test_i4_nothing_measured_is_unknown() -> None:
     steps = [replace(entry, held=None) for entry in build_steps((1.0, 1.0, 1.0, 1.0), LAB)]
     result = evaluate_phase(build_phase("network", steps))
     assert (result.verdict, result.measured) == (Verdict.UNKNOWN, "no valid measurement")
+
+
+def test_capacity_is_the_best_pod_throughput_beside_that_of_the_nodes() -> None:
+    capacity = evaluate_phase(build_phase("network", build_steps((25.0, 20.0, 21.0, 26.0), LAB))).capacity
+    assert capacity is not None
+    assert (capacity.carried, capacity.available, capacity.unit) == (20.5, 25.5, "Gbit/s")
+
+
+@pytest.mark.parametrize(("pod_gbit", "verdict"), [(8.0, Verdict.PASS), (2.0, Verdict.UNKNOWN)])
+def test_one_planned_pair_is_a_note_unless_it_is_below_the_limit(pod_gbit: float, verdict: Verdict) -> None:
+    result = evaluate_phase(build_phase("network", build_steps((10.0, pod_gbit), LAB, paths=("host", "pod"))))
+    assert result.verdict is verdict
+    assert ("one pair of steps gives no range" in join_finding_texts(result)) is (verdict is Verdict.PASS)
+
+
+def test_wide_range_is_a_note_if_another_variant_passed_clearly() -> None:
+    clear, wide = build_steps((10, 8, 8, 10), LAB), build_steps((10, 4, 8, 10), LAB, first=4, streams=8)
+    result = evaluate_phase(build_phase("network", [*clear, *wide]))
+    assert (result.verdict, result.reasons) == (Verdict.PASS, ())
+    assert "too wide a range to decide" in join_finding_texts(result)
+    assert evaluate_phase(build_phase("network", wide)).verdict is Verdict.UNKNOWN
