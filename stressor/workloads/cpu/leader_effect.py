@@ -33,6 +33,10 @@ from stressor.workloads.cpu.placement import (
 
 MIN_ROUNDS = 3
 """With two, Student's t is 12.7 and almost no effect would show."""
+MIN_BLOCKS = math.ceil(MIN_ROUNDS / 2)
+"""A block is a round and its reverse."""
+MIN_NODES = 3
+"""The leader's, a follower's, and one whose server has no load in either arm."""
 _READYZ_SOURCE = "/readyz of the API servers without load, in rounds"
 _PROBE_SOURCE = f"{PROBE_SOURCE}, API servers without load, in rounds"
 
@@ -171,7 +175,9 @@ def _pool_windows(entry: _Round, turns: Sequence[_Turn], servers: Sequence[Probe
 def _explain_missing_interval(rounds: int, nodes: int) -> str:
     if rounds >= MIN_ROUNDS:
         return "too few of the probe's requests were answered: use a longer `hold`"
-    advice = "increase `turns`, and include the etcd leader's node" if nodes > 2 else "select at least 3 etcd hosts"
+    advice = "increase `turns`, and include the etcd leader's node"
+    if nodes < MIN_NODES:
+        advice = f"select at least {MIN_NODES} etcd hosts"
     return f"{rounds} rounds could be compared (minimum {MIN_ROUNDS}): {advice}"
 
 

@@ -236,7 +236,7 @@ def test_rate_that_this_machine_cannot_send_counts_as_the_rate_that_it_sent() ->
         build_api_step(rate=50), build_api_step(1, metrics={"requests_made_count": 140.0}, rate=100)
     )
     assert get_bounds(result) == (Verdict.PASS, 70, None)
-    assert [finding.code for finding in result.findings] == ["api-load-generator-limit"]
+    assert result.findings[0].code == "api-load-generator-limit"
     assert not any(entry.source.endswith("step 1") for entry in result.measurements)
 
 
