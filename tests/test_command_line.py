@@ -17,6 +17,7 @@ from stressor.manual import walk_commands
 from tests.support.child_process import run_isolated
 
 NUMBERS_WITHOUT_TIME = {
+    "cores",
     *("--blocks", "--churned", "--containers", "--last", "--loops", "--max-p", "--metrics", "--nodes"),
     *("--pods", "--port", "--rate", "--repeats", "--seed", "--verbose"),
 }

@@ -1,0 +1,47 @@
+"""Run suites to their end on the `stock` lab, and read their answers."""
+
+import json
+import time
+from dataclasses import dataclass
+
+from tests.e2e.access import start_profile
+from tests.e2e.harness import LabHarness
+
+
+def start_stock_lab() -> LabHarness:
+    start_profile("stock")
+    lab = LabHarness.from_lab()
+    if lab.stressor("preflight", "--only", "drill").returncode != 0:
+        drill = lab.stressor("drill")
+        assert drill.returncode == 0, drill.stdout
+    return lab
+
+
+@dataclass(frozen=True)
+class CompletedRun:
+    exit_code: int
+    took_s: int
+    report: dict
+
+    def find_measurement(self, name):
+        """Return the first phase's measurement of that name, or None."""
+        return next((entry for entry in self.report["phases"][0]["figures"] if entry["name"] == name), None)
+
+
+def run_suite(lab, suite, *options, timeout_s=600.0) -> CompletedRun:
+    """`suite` is a built-in suite's name or a path."""
+    started_s = time.monotonic()
+    result = lab.stressor("run", str(suite), *options, "-o", "json", timeout_s=timeout_s)
+    took_s = round(time.monotonic() - started_s)
+    report = json.loads(result.stdout)
+    assert "phases" in report, result.stderr + result.stdout
+    answers = [(phase["phase"], phase["verdict"], phase["measured"]) for phase in report["phases"]]
+    print(f"{report['run']}: exit {result.returncode} after {took_s} s: {answers}", flush=True)
+    return CompletedRun(result.returncode, took_s, report)
+
+
+def write_variant(folder, built_in, **overrides):
+    """Write a phase file that includes a built-in suite's phases with other values."""
+    path = folder / f"{built_in}-variant.yaml"
+    path.write_text(json.dumps({"suite": built_in, "baseline": "10s", "phases": [{"from": built_in, **overrides}]}))
+    return path
