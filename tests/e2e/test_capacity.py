@@ -1,0 +1,81 @@
+"""The built-in suites give answers on a healthy lab, and the same answers each time."""
+
+import json
+from statistics import median
+
+import pytest
+
+from tests.e2e.capacity import run_suite, start_stock_lab, write_variant
+
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(3600)]
+
+REPEATS = 5
+QUOTA_CORES, HIGHER_QUOTA_CORES = 0.8, 1.2
+"""Both leave the other nodes enough of two cores."""
+DEFAULT_QUOTA_CORES = 1.0
+LOADED_NODE = "cp-a"
+"""The first control-plane node, which the suite `cpu` selects."""
+HEALTHY_SUITES = {"cpu": 3, "memory": 4, "api": 4, "density": 4, "network": 2, "smoke": 2, "soak": 1}
+"""Runs of each built-in suite that needs no decision about storage."""
+
+
+@pytest.fixture
+def stock():
+    return start_stock_lab()
+
+
+def set_quota(lab, cores):
+    result = lab.stressor("lab", "quota", LOADED_NODE, str(cores))
+    assert result.returncode == 0, result.stderr
+
+
+def summarize_run(run, measurement):
+    entry = run.find_measurement(measurement) or {}
+    return {
+        "exit_code": run.exit_code,
+        "took_s": run.took_s,
+        **{key: entry.get(key) for key in ("value", "low", "high")},
+    }
+
+
+def test_evidence_knee(stock, tmp_path, record):
+    light = write_variant(tmp_path, "cpu", ramp={"from": "5%", "to": "15%", "step": "10%", "resolution": "5%"})
+    conditions = {
+        "quota": (QUOTA_CORES, "cpu", REPEATS),
+        "higher_quota": (HIGHER_QUOTA_CORES, "cpu", 1),
+        "light_load": (QUOTA_CORES, light, REPEATS),
+    }
+    runs = {}
+    try:
+        for name, (cores, suite, count) in conditions.items():
+            set_quota(stock, cores)
+            runs[name] = [summarize_run(run_suite(stock, suite), "knee_cores") for _ in range(count)]
+    finally:
+        set_quota(stock, DEFAULT_QUOTA_CORES)
+    record({"quota_cores": QUOTA_CORES, "higher_quota_cores": HIGHER_QUOTA_CORES, "runs": runs})
+    assert [run for group in runs.values() for run in group if run["exit_code"] or run["took_s"] > 300] == []
+    knees = [run["value"] for run in runs["quota"]]
+    assert None not in knees
+    assert max(knees) - min(knees) <= 0.1 * QUOTA_CORES
+    assert runs["higher_quota"][0]["value"] > max(knees)
+    assert [run["value"] for run in runs["light_load"]] == [None] * REPEATS
+
+
+def test_evidence_placement(stock, tmp_path, record):
+    """1 % of a core stands for no load: a step must start a process."""
+    suites = {"saturated": "cpu-placement", "idle": write_variant(tmp_path, "cpu-placement", params={"load": "1%"})}
+    runs = {
+        name: [summarize_run(run_suite(stock, suite), "leader_against_follower_ratio") for _ in range(REPEATS)]
+        for name, suite in suites.items()
+    }
+    record({"runs": runs})
+    assert [run for group in runs.values() for run in group if run["exit_code"]] == []
+    assert sum(run["low"] > 1 for run in runs["saturated"]) >= REPEATS - 1
+    assert [run for run in runs["idle"] if not run["low"] <= 1 <= run["high"]] == []
+
+
+def test_evidence_healthy(stock, record):
+    runs = {name: [run_suite(stock, name) for _ in range(count)] for name, count in HEALTHY_SUITES.items()}
+    codes = {name: [run.exit_code for run in group] for name, group in runs.items()}
+    record({name: {"exit_codes": codes[name], "took_s": median(run.took_s for run in runs[name])} for name in runs})
+    assert [code for group in codes.values() for code in group if code] in ([], [6]), json.dumps(codes)
