@@ -18,6 +18,8 @@ MAX_WINDOWS = 300
 """Per server and request type. Only the last five minutes of a longer interval are kept, which bounds memory."""
 MIN_COVERAGE = 0.5
 """The share of a hold that the probe must cover. With less, it may have missed the slow part."""
+MAX_DELAY_S = 4.0
+"""From the end of a probe window until it arrives, at most. A window waits for its slowest request."""
 _READYZ = "readyz"
 _INSTRUMENTS = (ProbeVerb.WRITE.value, ProbeVerb.GET.value, _READYZ)
 """In order of preference. The probe sends no writes in storage phases."""
@@ -33,10 +35,6 @@ class LatencyLog:
     from_s: float = math.inf
     to_s: float = math.inf
     series: Mapping[str, _Series] = field(default_factory=dict)
-
-    @property
-    def has_probe_data(self) -> bool:
-        return any(instrument != _READYZ for instrument in self.series)
 
     def add_probe_windows(self, windows: Iterable[ProbeWindow]) -> "LatencyLog":
         return self._add((window.verb.value, window) for window in windows if window.verb.value in _INSTRUMENTS)
@@ -70,11 +68,12 @@ class LatencyLog:
         }
         return LatencyLog(from_s, to_s, series)
 
-    def select_latest(self, count: int) -> "LatencyLog":
-        """Return the last `count` windows of each series."""
+    def select_latest(self, count: int, at_s: float) -> "LatencyLog":
+        """Return each series' last `count` windows of a second each, unless they are too old to describe `at_s`."""
+        recent = self.restrict_to(at_s - count - MAX_DELAY_S, math.inf)
         series = {
             instrument: {server: windows[-count:] for server, windows in servers.items()}
-            for instrument, servers in self.series.items()
+            for instrument, servers in recent.series.items()
         }
         return replace(self, series=series)
 

@@ -39,6 +39,8 @@ START_MARGIN_S = 60.0
 """Time from the start request to the last moment at which the entry point may start load."""
 STEP_OVERHEAD_S = 60.0
 """Worst case per step for arming, appearing and proving (see the limits in `controller.machine`)."""
+REPEATABLE_KINDS = frozenset({"cpu", "memory", "api", "density"})
+"""The kinds whose levels are judged by API latency. The analyses of the others do not pool repeated steps."""
 
 
 def build_plan(
@@ -238,6 +240,9 @@ def _validate_searches(plan: Plan) -> Iterator[str]:
         is_first = previous is None or previous.phase != step.phase
         if step.is_spare and (is_first or step.phase not in {*plan.ramps, *plan.extensions}):
             yield f"step {step.index} ({step.phase}): it is a spare step, but has no step to repeat"
+    for phase, kind in dict.fromkeys((step.phase, step.kind) for step in plan.steps if step.is_spare):
+        if kind not in REPEATABLE_KINDS:
+            yield f"phase {phase}: steps of kind `{kind}` cannot be repeated: remove `hold` under `extend`"
     for phase, ramp in plan.ramps.items():
         steps = [step for step in plan.steps if step.phase == phase]
         yield from (f"the ramp of phase {phase}: {error}" for error in validate_ramp(ramp, steps))

@@ -27,8 +27,8 @@ CHECK_PERIOD_S = 1.0
 """New latencies arrive once a second, so comparing them on every tick would add nothing."""
 RECENT_WINDOWS = 3
 """Latency is still high if the median of the last three seconds is."""
-RECOVERED_WINDOWS = 2 * MIN_SAMPLES
-"""The return to baseline is decided on the last ten seconds."""
+MIN_TAIL_WINDOWS = 5
+"""The return to baseline is decided on the second half of a cool-down, as in the analyses, but at least on these."""
 _NO_EXTENSION = Extension()
 
 
@@ -95,7 +95,7 @@ def _check_recent_latency(state: RunState, at_s: float) -> tuple[RunState, Slowd
     search, recent = replace(state.search, checked_s=at_s), None
     limit_s = max(RECOVERY_LIMIT_S if search.is_pending else 0.0, _get_extension(state, state.step).cool_down_s)
     if search.is_pending or at_s - state.stage_since_s < limit_s:
-        recent = measure_slowdown(search.baseline, (search.idle.select_latest(RECENT_WINDOWS),), min_samples=3)
+        recent = measure_slowdown(search.baseline, (search.idle.select_latest(RECENT_WINDOWS, at_s),), min_samples=3)
     if recent is not None and recent.is_high:
         search = replace(search, quiet_since_s=at_s)
     return replace(state, search=search), recent
@@ -201,13 +201,24 @@ def _find_cool_down_extension(state: RunState, at_s: float) -> fx.ExtendIdle | N
     search, limit_s = state.search, _get_extension(state, state.step).cool_down_s
     if state.stage is not Stage.COOLING or not state.is_phase_complete or at_s - state.stage_since_s >= limit_s:
         return None
-    latest = search.idle.select_latest(RECOVERED_WINDOWS)
-    slowdown = measure_slowdown(search.baseline, (latest,), min_samples=RECOVERED_WINDOWS)
-    if slowdown is not None:
-        is_within = slowdown.decision is LatencyDecision.WITHIN if slowdown.is_from_probe else not slowdown.is_high
-        if is_within and search.quiet_since_s < at_s:
-            return None
+    if search.quiet_since_s < at_s and _is_back_at_baseline(search, at_s):
+        return None
     return fx.ExtendIdle(state.step.phase, "cool-down", limit_s, "latency is not yet known to be back at the baseline")
+
+
+def _is_back_at_baseline(search: SearchState, at_s: float) -> bool:
+    """The tail of the cool-down decides. If it is fast but has too few requests, the whole cool-down may."""
+    windows = max(MIN_TAIL_WINDOWS, int((at_s - search.idle.from_s) / 2) - 1)
+    tail = measure_slowdown(search.baseline, (search.idle.select_latest(windows, at_s),))
+    if tail is None or tail.is_high:
+        return False
+    if not tail.is_from_probe:
+        # The analysis of /readyz needs as many fast medians as one median has samples.
+        return at_s - max(search.idle.from_s, search.quiet_since_s) >= 2 * MIN_SAMPLES + CHECK_PERIOD_S
+    if tail.decision is LatencyDecision.WITHIN:
+        return True
+    whole = measure_slowdown(search.baseline, (search.idle,))
+    return whole is not None and whole.decision is LatencyDecision.WITHIN
 
 
 def _find_baseline_extension(state: RunState, at_s: float) -> fx.ExtendIdle | None:

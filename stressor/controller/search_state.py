@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from stressor.controller.gate_margin import IdleValues, MarginMonitor
-from stressor.controller.latency_log import LatencyLog
+from stressor.controller.latency_log import MAX_DELAY_S, LatencyLog
 from stressor.controller.ramp import Trial
 
-PROBE_WAIT_S = 8.0
-"""How long after a hold its last probe windows may take. A window waits for its slowest request."""
+PROBE_WAIT_S = MAX_DELAY_S + 2.0
+"""How long after a hold the controller waits for its last probe window, which may end a second later."""
 RECOVERY_LIMIT_S = 30.0
 """How long a ramp waits between steps for latency to return to the baseline."""
 

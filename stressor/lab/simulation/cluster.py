@@ -600,9 +600,9 @@ class SimCluster:
         return 0.6 if self._has_fault(SimFault.SLOW_FSYNC) else 0.005
 
     def find_slowing_step(self, host: str) -> Step | None:
-        """Return the step whose load slows the host's API server now, if any."""
+        """Return the step whose load slows the host's API server, if any, in the middle of the last second."""
         step, until_s = self._last_loads.get(host, (None, 0.0))
-        return step if self.at_s < until_s + self.latency.linger_s else None
+        return step if self.at_s - 0.5 < until_s + self.latency.linger_s else None
 
     def _measure_probe(self) -> None:
         rate_per_s = self.plan.probe_rate_per_s
