@@ -121,7 +121,7 @@ class Slowdown:
         subject = f"{'API' if self.is_from_probe else '/readyz'} latency at {self.server}"
         if math.isinf(self.ratio):
             return f"{subject}: most requests failed"
-        return f"{subject} is {self.ratio:.1f} times the baseline (limit {SLO_RATIO:g})"
+        return f"{subject} is {self.ratio:.2f} times the baseline (limit {SLO_RATIO:g})"
 
 
 _SEVERITY = (LatencyDecision.WITHIN, LatencyDecision.UNDECIDED, LatencyDecision.ABOVE)

@@ -124,7 +124,8 @@ def format_level(ramp: Ramp, level: int) -> str:
     value = ramp.levels[level].value
     if ramp.unit == "bytes":
         return f"{value / 2**20:.0f} MiB"
-    return f"{format_number(value, 4)} {ramp.unit}"
+    unit = ramp.unit.removesuffix("s") if value == 1 and ramp.unit.isalpha() else ramp.unit
+    return f"{format_number(value, 4)} {unit}"
 
 
 def find_bracket(trials: Sequence[Trial]) -> tuple[int, int | None]:
@@ -198,7 +199,7 @@ def _choose_move(ramp: Ramp, trials: Sequence[Trial]) -> Choice:
         return Choice(f"repeating {format_level(ramp, bad)}, because only one step found it bad", bad)
     if good < 0:
         return build_stop(RampStopReason.BRACKETED, f"the lowest level, {format_level(ramp, bad)}, was not carried")
-    detail = f"capacity is between {format_level(ramp, good)} and {format_level(ramp, bad)}"
+    detail = f"no level lies between {format_level(ramp, good)} and {format_level(ramp, bad)}"
     return build_stop(RampStopReason.BRACKETED, detail)
 
 

@@ -41,7 +41,10 @@ from stressor.state.lifeline import get_state_dir
 
 SIMULATION_NOTICE = "SIMULATED: the controller is real; hosts and measurements are not."
 CAPACITY_STORY = "SIMULATED, 1 of 2: CPU load rises on a control-plane node until API writes slow down (fast-forward)."
-INCIDENT_STORY = "SIMULATED, 2 of 2: disk load on two workers slows the etcd of another cluster. Its first slow fsync stops all load."
+INCIDENT_STORY = (
+    "SIMULATED, 2 of 2: disk load on two workers slows the etcd of another cluster. "
+    "Its first slow fsync stops all load."
+)
 """The live screen shows this on every frame."""
 DECISION_PAUSE_S = 0.5
 SIMULATION_SUMMARY = (

@@ -10,7 +10,7 @@ from stressor.controller import schedule
 from stressor.lab.simulation.cluster import READYZ_SIGNAL, SimCluster
 from stressor.lab.simulation.incident import ELECTION_TIMEOUT_S
 from stressor.lab.simulation.latency import LatencyModel
-from stressor.lab.simulation.ramps import add_probe, make_cpu_phase, make_cpu_ramp
+from stressor.lab.simulation.ramps import PROBE_RATE_PER_S, make_cpu_phase, make_cpu_ramp
 from stressor.model import Extension, Host, Inventory, Plan, Role, Suite
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.base.spec import build_safety_gates
@@ -56,4 +56,4 @@ def _build_capacity_plan(run: str) -> Plan:
         signals=[spec for spec in SIGNALS if spec.name in names],
         safety_gates=gates,
     )
-    return add_probe(plan)
+    return replace(plan, probe_rate_per_s=PROBE_RATE_PER_S, probe_write_phases=(phase.name,))

@@ -1,0 +1,122 @@
+"""The choice of a ramp's next level, and the validation of ramps from plan files."""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+import pytest
+
+from stressor.controller.latency_log import LatencyLog, Slowdown
+from stressor.controller.ramp import Choice, Trial, choose_next_level
+from stressor.controller.schedule import compute_run_deadline_s, validate_plan
+from stressor.lab.simulation.ramps import make_cpu_phase, make_cpu_ramp, make_search_plan
+from stressor.model import Extension, Plan, Ramp, RampLevel, RampStopReason
+from stressor.stats.sequential import LatencyDecision
+
+RAMP = make_cpu_ramp(levels=20, stride=5)
+WITHIN, ABOVE, UNDECIDED = LatencyDecision.WITHIN, LatencyDecision.ABOVE, LatencyDecision.UNDECIDED
+
+
+def make_trial(level: int, ratio: float = 1.0, decision: LatencyDecision = WITHIN, **changes) -> Trial:
+    slowdown = Slowdown("cp", ratio, decision, is_from_probe=True)
+    return replace(Trial(level, LatencyLog(), slowdown, slowdown), **changes)
+
+
+def run_ramp(measure: Callable[[int], Trial], ramp: Ramp = RAMP, per_level: int = 1) -> tuple[list[int], Choice]:
+    trials: list[Trial] = []
+    while (choice := choose_next_level(ramp, trials, ramp.max_steps - len(trials), per_level)).level is not None:
+        trials.append(measure(choice.level))
+    return [trial.level for trial in trials], choice
+
+
+def get_stop_reason(choice: Choice) -> RampStopReason | None:
+    return choice.stop and choice.stop.reason
+
+
+@pytest.mark.parametrize("stride", [1, 4, 5, 25])
+def test_every_first_bad_level_is_found_and_confirmed(stride: int) -> None:
+    ramp = make_cpu_ramp(stride=stride, max_steps=21)
+    for first_bad in range(20):
+        levels, choice = run_ramp(
+            lambda n, bad=first_bad: make_trial(n, 3.0, ABOVE) if n >= bad else make_trial(n), ramp
+        )
+        assert get_stop_reason(choice) is RampStopReason.BRACKETED
+        assert {max(0, first_bad - 1), first_bad} <= set(levels)
+        assert levels.count(first_bad) + levels.count(first_bad + 1) == 2
+
+
+def test_ramp_without_a_bad_level_rises_by_strides_to_the_ceiling() -> None:
+    levels, choice = run_ramp(make_trial, make_cpu_ramp(stride=6))
+    assert (levels, get_stop_reason(choice)) == ([5, 11, 17, 19], RampStopReason.CEILING)
+
+
+def test_undecided_level_is_repeated_until_its_hold_is_used_up_then_judged_by_its_estimate() -> None:
+    def measure(level: int) -> Trial:
+        return make_trial(level, 1.2, UNDECIDED) if level == 9 else make_trial(level)
+
+    assert run_ramp(measure, per_level=3)[0] == [4, 9, 9, 9, 14, 19]
+    assert run_ramp(measure, per_level=1)[0] == [4, 9, 14, 19]
+
+
+def test_no_repeat_is_spent_where_it_cannot_change_the_result_much() -> None:
+    assert choose_next_level(RAMP, [make_trial(4, 1.45, UNDECIDED)], 12, 3).level == 9
+    between_neighbours = [make_trial(4), make_trial(6, 3.0, ABOVE), make_trial(5, 1.8, UNDECIDED)]
+    assert get_stop_reason(choose_next_level(RAMP, between_neighbours, 12, 3)) is RampStopReason.BRACKETED
+
+
+def test_repeats_leave_enough_steps_to_finish_the_search() -> None:
+    levels, choice = run_ramp(lambda level: make_trial(level, 1.2, UNDECIDED), replace(RAMP, max_steps=8), per_level=5)
+    assert (levels[-1], get_stop_reason(choice)) == (19, RampStopReason.CEILING)
+
+
+def test_i4_invalid_step_never_lets_the_ramp_rise() -> None:
+    levels, choice = run_ramp(lambda level: make_trial(level, invalid="no result" if level == 9 else ""))
+    assert (levels, get_stop_reason(choice)) == ([4, 9, 9], RampStopReason.INVALID_STEP)
+
+
+def test_overloaded_level_is_not_run_again() -> None:
+    levels, _ = run_ramp(lambda level: make_trial(level, overload="OOMKilled" if level >= 9 else ""))
+    assert levels == [4, 9, 6, 7, 8]
+
+
+def test_ramp_stops_rising_near_a_gate_but_still_bisects_below_a_bad_level() -> None:
+    levels, choice = run_ramp(lambda level: make_trial(level, near_gate="slow fsync" if level >= 9 else ""))
+    assert (levels, get_stop_reason(choice)) == ([4, 9], RampStopReason.NEAR_GATE)
+    levels, _ = run_ramp(lambda n: make_trial(n, 3.0, ABOVE, near_gate="slow fsync") if n >= 9 else make_trial(n))
+    assert levels == [4, 9, 6, 7, 8]
+
+
+def test_ramp_ends_when_its_steps_are_used_up() -> None:
+    levels, choice = run_ramp(make_trial, replace(RAMP, max_steps=2))
+    assert (levels, get_stop_reason(choice)) == ([4, 9], RampStopReason.STEP_LIMIT)
+
+
+def test_i2_plan_has_every_step_at_the_ceiling_and_time_for_every_extension() -> None:
+    plan = make_search_plan(make_cpu_phase(ramp=RAMP, extension=Extension(100.0, 16.0, 200.0)))
+    assert [step.params for step in plan.steps] == [RAMP.levels[-1].params] * RAMP.max_steps
+    fixed_s = compute_run_deadline_s(plan.baseline_s, (replace(step, max_extension_s=0.0) for step in plan.steps))
+    assert plan.deadline_s - fixed_s == 100.0 + 13 * 29.0 + 199.0
+    assert validate_plan(plan) == ()
+
+
+def replace_lowest_level(plan: Plan, **params) -> Plan:
+    return replace(plan, ramps={"cpu": replace(RAMP, levels=(RampLevel(0.1, params), *RAMP.levels[1:]))})
+
+
+@pytest.mark.parametrize(
+    ("damage", "message"),
+    [
+        (lambda plan: replace(plan, ramps={"cpu": replace(RAMP, levels=())}), "at least one level"),
+        (lambda plan: replace(plan, ramps={"cpu": replace(RAMP, stride=0)}), "stride of at least 1"),
+        (lambda plan: replace(plan, ramps={"cpu": replace(RAMP, levels=RAMP.levels[::-1])}), "ascending"),
+        (lambda plan: replace(plan, ramps={"cpu": make_cpu_ramp(cores=64)}), "parameters of its ceiling"),
+        (lambda plan: replace(plan, ramps={"other": RAMP}), "has no step to repeat"),
+        (lambda plan: replace_lowest_level(plan, workers=64, load="5%"), "exceed or differ"),
+        (lambda plan: replace_lowest_level(plan, workers=4, load="5%", bytes="1GiB"), "exceed or differ"),
+        (lambda plan: replace(plan, steps=plan.steps[:3]), "needs 14 planned steps"),
+        (lambda plan: replace(plan, extensions={"cpu": Extension(cool_down_s=9000.0)}), "does not cover"),
+        (lambda plan: replace(plan, extensions={"cpu": Extension(float("nan"))}), "must be finite"),
+        (lambda plan: replace(plan, steps=tuple(replace(s, kind="network") for s in plan.steps)), "cannot be repeated"),
+    ],
+)
+def test_damaged_ramp_in_a_plan_is_refused(damage: Callable[[Plan], Plan], message: str) -> None:
+    assert message in "; ".join(validate_plan(damage(make_search_plan(make_cpu_phase(ramp=RAMP)))))
