@@ -9,12 +9,13 @@ import pytest
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
 from stressor.errors import KubeError
 from stressor.kube.capacity import FreeResources
 from stressor.kube.job import build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.model import NodeFacts, NodeRequests
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
-from stressor.model import LoadResult, Plan, Verdict
+from stressor.model import LoadResult, Plan, Ramp, RampLevel, Verdict
 from stressor.report.phases import collect_evidence
 from stressor.run.job_watcher import JobProgress, JobWatcher, merge_pod_results
 from stressor.workloads.pod_startup import PodStartupRecorder, compute_free_capacity
@@ -114,6 +115,19 @@ def test_a_node_has_one_result_when_its_last_pod_has_ended() -> None:
     assert (event.result.node, event.result.verdict) == ("n1", Verdict.PASS)
     assert event.result.metrics == {"pods_count": 3.0, "pods_passed_count": 3.0}
     assert bench.poll_once() == []
+
+
+def test_ramp_step_ends_with_the_pods_of_its_level_and_not_of_its_ceiling() -> None:
+    ramp = Ramp("pods", (RampLevel(2, {"pods": 2}), RampLevel(3, {"pods": 3})), stride=1, max_steps=1)
+    bench = WatcherHarness(make_plan(STEP, ramps={STEP.phase: ramp}))
+    for index in (0, 1):
+        bench.finish_pod("n1", index)
+    chosen = replace(bench.plan, steps=(replace(STEP, params={"pods": 2}),))
+    bench.watcher.monitor.observe_event(RunState(chosen, Stage.LOADING, 0.0, started=True), ev.Tick(0.0, 0.0), ())
+    bench.watcher.poll_pods(bench.loads, bench.startups)
+    events = (bench.events.get() for _ in range(bench.events.qsize()))
+    (result,) = (event.result for event in events if isinstance(event, ev.LoadFinished))
+    assert (result.verdict, result.metrics["pods_count"]) == (Verdict.PASS, 2.0)
 
 
 def test_node_result_is_that_of_its_worst_pod() -> None:

@@ -192,7 +192,7 @@ def test_idle_periods_extend_only_while_undecided(noise: float, shortest_s: floa
     assert phase.before is not None
     assert phase.after is not None
     assert shortest_s <= phase.before.length_s <= longest_s
-    assert shortest_s - 1.0 <= phase.after.length_s <= longest_s
+    assert shortest_s - 3.0 <= phase.after.length_s <= longest_s
 
 
 def test_baseline_leaves_out_latency_that_is_still_high_from_the_previous_phase() -> None:

@@ -1,4 +1,4 @@
-"""Simulated runs with ramps and extensions: seeded ones with faults, and a healthy CPU ramp for the demo."""
+"""Simulated runs with ramps and extensions, and with seeded faults."""
 
 import math
 import random
