@@ -25,7 +25,7 @@ from stressor.controller import (
     stop,
 )
 from stressor.controller.dependencies import skip_current_phase
-from stressor.controller.probe_grants import add_probe_effects
+from stressor.controller.probe_grants import add_probe_baselines, add_probe_effects
 from stressor.controller.schedule import validate_plan
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision, stop_run
@@ -55,7 +55,7 @@ core (I10)."""
 
 def start_run(plan: Plan) -> Decision:
     """Return the initial state and the request to arm the guards. Refuse a plan that cannot be monitored or stopped."""
-    state = RunState(plan, Stage.ARMING, 0.0)
+    state = RunState(add_probe_baselines(plan), Stage.ARMING, 0.0)
     errors = validate_plan(plan)
     if errors:
         return stop.refuse_run(state, 0.0, "; ".join(errors))

@@ -1,15 +1,26 @@
 """Grants for the latency probe, which is load: it runs only while the controller is armed and ticking (I1, I2)."""
 
 from dataclasses import replace
+from itertools import pairwise
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.rate_limit import GRANT_LIFETIME_S
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision
+from stressor.model import Plan
 
 MAX_BASELINE_DELAY_S = 10.0
 """With the time limit for arming, this fits the allowance that a run's deadline makes before the baseline."""
+
+
+def add_probe_baselines(plan: Plan) -> Plan:
+    """Return the plan as it runs. The idle time between two phases is one's cool-down and the other's baseline. If the
+    probe writes in only one of them, they need different requests, so a separate baseline follows the cool-down."""
+    writes = plan.probe_write_phases
+    switches = {a.index for a, b in pairwise(plan.steps) if (a.phase in writes) != (b.phase in writes)}
+    steps = (replace(s, cool_down_s=s.cool_down_s + plan.baseline_s) if s.index in switches else s for s in plan.steps)
+    return replace(plan, steps=tuple(steps)) if switches else plan
 
 
 def add_probe_effects(event: ev.Event, decision: Decision) -> Decision:

@@ -20,6 +20,7 @@ from stressor.common.text import (
 )
 from stressor.common.units import format_number
 from stressor.controller.parts import expand_parts, list_part_steps
+from stressor.controller.probe_grants import add_probe_baselines
 from stressor.controller.schedule import compute_step_deadlines_s
 from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
@@ -148,7 +149,7 @@ def _suggest_next_step(preview: PlanPreview) -> NextStep:
 def render_plan_json(preview: PlanPreview) -> str:
     """Render one JSON object with a trailing newline."""
     plan = preview.plan
-    ends_s = compute_step_deadlines_s(plan.baseline_s, plan.steps)
+    ends_s = compute_step_deadlines_s(plan.baseline_s, add_probe_baselines(plan).steps)
     failures = (finding.code for finding in preview.findings if finding.level is CheckLevel.FAIL)
     facts = {
         "code": preview.error_code or next(failures, None),
@@ -220,7 +221,9 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
     yield from _render_heading(preview)
     yield from format_row("guarded", ", ".join(plan.guarded))
     yield from format_row("baseline", f"{format_number(plan.baseline_s)} s of monitoring without load")
-    for step, end_s in zip(plan.steps, compute_step_deadlines_s(plan.baseline_s, plan.steps), strict=True):
+    for step, end_s in zip(
+        plan.steps, compute_step_deadlines_s(plan.baseline_s, add_probe_baselines(plan).steps), strict=True
+    ):
         first = next(other for other in plan.steps if replace(other, index=step.index) == step)
         if step.is_spare:
             yield from format_row("STEP", f"{step.index} of {step.phase}, if needed; ends by {_format_duration(end_s)}")

@@ -16,9 +16,10 @@ from functools import partial
 from stressor.kube.connection import ApiServerCredentials, ApiTarget
 from stressor.kube.dialers import Dialer, dial_directly, dial_through_proxy, dial_through_ssh
 from stressor.kube.model import Credential
+from stressor.model import ProbeWindow
 from stressor.probe import messages, spec
-from stressor.probe.engine import Grant, ProbeEngine, ProbeServer, ProbeSettings
-from stressor.probe.messages import ProbeConfig, ProbeRoute
+from stressor.probe.engine import ProbeEngine, ProbeServer, ProbeSettings
+from stressor.probe.messages import Grant, ProbeConfig, ProbeRoute
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect_with_fallback
 
@@ -81,8 +82,8 @@ def _select_dialer(route: ProbeRoute, remote: Remote | None) -> Dialer:
 
 
 def _run_engine(engine: ProbeEngine, remotes: tuple[Remote, ...], channel: socket.socket) -> None:
-    def report(message: object) -> None:
-        messages.send_message(channel, message)
+    def report(windows: tuple[ProbeWindow, ...]) -> None:
+        messages.send_message(channel, list(windows))
 
     try:
         with ThreadPoolExecutor(spec.MAX_SERVERS) as pool:
@@ -91,7 +92,7 @@ def _run_engine(engine: ProbeEngine, remotes: tuple[Remote, ...], channel: socke
         engine.warm_up()
         # Without this, a full collection would scan all imported modules during a request.
         gc.freeze()
-        report(messages.Ready())
+        messages.send_message(channel, messages.Ready())
         engine.run(report)
     finally:
         channel.shutdown(socket.SHUT_WR)
@@ -102,8 +103,7 @@ def main() -> None:
     for number in (signal.SIGINT, signal.SIGHUP, signal.SIGTERM):
         signal.signal(number, lambda *_: None)
     sys.setswitchinterval(_SWITCH_INTERVAL_S)
-    config = messages.decode_message(sys.stdin.buffer.read())
-    assert isinstance(config, ProbeConfig)
+    config = messages.decode_config(sys.stdin.buffer.read())
     channel = socket.socket(fileno=int(sys.argv[1]))
     channel.set_inheritable(False)
     serve_run(config, channel)

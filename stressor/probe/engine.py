@@ -20,6 +20,7 @@ from stressor.kube.connection import ApiTarget
 from stressor.model import ProbeVerb, ProbeWindow
 from stressor.probe import spec
 from stressor.probe.connection import REQUEST_ERRORS, ProbeConnection
+from stressor.probe.messages import Grant
 from stressor.probe.windows import WindowRecorder
 
 LEAD_S = 0.005
@@ -48,13 +49,6 @@ class ProbeSettings:
     verbs: Sequence[ProbeVerb] = spec.VERB_MIX
     timeout_s: float = spec.TIMEOUT_S
     max_in_flight: int = spec.MAX_IN_FLIGHT
-
-
-class Grant(NamedTuple):
-    """Permission to start requests before `until_s`."""
-
-    until_s: float
-    may_write: bool
 
 
 class _DueRequest(NamedTuple):

@@ -1,15 +1,17 @@
 """What a run and its probe process send each other.
 
-Messages are pickled. They pass only through a socket pair and an anonymous file that the run created for its own child,
-so credentials appear in no command line, environment or file on disk.
+Messages are JSON. They pass only through a socket pair and an anonymous file, so credentials appear in no command
+line, environment or file on disk. Both ends are the same release, and nothing is stored.
 """
 
-import pickle
+import json
 import socket
 from dataclasses import dataclass, field
+from typing import Any, NamedTuple
 
 from stressor.kube.model import Credential
-from stressor.model import Host
+from stressor.model import Host, ProbeVerb, ProbeWindow
+from stressor.state.lifeline import encode_host, encode_set, parse_host
 
 _MAX_MESSAGE_BYTES = 2**17
 
@@ -57,23 +59,86 @@ class RequestFailed:
     reason: str
 
 
-def send_message(channel: socket.socket, message: object) -> bool:
+class Grant(NamedTuple):
+    """Permission to start requests before `until_s`."""
+
+    until_s: float
+    may_write: bool
+
+
+Message = Grant | Credential | Ready | CredentialRejected | RequestFailed | list[ProbeWindow]
+
+
+def encode_config(config: ProbeConfig) -> bytes:
+    routes = [
+        (r.server, r.url, r.proxy_url, r.tunnel_host and encode_host(r.tunnel_host), r.tunnel_address)
+        for r in config.routes
+    ]
+    authority = None if config.authority is None else config.authority.hex()
+    login = (_encode_message(config.credential), authority, config.server_name, config.name_is_fixed, config.headers)
+    return json.dumps((routes, config.namespace, config.rate_per_s, *login), default=encode_set).encode()
+
+
+def decode_config(data: bytes) -> ProbeConfig:
+    routes, namespace, rate_per_s, encoded, authority, server_name, name_is_fixed, headers = json.loads(data)
+    credential = _decode_message(encoded)
+    assert isinstance(credential, Credential)
+    return ProbeConfig(
+        tuple(ProbeRoute(name, url, proxy, host and parse_host(host), to) for name, url, proxy, host, to in routes),
+        namespace,
+        rate_per_s,
+        credential,
+        None if authority is None else bytes.fromhex(authority),
+        server_name,
+        name_is_fixed,
+        tuple(map(tuple, headers)),
+    )
+
+
+def send_message(channel: socket.socket, message: Message) -> bool:
     """Send without blocking. Return False if the peer is gone or is not reading."""
     try:
-        channel.send(pickle.dumps(message), socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL)
+        channel.send(json.dumps(_encode_message(message)).encode(), socket.MSG_DONTWAIT | socket.MSG_NOSIGNAL)
     except OSError:
         return False
     return True
 
 
-def receive_message(channel: socket.socket) -> object:
+def receive_message(channel: socket.socket) -> Message | None:
     """Wait for a message. Return None once the channel is closed."""
     try:
         data = channel.recv(_MAX_MESSAGE_BYTES)
     except OSError:
         return None
-    return decode_message(data) if data else None
+    return _decode_message(json.loads(data)) if data else None
 
 
-def decode_message(data: bytes) -> object:
-    return pickle.loads(data)  # noqa: S301 - only from the run or its own child
+def _encode_message(message: Message) -> tuple[object, ...]:
+    match message:
+        case Grant():
+            return "grant", message.until_s, message.may_write
+        case Credential():
+            return "credential", message.authorization, message.client_pem.hex()
+        case RequestFailed():
+            return "failed", message.server, message.reason
+        case list():
+            return "windows", *((w.server, w.verb, w.from_s, w.to_s, w.counts, w.timeouts, w.errors) for w in message)
+        case _:
+            return ("ready" if isinstance(message, Ready) else "rejected",)
+
+
+def _decode_message(fields: list[Any]) -> Message:
+    match fields:
+        case "grant", until_s, may_write:
+            return Grant(until_s, may_write)
+        case "credential", authorization, client_pem:
+            return Credential(authorization, bytes.fromhex(client_pem))
+        case "failed", server, reason:
+            return RequestFailed(server, reason)
+        case "windows", *windows:
+            return [
+                ProbeWindow(server, ProbeVerb(verb), from_s, to_s, tuple(map(tuple, counts)), timeouts, errors)
+                for server, verb, from_s, to_s, counts, timeouts, errors in windows
+            ]
+        case _:
+            return Ready() if fields == ["ready"] else CredentialRejected()

@@ -36,17 +36,11 @@ def find_read_only_reason(
 
 
 def add_probe(plan: Plan, rate_per_s: float, inventory: Inventory, storage_kinds: Collection[str]) -> Plan:
-    """Return the plan with the probe.
-
-    The idle time between two phases is one's cool-down and the other's baseline. If only one of them is a storage
-    phase, they need different requests, so the second gets a baseline of its own.
-    """
+    """Return the plan with the probe, and with time for the baselines that `add_probe_baselines` may add."""
     if not rate_per_s:
         return plan
-    switches = {a.index for a, b in pairwise(plan.steps) if (a.kind in storage_kinds) != (b.kind in storage_kinds)}
-    steps = (replace(s, cool_down_s=s.cool_down_s + plan.baseline_s) if s.index in switches else s for s in plan.steps)
-    deadline_s = plan.deadline_s + len(switches) * plan.baseline_s
-    plan = replace(plan, steps=tuple(steps), deadline_s=deadline_s, probe_rate_per_s=rate_per_s)
+    switches = sum(a != b for a, b in pairwise(step.kind in storage_kinds for step in plan.steps))
+    plan = replace(plan, deadline_s=plan.deadline_s + switches * plan.baseline_s, probe_rate_per_s=rate_per_s)
     return select_write_phases(plan, storage_kinds, find_read_only_reason(inventory))
 
 

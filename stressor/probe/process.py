@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import pickle
 import socket
 import subprocess
 import sys
@@ -14,8 +13,7 @@ from stressor.kube.connection import ApiServerCredentials
 from stressor.kube.model import CredentialError
 from stressor.model import ProbeWindow
 from stressor.probe import messages
-from stressor.probe.engine import Grant
-from stressor.probe.messages import ProbeConfig, ProbeRoute
+from stressor.probe.messages import Grant, ProbeConfig, ProbeRoute
 
 READY_LIMIT_S = 20.0
 """An SSH login and a TLS handshake. A slower process joins the run later."""
@@ -94,8 +92,8 @@ class ProbeProcess:
     def _read_messages(self) -> None:
         while (message := messages.receive_message(self._channel)) is not None:
             match message:
-                case tuple():
-                    self._on_windows(message)
+                case list():
+                    self._on_windows(tuple(message))
                 case messages.Ready():
                     self._ready.set()
                 case messages.CredentialRejected():
@@ -124,7 +122,7 @@ class ProbeProcess:
 
 def _start_child(config: ProbeConfig, channel: socket.socket, stderr_fd: int) -> subprocess.Popen[bytes]:
     with open(create_memory_file("probe-config"), "r+b") as stdin:
-        pickle.dump(config, stdin)
+        stdin.write(messages.encode_config(config))
         stdin.seek(0)
         # -P: modules in the working directory must not be imported by a process that holds credentials.
         argv = (sys.executable, "-P", "-m", "stressor.probe.child", str(channel.fileno()))

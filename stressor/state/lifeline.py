@@ -208,8 +208,8 @@ def write_lifeline(state: Path, lifeline: Lifeline) -> Path:
     trimmed = replace(lifeline, runs=lifeline.runs[-MAX_RUNS:], drills=lifeline.drills[-MAX_DRILLS:])
     is_first_schema = all(_fits_first_schema(route) for host in trimmed.hosts for route in host.routes)
     schema = FIRST_SCHEMA if is_first_schema else SCHEMA
-    document = {"schema": schema, **wire.to_dict(trimmed), "hosts": [*map(_encode_host, trimmed.hosts)]}
-    text = json.dumps(document, indent=1, default=_encode_set)
+    document = {"schema": schema, **wire.to_dict(trimmed), "hosts": [*map(encode_host, trimmed.hosts)]}
+    text = json.dumps(document, indent=1, default=encode_set)
     try:
         replace_file(path, text.encode("ascii") + b"\n")
     except OSError as error:
@@ -316,13 +316,13 @@ def replace_file(path: Path, data: bytes) -> None:
         os.close(folder)
 
 
-def _encode_host(host: Host) -> dict[str, Any]:
+def encode_host(host: Host) -> dict[str, Any]:
     """Store the etcd role under a separate key. Older releases reject unknown roles but ignore unknown keys."""
     data = wire.to_dict(replace(host, roles=host.roles - {Role.ETCD}))
     return {**data, "etcd_role": True} if Role.ETCD in host.roles else data
 
 
-def _encode_set(value: object) -> object:
+def encode_set(value: object) -> object:
     if isinstance(value, frozenset):
         return sorted(value)
     raise TypeError(f"a {type(value).__name__} cannot be stored in a lifeline file")
@@ -355,11 +355,11 @@ def _parse_lifeline(data: dict[str, object]) -> Lifeline:
     values = _select_known_fields(Lifeline, data, "cluster")
     hosts, runs = _require_list(values.pop("hosts")), _require_list(values.pop("runs", []))
     drills = tuple(map(_parse_drill, _require_list(values.pop("drills", []))))
-    nested = {"hosts": tuple(map(_parse_host, hosts)), "runs": tuple(map(_parse_run, runs)), "drills": drills}
+    nested = {"hosts": tuple(map(parse_host, hosts)), "runs": tuple(map(_parse_run, runs)), "drills": drills}
     return wire.from_dict(Lifeline, {**values, **nested})
 
 
-def _parse_host(data: dict[str, object]) -> Host:
+def parse_host(data: dict[str, object]) -> Host:
     values = _select_known_fields(Host, data, "name")
     etcd_role = {Role.ETCD} if data.get("etcd_role") is True else set()
     text_lists = ("fence", "fence_check", "ceph_pools", "ceph_secondary_pools", "discovered_fields")

@@ -256,12 +256,13 @@ def test_unknown_phases_are_all_named_with_a_suggestion(folder: PlanDirectory) -
 
 
 def test_complaint_48_plan_over_max_duration_is_refused(folder: PlanDirectory) -> None:
-    # 60 s to settle, 5 s of baseline before each of two steps of 60 + 60 s, and 30 s for an abort.
-    fits = folder.load_phase_file(PlanOptions(max_duration="340s"))
-    assert fits.plan.deadline_s == 340.0
+    # 60 s to settle, 5 s of baseline before each of two steps of 60 + 60 s, 5 s of cool-down with the probe's
+    # writes before the storage phase, and 30 s for an abort.
+    fits = folder.load_phase_file(PlanOptions(max_duration="345s"))
+    assert fits.plan.deadline_s == 345.0
     enforce_max_duration(fits)
-    with pytest.raises(Refused, match=r"340 s after the start.* allows 339 s: 1 s over the limit"):
-        enforce_max_duration(folder.load_phase_file(PlanOptions(max_duration="339s")))
+    with pytest.raises(Refused, match=r"345 s after the start.* allows 344 s: 1 s over the limit"):
+        enforce_max_duration(folder.load_phase_file(PlanOptions(max_duration="344s")))
     with pytest.raises(ConfigError, match="--max-duration: `5` is not a duration"):
         folder.load_phase_file(PlanOptions(max_duration="5"))
 

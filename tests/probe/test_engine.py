@@ -13,7 +13,6 @@ from stressor.kube.connection import ApiTarget, load_credentials
 from stressor.model import ProbeVerb
 from stressor.probe.engine import (
     WARM_CONNECTIONS,
-    Grant,
     ProbeEngine,
     ProbeServer,
     ProbeSettings,
@@ -21,6 +20,7 @@ from stressor.probe.engine import (
     measure_latency,
     read_boot_time_s,
 )
+from stressor.probe.messages import Grant
 from stressor.stats.latency import list_latencies_s
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.probe.api_server import RecordingServer, wait_until

@@ -12,7 +12,7 @@ from stressor.lab.simulation.cluster import InvariantViolation, SimCluster, SimF
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import ProbeVerb, ProbeWindow
 
-CPU = make_step(phase="cpu", kind="cpu", cool_down_s=4.0)
+CPU = make_step(phase="cpu", kind="cpu", cool_down_s=2.0)
 DISK = make_step(1, phase="disk", kind="disk", cool_down_s=2.0)
 
 

@@ -7,6 +7,7 @@ import pytest
 import yaml
 
 from stressor.common.checks import CheckLevel
+from stressor.controller.probe_grants import add_probe_baselines
 from stressor.errors import ConfigError
 from stressor.kube.transport import KubeRequest
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile, build_rbac_manifests
@@ -62,7 +63,9 @@ def test_i10_plan_declares_the_probe_and_gives_a_storage_phase_its_own_baseline(
     plan, without = build_plan(kinds=("cpu", "disk")), build_plan(kinds=("cpu", "disk"), rate_per_s=0.0)
     assert render_probe_row(plan) == "10 requests/s to each API server; 60% write a ConfigMap; it only reads in disk"
     assert (plan.probe_write_phases, render_probe_row(without)) == (("cpu",), "")
-    assert plan.steps[0].cool_down_s - without.steps[0].cool_down_s == plan.deadline_s - without.deadline_s == 5.0
+    assert plan.steps == without.steps
+    assert add_probe_baselines(plan).steps[0].cool_down_s - plan.steps[0].cool_down_s == 5.0
+    assert plan.deadline_s - without.deadline_s == 5.0
 
 
 @pytest.mark.parametrize(

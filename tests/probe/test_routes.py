@@ -1,0 +1,79 @@
+"""The probe on each way to an API server."""
+
+from contextlib import closing
+from types import SimpleNamespace
+
+import pytest
+
+from stressor.cluster.api_servers import ApiServers
+from stressor.kube.connection import load_credentials
+from stressor.kube.model import Credential
+from stressor.model import API_ENDPOINT_SOURCE, Host, Inventory, Role, Route, Transport
+from stressor.probe.engine import read_boot_time_s
+from stressor.probe.messages import ProbeConfig, ProbeRoute, decode_config, encode_config
+from stressor.probe.process import ProbeProcess
+from stressor.probe.routes import select_probe_routes
+from tests.contract.kube.test_readyz import GOOD, login, serve_tls
+from tests.probe.api_server import RecordingServer, wait_until
+from tests.support.sshd import running_sshd
+
+ENDPOINT = "https://127.0.0.1:8443/k8s/clusters/c"
+HOSTS = tuple(Host(f"cp{n}", (Route("127.0.0.1"),), apiserver_url=f"https://127.0.0.1:644{n}") for n in (1, 2))
+
+
+def select_routes(monkeypatch, inventory: Inventory, tunnels: dict[str, str | None]) -> tuple[ProbeRoute, ...]:
+    """`tunnels` has each host's tunnel address, "" if it is reached directly, or None if only with its own identity."""
+
+    def select_all(_self, names):
+        return {
+            name: SimpleNamespace(
+                target=None if tunnels[name] is None else SimpleNamespace(url=inventory.get_host(name).apiserver_url),
+                tunnel_address=tunnels[name],
+            )
+            for name in names
+        }
+
+    monkeypatch.setattr(ApiServers, "select_all", select_all)
+    monkeypatch.setattr("stressor.probe.routes.find_proxy_url", lambda _: "http://127.0.0.1:3128")
+    return select_probe_routes(inventory, ApiServers(inventory, login(GOOD, server=ENDPOINT)))
+
+
+def test_servers_are_probed_directly_or_through_their_host_but_a_bystander_is_not(monkeypatch):
+    bystander = Host("other", (), frozenset({Role.BYSTANDER}), apiserver_url="https://127.0.0.1:1")
+    assert select_routes(monkeypatch, Inventory("c", (*HOSTS, bystander)), {"cp1": "", "cp2": "127.0.0.1"}) == (
+        ProbeRoute("cp1", "https://127.0.0.1:6441"),
+        ProbeRoute("cp2", "https://127.0.0.1:6442", None, HOSTS[1], "127.0.0.1"),
+    )
+
+
+@pytest.mark.parametrize("inventory", [Inventory("c", HOSTS), Inventory("c", (), workers_only=True)])
+def test_endpoint_is_probed_once_where_no_server_takes_the_kubeconfigs_identity(monkeypatch, inventory):
+    assert select_routes(monkeypatch, inventory, {"cp1": None, "cp2": None}) == (
+        ProbeRoute(API_ENDPOINT_SOURCE, ENDPOINT, "http://127.0.0.1:3128"),
+    )
+
+
+def test_configuration_reaches_the_process_unchanged():
+    route = Route("127.0.0.1", jumps=(Route("127.0.0.2"),), agent_socket="/agent", is_agent_optional=True)
+    host = Host("cp", (route,), frozenset({Role.CONTROL_PLANE}), transport=Transport.OPENSSH)
+    routes = (ProbeRoute("cp", ENDPOINT, None, host, "127.0.0.1"), ProbeRoute("e", ENDPOINT, "http://127.0.0.1:3128"))
+    headers = (("Impersonate-Group", "a"), ("Impersonate-Group", "b"))
+    config = ProbeConfig(routes, "ns", 2.5, Credential("Bearer t", b"key\n"), b"ca\n", "name", True, headers)
+    assert decode_config(encode_config(config)) == config
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("transport", [Transport.PARAMIKO, Transport.OPENSSH])
+def test_probe_measures_through_an_ssh_tunnel(tmp_path, transport):
+    api, windows, problems = RecordingServer(), [], []
+    with serve_tls(GOOD, tmp_path, api.serve) as url, running_sshd(tmp_path) as sshd:
+        route = ProbeRoute("cp", url, None, sshd.host(transport), "127.0.0.1")
+        credentials = load_credentials(login(GOOD, server=url))
+        with closing(ProbeProcess([route], credentials, "ns", 10.0, windows.extend, problems.append)) as probe:
+            probe.wait_until_ready()
+            assert sshd.list_sessions()
+            probe.grant(read_boot_time_s() + 30.0, may_write=True)
+            wait_until(lambda: sum(count for window in windows for _, count in window.counts) >= 15)
+        wait_until(lambda: not any(thread.is_alive() for thread in api.connections))
+    assert problems == []
+    assert len(api.connections) < len(api.requests)
