@@ -6,6 +6,7 @@ from itertools import groupby
 
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
 from stressor.controller.parts import expand_parts
+from stressor.controller.probe_grants import add_probe_baselines
 from stressor.controller.state import sum_planned_s
 from stressor.model import Inventory, Plan, Role, Step
 from stressor.plan.ramps import count_typical_steps
@@ -90,7 +91,7 @@ def describe_total(plan: Plan) -> str:
         ("up to " if any(step.is_spare for step in plan.steps) else "") + _format_count(len(plan.steps), "step"),
         _format_count(jobs, "Job"),
     )
-    phases = (list(steps) for _, steps in groupby(plan.steps, key=lambda step: step.phase))
+    phases = (list(steps) for _, steps in groupby(add_probe_baselines(plan).steps, key=lambda step: step.phase))
     expected_s = plan.baseline_s + sum(_estimate_typical_s(plan, steps) for steps in phases)
     return f"{', '.join(counts)}; about {format_span(expected_s)}, at most {format_span(plan.deadline_s)}"
 

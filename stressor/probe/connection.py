@@ -31,26 +31,23 @@ class ProbeConnection:
         self._target, self._now_s, self._url = target, now_s, urlsplit(target.url)
         self._stream: Stream | None = None
         self._credential = Credential()
+        self._client_pem = b""
         self._used_s = 0.0
 
-    def is_ready(self) -> bool:
-        """Return whether a request needs no handshake."""
-        if self._stream is None or self._now_s() - self._used_s > MAX_IDLE_S:
-            return False
-        return self._target.credentials.source.get_credential(0.0).client_pem == self._credential.client_pem
+    def is_open(self) -> bool:
+        return self._stream is not None and self._now_s() - self._used_s <= MAX_IDLE_S
 
     def connect(self) -> None:
-        """Take the current credential, and open a new connection unless this one is ready."""
-        is_ready = self.is_ready()
+        """Open a new connection, unless this one is open and has the current client certificate."""
         credential = self._target.credentials.source.get_credential(0.0)
-        if not is_ready:
+        if not self.is_open() or credential.client_pem != self._client_pem:
             self.close()
             self._stream = self._target.open_tls_stream(credential, Deadline.after(GIVE_UP_S))
-            self._used_s = self._now_s()
-        self._credential = credential
+            self._client_pem, self._used_s = credential.client_pem, self._now_s()
 
     def encode_request(self, request: ProbeRequest) -> bytes:
-        """Encode a request with the credential of the last `connect`."""
+        """Encode a request with the current token."""
+        self._credential = self._target.credentials.source.get_credential(0.0)
         headers = [("Host", self._url.netloc), ("User-Agent", USER_AGENT), ("Accept", "application/json")]
         headers += self._target.credentials.list_headers(self._credential)
         if request.body:

@@ -211,7 +211,7 @@ class _ConnectionPool:
 
 
 class _Worker:
-    """Sends one request at a time on one connection. A warm worker connects between requests, where it is not timed."""
+    """Sends one request at a time on one connection. It reconnects between requests, where that is not timed."""
 
     def __init__(self, pool: _ConnectionPool, *, is_warm: bool) -> None:
         self._pool, self._engine, self._server, self.is_warm = pool, pool.engine, pool.server, is_warm
@@ -234,7 +234,7 @@ class _Worker:
         try:
             request = self.requests.get(timeout=RECONNECT_PERIOD_S)
         except queue.Empty:
-            if self.is_warm and not self.connection.is_ready() and self._pool.withdraw_warm(self):
+            if self.is_warm and not self.connection.is_open() and self._pool.withdraw_warm(self):
                 self._become_idle()
             return
         if request is not None:
@@ -242,7 +242,7 @@ class _Worker:
             self._become_idle(may_connect=is_reached)
 
     def _become_idle(self, *, may_connect: bool = True) -> None:
-        if self.is_warm and may_connect and not self._engine.stopped.is_set():
+        if may_connect and not self._engine.stopped.is_set():
             # A lasting failure is reported by the next request.
             with contextlib.suppress(*REQUEST_ERRORS):
                 self.connection.connect()
@@ -252,7 +252,8 @@ class _Worker:
         """Send the request once and record its result. Return False if no connection could be opened."""
         server, is_reached = self._server, False
         try:
-            self.connection.connect()
+            if not self.connection.is_open():
+                self.connection.connect()
             is_reached = True
             content = spec.build_request(request.verb, server.namespace, server.object_name, secrets.token_hex(8))
             encoded = self.connection.encode_request(content)

@@ -29,7 +29,7 @@ phases:
 
 def write_suite(tmp_path, tolerations="", role="worker"):
     path = tmp_path / "p.yaml"
-    path.write_text("probe: off\n" + SUITE.format(role=role, tolerations=tolerations))
+    path.write_text(SUITE.format(role=role, tolerations=tolerations) + "probe: off\n")
     return path
 
 

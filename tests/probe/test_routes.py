@@ -62,7 +62,7 @@ def test_configuration_reaches_the_process_unchanged():
     assert decode_config(encode_config(config)) == config
 
 
-@pytest.mark.slow
+@pytest.mark.ssh
 @pytest.mark.parametrize("transport", [Transport.PARAMIKO, Transport.OPENSSH])
 def test_probe_measures_through_an_ssh_tunnel(tmp_path, transport):
     api, windows, problems = RecordingServer(), [], []
