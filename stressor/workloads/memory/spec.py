@@ -31,6 +31,8 @@ BYTES_PER_BOGO_OP = MIB
 _OOM_KILL_MARKER = "killed by OOM killer"
 _FILL_BYTES_PER_S = 512 * MIB
 """A cautious rate at which one worker touches new pages. Chosen, not measured on large nodes."""
+_SLOW_FILL_BYTES_PER_S, _MAX_SLOW_FILL_S = 256 * MIB, 16
+"""A virtual machine is slower while its hypervisor maps the pages. A small load can afford to allow for that."""
 
 CHECKS: Mapping[str, ParamValidator] = {"bytes": allow_relative(require_range(parse_size_param, "1MiB", "16TiB"))}
 """Parameters of the load itself, which a soak takes too."""
@@ -88,6 +90,10 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
     return replace(result, verdict=merge_verdicts((result.verdict, Verdict.UNKNOWN)), problems=problems)
 
 
+def _estimate_fill_s(size_bytes: float) -> float:
+    return float(max(size_bytes // _FILL_BYTES_PER_S, min(size_bytes // _SLOW_FILL_BYTES_PER_S, _MAX_SLOW_FILL_S)))
+
+
 SCALE = LoadScale(
     param="bytes",
     unit="bytes",
@@ -99,5 +105,5 @@ SCALE = LoadScale(
     maximum=16 * 2**40,
     default_ceiling="80%",
     get_usable=lambda node, params: node.memory_bytes,
-    estimate_warm_up_s=lambda size_bytes: float(size_bytes // _FILL_BYTES_PER_S),
+    estimate_warm_up_s=_estimate_fill_s,
 )
