@@ -38,10 +38,10 @@ def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: st
     assert memory_spec.validate_params(params) == (text,)
 
 
-@pytest.mark.parametrize("share", ["40%", "40 %", "100% "])
-def test_percentage_is_rejected_with_reason(share: str) -> None:
-    (error,) = memory_spec.validate_params({"bytes": share})
-    assert error.startswith("`bytes` must be absolute, like 4GiB")
+@pytest.mark.parametrize(("value", "is_valid"), [("40%", True), ("100%", True), ("0%", False), ("101%", False)])
+def test_a_percentage_of_the_node_is_accepted_up_to_100(value: str, is_valid: bool) -> None:
+    errors = () if is_valid else (f"`bytes` must be 1% to 100%: {value!r}",)
+    assert memory_spec.validate_params({"bytes": value}) == errors
     assert "each node's free memory" in error
 
 
