@@ -3,7 +3,6 @@
 The first two last for a `with` block, and grow for at most its `duration_s`.
 """
 
-import resource
 import signal
 import threading
 import time
@@ -20,8 +19,10 @@ from stressor.lab.faults import LabFault, RunningLab, inject_fault
 from stressor.lab.launch import signal_process
 
 _PERIOD_S = 0.5
-_WATCH_PATH = "/api/v1/namespaces/default/secrets?watch=1&resourceVersion=0&timeoutSeconds=600"
+_WATCH_PATH = "/api/v1/namespaces/kube-public/configmaps?watch=1&resourceVersion=0&timeoutSeconds=600"
 """Nothing changes there, so the watches cost memory and no CPU."""
+_BALLAST = [("X-Stressor-Ballast", "x" * 2**19)]
+"""The server keeps a request's headers until it ends. Without these 512 KiB, a fast leak needs too many watches."""
 _REQUEST_TIMEOUT_S = 10.0
 
 
@@ -31,8 +32,6 @@ def leak_watches(target: ApiTarget, count: int, duration_s: float) -> Iterator[N
 
     Opens `count` watches over `duration_s`, each on its own connection. Raises LabError or KubeError if one fails.
     """
-    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
     opened = 0
 
     def open_due_watches(share: float) -> None:
@@ -50,7 +49,7 @@ def _open_watch(target: ApiTarget, watches: ExitStack) -> None:
     deadline = Deadline.after(_REQUEST_TIMEOUT_S)
     with connection.convert_errors(f"watch at {target.url}", _REQUEST_TIMEOUT_S):
         connection.connect(deadline)
-        response = watches.enter_context(connection.send("GET", _WATCH_PATH, [], deadline, None))
+        response = watches.enter_context(connection.send("GET", _WATCH_PATH, _BALLAST, deadline, None))
     if response.status != 200:
         raise LabError(f"{target.url} refused a watch with HTTP {response.status}")
 

@@ -20,7 +20,7 @@ from tests.e2e.harness import LabHarness, wait_for
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(600, func_only=True)]
 
 WORKERS = ("worker-a", "worker-b")
-LEAKED_WATCHES, FINAL_FLUSH_MS, CRASH_AFTER_S = 5000, 15.0, 110.0
+LEAKED_WATCHES, FINAL_FLUSH_MS, CRASH_AFTER_S = 800, 15.0, 100.0
 
 
 @pytest.fixture(scope="module")
@@ -33,11 +33,12 @@ def stock():
     return lab
 
 
-def start_soak(lab, folder, *, baseline=None, has_disk=True, **changes):
+def start_soak(lab, folder, *, baseline=None, has_disk=True, idle_pods=None, **changes):
     """Start the built-in soak-full, with these keys of its phase changed."""
     suite = yaml.safe_load(resolve_phase_file("soak-full").read_text())
     (phase,) = suite["phases"]
     phase |= changes
+    phase["params"]["idle_pods"] = idle_pods or phase["params"]["idle_pods"]
     if not has_disk:
         phase["kind"] = "soak"
         del phase["params"]["host_path"], phase["params"]["rate_iops"]
@@ -47,7 +48,8 @@ def start_soak(lab, folder, *, baseline=None, has_disk=True, **changes):
 
 
 def test_i5_abort_proves_all_six_parts_dead(stock, tmp_path):
-    run = start_soak(stock, tmp_path, baseline="1s", gates=[{"signal": "etcd_wal_fsync_slow_count", "above": 20}])
+    gates = [{"signal": "etcd_wal_fsync_slow_count", "above": 20}]
+    run = start_soak(stock, tmp_path, baseline="1s", idle_pods=1, gates=gates)
     try:
         run.wait_kind("effect.GrantRequests", 60.0)
         for host in WORKERS:
