@@ -150,7 +150,7 @@ def test_the_tunnel_costs_most_of_the_network_and_the_fabric_was_not_measured(
     phase_result = run_phase(replica, tmp_path, "network")
     assert (phase_result["verdict"], phase_result["binds"]) == ("fail", "offload")
     assert index_measurements(phase_result)["pod_of_host_tcp_1_ratio"] < 0.45
-    assert "fabric not measured" in join_findings(phase_result, "unknown")
+    assert "fabric not measured" in join_findings(phase_result, "pass")
 
 
 def test_etcd_takes_less_than_the_least_and_gives_its_room_back(replica: LabHarness, tmp_path: Path) -> None:

@@ -97,7 +97,7 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
     reasons = tuple(_find_gaps(phase, per_server_steps, bounds))
     is_known = not reasons and (bounds.is_known if phase.ramp else len(valid_steps) == len(steps))
     verdicts = (Verdict.PASS if is_known else Verdict.UNKNOWN, ready.verdict, *(entry.severity for entry in failures))
-    scope = "through the API endpoint" if phase.workers_only else "per API server"
+    scope = _describe_scope(phase)
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
@@ -123,6 +123,13 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
         capacity=bounds.build_capacity("API requests", "requests/s", scope) if not reasons else None,
         curve=capacity.build_curve(phase, bounds) if len(bounds.results) > 1 else (),
     )
+
+
+def _describe_scope(phase: PhaseEvidence) -> str:
+    """All servers share one etcd, so a rate that one carried says nothing about all at once."""
+    if phase.workers_only:
+        return "through the API endpoint"
+    return "per API server" if any(len(step.nodes) > 1 for step in phase.steps) else "on one API server"
 
 
 def _format_rate(rate_per_s: float) -> str:
@@ -182,7 +189,7 @@ def _collect_measurements(
 def _report_limits(phase: PhaseEvidence, valid_steps: Sequence[ApiStep], bounds: CapacityRange) -> Iterator[Finding]:
     """Note what limits the capacity other than failed requests, and what the result lacks."""
     if bounds.exceeded is not None and not bounds.exceeded.level.failure:
-        text = f"at {_format_rate(bounds.exceeded.level.load)} per API server, {bounds.describe_limit()}"
+        text = f"at {_format_rate(bounds.exceeded.level.load)} {_describe_scope(phase)}, {bounds.describe_limit()}"
         yield Finding(Verdict.PASS, text, _RATE_ADVICE, code="api-load-slows-api")
     limited = [entry for entry in valid_steps if rates.is_limited_by_clients(entry.step)]
     if limited:

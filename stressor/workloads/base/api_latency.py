@@ -141,10 +141,12 @@ def evaluate_recoveries(phase: PhaseEvidence) -> dict[str, LatencyRecovery]:
 MIN_TAIL_S = 6.0
 """The end of a cool-down that is compared with the baseline: its second half, but at least this."""
 _ROLLING_WINDOWS = 3
+_WIDER_TAIL_S = 11.0
+"""Ten whole windows, as many as the controller uses to end an extended cool-down."""
 
 
 def _evaluate_probed_recovery(phase: PhaseEvidence, server: ProbedServer) -> LatencyRecovery:
-    """Decide by the end of the cool-down. If that has too few requests, a fast cool-down as a whole suffices."""
+    """Decide by the end of the cool-down. If that has too few requests, a longer fast period suffices."""
     unknown = LatencyRecovery(LatencyRecoveryState.UNKNOWN, source=PROBE_SOURCE)
     after = phase.after
     if phase.before is None or after is None:
@@ -155,8 +157,8 @@ def _evaluate_probed_recovery(phase: PhaseEvidence, server: ProbedServer) -> Lat
         return replace(unknown, reason="the probe has too few results before or after the load")
     if tail.decision is LatencyDecision.ABOVE:
         return replace(unknown, state=LatencyRecoveryState.NOT_RECOVERED, ratio=tail.ratio)
-    is_fast_overall = tail.ratio <= SLO_RATIO and server.compare_with_baseline(after).decision is LatencyDecision.WITHIN
-    if tail.decision is LatencyDecision.WITHIN or is_fast_overall:
+    wider = server.compare_with_baseline(TimeWindow(max(after.from_s, after.to_s - _WIDER_TAIL_S), after.to_s))
+    if tail.ratio <= SLO_RATIO and LatencyDecision.WITHIN in (tail.decision, wider.decision):
         within_s = _find_first_fast_s(server, after)
         return replace(unknown, state=LatencyRecoveryState.RECOVERED, within_s=within_s, ratio=tail.ratio)
     return replace(unknown, ratio=tail.ratio, reason=f"the {after.length_s:.0f} s cool-down was too short to decide")

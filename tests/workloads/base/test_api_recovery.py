@@ -5,10 +5,11 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import Finding
-from stressor.model import Verdict
+from stressor.model import ProbeVerb, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, TimeWindow
 from stressor.workloads.registry import evaluate_phase, get_workload
 from tests.support.phase_evidence import build_phase, build_step
+from tests.support.probe_windows import add_probe
 from tests.workloads.cpu.test_analysis import build_latency_series, build_ramp
 
 KINDS = ("api", "control_plane", "cpu", "density", "disk", "isolation", "network")
@@ -67,3 +68,17 @@ def test_stopped_phase_gets_no_recovery_finding() -> None:
 )
 def test_latency_based_phases_get_no_duplicate_recovery_result(evidence: PhaseEvidence) -> None:
     assert evaluate_phase(evidence) == get_workload(evidence.kind).evaluate(evidence)
+
+
+def test_recovery_time_from_the_probe_is_a_series_of_its_own() -> None:
+    phase = add_probe(build_phase("future_kind", [build_step(0, ["cp-a"])]), lambda *_: 3.0)
+    (measurement,) = evaluate_phase(phase).measurements
+    assert (measurement.name, measurement.value, measurement.source) == (RECOVERY_TIME, 3.0, "the latency probe")
+
+
+def test_reads_are_compared_if_the_probe_did_not_write_during_the_load() -> None:
+    phase = build_phase("future_kind", [build_step(0, ["cp-a"])])
+    writes = [window for window in add_probe(phase, lambda *_: 1.0).probe if window.to_s <= BASELINE_S]
+    reads = add_probe(phase, lambda *_: 1.0, after_ratio=3.0, verb=ProbeVerb.GET).probe
+    result = evaluate_phase(replace(phase, probe=[*writes, *reads]))
+    assert {finding.code for finding in result.findings} == {"api-latency-not-recovered"}
