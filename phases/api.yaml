@@ -13,5 +13,6 @@ phases:
     hold: 8s
     cool_down: 2s
     deadline: 60s
+    params: {clients: 30}    # at the ceiling, open watches alone occupy 10
     ramp: {to: 100, step: 25, resolution: 5}
     extend: {baseline: 20s, hold: 16s, cool_down: 20s}

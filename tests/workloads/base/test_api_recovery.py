@@ -8,7 +8,7 @@ from stressor.common.results import Finding
 from stressor.model import ProbeVerb, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, TimeWindow
 from stressor.workloads.registry import evaluate_phase, get_workload
-from tests.support.phase_evidence import build_phase, build_step
+from tests.support.phase_evidence import BASELINE_S, build_phase, build_step
 from tests.support.probe_windows import add_probe
 from tests.workloads.cpu.test_analysis import build_latency_series, build_ramp
 
