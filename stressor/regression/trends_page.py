@@ -1,0 +1,28 @@
+"""Render the trends of a history as one self-contained HTML file, without scripts."""
+
+from importlib.resources import files
+
+from stressor.regression import render
+from stressor.regression.model import RunHistory
+from stressor.regression.render import Evaluations, RegressionContext
+from stressor.regression.trends import TrendState, build_trends
+from stressor.report.html.render import hash_for_csp, load_environment, read_asset
+
+
+def render_trends_page(history: RunHistory, evaluations: Evaluations, since: int, context: RegressionContext) -> str:
+    """Regressions come first, and metrics without a change are folded away."""
+    trends, style = build_trends(history, evaluations, since, context), read_asset("page.css")
+    source = files(__package__).joinpath("trends.html.j2").read_text(encoding="utf-8")
+    return (
+        load_environment()
+        .from_string(source)
+        .render(
+            context=context,
+            runs=history.runs,
+            verdict=render.get_history_verdict(evaluations, since),
+            trends={state.name.lower(): [trend for trend in trends if trend.state is state] for state in TrendState},
+            new_series=list(render.describe_new_series(context)),
+            style=style,
+            policy=f"style-src '{hash_for_csp(style)}'",
+        )
+    )
