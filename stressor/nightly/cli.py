@@ -11,7 +11,7 @@ from stressor.history.service import resolve_store_location, store_option
 from stressor.nightly import metrics, profiles, rerun
 from stressor.nightly.notify.sender import Notifier, notify_option
 from stressor.nightly.service import NightlyRequest, run_nightly
-from stressor.regression.options import RuleOverrides, ack_option, load_acks, rule_options
+from stressor.regression.options import RuleOverrides, ack_option, html_option, load_acks, rule_options
 
 
 @click.command("nightly", context_settings={"ignore_unknown_options": True})
@@ -38,6 +38,7 @@ from stressor.regression.options import RuleOverrides, ack_option, load_acks, ru
     is_flag=True,
     help="Exit 0 instead of 6 while the history is too short for a baseline. Failed runs still fail.",
 )
+@html_option
 @click.option("--junit", metavar="FILE", help="Also write a JUnit report.")
 @click.option("--markdown", metavar="FILE", help='Append a Markdown summary, for example to "$GITHUB_STEP_SUMMARY".')
 @click.option(
@@ -57,6 +58,7 @@ def nightly_command(
     ack: str | None,
     confirm_within: str | None,
     pass_while_learning: bool,
+    html: str | None,
     junit: str | None,
     markdown: str | None,
     textfile: Path | None,
@@ -87,6 +89,7 @@ def nightly_command(
         profiles=profiles.parse_profile_options(options, run_args),
         location=resolve_store_location(store),
         textfile=textfile and validate_textfile_path(textfile),
+        html=html,
         junit=junit,
         markdown=markdown,
         as_json=output == "json",

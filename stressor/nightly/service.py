@@ -36,7 +36,8 @@ from stressor.preflight.checks.cold_abort import NIGHTLY_VARIABLE
 from stressor.regression import sources
 from stressor.regression.detect import Ack, evaluate_regressions
 from stressor.regression.options import RuleOverrides
-from stressor.regression.render import RegressionContext
+from stressor.regression.service import build_context
+from stressor.regression.trends_page import render_trends_page
 from stressor.report import records
 from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from stressor.run.follow_up import RESERVE_VARIABLE
@@ -56,6 +57,7 @@ class NightlyRequest:
     profiles: NightlyProfileOptions | None
     location: str
     textfile: Path | None
+    html: str | None
     junit: str | None
     markdown: str | None
     as_json: bool
@@ -94,6 +96,9 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
                 write_report(request.junit, "w", render.render_nightly_junit(nightly))
             if request.markdown:
                 write_report(request.markdown, "a", render.render_nightly_markdown(nightly))
+            if request.html and nightly.history.runs:
+                page = render_trends_page(nightly.history, nightly.evaluations, 0, nightly.context)
+                write_report(request.html, "w", page)
             if request.textfile is not None:
                 export_nightly_metrics(request.textfile, outcome, nightly, ended_unix_s)
             report_text = render_nightly_json(nightly) if request.as_json else render_nightly_text(nightly)
@@ -154,7 +159,7 @@ def evaluate_nightly_run(
             causes = sources.find_causes(store, suite_history.stored_runs, status.evaluations)
     except (StressorError, OSError) as error:
         return replace(nightly, problem=f"not evaluated: {error}")
-    context = RegressionContext(run.cluster, run.suite, suite_history.too_new, causes=causes).with_acks(status)
+    context = replace(build_context(suite_history), causes=causes).with_acks(status)
     return replace(
         nightly, run=run, history=history, evaluations=status.evaluations, context=context, updates=status.updates
     )

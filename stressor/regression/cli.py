@@ -1,13 +1,16 @@
 """`stressor changepoints`: find the run in which a metric regressed, from the history or from a file."""
 
+from pathlib import Path
+
 import click
 
 from stressor.common.options import output_option
+from stressor.errors import ConfigError
 from stressor.history.service import store_option
 from stressor.regression.file_source import ReadOptions
-from stressor.regression.options import RuleOverrides, load_acks, rule_options
+from stressor.regression.options import RuleOverrides, html_option, load_acks, rule_options
 from stressor.regression.render import get_history_exit_code, render_changepoints_json, render_changepoints_text
-from stressor.regression.service import ChangeQuery, evaluate_history_file, evaluate_stored_history
+from stressor.regression.service import ChangeQuery, EvaluatedHistory, evaluate_history_file, evaluate_stored_history
 from stressor.tables.model import normalize_text
 from stressor.tables.numbers import DecimalMark
 from stressor.tables.options import decimal_option
@@ -18,6 +21,16 @@ def _check_time_format(_: click.Context, __: click.Parameter, value: str | None)
     if value is not None and value not in NAMED_FORMATS and "%" not in value:
         raise click.BadParameter(f"use {', '.join(NAMED_FORMATS)}, or a pattern such as %d%m%Y")
     return value
+
+
+def _write_trends_page(path: Path, result: EvaluatedHistory) -> None:
+    # Imported late: only this option needs the template engine.
+    from stressor.regression.trends_page import render_trends_page
+
+    try:
+        path.write_text(render_trends_page(*result), encoding="utf-8")
+    except OSError as error:
+        raise ConfigError((f"--html {path}: cannot be written: {error.strerror}",)) from error
 
 
 @click.command("changepoints")
@@ -50,6 +63,7 @@ def _check_time_format(_: click.Context, __: click.Parameter, value: str | None)
 )
 @click.option("--cluster", help="Use only stored runs on this cluster.")
 @click.option("--suite", help="Use only stored runs of this suite.")
+@html_option
 @store_option
 @output_option
 def changepoints_command(
@@ -65,6 +79,7 @@ def changepoints_command(
     labels: tuple[str, ...],
     cluster: str | None,
     suite: str | None,
+    html: str | None,
     store: str | None,
     output: str,
 ) -> None:
@@ -85,14 +100,19 @@ def changepoints_command(
     acks = None if ack is None else load_acks(ack)
     if file is None and (time_format or decimal or labels):
         raise click.UsageError("--time-format, --decimal and --label need a FILE")
+    if html and Path(html).resolve() in (Path(name).resolve() for name in (file, ack, store) if name):
+        raise click.UsageError(f"--html would overwrite the input {html}")
     if file is not None and (cluster or suite or store):
         raise click.UsageError("--cluster, --suite and --store cannot be used with FILE")
     query = ChangeQuery(overrides, acks, names, since)
     if file is None:
-        history, evaluations, first, context = evaluate_stored_history(query, store, cluster, suite)
+        result = evaluate_stored_history(query, store, cluster, suite)
     else:
         options = ReadOptions(time_format, decimal, names, labels)
-        history, evaluations, first, context = evaluate_history_file(query, file, options)
+        result = evaluate_history_file(query, file, options)
+    if html:
+        _write_trends_page(Path(html), result)
+    history, evaluations, first, context = result
     render = render_changepoints_json if output == "json" else render_changepoints_text
     click.echo(render(history, evaluations, first, context), nl=False)
     raise SystemExit(int(get_history_exit_code(evaluations, first)))

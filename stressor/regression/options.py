@@ -69,6 +69,7 @@ rule_options = combine_options(
         help="Significance level. 0.001 finds small changes sooner, with more false positives.",
     ),
 )
+html_option = click.option("--html", metavar="FILE", help="Also write an HTML page of trends with change points.")
 ack_option = click.option(
     "--ack", metavar="FILE", help="YAML file of acknowledged regressions, which do not fail the result."
 )

@@ -45,7 +45,7 @@ MAX_NAMED_METRICS = 5
 MAX_SHOWN_RATIO = 1000
 """Above this ratio the old level was nearly zero, so the absolute change is shown."""
 _EXIT_CODES = {Verdict.PASS: ExitCode.PASS, Verdict.UNKNOWN: ExitCode.INCONCLUSIVE, Verdict.FAIL: ExitCode.REGRESSION}
-_DIRECTION_LABELS = {
+DIRECTION_LABELS = {
     WorseDirection.HIGHER: "higher is worse",
     WorseDirection.LOWER: "lower is worse",
     WorseDirection.EITHER: "any change is worse",
@@ -61,7 +61,7 @@ class RegressionContext:
     `cluster`, `suite` and `causes` are empty for a file. `too_new` maps metrics that are not evaluated yet to their
     number of runs. `causes` and `profiles` are keyed by metric and the change's first run. `label_columns` are a file's
     non-metric columns. `learning` has the series of the `too_new` metrics, and `new_series` says by phase why earlier
-    runs do not count.
+    runs do not count. With acks, `all_changes` also has the changes that are no longer reported.
     """
 
     cluster: str = ""
@@ -75,11 +75,19 @@ class RegressionContext:
     unmatched_acks: Sequence[UnmatchedAck] = ()
     learning: Mapping[str, MetricSeries] = field(default_factory=dict)
     new_series: Mapping[str, str] = field(default_factory=dict)
+    all_changes: Mapping[str, Sequence[ChangePoint]] = field(default_factory=dict)
 
     def with_acks(self, status: RegressionStatus) -> "RegressionContext":
         """Add the state of the acks. One for a metric that is too new to evaluate does not count as unmatched."""
         unmatched = tuple(entry for entry in status.unmatched_acks if entry.ack.metric not in self.too_new)
-        return replace(self, acknowledged=status.acknowledged, expired=status.expired, unmatched_acks=unmatched)
+        changes = {name: entry.evaluation.changes for name, entry in status.cache.items()}
+        return replace(
+            self,
+            acknowledged=status.acknowledged,
+            expired=status.expired,
+            unmatched_acks=unmatched,
+            all_changes=changes,
+        )
 
 
 EMPTY_CONTEXT = RegressionContext()
@@ -221,7 +229,7 @@ def _render_metric(
     metric = history.metrics[name]
     measured = sum(value is not None for value in metric.values)
     runs = f"measured by {measured} of {len(metric.values)} runs"
-    yield from format_row("METRIC", f"{name}: {_DIRECTION_LABELS[metric.rules.worse]}, {runs}")
+    yield from format_row("METRIC", f"{name}: {DIRECTION_LABELS[metric.rules.worse]}, {runs}")
     marked_runs = list(mark_change_runs(metric, changes))
     rows = [
         (str(index), format_timestamp(history.runs[index].at_s), format_compact(metric.values[index]), *cells)

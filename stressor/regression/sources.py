@@ -2,7 +2,7 @@
 
 import json
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
@@ -94,9 +94,24 @@ def read_suite_history(
         runs_of_phase = comparable[metric.phase]
         if runs_of_phase.difference and len(runs_of_phase.positions) < MIN_DATA_POINTS:
             new_series[metric.phase] = runs_of_phase.difference
+    for name in _list_replaced_metrics(metrics, phases.values()):
+        metrics.pop(name, None)
+        learning.pop(name, None)
     too_new = {name: _count_values(series.values) for name, series in learning.items()}
     history_runs = tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs)
     return SuiteHistory(runs, RunHistory(history_runs, metrics), too_new, column_cache, learning, new_series)
+
+
+def _list_replaced_metrics(metrics: Mapping[str, MetricSeries], phases: Iterable[StoredPhase]) -> list[str]:
+    """List the coarse metrics whose replacement has a baseline and a value in the latest run."""
+    measured = {name for name, series in metrics.items() if series.values[-1] is not None}
+    return [
+        f"{phase.phase}/{coarse}"
+        for phase in phases
+        if (workload := WORKLOADS_BY_KIND.get(phase.kind))
+        for coarse, fine in workload.replaced_measurements.items()
+        if f"{phase.phase}/{fine}" in measured
+    ]
 
 
 def _get_tools(kind: str) -> tuple[str, ...]:

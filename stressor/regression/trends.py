@@ -62,10 +62,14 @@ def build_trends(
         metric, state = history.metrics[name], _classify_metric(reported, changes, evaluation.unknown)
         caption = "; ".join(filter(None, (render.DIRECTION_LABELS[metric.rules.worse], evaluation.unknown)))
         summaries = tuple(_summarize_change(history, name, change, context) for change in reversed(changes))
-        trends.append(MetricTrend(name, state, caption, _build_chart(history, name, caption, metric, changes), summaries))
+        trends.append(
+            MetricTrend(name, state, caption, _build_chart(history, name, caption, metric, changes), summaries)
+        )
     for name, metric in context.learning.items():
         caption = f"measured by {context.too_new[name]} runs; {MIN_DATA_POINTS} are needed"
-        trends.append(MetricTrend(name, TrendState.LEARNING, caption, _build_chart(history, name, caption, metric, ()), ()))
+        trends.append(
+            MetricTrend(name, TrendState.LEARNING, caption, _build_chart(history, name, caption, metric, ()), ())
+        )
     return sorted(trends, key=lambda trend: trend.state)
 
 
@@ -98,7 +102,7 @@ def _summarize_change(history: RunHistory, name: str, change: ChangePoint, conte
 def _format_value(name: str, value: float) -> str:
     """A metric's name may end in its source. Ratios stay plain numbers, because most are multiples."""
     measurement = name.partition(" (")[0]
-    return format_signal_value(measurement, value) if measurement.endswith(("_s", "_bytes")) else format_compact(value)
+    return format_signal_value(measurement, value) if measurement.endswith("_s") else format_compact(value)
 
 
 def _build_chart(

@@ -23,6 +23,7 @@ from stressor.model import LoadResult, Plan, Step, Verdict
 from stressor.run.pod_monitor import PodMonitor
 from stressor.run.startup_watcher import StartupWatcher
 from stressor.workloads.base.driver import FactRecorder
+from stressor.workloads.density import spec as density_spec
 from stressor.workloads.pod_startup import PodStartupRecorder
 from stressor.workloads.registry import get_workload
 
@@ -183,6 +184,9 @@ class JobWatcher:
         return apply_termination_causes(self._parse_pod_log(pod, step, node), pod)
 
     def _parse_pod_log(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
+        if step.kind == density_spec.KIND and pod.exit_code == 0:
+            # An idle pod prints nothing, and reading hundreds of logs would hold up the polls.
+            return density_spec.parse_result("", 0, step.hold_s, node)
         try:
             text = self.kube.read_pod_log(
                 pod.namespace, pod.name, limit_bytes=LOG_LIMIT_BYTES, deadline_s=POLL_DEADLINE_S

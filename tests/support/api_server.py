@@ -4,6 +4,7 @@ import base64
 import contextlib
 import datetime
 import ipaddress
+import queue
 import socket
 import ssl
 import threading
@@ -63,13 +64,17 @@ class Authority:
 
 @dataclass
 class ApiServer:
-    """`authorize` returns the status for an identity (a token, or a certificate's common name) and a path."""
+    """`authorize` returns the status for an identity (a token, or a certificate's common name) and a path.
+
+    If `watch_chunks` is set, a watch sends them as they come, and ends at an empty one.
+    """
 
     authorize: Callable[[str, str], int]
     url: str = ""
     port: int = 0
     requests: list[tuple[str, str]] = field(default_factory=list)
     connections: list[socket.socket] = field(default_factory=list)
+    watch_chunks: queue.SimpleQueue[bytes] | None = None
 
     def drop_connections(self) -> None:
         for connection in self.connections:
@@ -101,7 +106,14 @@ def serve_api(authority: Authority, folder: Path, authorize: Callable[[str, str]
             path = self.path.partition("?")[0]
             api.requests.append((identity, path))
             body = b"up 1\n" if path.endswith("/metrics") else b'{"kind": "List", "items": []}'
-            self.send_response_only(api.authorize(identity, path))
+            self.send_response_only(status := api.authorize(identity, path))
+            if status == 200 and api.watch_chunks is not None and "watch=" in self.path:
+                self.send_header("Transfer-Encoding", "chunked")
+                self.end_headers()
+                for chunk in iter(api.watch_chunks.get, b""):
+                    self.wfile.write(b"%x\r\n%s\r\n" % (len(chunk), chunk))
+                self.wfile.write(b"0\r\n\r\n")
+                return
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
             self.wfile.write(body)

@@ -11,6 +11,7 @@ from stressor.report.capacity import describe_capacity, format_amount
 from stressor.report.html.plots import Axis, Bar, BarChart, LineChart, Marker, Point, build_axis, build_time_axis
 from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.cpu.analysis import KNEE_CORES, get_ramp_latencies_s
+from stressor.workloads.density.watched_stages import WATCH_SOURCE
 from stressor.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
 
 _CONTRAST = re.compile(r"(without_load_)?(\w+)_against_(\w+)_ratio")
@@ -140,9 +141,11 @@ def _build_startup_chart(phase: PhaseResult) -> BarChart | None:
     if phase.kind != "density":
         return None
     groups: dict[str, list[Bar]] = defaultdict(list)
-    for match, item in _match_measurements(phase, _STARTUP_STAGE):
+    stages = list(_match_measurements(phase, _STARTUP_STAGE))
+    watched = [(match, item) for match, item in stages if item.source == WATCH_SOURCE]
+    for match, item in watched if any(item.value for _, item in watched if "total" in item.name) else stages:
         bar = _build_bar(match[2], item, lambda value_s: format_duration(value_s) if value_s else "under 1 s")
-        groups[f"{match[1].replace('_', ' ')} ({item.source})"].append(bar)
+        groups[f"{match[1].removeprefix('startup_').replace('_', ' ')} ({item.source})"].append(bar)
     return _build_bar_chart("Pod start-up by stage", "Thin lines are the timing's precision.", groups)
 
 

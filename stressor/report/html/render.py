@@ -58,26 +58,31 @@ def render_live_page(status: LiveRunStatus, timeline: Timeline, dashboard: Dashb
 def _render_page(report: RunReport, timeline: Timeline, interactive: bool, **context: object) -> str:
     breaches = (*report.warnings, report.stop.breach if report.stop else None)
     fired = frozenset(breach.signal for breach in breaches if breach is not None)
-    style, script = _read_asset("page.css"), _read_asset("page.js") if interactive else ""
+    style, script = read_asset("page.css"), read_asset("page.js") if interactive else ""
     breach_chart = charts.build_breach_chart(timeline, report.stop)
     shown = breach_chart.signal if breach_chart else None
-    script_policy = f"; script-src '{_hash_for_csp(script)}'" if script else ""
-    return _load_template().render(
-        report=report,
-        timeline=timeline,
-        breach_chart=breach_chart,
-        charts=[chart for chart in charts.build_signal_charts(timeline, fired) if chart.signal != shown],
-        style=style,
-        script=script,
-        policy=f"style-src '{_hash_for_csp(style)}'{script_policy}",
-        **context,
+    script_policy = f"; script-src '{hash_for_csp(script)}'" if script else ""
+    return (
+        load_environment()
+        .get_template("page.html.j2")
+        .render(
+            report=report,
+            timeline=timeline,
+            breach_chart=breach_chart,
+            charts=[chart for chart in charts.build_signal_charts(timeline, fired) if chart.signal != shown],
+            style=style,
+            script=script,
+            policy=f"style-src '{hash_for_csp(style)}'{script_policy}",
+            **context,
+        )
     )
 
 
 @cache
-def _load_template() -> jinja2.Template:
+def load_environment() -> jinja2.Environment:
+    """Return the environment with this package's templates, which other pages may import."""
     environment = jinja2.Environment(
-        loader=jinja2.FunctionLoader(_read_asset),
+        loader=jinja2.FunctionLoader(read_asset),
         autoescape=True,
         undefined=jinja2.StrictUndefined,
         trim_blocks=True,
@@ -108,7 +113,7 @@ def _load_template() -> jinja2.Template:
         "VALUE_STEPS": charts.VALUE_STEPS,
         "UNFINISHED_NOTE": UNFINISHED_NOTE,
     }
-    return environment.get_template("page.html.j2")
+    return environment
 
 
 def _escape_unprintable(value: object) -> object:
@@ -122,9 +127,9 @@ def _format_percent(value: float, total: float) -> str:
     return f"{100 * value / total:.2f}%"
 
 
-def _read_asset(name: str) -> str:
+def read_asset(name: str) -> str:
     return files(__package__).joinpath(name).read_text(encoding="utf-8")
 
 
-def _hash_for_csp(text: str) -> str:
+def hash_for_csp(text: str) -> str:
     return f"sha256-{base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()}"

@@ -71,5 +71,7 @@ class Workload:
     """The load image's tools that it runs. Another version of one starts new series."""
     spread_measurements: tuple[str, ...] = ()
     """Measurements whose interval is the spread across hosts, not an uncertainty."""
+    replaced_measurements: Mapping[str, str] = field(default_factory=dict)
+    """Coarse measurements that are stored, but not evaluated while the finer one that each maps to is."""
     merges_steps: bool = False
     """Whether measurements do not name their step: if one step is invalid, another's would take its place."""

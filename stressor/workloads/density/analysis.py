@@ -13,7 +13,6 @@ from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, format_step_reasons, sort_findings
 from stressor.workloads.base.readiness import evaluate_readiness
 from stressor.workloads.density.burst import (
-    TIMESTAMP_STAGE_MEASUREMENTS,
     Burst,
     describe_image_pulls,
     evaluate_timestamps,
@@ -29,10 +28,6 @@ from stressor.workloads.density.levels import (
     get_ramp_limit_s,
 )
 from stressor.workloads.density.timeline import WATCH_STATUS_TOPIC
-from stressor.workloads.density.watched_stages import WATCH_STAGE_MEASUREMENTS
-
-STAGE_MEASUREMENTS = TIMESTAMP_STAGE_MEASUREMENTS | WATCH_STAGE_MEASUREMENTS
-"""The names of the measurements that time a startup stage."""
 
 
 def evaluate_density_phase(phase: PhaseEvidence) -> PhaseResult:

@@ -23,7 +23,6 @@ _STAGE_BOUNDS: Mapping[str, Callable[[PodTiming], tuple[float | None, float | No
     "container": lambda pod: (pod.sandbox_s, pod.running_s),
 }
 """The kubelet stage is the sandbox stage plus the container stage."""
-WATCH_STAGE_MEASUREMENTS = frozenset(f"startup_{stage}_{name}_s" for stage in _STAGE_BOUNDS for name in QUANTILES)
 
 
 @dataclass(frozen=True, slots=True)

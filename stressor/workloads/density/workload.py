@@ -1,7 +1,7 @@
 """The definition of the `density` workload."""
 
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.density import analysis, spec
+from stressor.workloads.density import analysis, burst, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -14,5 +14,6 @@ WORKLOAD = Workload(
     startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
     evaluate=analysis.evaluate_density_phase,
     spread_measurements=("node_pods_per_s",),
+    replaced_measurements=burst.REPLACED_MEASUREMENTS,
     merges_steps=True,
 )

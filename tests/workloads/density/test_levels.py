@@ -1,0 +1,114 @@
+"""Evaluating density phases that were timed by a watch: written steps, searched ramps and the fallback."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.model import Ramp, Verdict
+from stressor.workloads.base.analysis import StepFact
+from stressor.workloads.density.timeline import PodTiming
+from stressor.workloads.registry import evaluate_phase
+from tests.support.phase_evidence import build_phase
+from tests.support.pod_events import build_timing, build_watched_step
+from tests.workloads.density.test_analysis import build_ready_series, get_measurement
+
+RAMP = Ramp("pods", (), 1, 9, limits={"pod_startup_p99_s": 5.0, "pods_not_started_count": 0.0})
+UNSCHEDULABLE = PodTiming(0.0, was_unschedulable=True)
+
+
+def evaluate(*steps, ramp=None):
+    return evaluate_phase(replace(build_phase("density", steps, [build_ready_series()]), ramp=ramp))
+
+
+def build_level(index, pods, total_s, **options):
+    return build_watched_step(index, [build_timing(total_s)] * pods, **options)
+
+
+def get_range(result):
+    return result.capacity.carried, result.capacity.exceeded
+
+
+def find_note(result, code):
+    return next(finding for finding in result.findings if (finding.code, finding.severity) == (code, Verdict.PASS))
+
+
+@pytest.mark.parametrize(("total_s", "verdict"), [(3.2, "pass"), (4.9, "pass"), (5.05, "unknown"), (5.2, "fail")])
+def test_four_pods_are_decided_against_the_default_limit(total_s, verdict):
+    assert evaluate(build_level(0, 4, total_s)).verdict == verdict
+
+
+def test_stages_are_measured_beside_the_timestamps():
+    result = evaluate(build_level(0, 4, 3.25))
+    stages = ("total", "scheduler", "kubelet", "sandbox", "container")
+    assert [get_measurement(result, f"startup_{stage}_p50_s").value for stage in stages] == [3.25, 0.05, 3.2, 2.9, 0.3]
+    mean = get_measurement(result, "startup_mean_s")
+    assert (mean.low, mean.value, mean.high, mean.n) == (3.15, 3.25, 3.35, 8)
+    assert get_measurement(result, "kubelet_p50_s").value == 3.0
+
+
+def test_sandbox_is_left_out_if_kubelets_do_not_report_it():
+    result = evaluate(build_watched_step(0, [replace(build_timing(2.0), sandbox_s=None)] * 4))
+    assert not [item for item in result.measurements if item.name.startswith(("startup_sandbox", "startup_container"))]
+
+
+def test_written_steps_have_a_capacity_and_fail_at_the_largest():
+    result = evaluate(build_level(0, 4, 2.0), build_level(1, 8, 4.0), build_level(2, 16, 9.0))
+    assert (result.verdict, get_range(result)) == (Verdict.FAIL, (8, 16))
+    assert result.findings[0].code == "kubelet-startup-slow"
+    curve = [(point.load, point.value_s) for point in result.curve if point.series.endswith("p99")]
+    assert curve == [(4, 2.0), (8, 4.0), (16, 9.0)]
+
+
+def test_written_step_with_mostly_unschedulable_pods_fails():
+    result = evaluate(build_watched_step(0, [build_timing(2.0), *[UNSCHEDULABLE] * 3]))
+    assert (result.verdict, get_range(result)) == (Verdict.FAIL, (None, 4))
+
+
+def test_ramp_passes_with_a_range_and_is_measured_at_its_first_level():
+    result = evaluate(build_level(0, 4, 2.0), build_level(1, 16, 9.0), build_level(2, 10, 4.5), ramp=RAMP)
+    assert (result.verdict, get_range(result)) == (Verdict.PASS, (10, 16))
+    assert result.measured.startswith("between 10 and 16 pods per node")
+    assert get_measurement(result, "startup_mean_s").value == 2.0
+
+
+def test_ramp_that_fills_the_node_passes():
+    full = build_watched_step(1, [*[build_timing(2.0)] * 6, UNSCHEDULABLE, UNSCHEDULABLE])
+    result = evaluate(build_level(0, 4, 2.0), full, ramp=RAMP)
+    assert (result.verdict, get_range(result)) == (Verdict.PASS, (4, 8))
+    assert result.capacity.limited_by == "4 of 16 pods found their node full or never started"
+
+
+def test_invalid_level_of_a_ramp_is_a_note_and_no_other_level_replaces_it():
+    result = evaluate(replace(build_level(0, 4, 2.0), seen={}), build_level(1, 8, 3.0), ramp=RAMP)
+    assert (result.verdict, get_range(result), result.reasons) == (Verdict.PASS, (8, None), ())
+    assert "no guard saw the load" in find_note(result, "density-doubt").text
+    assert get_measurement(result, "startup_mean_s").value is None
+
+
+@pytest.mark.parametrize(("total_s", "verdict"), [(3.0, Verdict.PASS), (20.0, Verdict.UNKNOWN)])
+def test_image_pull_is_never_a_capacity_limit_or_a_measurement(total_s, verdict):
+    step = build_level(0, 4, total_s)
+    step = replace(step, facts=(*step.facts, StepFact(0.0, "image", {"nodes": {"n1": "pulled"}})))
+    result = evaluate(step, ramp=RAMP)
+    assert (result.verdict, get_measurement(result, "startup_mean_s").value, result.curve) == (verdict, None, ())
+
+
+def test_unpolled_readiness_is_a_note():
+    result = evaluate_phase(build_phase("density", [build_level(0, 4, 2.0)]))
+    assert result.verdict is Verdict.PASS
+    assert "readiness was not polled" in find_note(result, "density-doubt").text
+
+
+def test_login_that_may_not_watch_gets_the_timestamps_and_a_note():
+    result = evaluate(build_level(0, 4, 1.5, problem="this login may not watch pods"))
+    assert (result.verdict, result.confidence) == (Verdict.PASS, "8 of 8 pods, 1 s resolution")
+    assert not [item for item in result.measurements if item.name.startswith("startup_")]
+    assert "may not watch pods" in find_note(result, "pod-watch-incomplete").text
+
+
+def test_i4_untimed_pods_leave_only_the_figures_that_they_cannot_change():
+    untimed = replace(build_timing(0.5), is_reliable=False)
+    result = evaluate(build_watched_step(0, [*[build_timing(3.0)] * 3, untimed]))
+    values = [get_measurement(result, f"startup_{name}_s").value for name in ("total_p50", "total_p99", "mean")]
+    assert (result.verdict, values) == (Verdict.PASS, [3.0, None, None])
+    assert "2 of 8 pods" in find_note(result, "pod-watch-incomplete").text
