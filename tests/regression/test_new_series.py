@@ -105,6 +105,7 @@ def test_history_of_the_first_release_survives_an_upgrade_and_then_shows_a_slowe
         assert evaluate_latest(store, slower[-1])[0] == [f"{phase.phase}/kubelet_p50_s"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("carried", "is_regression"), [(18.0, False), (14.0, True)])
 def test_capacity_must_fall_by_more_than_one_level(tmp_path, carried, is_regression):
     with open_store(str(tmp_path / "history.db")) as store:
