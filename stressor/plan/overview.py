@@ -9,9 +9,9 @@ from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
 from stressor.controller.state import sum_planned_s
 from stressor.model import Inventory, Plan, Role, Step
-from stressor.plan.ramps import count_typical_steps
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
+from stressor.workloads.base.scaling import count_typical_steps
 from stressor.workloads.registry import get_workload, is_podless_step
 
 _HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")

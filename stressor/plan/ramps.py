@@ -9,7 +9,7 @@ from stressor.common.units import format_number
 from stressor.config.schema import DEADLINE_LIMIT_S
 from stressor.model import Extension, Host, ParamValue, Phase, RampRange
 from stressor.plan.placement import list_possible_etcd_hosts
-from stressor.workloads.base.scaling import LoadScale, is_relative
+from stressor.workloads.base.scaling import LoadScale, count_typical_steps, is_relative
 from stressor.workloads.base.spec import parse_ratio_param
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.registry import WORKLOADS, WORKLOADS_BY_KIND
@@ -47,11 +47,6 @@ def build_grid(ramp: RampRange, scale: LoadScale) -> RampGrid:
     step = step or max(ceiling / DEFAULT_RISES, resolution or 0.0)
     resolution = resolution or min(ceiling / DEFAULT_LEVELS, step)
     return RampGrid(start or resolution, ceiling, step, resolution, is_relative(written_ceiling))
-
-
-def count_typical_steps(levels: int, stride: int) -> int:
-    """Return the steps for every rise and the bisection of one rise."""
-    return math.ceil(levels / stride) + math.ceil(math.log2(stride))
 
 
 def count_max_steps(phase: Phase, levels: int, stride: int) -> int:

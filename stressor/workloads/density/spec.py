@@ -99,8 +99,10 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
 
 def count_free_slots(node: UsableResources, params: Params) -> int | None:
     """Return how many more pods with these requests fit on the node, or None if any of its limits is unknown."""
+    if node.free is None:
+        return None
     needs = get_requirements(params)
-    capacity = node.free and compute_pod_capacity(node.free, needs.cpu_request_cores, needs.memory_request_bytes)
+    capacity = compute_pod_capacity(node.free, needs.cpu_request_cores, needs.memory_request_bytes)
     return None if capacity is None or capacity.unknown else capacity.pods
 
 

@@ -42,7 +42,6 @@ def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: st
 def test_a_percentage_of_the_node_is_accepted_up_to_100(value: str, is_valid: bool) -> None:
     errors = () if is_valid else (f"`bytes` must be 1% to 100%: {value!r}",)
     assert memory_spec.validate_params({"bytes": value}) == errors
-    assert "each node's free memory" in error
 
 
 def test_command_holds_requested_bytes() -> None:
