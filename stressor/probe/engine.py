@@ -50,6 +50,12 @@ class ProbeSettings:
     timeout_s: float = spec.TIMEOUT_S
     max_in_flight: int = spec.MAX_IN_FLIGHT
 
+    @property
+    def max_writes_in_flight(self) -> int:
+        """An API server repeats a patch in etcd if another changed the object first. Many overlapping writes would
+        multiply the load on an etcd that is already slow. The default rate gets four."""
+        return max(4, math.ceil(0.4 * self.rate_per_s))
+
 
 class _DueRequest(NamedTuple):
     due_s: float
@@ -135,7 +141,7 @@ class ProbeEngine:
         with self._recorder_lock:
             self._recorder.record_due(pool.server.name, request.verb, request.due_s)
         # After a stall of this process, the backlog is not sent as a burst.
-        worker = None if now_s - request.due_s > self.settings.timeout_s else pool.take_worker()
+        worker = None if now_s - request.due_s > self.settings.timeout_s else pool.take_worker(request.verb)
         if worker is None:
             self.record_result(pool.server.name, request, math.inf)
         else:
@@ -177,8 +183,16 @@ class _ConnectionPool:
         count = min(WARM_CONNECTIONS, self.engine.settings.max_in_flight)
         return [self._start_worker(is_warm=True) for _ in range(count)]
 
-    def take_worker(self) -> "_Worker | None":
+    def take_worker(self, verb: ProbeVerb) -> "_Worker | None":
         """Return an idle worker, or None if the most requests allowed are in flight."""
+        is_write = verb is ProbeVerb.WRITE
+        if is_write and sum(worker.is_writing for worker in self._workers) >= self.engine.settings.max_writes_in_flight:
+            return None
+        if (worker := self._take_idle_or_start()) is not None:
+            worker.is_writing = is_write
+        return worker
+
+    def _take_idle_or_start(self) -> "_Worker | None":
         with self._lock:
             if self._idle_warm:
                 return self._idle_warm.popleft()
@@ -218,6 +232,7 @@ class _Worker:
         self.connection = ProbeConnection(pool.server.target, read_boot_time_s)
         self.requests = queue.SimpleQueue[_DueRequest | None]()
         self.has_tried_to_connect = threading.Event()
+        self.is_writing = False
 
     def run(self) -> None:
         try:
@@ -239,6 +254,7 @@ class _Worker:
             return
         if request is not None:
             is_reached = self._send_request(request)
+            self.is_writing = False
             self._become_idle(may_connect=is_reached)
 
     def _become_idle(self, *, may_connect: bool = True) -> None:

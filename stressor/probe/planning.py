@@ -62,13 +62,13 @@ def describe_missing_permission(results: Sequence[AccessResult]) -> str:
 
 
 def remove_probe(plan: Plan, reason: str) -> Plan:
-    return replace(plan, probe_rate_per_s=0.0, probe_write_phases=(), probe_note=reason)
+    return replace(plan, probe_rate_per_s=0.0, probe_write_phases=(), probe_note=f"off: {reason}")
 
 
 def describe_probe(plan: Plan) -> str:
     """Describe the probe's load, or why there is none."""
     if not plan.probe_rate_per_s:
-        return f"off: {plan.probe_note}"
+        return plan.probe_note
     return "; ".join(_list_probe_facts(plan))
 
 

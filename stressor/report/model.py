@@ -183,7 +183,7 @@ class GateFact:
 
 @wire.names(
     "guarded steps deadline_s namespace storage_notes accepted gates workers_only? omitted_gates?",
-    "spare_steps? dropped_before?",
+    "spare_steps? dropped_before? probe_note?",
 )
 @dataclass(frozen=True, slots=True)
 class PlanFact:
@@ -201,6 +201,7 @@ class PlanFact:
     omitted_gates: tuple[str, ...] = ()
     spare_steps: int = 0
     dropped_before: int = 0
+    probe_note: str = ""
 
 
 @wire.names("ok detail")

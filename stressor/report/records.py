@@ -119,6 +119,7 @@ def parse_plan_summary(data: RecordData) -> PlanFact:
         deadline_s=get_number(data, "deadline_s"),
         namespace=get_text(data, "namespace"),
         storage_notes=get_texts(data, "storage_notes"),
+        probe_note=get_text(data, "probe_note"),
         accepted=get_texts(data, "accepted"),
         gates=tuple(gates),
         workers_only=data.get("workers_only") is True,

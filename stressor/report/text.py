@@ -82,6 +82,8 @@ def _render_header(report: RunReport) -> Iterator[str]:
         return
     if report.plan.workers_only:
         yield from format_row("ETCD", describe_unwatched_etcd(report.plan.omitted_gates))
+    if report.plan.probe_note:
+        yield from format_row("PROBE", report.plan.probe_note)
     for note in report.plan.storage_notes:
         yield from format_row("STORAGE", note)
     for note in report.plan.accepted:

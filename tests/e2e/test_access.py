@@ -9,12 +9,15 @@ from pathlib import Path
 
 import pytest
 
+from stressor.journal.reader import read_journal
 from stressor.lab import faults
 from stressor.lab.access import bastion, services, token_plugin
 from stressor.lab.access.etcd_tls import METRICS_PORT
 from stressor.lab.components import Component, LabNode
 from stressor.lab.faults import LabFault
 from stressor.lab.launch import signal_process
+from stressor.report.probe_windows import read_probe_windows
+from stressor.state.lifeline import get_journal_path
 from tests.e2e.access import CONTROL_PLANE, WORKERS, Operator, abort_with_the_api_down, start_profile
 from tests.e2e.harness import wait_for
 from tests.support.wheel import install_wheel
@@ -44,12 +47,20 @@ def list_sources(report, signal_name):
     return sorted(entry["source"] for entry in report["signals"] if entry["signal"] == signal_name)
 
 
+def list_probed_servers(operator):
+    """Return the servers that answered the latency probe in the last run."""
+    run = operator.read_report()["run"]
+    (path,) = (operator.lab.paths.operator_home / ".local").rglob(f"{run}/{get_journal_path(Path(), run).name}")
+    return sorted({window.server for window in read_probe_windows(read_journal(path)) if window.counts})
+
+
 @pytest.mark.lab(profile="bastion")
 def test_i6_behind_a_bastion_load_stops_without_the_api_and_without_the_agent(tmp_path):
     operator = prepare_operator("bastion", tmp_path)
     assert not services.is_port_open(operator.lab.get_host("cp-a").address, 22)
     operator.succeed("diagnose")
     abort_with_the_api_down(operator, operator.write_suite("cpu", "90s", gates=LENIENT), ALL_NODES)
+    assert list_probed_servers(operator) == CONTROL_PLANE
 
     with operator.start_load(operator.write_suite("cpu", "90s")) as (process, run):
         assert signal_process(services.find_service(operator.lab, bastion.AGENT_SERVICE), signal.SIGKILL)
@@ -73,6 +84,7 @@ def test_through_ranchers_proxy_every_api_server_is_probed(tmp_path):
     operator = prepare_operator("rancher", tmp_path)
     abort_with_the_api_down(operator, operator.write_suite("cpu", "90s", gates=LENIENT), ALL_NODES)
     assert list_sources(operator.read_report(), "apiserver_ready") == CONTROL_PLANE
+    assert list_probed_servers(operator) == ["api-endpoint"]
     stored = b"".join(
         path.read_bytes() for path in (operator.lab.paths.operator_home / ".local").rglob("*") if path.is_file()
     )
@@ -94,6 +106,7 @@ def test_a_soak_outlives_two_token_lifetimes(tmp_path):
     assert (result.returncode in (0, 6), [step["verdict"] for step in report["steps"]]) == (True, ["pass"])
     ready = [entry for entry in report["signals"] if entry["signal"] == "apiserver_ready"]
     assert [entry["low"] for entry in ready] == [1.0] * len(CONTROL_PLANE)
+    assert list_probed_servers(operator) == CONTROL_PLANE
 
 
 @pytest.mark.lab(profile="managed")
@@ -103,7 +116,7 @@ def test_a_cluster_that_lists_only_workers_runs_without_watching_etcd(tmp_path):
     assert "etcd is not watched" in operator.succeed("plan", "cpu")
     abort_with_the_api_down(operator, operator.write_suite("cpu", "90s"), WORKERS)
     report = operator.read_report()
-    assert list_sources(report, "apiserver_ready") == ["api-endpoint"]
+    assert list_sources(report, "apiserver_ready") == list_probed_servers(operator) == ["api-endpoint"]
     assert list_sources(report, "etcd_has_leader") == []
 
 

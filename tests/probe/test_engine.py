@@ -43,7 +43,7 @@ def test_i10_schedule_keeps_the_declared_rate_and_mix_at_random_intervals():
 def test_requests_are_timed_on_kept_connections_and_each_write_changes_the_object(tmp_path):
     api = RecordingServer(lambda request: time.sleep(0.02 * (request.method == "PATCH")) or 200)
     with serve_tls(GOOD, tmp_path, api.serve) as url:
-        settings = ProbeSettings(30.0, timeout_s=5.0, max_in_flight=8)
+        settings = ProbeSettings(30.0, timeout_s=2.0, max_in_flight=8)
         windows = measure_latency([build_server(f"{url}/k8s/clusters/c")], settings, 1.0)
     assert len(list_latencies_s(windows)) == len(api.requests) > 2 * len(api.connections)
     assert {(r.method, r.path.removeprefix("/k8s/clusters/c/api/v1/namespaces/ns/")) for r in api.requests} == {
@@ -67,6 +67,17 @@ def test_i10_hung_server_gets_no_more_than_the_cap_and_every_request_is_a_timeou
     assert len(api.requests) == 3
     assert not any(window.counts or window.errors for window in windows)
     assert sum(window.timeouts for window in windows) > 25
+
+
+@pytest.mark.slow
+def test_i10_hung_writes_are_capped_and_leave_connections_for_reads(tmp_path):
+    released = threading.Event()
+    api = RecordingServer(lambda request: (request.method == "GET" or released.wait(30.0)) and 200)
+    with serve_tls(GOOD, tmp_path, api.serve) as url:
+        windows = measure_latency([build_server(url)], ProbeSettings(10.0), 1.5)
+        released.set()
+    assert Counter(request.method for request in api.requests)["PATCH"] == 4
+    assert {window.verb for window in windows if window.counts} == {ProbeVerb.GET, ProbeVerb.LIST}
 
 
 @pytest.mark.slow

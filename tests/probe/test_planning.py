@@ -9,6 +9,8 @@ import yaml
 from stressor.common.checks import CheckLevel
 from stressor.controller.probe_grants import add_probe_baselines
 from stressor.errors import ConfigError
+from stressor.journal.reader import Journal, JournalRecord
+from stressor.journal.writer import encode_value
 from stressor.kube.transport import KubeRequest
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile, build_rbac_manifests
 from stressor.model import Host, Inventory, Phase, Plan, ProbeVerb, Role, Route, Suite
@@ -17,8 +19,10 @@ from stressor.plan.phase_file import load_suite
 from stressor.plan.service import make_plan
 from stressor.preflight.cluster_collector import ClusterChecker
 from stressor.probe import spec
+from stressor.report.builder import build_report
 from stressor.run.probe_plan import adapt_probe
 from tests.support.fake_kube import FakeKube, derive_access_attributes
+from tests.support.journals import HEADER
 from tests.support.rbac_authorizer import RbacApi
 
 WORKER = Host("w1", (Route("10.9.0.2"),), frozenset({Role.WORKER}))
@@ -94,6 +98,8 @@ def test_role_of_the_last_release_passes_preflight_and_runs_without_the_probe():
     plan = adapt_probe(build_plan(), INVENTORY, kube, {})
     assert plan.probe_rate_per_s == 0.0
     assert render_probe_row(plan).startswith("off: the login may not create configmaps, so API latency comes from")
+    journal = Journal(HEADER, (JournalRecord(0.0, "note.Plan", encode_value(plan)),), is_truncated=False)
+    assert build_report(journal).plan.probe_note == render_probe_row(plan)
 
 
 @pytest.mark.parametrize("verb", ProbeVerb)
