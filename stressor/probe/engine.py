@@ -133,6 +133,10 @@ class ProbeEngine:
                 server, request.verb, request.due_s, ended_s - request.due_s, is_error=is_error
             )
 
+    def cancel_request(self, server: str, request: _DueRequest) -> None:
+        with self._recorder_lock:
+            self._recorder.cancel_request(server, request.verb, request.due_s)
+
     def _dispatch_request(self, pool: "_ConnectionPool", request: _DueRequest, now_s: float) -> None:
         if request.verb is ProbeVerb.WRITE and not self.grant.may_write:
             request = request._replace(verb=ProbeVerb.GET)
@@ -275,9 +279,11 @@ class _Worker:
             encoded = self.connection.encode_request(content)
             _sleep_until(request.due_s)
             now_s = read_boot_time_s()
-            is_late = now_s - request.due_s > self._engine.settings.timeout_s
-            if is_late or not self._engine.is_granted(request.verb, now_s):
+            if now_s - request.due_s > self._engine.settings.timeout_s:
                 self._engine.record_result(server.name, request, math.inf)
+                return True
+            if not self._engine.is_granted(request.verb, now_s):
+                self._engine.cancel_request(server.name, request)
                 return True
             status, ended_s = self.connection.exchange(encoded)
             failure = "" if 200 <= status < 300 else f"{content.method} {content.path} returned HTTP {status}"

@@ -101,6 +101,8 @@ class ProbeProcess:
                         self._source.replace_rejected(self._credential, 0.0)
                 case messages.RequestFailed():
                     self._on_problem(f"first failed request to {message.server}: {message.reason}")
+                case _:
+                    pass
         if not self._stopped.is_set():
             self._end_child()
             self._on_problem(f"the process ended early ({self._describe_exit()}); the run continues without its data")

@@ -33,6 +33,14 @@ class WindowRecorder:
     def record_due(self, server: str, verb: ProbeVerb, due_s: float) -> None:
         self._open.setdefault(math.floor(due_s), defaultdict(_Results))[server, verb].due += 1
 
+    def cancel_request(self, server: str, verb: ProbeVerb, due_s: float) -> None:
+        """Forget a request whose grant ended just before it was sent. It says nothing about the server."""
+        second = self._open.get(math.floor(due_s), {})
+        if results := second.get((server, verb)):
+            results.due -= 1
+            if not results.due:
+                del second[server, verb]
+
     def record_result(self, server: str, verb: ProbeVerb, due_s: float, latency_s: float, *, is_error: bool) -> None:
         """Record a request's result, unless its second was already reported. A skipped request's latency is inf."""
         results = self._open.get(math.floor(due_s), {}).get((server, verb))

@@ -59,7 +59,7 @@ def _log_event(log: Logger, event: ev.Event) -> None:
         case ev.CleanupDone():
             write = log.info if event.ok else log.warning
             write("api cleaned" if event.ok else "api not cleaned", detail=event.detail)
-        case ev.Tick() | ev.GuardAcknowledged() | ev.PodsChecked():
+        case ev.Tick() | ev.GuardAcknowledged() | ev.PodsChecked() | ev.ProbeMeasured():
             pass
 
 

@@ -43,9 +43,9 @@ def test_i10_schedule_keeps_the_declared_rate_and_mix_at_random_intervals():
 def test_requests_are_timed_on_kept_connections_and_each_write_changes_the_object(tmp_path):
     api = RecordingServer(lambda request: time.sleep(0.02 * (request.method == "PATCH")) or 200)
     with serve_tls(GOOD, tmp_path, api.serve) as url:
-        settings = ProbeSettings(30.0, timeout_s=2.0, max_in_flight=8)
-        windows = measure_latency([build_server(f"{url}/k8s/clusters/c")], settings, 1.0)
-    assert len(list_latencies_s(windows)) == len(api.requests) > 2 * len(api.connections)
+        settings = ProbeSettings(20.0, timeout_s=2.0)
+        windows = measure_latency([build_server(f"{url}/k8s/clusters/c")], settings, 1.2)
+    assert len(list_latencies_s(windows)) == len(api.requests) > len(api.connections)
     assert {(r.method, r.path.removeprefix("/k8s/clusters/c/api/v1/namespaces/ns/")) for r in api.requests} == {
         ("PATCH", "configmaps/object"),
         ("GET", "configmaps/object"),

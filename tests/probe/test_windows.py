@@ -36,6 +36,13 @@ def test_i4_pending_request_becomes_a_timeout_and_its_late_result_is_not_counted
     assert recorder.take_finished(99.0) == ()
 
 
+def test_request_that_loses_its_grant_is_no_timeout():
+    recorder = WindowRecorder(1.0)
+    recorder.record_due("cp", WRITE, 5.9)
+    recorder.cancel_request("cp", WRITE, 5.9)
+    assert recorder.take_finished(7.0) == ()
+
+
 def build_journal(**changes: object) -> Journal:
     data = json.loads(json.dumps(encode_value(ProbeMeasured(6.0, (WINDOW,)))))
     data["windows"][0].update(changes)
