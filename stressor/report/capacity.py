@@ -3,6 +3,7 @@
 import math
 from collections import Counter
 from collections.abc import Sequence
+from dataclasses import replace
 
 from stressor.common.results import Capacity, Finding, PhaseResult
 from stressor.common.units import format_number
@@ -56,7 +57,20 @@ def build_capacity_line(phase: PhaseResult) -> CapacityLine:
         return CapacityLine(phase.phase, resource, phase.verdict, phase.measured, limit)
     total = f"of {format_amount(capacity.available, capacity.unit)} available" if capacity.available else ""
     detail = ", ".join(filter(None, (capacity.scope, total)))
-    return CapacityLine(phase.phase, resource, phase.verdict, describe_capacity(capacity), detail)
+    failure = f"; {phase.measured}" if phase.verdict is Verdict.FAIL and capacity.exceeded is None else ""
+    return CapacityLine(phase.phase, resource, phase.verdict, describe_capacity(capacity), detail + failure)
+
+
+def build_capacity_lines(phases: Sequence[PhaseResult]) -> tuple[CapacityLine, ...]:
+    """Return a line per phase. Phases that measured the same resource are named."""
+    lines = [build_capacity_line(phase) for phase in phases]
+    counts = Counter(line.resource for line in lines)
+    return tuple(
+        replace(line, resource=f"{line.resource} ({line.phase})")
+        if counts[line.resource] > 1 and line.resource != line.phase
+        else line
+        for line in lines
+    )
 
 
 def find_first_bottleneck(phases: Sequence[PhaseResult]) -> str:

@@ -9,7 +9,7 @@ from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.model import StopReason, Verdict
-from stressor.report.capacity import STOP_FINDING, build_capacity_line, find_first_bottleneck, select_fixes
+from stressor.report.capacity import STOP_FINDING, build_capacity_lines, find_first_bottleneck, select_fixes
 from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.report.phases import list_inherited_phases
 from stressor.report.signal_text import describe_breach, describe_breached_component
@@ -41,7 +41,7 @@ def build_headline(report: RunReport) -> Headline:
     outcome = _classify_run(report)
     if outcome is Outcome.COMPLETED:
         title = _describe_phases(phases, report.verdict)
-        lines = tuple(map(build_capacity_line, phases))
+        lines = build_capacity_lines(phases)
         return Headline(outcome, title, (), lines, find_first_bottleneck(phases), select_fixes(phases))
     measured = [phase for phase in phases if _has_result(phase)]
     bottleneck, fixes = _explain_breach(report)
@@ -49,7 +49,7 @@ def build_headline(report: RunReport) -> Headline:
         outcome,
         _TITLES[outcome],
         tuple(_describe_end(report, outcome)),
-        tuple(map(build_capacity_line, measured)),
+        build_capacity_lines(measured),
         bottleneck or (find_first_bottleneck(measured) if measured else ""),
         select_fixes(measured, fixes),
     )

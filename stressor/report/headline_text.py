@@ -2,9 +2,10 @@
 
 from collections.abc import Iterator
 
-from stressor.common.text import format_row, wrap_hanging
+from stressor.common.text import format_item, format_row, wrap_hanging
 from stressor.model import Verdict
 from stressor.report.model import CapacityLine, Headline, Outcome
+from stressor.report.scorecard import truncate_lines
 
 
 def render_headline(headline: Headline) -> Iterator[str]:
@@ -18,7 +19,9 @@ def render_headline(headline: Headline) -> Iterator[str]:
     if headline.bottleneck:
         yield from format_row("LIMIT", f"first bottleneck: {headline.bottleneck}")
     for number, fix in enumerate(headline.fixes, 1):
-        yield from format_row(f"FIX {number}", f"{fix.phase}: {fix.action or fix.problem}")
+        yield from truncate_lines(format_row(f"FIX {number}", f"{fix.phase}: {fix.problem or fix.action}"))
+        if fix.problem and fix.action:
+            yield from truncate_lines(format_item(f"-> {fix.action}", 10))
 
 
 def _format_capacity(line: CapacityLine) -> str:

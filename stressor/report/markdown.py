@@ -79,7 +79,9 @@ def _render_headline(headline: Headline) -> Iterator[str]:
         yield from ("", f"**First bottleneck:** {escape_markdown(headline.bottleneck)}")
     yield from ("", "**What to fix:**", "") if headline.fixes else ()
     for number, fix in enumerate(headline.fixes, 1):
-        yield f"{number}. {escape_markdown(fix.phase)}: {escape_markdown(fix.action or fix.problem)}"
+        yield f"{number}. {escape_markdown(fix.phase)}: {escape_markdown(fix.problem or fix.action)}"
+        if fix.problem and fix.action:
+            yield f"   - {escape_markdown(fix.action)}"
 
 
 def _render_findings(phases: Sequence[PhaseResult]) -> Iterator[str]:

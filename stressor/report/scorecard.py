@@ -127,12 +127,12 @@ def _render_findings(phases: Iterable[PhaseResult]) -> Iterator[str]:
 
 
 def _render_finding(phase: str, finding: Finding) -> Iterator[str]:
-    yield from _truncate_lines(format_row(SEVERITY_LABELS[finding.severity], f"{phase}: {finding.text}"))
+    yield from truncate_lines(format_row(SEVERITY_LABELS[finding.severity], f"{phase}: {finding.text}"))
     if finding.advice:
-        yield from _truncate_lines(format_item(f"-> {finding.advice}", 10))
+        yield from truncate_lines(format_item(f"-> {finding.advice}", 10))
 
 
-def _truncate_lines(lines: list[str]) -> list[str]:
+def truncate_lines(lines: list[str]) -> list[str]:
     """Keep MAX_FINDING_LINES lines, and end with an ellipsis if there were more."""
     if len(lines) <= MAX_FINDING_LINES:
         return lines

@@ -295,7 +295,8 @@ def render_run_summary(
         yield from details
         yield RULE
     if phases:
-        yield from render_short_scorecard(phases)
+        # A headline already has the worst findings.
+        yield from render_short_scorecard(phases) if headline is None else render_phase_lines(phases)
         yield RULE
     yield from format_row("summary", finish.summary)
     if workers_only:

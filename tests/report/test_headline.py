@@ -12,7 +12,13 @@ from stressor.controller.dependencies import ResumedRun
 from stressor.errors import RemoteError
 from stressor.model import Sample, StopReason, Verdict
 from stressor.report.builder import build_report
-from stressor.report.capacity import build_capacity_line, describe_capacity, find_first_bottleneck, select_fixes
+from stressor.report.capacity import (
+    build_capacity_line,
+    build_capacity_lines,
+    describe_capacity,
+    find_first_bottleneck,
+    select_fixes,
+)
 from stressor.report.headline import build_brief_headline, build_headline
 from stressor.report.json import render_json_report
 from stressor.report.markdown import render_markdown_report
@@ -58,6 +64,11 @@ def test_phase_without_capacity_shows_its_measurement_and_unknown_stays_unknown(
     assert build_capacity_line(replace(CPU, capacity=None)).amount == "knee"
     line = build_capacity_line(replace(CPU, verdict=UNKNOWN, reasons=("no baseline",)))
     assert (line.amount, line.detail) == ("unknown", "no baseline")
+
+
+def test_phases_that_measured_the_same_resource_are_named() -> None:
+    lines = build_capacity_lines([CPU, replace(CPU, phase="workers")])
+    assert [line.resource for line in lines] == ["CPU (cpu)", "CPU (workers)"]
 
 
 def test_every_format_starts_with_the_capacity_of_a_resumed_run() -> None:

@@ -33,12 +33,14 @@ DENSITY = PhaseResult(
     "density",
     PASS,
     "100 pods per node",
+    "every pod starts, p99 under 5 s",
     measurements=tuple(
-        Measurement(f"{stage}_{name}_s", median_s * factor, "a watch")
+        Measurement(f"startup_{stage}_{name}_s", median_s * factor, "a watch")
         for stage, median_s in (("scheduler", 0.08), ("kubelet", 1.9))
         for name, factor in (("p50", 1.0), ("p90", 1.4), ("p99", 1.8))
     ),
     capacity=Capacity("Pods", "pods", "per worker", 100.0, None, 110.0),
+    curve=tuple(CurvePoint("pod startup p99", pods, value_s) for pods, value_s in ((25.0, 3.6), (100.0, 4.4))),
 )
 NETWORK = PhaseResult(
     "network",

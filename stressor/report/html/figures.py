@@ -11,14 +11,22 @@ from stressor.report.capacity import describe_capacity, format_amount
 from stressor.report.html.plots import Axis, Bar, BarChart, LineChart, Marker, Point, build_axis, build_time_axis
 from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.cpu.analysis import KNEE_CORES, get_ramp_latencies_s
-from stressor.workloads.density.watched_stages import WATCH_SOURCE
 from stressor.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
 
 _CONTRAST = re.compile(r"(without_load_)?(\w+)_against_(\w+)_ratio")
-_STARTUP_STAGE = re.compile(r"(?!.*(?:api|probe))(\w+)_(p50|p90|p99)_s")
+_STARTUP_STAGE = re.compile(r"(startup_)?(total|scheduler|kubelet|sandbox|container)_(p50|p90|p99)_s")
+_STARTUP_LIMIT = re.compile(r"p99 under ([\d.]+) s")
+_STAGES = {
+    "total": "Total: created to running",
+    "scheduler": "Scheduler: created to scheduled",
+    "kubelet": "Kubelet: scheduled to running",
+    "sandbox": "Kubelet, first part: sandbox and network",
+    "container": "Kubelet, second part: container",
+}
 _THROUGHPUT = re.compile(r"(host|pod)_(\w+)_received_bps")
 _FSYNC = re.compile(r"fsync_(p50|p95|p99|max)_s")
 _PATHS = {"host": "node network (underlay)", "pod": "pod network (overlay)"}
+_PRECISION_NOTE = "Thin lines are the timing's precision."
 _INTERVAL_NOTE = "Thin lines are 95 % intervals."
 
 
@@ -38,7 +46,7 @@ def build_phase_charts(phase: PhaseResult) -> list[LineChart | BarChart]:
 
 def _build_curve_chart(phase: PhaseResult) -> LineChart | None:
     curve, capacity = (phase.curve, phase.capacity) if phase.curve else _read_readyz_ramp(phase)
-    if len(curve) < 2:
+    if len({point.load for point in curve}) < 2:
         return None
     if phase.kind.startswith("soak"):
         x, y = build_time_axis(max(point.load for point in curve)), _get_highest_s(curve, None)
@@ -50,9 +58,11 @@ def _build_curve_chart(phase: PhaseResult) -> LineChart | None:
     right = max(band.value if band else 0.0, *(point.load for point in curve))
     scale = 1024.0 ** (max(0, int(right).bit_length() - 1) // 10) if unit == "bytes" else 1.0
     x = build_axis(right, (lambda load: format_amount(load, unit)) if unit == "bytes" else format_compact, scale)
+    is_startup = phase.kind == "density"
+    intervals = f" {_INTERVAL_NOTE}" if any(point.high_s is not None for point in curve) else ""
     return LineChart(
-        title=f"{'Pod start-up time' if phase.kind == 'density' else 'API latency'} against load",
-        caption=_INTERVAL_NOTE if any(point.high_s is not None for point in curve) else "",
+        title=f"{'Pod start-up time' if is_startup else 'API latency'} against load",
+        caption=f"From creation to running. {_PRECISION_NOTE}" if is_startup else f"Median by API server.{intervals}",
         x_label=f"{'memory' if unit == 'bytes' else unit} {capacity.scope}" if capacity else "load",
         x=x,
         y=build_axis(_get_highest_s(curve, limit), format_duration),
@@ -87,8 +97,11 @@ def _get_highest_s(curve: Sequence[CurvePoint], limit: Marker | None) -> float:
 
 def _find_latency_limit(phase: PhaseResult, curve: Sequence[CurvePoint]) -> Marker | None:
     """Each server's limit is a multiple of its own idle latency. Draw that of the server that slowed down most."""
+    if phase.kind == "density":
+        stated = _STARTUP_LIMIT.search(phase.limit)
+        return Marker(float(stated[1]), f"limit for the p99: {stated[1]} s") if stated else None
     idle_s = {point.series: point.value_s for point in curve if point.load == 0 and point.value_s > 0}
-    if not idle_s or not phase.curve or phase.kind not in ("cpu", "memory", "api"):
+    if not idle_s:
         return None
     worst = max((point for point in curve if point.series in idle_s), key=lambda p: p.value_s / idle_s[p.series])
     limit_s = SLO_RATIO * idle_s[worst.series]
@@ -142,11 +155,17 @@ def _build_startup_chart(phase: PhaseResult) -> BarChart | None:
         return None
     groups: dict[str, list[Bar]] = defaultdict(list)
     stages = list(_match_measurements(phase, _STARTUP_STAGE))
-    watched = [(match, item) for match, item in stages if item.source == WATCH_SOURCE]
-    for match, item in watched if any(item.value for _, item in watched if "total" in item.name) else stages:
-        bar = _build_bar(match[2], item, lambda value_s: format_duration(value_s) if value_s else "under 1 s")
-        groups[f"{match[1].removeprefix('startup_').replace('_', ' ')} ({item.source})"].append(bar)
-    return _build_bar_chart("Pod start-up by stage", "Thin lines are the timing's precision.", groups)
+    watched = [(match, item) for match, item in stages if match[1]]
+    has_watch = any(item.value is not None for match, item in watched if match[2] != "scheduler")
+    for match, item in watched if has_watch else (stage for stage in stages if stage not in watched):
+        groups[_STAGES[match[2]]].append(_build_bar(match[3], item, format_duration if has_watch else _format_stamps))
+    source = "a watch of the pods" if has_watch else "timestamps of whole seconds"
+    level = ", at the lowest level" if len({point.load for point in phase.curve}) > 1 else ""
+    return _build_bar_chart("Pod start-up by stage", f"From {source}{level}. {_PRECISION_NOTE}", groups)
+
+
+def _format_stamps(value_s: float) -> str:
+    return format_duration(value_s) if value_s else "under 1 s"
 
 
 def _format_bit_rate(bps: float) -> str:

@@ -36,6 +36,17 @@ def test_ramp_without_the_probe_is_drawn_from_its_measurements() -> None:
     assert chart.band.label == "knee: between 0.5 and 2 cores"
 
 
+def test_startup_curve_has_its_limit_and_the_watch_replaces_the_timestamps() -> None:
+    stamps = Measurement("kubelet_p50_s", 0.0, "stamps")
+    curve, stages = build_phase_charts(replace(results.DENSITY, measurements=(stamps, *results.DENSITY.measurements)))
+    assert curve.limit is not None
+    assert isinstance(stages, BarChart)
+    assert (curve.limit.value, [len(bars) for _, bars in stages.groups]) == (5.0, [3, 3])
+    (stages,) = build_phase_charts(replace(results.DENSITY, measurements=(stamps,), curve=()))
+    assert isinstance(stages, BarChart)
+    assert stages.groups[0][1][0].text == "under 1 s"
+
+
 def test_soak_is_drawn_over_time() -> None:
     assert [label for _, label in get_line_chart(results.SOAK).x.ticks] == ["0:00", "10:00", "20:00", "30:00"]
 
@@ -50,7 +61,7 @@ def test_soak_is_drawn_over_time() -> None:
     ],
 )
 def test_bars_show_the_measurements_and_unknown_values_give_no_chart(phase, title, values) -> None:
-    (chart,) = build_phase_charts(phase)
+    (chart,) = build_phase_charts(phase := replace(phase, curve=()))
     assert isinstance(chart, BarChart)
     assert (chart.title, [bar.text for _, bars in chart.groups for bar in bars]) == (title, values)
     unknown = tuple(replace(item, value=None) for item in phase.measurements)

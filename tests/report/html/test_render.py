@@ -156,7 +156,7 @@ def test_breach_leads_with_the_latency_and_folds_flat_signals() -> None:
 def test_page_starts_with_the_capacity_and_charts_each_phase() -> None:
     page = render_html_report(build_suite_journal())
     assert page.index("<strong>between 2.5 and 3 cores") < page.index("First bottleneck") < page.index('id="verdict"')
-    assert (page.count('<figure class="curve">'), page.count('<figure class="bars">')) == (2, 4)
+    assert (page.count('<figure class="curve">'), page.count('<figure class="bars">')) == (3, 4)
     assert '<rect class="knee" x="62.50%" width="12.50%"' in page
 
 
