@@ -13,6 +13,7 @@ from stressor.report.capacity import STOP_FINDING, build_capacity_lines, find_fi
 from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.report.phases import list_inherited_phases
 from stressor.report.signal_text import describe_breach, describe_breached_component
+from stressor.report.stop_evidence import get_breach
 
 _TITLES = {
     Outcome.STOPPED_SAFELY: "Stopped safely",
@@ -28,7 +29,7 @@ _OUTCOMES_BY_REASON: dict[str, Outcome] = {
 }
 _LEADER_SENTENCES = {
     LeaderOutcome.KEPT: "etcd kept its leader.",
-    LeaderOutcome.KEPT_UNTIL_STOP: "etcd kept its leader up to the stop; there is no later sample.",
+    LeaderOutcome.KEPT_UNTIL_STOP: "etcd kept its leader up to the stop; later samples are missing.",
     LeaderOutcome.CHANGED: "etcd did not keep its leader: there was an election.",
     LeaderOutcome.LOST: "etcd did not keep its leader: a member reported that it had none.",
     LeaderOutcome.UNKNOWN: "Whether etcd kept its leader is unknown.",
@@ -107,7 +108,7 @@ def _has_result(phase: PhaseResult) -> bool:
 
 def _explain_breach(report: RunReport) -> tuple[str, tuple[Fix, ...]]:
     """Return the bottleneck and the fix that a breach shows. A stale signal shows neither."""
-    breach = report.stop.breach if report.stop else None
+    breach = get_breach(report.stop)
     if breach is None or breach.stale or not report.steps:
         return "", ()
     phase, (component, advice) = report.steps[-1].phase, describe_breached_component(breach)
@@ -125,7 +126,8 @@ def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:
         elif report.summary:
             yield _to_sentence(report.summary)
         return
-    yield _to_sentence(describe_breach(stop.breach, stop.slow_fsync) if stop.breach else stop.detail or stop.reason)
+    breach = get_breach(stop)
+    yield _to_sentence(describe_breach(breach, stop.slow_fsync) if breach else stop.detail or stop.reason)
     if outcome not in (Outcome.NOT_PROVEN_DEAD, Outcome.NO_LOAD, Outcome.UNFINISHED):
         yield _describe_proof(stop, len(report.proofs))
     if report.recovery is not None:
@@ -144,5 +146,6 @@ def _describe_proof(stop: StopFact, host_count: int) -> str:
 
 
 def _to_sentence(text: str) -> str:
-    """The first letter stays as it is, because the text may start with a name."""
-    return f"{text.rstrip('.')}."
+    """Any other first word may be a name, such as etcd or a host."""
+    capitalised = text[0].upper() + text[1:] if text.startswith(("the ", "lost ", "no ", "nothing ")) else text
+    return f"{capitalised.rstrip('.')}."

@@ -28,7 +28,7 @@ SIGNAL_TITLES = {
     "psi_memory_full_ratio": "Memory pressure (full)",
 }
 _COMPONENTS = (
-    ("etcd_wal_fsync", "etcd's disk", "give etcd on {} a disk that no workload shares, or lower the load"),
+    ("etcd_wal_fsync", "etcd's disk writes", "give etcd on {} its own disk and enough CPU, or lower the load"),
     ("etcd_", "etcd", "check etcd's log on {} for slow disk or network before you raise the load again"),
     ("apiserver_", "the API server", "reserve CPU and memory for the API server on {}, or lower the load"),
     ("psi_cpu", "CPU", "add CPU to {}, or lower the load"),

@@ -1,5 +1,6 @@
 """What the samples around a stop show: the slow fsync behind a breach, and whether etcd kept its leader."""
 
+import math
 import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -10,13 +11,14 @@ from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.journal.reader import Journal, JournalRecord
 from stressor.model import Plan, Sample
 from stressor.report import records
-from stressor.report.model import LeaderOutcome, SlowFsyncFact, StopFact
+from stressor.report.model import BreachFact, LeaderOutcome, SlowFsyncFact, StopFact
 from stressor.signals.etcd import QUANTILE_MIN_COUNT
 
 SLOW_FSYNC_SIGNAL, FSYNC_P99_SIGNAL = "etcd_wal_fsync_slow_count", "etcd_wal_fsync_p99_s"
 HAS_LEADER_SIGNAL = "etcd_has_leader"
 _SIGNALS = frozenset({SLOW_FSYNC_SIGNAL, FSYNC_P99_SIGNAL, HAS_LEADER_SIGNAL, LEADER_CHANGES_SIGNAL})
 _SLOW_LIMIT = re.compile(r"took more than (\d+(?:\.\d+)?) s")
+_FSYNC_TRIP = re.compile(r"the guard of (\S+) killed the load: etcd_fsync:(\d+)")
 _SAME_SCRAPE_S = 0.5
 
 
@@ -55,8 +57,22 @@ def add_stop_evidence(stop: StopFact, journal: Journal) -> StopFact:
     return replace(stop, leader=_evaluate_leader(step, stop), slow_fsync=_find_slow_fsync(step, stop))
 
 
+def get_breach(stop: StopFact | None) -> BreachFact | None:
+    """Return the breach that stopped the run. A guard may see a slow fsync before the controller does."""
+    if stop is None:
+        return None
+    return stop.breach or (_parse_fsync_trip(stop) if stop.slow_fsync else None)
+
+
+def _parse_fsync_trip(stop: StopFact) -> BreachFact | None:
+    trip = _FSYNC_TRIP.match(stop.detail)
+    if trip is None:
+        return None
+    return BreachFact(stop.ordered_s, SLOW_FSYNC_SIGNAL, trip[1], float(trip[2]), "above", 0.0, None, False, "stop")
+
+
 def _evaluate_leader(step: _LastStep, stop: StopFact) -> LeaderOutcome:
-    """The leader was kept only if every watched member says so, without a gap (I4)."""
+    """The leader was kept only if every watched member says so (I4)."""
     sampled = (source for signal, source in step.samples if signal == HAS_LEADER_SIGNAL)
     members = {*step.plan.sources.get(HAS_LEADER_SIGNAL, ()), *sampled}
     has_leader = [step.samples.get((HAS_LEADER_SIGNAL, member), []) for member in members]
@@ -65,26 +81,32 @@ def _evaluate_leader(step: _LastStep, stop: StopFact) -> LeaderOutcome:
         return LeaderOutcome.LOST
     if any(sum(sample.value or 0 for sample in series) > step.requested_moves for series in changes):
         return LeaderOutcome.CHANGED
-    if step.plan.workers_only or not members or not all(map(_is_complete, (*has_leader, *changes))):
+    if step.plan.workers_only or not members:
         return LeaderOutcome.UNKNOWN
-    last_s = min(series[-1].at_s for series in (*has_leader, *changes))
+    last_s = min(map(_find_counted_until_s, has_leader, changes))
     if last_s > stop.ordered_s:
         return LeaderOutcome.KEPT
     period_s = step.plan.periods_s.get(HAS_LEADER_SIGNAL, records.DEFAULT_PERIOD_S)
     return LeaderOutcome.KEPT_UNTIL_STOP if stop.ordered_s - last_s <= period_s else LeaderOutcome.UNKNOWN
 
 
-def _is_complete(series: Sequence[Sample]) -> bool:
-    return bool(series) and all(sample.value is not None for sample in series)
+def _find_counted_until_s(has_leader: Sequence[Sample], changes: Sequence[Sample]) -> float:
+    """Return the time up to which a member's elections were counted.
+
+    The next count covers a failed scrape. A scrape that succeeds without a count, as after a restart, leaves a gap.
+    """
+    scraped_s = [sample.at_s for sample in has_leader if sample.value is not None]
+    counted_s = {sample.at_s for sample in changes if sample.value is not None}
+    return max(scraped_s) if scraped_s and counted_s.issuperset(scraped_s) else -math.inf
 
 
 def _find_slow_fsync(step: _LastStep, stop: StopFact) -> SlowFsyncFact | None:
     """The gate only counts slow fsyncs. Their latency is in the p99 of the same scrape."""
-    breach = stop.breach
+    breach = stop.breach or _parse_fsync_trip(stop)
     if breach is None or breach.stale or breach.signal != SLOW_FSYNC_SIGNAL:
         return None
-    counts = step.samples.get((SLOW_FSYNC_SIGNAL, breach.source), [])
-    slow = next((sample for sample in reversed(counts) if sample.value and sample.at_s <= stop.ordered_s), None)
+    counts = [sample for sample in step.samples.get((SLOW_FSYNC_SIGNAL, breach.source), []) if sample.value]
+    slow = min(reversed(counts), key=lambda sample: abs(sample.at_s - stop.ordered_s), default=None)
     if slow is None:
         return None
     timeout_s = step.plan.member_timeouts_s.get(breach.source, step.plan.election_timeout_s)

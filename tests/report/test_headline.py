@@ -9,6 +9,7 @@ from stressor.common.results import Capacity, CurvePoint, Finding, PhaseResult
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.dependencies import ResumedRun
+from stressor.controller.trip_reasons import describe_trip_reason
 from stressor.errors import RemoteError
 from stressor.model import Sample, StopReason, Verdict
 from stressor.report.builder import build_report
@@ -141,6 +142,26 @@ def test_slow_fsync_is_stated_in_milliseconds() -> None:
         "The load was proven dead on all 3 hosts 700 ms after the breach was seen.",
         "Whether etcd kept its leader is unknown.",
     )
+
+
+def test_slow_fsync_that_a_guard_saw_first_reads_like_a_breach() -> None:
+    trip = ev.GuardTripped(12.0, "node2", "etcd_fsync:1")
+    detail = f"the guard of {trip.host} killed the load: {describe_trip_reason(trip.reason)}"
+    stop = fx.StopLoad(StopReason.GUARD_TRIPPED, detail)
+    items = [(t, kind, stop if kind == "effect.StopLoad" else data) for t, kind, data in journals.build_aborted_run()]
+    assert get_headline(items).sentences[0].startswith("The guard of node2 killed the load")
+    later = [build_sample(12.9, f"etcd_wal_fsync_{name}", 1.0, "node2") for name in ("slow_count", "p99_s")]
+    headline = get_headline([*items, *later])
+    assert headline.sentences[0].startswith("etcd fsync p99 on node2 reached 1 s, and 1 fsync took longer")
+    assert headline.bottleneck == "etcd's disk writes on node2 (phase disk)"
+
+
+def test_a_later_count_of_elections_covers_a_failed_scrape() -> None:
+    readings = (("etcd_has_leader", 1.0), ("etcd_leader_changes_count", 0.0))
+    samples = [
+        item for name, value in readings for item in (build_sample(9.0, name, None), build_sample(13.0, name, value))
+    ]
+    assert get_headline(add_to_aborted_run(*samples)).sentences[-1] == "etcd kept its leader."
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,7 @@ from stressor.report.records import (
     parse_step,
 )
 from stressor.report.signal_text import describe_breach, get_signal_title
-from stressor.report.stop_evidence import FSYNC_P99_SIGNAL
+from stressor.report.stop_evidence import FSYNC_P99_SIGNAL, get_breach
 from stressor.signals.registry import SIGNALS
 
 # Readings are downsampled into buckets. Each keeps its minimum and maximum: a mean would hide the single slow fsync
@@ -231,14 +231,15 @@ def build_signal_charts(timeline: Timeline, fired: frozenset[str]) -> list[Signa
 
 def build_breach_chart(timeline: Timeline, stop: StopFact | None) -> SignalChart | None:
     """Chart the signal that stopped the run. For a slow fsync that is the latency, which says more than the count."""
-    if stop is None or stop.breach is None:
+    breach = get_breach(stop)
+    if stop is None or breach is None:
         return None
-    breach, slow = stop.breach, stop.slow_fsync
+    slow = stop.slow_fsync
     if slow is None or slow.p99_s is None or FSYNC_P99_SIGNAL not in timeline.series:
         return _build_chart(timeline, breach.signal, True) if breach.signal in timeline.series else None
     chart = _build_chart(timeline, FSYNC_P99_SIGNAL, True, slow.limit_s)
     as_latency = replace(breach, signal=FSYNC_P99_SIGNAL, value=slow.p99_s)
-    marks = tuple(replace(mark, breach=as_latency) if mark.breach == breach else mark for mark in chart.marks)
+    marks = tuple(replace(mark, breach=as_latency) if mark.kind is MarkKind.ABORT else mark for mark in chart.marks)
     return replace(chart, marks=marks, slow_limit_s=slow.limit_s)
 
 
