@@ -34,8 +34,8 @@ REPORT_LIMIT_SHARE = 0.1
 200 needs about half of that."""
 
 
-STOP_HEADLINE_LIMIT_S = 4.0
-"""How long the verdict of a stopped run waits for the details of its headline."""
+STOP_HEADLINE_LIMIT_S = 10.0
+"""How long the verdict of a stopped run waits for the details of its headline. The load is dead by then."""
 
 
 class RunEvaluation(NamedTuple):
