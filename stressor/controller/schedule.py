@@ -236,8 +236,8 @@ def validate_plan(plan: Plan) -> tuple[str, ...]:
 
 def _validate_searches(plan: Plan) -> Iterator[str]:
     """Check that no search can exceed the load or the time that was planned and checked."""
-    for previous, step in pairwise((None, *plan.steps)):
-        is_first = previous is None or previous.phase != step.phase
+    for step in plan.steps:
+        is_first = step.index == 0 or plan.steps[step.index - 1].phase != step.phase
         if step.is_spare and (is_first or step.phase not in {*plan.ramps, *plan.extensions}):
             yield f"step {step.index} ({step.phase}): it is a spare step, but has no step to repeat"
     for phase, kind in dict.fromkeys((step.phase, step.kind) for step in plan.steps if step.is_spare):

@@ -68,7 +68,8 @@ def watch_load(state: RunState) -> RunState:
 
 def advance_idle_period(state: RunState, at_s: float) -> tuple[RunState, tuple[fx.Effect, ...], bool]:
     """Handle a tick in the baseline or a cool-down. The last value says whether the idle period may end."""
-    if not state.plan.is_adaptive:
+    is_fixed = all(step.phase not in state.plan.extensions for step in (state.step, *state.upcoming_steps))
+    if is_fixed and not state.search.is_pending:
         return state, (), _has_planned_time_passed(state, at_s)
     if at_s - state.search.checked_s < CHECK_PERIOD_S or is_probe_data_due(state.search, at_s):
         return state, (), False

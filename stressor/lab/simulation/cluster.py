@@ -597,7 +597,9 @@ class SimCluster:
             return None
         if signal == READYZ_SIGNAL:
             return self.latency.draw_latency_s(self.find_slowing_step(source), self.rng)
-        return 0.6 if self._has_fault(SimFault.SLOW_FSYNC) else 0.005
+        if self._has_fault(SimFault.SLOW_FSYNC):
+            return 0.6
+        return self.latency.compute_fsync_s(self.find_slowing_step(source))
 
     def find_slowing_step(self, host: str) -> Step | None:
         """Return the step whose load slows the host's API server, if any, in the middle of the last second."""

@@ -19,6 +19,7 @@ class LatencyModel:
 
     `noise` is the standard deviation of the logarithm of one request's latency. Latency stays high for `linger_s` after
     the load. Other work makes the step with index `noisy_step` five times slower. The probe dies at `probe_until_s`.
+    From `slow_fsync_cores` on, fsync comes near the simulated gate without firing it.
     """
 
     knee_cores: float = math.inf
@@ -27,6 +28,10 @@ class LatencyModel:
     linger_s: float = 0.0
     noisy_step: int | None = None
     probe_until_s: float = math.inf
+    slow_fsync_cores: float = math.inf
+
+    def compute_fsync_s(self, step: Step | None) -> float:
+        return 0.08 if step is not None and count_busy_cores(step) >= self.slow_fsync_cores else 0.005
 
     def compute_slowdown(self, step: Step | None) -> float:
         """Return the median latency under the load of `step` as a multiple of the idle latency."""

@@ -43,9 +43,10 @@ def make_cpu_phase(name: str = "cpu", **changes: object) -> Phase:
 
 
 def make_search_plan(*phases: Phase, has_probe: bool = True) -> Plan:
-    """Plan `phases` for one control-plane host, with one stopping gate."""
+    """Plan `phases` for one control-plane host, with one stopping gate. A bystander keeps its tombstone if that host
+    reboots."""
     host = Host("cp", (), frozenset({Role.CONTROL_PLANE}), etcd_metrics_url="simulated", apiserver_url="simulated")
-    suite, inventory = Suite("s", 6.0, phases), Inventory("c", (host,))
+    suite, inventory = Suite("s", 6.0, phases), Inventory("c", (host, Host("other", (), frozenset({Role.BYSTANDER}))))
     plan = schedule.build_plan(suite, inventory, run="r1", image="load:1", signals=_SIGNALS, safety_gates=(FSYNC_GATE,))
     if not has_probe:
         return plan
@@ -61,6 +62,7 @@ def create_seeded_search(seed: int) -> SimCluster:
         noise=rng.choice((0.1, 0.3, 1.0)),
         linger_s=rng.choice((0.0, 0.0, 0.0, 6.0, 50.0)),
         noisy_step=rng.choice((None, None, 0, 1, 2)),
+        slow_fsync_cores=rng.choice((math.inf, math.inf, rng.uniform(0.2, 4.0))),
         probe_until_s=rng.choice((math.inf, math.inf, math.inf, rng.uniform(0.0, 60.0))),
     )
     faults = {fault: round(rng.uniform(0.0, 80.0), 2) for fault in rng.sample(tuple(SimFault), rng.randint(0, 3))}

@@ -5,21 +5,28 @@ from dataclasses import dataclass, field, replace
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.model import Plan, Step, Verdict
+from stressor.model import Comparison, GateAction, Plan, Sample, Step, Verdict
+
+NEAR_RATIO = 0.75
+"""Simulated signals idle near zero, so this is past halfway to a limit."""
 
 
 @dataclass(slots=True)
 class SearchChecker:
     """`step` started last, and `passed` has its nodes with a passing result. `levels` has the level of each step of its
-    ramp so far. `ended` holds the phases whose ramp has ended."""
+    ramp so far. `ended` holds the phases whose ramp has ended. `is_near_gate`: a signal reached NEAR_RATIO of a
+    stopping gate's limit while load was running in this step."""
 
     step: Step | None = None
     passed: set[str] = field(default_factory=set)
     levels: list[int] = field(default_factory=list)
     ended: set[str] = field(default_factory=set)
     is_stopped: bool = False
+    is_near_gate: bool = False
 
     def observe_event(self, event: ev.Event) -> None:
+        if isinstance(event, ev.SampleTaken) and self.step is not None and not self.passed:
+            self.is_near_gate |= _is_near_gate(self.step, event.sample)
         if not isinstance(event, ev.LoadFinished) or self.step is None:
             return
         if event.step == self.step.index and event.result.verdict is Verdict.PASS:
@@ -30,7 +37,7 @@ class SearchChecker:
         match effect:
             case fx.StartLoad():
                 yield from self._check_start(plan, effect.step, at_s)
-                self.step, self.passed = effect.step, set()
+                self.step, self.passed, self.is_near_gate = effect.step, set(), False
             case fx.StopLoad():
                 self.is_stopped = True
             case fx.RecordDecision() | fx.ExtendIdle() if self.is_stopped:
@@ -65,4 +72,15 @@ class SearchChecker:
             yield f"the ramp rose to level {level}, by more than its stride"
         if self.levels and level > self.levels[-1] and not self.passed >= set(step.nodes):
             yield "the ramp rose after a step without a passing result (I4)"
+        if self.levels and level >= self.levels[-1] and self.is_near_gate:
+            yield "the ramp did not stop before a gate"
         self.levels.append(level)
+
+
+def _is_near_gate(step: Step, sample: Sample) -> bool:
+    return any(
+        (sample.value or 0.0) >= NEAR_RATIO * gate.limit > 0
+        for gate in step.gates
+        if (gate.signal, gate.action, gate.comparison, gate.hold_s)
+        == (sample.signal, GateAction.STOP, Comparison.ABOVE, 0)
+    )
