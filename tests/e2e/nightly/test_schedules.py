@@ -5,6 +5,7 @@ scripts/build-cronjob-image.sh builds the image and the installation that they u
 """
 
 import json
+import os
 import re
 import shutil
 import time
@@ -25,7 +26,7 @@ from tests.support.paths import ROOT
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(600, func_only=True)]
 
 BUILD = ROOT / "build" / "cronjob"
-IMAGE, NODE, NAMESPACE = "stressor.local/cronjob:1", "worker-b", "nightly-schedule"
+IMAGE, NODE, NAMESPACE = "stressor.local/cronjob:1", "worker-b", f"nightly-{os.getpid()}"
 STRESSOR = ("/opt/stressor/bin/python", "-m", "stressor")
 
 
@@ -89,8 +90,7 @@ def install_service(lab: LabHarness, node: LabNode, config: Path, cleanup: ExitS
     run_on_node(node, "chown", "-R", "stressor", "/etc/stressor")
     files = ("/etc/stressor/phases.yaml", "--inventory", "/etc/stressor/inventory.yaml")
     service = run_on_node(node, *STRESSOR, "manifests", "systemd", "service", *files, "--max-duration", "10m")
-    soon = time.strftime("%Y-%m-%d %H:%M:%S UTC", time.gmtime(time.time() + 8))
-    timer = lab.stressor("manifests", "systemd", "timer", "--on-calendar", soon).stdout
+    timer = lab.stressor("manifests", "systemd", "timer", "--on-calendar", "*:*:0/2").stdout
     cleanup.callback(run_on_node, node, "systemctl", "daemon-reload")
     cleanup.callback(run_on_node, node, "systemctl", "reset-failed")
     for name, text in (("nightly.service", service), ("nightly.timer", timer)):
@@ -113,6 +113,9 @@ def test_timer_starts_a_night_and_abort_stops_it(
         return run_on_node(node, "systemctl", "show", "nightly.service", "--value", f"--property={name}").strip()
 
     install_service(stock_lab, node, config, cleanup)
+    cleanup.callback(lambda: print(read_log()))
+    wait_for(lambda: read_property("ActiveState") != "inactive" or None, 30.0, read_log)
+    run_on_node(node, "systemctl", "stop", "nightly.timer")
     run = wait_for_load(stock_lab, cleanup, read_log)
     as_service = ("sudo", "-u", "stressor", "env", "STRESSOR_STATE=/var/lib/stressor", *STRESSOR)
     assert f"ABORT  run {run}" in run_on_node(node, *as_service, "abort")
@@ -162,6 +165,8 @@ def test_cronjob_starts_a_night_and_abort_from_outside_the_pod_stops_it(
         return laptop.kubectl("logs", "-n", NAMESPACE, f"job/{job}", "--container=run")
 
     install_cronjob(laptop, node, config, cleanup)
+    pod_logs = node.paths.get_root(node.host) / "var/log/pods"
+    cleanup.callback(lambda: print(*(path.read_text() for path in sorted(pod_logs.glob(f"{NAMESPACE}_*/*/*.log")))))
     job = wait_for(
         lambda: query("jobs", ".metadata.name") or time.sleep(1.0), 90.0, lambda: query("cronjobs", ".status")
     )
