@@ -134,7 +134,11 @@ def _load_chain(outcome: ChildRunResult, state_dir: Path) -> StoredRun:
     if not previous or derive_follow_up_name(previous) != outcome.run:
         return run
     earlier = load_run_from_journal(get_journal_path(state_dir, previous))
-    return replace(run, phases=tuple({phase.phase: phase for phase in (*earlier.phases, *run.phases)}.values()))
+    phases = tuple({phase.phase: phase for phase in (*earlier.phases, *run.phases)}.values())
+    conditions = run.conditions
+    if conditions is not None and earlier.conditions is not None:
+        conditions = replace(conditions, loads={**earlier.conditions.loads, **conditions.loads})
+    return replace(run, phases=phases, conditions=conditions)
 
 
 def evaluate_nightly_run(

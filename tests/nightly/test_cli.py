@@ -12,12 +12,20 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from stressor.cluster.reservation import derive_follow_up_name
 from stressor.nightly import result as nightly_result_module
 from stressor.nightly.cli import nightly_command
-from stressor.nightly.service import write_report
+from stressor.nightly.service import evaluate_nightly_run, write_report
+from stressor.regression.options import RuleOverrides
 from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from tests.support.journals import build_aborted_run, build_passed_run, encode_journal
-from tests.support.nightly_runs import NightlyEvaluator, build_journal_with_iops, make_nightly_evaluator
+from tests.support.nightly_runs import (
+    FIRST_START_S,
+    NightlyEvaluator,
+    build_journal_with_iops,
+    make_nightly_evaluator,
+    write_journal,
+)
 
 CHILD = """
 import json, os, signal, sys
@@ -114,6 +122,17 @@ def test_first_nights_pass_while_learning_but_failures_still_fail(evaluate_day: 
     assert [replace(learning, run_exit_code=code).exit_code for code in (6, 7, 99)] == [6, 7, 99]
     assert replace(learning, unmeasured={"disk/query": "no series"}).exit_code == 6
     assert replace(learning, problem="not evaluated: disk full").exit_code == 6
+
+
+def test_run_and_its_follow_up_are_one_data_point(tmp_path: Path) -> None:
+    last, journal = derive_follow_up_name("r1"), build_journal_with_iops(812.5)
+    write_journal(tmp_path, "r1", journal, FIRST_START_S)
+    write_journal(tmp_path, last, journal.replace(b'"phase": "disk"', b'"phase": "later"'), FIRST_START_S + 600)
+    outcome = ChildRunResult(0, last, 60.0, report={"continued": {"run": "r1"}})
+    overrides, env = RuleOverrides.from_options((), (), 0.0001), {"STRESSOR_STATE": str(tmp_path)}
+    night = evaluate_nightly_run(outcome, str(tmp_path / "history.db"), overrides, (), env)
+    assert [run.name for run in night.history.runs] == [last]
+    assert {name.partition("/")[0] for name in night.context.too_new} == {"disk", "later"}
 
 
 def test_history_is_skipped_if_load_may_be_alive(evaluate_day: NightlyEvaluator, tmp_path: Path) -> None:

@@ -34,7 +34,8 @@ import json, os, signal, sys, time
 calls = os.environ["STRESSOR_STATE"] + "/calls"
 again = os.path.exists(calls)
 with open(calls, "a") as file:
-    print(*sys.argv[1:], file=file)
+    reserves, follows = (os.environ.get(f"_STRESSOR_{name}") for name in ("RESERVE_FOLLOW_UP", "FOLLOWS"))
+    print(f"reserves={reserves} follows={follows}", *sys.argv[1:], file=file)
 first, second, number = map(int, os.environ["PLAY"].split())
 if number and not again:
     signal.signal(number, lambda *_: None)
@@ -191,6 +192,12 @@ def test_no_rerun_after_signal_that_arrives_after_the_load(run_nightly: NightlyR
 @pytest.mark.parametrize(("second", "code"), [(0, 0), (7, 0), (3, 0), (98, 98), (99, 99)])
 def test_suspects_are_rerun_once_after_completed_run(run_nightly: NightlyRunner, second: int, code: int) -> None:
     assert run_nightly(0, second, 0) == (code, 2)
+
+
+def test_rerun_uses_the_reservation_of_the_first_run(run_nightly: NightlyRunner, tmp_path: Path) -> None:
+    run_nightly(0, 0, 0)
+    calls = [line.split()[:2] for line in (tmp_path / "calls").read_text().splitlines()]
+    assert calls == [["reserves=1", "follows=None"], ["reserves=None", "follows=r11"]]
 
 
 @pytest.mark.parametrize(("second", "code"), [(98, 98), (99, 99), (0, 143), (3, 143)])

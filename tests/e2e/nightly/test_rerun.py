@@ -32,7 +32,11 @@ from tests.support.scraping_prometheus import run_prometheus, serve_page
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(400, func_only=True)]
 
 QUERY = "checkout_latency_s"
-PROFILE = {"queries": [{"name": QUERY, "query": f"max({QUERY})", "worse": "higher", "instant": True}]}
+PROFILE = {
+    "profile": "shop",
+    "step": "1s",
+    "queries": [{"name": QUERY, "query": f"max({QUERY})", "worse": "higher", "instant": True}],
+}
 
 
 @dataclass(frozen=True)
