@@ -17,7 +17,7 @@ from stressor.workloads.base.analysis import (
     TimeWindow,
     describe_missing_readings,
 )
-from stressor.workloads.base.api_latency import LatencyRecovery, LatencyRecoveryState
+from stressor.workloads.base.api_latency import LatencyRecoveryState
 from stressor.workloads.base.capacity import CapacityRange, LoadLevel
 from stressor.workloads.base.probe_latency import ProbedServer, measure_slowest_median, report_long_round_trip
 from stressor.workloads.memory import parse
@@ -106,7 +106,6 @@ def evaluate_readyz_latency(
         reasons if servers else ("API latency was not measured",),
         f"{compared} of {len(servers)} API servers compared" if servers else "",
         tuple(Measurement("apiserver_readyz_ratio", s.ratio, f"a client of {s.source}") for s in servers),
-        tuple(api_latency.report_unconfirmed_recovery({s.source: s.recovery for s in servers if s.recovery})),
     )
 
 
@@ -120,7 +119,6 @@ class _ServerLatency:
     unknown_reasons: tuple[str, ...] = ()
     ratio: float | None = None
     slow_from_bytes: float = 0.0
-    recovery: LatencyRecovery | None = None
 
 
 def _evaluate_server(phase: PhaseEvidence, series: SignalSeries, steps: Sequence[StepEvidence]) -> _ServerLatency:
@@ -132,20 +130,30 @@ def _evaluate_server(phase: PhaseEvidence, series: SignalSeries, steps: Sequence
         halves = () if step.held is None else _split_window(step.held)
         loads += [_build_load_step(parse.get_requested_bytes(step) or 0.0, series, half) for half in halves]
     outcome = find_knee(loads, seed=_SEED, format_load=lambda size: f"{format_size(size)} held")
-    ended_s = max(step.held.to_s for step in steps if step.held is not None)
-    recovery = api_latency.evaluate_server_recovery(phase, series, ended_s)
-    reasons: tuple[str, ...] = ()
-    if recovery.state is LatencyRecoveryState.NOT_RECOVERED and phase.after is not None:
-        # As in a CPU phase, lasting damage cannot be distinguished from other work.
-        still = f"{format_number(recovery.ratio, 2)} times as long {phase.after.to_s - ended_s:.0f} s after the load"
-        reasons = (f"requests take {still}: it has not recovered, or other work is slowing it",)
+    reasons = tuple(_check_recovery(phase, series, steps[-1]))
     if isinstance(outcome, InconclusiveRamp):
-        return _ServerLatency(series.source, unknown_reasons=(*outcome.reasons, *reasons), recovery=recovery)
+        return _ServerLatency(series.source, unknown_reasons=(*outcome.reasons, *reasons))
     if not isinstance(outcome, Knee):
-        return _ServerLatency(series.source, "", reasons, outcome.ratio, recovery=recovery)
+        return _ServerLatency(series.source, "", reasons, outcome.ratio)
     held = f"while {format_size(outcome.load)} are held"
     slow = f"requests to {series.source} take {format_number(outcome.ratio, 2)} times as long {held}"
-    return _ServerLatency(series.source, slow, reasons, outcome.ratio, outcome.load, recovery)
+    return _ServerLatency(series.source, slow, reasons, outcome.ratio, outcome.load)
+
+
+def _check_recovery(phase: PhaseEvidence, series: SignalSeries, last: StepEvidence) -> Iterator[str]:
+    """Yield why recovery to the baseline latency is not confirmed."""
+    if phase.after is None or last.held is None:
+        yield "no cool-down after the load"
+        return
+    recovery = api_latency.evaluate_server_recovery(phase, series, last.held.to_s)
+    if recovery.state is LatencyRecoveryState.NOT_RECOVERED:
+        # As in a CPU phase, lasting damage cannot be distinguished from other work.
+        end_s = phase.after.to_s - last.held.to_s
+        still = f"requests take {format_number(recovery.ratio, 2)} times as long {end_s:.0f} s after the load"
+        yield f"{still}: it has not recovered, or other work is slowing it"
+    elif recovery.state is LatencyRecoveryState.UNKNOWN:
+        reason = f"could not confirm that latency returned to baseline: {recovery.reason}"
+        yield f"{reason}; try a longer cool_down"
 
 
 def _build_load_step(load: float, series: SignalSeries, window: TimeWindow) -> RampStep:

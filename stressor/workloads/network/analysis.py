@@ -104,6 +104,11 @@ class NetworkVariant:
         return Throughput(median(rates_bps), min(rates_bps), max(rates_bps)) if rates_bps else None
 
     @property
+    def is_complete(self) -> bool:
+        """Whether all steps are valid."""
+        return all(network_step.received_bps is not None for network_step in self.steps)
+
+    @property
     def share(self) -> PairedRatio | None:
         """Pod throughput as a share of node throughput."""
         return compare_pairs(tuple(_pair_steps(self.steps)))
@@ -125,7 +130,10 @@ def evaluate_network_phase(phase: PhaseEvidence) -> PhaseResult:
     lost pairs to invalid steps, or if the share may be too small and no other TCP variant shows that it is not."""
     invalid = {step.index: find_invalid_reasons(phase, step) for step in phase.steps}
     variants = tuple(_group_into_variants(phase.steps, invalid))
-    results = _accept_confirmed_variants(tuple(map(_evaluate_variant, variants)))
+    results = tuple(map(_evaluate_variant, variants))
+    if phase.probe:
+        # Journals without the probe may come from an earlier release, and keep the verdict that it gave.
+        results = _accept_confirmed_variants(tuple(map(_accept_single_pair, results)))
     verdict = merge_verdicts(result.verdict for result in results)
     undecided = [result for result in results if result.reason and result.verdict is Verdict.UNKNOWN]
     fabric_result = _check_fabric(phase.steps, variants)
@@ -192,23 +200,30 @@ def _evaluate_variant(variant: NetworkVariant) -> VariantResult:
     cause = diagnose_overlay(
         variant.summarize_throughput("host"), variant.summarize_throughput("pod"), variant.get_node_facts("pod")
     )
-    is_complete = all(network_step.received_bps is not None for network_step in variant.steps)
     if len({network_step.path for network_step in variant.steps}) == 1:
         # Only one path was planned, so there is nothing to compare.
-        return VariantResult(variant, None, cause, Verdict.PASS if is_complete else Verdict.UNKNOWN)
+        return VariantResult(variant, None, cause, Verdict.PASS if variant.is_complete else Verdict.UNKNOWN)
     if share is None or share.pairs < MIN_PAIRS:
         pairs = 0 if share is None else share.pairs
         reason = f"only {pairs} valid pairs of pod and host steps (minimum {MIN_PAIRS})"
-        if share is None or not is_complete or (variant.tcp and share.ratio < MIN_OVERLAY_RATIO):
-            return VariantResult(variant, share, cause, Verdict.UNKNOWN, reason)
-        reason = f"pods reach {share.ratio:.2f} of node throughput, but one pair of steps gives no range"
-        return VariantResult(variant, share, cause, Verdict.PASS, reason)
+        return VariantResult(variant, share, cause, Verdict.UNKNOWN, reason)
     if not variant.tcp or share.low >= MIN_OVERLAY_RATIO or cause.cause is OverlayCause.RATE_LIMIT:
         return VariantResult(variant, share, cause, Verdict.PASS)
     if share.high < MIN_OVERLAY_RATIO:
         return VariantResult(variant, share, cause, Verdict.FAIL)
     reason = f"pods reach {share.low:.2f} to {share.high:.2f} of node throughput: too wide a range to decide"
     return VariantResult(variant, share, cause, Verdict.UNKNOWN, reason)
+
+
+def _accept_single_pair(result: VariantResult) -> VariantResult:
+    """If only one pair was planned and it is not below the limit, the missing range is only a doubt."""
+    variant, share = result.variant, result.share
+    if share is None or share.pairs >= MIN_PAIRS or not variant.is_complete:
+        return result
+    if variant.tcp and share.ratio < MIN_OVERLAY_RATIO:
+        return result
+    reason = f"pods reach {share.ratio:.2f} of node throughput, but one pair of steps gives no range"
+    return replace(result, verdict=Verdict.PASS, reason=reason)
 
 
 def _accept_confirmed_variants(results: Sequence[VariantResult]) -> tuple[VariantResult, ...]:

@@ -204,8 +204,10 @@ def test_unrecovered_api_gives_unknown() -> None:
     assert "3 times as long 40 s after the load" in result.reasons[0]
 
 
-def test_missing_cool_down_is_a_note() -> None:
-    result = evaluate_phase(replace(build_memory_phase(), after=None))
+def test_missing_cool_down_is_a_note_with_the_probe() -> None:
+    phase = replace(build_memory_phase(), after=None)
+    assert evaluate_phase(phase).reasons == ("n1: no cool-down after the load",)
+    result = evaluate_phase(add_probe(phase, lambda *_: 1.0))
     assert result.verdict is Verdict.PASS
     assert [(entry.code, entry.severity) for entry in result.findings] == [("api-recovery-unconfirmed", Verdict.PASS)]
 

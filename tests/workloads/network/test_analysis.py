@@ -14,6 +14,7 @@ from stressor.workloads.network.analysis import read_node_facts
 from stressor.workloads.network.overlay import MachineIdentity, NetworkDevice, NodeNetwork, NodeTraffic, QdiscStats
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase, build_step
+from tests.support.probe_windows import add_probe
 
 NODES = ("n1", "n2")
 ABBA = ("host", "pod", "pod", "host")
@@ -193,16 +194,20 @@ def test_capacity_is_the_best_pod_throughput_beside_that_of_the_nodes() -> None:
     assert (capacity.carried, capacity.available, capacity.unit) == (20.5, 25.5, "Gbit/s")
 
 
+def evaluate_with_probe(steps: Sequence[StepEvidence]) -> PhaseResult:
+    return evaluate_phase(add_probe(build_phase("network", steps), lambda *_: 1.0))
+
+
 @pytest.mark.parametrize(("pod_gbit", "verdict"), [(8.0, Verdict.PASS), (2.0, Verdict.UNKNOWN)])
 def test_one_planned_pair_is_a_note_unless_it_is_below_the_limit(pod_gbit: float, verdict: Verdict) -> None:
-    result = evaluate_phase(build_phase("network", build_steps((10.0, pod_gbit), LAB, paths=("host", "pod"))))
+    result = evaluate_with_probe(build_steps((10.0, pod_gbit), LAB, paths=("host", "pod")))
     assert result.verdict is verdict
     assert ("one pair of steps gives no range" in join_finding_texts(result)) is (verdict is Verdict.PASS)
 
 
 def test_wide_range_is_a_note_if_another_variant_passed_clearly() -> None:
     clear, wide = build_steps((10, 8, 8, 10), LAB), build_steps((10, 4, 8, 10), LAB, first=4, streams=8)
-    result = evaluate_phase(build_phase("network", [*clear, *wide]))
+    result = evaluate_with_probe([*clear, *wide])
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
     assert "too wide a range to decide" in join_finding_texts(result)
-    assert evaluate_phase(build_phase("network", wide)).verdict is Verdict.UNKNOWN
+    assert evaluate_with_probe(wide).verdict is Verdict.UNKNOWN
