@@ -47,7 +47,8 @@ def evaluate_stored_history(
     """Evaluate the suite of the latest matching run. Raises ConfigError or HistoryError."""
     with open_existing_store(store) as database:
         last = sources.find_latest_run(database, cluster, suite)
-        stored = sources.read_suite_history(database, last, query.overrides.defaults)
+        named = (*query.metrics, *query.overrides.worse, *query.overrides.precision)
+        stored = sources.read_suite_history(database, last, query.overrides.defaults, requested=named)
         result = _evaluate_query(query, stored.history, build_context(stored))
         causes = sources.find_causes(database, stored.stored_runs, result.evaluations)
     return result._replace(context=replace(result.context, causes=causes))

@@ -2,7 +2,7 @@
 
 import json
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
@@ -65,12 +65,18 @@ def find_latest_run(store: HistoryStore, cluster: str | None, suite: str | None)
 
 
 def read_suite_history(
-    store: HistoryStore, last: StoredRun, defaults: DetectionRules, cached: ColumnCache = EMPTY_COLUMN_CACHE
+    store: HistoryStore,
+    last: StoredRun,
+    defaults: DetectionRules,
+    cached: ColumnCache = EMPTY_COLUMN_CACHE,
+    *,
+    requested: Collection[str] = (),
 ) -> SuiteHistory:
     """Read the history of the suite and cluster of `last`, up to `last`.
 
     A metric's direction comes from its name, and its precision from its uncertainty, but at least MIN_CHANGE_RATIO of
     its level. `defaults` apply otherwise. Runs that measured a phase in another way than `last` have no value.
+    A coarse metric that a finer one replaces is left out, unless it is `requested`.
     """
     runs, all_series, column_cache = store.read_suite(last, cached)
     full_run = store.get_run(last.run)
@@ -94,7 +100,7 @@ def read_suite_history(
         runs_of_phase = comparable[metric.phase]
         if runs_of_phase.difference and len(runs_of_phase.positions) < MIN_DATA_POINTS:
             new_series[metric.phase] = runs_of_phase.difference
-    for name in _list_replaced_metrics(metrics, phases.values()):
+    for name in set(_list_replaced_metrics(metrics, phases.values())).difference(requested):
         metrics.pop(name, None)
         learning.pop(name, None)
     too_new = {name: _count_values(series.values) for name, series in learning.items()}

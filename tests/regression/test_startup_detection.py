@@ -79,4 +79,7 @@ def simulate_nights(store, seed, nodes=5, bursts=2, pods=2):
 def test_one_second_is_suspected_on_the_first_night_and_confirmed_on_the_second(tmp_path):
     with open_store(str(tmp_path / "history.db")) as store:
         quiet, first, second = simulate_nights(store, seed=1)
+        coarse = "density/kubelet_p50_s"
+        stored = read_suite_history(store, store.list_runs()[-1], DetectionRules(), requested=(coarse,))
+        assert coarse in stored.history.metrics
     assert (quiet, first[METRIC], second[METRIC]) == ({}, "suspect", "confirmed")

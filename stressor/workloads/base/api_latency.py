@@ -216,7 +216,10 @@ def measure_recovery_time(recoveries: Mapping[str, LatencyRecovery]) -> Iterator
     """Yield the longest recovery time, if all servers recovered."""
     times_s = [recovery.within_s for recovery in recoveries.values() if recovery.within_s is not None]
     if times_s and len(times_s) == len(recoveries):
-        yield Measurement("back_to_quiet_within_s", max(times_s), next(iter(recoveries.values())).source)
+        within_s, source = max(times_s), next(iter(recoveries.values())).source
+        # The probe's latency returned somewhere within the last few windows, which last a second each.
+        interval = (max(0.0, within_s - _ROLLING_WINDOWS), within_s) if source == PROBE_SOURCE else (None, None)
+        yield Measurement("back_to_quiet_within_s", within_s, source, None, None, *interval)
 
 
 # Server-side latency by verb and scope, summed over all resources and servers.
