@@ -11,7 +11,7 @@ from typing import Any
 from stressor.common.text import format_compact
 from stressor.regression.detect import ACK_TOLERANCE_RUNS
 
-THROUGH_KUBELET = re.compile(r"density/(?:(?:kubelet|sandbox|container)_\w+|node_pods_per_s)")
+THROUGH_KUBELET = re.compile(r"density/(?:(?:startup_)?(?:kubelet|sandbox|container|total|mean)_\w+|node_pods_per_s)")
 """Metrics that a slower kubelet makes worse."""
 WHY: Mapping[str, str] = {}
 """Explanations of confirmed false alarms, by metric."""
