@@ -129,8 +129,10 @@ def _build_chart(
         )
         for level, indexes in groupby(values, lambda index: bisect_right(starts, index))
     )
-    regression = next((item for item in reversed(changes) if item.regression and item.last_before >= first), None)
-    band = regression and Marker(regression.first_after - first, "became worse", regression.last_before - first)
+    regressions = (item for item in reversed(changes) if item.regression and item.last_before >= first)
+    band = next(
+        (Marker(item.first_after - first, "became worse", item.last_before - first) for item in regressions), None
+    )
     x = Axis(max(1, count - 1 - first), tuple(_list_date_ticks(history, first)))
     return LineChart(name, caption, "runs, by date (UTC)", x, y, lines, band=band)
 
