@@ -38,30 +38,29 @@ from stressor.report.tui.render import Viewport, render_frame
 from stressor.report.tui.state import DashboardState
 
 
-def render_html_report(journal: Journal, *, interactive: bool = False) -> str:
-    """Render the report of a run, as far as its journal goes. `interactive` adds the script."""
+def render_html_report(journal: Journal) -> str:
+    """Render the report of a run, as far as its journal goes."""
     report, timeline = build_report(journal), Timeline()
     timeline.apply_records(journal.records)
     data = json.loads(render_json_report(report))
     headline = build_headline(report)
     context = {"headline": headline, "tone": get_headline_tone(headline, report.exit_code), "data": data}
-    return _render_page(report, timeline, interactive, live="", phases=scorecard.list_all_phases(report), **context)
+    return _render_page(report, timeline, live="", phases=scorecard.list_all_phases(report), **context)
 
 
 def render_live_page(status: LiveRunStatus, timeline: Timeline, dashboard: DashboardState, now_s: float) -> str:
     """Render a self-refreshing page for a run in progress, with the live screen in place of the scorecard."""
     screen = render_frame(status.header, dashboard, now_s, Viewport(100, 30, blocks=True))
     live = "silent" if dashboard.is_silent(now_s) else "aborting" if status.report.stop else "running"
-    return _render_page(status.report, timeline, True, live=live, phases=(), screen=screen)
+    return _render_page(status.report, timeline, live=live, phases=(), screen=screen)
 
 
-def _render_page(report: RunReport, timeline: Timeline, interactive: bool, **context: object) -> str:
+def _render_page(report: RunReport, timeline: Timeline, **context: object) -> str:
     breaches = (*report.warnings, report.stop.breach if report.stop else None)
     fired = frozenset(breach.signal for breach in breaches if breach is not None)
-    style, script = read_asset("page.css"), read_asset("page.js") if interactive else ""
+    style, script = read_asset("page.css"), read_asset("page.js")
     breach_chart = charts.build_breach_chart(timeline, report.stop)
     shown = breach_chart.signal if breach_chart else None
-    script_policy = f"; script-src '{hash_for_csp(script)}'" if script else ""
     return (
         load_environment()
         .get_template("page.html.j2")
@@ -72,7 +71,7 @@ def _render_page(report: RunReport, timeline: Timeline, interactive: bool, **con
             charts=[chart for chart in charts.build_signal_charts(timeline, fired) if chart.signal != shown],
             style=style,
             script=script,
-            policy=f"style-src '{hash_for_csp(style)}'{script_policy}",
+            policy=f"style-src '{hash_for_csp(style)}'; script-src '{hash_for_csp(script)}'",
             **context,
         )
     )

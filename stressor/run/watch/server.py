@@ -35,7 +35,7 @@ class LivePage:
         with self._lock:
             self._tail.poll_records(self._apply_records)
             if self._board.finish is not None:
-                self._final = self._final or render_html_report(read_journal(self._tail.path), interactive=True)
+                self._final = self._final or render_html_report(read_journal(self._tail.path))
                 return self._final
             if (header := self._tail.header) is None:
                 raise JournalError("the run has not started its journal")

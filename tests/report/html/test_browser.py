@@ -29,7 +29,7 @@ BROWSER = ("node", str(FIXTURE_DIR / "browser.js"))
 
 def inspect_page(journal: Journal, folder: Path, *pictures: Path) -> dict[str, Any]:
     """Open the page and assert that it makes no requests, has no errors, and passes axe in both themes."""
-    (path := folder / "page.html").write_text(render_html_report(journal, interactive=True))
+    (path := folder / "page.html").write_text(render_html_report(journal))
     output = subprocess.check_output((*BROWSER, "file", path.as_uri(), *pictures), timeout=500)
     observed: dict[str, Any] = json.loads(output)
     assert (observed["requests"], observed["errors"], observed["violations"]) == ([], [], [])

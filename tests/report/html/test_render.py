@@ -113,7 +113,7 @@ def test_i8_truncated_journal_renders_and_does_not_pass() -> None:
 def test_names_are_escaped() -> None:
     page = render_html_report(build_hostile_journal()).encode()
     assert page.count(b"&lt;img src=x") > 10
-    assert (page.count(b"</script>"), page.count(b"<img"), page.count(b"\x1b")) == (1, 0, 0)
+    assert (page.count(b"</script>"), page.count(b"<img"), page.count(b"\x1b")) == (2, 0, 0)
 
 
 def test_one_reading_among_thousands_is_still_drawn() -> None:
@@ -135,11 +135,10 @@ def test_of_many_hosts_the_worst_and_the_silent_are_drawn() -> None:
     assert (chart.hidden, chart.traces[0].span) == (20, "no value")
 
 
-def test_file_has_no_script_and_no_link_to_the_network() -> None:
+def test_file_has_no_link_to_the_network() -> None:
     page = render_html_report(build_resumed_journal())
-    assert re.findall(r"<script[^>]*>", page) == ['<script type="application/json" id="data">']
-    assert ("script-src" in page, "://" in page) == (False, False)
-    assert "<script>" in render_html_report(build_resumed_journal(), interactive=True)
+    assert re.findall(r"<script[^>]*>", page) == ['<script type="application/json" id="data">', "<script>"]
+    assert "://" not in page
 
 
 def test_breach_leads_with_the_latency_and_folds_flat_signals() -> None:
