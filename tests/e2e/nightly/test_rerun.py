@@ -67,7 +67,7 @@ def copy_baseline(source: Path, run_name: str, target: Path) -> None:
 @pytest.fixture(scope="module")
 def regressed(stock_lab: LabHarness, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RegressedCluster]:
     folder, latency_s = tmp_path_factory.mktemp("baseline"), 2
-    (folder / "night.yaml").write_text(render_cpu_suite("4s"))
+    (folder / "night.yaml").write_text(render_cpu_suite("5s"))
     (folder / "metrics.yaml").write_text(json.dumps(PROFILE))
     with serve_page(lambda: f"{QUERY} {latency_s}\n") as page, run_prometheus(folder, {"shop": [page]}) as url:
         args = ("nightly", str(folder / "night.yaml"), "--metrics", str(folder / "metrics.yaml"), "--prometheus", url)
