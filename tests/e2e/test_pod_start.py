@@ -11,6 +11,8 @@ pytestmark = [pytest.mark.lab, pytest.mark.timeout(240)]
 TAINT = "stressor.test/blocked"
 BASELINE = "8s"
 """Time for a test to change the cluster between preflight and the first Job."""
+NO_PROBE = "probe: off\n"
+"""With the latency probe, the run creates its namespace before the baseline, and a test could not be first."""
 
 
 def wait_for_stop(run, *expected):
@@ -63,7 +65,7 @@ def create_namespace_with_quota(bed, run, pods):
 
 
 def test_pod_rejected_in_the_dry_run_creates_no_job(bed, launch):
-    run = launch("cpu", baseline=BASELINE)
+    run = launch("cpu", baseline=BASELINE, more=NO_PROBE)
     create_namespace_with_quota(bed, run, 0)
     assert run.wait_for_exit(120.0) != 0, run.read_output()
     assert "admission rejects the load pods" in run.read_output()
@@ -72,7 +74,7 @@ def test_pod_rejected_in_the_dry_run_creates_no_job(bed, launch):
 
 def test_failed_create(bed, launch):
     """The quota admits the dry run and the first Job's pod, but not the second Job's."""
-    run = launch("cpu", baseline=BASELINE)
+    run = launch("cpu", baseline=BASELINE, more=NO_PROBE)
     namespace = create_namespace_with_quota(bed, run, 1)
 
     def get_start_time():

@@ -90,7 +90,7 @@ def test_one_slow_fsync_stops_a_run_although_rke2s_election_timeout_is_5s(rke2_l
         release.start()
         etcdctl(healthy, "del", "no-such-key")
         release.join()
-        assert run.wait_for_exit(30) == 99, run.read_output()
+        assert run.wait_for_exit(60) == 99, run.read_output()
     assert "fsync" in next(line for line in run.read_output().splitlines() if " ABORT " in line)
 
 

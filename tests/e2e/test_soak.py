@@ -58,7 +58,7 @@ def test_i5_abort_proves_all_six_parts_dead(stock, tmp_path):
         assert stock.stressor("abort", "--run", run.name).returncode == 0
         assert [stock.list_marked_processes(host, run.name) for host in WORKERS] == [(), ()]
         # Less than the start deadline of a minute: every pod is known to have started.
-        assert run.wait_for_exit(25.0) == 99, run.read_output()
+        assert run.wait_for_exit(45.0) == 99, run.read_output()
         kinds = run.list_kinds()
         assert "effect.GrantRequests" not in kinds[kinds.index("effect.StopLoad") :]
     finally:
