@@ -16,7 +16,7 @@ from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.ramp import Trial
 from stressor.controller.search_state import PROBE_WAIT_S, SearchState
 from stressor.controller.state import RunState, Stage
-from stressor.model import Sample, Verdict
+from stressor.model import LoadResult, Sample, Verdict
 
 _IS_LEADER_SIGNAL = "etcd_is_leader"
 _OUT_OF_MEMORY_REASONS = ("OOMKilled", "Evicted")
@@ -92,7 +92,9 @@ def evaluate_step(state: RunState, limits: Mapping[str, float]) -> Trial:
     search = state.search
     latencies = search.hold.drop_sparse_probe_series()
     trial = Trial(search.level, latencies, near_gate=search.near_gate)
-    if search.has_leader_changed:
+    # An invalid step is repeated, which a level that ran out of memory must never be.
+    is_out_of_memory = any(map(_is_out_of_memory, state.finished))
+    if search.has_leader_changed and not is_out_of_memory:
         return replace(trial, invalid="etcd's leader changed")
     if overload := next(_list_overloads(state, limits), ""):
         return replace(trial, overload=overload)
@@ -114,8 +116,12 @@ def _list_overloads(state: RunState, limits: Mapping[str, float]) -> Iterator[st
             if (value := result.metrics.get(name)) is not None and value > limit:
                 yield f"{name} on {result.node} is {format_number(value, 3)} (limit {format_number(limit)})"
         problems = "; ".join(result.problems)
-        if result.verdict is Verdict.FAIL or any(reason in problems for reason in _OUT_OF_MEMORY_REASONS):
+        if result.verdict is Verdict.FAIL or _is_out_of_memory(result):
             yield f"the load on {result.node} failed{': ' if problems else ''}{problems}"
+
+
+def _is_out_of_memory(result: LoadResult) -> bool:
+    return any(reason in problem for problem in result.problems for reason in _OUT_OF_MEMORY_REASONS)
 
 
 def _list_load_problems(state: RunState) -> Iterator[str]:
