@@ -90,8 +90,12 @@ class Reservation:
         """Return the state that each host reports; "" if it reports none."""
         args = (action, self.state_dir, derive_follow_up_name(self.previous_run), self.previous_run)
         argv = ("sh", "-c", _SCRIPT, "stressor-reservation", *args)
-        with ThreadPoolExecutor(max_workers=MAX_PARALLEL_HOSTS) as pool:
-            return dict(pool.map(lambda host: (host.name, self._query_host(host, argv)), self.hosts))
+        try:
+            with ThreadPoolExecutor(max_workers=MAX_PARALLEL_HOSTS) as pool:
+                return dict(pool.map(lambda host: (host.name, self._query_host(host, argv)), self.hosts))
+        except RuntimeError:
+            # No thread could be started. That must not replace the exit code of a run that has ended.
+            return {host.name: "" for host in self.hosts}
 
     def _query_host(self, host: Host, argv: tuple[str, ...]) -> str:
         if not host.routes:

@@ -34,7 +34,7 @@ from stressor.journal.reader import JournalHeader
 from stressor.journal.writer import JournalWriter
 from stressor.kube.model import Kube
 from stressor.kube.pull_secret import PullSecret
-from stressor.model import Inventory, Plan, Taint
+from stressor.model import Inventory, Plan, StopReason, Taint
 from stressor.report.model import RecoveryFact
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
 from stressor.run.control_server import ControlServer
@@ -48,6 +48,7 @@ from stressor.run.loop import EventLoop, install_signal_handlers
 from stressor.run.monitors import ServerStatsRecorder, start_monitors
 from stressor.run.post_run import EtcdHealthObserver, PostRunRecovery, SpaceReclaimer
 from stressor.run.progress import ProgressPrinter, describe_late_load_killers
+from stressor.run.subcommand import SubcommandResult, run_subcommand
 from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback, preload_abort_modules
 from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
@@ -113,6 +114,13 @@ class RunRequest:
             self.observer.record_event(self.events.get(), ())
         return bool(self.observer.reasons)
 
+    def run_child(self, argv: tuple[str, ...], limit_s: float, on_line: Callable[[str], None]) -> SubcommandResult:
+        """Run a subcommand after the load. It takes over the signals, so its interruption counts as a stop request."""
+        result = run_subcommand(argv, limit_s, on_line)
+        if result.interrupted:
+            self.observer.reasons.add(StopReason.OPERATOR)
+        return result
+
 
 def generate_run_name() -> str:
     """Return a random name that is short enough to type on a phone."""
@@ -158,7 +166,8 @@ def _execute_with_journal(request: RunRequest, probe: LatencyProbe) -> tuple[Fin
             recovery = _check_etcd_after_run(request, clock, journal, control.events, observer, finish)
             probe.delete_unused_namespace()
             print_line = _build_etcd_line_printer(request, clock)
-            SpaceReclaimer(plan, _build_fact_recorder(clock, journal), print_line).reclaim_space(finish)
+            record_fact = _build_fact_recorder(clock, journal)
+            SpaceReclaimer(plan, record_fact, print_line, request.run_child).reclaim_space(finish)
         finally:
             control.close(CONTROL_CLOSE_S)
             lock.release()

@@ -73,9 +73,11 @@ def release_reservation(reservation: Reservation | None) -> None:
         reservation.release()
 
 
-def is_reservation_kept(exit_code: int) -> bool:
+def is_reservation_kept(exit_code: int, *, was_stop_requested: bool) -> bool:
     """Return whether `nightly` takes over the reservation, or the exit must not wait because load may be alive."""
-    is_rerun_possible = exit_code in COMPLETED_CODES and bool(os.environ.get(RESERVE_VARIABLE))
+    is_rerun_possible = (
+        exit_code in COMPLETED_CODES and not was_stop_requested and bool(os.environ.get(RESERVE_VARIABLE))
+    )
     return is_rerun_possible or exit_code == ExitCode.NOT_PROVEN_DEAD
 
 

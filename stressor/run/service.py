@@ -147,6 +147,9 @@ def run_suite(options: RunOptions) -> int:
         )
     )
     screen.drain()
+    # This logs in to every host, so it follows the verdict.
+    if not follow_up.is_reservation_kept(finish.exit_code, was_stop_requested=request.was_stop_requested()):
+        follow_up.release_reservation(request.reservation)
     return finish.exit_code
 
 
@@ -163,7 +166,9 @@ def _run_once(options: RunOptions, screen: NonBlockingStream) -> RunOutcome:
         except LockHeld:
             follow_up.release_reservation(request.reservation)
             raise
-    finish, phases, headline = evaluate_run(request.plan.run, finish, length_s=request.plan.deadline_s)
+    finish, phases, headline = evaluate_run(
+        request.plan.run, finish, request.run_child, length_s=request.plan.deadline_s
+    )
     journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
     if not record_verdict(journal, finish):
         screen.write(f"WARNING  could not write the verdict to {journal}; check its disk\n")
@@ -177,11 +182,10 @@ def _run_follow_ups(outcome: RunOutcome, options: RunOptions, screen: NonBlockin
         if isinstance(later, str):
             # Also under `nightly`: after an abort or a refusal, no rerun may start either.
             follow_up.release_reservation(outcome.request.reservation)
+            outcome = replace(outcome, request=replace(outcome.request, reservation=None))
             summary = f"{outcome.finish.summary}; the follow-up run was not started: {later}"
             return replace(outcome, finish=replace(outcome.finish, summary=summary))
         outcome = replace(later, phases=follow_up.merge_phase_results(outcome.phases, later.phases))
-    if not follow_up.is_reservation_kept(outcome.finish.exit_code):
-        follow_up.release_reservation(outcome.request.reservation)
     return outcome
 
 

@@ -2,6 +2,7 @@
 
 import json
 import signal
+import threading
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -10,7 +11,7 @@ from types import SimpleNamespace
 import pytest
 from click.testing import CliRunner, Result
 
-from stressor.cluster.reservation import derive_follow_up_name
+from stressor.cluster.reservation import Reservation, derive_follow_up_name
 from stressor.common.results import PhaseResult
 from stressor.controller import events as ev
 from stressor.controller.dependencies import ResumedRun
@@ -20,6 +21,7 @@ from stressor.model import StopReason, Verdict
 from stressor.plan.service import PlanOptions, PlanSource, load_plan_source, restrict_to_phases
 from stressor.report.phases import NOT_RUN
 from stressor.run import cli, factory, follow_up, service
+from stressor.run.subcommand import SubcommandResult
 from stressor.run.watch.follow_up import wait_for_follow_up
 from stressor.run.watch.terminal import RunFollower
 from stressor.state.lifeline import get_journal_path
@@ -167,3 +169,47 @@ def test_resume_of_a_completed_chain_repeats_its_result(source: PlanSource, tmp_
         result = CliRunner().invoke(cli.run, args, env={"STRESSOR_CONFIG": "/dev/null"})
         assert (result.exit_code, json.loads(result.stdout)["run"]) == (0, last)
         assert "Nothing was started" in result.stderr
+
+
+def test_i3_no_follow_up_after_ctrl_c_during_defragmentation(
+    source: PlanSource, runs: FakeRuns, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = build_outcome(source, "r1", 6, MEMORY, WAITING)
+    monkeypatch.setattr(factory, "run_subcommand", lambda *_: SubcommandResult(130, b"", interrupted=True))
+    first.request.run_child(("stressor", "etcd", "defrag"), 1.0, print)
+    assert runs.invoke(first).exit_code == 6
+    assert len(runs.started) == 1
+
+
+def record_releases(runs: FakeRuns) -> list[str]:
+    """Return a list that receives the output so far, each time that a reservation is released."""
+    outputs = list[str]()
+    runs.monkeypatch.setattr(follow_up, "release_reservation", lambda _: outputs.append("".join(runs.written)))
+    return outputs
+
+
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_i3_stop_after_the_load_cancels_the_nightly_rerun(source: PlanSource, runs: FakeRuns, is_stopped: bool) -> None:
+    runs.monkeypatch.setenv(follow_up.RESERVE_VARIABLE, "1")
+    releases, first = record_releases(runs), build_outcome(source, "r1", 0, MEMORY, SOAK)
+    if is_stopped:
+        first.request.events.put(ev.StopRequested(9.0, StopReason.TERMINATED, "SIGTERM"))
+    assert runs.invoke(first).exit_code == 0
+    assert len(releases) == is_stopped
+
+
+def test_verdict_of_a_stopped_run_does_not_wait_for_the_release(source: PlanSource, runs: FakeRuns) -> None:
+    releases = record_releases(runs)
+    runs.invoke(build_outcome(source, "r1", 99))
+    assert ["VERDICT" in output for output in releases] == [True]
+
+
+def test_i11_reservation_is_unverified_without_threads(source: PlanSource, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse_thread(_thread: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(threading.Thread, "start", refuse_thread)
+    reservation = Reservation("r1", source.inventory.hosts)
+    reservation.release()
+    with pytest.raises(Refused, match="missing or unreadable"):
+        reservation.verify()
