@@ -20,7 +20,7 @@ from tests.e2e.harness import LabHarness, wait_for
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(600, func_only=True)]
 
 WORKERS = ("worker-a", "worker-b")
-LEAKED_WATCHES, FINAL_FLUSH_MS, CRASH_AFTER_S = 800, 15.0, 110.0
+LEAKED_WATCHES, FINAL_FLUSH_MS, CRASH_AFTER_S = 800, 10.0, 110.0
 
 
 @pytest.fixture(scope="module")

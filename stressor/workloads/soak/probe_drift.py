@@ -70,6 +70,8 @@ def explain_undecided_drifts(drifts: Sequence[ProbeDrift]) -> Iterator[str]:
     for drift in drifts:
         if drift.comparison.ratio is None:
             yield f"{drift.subject}: the probe has too few answers from the first or last third"
+        elif not drift.is_decided and math.isinf(drift.comparison.ratio):
+            yield _describe_drift(drift)
         elif not drift.is_decided:
             yield f"{_describe_drift(drift)}, which may be above the limit of {SLO_RATIO:g} times; use a longer `hold`"
 
