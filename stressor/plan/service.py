@@ -3,6 +3,7 @@
 `run` and `plan` share this code, so what is shown is what runs. Nothing here changes a host or the cluster.
 """
 
+import math
 import shlex
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -356,8 +357,28 @@ def load_plan_source(
     suite = select_phases(load_suite(path, inventory=inventory, selected=phase_names), phase_names)
     suite = apply_levels_from_runs(options.levels_from, suite, inventory.cluster)
     limit, timeout_s = parse_max_duration(options.max_duration), config.election_timeout_s
-    source = _build_source(path, suite, inventory, config.image, timeout_s, limit, phase_names)
+    source = _drop_probe_to_fit(_build_source(path, suite, inventory, config.image, timeout_s, limit, phase_names))
     return replace(source, notes=(*config.notes, *source.notes), levels_from=options.levels_from)
+
+
+def _drop_probe_to_fit(source: PlanSource) -> PlanSource:
+    """Turn the default probe off if only its extra baselines exceed --max-duration.
+
+    A phase file and a limit from a release without the probe then still run. Ramps and extensions keep the probe.
+    """
+    suite = source.suite
+    has_search = any(phase.ramp_range or phase.extension for phase in suite.phases)
+    if not source.duration_errors or has_search or suite.probe_rate_per_s != PROBE_DEFAULT_PER_S:
+        return source
+    shorter = restrict_to_phases(replace(source, suite=replace(suite, probe_rate_per_s=0.0)), source.phases)
+    if shorter.duration_errors:
+        return source
+    needed_s = math.ceil(source.plan.deadline_s)
+    note = (
+        f"the latency probe is off: with its baselines the run can take {needed_s} s, and --max-duration allows"
+        f" {format_number(source.max_duration_s)} s; to use the probe, pass --max-duration {needed_s}s"
+    )
+    return replace(shorter, notes=(*source.notes, note))
 
 
 def restrict_to_phases(source: PlanSource, phase_names: tuple[str, ...]) -> PlanSource:

@@ -261,10 +261,26 @@ def test_complaint_48_plan_over_max_duration_is_refused(folder: PlanDirectory) -
     fits = folder.load_phase_file(PlanOptions(max_duration="345s"))
     assert fits.plan.deadline_s == 345.0
     enforce_max_duration(fits)
-    with pytest.raises(Refused, match=r"345 s after the start.* allows 344 s: 1 s over the limit"):
-        enforce_max_duration(folder.load_phase_file(PlanOptions(max_duration="344s")))
+    with pytest.raises(Refused, match=r"345 s after the start.* allows 339 s: 6 s over the limit"):
+        enforce_max_duration(folder.load_phase_file(PlanOptions(max_duration="339s")))
     with pytest.raises(ConfigError, match="--max-duration: `5` is not a duration"):
         folder.load_phase_file(PlanOptions(max_duration="5"))
+
+
+def test_max_duration_that_fitted_before_the_probe_turns_it_off(folder: PlanDirectory) -> None:
+    options = PlanOptions(max_duration="340s")
+    source = folder.load_phase_file(options)
+    enforce_max_duration(source)
+    assert (source.plan.deadline_s, source.suite.probe_rate_per_s) == (340.0, 0.0)
+    assert source.notes[-1].endswith("allows 340 s; to use the probe, pass --max-duration 345s")
+    folder.write_plan_file(options)
+    assert folder.load_saved_plan().plan == source.plan
+
+
+def test_max_duration_does_not_turn_off_a_probe_with_its_own_rate(folder: PlanDirectory) -> None:
+    folder.phases.write_text(f"{DISK}probe: {{requests_per_s: 5}}\n")
+    with pytest.raises(Refused, match="5 s over the limit"):
+        enforce_max_duration(folder.load_phase_file(PlanOptions(max_duration="340s")))
 
 
 @pytest.mark.parametrize(("now", "limit_s"), [("5m", 300.0), ("1h", 400.0), (None, 400.0)])
