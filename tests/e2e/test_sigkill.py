@@ -65,11 +65,14 @@ def check_report(bed: LabHarness, run: RunProcess) -> dict[str, object]:
 @pytest.mark.parametrize("moment_s", sorted(random.Random(SEED).sample(list_kill_times_s(), SAMPLED)))
 def test_sigkill_at_a_sampled_moment(bed: LabHarness, launch: Launch, moment_s: float) -> None:
     run = launch("disk", hold="4s", deadline="60s", jobs=2)
-    time.sleep(moment_s)
+    kill_s = time.monotonic() + moment_s
+    # The probe's process starts first. Until the run arms, abort may not know it.
+    run.wait_kind("effect.ArmGuards", 30.0)
+    time.sleep(max(0.0, kill_s - time.monotonic()))
     run.signal(signal.SIGKILL)
     run.process.wait(10)
-    if get_journal_path(get_state_dir(os.environ), run.name).exists():
-        check_report(bed, run)
+    check_report(bed, run)
+    wait_for(lambda: not is_cleaning_up(run.name) or None, 90.0, run.read_output)
     abort_and_clean_up(bed, run.name)
 
 
