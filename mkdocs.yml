@@ -16,6 +16,7 @@ nav:
   - Test:
       - running.md
       - results.md
+      - capacity.md
       - phases/compute.md
       - phases/storage.md
       - phases/network.md
