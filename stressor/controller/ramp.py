@@ -1,6 +1,6 @@
 """Choose a ramp's next level from the steps that it has run.
 
-A ramp rises by a stride until a level is bad, then bisects between the highest good and the lowest bad level. The
+A ramp rises by a stride until a level is proven bad, then bisects between the highest good and the lowest bad level. The
 choice is computed from all steps each time, so a repeat that overturns a noisy step lets the ramp rise again.
 """
 
@@ -131,7 +131,12 @@ def format_level(ramp: Ramp, level: int) -> str:
 def find_bracket(trials: Sequence[Trial]) -> tuple[int, int | None]:
     """Return the highest good level below every bad one (-1: none), and the lowest bad level (None: none)."""
     latest = {trial.level: trial for trial in trials if not trial.invalid}
-    bad = min((level for level, trial in latest.items() if trial.is_bad), default=None)
+    # An estimate alone does not make a level bad if a higher one is proven good.
+    proven = max((level for level, trial in latest.items() if not (trial.is_bad or trial.is_undecided)), default=-1)
+    bad = min(
+        (level for level, trial in latest.items() if trial.is_bad and not (trial.is_undecided and level < proven)),
+        default=None,
+    )
     return max((level for level in latest if bad is None or level < bad), default=-1), bad
 
 
@@ -192,6 +197,10 @@ def _choose_move(ramp: Ramp, trials: Sequence[Trial]) -> Choice:
             return build_stop(RampStopReason.CEILING, f"the ceiling of {format_level(ramp, good)} was carried")
         level = min(good + ramp.stride, ceiling)
         return Choice(f"rising to {format_level(ramp, level)}", level)
+    highest = max(trial.level for trial in trials)
+    if near is None and highest < len(ramp.levels) - 1 and not _has_proven_bad_level(trials):
+        level = min(highest + ramp.stride, len(ramp.levels) - 1)
+        return Choice(f"rising to {format_level(ramp, level)}, because no level is proven bad yet", level)
     if bad - good > 1:
         level = min((good + bad) // 2, good + ramp.stride)
         return Choice(f"bisecting at {format_level(ramp, level)}", level)
@@ -201,6 +210,12 @@ def _choose_move(ramp: Ramp, trials: Sequence[Trial]) -> Choice:
         return build_stop(RampStopReason.BRACKETED, f"the lowest level, {format_level(ramp, bad)}, was not carried")
     detail = f"no level lies between {format_level(ramp, good)} and {format_level(ramp, bad)}"
     return build_stop(RampStopReason.BRACKETED, detail)
+
+
+def _has_proven_bad_level(trials: Sequence[Trial]) -> bool:
+    """Levels near the knee stay undecided, so bisecting among them would leave the capacity without an upper bound."""
+    latest = {trial.level: trial for trial in trials}
+    return any(trial.invalid or (trial.is_bad and not trial.is_undecided) for trial in latest.values())
 
 
 def _needs_confirmation(trials: Sequence[Trial], bad: int) -> bool:

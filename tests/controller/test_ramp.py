@@ -63,6 +63,17 @@ def test_no_repeat_is_spent_where_it_cannot_change_the_result_much() -> None:
     assert get_stop_reason(choose_next_level(RAMP, between_neighbours, 12, 3)) is RampStopReason.BRACKETED
 
 
+def test_ramp_rises_until_a_level_is_proven_bad_and_then_bisects() -> None:
+    trials = [make_trial(4), make_trial(9, 1.55, UNDECIDED)]
+    assert choose_next_level(RAMP, trials, 12).level == 14
+    assert choose_next_level(RAMP, [*trials, make_trial(14, 3.0, ABOVE)], 11).level == 6
+    assert choose_next_level(RAMP, [*trials, make_trial(14)], 11).text == "rising to 4 cores"
+
+
+def test_unproven_level_near_a_gate_is_not_exceeded() -> None:
+    assert choose_next_level(RAMP, [make_trial(4), make_trial(9, 1.55, UNDECIDED, near_gate="fsync")], 12).level == 6
+
+
 def test_repeats_leave_enough_steps_to_finish_the_search() -> None:
     levels, choice = run_ramp(lambda level: make_trial(level, 1.2, UNDECIDED), replace(RAMP, max_steps=8), per_level=5)
     assert (levels[-1], get_stop_reason(choice)) == (19, RampStopReason.CEILING)
