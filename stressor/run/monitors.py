@@ -16,6 +16,7 @@ from stressor.model import Host
 from stressor.signals import apiserver_metrics, etcd
 from stressor.signals.apiserver_metrics import ApiScrape
 from stressor.signals.sampler import (
+    METRICS_EVERY,
     ApiMetricsReader,
     EtcdReader,
     ReadyzReader,
@@ -140,7 +141,7 @@ def start_monitors(
             reader = EtcdReader(host.name, fetch_etcd, resolve_slow_fsync_s(host, slow_fsync_s))
             sampler.start(f"etcd-{host.name}", reader.read)
     for index, (source, probe) in enumerate(probes.items()):
-        slots = RequestSlots()
+        slots = RequestSlots(advance=index * (METRICS_EVERY - 1) // len(probes))
         readyz_reader = ReadyzReader(source, probe.fetch_readyz, slots)
         sampler.start(f"api-{source}", readyz_reader.read, compute_readyz_delay_s(index, len(probes)))
         scrape_api = _build_apiserver_scraper(probe, partial(on_queue_lengths, source))

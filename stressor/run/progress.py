@@ -213,7 +213,7 @@ def _format_effect(effect: fx.Effect) -> str | None:
             size = f"{jobs} jobs" if jobs else "without pods"
             return f"START  phase {step.phase} ({step.kind}), {size}"
         case fx.MoveLeader():
-            return f"LEADER transferring etcd leadership to {effect.to}; no load is running"
+            return f"LEADER transferring etcd leadership to {effect.to}; no load pod is running"
         case fx.StopLoad():
             return f"ABORT  {effect.reason}: {effect.detail}"
         case fx.KillOverSsh():

@@ -95,18 +95,22 @@ class EtcdReader:
 class RequestSlots:
     """Shares an API server's one request per second between /readyz and /metrics (I10). The /readyz thread never waits.
 
-    /metrics gets the second slot, so that its first window completes early in a run.
+    /metrics gets the second slot, so that its first window completes early in a run. Its next slot comes `advance`
+    slots sooner than usual: scrapes of all servers in the same second would show in the latency probe as one stall.
     """
 
+    advance: int = 0
     _slot: int = field(default=METRICS_EVERY - 2, init=False)
     _metrics_due: threading.Event = field(default_factory=threading.Event, init=False)
 
     def claim_for_readyz(self) -> bool:
         """Take the next slot, unless it belongs to /metrics."""
         self._slot = (self._slot + 1) % METRICS_EVERY
-        if self._slot == 0:
-            self._metrics_due.set()
-        return self._slot != 0
+        if self._slot != 0:
+            return True
+        self._metrics_due.set()
+        self._slot, self.advance = self.advance, 0
+        return False
 
     def claim_for_metrics(self) -> bool:
         """Take the slot reserved for /metrics, if there is one."""

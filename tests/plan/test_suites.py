@@ -152,3 +152,8 @@ def test_a_systemd_service_gets_the_path_of_the_built_in_suite(inventory_path):
     options = ["--inventory", str(inventory_path), "--max-duration", "2h"]
     result = CliRunner().invoke(stressor, ["manifests", "systemd", "service", "nightly", *options])
     assert f" nightly {shipped.get_data_dir('phases')}/nightly.yaml " in result.stdout
+
+
+def test_nightly_keeps_fixed_levels_and_fits_the_documented_time_limit(inventory_path):
+    assert [phase.name for phase in load_phases("nightly", inventory_path) if phase.ramp] == []
+    assert json.loads(run_plan("nightly", inventory_path).stdout)["plan"]["deadline_s"] < 2 * 3600

@@ -115,3 +115,11 @@ def test_i10_large_responses_are_scraped_less_often(size_bytes: int, slot: int) 
     long = replace(result, size_bytes=size_bytes)
     reader = ApiMetricsReader("cp-1", lambda _: long, RequestSlots())
     assert [read_next_samples(reader, 1.0)[0] for _ in range(3)] == [1, slot, slot]
+
+
+def test_an_advance_shifts_every_metrics_slot_but_the_first() -> None:
+    def list_metrics_slots(slots: RequestSlots) -> list[int]:
+        return [second for second in range(25) if not slots.claim_for_readyz()]
+
+    assert list_metrics_slots(RequestSlots()) == [1, 11, 21]
+    assert list_metrics_slots(RequestSlots(advance=3)) == [1, 8, 18]
