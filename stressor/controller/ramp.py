@@ -1,7 +1,7 @@
 """Choose a ramp's next level from the steps that it has run.
 
-A ramp rises by a stride until a level is proven bad, then bisects between the highest good and the lowest bad level. The
-choice is computed from all steps each time, so a repeat that overturns a noisy step lets the ramp rise again.
+A ramp rises by a stride until a level is proven bad, then bisects between the highest good and the lowest bad level.
+The choice is computed from all steps each time, so a repeat that overturns a noisy step lets the ramp rise again.
 """
 
 import math

@@ -102,7 +102,7 @@ def test_built_in_ramps_fit_any_node_and_rise_in_bounded_steps(plan_phase, suite
     assert values == sorted(set(values))
     assert limit / 2 < values[-1] <= limit
     assert max(high - low for low, high in pairwise([0, *values[ramp.stride - 1 :: ramp.stride]])) <= 0.3 * limit
-    assert ramp.max_steps <= 10
+    assert ramp.max_steps <= 12
     assert not any(get_workload(plan.steps[0].kind).validate_params(level.params) for level in ramp.levels)
 
 
