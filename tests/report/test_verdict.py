@@ -24,6 +24,7 @@ from stressor.report.verdict import RunVerdict, evaluate_run
 from stressor.run import cli as run_cli
 from stressor.run import service as run_service
 from stressor.run.evaluation import record_verdict
+from stressor.run.subcommand import run_subcommand
 from stressor.run.watch.cli import watch
 from stressor.state.lifeline import get_journal_path
 from tests.report.test_truncated_journal import read_passed_run
@@ -75,7 +76,9 @@ def path(state, monkeypatch):
 def finish_run(path, monkeypatch):
     """The output of `stressor run -o json` for the journal at `path`."""
     (end,) = read_journal(path).filter_records(("effect.Finish",))
-    request = SimpleNamespace(plan=journals.PLAN, reservation=None)
+    request = SimpleNamespace(
+        plan=journals.PLAN, reservation=None, run_child=run_subcommand, was_stop_requested=lambda: False
+    )
     monkeypatch.setattr(run_service, "_prepare_request", lambda *_: (request, None))
     monkeypatch.setattr(run_service, "_execute_with_display", lambda *_, **__: (fx.Finish(**end.data), None))
     monkeypatch.setattr(run_service, "build_resume_command", lambda *_: "")
