@@ -1,4 +1,4 @@
-"""Render the scale, simulation and HTML report results for docs/benchmarks.md."""
+"""Render the access, scale, simulation and HTML report results for docs/benchmarks.md."""
 
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
@@ -47,6 +47,15 @@ def _render_nodes(data: list[dict[str, Any]]) -> Iterator[str]:
     yield from render_markdown_table(head, rows)
 
 
+def _render_access(data: dict[str, list[dict[str, Any]]]) -> Iterator[str]:
+    head = ("Lab profile", "`init`", "`preflight --prepare`", "`run cpu`", "`abort`, API frozen")
+    rows = [
+        [profile, *(f"exit {step['exit_code']}, {step['took_s']:.0f} s" for step in steps[: len(head) - 1])]
+        for profile, steps in data.items()
+    ]
+    yield from render_markdown_table(head, rows)
+
+
 def _format_mib(size_bytes: float) -> str:
     return f"{size_bytes / 2**20:,.1f} MiB"
 
@@ -92,6 +101,7 @@ CHARTS: Mapping[str, Callable[[Any], str]] = {
     "nodes": _draw_nodes_curves,
 }
 RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
+    "access": _render_access,
     "hosts": _render_hosts,
     "soak": _render_soak,
     "nodes": _render_nodes,
