@@ -15,4 +15,4 @@ phases:
     deadline: 60s
     params: {clients: 30}    # at the ceiling, open watches alone occupy 10
     ramp: {to: 100, step: 25, resolution: 5}
-    extend: {baseline: 20s, hold: 16s, cool_down: 20s}
+    extend: {baseline: 40s, hold: 16s, cool_down: 20s}

@@ -194,7 +194,7 @@ def _choose_move(ramp: Ramp, trials: Sequence[Trial]) -> Choice:
     if bad is None:
         ceiling = len(ramp.levels) - 1
         if good == ceiling:
-            return build_stop(RampStopReason.CEILING, f"the ceiling of {format_level(ramp, good)} was carried")
+            return build_stop(RampStopReason.CEILING, f"it reached its ceiling of {format_level(ramp, good)}")
         level = min(good + ramp.stride, ceiling)
         return Choice(f"rising to {format_level(ramp, level)}", level)
     highest = max(trial.level for trial in trials)

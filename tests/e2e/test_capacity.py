@@ -1,32 +1,38 @@
 """The built-in suites give answers on a healthy lab, and the same answers each time."""
 
 import json
+from contextlib import contextmanager
 from statistics import median
 
 import pytest
 
-from tests.e2e.capacity import run_suite, start_stock_lab, write_variant
+from tests.e2e.capacity import run_suite, write_variant
 
-pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(3600)]
+pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(3600)]
 
 REPEATS = 5
-QUOTA_CORES, HIGHER_QUOTA_CORES = 0.8, 1.2
+QUOTA_CORES, HIGHER_QUOTA_CORES = 0.5, 0.75
 """Both leave the other nodes enough of two cores."""
 DEFAULT_QUOTA_CORES = 1.0
-LOADED_NODE = "cp-a"
+NODES = ("node1", "node2", "node3")
+LOADED_NODE = NODES[0]
 """The first control-plane node, which the suite `cpu` selects."""
-HEALTHY_SUITES = {"cpu": 3, "memory": 4, "api": 4, "density": 4, "network": 2, "smoke": 2, "soak": 1}
+HEALTHY_SUITES = {"cpu": 2, "memory": 3, "api": 4, "density": 4, "network": 2, "smoke": 3, "soak": 2}
 """Runs of each built-in suite that needs no decision about storage."""
 
 
-@pytest.fixture
-def stock():
-    return start_stock_lab()
+@contextmanager
+def limit_cpu(lab, nodes, cores):
+    def set_quota(value):
+        for node in nodes:
+            result = lab.stressor("lab", "quota", node, str(value))
+            assert result.returncode == 0, result.stderr
 
-
-def set_quota(lab, cores):
-    result = lab.stressor("lab", "quota", LOADED_NODE, str(cores))
-    assert result.returncode == 0, result.stderr
+    set_quota(cores)
+    try:
+        yield
+    finally:
+        set_quota(DEFAULT_QUOTA_CORES)
 
 
 def summarize_run(run, measurement):
@@ -38,7 +44,7 @@ def summarize_run(run, measurement):
     }
 
 
-def test_evidence_knee(stock, tmp_path, record):
+def test_evidence_knee(lab, tmp_path, record):
     light = write_variant(tmp_path, "cpu", ramp={"from": "5%", "to": "15%", "step": "10%", "resolution": "5%"})
     conditions = {
         "quota": (QUOTA_CORES, "cpu", REPEATS),
@@ -46,12 +52,9 @@ def test_evidence_knee(stock, tmp_path, record):
         "light_load": (QUOTA_CORES, light, REPEATS),
     }
     runs = {}
-    try:
-        for name, (cores, suite, count) in conditions.items():
-            set_quota(stock, cores)
-            runs[name] = [summarize_run(run_suite(stock, suite), "knee_cores") for _ in range(count)]
-    finally:
-        set_quota(stock, DEFAULT_QUOTA_CORES)
+    for name, (cores, suite, count) in conditions.items():
+        with limit_cpu(lab, (LOADED_NODE,), cores):
+            runs[name] = [summarize_run(run_suite(lab, suite), "knee_cores") for _ in range(count)]
     record({"quota_cores": QUOTA_CORES, "higher_quota_cores": HIGHER_QUOTA_CORES, "runs": runs})
     assert [run for group in runs.values() for run in group if run["exit_code"] or run["took_s"] > 300] == []
     knees = [run["value"] for run in runs["quota"]]
@@ -61,21 +64,22 @@ def test_evidence_knee(stock, tmp_path, record):
     assert [run["value"] for run in runs["light_load"]] == [None] * REPEATS
 
 
-def test_evidence_placement(stock, tmp_path, record):
+def test_evidence_placement(lab, tmp_path, record):
     """1 % of a core stands for no load: a step must start a process."""
-    suites = {"saturated": "cpu-placement", "idle": write_variant(tmp_path, "cpu-placement", params={"load": "1%"})}
-    runs = {
-        name: [summarize_run(run_suite(stock, suite), "leader_against_follower_ratio") for _ in range(REPEATS)]
-        for name, suite in suites.items()
-    }
-    record({"runs": runs})
+    suites = {"saturated": "cpu-placement", "idle": write_variant(tmp_path, "cpu-placement", params={"cpu": "10m"})}
+    with limit_cpu(lab, NODES, QUOTA_CORES):
+        runs = {
+            name: [summarize_run(run_suite(lab, suite), "leader_against_follower_ratio") for _ in range(REPEATS)]
+            for name, suite in suites.items()
+        }
+    record({"quota_cores": QUOTA_CORES, "runs": runs})
     assert [run for group in runs.values() for run in group if run["exit_code"]] == []
     assert sum(run["low"] > 1 for run in runs["saturated"]) >= REPEATS - 1
     assert [run for run in runs["idle"] if not run["low"] <= 1 <= run["high"]] == []
 
 
-def test_evidence_healthy(stock, record):
-    runs = {name: [run_suite(stock, name) for _ in range(count)] for name, count in HEALTHY_SUITES.items()}
+def test_evidence_healthy(lab, record):
+    runs = {name: [run_suite(lab, name) for _ in range(count)] for name, count in HEALTHY_SUITES.items()}
     codes = {name: [run.exit_code for run in group] for name, group in runs.items()}
     record({name: {"exit_codes": codes[name], "took_s": median(run.took_s for run in runs[name])} for name in runs})
     assert [code for group in codes.values() for code in group if code] in ([], [6]), json.dumps(codes)

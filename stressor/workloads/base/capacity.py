@@ -102,7 +102,8 @@ def find_capacity_range(servers: Sequence[ProbedServer], levels: Iterable[LoadLe
     last_good = max((index for index, result in enumerate(below_failure) if result.is_good), default=-1)
     above = results[last_good + 1 :]
     exceeded = next((result for result in above if result.is_bad), None) or _pool_highest_levels(servers, above)
-    return CapacityRange(servers, results, results[last_good] if last_good >= 0 else None, exceeded)
+    carried = _pool_lowest_levels(servers, tuple(takewhile(lambda result: not result.is_bad, above)))
+    return CapacityRange(servers, results, carried or (results[last_good] if last_good >= 0 else None), exceeded)
 
 
 def _evaluate_level(servers: Sequence[ProbedServer], level: LoadLevel) -> LevelResult:
@@ -117,6 +118,20 @@ def _pool_highest_levels(servers: Sequence[ProbedServer], undecided: Sequence[Le
         pooled = _evaluate_level(servers, LoadLevel(undecided[-1].level.load, spans))
         if pooled.is_bad:
             return pooled
+    return None
+
+
+def _pool_lowest_levels(servers: Sequence[ProbedServer], undecided: Sequence[LevelResult]) -> LevelResult | None:
+    """Return the highest level that is proven good together with the undecided levels just above it. If it were slow,
+    they would be too, and so would their pooled median."""
+    for first in reversed(range(len(undecided) - 1)):
+        spans = undecided[first].level.spans
+        if any(entry.ratio is None for entry in undecided[first].comparisons.values()):
+            continue
+        for result in undecided[first + 1 :]:
+            spans += result.level.spans
+            if _evaluate_level(servers, LoadLevel(result.level.load, spans)).is_good:
+                return undecided[first]
     return None
 
 

@@ -97,6 +97,20 @@ def test_significant_rise_that_stays_near_the_limit_gives_a_knee_without_an_uppe
     assert get_knee(result) == pytest.approx(0.7, abs=0.05)
 
 
+def test_levels_that_are_undecided_alone_are_proven_good_together() -> None:
+    levels = (20, 40, 60, 80, 100)
+    assert evaluate_phase(build_ramp(levels[:1], lambda _: 1.28)).capacity is None
+    capacity = evaluate_phase(build_ramp(levels, lambda _: 1.28)).capacity
+    assert capacity is not None
+    assert (capacity.carried in (0.2, 0.4, 0.6, 0.8), capacity.exceeded) == (True, None)
+
+
+def test_fast_lower_levels_do_not_make_a_slow_level_good() -> None:
+    capacity = evaluate_phase(build_ramp((20, 40, 60, 80), lambda cores: 1.5 if cores > 0.7 else 1.28)).capacity
+    assert capacity is not None
+    assert capacity.carried in (0.2, 0.4, 0.6)
+
+
 def test_loads_are_the_cores_that_the_load_got() -> None:
     result = evaluate_phase(build_ramp(SEARCH, share=0.5))
     assert result.verdict is Verdict.PASS
