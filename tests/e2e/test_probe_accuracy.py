@@ -12,24 +12,25 @@ from stressor.cluster.api_servers import ApiServers
 from stressor.probe import spec
 from stressor.probe.engine import ProbeServer, ProbeSettings, measure_latency
 from stressor.stats.latency import list_latencies_s
-from tests.e2e.capacity import start_stock_lab
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(600)]
 
 VEGETA = ROOT / "build" / "vegeta" / "vegeta"
-SERVER, NAMESPACE = "cp-b", "probe-accuracy"
-RATE_PER_S, DURATION_S = 37, 40
+SERVER, NAMESPACE = "node2", "probe-accuracy"
+RATE_PER_S, DURATION_S = 21, 150
 """Enough requests for a p99. vegeta's intervals are constant, so they must not divide the CPU quota's period."""
+OBJECTS = 3
+"""Per tool. Concurrent writes to one object are retried by the API server, and only random intervals overlap often."""
 SATURATION = {"name": "cpu", "kind": "cpu", "placement": {"nodes": [SERVER]}, "params": {"cpu": "100%"}}
 
 
 def write_vegeta_options(target, folder):
-    """Give vegeta the probe's mix of requests, on an object of its own, and the same credentials."""
+    """Give vegeta the probe's mix of requests, on objects of its own, and the same credentials."""
     lines = []
     for index in range(RATE_PER_S * DURATION_S):
         verb = spec.VERB_MIX[index * 3 % len(spec.VERB_MIX)]
-        request = spec.build_request(verb, NAMESPACE, "vegeta", f"{folder.name}-{index}")
+        request = spec.build_request(verb, NAMESPACE, f"vegeta-{index % OBJECTS}", f"{folder.name}-{index}")
         header = {"Accept": ["application/json"], "Content-Type": ["application/merge-patch+json"]}
         body = base64.b64encode(request.body).decode()
         lines.append(
@@ -47,9 +48,8 @@ def compare_with_vegeta(target, folder):
     folder.mkdir()
     pace = (f"-rate={RATE_PER_S}", f"-duration={DURATION_S}s", "-format=json", "-http2=false")
     with subprocess.Popen((VEGETA, "attack", *pace, *write_vegeta_options(target, folder))) as vegeta:
-        windows = measure_latency(
-            [ProbeServer(SERVER, target, NAMESPACE, "probe")], ProbeSettings(RATE_PER_S), DURATION_S
-        )
+        servers = [ProbeServer(f"{SERVER}-{n}", target, NAMESPACE, f"probe-{n}") for n in range(OBJECTS)]
+        windows = measure_latency(servers, ProbeSettings(RATE_PER_S / OBJECTS), DURATION_S)
     assert vegeta.returncode == 0
     encoded = subprocess.run((VEGETA, "encode", folder / "results"), capture_output=True, check=True).stdout
     results = list(map(json.loads, encoded.splitlines()))
@@ -66,15 +66,14 @@ def summarize_latencies(latencies_s):
     return {"requests": len(ordered), **{name: round(1000 * ordered[rank], 2) for name, rank in ranks.items()}}
 
 
-def test_evidence_probe(tmp_path, record):
-    lab = start_stock_lab()
-    phase = {**SATURATION, "hold": f"{DURATION_S + 8}s", "deadline": "120s"}
+def test_evidence_probe(lab, tmp_path, record):
+    phase = {**SATURATION, "hold": f"{DURATION_S + 8}s", "deadline": f"{DURATION_S + 60}s"}
     (tmp_path / "load.yaml").write_text(
         json.dumps({"suite": "load", "baseline": "3s", "probe": "off", "phases": [phase]})
     )
     lab.kubectl("create", "namespace", NAMESPACE)
     try:
-        for name in ("probe", "vegeta"):
+        for name in (f"{tool}-{n}" for tool in ("probe", "vegeta") for n in range(OBJECTS)):
             lab.kubectl("create", "configmap", name, "-n", NAMESPACE)
         with closing(ApiServers(lab.inventory)) as servers:
             target = servers.select_access(SERVER).target
