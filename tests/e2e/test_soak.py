@@ -1,8 +1,6 @@
 """The soak with all its parts on the stock lab: an abort, and its verdicts on real faults."""
 
 import json
-import subprocess
-import sys
 import time
 from contextlib import closing
 
@@ -15,7 +13,8 @@ from stressor.lab.faults import RunningLab
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.state import LabState
 from stressor.plan.suites import resolve_phase_file
-from tests.e2e.harness import LabHarness, wait_for
+from tests.e2e.capacity import start_stock_lab
+from tests.e2e.harness import wait_for
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(600, func_only=True)]
 
@@ -25,12 +24,7 @@ LEAKED_WATCHES, FINAL_FLUSH_MS, CRASH_AFTER_S = 800, 10.0, 110.0
 
 @pytest.fixture(scope="module")
 def stock():
-    up = (sys.executable, "-m", "stressor", "lab", "up", "--profile", "stock")
-    subprocess.run((*up, "--flavour", "kubeadm"), check=True, timeout=1500)
-    lab = LabHarness.from_lab()
-    if lab.stressor("preflight", "--only", "drill").returncode != 0:
-        assert lab.stressor("drill").returncode == 0
-    return lab
+    return start_stock_lab()
 
 
 def start_soak(lab, folder, *, baseline=None, has_disk=True, idle_pods=None, **changes):

@@ -1,7 +1,7 @@
 """After ten quiet nights, one second more of pod startup is suspected on the first night and confirmed on the next."""
 
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +12,7 @@ from stressor.history.store import open_store
 from stressor.lab.faults import POD_START_DELAY_S
 from stressor.lab.paths import resolve_lab_paths
 from stressor.stats.changepoint import MIN_DATA_POINTS
+from tests.e2e.capacity import start_stock_lab
 from tests.e2e.harness import LabHarness
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
@@ -36,14 +37,21 @@ MAX_REPEATS = 3
 """On two cores, one late response can refuse or stop a run, or leave a pod untimed. That night is repeated."""
 
 
-def run_night(bed: LabHarness, folder: Path) -> dict[str, Any]:
+@pytest.fixture
+def stock() -> Iterator[LabHarness]:
+    lab = start_stock_lab()
+    yield lab
+    lab.heal()
+
+
+def run_night(stock: LabHarness, folder: Path) -> dict[str, Any]:
     store, page = folder / "history.db", resolve_lab_paths().state / "evidence" / "startup-trends.html"
     args = (str(folder / "startup.yaml"), "--store", str(store), "--html", str(page), "-o", "json")
-    result = bed.stressor("nightly", *args, timeout_s=300)
+    result = stock.stressor("nightly", *args, timeout_s=300)
     assert result.returncode in (0, 3, 6, 8, 99), result.stderr[-5000:]
     report = json.loads(result.stdout)
     if result.returncode == ExitCode.BREACH:
-        bed.stressor("cleanup", "--run", report["run"])
+        stock.stressor("cleanup", "--run", report["run"])
     with open_store(str(store)) as history:
         run = report["run"] and history.get_run(report["run"])
     values = {
@@ -64,18 +72,18 @@ def run_night(bed: LabHarness, folder: Path) -> dict[str, Any]:
 
 
 @pytest.mark.timeout(1200)
-def test_evidence_startup_regression(bed: LabHarness, tmp_path: Path, record: Callable[[object], None]) -> None:
+def test_evidence_pod_startup(stock: LabHarness, tmp_path: Path, record: Callable[[object], None]) -> None:
     (tmp_path / "startup.yaml").write_text(SUITE)
     repeated: list[dict[str, Any]] = []
 
     def measure_night() -> dict[str, Any]:
-        while (night := run_night(bed, tmp_path))["startup_s"] is None:
+        while (night := run_night(stock, tmp_path))["startup_s"] is None:
             repeated.append(night)
             assert len(repeated) <= MAX_REPEATS, repeated
         return night
 
     quiet = [measure_night() for _ in range(MIN_DATA_POINTS)]
-    broken = bed.stressor("lab", "break", "podstart", "all")
+    broken = stock.stressor("lab", "break", "podstart", "all")
     assert broken.returncode == 0, broken.stderr
     first, second = measure_night(), measure_night()
     record({"delay_s": POD_START_DELAY_S, "quiet": quiet, "delayed": [first, second], "repeated": repeated})

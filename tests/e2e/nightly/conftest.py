@@ -2,31 +2,20 @@
 
 import json
 import os
-import subprocess
-import sys
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from stressor.lab.paths import resolve_lab_paths
-from stressor.lab.state import LabState
 from stressor.state.lifeline import get_lifeline_path, get_state_dir
+from tests.e2e.capacity import start_stock_lab
 from tests.e2e.harness import LabHarness
 
 
 @pytest.fixture(scope="package")
 def stock_lab() -> LabHarness:
     """The stock lab, with a valid drill."""
-    state = LabState.load(resolve_lab_paths().state_file)
-    if state is None or (state.record.profile, state.record.flavour, state.record.phase) != ("stock", "kubeadm", "up"):
-        up = (sys.executable, "-m", "stressor", "lab", "up", "--profile", "stock", "--flavour", "kubeadm")
-        subprocess.run(up, check=True, timeout=1500)
-    lab = LabHarness.from_lab()
-    if lab.stressor("preflight", "--only", "drill").returncode != 0:
-        drilled = lab.stressor("drill", timeout_s=600)
-        assert drilled.returncode == 0, drilled.stdout
-    return lab
+    return start_stock_lab()
 
 
 def isolate_state(lab: LabHarness, state: Path) -> LabHarness:
