@@ -23,15 +23,16 @@ baseline: 3s
 phases:
   - name: density
     kind: density
-    placement: {nodes: [cp-a, cp-b, cp-c, worker-a, worker-b]}
+    placement: {role: worker}
     hold: 3s
     cool_down: 0s
     deadline: 120s
     params: {cpu_request: 10m}
-    steps: [{pods: 2}, {pods: 2}]
+    steps: [{pods: 2}, {pods: 2}, {pods: 2}]
 """
 """A kubelet notices started containers once a second, which adds the same 0 to 1 s to all pods of a burst on its node.
-Two bursts on five nodes average ten such delays."""
+Three bursts on two workers average six such delays. Bursts on the control plane would starve the API servers of the
+lab's two cores, and so delay the watch."""
 MEASUREMENT = "startup_mean_s"
 MAX_REPEATS = 3
 """On two cores, one late response can refuse or stop a run, or leave a pod untimed. That night is repeated."""

@@ -208,7 +208,7 @@ def report_unconfirmed_recovery(recoveries: Mapping[str, LatencyRecovery]) -> It
     )
     if reasons:
         text = f"could not confirm that API latency returned to baseline: {'; '.join(reasons)}"
-        advice = "set `cool_down` to at least 15s and `baseline` to at least 10s"
+        advice = "use a longer `cool_down` and `baseline`: at least 15s and 10s, and more if latency varies widely"
         yield Finding(Verdict.PASS, text, advice, code="api-recovery-unconfirmed")
 
 
