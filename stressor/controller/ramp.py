@@ -109,6 +109,8 @@ def choose_next_level(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_
         first = min(ramp.stride, len(ramp.levels)) - 1
         return Choice(f"starting at {format_level(ramp, first)}", first)
     choice = _choose_repeat(ramp, trials, steps_left, max_steps_per_level) or _choose_move(ramp, trials)
+    if steps_left > 0 and max_steps_per_level > 1:
+        choice = _choose_lower_bound(ramp, trials, choice) or choice
     if choice.level is not None and steps_left <= 0:
         if trials[-1].invalid:
             return build_stop(RampStopReason.INVALID_STEP, f"its last step was invalid: {trials[-1].invalid}")
@@ -159,6 +161,27 @@ def _choose_repeat(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_ste
     if last.is_undecided and has_spare_step and not _is_at_knee(last) and not _has_measured_neighbours(trials):
         return Choice(f"repeating {name}", last.level)
     return None
+
+
+def _choose_lower_bound(ramp: Ramp, trials: Sequence[Trial], planned: Choice) -> Choice | None:
+    """Repeat the fastest level while none is proven good: instead of ending, and instead of bisecting between levels
+    that are all undecided. Otherwise the ramp would have no capacity to report."""
+    latest = {trial.level: trial for trial in trials}
+    if any(trial.invalid or trial.near_gate or not (trial.is_bad or trial.is_undecided) for trial in latest.values()):
+        return None
+    is_bisecting = planned.level is not None and planned.level not in latest and planned.level < max(latest)
+    if planned.stop is None and (not is_bisecting or _has_proven_bad_level(trials)):
+        return None
+    good, _ = find_bracket(trials)
+    candidates = [
+        (trial.pooled.ratio, level)
+        for level, trial in latest.items()
+        if trial.pooled and level <= good and not (trial.is_bad or _is_at_knee(trial))
+    ]
+    if not candidates:
+        return None
+    _, level = min(candidates)
+    return Choice(f"repeating {format_level(ramp, level)}, because no level is proven good yet", level)
 
 
 def _is_at_knee(trial: Trial) -> bool:

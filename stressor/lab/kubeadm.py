@@ -48,6 +48,9 @@ def build_kubelet_config(
         "failCgroupV1": False,
         # cgroup v1 refuses a pod's CPU limit above its node's quota, and the pod would not start.
         "cpuCFSQuota": False,
+        # Renewed every 4 s. Without leader election, nothing else writes to etcd as often as in a real cluster, and
+        # a run stops when a member has completed no fsync for 6 s.
+        "nodeLeaseDurationSeconds": 16,
         "resolvConf": "",
         "staticPodPath": layout.manifests,
         "systemReserved": _compute_reserved(capacity, nodes, profile),

@@ -23,7 +23,7 @@ from stressor.stats.latency import GROWTH, list_latencies_s
 _PRIOR_COUNT = 4.0
 """Both parameters of the beta prior. This makes the interval tightest at 50 to 100 requests, the size of one step."""
 _MAX_LOG_EVIDENCE = math.log(1 / ALPHA)
-MAX_BASELINE_SPREAD = 1.3
+MAX_BASELINE_SPREAD = 1.2
 """The widest interval of a precise baseline, as upper over lower bound. It leaves most of SLO_RATIO to the steps."""
 
 

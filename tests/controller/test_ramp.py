@@ -76,7 +76,26 @@ def test_unproven_level_near_a_gate_is_not_exceeded() -> None:
 
 def test_repeats_leave_enough_steps_to_finish_the_search() -> None:
     levels, choice = run_ramp(lambda level: make_trial(level, 1.2, UNDECIDED), replace(RAMP, max_steps=8), per_level=5)
-    assert (levels[-1], get_stop_reason(choice)) == (19, RampStopReason.CEILING)
+    assert (19 in levels, get_stop_reason(choice)) == (True, RampStopReason.CEILING)
+
+
+def test_spare_steps_go_to_the_fastest_level_until_one_is_proven_good() -> None:
+    flat = [make_trial(level, 1.1 if level == 9 else 1.2, UNDECIDED) for level in (4, 9, 14, 19, 19)]
+    assert choose_next_level(RAMP, flat, 5, 2).level == 9
+    assert get_stop_reason(choose_next_level(RAMP, [*flat, make_trial(9, 1.1)], 4, 2)) is RampStopReason.CEILING
+    assert get_stop_reason(choose_next_level(RAMP, flat, 5, 1)) is RampStopReason.CEILING
+
+
+def test_ramp_bisects_only_once_a_level_is_decided() -> None:
+    rising = [make_trial(level, 1.8 if level == 19 else 1.2, UNDECIDED) for level in (4, 9, 14, 19, 19)]
+    assert choose_next_level(RAMP, rising, 5, 2).level == 4
+    assert choose_next_level(RAMP, [*rising, make_trial(4)], 4, 2).level == 16
+    assert choose_next_level(RAMP, [*rising, make_trial(19, 1.9, ABOVE)], 4, 2).level == 16
+
+
+def test_no_step_is_added_after_a_level_came_near_a_gate() -> None:
+    trials = [make_trial(4, 1.1, UNDECIDED), make_trial(9, 1.2, UNDECIDED, near_gate="fsync")]
+    assert get_stop_reason(choose_next_level(RAMP, trials, 5, 2)) is RampStopReason.NEAR_GATE
 
 
 def test_i4_invalid_step_never_lets_the_ramp_rise() -> None:

@@ -66,7 +66,7 @@ def test_i4_too_few_requests_decide_nothing(baseline_s: int, loaded_s: int) -> N
 
 def test_typical_baseline_is_precise_and_a_short_or_noisy_one_is_not() -> None:
     rng = Random(7)
-    assert sum(is_baseline_precise(draw_windows(rng, 15)) for _ in range(50)) >= 45
+    assert sum(is_baseline_precise(draw_windows(rng, 25)) for _ in range(50)) >= 45
     assert not is_baseline_precise(draw_windows(rng, 2))
     assert not is_baseline_precise(draw_windows(rng, 15, scatter=0.8))
     assert not is_baseline_precise([])
