@@ -23,16 +23,15 @@ baseline: 3s
 phases:
   - name: density
     kind: density
-    placement: {role: worker}
-    hold: 3s
+    placement: {role: worker, count: 1}
+    hold: 2s
     cool_down: 0s
     deadline: 120s
     params: {cpu_request: 10m}
-    steps: [{pods: 2}, {pods: 2}, {pods: 2}]
+    steps: [{pods: 2}, {pods: 2}, {pods: 2}, {pods: 2}, {pods: 2}]
 """
-"""A kubelet notices started containers once a second, which adds the same 0 to 1 s to all pods of a burst on its node.
-Three bursts on two workers average six such delays. Bursts on the control plane would starve the API servers of the
-lab's two cores, and so delay the watch."""
+"""More than two pods at once saturate the lab's two cores. Start-up then varies with the machine's speed, and hides part
+of the delay. Five bursts average out when the kubelet notices a started container."""
 MEASUREMENT = "startup_mean_s"
 MAX_REPEATS = 3
 """On two cores, one late response can refuse or stop a run, or leave a pod untimed. That night is repeated."""
