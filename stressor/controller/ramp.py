@@ -20,6 +20,8 @@ MAX_INVALID_STEPS = 2
 AT_KNEE_RATIO = 1.1
 """A level whose latency is within this factor of the limit is at the knee. It would take minutes to decide, and either
 decision leads to nearly the same capacity."""
+CLEAR_RATIO = 1.2
+"""A level whose latency is this far from the limit, or further, is usually decided by a few more steps."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,7 +112,7 @@ def choose_next_level(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_
         return Choice(f"starting at {format_level(ramp, first)}", first)
     choice = _choose_repeat(ramp, trials, steps_left, max_steps_per_level) or _choose_move(ramp, trials)
     if steps_left > 0 and max_steps_per_level > 1:
-        choice = _choose_lower_bound(ramp, trials, choice) or choice
+        choice = _choose_missing_bound(ramp, trials, choice) or choice
     if choice.level is not None and steps_left <= 0:
         if trials[-1].invalid:
             return build_stop(RampStopReason.INVALID_STEP, f"its last step was invalid: {trials[-1].invalid}")
@@ -163,25 +165,29 @@ def _choose_repeat(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_ste
     return None
 
 
-def _choose_lower_bound(ramp: Ramp, trials: Sequence[Trial], planned: Choice) -> Choice | None:
-    """Repeat the fastest level while none is proven good: instead of ending, and instead of bisecting between levels
-    that are all undecided. Otherwise the ramp would have no capacity to report."""
+def _choose_missing_bound(ramp: Ramp, trials: Sequence[Trial], planned: Choice) -> Choice | None:
+    """Repeat the clearest undecided level while the capacity lacks a bound, instead of ending or bisecting. Bisection
+    goes first if only the lower bound is missing."""
     latest = {trial.level: trial for trial in trials}
-    if any(trial.invalid or trial.near_gate or not (trial.is_bad or trial.is_undecided) for trial in latest.values()):
-        return None
+    is_ending = planned.stop is not None and planned.stop.reason in (RampStopReason.BRACKETED, RampStopReason.CEILING)
     is_bisecting = planned.level is not None and planned.level not in latest and planned.level < max(latest)
-    if planned.stop is None and (not is_bisecting or _has_proven_bad_level(trials)):
+    has_bad = _has_proven_bad_level(trials)
+    if not (is_ending or (is_bisecting and not has_bad)):
         return None
+    has_good = any(not (trial.is_bad or trial.is_undecided) for trial in latest.values())
+    near = min((trial.level for trial in trials if trial.near_gate), default=math.inf)
     good, _ = find_bracket(trials)
-    candidates = [
-        (trial.pooled.ratio, level)
+    distances = {
+        level: abs(math.log(trial.pooled.ratio / SLO_RATIO))
         for level, trial in latest.items()
-        if trial.pooled and level <= good and not (trial.is_bad or _is_at_knee(trial))
-    ]
-    if not candidates:
+        if trial.pooled and trial.is_undecided and level < near
+        if (not has_bad and level > good if trial.is_bad else not has_good and level <= good)
+    }
+    level = max(distances, key=distances.__getitem__, default=None)
+    if level is None or distances[level] < math.log(CLEAR_RATIO):
         return None
-    _, level = min(candidates)
-    return Choice(f"repeating {format_level(ramp, level)}, because no level is proven good yet", level)
+    missing = "bad" if latest[level].is_bad else "good"
+    return Choice(f"repeating {format_level(ramp, level)}, because no level is proven {missing} yet", level)
 
 
 def _is_at_knee(trial: Trial) -> bool:

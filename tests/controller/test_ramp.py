@@ -86,16 +86,21 @@ def test_spare_steps_go_to_the_fastest_level_until_one_is_proven_good() -> None:
     assert get_stop_reason(choose_next_level(RAMP, flat, 5, 1)) is RampStopReason.CEILING
 
 
-def test_ramp_bisects_only_once_a_level_is_decided() -> None:
-    rising = [make_trial(level, 1.8 if level == 19 else 1.2, UNDECIDED) for level in (4, 9, 14, 19, 19)]
-    assert choose_next_level(RAMP, rising, 5, 2).level == 4
-    assert choose_next_level(RAMP, [*rising, make_trial(4)], 4, 2).level == 16
+@pytest.mark.parametrize(
+    ("lower_ratio", "ceiling_ratio", "expected"), [(1.1, 1.9, 4), (1.2, 2.4, 19), (1.32, 2.4, 19), (1.32, 1.7, 16)]
+)
+def test_clearest_level_is_decided_before_bisecting(lower_ratio: float, ceiling_ratio: float, expected: int) -> None:
+    ratios = {4: lower_ratio, 9: 1.4, 14: 1.4, 19: ceiling_ratio}
+    rising = [make_trial(level, ratios[level], UNDECIDED) for level in (4, 9, 14, 19, 19)]
+    assert choose_next_level(RAMP, rising, 5, 2).level == expected
     assert choose_next_level(RAMP, [*rising, make_trial(19, 1.9, ABOVE)], 4, 2).level == 16
 
 
 def test_no_step_is_added_after_a_level_came_near_a_gate() -> None:
     trials = [make_trial(4, 1.1, UNDECIDED), make_trial(9, 1.2, UNDECIDED, near_gate="fsync")]
     assert get_stop_reason(choose_next_level(RAMP, trials, 5, 2)) is RampStopReason.NEAR_GATE
+    slow = [make_trial(4), make_trial(9, 4.0, UNDECIDED, near_gate="fsync")]
+    assert choose_next_level(RAMP, slow, 5, 2).level == 6
 
 
 def test_i4_invalid_step_never_lets_the_ramp_rise() -> None:

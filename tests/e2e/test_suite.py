@@ -10,6 +10,8 @@ pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
 
 SUITE = "staging-full"
 LIMIT_S = 3600.0
+UNDECIDABLE = ["pulses"]
+"""Only a storage system such as Ceph can prove that disks are separate, and the lab has none."""
 
 
 @pytest.mark.timeout(LIMIT_S + 300)
@@ -20,6 +22,6 @@ def test_evidence_suite(record):
     phases = [{key: phase[key] for key in ("phase", "verdict", "measured", "reasons")} for phase in by_name.values()]
     record({"exit_code": run.exit_code, "took_s": run.took_s, "phases": phases})
     assert list(by_name) == [phase.name for phase in load_suite(resolve_phase_file(SUITE), inventory=None).phases]
-    assert [phase for phase in phases if phase["verdict"] == "unknown"] == []
+    assert [phase["phase"] for phase in phases if phase["verdict"] == "unknown"] == UNDECIDABLE
     # 7: a phase found the lab too slow, which is an answer.
-    assert run.exit_code in (0, 7)
+    assert run.exit_code in (6, 7)
