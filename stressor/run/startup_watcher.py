@@ -5,6 +5,7 @@ does not delay the next reading. Nothing waits for the reader, and a failed watc
 """
 
 import queue
+import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -28,6 +29,9 @@ OPEN_DEADLINE_S = 3.0
 WATCH_DURATION_S = START_MARGIN_S + 30.0
 """No pod starts load after START_MARGIN_S. The rest is for a kubelet that reports late."""
 _HALT_CHECK_S = 0.02
+RELIST_PERIOD_S = 1.0
+"""How often a kubelet looks for started containers."""
+_GOLDEN_RATIO = (5**0.5 - 1) / 2
 
 
 @dataclass(slots=True)
@@ -52,11 +56,13 @@ class StartupWatcher:
     _current: tuple[int, _StepWatch] | None = field(default=None, init=False)
 
     def open_watch(self, step: Step, is_halted: Callable[[], bool]) -> None:
-        """Open the step's watch before its Jobs are created. Returns within OPEN_DEADLINE_S, and at once on a stop."""
+        """Open the step's watch before its Jobs are created. Returns within OPEN_DEADLINE_S plus RELIST_PERIOD_S, and
+        at once on a stop."""
         if self._current is not None:
             self._current[1].is_closed = True
         if step.kind != spec.KIND:
             return
+        _wait_unless_halted(compute_start_delay_s(step.index), is_halted)
         watch = _StepWatch()
         is_started = try_start_thread(partial(self._read_chunks, step.index, watch), "pod-watch")
         problem = _wait_until_open(watch, is_halted) if is_started else NO_THREAD
@@ -112,6 +118,21 @@ class StartupWatcher:
             except KubeError as error:
                 watch.is_closed = True
                 self.record_fact(index, WATCH_STATUS_TOPIC, {"problem": str(error)})
+
+
+def compute_start_delay_s(step_index: int) -> float:
+    """Return a delay that spreads consecutive steps evenly over the kubelet's relist period.
+
+    A run polls once a second too. Without the delay, every step would wait about equally long for the next relist, and
+    repeated steps would not average that wait out.
+    """
+    return step_index * _GOLDEN_RATIO % 1.0 * RELIST_PERIOD_S
+
+
+def _wait_unless_halted(duration_s: float, is_halted: Callable[[], bool]) -> None:
+    deadline = Deadline.after(duration_s)
+    while not (deadline.is_expired() or is_halted()):
+        time.sleep(_HALT_CHECK_S)
 
 
 def _wait_until_open(watch: _StepWatch, is_halted: Callable[[], bool]) -> str:
