@@ -6,8 +6,8 @@ from typing import Any
 
 from bench.section import replace_section
 from scripts import ROOT
-from scripts.pages import abort, diagnosis, nightly, recovery, sections
-from scripts.pages.results import format_provenance, load_result
+from scripts.pages import abort, capacity, diagnosis, nightly, recovery, sections
+from scripts.pages.results import FOLDER, format_provenance, load_result
 
 PAGE = ROOT / "docs" / "benchmarks.md"
 RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
@@ -15,6 +15,7 @@ RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
     "diagnosis": diagnosis.render,
     "nightly": nightly.render,
     "recovery": recovery.render,
+    **capacity.RENDERERS,
     **sections.RENDERERS,
 }
 """By experiment. Each takes the recorded `figures` and yields the lines of the section `experiment-NAME`."""
@@ -34,6 +35,8 @@ def render_result_pages() -> Iterator[tuple[Path, str]]:
 
 
 def _render_section(name: str) -> str:
+    if not (FOLDER / f"{name}.json").exists():
+        return f"Not measured: `make experiment NAME={name}` has no recorded result.\n"
     result = load_result(name)
     paragraphs = ["\n".join(RENDERERS[name](result["figures"]))]
     if name in sections.CHARTS:
