@@ -30,8 +30,8 @@ phases:
     params: {cpu_request: 10m}
     steps: [{pods: 2}, {pods: 2}, {pods: 2}, {pods: 2}, {pods: 2}]
 """
-"""More than two pods at once saturate the lab's two cores. Start-up then varies with the machine's speed, and hides part
-of the delay. Five bursts average out when the kubelet notices a started container."""
+"""More than two pods at once saturate the lab's two cores. Start-up then varies with the machine's speed, and hides
+part of the delay. Five bursts average out when the kubelet notices a started container."""
 MEASUREMENT = "startup_mean_s"
 MAX_REPEATS = 3
 """On two cores, one late response can refuse or stop a run, or leave a pod untimed. That night is repeated."""
