@@ -159,6 +159,11 @@ def test_page_starts_with_the_capacity_and_charts_each_phase() -> None:
     assert '<rect class="knee" x="62.50%" width="12.50%"' in page
 
 
+def test_advice_keeps_its_case_because_it_may_be_a_command() -> None:
+    fixes = render_html_report(build_suite_journal()).partition('<ol class="fixes">')[2].partition("</ol>")[0]
+    assert re.findall(r"<br>(?:What to do: )?(\w)", fixes)[0].islower()
+
+
 @pytest.mark.slow
 def test_an_hour_of_ten_hosts_is_below_one_and_a_half_mib() -> None:
     page = render_html_report(build_soak_journal())
