@@ -76,7 +76,7 @@ def test_unproven_level_near_a_gate_is_not_exceeded() -> None:
 
 def test_repeats_leave_enough_steps_to_finish_the_search() -> None:
     levels, choice = run_ramp(lambda level: make_trial(level, 1.2, UNDECIDED), replace(RAMP, max_steps=8), per_level=5)
-    assert (19 in levels, get_stop_reason(choice)) == (True, RampStopReason.CEILING)
+    assert (levels, get_stop_reason(choice)) == ([4, 4, 9, 14, 19, 19, 19, 19], RampStopReason.CEILING)
 
 
 def test_spare_steps_go_to_the_fastest_level_until_one_is_proven_good() -> None:
