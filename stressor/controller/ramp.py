@@ -177,11 +177,12 @@ def _choose_missing_bound(ramp: Ramp, trials: Sequence[Trial], planned: Choice) 
     has_good = any(not (trial.is_bad or trial.is_undecided) for trial in latest.values())
     near = min((trial.level for trial in trials if trial.near_gate), default=math.inf)
     good, _ = find_bracket(trials)
+    upper_bounds = [] if has_bad else [trial for trial in latest.values() if trial.is_bad and trial.level > good]
+    lower_bounds = [] if has_good else [trial for trial in latest.values() if not trial.is_bad and trial.level <= good]
     distances = {
-        level: abs(math.log(trial.pooled.ratio / SLO_RATIO))
-        for level, trial in latest.items()
-        if trial.pooled and trial.is_undecided and level < near
-        if (not has_bad and level > good if trial.is_bad else not has_good and level <= good)
+        trial.level: abs(math.log(trial.pooled.ratio / SLO_RATIO))
+        for trial in (*lower_bounds, *upper_bounds)
+        if trial.pooled and trial.is_undecided and trial.level < near
     }
     level = max(distances, key=distances.__getitem__, default=None)
     if level is None or distances[level] < math.log(CLEAR_RATIO):

@@ -106,7 +106,7 @@ class LoadLauncher:
     notify: Callable[[str], None] = lambda _: None
     """Receives notes for the operator."""
     pull_secret: PullSecret | None = None
-    open_watch: Callable[[Step, Callable[[], bool]], None] = lambda step, is_halted: None
+    open_watch: Callable[[Step, threading.Event], None] = lambda step, halted: None
     """Called before a step's first Job is created."""
     idle: threading.Event = field(default_factory=threading.Event, init=False)
     _has_namespace: bool = field(default=False, init=False)
@@ -144,7 +144,7 @@ class LoadLauncher:
             loads = [replace(effect, step=load) for load in (*_order_parts(effect.step), effect.step)]
             for load in loads:
                 self._dry_run_job(load)
-            self.open_watch(effect.step, self.halted.is_set)
+            self.open_watch(effect.step, self.halted)
             for load in loads:
                 self._start_load(load, attempts)
             pods = self._count_pods_per_node(effect)

@@ -5,8 +5,8 @@ does not delay the next reading. Nothing waits for the reader, and a failed watc
 """
 
 import queue
-import time
-from collections.abc import Callable, Mapping, Sequence
+import threading
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from functools import partial
@@ -55,17 +55,17 @@ class StartupWatcher:
     record_fact: FactRecorder
     _current: tuple[int, _StepWatch] | None = field(default=None, init=False)
 
-    def open_watch(self, step: Step, is_halted: Callable[[], bool]) -> None:
+    def open_watch(self, step: Step, halted: threading.Event) -> None:
         """Open the step's watch before its Jobs are created. Returns within OPEN_DEADLINE_S plus RELIST_PERIOD_S, and
         at once on a stop."""
         if self._current is not None:
             self._current[1].is_closed = True
         if step.kind != spec.KIND:
             return
-        _wait_unless_halted(compute_start_delay_s(step.index), is_halted)
+        halted.wait(compute_start_delay_s(step.index))
         watch = _StepWatch()
         is_started = try_start_thread(partial(self._read_chunks, step.index, watch), "pod-watch")
-        problem = _wait_until_open(watch, is_halted) if is_started else NO_THREAD
+        problem = _wait_until_open(watch, halted) if is_started else NO_THREAD
         watch.is_closed = bool(problem)
         self._current = step.index, watch
         self.record_fact(step.index, WATCH_STATUS_TOPIC, {"problem": problem})
@@ -129,16 +129,10 @@ def compute_start_delay_s(step_index: int) -> float:
     return step_index * _GOLDEN_RATIO % 1.0 * RELIST_PERIOD_S
 
 
-def _wait_unless_halted(duration_s: float, is_halted: Callable[[], bool]) -> None:
-    deadline = Deadline.after(duration_s)
-    while not (deadline.is_expired() or is_halted()):
-        time.sleep(_HALT_CHECK_S)
-
-
-def _wait_until_open(watch: _StepWatch, is_halted: Callable[[], bool]) -> str:
+def _wait_until_open(watch: _StepWatch, halted: threading.Event) -> str:
     """Return why the watch is not open, or ""."""
     deadline = Deadline.after(OPEN_DEADLINE_S)
-    while not is_halted():
+    while not halted.is_set():
         try:
             return watch.opening.get(timeout=_HALT_CHECK_S)
         except queue.Empty:

@@ -17,7 +17,7 @@ from stressor.lab.base_image import prepare_builder_environment
 from stressor.lab.faults import LabFault, RunningLab
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.state import LabState
-from tests.e2e.harness import SCAN, wait_for
+from tests.e2e.harness import SCAN, LabHarness, wait_for
 
 CONTROL_PLANE, WORKERS = ["cp-a", "cp-b", "cp-c"], ["worker-a", "worker-b"]
 FROM_CHECKOUT = (sys.executable, "-m", "stressor")
@@ -27,6 +27,15 @@ def start_profile(profile, flavour="kubeadm") -> RunningLab:
     subprocess.run((*FROM_CHECKOUT, "lab", "up", "--profile", profile, "--flavour", flavour), check=True, timeout=1500)
     paths = resolve_lab_paths()
     return RunningLab(LabState.load(paths.state_file), paths)
+
+
+def start_stock_lab() -> LabHarness:
+    start_profile("stock")
+    lab = LabHarness.from_lab()
+    if lab.stressor("preflight", "--only", "drill").returncode != 0:
+        drill = lab.stressor("drill")
+        assert drill.returncode == 0, drill.stdout
+    return lab
 
 
 @dataclass

@@ -1,20 +1,8 @@
-"""Run suites to their end on the `stock` lab, and read their answers."""
+"""Run suites to their end on the lab, and read their answers."""
 
 import json
 import time
 from dataclasses import dataclass
-
-from tests.e2e.access import start_profile
-from tests.e2e.harness import LabHarness
-
-
-def start_stock_lab() -> LabHarness:
-    start_profile("stock")
-    lab = LabHarness.from_lab()
-    if lab.stressor("preflight", "--only", "drill").returncode != 0:
-        drill = lab.stressor("drill")
-        assert drill.returncode == 0, drill.stdout
-    return lab
 
 
 @dataclass(frozen=True)

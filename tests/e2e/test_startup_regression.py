@@ -12,7 +12,7 @@ from stressor.history.store import open_store
 from stressor.lab.faults import POD_START_DELAY_S
 from stressor.lab.paths import resolve_lab_paths
 from stressor.stats.changepoint import MIN_DATA_POINTS
-from tests.e2e.capacity import start_stock_lab
+from tests.e2e.access import start_stock_lab
 from tests.e2e.harness import LabHarness
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]

@@ -4,7 +4,8 @@ import pytest
 
 from stressor.plan.phase_file import load_suite
 from stressor.plan.suites import resolve_phase_file
-from tests.e2e.capacity import run_suite, start_stock_lab
+from tests.e2e.access import start_stock_lab
+from tests.e2e.capacity import run_suite
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
 

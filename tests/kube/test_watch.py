@@ -72,14 +72,15 @@ def test_refused_and_broken_watches_raise(api):
 
 
 EXIT_SCRIPT = """\
-import json, queue, sys, time
+import json, queue, sys, threading, time
 from stressor.common.clock import BootClock
 from stressor.kube.client import connect_cluster
 from stressor.kube.model import KubeLogin
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.run.startup_watcher import StartupWatcher
 step, kube = make_step(kind="density"), connect_cluster(KubeLogin(json.loads(sys.argv[1]), "test"))
-StartupWatcher(make_plan(step), BootClock.start(), kube, lambda *fact: print(fact[2])).open_watch(step, lambda: False)
+watcher = StartupWatcher(make_plan(step), BootClock.start(), kube, lambda *fact: print(fact[2]))
+watcher.open_watch(step, threading.Event())
 time.sleep(0.1)
 """
 

@@ -54,7 +54,7 @@ def list_facts(bench, topic):
 
 
 def test_result_has_the_p99_of_the_watch(bench):
-    bench.watcher.startup_watcher.open_watch(STEP, lambda: False)
+    bench.watcher.startup_watcher.open_watch(STEP, threading.Event())
     send_created_pods(bench)
     for index in range(3):
         bench.clock.advance(0.41)
@@ -66,14 +66,14 @@ def test_result_has_the_p99_of_the_watch(bench):
 
 def test_login_that_may_not_watch_falls_back_to_timestamps(bench):
     bench.kube.api.denied.add(("watch", "pods"))
-    bench.watcher.startup_watcher.open_watch(STEP, lambda: False)
+    bench.watcher.startup_watcher.open_watch(STEP, threading.Event())
     result = finish_node(bench)
     assert (result.verdict, result.metrics["pod_startup_p99_s"]) == (Verdict.PASS, 7.0)
     assert list_facts(bench, WATCH_STATUS_TOPIC) == [{"problem": "this login may not watch pods"}]
 
 
 def test_i4_pods_of_a_broken_watch_are_unknown(bench):
-    bench.watcher.startup_watcher.open_watch(STEP, lambda: False)
+    bench.watcher.startup_watcher.open_watch(STEP, threading.Event())
     send_created_pods(bench)
     send_chunk(bench, b"<html>\n")
     assert finish_node(bench).metrics["pod_startup_p99_s"] == 7.0
@@ -86,13 +86,28 @@ def test_hanging_watch_holds_up_neither_a_stop_nor_the_step(bench, monkeypatch, 
     release, open_stream = threading.Event(), bench.kube.api.open_stream
     monkeypatch.setattr(startup_watcher, "OPEN_DEADLINE_S", 60.0 if is_halted else 0.01)
     monkeypatch.setattr(bench.kube.api, "open_stream", lambda *a, **k: release.wait(60) and open_stream(*a, **k))
-    bench.watcher.startup_watcher.open_watch(STEP, lambda: is_halted)
+    halted = threading.Event()
+    if is_halted:
+        halted.set()
+    bench.watcher.startup_watcher.open_watch(STEP, halted)
     release.set()
     assert problem in list_facts(bench, WATCH_STATUS_TOPIC)[0]["problem"]
 
 
+def test_stop_ends_the_delay_before_a_density_step(bench, monkeypatch):
+    monkeypatch.setattr(startup_watcher, "compute_start_delay_s", lambda index: 3600.0)
+    halted = threading.Event()
+    opener = threading.Thread(target=bench.watcher.startup_watcher.open_watch, args=(STEP, halted), daemon=True)
+    opener.start()
+    opener.join(0.05)
+    assert not list_facts(bench, WATCH_STATUS_TOPIC)
+    halted.set()
+    opener.join(10)
+    assert list_facts(bench, WATCH_STATUS_TOPIC) == [{"problem": "the run was stopped"}]
+
+
 def test_other_kinds_are_not_watched(bench):
-    bench.watcher.startup_watcher.open_watch(make_step(kind="cpu"), lambda: False)
+    bench.watcher.startup_watcher.open_watch(make_step(kind="cpu"), threading.Event())
     assert not [request for request in bench.kube.api.requests if "watch" in request.query]
 
 
