@@ -96,7 +96,7 @@ prepare_run_dir() {
     case $LINE in '' | *[!0-9]*) LINE=0 ;; esac
     ARMED=$LINE
     create_canary || return 1
-    rm -f -- "$DIR/events" "$DIR/jobs" "$DIR/idle" "$DIR/killed" "$DIR/proof" "$DIR/frozen"
+    rm -f -- "$DIR/events" "$DIR/jobs" "$DIR/idle" "$DIR/killed" "$DIR/proof" "$DIR/frozen" "$DIR/overdue"
     set +f
     rm -f -- "$DIR"/answer.[0-7]
     set -f
@@ -152,7 +152,7 @@ await_arm() {
     find_cgroup_mounts
     detect_limits
     now
-    KNOWN='' KILLED='' TALLY='' REPS='' TRIPPED='' QUEUE='' JOBS=0 WORKER_FLOOR=0 REPORT_AT=''
+    KNOWN='' KILLED='' TALLY='' REPS='' TRIPPED='' QUEUE='' JOBS=0 WORKER_FLOOR=0 OVERDUE_JOB=0 REPORT_AT=''
     NEXT_LATE=0 NEXT_CHECK=0
     FROZEN='' FROZEN_V2='' GONE=no READER_GONE=0 TIMER=missing EVENT='' ARMED=0 KILLED_AT=0
     while IFS= read -r aw_line <&3; do

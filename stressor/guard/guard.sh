@@ -145,6 +145,27 @@ retry_kill() {
     fi
 }
 
+# keep_slow_worker ENTRY...: report each overdue job as unknown, once. A worker that cannot be replaced keeps running,
+# because only its scan finds load that no watch has seen. Overdue jobs that do not kill are dropped, and the worker
+# skips them, so that no backlog delays a kill. The others stay queued for their late result.
+keep_slow_worker() {
+    QUEUE=''
+    for ks_entry in "$@"; do
+        parse_queue_entry "$ks_entry"
+        if [ $((NOW - Q_ASKED)) -ge 200 ] && [ "$Q_ID" -gt "$OVERDUE_JOB" ]; then
+            OVERDUE_JOB=$Q_ID
+            put "$DIR/overdue" "$Q_ID"
+            thaw_recorded "$DIR/frozen"
+            report_unknown no-scan-answer
+            case $Q_WHAT in
+            watch | prove) continue ;;
+            kill) put "$DIR/proof" UNVERIFIED ;;
+            esac
+        fi
+        QUEUE="$QUEUE $ks_entry"
+    done
+}
+
 # replace_stuck_worker: replace the worker if a scan takes 2 s and the host can still fork. The stuck worker dies when
 # the kernel releases it. Jobs younger than 2 s move to the new worker with their original times.
 replace_stuck_worker() {
@@ -153,6 +174,10 @@ replace_stuck_worker() {
     [ "$#" -gt 0 ] || return 0
     parse_queue_entry "$1"
     [ $((NOW - Q_ASKED)) -ge 200 ] || return 0
+    if is_child_alive "$WORKER" && ! can_fork; then
+        keep_slow_worker "$@"
+        return 0
+    fi
     QUEUE='' WORKER_FLOOR=$JOBS
     is_child_alive "$WORKER" && { kill -9 "$WORKER"; } 2>/dev/null
     thaw_recorded "$DIR/frozen"

@@ -43,6 +43,11 @@ worker_end() {
     is_notifying && { kill -9 "$wo_notifier"; } 2>/dev/null
 }
 
+# is_dropped_job ID WHAT: true if main has already answered this job as overdue. A job that kills is never dropped.
+is_dropped_job() {
+    case $2 in watch | prove) line "$DIR/overdue" && [ "$1" -le "$LINE" ] ;; *) false ;; esac
+}
+
 # worker: read jobs from the FIFO, write results to the run's directory, and notify main.
 worker() {
     exec 3<&- >/dev/null
@@ -61,6 +66,7 @@ worker() {
             # shellcheck disable=SC2086
             set -- $wo_line
             [ "$2" -gt "$WORKER_FLOOR" ] || continue
+            is_dropped_job "$2" "$3" && continue
             KILLED='' TALLY=''
             [ "$3" = kill ] && TALLY=$DIR/killed && line "$TALLY" && KILLED=$LINE
             { job "$3" "$4" "$2" >"$DIR/answer.$(($2 % 8))"; } 2>/dev/null

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from stressor.guard.protocol import ProofLine
 from stressor.guard.script import GuardShell
 from stressor.model import PROVEN, HostState
 from tests.guard.client import for_all_shells
@@ -101,7 +102,7 @@ class Containers:
 
 @dataclass(frozen=True, slots=True)
 class KillResult:
-    state: HostState
+    proof: ProofLine
     load_lives: bool
     dead: frozenset[str]
     started: frozenset[str]
@@ -176,7 +177,7 @@ class Scenario:
             start_other_containers(containers, run)
             report = kill_run(host, self.method, folder / "state", run, self.shell)
             dead, started = frozenset(containers.dead), frozenset(containers.others)
-            return KillResult(report.proof.state, load.is_alive, dead, started)
+            return KillResult(report.proof, load.is_alive, dead, started)
 
 
 SCENARIOS = {
@@ -212,7 +213,7 @@ def kill_result(request: pytest.FixtureRequest, scenario_results: Mapping[str, F
 
 def assert_group_survived(kill_result: KillResult, group: str, count: int) -> None:
     """Assert that the load is proven dead and all `count` processes of `group` are alive."""
-    assert (kill_result.state in PROVEN, kill_result.load_lives) == (True, False)
+    assert (kill_result.proof.state in PROVEN, kill_result.load_lives) == (True, False), kill_result.proof
     assert sum(name.startswith(f"{group}/") for name in kill_result.started) == count
     assert not {name for name in kill_result.dead if name.startswith(f"{group}/")}
 

@@ -13,6 +13,7 @@ from stressor.guard.protocol import GuardSample, LateLoadKilled, ProofLine, pars
 from stressor.guard.script import GuardShell
 from stressor.model import PROVEN, HostState
 from tests.guard.client import GuardClient, for_all_shells, run_one_shot_kill, start_guard
+from tests.guard.sandbox import wait_for_final_report
 from tests.guard.trees import (
     FREEZER,
     PIDS,
@@ -277,6 +278,30 @@ def test_scan_works_without_forks(state: Path, shell: GuardShell) -> None:
                     client.send("3 kill test")
                 assert eventually(lambda: load.pids == [], within_s=6)
         assert len(other.pids) == 8
+
+
+@pytest.mark.parametrize("shell", [GuardShell.BUSYBOX, GuardShell.BASH])
+@pytest.mark.ci
+def test_i2_slow_scan_still_kills_and_proves_on_a_host_that_cannot_fork(state: Path, shell: GuardShell) -> None:
+    """The worker cannot be replaced, and only its scan can find load that no watch has seen."""
+    run = new_run_id()
+    with (
+        temporary_cgroup(PIDS) as group,
+        start_process_tree(env_run=run, volume_run=run, count=1) as load,
+        start_guard(state, shell, into=group) as client,
+    ):
+        client.arm(run)
+        _, (worker, *_) = list_guard_processes(run, state)
+        with forbid_forks(group):
+            os.kill(worker, signal.SIGSTOP)
+            client.request("2 watch")
+            client.request("3 kill test")
+            assert client.wait_for("! watch 2 ") == "! watch 2 processes=- cgroups=- comms=-"
+            overdue = client.wait_for_proof(3, within_s=20)
+            assert (overdue.state, overdue.detail, bool(load.pids)) == (HostState.UNVERIFIED, "no-scan-answer", True)
+            os.kill(worker, signal.SIGCONT)
+            proof = wait_for_final_report(client, 3).proof
+            assert (proof.state, proof.detail, load.pids) == (HostState.STOPPED, "builtin", [])
 
 
 @pytest.mark.serial
