@@ -14,7 +14,7 @@ from stressor.plan.levels import (
     map_usable_amounts,
     resolve_levels,
 )
-from stressor.plan.overview import format_span
+from stressor.plan.overview import STEP_OVERHEAD_S, format_span
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import get_workload
 
@@ -58,7 +58,7 @@ def _describe_ramp(phase: Phase, ramp: Ramp) -> str:
     if is_relative:
         ceiling += f" of {_RESOURCE_NAMES[scale.param]}"
     path = f"from {start}, in rises of up to {step}" if rise else f"from {start}"
-    longest_s = ramp.max_steps * (phase.warm_up_s + phase.hold_s + phase.cool_down_s)
+    longest_s = ramp.max_steps * (phase.warm_up_s + phase.hold_s + phase.cool_down_s + STEP_OVERHEAD_S)
     return f"ceiling {ceiling}; {path}; {format_span(longest_s)} if all {ramp.max_steps} steps run"
 
 

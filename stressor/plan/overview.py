@@ -16,6 +16,8 @@ from stressor.workloads.registry import get_workload, is_podless_step
 
 _HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")
 _MAX_PHASE_WIDTH = 24
+STEP_OVERHEAD_S = 4.0
+"""What a step takes on the lab beyond its planned time: starting its pods, and proving that they have ended."""
 
 
 def format_span(span_s: float) -> str:
@@ -47,12 +49,12 @@ def render_phase_table(plan: Plan) -> Iterator[str]:
 
 
 def _estimate_typical_s(plan: Plan, steps: Sequence[Step]) -> float:
-    """Return the planned time of a phase's steps if none is repeated. The last cool-down always counts."""
+    """Return the expected time of a phase's steps if none is repeated. The last cool-down always counts."""
     ramp = plan.ramps.get(steps[0].phase)
     used = [step for step in steps if not step.is_spare]
     if ramp is not None:
         used = list(steps[: count_typical_steps(len(ramp.levels), ramp.stride)])
-    return sum_planned_s(used) - used[-1].cool_down_s + steps[-1].cool_down_s
+    return sum_planned_s(used) + len(used) * STEP_OVERHEAD_S - used[-1].cool_down_s + steps[-1].cool_down_s
 
 
 def _list_nodes(steps: Sequence[Step]) -> tuple[str, ...]:
