@@ -39,7 +39,7 @@ from stressor.state.known_clusters import read_uid_unless_pinned
 from stressor.state.lifeline import compute_access_digest, get_lifeline_path, get_state_dir, read_lifeline
 from stressor.state.protection import describe_protection
 from stressor.storage import isolation
-from stressor.workloads.registry import WORKLOADS, get_workload
+from stressor.workloads.registry import get_workload, list_unmet_requirements
 
 CLUSTER_CHECK = "cluster"
 _CLUSTER = Check(CLUSTER_CHECK)
@@ -97,7 +97,7 @@ def _find_errors(source: PlanSource, cluster: PlannedCluster | None) -> dict[str
         "cluster-protected": describe_protection(inventory.cluster, inventory.hosts),
         "plan-invalid": schedule.validate_plan(plan),
         "guard-coverage-incomplete": list_coverage_gaps(inventory),
-        "workload-requirement-not-met": (error for w in WORKLOADS for error in w.validate_plan(plan, inventory)),
+        "workload-requirement-not-met": list_unmet_requirements(plan, inventory),
         "max-duration-exceeded": source.duration_errors,
         "bystanders-not-configured": isolation.check_bystanders_declared(inventory) if needs_bystanders else (),
         "plan-out-of-date": () if cluster is None else detect_cluster_drift(source.planned_cluster, cluster),

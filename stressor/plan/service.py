@@ -58,7 +58,7 @@ from stressor.ssh.base import SshError, list_hops
 from stressor.ssh.host_keys import load_trusted_keys
 from stressor.state.lookup import find_journal
 from stressor.workloads.base.spec import build_safety_gates
-from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload, is_podless_step
+from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload, is_podless_step, list_unmet_requirements
 
 
 def make_plan(
@@ -407,6 +407,13 @@ def enforce_max_duration(source: PlanSource) -> None:
         raise Refused(
             f"REFUSED: {'; '.join(source.duration_errors)}. Nothing was started.", code="max-duration-exceeded"
         )
+
+
+def refuse_unmet_requirements(plan: Plan, inventory: Inventory) -> None:
+    """Raise Refused if a workload cannot run its steps as planned."""
+    if errors := list_unmet_requirements(plan, inventory):
+        lines = ("REFUSED: some steps cannot run as planned. Nothing was started.", *(f"  {e}" for e in errors))
+        raise Refused("\n".join(lines), code="workload-requirement-not-met")
 
 
 def refuse_cluster_drift(source: PlanSource, kube: Kube, deadline_s: float) -> None:

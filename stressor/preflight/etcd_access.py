@@ -16,7 +16,6 @@ from stressor.model import Host, Inventory, Plan
 from stressor.report.phases import collect_evidence
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect_with_fallback
-from stressor.workloads.api.planning import validate_api_plan
 from stressor.workloads.control_plane import gateway_driver
 from stressor.workloads.control_plane import spec as control_plane_spec
 from stressor.workloads.control_plane.analysis import count_leftover_keys
@@ -28,7 +27,7 @@ from stressor.workloads.control_plane.etcdctl_driver import (
     locate_etcdctl,
 )
 from stressor.workloads.control_plane.gateway_driver import EtcdGateway
-from stressor.workloads.control_plane.planning import list_etcd_write_steps, validate_etcd_write_plan
+from stressor.workloads.control_plane.planning import list_etcd_write_steps
 
 T = TypeVar("T")
 
@@ -40,13 +39,11 @@ _RELEVANT_RECORDS = (b"effect.StartLoad", b"note.Fact")
 def require_etcdctls(plan: Plan, inventory: Inventory) -> Mapping[str, Etcdctl]:
     """Locate etcdctl on each node that writes to etcd, and on all members if the plan moves the leader.
 
-    Raises Refused if a host lacks a requirement, including those for API load.
+    Raises Refused if a host lacks a requirement.
     """
-    _refuse_if_any(validate_api_plan(plan, inventory))
     hosts = _list_etcdctl_hosts(plan, inventory)
     if not hosts:
         return {}
-    _refuse_if_any(validate_etcd_write_plan(plan, inventory))
     clients = locate_etcdctls(hosts, _list_loaded_nodes(plan))
     _refuse_if_any(str(client) for client in clients.values() if isinstance(client, EtcdAccessProblem))
     return {name: client for name, client in clients.items() if isinstance(client, Etcdctl)}
@@ -57,7 +54,6 @@ def require_gateways(plan: Plan, inventory: Inventory) -> Mapping[str, EtcdGatew
     nodes = _list_gateway_nodes(plan)
     if not nodes:
         return {}
-    _refuse_if_any(validate_etcd_write_plan(plan, inventory))
     clients = _map_members(list_etcd_hosts(inventory.hosts), gateway_driver.locate_gateway)
     _refuse_if_any(str(clients[node]) for node in nodes if isinstance(clients[node], EtcdAccessProblem))
     return {name: client for name, client in clients.items() if isinstance(client, EtcdGateway)}

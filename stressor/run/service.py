@@ -45,6 +45,7 @@ from stressor.plan.service import (
     load_plan_source,
     make_plan,
     refuse_cluster_drift,
+    refuse_unmet_requirements,
 )
 from stressor.plan.suites import format_phase_file_argument
 from stressor.plan.verdict_warnings import list_verdict_warnings
@@ -318,6 +319,7 @@ def _prepare_request(
         kube,
         reasons,
     )
+    refuse_unmet_requirements(plan, inventory)
     etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     _print_plan(plan, source, resumed_from)

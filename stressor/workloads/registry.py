@@ -4,7 +4,7 @@ from collections.abc import Iterable, Mapping
 from importlib import import_module
 
 from stressor.common.results import PhaseResult
-from stressor.model import Step
+from stressor.model import Inventory, Plan, Step
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.workloads.base.api_latency import add_api_recovery
 from stressor.workloads.base.ramp_stop import add_ramp_stop
@@ -34,6 +34,11 @@ SOAK_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.is_so
 def get_workload(kind: str) -> Workload:
     """Return the workload for a phase's `kind`. Raise KeyError if there is none."""
     return WORKLOADS_BY_KIND[kind]
+
+
+def list_unmet_requirements(plan: Plan, inventory: Inventory) -> tuple[str, ...]:
+    """Return the reasons why planned steps cannot run, from every workload and without contacting the cluster."""
+    return tuple(dict.fromkeys(error for workload in WORKLOADS for error in workload.validate_plan(plan, inventory)))
 
 
 def count_step_pods(steps: Iterable[Step]) -> int:

@@ -27,8 +27,8 @@ def stock():
     return start_stock_lab()
 
 
-def start_soak(lab, folder, *, baseline=None, has_disk=True, idle_pods=None, **changes):
-    """Start the built-in soak-full, with these keys of its phase changed."""
+def write_soak(folder, *, baseline=None, has_disk=True, idle_pods=None, **changes):
+    """Write the built-in soak-full, with these keys of its phase changed."""
     suite = yaml.safe_load(resolve_phase_file("soak-full").read_text())
     (phase,) = suite["phases"]
     phase |= changes
@@ -38,6 +38,11 @@ def start_soak(lab, folder, *, baseline=None, has_disk=True, idle_pods=None, **c
         del phase["params"]["host_path"], phase["params"]["rate_iops"]
     path = folder / f"{phase['kind']}.yaml"
     path.write_text(json.dumps({**suite, "baseline": baseline or suite["baseline"]}))
+    return path
+
+
+def start_soak(lab, folder, **changes):
+    path = write_soak(folder, **changes)
     return lab.start(path, log=path.with_suffix(".log"), nodes=WORKERS)
 
 
@@ -57,6 +62,12 @@ def test_i5_abort_proves_all_six_parts_dead(stock, tmp_path):
         assert "effect.GrantRequests" not in kinds[kinds.index("effect.StopLoad") :]
     finally:
         run.clean_up()
+
+
+def test_run_refuses_a_deadline_too_short_for_the_parts(stock, tmp_path):
+    result = stock.stressor("run", str(write_soak(tmp_path, deadline="140s")), timeout_s=120)
+    assert result.returncode == 3, result.stderr
+    assert "`deadline` is 140 s, but its parts start one after another" in result.stderr
 
 
 def read_outcome(lab, run):
