@@ -50,6 +50,11 @@ def _format_ratio(run: Mapping[str, Any]) -> str:
     return f"{run['value']:.2f} ({run['low']:.2f} to {run['high']:.2f})"
 
 
+def _render_healthy(data: dict[str, Any]) -> Iterator[str]:
+    rows = [[f"`{name}`", ", ".join(map(str, r["exit_codes"])), f"{r['took_s']:.0f} s"] for name, r in data.items()]
+    yield from render_markdown_table(("Suite", "Exit codes", "Median time"), rows)
+
+
 def _render_suite(data: dict[str, Any]) -> Iterator[str]:
     yield f"The command took {data['took_s'] / 60:.0f} minutes and exited with code {data['exit_code']}."
     yield ""
@@ -80,6 +85,7 @@ def _render_pod_startup(data: dict[str, Any]) -> Iterator[str]:
 
 
 RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
+    "healthy": _render_healthy,
     "knee": _render_knee,
     "placement": _render_placement,
     "pod-startup": _render_pod_startup,

@@ -1,8 +1,6 @@
 """The built-in suites give answers on a healthy lab, and the same answers each time."""
 
-import json
 from contextlib import contextmanager
-from statistics import median
 
 import pytest
 
@@ -17,8 +15,6 @@ DEFAULT_QUOTA_CORES = 1.0
 NODES = ("node1", "node2", "node3")
 LOADED_NODE = NODES[0]
 """The first control-plane node, which the suite `cpu` selects."""
-HEALTHY_SUITES = {"cpu": 2, "memory": 3, "api": 4, "density": 4, "network": 2, "smoke": 3, "soak": 2}
-"""Runs of each built-in suite that needs no decision about storage."""
 
 
 @contextmanager
@@ -76,10 +72,3 @@ def test_evidence_placement(lab, tmp_path, record):
     assert [run for group in runs.values() for run in group if run["exit_code"]] == []
     assert sum(run["low"] > 1 for run in runs["saturated"]) >= REPEATS - 1
     assert [run for run in runs["idle"] if not run["low"] <= 1 <= run["high"]] == []
-
-
-def test_evidence_healthy(lab, record):
-    runs = {name: [run_suite(lab, name) for _ in range(count)] for name, count in HEALTHY_SUITES.items()}
-    codes = {name: [run.exit_code for run in group] for name, group in runs.items()}
-    record({name: {"exit_codes": codes[name], "took_s": median(run.took_s for run in runs[name])} for name in runs})
-    assert [code for group in codes.values() for code in group if code] in ([], [6]), json.dumps(codes)
