@@ -78,6 +78,7 @@ forward_job_result() {
     [ "$Q_ID" = "$1" ] || return 0
     shift 2
     QUEUE=$*
+    case $Q_WHAT in watch | prove) [ "$Q_ID" -gt "$OVERDUE_JOB" ] || { restart_next_timeout && return 0; } ;; esac
     an_state=UNVERIFIED an_text='' an_line=''
     { while IFS= read -r an_line && [ "$an_line" != "end $Q_ID" ]; do
         an_text="$an_text$an_line
@@ -113,7 +114,11 @@ forward_job_result() {
         report_unknown answer-cut
     fi
     [ "$Q_WHAT" != kill ] || retry_kill "$an_state"
-    # Restart the timeout of the next job, which was waiting for this one.
+    restart_next_timeout
+}
+
+# restart_next_timeout: the first queued job was waiting for the one that has just ended.
+restart_next_timeout() {
     # shellcheck disable=SC2086
     set -- $QUEUE
     [ "$#" -eq 0 ] || { parse_queue_entry "$1" && shift && QUEUE="$Q_ID:$Q_WHAT:$Q_SEQ:$Q_ORDERED:$NOW $*"; }
@@ -146,8 +151,8 @@ retry_kill() {
 }
 
 # keep_slow_worker ENTRY...: report each overdue job as unknown, once. A worker that cannot be replaced keeps running,
-# because only its scan finds load that no watch has seen. Overdue jobs that do not kill are dropped, and the worker
-# skips them, so that no backlog delays a kill. The others stay queued for their late result.
+# because only its scan finds load that no watch has seen. It skips overdue jobs that do not kill, so that no backlog
+# delays a kill. The first job stays queued in any case, so that the worker is replaced once the host can fork.
 keep_slow_worker() {
     QUEUE=''
     for ks_entry in "$@"; do
@@ -155,10 +160,9 @@ keep_slow_worker() {
         if [ $((NOW - Q_ASKED)) -ge 200 ] && [ "$Q_ID" -gt "$OVERDUE_JOB" ]; then
             OVERDUE_JOB=$Q_ID
             put "$DIR/overdue" "$Q_ID"
-            thaw_recorded "$DIR/frozen"
             report_unknown no-scan-answer
             case $Q_WHAT in
-            watch | prove) continue ;;
+            watch | prove) [ -z "$QUEUE" ] || continue ;;
             kill) put "$DIR/proof" UNVERIFIED ;;
             esac
         fi
@@ -185,7 +189,10 @@ replace_stuck_worker() {
     if can_fork; then start_worker; fi
     for ov_entry in "$@"; do
         parse_queue_entry "$ov_entry"
-        if [ $((NOW - Q_ASKED)) -lt 200 ]; then
+        if [ "$Q_ID" -le "$OVERDUE_JOB" ]; then
+            # Already reported as overdue, but a kill must still finish.
+            [ "$Q_WHAT" != kill ] || queue_job kill "$Q_SEQ" "$Q_ORDERED"
+        elif [ $((NOW - Q_ASKED)) -lt 200 ]; then
             queue_job "$Q_WHAT" "$Q_SEQ" "$Q_ORDERED" "$Q_ASKED"
         else
             report_unknown no-scan-answer
@@ -342,6 +349,11 @@ on_guard_exit() {
     say "! proof 0 state=UNVERIFIED stopped=0 scans=0 took_ms=0 detail=guard-exit"
 }
 
+# is_work_finished: true if no job is pending. A worker that cannot be replaced gets 30 s beyond the deadline.
+is_work_finished() {
+    [ -z "$QUEUE$REPORT_AT" ] || [ "$NOW" -ge $((DEADLINE + 3000)) ]
+}
+
 guard_loop() {
     while :; do
         IFS= read -r EVENT <&8
@@ -359,7 +371,7 @@ guard_loop() {
         t*) watch_limits ;;
         e*) handle_channel_loss ;;
         esac
-        if [ "$GONE" = yes ] && [ "$NOW" -ge "$DEADLINE" ] && [ -z "$QUEUE$REPORT_AT" ]; then
+        if [ "$GONE" = yes ] && [ "$NOW" -ge "$DEADLINE" ] && is_work_finished; then
             trap - EXIT
             end_children
             clean_up_run

@@ -66,10 +66,9 @@ worker() {
             # shellcheck disable=SC2086
             set -- $wo_line
             [ "$2" -gt "$WORKER_FLOOR" ] || continue
-            is_dropped_job "$2" "$3" && continue
             KILLED='' TALLY=''
             [ "$3" = kill ] && TALLY=$DIR/killed && line "$TALLY" && KILLED=$LINE
-            { job "$3" "$4" "$2" >"$DIR/answer.$(($2 % 8))"; } 2>/dev/null
+            is_dropped_job "$2" "$3" || { job "$3" "$4" "$2" >"$DIR/answer.$(($2 % 8))"; } 2>/dev/null
             notify_main "$2"
             ;;
         esac

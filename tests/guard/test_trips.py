@@ -304,6 +304,26 @@ def test_i2_slow_scan_still_kills_and_proves_on_a_host_that_cannot_fork(state: P
             assert (proof.state, proof.detail, load.pids) == (HostState.STOPPED, "builtin", [])
 
 
+@pytest.mark.parametrize("command", ["watch", "kill test"])
+@pytest.mark.parametrize("shell", [GuardShell.BUSYBOX])
+def test_i2_hung_worker_is_replaced_once_the_host_can_fork(state: Path, shell: GuardShell, command: str) -> None:
+    run = new_run_id()
+    with (
+        temporary_cgroup(PIDS) as group,
+        start_process_tree(env_run=run, volume_run=run, count=1) as load,
+        start_guard(state, shell, into=group) as client,
+    ):
+        client.arm(run)
+        _, (worker, *_) = list_guard_processes(run, state)
+        with forbid_forks(group):
+            os.kill(worker, signal.SIGSTOP)
+            client.request(f"2 {command}")
+            client.wait_for("! watch 2 " if command == "watch" else "! proof 2 ")
+        assert eventually(lambda: are_dead([worker]))
+        if command != "watch":
+            assert (wait_for_final_report(client, 2).proof.state, load.pids) == (HostState.STOPPED, [])
+
+
 @pytest.mark.serial
 def test_i4_a_scan_that_hangs_is_unverified_and_does_not_stop_the_kill(state: Path, shell: GuardShell) -> None:
     with arm_with_load(state, shell) as (client, run, pids):
