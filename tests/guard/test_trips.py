@@ -319,6 +319,7 @@ def test_i2_hung_worker_is_replaced_once_the_host_can_fork(state: Path, shell: G
             os.kill(worker, signal.SIGSTOP)
             client.request(f"2 {command}")
             client.wait_for("! watch 2 " if command == "watch" else "! proof 2 ")
+            time.sleep(3.2)  # Past the kill's last retry, at 5 s.
         assert eventually(lambda: are_dead([worker]))
         if command != "watch":
             assert (wait_for_final_report(client, 2).proof.state, load.pids) == (HostState.STOPPED, [])
