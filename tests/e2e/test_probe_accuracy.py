@@ -14,23 +14,22 @@ from stressor.probe.engine import ProbeServer, ProbeSettings, measure_latency
 from stressor.stats.latency import list_latencies_s
 from tests.support.paths import ROOT
 
-pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(900)]
 
 VEGETA = ROOT / "build" / "vegeta" / "vegeta"
 SERVER, NAMESPACE = "node2", "probe-accuracy"
-RATE_PER_S, DURATION_S = 21, 150
-"""Enough requests for a p99. vegeta's intervals are constant, so they must not divide the CPU quota's period."""
-OBJECTS = 3
-"""Per tool. Concurrent writes to one object are retried by the API server, and only random intervals overlap often."""
+RATE_PER_S, DURATION_S = 11, 230
+"""Enough requests for a p99. vegeta's intervals are constant, so they must not divide the CPU quota's period.
+At twice the rate, overlapping writes to one object make a saturated server retry them until it rejects requests."""
 SATURATION = {"name": "cpu", "kind": "cpu", "placement": {"nodes": [SERVER]}, "params": {"cpu": "100%"}}
 
 
 def write_vegeta_options(target, folder):
-    """Give vegeta the probe's mix of requests, on objects of its own, and the same credentials."""
+    """Give vegeta the probe's mix of requests, on an object of its own, and the same credentials."""
     lines = []
     for index in range(RATE_PER_S * DURATION_S):
         verb = spec.VERB_MIX[index * 3 % len(spec.VERB_MIX)]
-        request = spec.build_request(verb, NAMESPACE, f"vegeta-{index % OBJECTS}", f"{folder.name}-{index}")
+        request = spec.build_request(verb, NAMESPACE, "vegeta", f"{folder.name}-{index}")
         header = {"Accept": ["application/json"], "Content-Type": ["application/merge-patch+json"]}
         body = base64.b64encode(request.body).decode()
         lines.append(
@@ -48,8 +47,9 @@ def compare_with_vegeta(target, folder):
     folder.mkdir()
     pace = (f"-rate={RATE_PER_S}", f"-duration={DURATION_S}s", "-format=json", "-http2=false")
     with subprocess.Popen((VEGETA, "attack", *pace, *write_vegeta_options(target, folder))) as vegeta:
-        servers = [ProbeServer(f"{SERVER}-{n}", target, NAMESPACE, f"probe-{n}") for n in range(OBJECTS)]
-        windows = measure_latency(servers, ProbeSettings(RATE_PER_S / OBJECTS), DURATION_S)
+        # One schedule, as in a run. Several would overlap each other, which vegeta's constant intervals never do.
+        server = ProbeServer(SERVER, target, NAMESPACE, "probe")
+        windows = measure_latency([server], ProbeSettings(RATE_PER_S), DURATION_S)
     assert vegeta.returncode == 0
     encoded = subprocess.run((VEGETA, "encode", folder / "results"), capture_output=True, check=True).stdout
     results = list(map(json.loads, encoded.splitlines()))
@@ -73,7 +73,7 @@ def test_evidence_probe(lab, tmp_path, record):
     )
     lab.kubectl("create", "namespace", NAMESPACE)
     try:
-        for name in (f"{tool}-{n}" for tool in ("probe", "vegeta") for n in range(OBJECTS)):
+        for name in ("probe", "vegeta"):
             lab.kubectl("create", "configmap", name, "-n", NAMESPACE)
         with closing(ApiServers(lab.inventory)) as servers:
             target = servers.select_access(SERVER).target
