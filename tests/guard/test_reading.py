@@ -89,7 +89,7 @@ def test_i4_each_result_is_matched_to_its_command(shell: tuple[str, ...], tmp_pa
     """Four jobs finish before main reads. The second file is already overwritten, and the last is truncated."""
     for number, text in PENDING_RESULTS.items():
         (tmp_path / f"answer.{number}").write_text(f"{text}\n")
-    script = 'DIR=$1 QUEUE=$2 NOW=50 TRIPPED=""; for i in 1 1 9 2 3 4; do forward_job_result $i; done'
+    script = 'DIR=$1 QUEUE=$2 NOW=50 TRIPPED="" OVERDUE_JOB=0; for i in 1 1 9 2 3 4; do forward_job_result $i; done'
     assert run_guard_functions(script, shell, str(tmp_path), QUEUED).splitlines() == [
         "! survivor 21 pid=7 comm=x state=D wchan=w age_s=1",
         "! proof 21 state=SURVIVORS stopped=0",
