@@ -160,7 +160,8 @@ def _choose_repeat(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_ste
     if is_tied and steps_left > 0 and _are_far_apart(valid):
         return Choice(f"repeating {name}, because its two steps disagree", last.level)
     has_spare_step = len(valid) < max_steps_per_level and steps_left > _count_needed_steps(ramp, trials)
-    if last.is_undecided and has_spare_step and not _is_at_knee(last) and not _has_measured_neighbours(trials):
+    is_worth_deciding = not (_is_at_knee(last) or _has_measured_neighbours(trials) or _is_rising(ramp, trials))
+    if last.is_undecided and has_spare_step and is_worth_deciding:
         return Choice(f"repeating {name}", last.level)
     return None
 
@@ -189,6 +190,12 @@ def _choose_missing_bound(ramp: Ramp, trials: Sequence[Trial], planned: Choice) 
         return None
     missing = "bad" if latest[level].is_bad else "good"
     return Choice(f"repeating {format_level(ramp, level)}, because no level is proven {missing} yet", level)
+
+
+def _is_rising(ramp: Ramp, trials: Sequence[Trial]) -> bool:
+    """Return whether a higher level follows. If that one is good too, the last level does not affect the result."""
+    good, bad = find_bracket(trials)
+    return bad is None and good < len(ramp.levels) - 1
 
 
 def _is_at_knee(trial: Trial) -> bool:

@@ -51,14 +51,19 @@ def test_ramp_without_a_bad_level_rises_by_strides_to_the_ceiling() -> None:
 
 def test_undecided_level_is_repeated_until_its_hold_is_used_up_then_judged_by_its_estimate() -> None:
     def measure(level: int) -> Trial:
-        return make_trial(level, 1.2, UNDECIDED) if level == 9 else make_trial(level)
+        return make_trial(level, 1.2, UNDECIDED) if level == 19 else make_trial(level)
 
-    assert run_ramp(measure, per_level=3)[0] == [4, 9, 9, 9, 14, 19]
+    assert run_ramp(measure, per_level=3)[0] == [4, 9, 14, 19, 19, 19]
     assert run_ramp(measure, per_level=1)[0] == [4, 9, 14, 19]
 
 
+@pytest.mark.parametrize(("ratio", "expected"), [(1.2, 9), (1.9, 4)])
+def test_undecided_level_below_the_ceiling_is_repeated_only_if_it_looks_bad(ratio: float, expected: int) -> None:
+    assert choose_next_level(RAMP, [make_trial(4, ratio, UNDECIDED)], 12, 3).level == expected
+
+
 def test_no_repeat_is_spent_where_it_cannot_change_the_result_much() -> None:
-    assert choose_next_level(RAMP, [make_trial(4, 1.45, UNDECIDED)], 12, 3).level == 9
+    assert choose_next_level(RAMP, [make_trial(4, 1.55, UNDECIDED)], 12, 3).level == 9
     between_neighbours = [make_trial(4), make_trial(6, 3.0, ABOVE), make_trial(5, 1.8, UNDECIDED)]
     assert get_stop_reason(choose_next_level(RAMP, between_neighbours, 12, 3)) is RampStopReason.BRACKETED
 
@@ -76,7 +81,9 @@ def test_unproven_level_near_a_gate_is_not_exceeded() -> None:
 
 def test_repeats_leave_enough_steps_to_finish_the_search() -> None:
     levels, choice = run_ramp(lambda level: make_trial(level, 1.2, UNDECIDED), replace(RAMP, max_steps=8), per_level=5)
-    assert (levels, get_stop_reason(choice)) == ([4, 4, 9, 14, 19, 19, 19, 19], RampStopReason.CEILING)
+    assert (levels, get_stop_reason(choice)) == ([4, 9, 14, 19, 19, 19, 19, 19], RampStopReason.CEILING)
+    trials = [make_trial(4), make_trial(9, 3.0, ABOVE), make_trial(6, 1.2, UNDECIDED)]
+    assert [choose_next_level(RAMP, trials, steps_left, 5).level for steps_left in (3, 2)] == [6, 7]
 
 
 def test_spare_steps_go_to_the_fastest_level_until_one_is_proven_good() -> None:
