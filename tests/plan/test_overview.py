@@ -40,10 +40,10 @@ def run_plan(tmp_path, monkeypatch):
 
 def test_short_plan_has_a_row_per_phase_and_ends_in_a_total(run_plan):
     lines = run_plan("cpu")
-    assert "cpu-ramp  cpu   up to 12  1m45s  cp1" in lines
+    assert "cpu-ramp  cpu   up to 10  1m59s  cp1" in lines
     assert "CAUTION   load runs on the control plane: cp1" in lines
     assert "ceiling 100% of usable CPU; from 25%, in rises of up to 25%;" in " ".join(" ".join(lines).split())
-    assert lines[-2].startswith("TOTAL     1 phase, up to 12 steps, 12 Jobs; about 1m55s, at most ")
+    assert lines[-2].startswith("TOTAL     1 phase, up to 10 steps, 10 Jobs; about 2m09s, at most ")
     assert len(lines) <= 24 < len(run_plan("cpu", "--verbose"))
 
 
