@@ -230,8 +230,16 @@ def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> N
 @lab.command("quota")
 @click.argument("node", help="Lab host, or `all` for every Kubernetes node.")
 @click.argument("cores", type=click.FloatRange(cpu_quota.MIN_CORES, 1024), help="CPU that the whole host may use.")
+@click.option(
+    "--period",
+    "period_ms",
+    type=Duration(click.IntRange(cpu_quota.DEFAULT_PERIOD_MS, cpu_quota.MAX_PERIOD_MS), "ms"),
+    default=cpu_quota.DEFAULT_PERIOD_MS,
+    show_default=True,
+    help="Time over which the quota is enforced, in milliseconds. A longer period gives a sharper knee.",
+)
 @_handle_lab_errors
-def set_quota(node: str, cores: float) -> None:
+def set_quota(node: str, cores: float, period_ms: int) -> None:
     """Limit NODE to CORES of CPU until the lab is taken down. A node starts with at least one core.
 
     \b
@@ -243,7 +251,7 @@ def set_quota(node: str, cores: float) -> None:
         running_lab = lab_faults.RunningLab(_load_running_lab(paths), paths)
         nodes = [host for host in running_lab.state.record.hosts if host.is_node]
         for host in nodes if node == "all" else [running_lab.get_host(node)]:
-            cpu_quota.set_cpu_quota(lab_host.list_host_cgroups(running_lab.state, host), cores)
+            cpu_quota.set_cpu_quota(lab_host.list_host_cgroups(running_lab.state, host), cores, period_ms)
             click.echo(f"{host.name}: {cores:g} cores")
 
 

@@ -6,8 +6,11 @@ from pathlib import Path
 from stressor.lab.errors import LabError
 from stressor.lab.presets import LabProfile
 
-PERIOD_US = 20_000
-"""A throttled node stalls for the rest of the period. With the kernel's 100 ms, stalls would dwarf a request."""
+DEFAULT_PERIOD_MS = 20
+"""A throttled node stalls for the rest of the period. A short period keeps stalls near the time of one request, but
+throttles bursts well below the quota. A long one throttles only a saturated node, and then heavily."""
+MAX_PERIOD_MS = 500
+"""Half of etcd's election timeout."""
 MIN_CORES = 0.25
 """With less, a control-plane node may miss etcd's heartbeats while idle."""
 
@@ -17,18 +20,19 @@ def compute_default_cores(cpus: int, nodes: int, profile: LabProfile) -> float:
     return max(1.0, cpus // nodes, (profile.pods_cpu_m or 0) / 1000)
 
 
-def set_cpu_quota(trees: Iterable[Path], cores: float) -> None:
+def set_cpu_quota(trees: Iterable[Path], cores: float, period_ms: int = DEFAULT_PERIOD_MS) -> None:
     """Limit a running host, given its cgroup in each hierarchy. Raises LabError if the kernel does not allow it."""
-    quota_us = round(cores * PERIOD_US)
+    period_us = period_ms * 1000
+    quota_us = round(cores * period_us)
     for tree in trees:
         try:
             if (tree / "cpu.cfs_quota_us").exists():
-                (tree / "cpu.cfs_period_us").write_text(str(PERIOD_US))
+                (tree / "cpu.cfs_period_us").write_text(str(period_us))
                 (tree / "cpu.cfs_quota_us").write_text(str(quota_us))
                 return
             # On cgroup v2 this child is the root of the host's cgroup namespace, so the host can read its quota.
             if (tree / "payload" / "cpu.max").exists():
-                (tree / "payload" / "cpu.max").write_text(f"{quota_us} {PERIOD_US}")
+                (tree / "payload" / "cpu.max").write_text(f"{quota_us} {period_us}")
                 return
         except OSError as error:
             raise LabError(f"could not limit {tree} to {cores:g} cores: {error.strerror}") from error

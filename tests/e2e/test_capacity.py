@@ -9,8 +9,10 @@ from tests.e2e.capacity import run_suite, write_variant
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(3600)]
 
 REPEATS = 5
-QUOTA_CORES, HIGHER_QUOTA_CORES = 0.5, 0.75
-"""Both leave the other nodes enough of two cores."""
+KNEE_QUOTA_CORES, HIGHER_QUOTA_CORES, PLACEMENT_QUOTA_CORES = 0.55, 0.825, 0.5
+"""All leave the other nodes enough of two cores."""
+KNEE_PERIOD_MS = 200
+"""With a shorter period, bursts are throttled at any load, and latency rises gradually without a knee."""
 DEFAULT_QUOTA_CORES = 1.0
 NODES = ("node1", "node2", "node3")
 LOADED_NODE = NODES[0]
@@ -18,13 +20,13 @@ LOADED_NODE = NODES[0]
 
 
 @contextmanager
-def limit_cpu(lab, nodes, cores):
-    def set_quota(value):
+def limit_cpu(lab, nodes, cores, *options):
+    def set_quota(*arguments):
         for node in nodes:
-            result = lab.stressor("lab", "quota", node, str(value))
+            result = lab.stressor("lab", "quota", node, *map(str, arguments))
             assert result.returncode == 0, result.stderr
 
-    set_quota(cores)
+    set_quota(cores, *options)
     try:
         yield
     finally:
@@ -43,19 +45,20 @@ def summarize_run(run, measurement):
 def test_evidence_knee(lab, tmp_path, record):
     light = write_variant(tmp_path, "cpu", ramp={"from": "5%", "to": "15%", "step": "10%", "resolution": "5%"})
     conditions = {
-        "quota": (QUOTA_CORES, "cpu", REPEATS),
+        "quota": (KNEE_QUOTA_CORES, "cpu", REPEATS),
         "higher_quota": (HIGHER_QUOTA_CORES, "cpu", 1),
-        "light_load": (QUOTA_CORES, light, REPEATS),
+        "light_load": (KNEE_QUOTA_CORES, light, REPEATS),
     }
     runs = {}
     for name, (cores, suite, count) in conditions.items():
-        with limit_cpu(lab, (LOADED_NODE,), cores):
+        with limit_cpu(lab, (LOADED_NODE,), cores, "--period", KNEE_PERIOD_MS):
             runs[name] = [summarize_run(run_suite(lab, suite), "knee_cores") for _ in range(count)]
-    record({"quota_cores": QUOTA_CORES, "higher_quota_cores": HIGHER_QUOTA_CORES, "runs": runs})
+    quotas = {"quota_cores": KNEE_QUOTA_CORES, "higher_quota_cores": HIGHER_QUOTA_CORES, "period_ms": KNEE_PERIOD_MS}
+    record({**quotas, "runs": runs})
     assert [run for group in runs.values() for run in group if run["exit_code"] or run["took_s"] > 300] == []
     knees = [run["value"] for run in runs["quota"]]
     assert None not in knees
-    assert max(knees) - min(knees) <= 0.1 * QUOTA_CORES
+    assert max(knees) - min(knees) <= 0.1 * KNEE_QUOTA_CORES
     assert runs["higher_quota"][0]["value"] > max(knees)
     assert [run["value"] for run in runs["light_load"]] == [None] * REPEATS
 
@@ -63,12 +66,12 @@ def test_evidence_knee(lab, tmp_path, record):
 def test_evidence_placement(lab, tmp_path, record):
     """1 % of a core stands for no load: a step must start a process."""
     suites = {"saturated": "cpu-placement", "idle": write_variant(tmp_path, "cpu-placement", params={"cpu": "10m"})}
-    with limit_cpu(lab, NODES, QUOTA_CORES):
+    with limit_cpu(lab, NODES, PLACEMENT_QUOTA_CORES):
         runs = {
             name: [summarize_run(run_suite(lab, suite), "leader_against_follower_ratio") for _ in range(REPEATS)]
             for name, suite in suites.items()
         }
-    record({"quota_cores": QUOTA_CORES, "runs": runs})
+    record({"quota_cores": PLACEMENT_QUOTA_CORES, "runs": runs})
     assert [run for group in runs.values() for run in group if run["exit_code"]] == []
     assert sum(run["low"] > 1 for run in runs["saturated"]) >= REPEATS - 1
     assert [run for run in runs["idle"] if not run["low"] <= 1 <= run["high"]] == []

@@ -26,6 +26,14 @@ def test_cgroup_v2_gets_the_quota_where_the_host_can_read_it(tmp_path):
     assert [(tmp_path / name).read_text() for name in ("cpu.max", "payload/cpu.max")] == ["", "30000 20000"]
 
 
+@pytest.mark.parametrize(
+    "expected", [{"cpu.cfs_quota_us": "110000", "cpu.cfs_period_us": "200000"}, {"payload/cpu.max": "110000 200000"}]
+)
+def test_longer_period_keeps_the_share(tmp_path, expected):
+    cpu_quota.set_cpu_quota((create_files(tmp_path, *expected),), 0.55, period_ms=200)
+    assert {name: (tmp_path / name).read_text() for name in expected} == expected
+
+
 def test_missing_bandwidth_control_is_an_error(tmp_path):
     with pytest.raises(LabError, match="no CPU bandwidth control"):
         cpu_quota.set_cpu_quota((tmp_path,), 1.0)
