@@ -21,7 +21,7 @@ NUMBERS_WITHOUT_TIME = {
     *("--blocks", "--churned", "--containers", "--last", "--loops", "--max-p", "--metrics", "--nodes"),
     *("--pods", "--port", "--rate", "--repeats", "--seed", "--verbose"),
 }
-SECONDS_PER_BARE_NUMBER = {"--ms": 0.001, "--missing-after": 3600}
+SECONDS_PER_BARE_NUMBER = {"--ms": 0.001, "--period": 0.001, "--missing-after": 3600}
 PRINT_IMPORTS = """\
 import atexit, sys
 atexit.register(lambda: print(*sys.modules, file=sys.stderr))
