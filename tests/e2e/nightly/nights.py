@@ -38,9 +38,9 @@ def build_phase(name: str, kind: str, hold: str, **keys: object) -> dict[str, ob
     }
 
 
-def render_cpu_suite(hold: str, **keys: object) -> str:
+def render_cpu_suite(hold: str) -> str:
     phase = build_phase("cpu", "cpu", hold, params={"workers": 1, "load": "20%"})
-    return json.dumps({"suite": "night", "baseline": "5s", "phases": [phase], **keys})
+    return json.dumps({"suite": "night", "baseline": "5s", "phases": [phase]})
 
 
 @contextmanager

@@ -1,6 +1,8 @@
-"""etcd loses its quorum under a night's load: the load is proven dead, etcd is recovered, and a webhook is notified.
+"""A night's load costs etcd its quorum: the load is proven dead, etcd is recovered, and a webhook is notified.
 
-The loss is injected by freezing two members while the load runs, because the gates stop real load earlier.
+The gates stop load before it harms a healthy etcd, so the cluster first gets two faults that leave it serving: a slow
+disk, and log pipes that nothing reads. Under load, etcd then logs late heartbeats and slow requests, blocks on the
+pipe, and stays blocked after the load is dead.
 """
 
 import json
@@ -9,48 +11,47 @@ from pathlib import Path
 
 import pytest
 
-from stressor.lab.components import Component
-from stressor.lab.launch import signal_process
 from tests.e2e.harness import LabHarness
-from tests.e2e.nightly.nights import LOAD_NODE, get_node, read_document, render_cpu_suite, start_command
+from tests.e2e.nightly.nights import LOAD_NODE, build_phase, get_node, read_document, start_command
 from tests.e2e.quorum_loss import can_read, run_lab
 from tests.support.http_recorder import serve_recorder
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(900, func_only=True)]
 
-SURVIVOR, FROZEN = "cp-a", ("cp-b", "cp-c")
+MEMBERS = ("cp-a", "cp-b", "cp-c")
+FLUSH_MS, FIO_JOBS = 5, 64
+"""The disk serves one flush at a time, so etcd's waits about 0.3 s behind those of the load."""
 
 
-def freeze_members(lab: LabHarness) -> None:
-    """Freeze both at once, or the run could end after the first with a quorum. `lab break` lets `lab heal` undo it."""
-    members = [process for name in FROZEN for process in get_node(name).find_processes(Component.ETCD)]
-    assert len(members) == len(FROZEN)
-    for process in members:
-        signal_process(process, signal.SIGSTOP)
-    try:
-        for name in FROZEN:
-            run_lab(lab, "break", "etcd", name, "--frozen")
-    except BaseException:
-        for process in members:
-            signal_process(process, signal.SIGCONT)
-        raise
+def render_disk_suite() -> str:
+    params = {"host_path": "/var/lib/stressor-scratch", "jobs": FIO_JOBS, "block": "4KiB", "size": "16MiB"}
+    phase = build_phase("disk", "disk", "60s", params=params, gates=[])
+    return json.dumps({"suite": "night", "baseline": "20s", "phases": [phase], "recover": {"auto": "5m"}})
+
+
+def has_quorum() -> bool:
+    return any(can_read(get_node(name)) for name in MEMBERS)
 
 
 def test_lost_quorum_is_recovered_and_notified(stock_lab: LabHarness, runner: LabHarness, tmp_path: Path) -> None:
     suite, notify = tmp_path / "night.yaml", tmp_path / "notify.yaml"
-    suite.write_text(render_cpu_suite("100s", recover={"auto": "3m"}))
+    suite.write_text(render_disk_suite())
     with serve_recorder() as webhook:
         (tmp_path / "url").write_text(webhook.url)
         hook = {"name": "on-call", "format": "json", "url": {"file": str(tmp_path / "url")}}
         notify.write_text(json.dumps({"webhooks": [hook]}))
         with start_command(runner, tmp_path, "nightly", str(suite), "--notify", str(notify)) as night:
             try:
-                night.wait_loading()
-                freeze_members(stock_lab)
-                night.wait_gone([LOAD_NODE], 30.0)
-                assert not can_read(get_node(SURVIVOR)), "etcd, and so the API, must be down when the load is gone"
-                assert night.wait_for_exit(420.0) == 99, night.read_output()
-                assert can_read(get_node(SURVIVOR)), night.read_output()
+                night.wait_kind("event.GuardArmed", 60.0)
+                run_lab(stock_lab, "break", "spindle", "--ms", str(FLUSH_MS))
+                run_lab(stock_lab, "break", "logpipe", "all")
+                night.wait_kind("event.LoadCreated", 60.0)
+                assert all(can_read(get_node(name)) for name in MEMBERS), "the faults alone must not cost the quorum"
+                night.wait_kind("effect.Finish", 120.0)
+                assert not stock_lab.list_marked_processes(LOAD_NODE, night.name)
+                assert not has_quorum(), f"etcd must be down when the load is proven dead:\n{night.read_output()}"
+                assert night.wait_for_exit(480.0) == 99, night.read_output()
+                assert has_quorum(), night.read_output()
             finally:
                 if night.process.poll() is None:
                     night.signal(signal.SIGTERM)
