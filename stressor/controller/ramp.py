@@ -22,6 +22,7 @@ AT_KNEE_RATIO = 1.1
 decision leads to nearly the same capacity."""
 CLEAR_RATIO = 1.2
 """A level whose latency is this far from the limit, or further, is usually decided by a few more steps."""
+_SEARCH_ENDS = (RampStopReason.BRACKETED, RampStopReason.CEILING, RampStopReason.NEAR_GATE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +113,7 @@ def choose_next_level(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_
         return Choice(f"starting at {format_level(ramp, first)}", first)
     choice = _choose_repeat(ramp, trials, steps_left, max_steps_per_level) or _choose_move(ramp, trials)
     if steps_left > 0 and max_steps_per_level > 1:
-        choice = _choose_missing_bound(ramp, trials, choice) or choice
+        choice = _choose_lower_start(ramp, trials, choice) or _choose_missing_bound(ramp, trials, choice) or choice
     if choice.level is not None and steps_left <= 0:
         if trials[-1].invalid:
             return build_stop(RampStopReason.INVALID_STEP, f"its last step was invalid: {trials[-1].invalid}")
@@ -166,11 +167,21 @@ def _choose_repeat(ramp: Ramp, trials: Sequence[Trial], steps_left: int, max_ste
     return None
 
 
+def _choose_lower_start(ramp: Ramp, trials: Sequence[Trial], planned: Choice) -> Choice | None:
+    """Try half the load if the first level came near a gate undecided. Stopping there would give no bound at all."""
+    last = trials[-1]
+    is_only_level = all(trial.level == last.level for trial in trials)
+    if planned.stop is None or not (is_only_level and last.near_gate and last.is_undecided and last.level > 0):
+        return None
+    level = (last.level - 1) // 2
+    return Choice(f"lowering to {format_level(ramp, level)}, because {last.near_gate}", level)
+
+
 def _choose_missing_bound(ramp: Ramp, trials: Sequence[Trial], planned: Choice) -> Choice | None:
     """Repeat the clearest undecided level while the capacity lacks a bound, instead of ending or bisecting. Bisection
     goes first if only the lower bound is missing."""
     latest = {trial.level: trial for trial in trials}
-    is_ending = planned.stop is not None and planned.stop.reason in (RampStopReason.BRACKETED, RampStopReason.CEILING)
+    is_ending = planned.stop is not None and planned.stop.reason in _SEARCH_ENDS and not trials[-1].invalid
     is_bisecting = planned.level is not None and planned.level not in latest and planned.level < max(latest)
     has_bad = _has_proven_bad_level(trials)
     if not (is_ending or (is_bisecting and not has_bad)):

@@ -103,9 +103,23 @@ def test_clearest_level_is_decided_before_bisecting(lower_ratio: float, ceiling_
     assert choose_next_level(RAMP, [*rising, make_trial(19, 1.9, ABOVE)], 4, 2).level == 16
 
 
-def test_no_step_is_added_after_a_level_came_near_a_gate() -> None:
-    trials = [make_trial(4, 1.1, UNDECIDED), make_trial(9, 1.2, UNDECIDED, near_gate="fsync")]
-    assert get_stop_reason(choose_next_level(RAMP, trials, 5, 2)) is RampStopReason.NEAR_GATE
+def test_first_level_near_a_gate_is_followed_by_one_lower_level() -> None:
+    first = make_trial(4, 1.2, UNDECIDED, near_gate="fsync")
+    assert choose_next_level(RAMP, [first], 5, 2).level == 1
+    endings = (
+        [first, make_trial(1)],
+        [first, make_trial(1, 1.2, UNDECIDED, near_gate="fsync")],
+        [make_trial(4, near_gate="fsync")],
+        [make_trial(4, invalid="etcd's leader changed", near_gate="fsync")],
+        [make_trial(0, 1.2, UNDECIDED, near_gate="fsync")],
+    )
+    assert {get_stop_reason(choose_next_level(RAMP, trials, 5, 2)) for trials in endings} == {RampStopReason.NEAR_GATE}
+
+
+def test_only_lower_levels_follow_a_level_that_came_near_a_gate() -> None:
+    trials = [make_trial(4, 1.2, UNDECIDED), make_trial(9, 1.1, UNDECIDED, near_gate="fsync")]
+    assert choose_next_level(RAMP, trials, 5, 2).level == 4
+    assert get_stop_reason(choose_next_level(RAMP, [*trials, make_trial(4)], 4, 2)) is RampStopReason.NEAR_GATE
     slow = [make_trial(4), make_trial(9, 4.0, UNDECIDED, near_gate="fsync")]
     assert choose_next_level(RAMP, slow, 5, 2).level == 6
 
