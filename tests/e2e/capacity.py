@@ -3,12 +3,14 @@
 import json
 import time
 from dataclasses import dataclass
+from pathlib import Path
 
 
 @dataclass(frozen=True)
 class CompletedRun:
     exit_code: int
     took_s: int
+    steal_ratio: float
     report: dict
 
     def find_measurement(self, name):
@@ -16,16 +18,24 @@ class CompletedRun:
         return next((entry for entry in self.report["phases"][0]["figures"] if entry["name"] == name), None)
 
 
+def read_cpu_ticks():
+    """Return the time that the hypervisor withheld from this machine, and the time that the machine wanted a CPU."""
+    user, nice, system, _idle, _iowait, irq, softirq, steal = map(int, Path("/proc/stat").read_text().split()[1:9])
+    return steal, user + nice + system + irq + softirq + steal
+
+
 def run_suite(lab, suite, *options, timeout_s=600.0) -> CompletedRun:
     """`suite` is a built-in suite's name or a path."""
-    started_s = time.monotonic()
+    started_s, ticks = time.monotonic(), read_cpu_ticks()
     result = lab.stressor("run", str(suite), *options, "-o", "json", timeout_s=timeout_s)
     took_s = round(time.monotonic() - started_s)
+    stolen, wanted = (after - before for before, after in zip(ticks, read_cpu_ticks(), strict=True))
     report = json.loads(result.stdout)
     assert "phases" in report, result.stderr + result.stdout
     answers = [(phase["phase"], phase["verdict"], phase["measured"]) for phase in report["phases"]]
-    print(f"{report['run']}: exit {result.returncode} after {took_s} s: {answers}", flush=True)
-    return CompletedRun(result.returncode, took_s, report)
+    steal = round(stolen / wanted, 2)
+    print(f"{report['run']}: exit {result.returncode} after {took_s} s, {steal:.0%} steal: {answers}", flush=True)
+    return CompletedRun(result.returncode, took_s, steal, report)
 
 
 def write_variant(folder, built_in, **overrides):

@@ -38,6 +38,7 @@ def summarize_run(run, measurement):
     return {
         "exit_code": run.exit_code,
         "took_s": run.took_s,
+        "steal_ratio": run.steal_ratio,
         **{key: entry.get(key) for key in ("value", "low", "high")},
     }
 

@@ -21,7 +21,7 @@ def test_evidence_suite(record):
     earlier = (run.report["continued"] or {"phases": []})["phases"]
     by_name = {phase["phase"]: phase for phase in (*earlier, *run.report["phases"])}
     phases = [{key: phase[key] for key in ("phase", "verdict", "measured", "reasons")} for phase in by_name.values()]
-    record({"exit_code": run.exit_code, "took_s": run.took_s, "phases": phases})
+    record({"exit_code": run.exit_code, "took_s": run.took_s, "steal_ratio": run.steal_ratio, "phases": phases})
     assert list(by_name) == [phase.name for phase in load_suite(resolve_phase_file(SUITE), inventory=None).phases]
     assert [phase["phase"] for phase in phases if phase["verdict"] == "unknown"] == UNDECIDABLE
     # 7: a phase found the lab too slow, which is an answer.
