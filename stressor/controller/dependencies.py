@@ -116,7 +116,9 @@ def _has_step_levels(phase: Phase, kind: str) -> bool:
 def _list_level_problems(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> Iterator[str]:
     if _has_step_levels(phase, kind):
         yield "its steps set their own levels"
-    if not loads:
+    if not loads and kind in _PART_PARAMS:
+        yield f"no earlier {kind} phase found a load that the cluster carries"
+    elif not loads:
         yield f"no {'CPU ramp' if kind == CPU else f'{kind} phase'} result is available"
     for source in loads:
         untested = [node for node in phase.nodes if node not in source.nodes]
