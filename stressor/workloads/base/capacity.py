@@ -160,20 +160,28 @@ def estimate_knee(bounds: CapacityRange) -> KneeEstimate | None:
 
 def _estimate_server_knee(bounds: CapacityRange, server: ProbedServer) -> KneeEstimate | None:
     """A search stays close to the knee, where levels may remain undecided. A proven rise there is enough."""
-    ratios = ((result.level, result.comparisons[server.name].ratio) for result in bounds.results)
-    known = [(level, ratio) for level, ratio in ratios if ratio is not None]
-    crossing = interpolate_crossing(
-        (level.load, ratio, sum(span.length_s for span in level.spans)) for level, ratio in known
-    )
+    crossing = _find_crossing(bounds, server, (result.level.load for result in bounds.results))
     lowest = 0.0 if bounds.carried is None else bounds.carried.level.load
     highest = math.inf if bounds.exceeded is None else bounds.exceeded.level.load
     if bounds.exceeded is not None and bounds.exceeded.slow_server == server.name:
         return KneeEstimate(highest if crossing is None else min(max(crossing, lowest), highest), server)
     if crossing is None or crossing > highest:
         return None
-    beyond = [span for level, _ in known if level.load >= crossing and level.load > lowest for span in level.spans]
-    has_risen = server.compare_with_baseline(*beyond).low > 1.0
+    # A saturated node gives several levels the same load, so only their rank says which are beyond the knee.
+    rank = _find_crossing(bounds, server, range(1, len(bounds.results) + 1)) or math.inf
+    carried_rank = 0 if bounds.carried is None else bounds.results.index(bounds.carried) + 1
+    beyond = (result for n, result in enumerate(bounds.results, 1) if n >= rank and n > carried_rank)
+    has_risen = server.compare_with_baseline(*(span for result in beyond for span in result.level.spans)).low > 1.0
     return KneeEstimate(max(crossing, lowest), server) if has_risen else None
+
+
+def _find_crossing(bounds: CapacityRange, server: ProbedServer, positions: Iterable[float]) -> float | None:
+    """Return where the server's fitted latency reaches the limit, on an axis with one position for each level."""
+    return interpolate_crossing(
+        (position, ratio, sum(span.length_s for span in result.level.spans))
+        for position, result in zip(positions, bounds.results, strict=True)
+        if (ratio := result.comparisons[server.name].ratio) is not None
+    )
 
 
 def build_curve(phase: PhaseEvidence, bounds: CapacityRange) -> tuple[CurvePoint, ...]:

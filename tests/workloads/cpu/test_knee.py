@@ -97,6 +97,16 @@ def test_significant_rise_that_stays_near_the_limit_gives_a_knee_without_an_uppe
     assert get_knee(result) == pytest.approx(0.7, abs=0.05)
 
 
+def test_knee_is_found_if_a_good_and_a_slow_level_got_the_same_cores() -> None:
+    phase = build_ramp((20, 70, 75, 80), lambda cores: 1.65 if cores > 0.75 else 1.0)
+    saturated = build_ramp((20, 40, 40, 40))
+    steps = [replace(step, results=capped.results) for step, capped in zip(phase.steps, saturated.steps, strict=True)]
+    result = evaluate_phase(replace(phase, steps=steps))
+    assert result.capacity is not None
+    assert (result.capacity.carried, result.capacity.exceeded) == (0.4, None)
+    assert get_knee(result) == pytest.approx(0.4)
+
+
 def test_levels_that_are_undecided_alone_are_proven_good_together() -> None:
     levels = (20, 40, 60, 80, 100)
     assert evaluate_phase(build_ramp(levels[:1], lambda _: 1.28)).capacity is None
