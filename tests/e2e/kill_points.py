@@ -30,7 +30,8 @@ RECORD_KINDS = (
     "effect.Disarm",
     "effect.Finish",
 )
-"""Every record kind of a passing run, except samples and the plan's notes."""
+"""Every record kind of a passing run without the latency probe, except samples and the plan's notes."""
+PROBE_RECORD_KINDS = ("effect.GrantProbe", "event.ProbeMeasured", "effect.StopProbe")
 SEEDED = 3
 MIN_RECORDS = 900
 """A lower bound for such a run on the lab, which had 966 records six seconds before its end."""
@@ -40,7 +41,8 @@ POLL_S = 0.002
 def list_kill_points() -> tuple[str | int, ...]:
     """Return each record kind, and one seeded record number from each part of the run."""
     seeded, part = random.Random(SEED), MIN_RECORDS // SEEDED
-    return (*RECORD_KINDS, *(at + seeded.randrange(part) for at in range(0, MIN_RECORDS, part)))
+    numbers = (at + seeded.randrange(part) for at in range(0, MIN_RECORDS, part))
+    return (*RECORD_KINDS, *PROBE_RECORD_KINDS, *numbers)
 
 
 def classify_record(line: bytes) -> str:

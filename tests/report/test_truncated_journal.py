@@ -99,7 +99,7 @@ def test_i8_no_command_reports_a_killed_run_as_passed(tmp_path: Path) -> None:
 def test_lab_kill_points_cover_every_record_kind() -> None:
     others = {classify_record(line) for line in read_passed_run()} ^ set(RECORD_KINDS)
     assert others == {"event.SampleTaken", "note.Versions", "note.ByHand"}
-    assert 20 <= len(set(list_kill_points())) <= 24
+    assert 20 <= len(set(list_kill_points())) <= 27
 
 
 def test_await_record_waits_for_complete_line(tmp_path: Path) -> None:
