@@ -75,12 +75,13 @@ def compare_latency(
         low_s, high_s = sample.get_bounds_s(offset)
         low = min(low, low_s / reference_high_s if math.isfinite(reference_high_s) else 0.0)
         high = max(high, high_s / reference_low_s if reference_low_s else math.inf)
-    decision = LatencyDecision.UNDECIDED
+    return LatencyComparison(sample.median_s / reference.median_s, low, high, decide_interval(low, high, limit_ratio))
+
+
+def decide_interval(low: float, high: float, limit_ratio: float = SLO_RATIO) -> LatencyDecision:
     if high <= limit_ratio:
-        decision = LatencyDecision.WITHIN
-    elif low > limit_ratio:
-        decision = LatencyDecision.ABOVE
-    return LatencyComparison(sample.median_s / reference.median_s, low, high, decision)
+        return LatencyDecision.WITHIN
+    return LatencyDecision.ABOVE if low > limit_ratio else LatencyDecision.UNDECIDED
 
 
 def estimate_median(windows: Sequence[ProbeWindow]) -> MedianLatency | None:

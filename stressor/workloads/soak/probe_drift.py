@@ -7,14 +7,9 @@ from dataclasses import dataclass
 from stressor.common.results import CurvePoint, Finding, Measurement
 from stressor.common.units import format_duration, format_number
 from stressor.model import Verdict
+from stressor.stats.batched import compare_fixed_periods
 from stressor.stats.knee import SLO_RATIO
-from stressor.stats.sequential import (
-    LatencyComparison,
-    LatencyDecision,
-    MedianLatency,
-    compare_latency,
-    estimate_median,
-)
+from stressor.stats.sequential import LatencyComparison, LatencyDecision, MedianLatency, estimate_median
 from stressor.workloads.base.analysis import TimeWindow
 from stressor.workloads.base.probe_latency import PROBE_SOURCE, ProbedServer, drop_unbounded
 from stressor.workloads.soak.trends import DRIFT_ADVICE, LONGER_HOLD_ADVICE, get_outer_thirds
@@ -52,7 +47,8 @@ def measure_probe_drifts(servers: Sequence[ProbedServer], holds: Sequence[TimeWi
     for held in holds:
         for server in servers:
             first, last = (server.get_covering_windows(third) for third in get_outer_thirds(held))
-            yield ProbeDrift(server, held, compare_latency(first, last), estimate_median(first), estimate_median(last))
+            comparison = compare_fixed_periods(first, last)
+            yield ProbeDrift(server, held, comparison, estimate_median(first), estimate_median(last))
 
 
 def report_probe_drifts(drifts: Sequence[ProbeDrift]) -> Iterator[Finding]:

@@ -1,0 +1,35 @@
+"""Compare the median latency of two periods whose lengths were fixed in advance.
+
+Each period is cut into batches of adjacent windows, and the batches' medians are paired for a sign-flip interval. It is
+valid for one look only. It allows for requests that are slow together for as long as a batch lasts.
+"""
+
+import math
+from collections.abc import Sequence
+from statistics import median
+
+from stressor.model import ProbeWindow
+from stressor.stats.inference import compare_pairs, split_into_batches
+from stressor.stats.latency import GROWTH, list_latencies_s
+from stressor.stats.sequential import LatencyComparison, compare_latency, decide_interval
+
+BATCHES = 8
+"""Six are the fewest for a 95 % interval. More would be shorter, and so less independent of each other."""
+
+
+def compare_fixed_periods(first: Sequence[ProbeWindow], last: Sequence[ProbeWindow]) -> LatencyComparison:
+    """Return the latency of `last` over that of `first`.
+
+    If a batch has no median, because it has no requests or most of them failed, the requests are compared instead.
+    """
+    pairs = tuple(zip(_list_batch_medians_s(last), _list_batch_medians_s(first), strict=False))
+    has_medians = len(pairs) == BATCHES and all(math.isfinite(value_s) for pair in pairs for value_s in pair)
+    paired = compare_pairs(pairs) if has_medians else None
+    if paired is None:
+        return compare_latency(first, last)
+    low, high = paired.low / GROWTH, paired.high * GROWTH  # the width of a histogram bucket
+    return LatencyComparison(paired.ratio, low, high, decide_interval(low, high))
+
+
+def _list_batch_medians_s(windows: Sequence[ProbeWindow]) -> list[float]:
+    return [median(list_latencies_s(batch) or [math.inf]) for batch in split_into_batches(windows, BATCHES)]
