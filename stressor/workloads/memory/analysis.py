@@ -66,7 +66,8 @@ def _evaluate_latency(phase: PhaseEvidence, valid_steps: Sequence[StepEvidence])
     if not valid_steps or not levels or not is_latency_compared(phase):
         return MemoryLatency(capacity.find_capacity_range((), levels))
     if servers := list_probed_servers(phase):
-        return latency.evaluate_probed_latency(phase, servers, levels)
+        slow_steps = () if phase.ramp is None else latency.find_slow_incomplete_steps(phase, servers, valid_steps)
+        return latency.evaluate_probed_latency(phase, servers, latency.list_levels(phase, (*valid_steps, *slow_steps)))
     return latency.evaluate_readyz_latency(phase, valid_steps, levels)
 
 

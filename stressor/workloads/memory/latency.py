@@ -8,6 +8,7 @@ from statistics import median
 from stressor.common.results import Finding, Measurement
 from stressor.common.units import format_number
 from stressor.stats.knee import InconclusiveRamp, Knee, RampStep, find_knee
+from stressor.stats.sequential import LatencyDecision
 from stressor.workloads.base import api_latency, capacity
 from stressor.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
@@ -16,6 +17,7 @@ from stressor.workloads.base.analysis import (
     StepEvidence,
     TimeWindow,
     describe_missing_readings,
+    find_invalid_reasons,
 )
 from stressor.workloads.base.api_latency import LatencyRecoveryState
 from stressor.workloads.base.capacity import CapacityRange, LoadLevel
@@ -56,6 +58,19 @@ def list_levels(phase: PhaseEvidence, valid_steps: Sequence[StepEvidence]) -> li
     ]
 
 
+def find_slow_incomplete_steps(
+    phase: PhaseEvidence, servers: Sequence[ProbedServer], valid_steps: Sequence[StepEvidence]
+) -> Iterator[StepEvidence]:
+    """Yield the steps that slowed the API although their load was incomplete, at sizes without a valid step. Such a
+    step cannot show that its size is carried, but it does show that it is not."""
+    measured = set(map(parse.get_requested_bytes, valid_steps))
+    for step in phase.steps:
+        if parse.get_requested_bytes(step) in measured or find_invalid_reasons(phase, step):
+            continue
+        if any(server.compare_with_baseline(step.held).decision is LatencyDecision.ABOVE for server in servers):
+            yield step
+
+
 def evaluate_probed_latency(
     phase: PhaseEvidence, servers: Sequence[ProbedServer], levels: Sequence[LoadLevel]
 ) -> MemoryLatency:
@@ -63,7 +78,7 @@ def evaluate_probed_latency(
     bounds = capacity.find_capacity_range(servers, levels)
     slowdowns: tuple[str, ...] = ()
     if bounds.exceeded is not None and bounds.exceeded.slow_server and not bounds.exceeded.level.failure:
-        slowdowns = (f"{bounds.describe_limit()} while {format_size(bounds.exceeded.level.load)} were held",)
+        slowdowns = (f"{bounds.describe_limit()} at a memory load of {format_size(bounds.exceeded.level.load)}",)
     is_decided = bounds.is_known if phase.ramp else bounds.exceeded is not None or bounds.results[-1].is_good
     recoveries = api_latency.evaluate_recoveries(phase)
     return MemoryLatency(

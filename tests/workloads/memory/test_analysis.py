@@ -297,6 +297,16 @@ def test_search_gives_a_capacity_and_the_same_series_whatever_its_levels() -> No
     assert get_values(result).keys() == get_values(evaluate_phase(build_search(4, 5))).keys()
 
 
+@pytest.mark.parametrize(("size_gib", "exceeded"), [(8, 8 * GIB), (5, None)])
+def test_level_that_was_not_filled_can_be_bad_but_never_good(size_gib: int, exceeded: int | None) -> None:
+    phase = build_search(4, size_gib)
+    unfilled = replace(phase.steps[1], results=build_memory_step(written_bytes=4.5 * GIB).results)
+    result = evaluate_phase(replace(phase, steps=(phase.steps[0], unfilled)))
+    assert result.capacity is not None
+    assert (result.capacity.carried, result.capacity.exceeded) == (4 * GIB, exceeded)
+    assert result.reasons[0] == f"step 1: n1: only 4.5 GiB of {size_gib} GiB were written"
+
+
 @pytest.mark.parametrize(("ratio", "verdict"), [(1.0, Verdict.PASS), (1.5, Verdict.UNKNOWN), (3.0, Verdict.FAIL)])
 def test_probe_decides_a_written_step(ratio: float, verdict: Verdict) -> None:
     result = evaluate_phase(add_probe(build_memory_phase(FACTS, build_latency_series(0.26)), lambda *_: ratio))
