@@ -2,8 +2,11 @@
 
 import json
 import time
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+DEFAULT_QUOTA_CORES = 1.0
 
 
 @dataclass(frozen=True)
@@ -16,6 +19,20 @@ class CompletedRun:
     def find_measurement(self, name):
         """Return the first phase's measurement of that name, or None."""
         return next((entry for entry in self.report["phases"][0]["figures"] if entry["name"] == name), None)
+
+
+@contextmanager
+def limit_cpu(lab, nodes, cores, *options):
+    def set_quota(*arguments):
+        for node in nodes:
+            result = lab.stressor("lab", "quota", node, *map(str, arguments))
+            assert result.returncode == 0, result.stderr
+
+    set_quota(cores, *options)
+    try:
+        yield
+    finally:
+        set_quota(DEFAULT_QUOTA_CORES)
 
 
 def read_cpu_ticks():

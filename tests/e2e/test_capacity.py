@@ -1,10 +1,8 @@
 """The built-in suites give answers on a healthy lab, and the same answers each time."""
 
-from contextlib import contextmanager
-
 import pytest
 
-from tests.e2e.capacity import run_suite, write_variant
+from tests.e2e.capacity import limit_cpu, run_suite, write_variant
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(3600)]
 
@@ -13,24 +11,9 @@ KNEE_QUOTA_CORES, HIGHER_QUOTA_CORES, PLACEMENT_QUOTA_CORES = 0.55, 0.825, 0.5
 """All leave the other nodes enough of two cores."""
 KNEE_PERIOD_MS = 200
 """With a shorter period, bursts are throttled at any load, and latency rises gradually without a knee."""
-DEFAULT_QUOTA_CORES = 1.0
 NODES = ("node1", "node2", "node3")
 LOADED_NODE = NODES[0]
 """The first control-plane node, which the suite `cpu` selects."""
-
-
-@contextmanager
-def limit_cpu(lab, nodes, cores, *options):
-    def set_quota(*arguments):
-        for node in nodes:
-            result = lab.stressor("lab", "quota", node, *map(str, arguments))
-            assert result.returncode == 0, result.stderr
-
-    set_quota(cores, *options)
-    try:
-        yield
-    finally:
-        set_quota(DEFAULT_QUOTA_CORES)
 
 
 def summarize_run(run, measurement):

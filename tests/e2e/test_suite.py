@@ -5,19 +5,23 @@ import pytest
 from stressor.plan.phase_file import load_suite
 from stressor.plan.suites import resolve_phase_file
 from tests.e2e.access import start_stock_lab
-from tests.e2e.capacity import run_suite
+from tests.e2e.capacity import limit_cpu, run_suite
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
 
 SUITE = "staging-full"
-LIMIT_S = 3600.0
+LIMIT_S = 4500.0
+WORKERS, WORKER_QUOTA_CORES = ("worker-a", "worker-b"), 0.5
+"""With a core each, the network phase can take both of the machine's cores from the control plane and fire a gate."""
 UNDECIDABLE = ["pulses"]
 """Only a storage system such as Ceph can prove that disks are separate, and the lab has none."""
 
 
 @pytest.mark.timeout(LIMIT_S + 300)
 def test_evidence_suite(record):
-    run = run_suite(start_stock_lab(), SUITE, timeout_s=LIMIT_S)
+    lab = start_stock_lab()
+    with limit_cpu(lab, WORKERS, WORKER_QUOTA_CORES):
+        run = run_suite(lab, SUITE, timeout_s=LIMIT_S)
     earlier = (run.report["continued"] or {"phases": []})["phases"]
     by_name = {phase["phase"]: phase for phase in (*earlier, *run.report["phases"])}
     phases = [{key: phase[key] for key in ("phase", "verdict", "measured", "reasons")} for phase in by_name.values()]
