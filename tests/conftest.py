@@ -1,6 +1,7 @@
 """Fixtures and hooks shared by all tests."""
 
 import json
+import signal
 import subprocess
 import sys
 from collections.abc import Callable, Generator
@@ -25,6 +26,13 @@ DEFAULT_SPINDLE_MS = "1"
 settings.register_profile("new", deadline=None, derandomize=False)
 settings.register_profile("same", deadline=None, derandomize=True)
 settings.load_profile("same")
+
+
+def pytest_configure():
+    """`nohup` and a script's `&` ignore these signals, and the commands that tests interrupt would inherit that."""
+    for number in (signal.SIGINT, signal.SIGHUP, signal.SIGQUIT):
+        if signal.getsignal(number) is signal.SIG_IGN:
+            signal.signal(number, signal.default_int_handler if number == signal.SIGINT else lambda *_: None)
 
 
 @pytest.hookimpl(wrapper=True)

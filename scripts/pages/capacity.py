@@ -51,7 +51,7 @@ def _format_ratio(run: Mapping[str, Any]) -> str:
 
 
 def _render_healthy(data: dict[str, Any]) -> Iterator[str]:
-    rows = [[f"`{name}`", ", ".join(map(str, r["exit_codes"])), f"{r['took_s']:.0f} s"] for name, r in data.items()]
+    rows = [[name, ", ".join(map(str, r["exit_codes"])), f"{r['took_s']:.0f} s"] for name, r in data.items()]
     yield from render_markdown_table(("Suite", "Exit codes", "Median time"), rows)
 
 

@@ -7,6 +7,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 DEFAULT_QUOTA_CORES = 1.0
+WORKERS, WORKER_QUOTA_CORES = ("worker-a", "worker-b"), 0.5
+"""With a core each, the workers can take both of the machine's cores from the control plane and fire a gate."""
 
 
 @dataclass(frozen=True)

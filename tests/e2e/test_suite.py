@@ -5,14 +5,12 @@ import pytest
 from stressor.plan.phase_file import load_suite
 from stressor.plan.suites import resolve_phase_file
 from tests.e2e.access import start_stock_lab
-from tests.e2e.capacity import limit_cpu, run_suite
+from tests.e2e.capacity import WORKER_QUOTA_CORES, WORKERS, limit_cpu, run_suite
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
 
 SUITE = "staging-full"
 LIMIT_S = 4500.0
-WORKERS, WORKER_QUOTA_CORES = ("worker-a", "worker-b"), 0.5
-"""With a core each, the network phase can take both of the machine's cores from the control plane and fire a gate."""
 UNDECIDABLE = ["pulses"]
 """Only a storage system such as Ceph can prove that disks are separate, and the lab has none."""
 
