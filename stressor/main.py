@@ -4,7 +4,6 @@ import contextlib
 import importlib
 import os
 import resource
-import select
 import sys
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, TextIO
@@ -98,14 +97,12 @@ class LazyCommandGroup(click.Group):
             suggestions = ["abort"] if args[0] in ABORT_SYNONYMS else difflib.get_close_matches(args[0], COMMANDS)
             ctx.fail(f"No such command {args[0]!r}.{f' Did you mean {suggestions[0]}?' if suggestions else ''}")
         # abort imports little and prints its first line itself.
-        if ctx.resilient_parsing or args[0] == "abort" or not _is_interactive():
+        if ctx.resilient_parsing or args[0] == "abort":
             return super().resolve_command(ctx, args)
-        # Imports can take a second, so show immediately that the command has started.
-        _print_if_writable(f"{args[0]} ...")
-        try:
+        from stressor.common.startup import announce_startup
+
+        with announce_startup(args[0]):
             return super().resolve_command(ctx, args)
-        finally:
-            _print_if_writable("\r\x1b[K")
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> "list[CompletionItem]":
         """Complete command names without importing every command, which would take seconds."""
@@ -174,19 +171,6 @@ def stressor(
         # Subcommands and their child processes read it from the environment.
         os.environ["STRESSOR_CONFIG"] = os.path.abspath(config)
     ctx.obj = {"log_file": log_file, "log_level": _select_log_level(verbose, quiet)}
-
-
-def _is_interactive() -> bool:
-    """Return whether stdout and stderr are a terminal that can erase a line."""
-    is_plain = os.environ.get("TERM", "dumb") == "dumb" or os.environ.get("CI")
-    return not is_plain and all(stream and stream.isatty() for stream in (sys.stdout, sys.stderr))
-
-
-def _print_if_writable(text: str) -> None:
-    """Print to stderr unless it would block: `recover` must not wait for a paused terminal."""
-    with contextlib.suppress(OSError):
-        if select.select((), (2,), (), 0.0)[1]:
-            print(text, end="", file=sys.stderr, flush=True)
 
 
 def _select_log_level(verbose: int, quiet: bool) -> str | None:

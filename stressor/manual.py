@@ -13,7 +13,6 @@ from click.shell_completion import get_completion_class
 
 from stressor import __version__, shipped
 from stressor.common.options import output_option
-from stressor.common.table import render_table
 from stressor.common.text import render_json_document
 from stressor.errors import EXIT_CODE_DESCRIPTIONS, ConfigError, ExitCode
 
@@ -54,6 +53,8 @@ def docs(topic: str | None) -> None:
     Example:
       stressor docs stop-load
     """
+    from stressor.common.table import render_table
+
     pages = shipped.list_manual_pages()
     if topic is None:
         rows = [(name, _read_title(path)) for name, path in pages.items()]
@@ -79,6 +80,8 @@ def _read_title(page: Path) -> str:
 @output_option
 def exit_codes(output: str) -> None:
     """List the exit codes. They are the same for every command."""
+    from stressor.common.table import render_table
+
     if output == "json":
         codes = [{"code": int(c), "name": c.name, "meaning": EXIT_CODE_DESCRIPTIONS[c]} for c in ExitCode]
         click.echo(render_json_document("pass", ExitCode.PASS, None, {"codes": codes}), nl=False)

@@ -22,6 +22,10 @@ NUMBERS_WITHOUT_TIME = {
     *("--pods", "--port", "--rate", "--repeats", "--seed", "--verbose"),
 }
 SECONDS_PER_BARE_NUMBER = {"--ms": 0.001, "--period": 0.001, "--missing-after": 3600}
+HEAVY_LIBRARIES = {
+    *("cryptography", "jinja2", "kubernetes", "paramiko", "prometheus_client"),
+    *("pydantic", "rich", "sqlalchemy", "tenacity", "urllib3"),
+}
 PRINT_IMPORTS = """\
 import atexit, sys
 atexit.register(lambda: print(*sys.modules, file=sys.stderr))
@@ -73,6 +77,18 @@ def test_abort_help_imports_no_network_or_crypto_module(tmp_path: Path) -> None:
     imported = set(run_isolated(sys.executable, "-c", PRINT_IMPORTS, "abort", "--help", state=tmp_path).stderr.split())
     assert "stressor.abort.cli" in imported
     assert imported & {"socket", "hashlib", "decimal", "logging", "paramiko", "stressor.abort.service"} == set()
+
+
+@pytest.mark.slow
+def test_help_of_every_command_imports_no_heavy_library_or_service(tmp_path: Path) -> None:
+    code = (
+        "import sys; from stressor.main import stressor; from stressor.manual import walk_commands; "
+        "[ctx.get_help() for ctx in walk_commands(stressor)]; print(*sys.modules)"
+    )
+    imported = set(run_isolated(sys.executable, "-c", code, state=tmp_path).stdout.split())
+    assert "stressor.run.cli" in imported
+    assert imported & HEAVY_LIBRARIES == set()
+    assert [name for name in imported if name.startswith("stressor.") and name.endswith(".service")] == []
 
 
 def test_every_option_and_argument_has_help() -> None:

@@ -139,7 +139,7 @@ def test_unexpected_error_shows_a_traceback_only_with_debug() -> None:
 def test_terminal_shows_a_notice_while_the_command_loads(tmp_path: Path, term: str, expect_notice: bool) -> None:
     line = shlex.join((sys.executable, "-X", "importtime", "-m", "stressor", "plan", "--help"))
     output = run_isolated("script", "-qec", line, "/dev/null", state=tmp_path, TERM=term, CI="").stdout
-    assert ("plan ..." in output[: output.index("stressor.common")], "\x1b[K" in output) == (
+    assert ("plan ..." in output[: output.index("stressor.plan")], "\x1b[K" in output) == (
         expect_notice,
         expect_notice,
     )

@@ -7,8 +7,7 @@ from typing import Any
 import click
 
 from stressor.common.options import output_option, pull_secret_option
-from stressor.drill.lifeline import run_lifeline_drill
-from stressor.drill.service import DrillOptions, run_drill
+from stressor.common.startup import announce_startup
 
 
 def _parse_export_path(_ctx: click.Context, _param: click.Parameter, value: str | None) -> Path | None:
@@ -60,6 +59,9 @@ def drill(ctx: click.Context, /, **options: Any) -> None:
     Example:
       stressor drill --backstops
     """
+    with announce_startup():
+        from stressor.drill.service import DrillOptions, run_drill
+
     if ctx.invoked_subcommand is None:
         sys.exit(int(run_drill(DrillOptions(**options))))
     elif any(options[name] for name in ("inventory", "names", "backstops", "export_sh", "pull_secret")):
@@ -70,6 +72,9 @@ def drill(ctx: click.Context, /, **options: Any) -> None:
 @_add_drill_options
 def drill_abort(**options: Any) -> None:
     """Same as `stressor drill`."""
+    with announce_startup():
+        from stressor.drill.service import DrillOptions, run_drill
+
     sys.exit(int(run_drill(DrillOptions(**options))))
 
 
@@ -82,4 +87,7 @@ def drill_lifeline(cluster: str | None, inventory: str | None, output: str) -> N
 
     Exit codes: 0 every route reaches root; 4 a route failed, or the file no longer matches the inventory.
     """
+    with announce_startup():
+        from stressor.drill.lifeline import run_lifeline_drill
+
     sys.exit(int(run_lifeline_drill(cluster, inventory, output)))

@@ -5,15 +5,11 @@ from contextlib import suppress
 from pathlib import Path
 
 import click
-from prometheus_client import CollectorRegistry
 
+from stressor.common.startup import announce_startup
 from stressor.errors import ConfigError
-from stressor.exporter.collector import LiveRunCollector
-from stressor.exporter.textfile import export_run, validate_textfile_path
-from stressor.history.service import store_option
-from stressor.net.client import is_loopback
-from stressor.net.server import create_metrics_server
-from stressor.regression.options import RuleOverrides, ack_option, load_acks, rule_options
+from stressor.history.options import store_option
+from stressor.regression.options import ack_option, rule_options
 
 DEFAULT_LISTEN_ADDRESS = "127.0.0.1:10380"
 """Outside the range of registered Prometheus exporter ports, which is full."""
@@ -40,6 +36,13 @@ def serve_metrics(listen: str) -> None:
     The exporter only reads run journals, at the lowest CPU priority. It is optional, and can start before or during a
     run. For alert rules and a dashboard, see `stressor manifests`.
     """
+    with announce_startup():
+        from prometheus_client import CollectorRegistry
+
+        from stressor.exporter.collector import LiveRunCollector
+        from stressor.net.client import is_loopback
+        from stressor.net.server import create_metrics_server
+
     address, port = _parse_listen_address(listen)
     os.nice(LOWEST_CPU_PRIORITY)
     registry = CollectorRegistry()
@@ -89,5 +92,9 @@ def export_textfile(
     If the run is in the history, the file includes its regressions. `stressor nightly
     --textfile FILE.prom` writes the same file automatically.
     """
+    with announce_startup():
+        from stressor.exporter.textfile import export_run, validate_textfile_path
+        from stressor.regression.overrides import RuleOverrides, load_acks
+
     path, rules = validate_textfile_path(out), RuleOverrides.from_options(directions, precisions, max_p)
     export_run(run, path, rules, load_acks(ack), store)

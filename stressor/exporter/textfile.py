@@ -16,7 +16,7 @@ from stressor.history.store import open_store
 from stressor.journal.reader import Journal, read_journal
 from stressor.regression import sources
 from stressor.regression.detect import Ack, RegressionStatus, evaluate_regressions
-from stressor.regression.options import RuleOverrides
+from stressor.regression.overrides import RuleOverrides
 from stressor.report.prometheus import MetricFamilies
 from stressor.report.status import JOURNAL_SILENCE_S
 from stressor.state.lookup import find_journal

@@ -1,32 +1,23 @@
 """`stressor history` and `stressor compare`. Journals are the source of truth; the database can be rebuilt."""
 
+from __future__ import annotations
+
 import os
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 import click
 
-from stressor.cluster import config_snapshot
 from stressor.common.ci import CiJob, detect_ci_job
 from stressor.common.options import output_option, table_output_option
-from stressor.common.table import get_table_width
+from stressor.common.startup import announce_startup
 from stressor.common.text import render_json_document
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
-from stressor.history import render
-from stressor.history.compare import DifferenceStatus, compare_runs, find_version_changes
-from stressor.history.model import HistoryPoint
-from stressor.history.service import (
-    find_journals,
-    import_journal,
-    load_run,
-    match_metrics,
-    open_existing_store,
-    record_to_dict,
-    resolve_store_location,
-    store_option,
-)
-from stressor.history.store import NO_JOB, open_store
-from stressor.state.lifeline import get_state_dir
+from stressor.history.options import store_option
+
+if TYPE_CHECKING:
+    from stressor.history.model import HistoryPoint
 
 
 @click.group()
@@ -66,6 +57,12 @@ def import_runs(
 
     Exits 6 if a journal is unreadable; the others are still imported.
     """
+    with announce_startup():
+        from stressor.history import render
+        from stressor.history.service import find_journals, import_journal, resolve_store_location
+        from stressor.history.store import NO_JOB, open_store
+        from stressor.state.lifeline import get_state_dir
+
     journals = find_journals(runs, get_state_dir(os.environ))
     is_single_run = len(journals) == 1
     if (revision or build_url) and not is_single_run:
@@ -100,6 +97,11 @@ last_option = click.option(
 @table_output_option
 def list_runs(last: int, store: str | None, output: str) -> None:
     """List the stored runs by start time."""
+    with announce_startup():
+        from stressor.common.table import get_table_width
+        from stressor.history import render
+        from stressor.history.service import open_existing_store, record_to_dict
+
     with open_existing_store(store) as database:
         runs = database.list_runs()[-last:]
     if output != "json":
@@ -125,6 +127,11 @@ def show_metrics(
 
     `?` marks a run that included the phase but has no valid value.
     """
+    with announce_startup():
+        from stressor.common.table import get_table_width
+        from stressor.history import render
+        from stressor.history.service import match_metrics, open_existing_store, record_to_dict
+
     with open_existing_store(store) as database:
         candidates = [
             candidate
@@ -149,6 +156,8 @@ def show_metrics(
 
 def _point_to_dict(point: HistoryPoint) -> dict[str, object]:
     """Add `counted` for plotting: the value, or null if it is invalid."""
+    from stressor.history.service import record_to_dict
+
     data = record_to_dict(point)
     return {**data, "counted": None if point.valid_value is None else data["value"]}
 
@@ -174,6 +183,13 @@ def compare_command(ctx: click.Context, a: str, b: str, store: str | None, outpu
     Example:
       stressor compare r85c974 rf4c44a
     """
+    with announce_startup():
+        from stressor.cluster import config_snapshot
+        from stressor.common.table import get_table_width
+        from stressor.history import render
+        from stressor.history.compare import DifferenceStatus, compare_runs, find_version_changes
+        from stressor.history.service import load_run, record_to_dict
+
     before, after = load_run(a, store), load_run(b, store)
     measurements, version_changes = compare_runs(before, after), find_version_changes(before, after)
     is_comparable = any(entry.status is not DifferenceStatus.UNKNOWN for entry in measurements)

@@ -8,8 +8,6 @@ from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 
-import click
-
 from stressor import wire
 from stressor.common.ci import CiJob
 from stressor.common.fs import path_exists, write_atomically
@@ -63,11 +61,6 @@ def _parse_query_result(data: RecordData) -> PhaseQueryResult:
     )
     details = records.get_text(data, "asked"), records.get_text(data, "problem")
     return PhaseQueryResult(records.get_text(data, "phase"), measurement, *details)
-
-
-store_option = click.option(
-    "--store", metavar="FILE", help="History database. Default: history.db in the state directory."
-)
 
 
 def resolve_store_location(option: str | None) -> str:

@@ -11,28 +11,16 @@ from pathlib import Path
 import click
 
 from stressor import wire
-from stressor.cluster.connect import open_cluster
-from stressor.cluster.identity import verify_cluster_identity
-from stressor.cluster.lifeline_update import publish_lifeline
 from stressor.common.options import output_option
 from stressor.common.process import handle_signals, print_stderr
+from stressor.common.startup import announce_startup
 from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
-from stressor.config.load_image import compute_default_image, select_load_image
 from stressor.config.settings import load_settings
-from stressor.discovery.service import refresh_discovery
 from stressor.errors import ConfigError, ExitCode, Refused
-from stressor.image.build import build_if_needed, get_local_architecture, require_tagged_name
 from stressor.image.builder import BUILDERS, find_local_base, select_builder
-from stressor.image.load import DEFAULT_RATE_BYTES, ImageLoader
-from stressor.image.model import LoadResult, LoadStatus
+from stressor.image.model import DEFAULT_RATE_BYTES, LoadResult, LoadStatus
 from stressor.image.parse import MIB
-from stressor.image.service import fetch_load_nodes, list_load_hosts
-from stressor.inventory.loader import open_inventory
-from stressor.kube.images import is_local_image, parse_reference
-from stressor.plan.service import PlanOptions, load_plan_source
 from stressor.plan.suites import PHASE_FILE
-from stressor.ssh.connect import connect_with_fallback
-from stressor.state.protection import refuse_protected
 
 _builder_option = click.option(
     "--builder", type=click.Choice(BUILDERS), help="Program that builds and stores images. Default: one that works."
@@ -68,6 +56,10 @@ def build(image: str | None, base: str | None, arch: str | None, force: bool, bu
     Example:
       stressor image build --base ./trixie-rootfs
     """
+    with announce_startup():
+        from stressor.config.load_image import compute_default_image
+        from stressor.image.build import build_if_needed, get_local_architecture, require_tagged_name
+
     name = image or compute_default_image()
     require_tagged_name(name)
     if base is not None:
@@ -95,6 +87,11 @@ def push(target: str, image: str | None, authfile: Path | None, no_tls_verify: b
     Example:
       stressor image push registry.example/stressor-load:1
     """
+    with announce_startup():
+        from stressor.config.load_image import compute_default_image
+        from stressor.image.build import build_if_needed, get_local_architecture, require_tagged_name
+        from stressor.kube.images import is_local_image, parse_reference
+
     name = image or compute_default_image()
     require_tagged_name(name)
     require_tagged_name(target)
@@ -146,6 +143,20 @@ def load(
     Example:
       stressor image load cpu
     """
+    with announce_startup():
+        from stressor.cluster.connect import open_cluster
+        from stressor.cluster.identity import verify_cluster_identity
+        from stressor.cluster.lifeline_update import publish_lifeline
+        from stressor.config.load_image import select_load_image
+        from stressor.discovery.service import refresh_discovery
+        from stressor.image.build import require_tagged_name
+        from stressor.image.load import ImageLoader
+        from stressor.image.service import fetch_load_nodes, list_load_hosts
+        from stressor.inventory.loader import open_inventory
+        from stressor.plan.service import PlanOptions, load_plan_source
+        from stressor.ssh.connect import connect_with_fallback
+        from stressor.state.protection import refuse_protected
+
     if phasefile is not None and host:
         raise click.UsageError("PHASEFILE and --host cannot be used together")
     settings = load_settings(os.environ, inventory_flag=inventory, flags={"image": image})

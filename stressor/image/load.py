@@ -15,16 +15,21 @@ from stressor.errors import Refused
 from stressor.image.build import build_if_needed, require_tagged_name
 from stressor.image.builder import ImageArchive, select_builder
 from stressor.image.etcd_watch import EtcdWatch, GateBreached, list_watched_members, watch_etcd
-from stressor.image.model import ImageError, ImportAborted, LoadResult, LoadStatus, RuntimeState, RuntimeUnknown
+from stressor.image.model import (
+    DEFAULT_RATE_BYTES,
+    ImageError,
+    ImportAborted,
+    LoadResult,
+    LoadStatus,
+    RuntimeState,
+    RuntimeUnknown,
+)
 from stressor.image.parse import MIB, describe_space_shortage
 from stressor.image.runtime import QUERY_DEADLINE_S, NodeRuntime
 from stressor.kube.images import normalize_image_name
 from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Inventory
 from stressor.ssh.connect import connect_with_fallback
-
-DEFAULT_RATE_BYTES = 20 * MIB
-"""Uncompressed bytes per second."""
 
 
 @contextmanager

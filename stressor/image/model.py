@@ -7,6 +7,10 @@ from enum import StrEnum
 from stressor import wire
 from stressor.errors import ExitCode, StressorError
 
+DEFAULT_RATE_BYTES = 20 * 2**20
+"""Uncompressed bytes per second."""
+DEFAULT_PULL_LIMIT_S = 300
+
 TOOLS = ("fio", "stress-ng", "iperf3")
 """Must match the list in query.sh."""
 

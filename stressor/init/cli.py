@@ -3,30 +3,25 @@
 It never overwrites a file, and writes both files or neither.
 """
 
+from __future__ import annotations
+
 import os
 import shlex
 import sys
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from stressor.common.options import output_option
+from stressor.common.startup import announce_startup
 from stressor.common.text import format_row, render_json_document
 from stressor.config.settings import load_settings
 from stressor.errors import ConfigError, ExitCode
-from stressor.init.discovery import (
-    InitOptions,
-)
 from stressor.init.distros import DISTROS_BY_NAME
-from stressor.init.render import (
-    INVENTORY_NAME,
-    SETTINGS_NAME,
-)
-from stressor.init.service import generate_files, require_no_existing_files, write_new_files
-from stressor.kube.model import Kube, KubeLogin
-from stressor.playbooks import find_ansible
-from stressor.ssh.connect import connect_with_fallback
+
+if TYPE_CHECKING:
+    from stressor.kube.model import Kube, KubeLogin
 
 
 @click.command("init")
@@ -70,6 +65,13 @@ def init(output: str, **option_values: Any) -> None:
       stressor init
       stressor init --user ops --key ~/.ssh/staging --jump bastion.example.com
     """
+    with announce_startup():
+        from stressor.init.discovery import InitOptions
+        from stressor.init.render import INVENTORY_NAME, SETTINGS_NAME
+        from stressor.init.service import generate_files, require_no_existing_files, write_new_files
+        from stressor.playbooks import find_ansible
+        from stressor.ssh.connect import connect_with_fallback
+
     options = InitOptions(**option_values)
     if not options.dry_run:
         require_no_existing_files(options.out)

@@ -13,10 +13,9 @@ import click
 
 from stressor import wire
 from stressor.common.parameters import Duration
-from stressor.lab import cpu_quota, incident
-from stressor.lab import faults as lab_faults
-from stressor.lab import host as lab_host
+from stressor.lab import cpu_quota
 from stressor.lab.errors import LabError, LabRefused
+from stressor.lab.fault_names import INCIDENT_NAMES, LabFault
 from stressor.lab.paths import LabPaths, resolve_lab_paths
 from stressor.lab.presets import PROFILES, Flavour, ProfileName
 from stressor.lab.state import LabState, hold_lab_lock
@@ -149,6 +148,7 @@ def build_lab(vm: bool) -> None:
 @_handle_lab_errors
 def show_status(output: str) -> None:
     """Show the lab's health and active faults. Exits with 7 if it is unhealthy."""
+    from stressor.lab import faults as lab_faults
     from stressor.lab.up import find_lab_problems
 
     paths = resolve_lab_paths()
@@ -182,7 +182,7 @@ def show_status(output: str) -> None:
 @lab.command("break")
 @click.argument(
     "fault",
-    type=click.Choice([*(member.value for member in lab_faults.LabFault), *incident.FAULT_NAMES]),
+    type=click.Choice([*(member.value for member in LabFault), *INCIDENT_NAMES]),
     help="Fault to inject; see the list above.",
 )
 @click.argument("node", required=False, help="Lab host, or `all` for every Kubernetes node.")
@@ -217,13 +217,16 @@ def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> N
     quorum-loss      shared-disk load causes a lasting quorum loss (takes 5 s)
     incident-003     the same as quorum-loss
     """
+    from stressor.lab import faults as lab_faults
+    from stressor.lab import incident
+
     paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
         running_lab = lab_faults.RunningLab(_load_running_lab(paths), paths)
-        if fault in incident.FAULT_NAMES:
+        if fault in INCIDENT_NAMES:
             incident.reproduce_incident(running_lab, _make_progress_printer())
         else:
-            lab_faults.inject_fault(running_lab, lab_faults.LabFault(fault), node, ms, frozen=frozen)
+            lab_faults.inject_fault(running_lab, LabFault(fault), node, ms, frozen=frozen)
     click.echo(f"broken: {fault} {node or ''}{'' if ms is None else f'{ms:g} ms'}".rstrip())
 
 
@@ -246,6 +249,9 @@ def set_quota(node: str, cores: float, period_ms: int) -> None:
     Example:
       stressor lab quota node1 0.5
     """
+    from stressor.lab import faults as lab_faults
+    from stressor.lab import host as lab_host
+
     paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
         running_lab = lab_faults.RunningLab(_load_running_lab(paths), paths)
@@ -259,6 +265,8 @@ def set_quota(node: str, cores: float, period_ms: int) -> None:
 @_handle_lab_errors
 def heal_lab() -> None:
     """Undo all injected faults."""
+    from stressor.lab import faults as lab_faults
+
     paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
         healed = lab_faults.heal_faults(lab_faults.RunningLab(_load_running_lab(paths), paths))

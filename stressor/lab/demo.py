@@ -6,12 +6,10 @@ On the lab, each step runs the real command as a child process and fails the dem
 import json
 import os
 import re
-import secrets
 import subprocess
 import sys
-import textwrap
 import time
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -19,106 +17,9 @@ from typing import Any
 import click
 import yaml
 
-from stressor import __version__, shipped
-from stressor.common.clock import BootClock
-from stressor.common.supervisor import build_supervised_argv
-from stressor.common.text import WIDTH, format_row
-from stressor.controller.effects import RecordDecision
+from stressor import shipped
 from stressor.errors import ExitCode, StressorError
-from stressor.journal.reader import JournalHeader, JournalRecord, read_journal
-from stressor.journal.writer import JournalWriter
 from stressor.lab.paths import LabPaths, resolve_lab_paths
-from stressor.lab.simulation.capacity import create_capacity_search
-from stressor.lab.simulation.incident import NEIGHBOUR, create_incident, to_journal_records
-from stressor.model import Plan
-from stressor.report.capacity import build_capacity_line
-from stressor.report.html.render import render_html_report
-from stressor.report.phases import evaluate_phases
-from stressor.state.lifeline import get_state_dir
-
-# `--simulated` writes a simulated run to a journal in real time, for the real `watch` and `report`. The journal is
-# stored apart from real runs, so that history, the exporter and `report` never pick it up.
-
-SIMULATION_NOTICE = "SIMULATED: the controller is real; hosts and measurements are not."
-CAPACITY_STORY = "SIMULATED, 1 of 2: CPU load rises on a control-plane node until API writes slow down (fast-forward)."
-INCIDENT_STORY = (
-    "SIMULATED, 2 of 2: disk load on two workers slows the etcd of another cluster. "
-    "Its first slow fsync stops all load."
-)
-"""The live screen shows this on every frame."""
-DECISION_PAUSE_S = 0.5
-SIMULATION_SUMMARY = (
-    f"Disk load on two workers slowed the etcd of another cluster, {NEIGHBOUR}, whose storage "
-    "was believed to be separate. Its first slow fsync stopped all load."
-)
-SIMULATION_WAIT_S = 30.0
-
-
-def run_simulated_demo(state_root: Path) -> None:
-    """Show a capacity search, then play the incident (about 20 s in all). Raises JournalError or StressorError."""
-    click.echo(SIMULATION_NOTICE)
-    capacity, capacity_page = _show_capacity_search(state_root / "simulated")
-    incident_page = _play_incident(state_root / "simulated")
-    # The live screen has hidden the first result. Addresses are not wrapped, so that they can be copied.
-    click.echo("\n".join(["", *format_row("SIMULATED", f"1. {capacity}"), f"PAGE      {capacity_page.as_uri()}"]))
-    click.echo("\n".join([*format_row("SIMULATED", f"2. {SIMULATION_SUMMARY}"), f"PAGE      {incident_page.as_uri()}"]))
-
-
-def _show_capacity_search(folder: Path) -> tuple[str, Path]:
-    """Print the decisions of a healthy CPU ramp. Return its result and the path of its report."""
-    sim = create_capacity_search(f"s{secrets.token_hex(3)}")
-    sim.run()
-    click.echo("\n".join(["", *textwrap.wrap(CAPACITY_STORY, WIDTH)]))
-    for _, item in sim.history:
-        if isinstance(item, RecordDecision):
-            click.echo("\n".join(format_row("search", item.text)))
-            time.sleep(DECISION_PAUSE_S if sys.stdout.isatty() else 0.0)
-    path, clock = folder / sim.plan.run / "journal.jsonl", BootClock.start()
-    header = build_simulated_header(sim.plan, clock.unix_s() - sim.at_s, clock.anchor_s - sim.at_s, CAPACITY_STORY)
-    journal = JournalWriter(path, header, clock=clock.now_s)
-    for record in to_journal_records(sim):
-        journal.append(record.kind, record.t, record.data)
-    journal.close(SIMULATION_WAIT_S)
-    (line,) = map(build_capacity_line, evaluate_phases(read_journal(path)))
-    result = f"{line.resource} capacity is {line.amount}, {line.detail}."
-    click.echo("\n".join([*format_row("RESULT", result), "", *textwrap.wrap(INCIDENT_STORY, WIDTH)]))
-    return result, _write_html_report(path)
-
-
-def _play_incident(folder: Path) -> Path:
-    """Play the incident in real time under `stressor watch`. Return the path of its report."""
-    sim = create_incident(f"s{secrets.token_hex(3)}")
-    sim.run()
-    path, clock = folder / sim.plan.run / "journal.jsonl", BootClock.start()
-    header = build_simulated_header(sim.plan, clock.unix_s(), clock.anchor_s, INCIDENT_STORY)
-    journal = JournalWriter(path, header, clock=clock.now_s)
-    with subprocess.Popen(build_supervised_argv((sys.executable, "-m", "stressor", "watch", str(path)))) as watch:
-        try:
-            _replay_records(to_journal_records(sim), journal, clock)
-            if watch.wait(SIMULATION_WAIT_S) != 0:
-                raise StressorError(f"`stressor watch` exited with {watch.returncode}")
-        finally:
-            watch.terminate()
-    return _write_html_report(path)
-
-
-def _write_html_report(journal_path: Path) -> Path:
-    report_path = journal_path.with_name("report.html")
-    report_path.write_text(render_html_report(read_journal(journal_path)), encoding="utf-8")
-    return report_path
-
-
-def build_simulated_header(plan: Plan, unix_s: float, boot_s: float, story: str = SIMULATION_NOTICE) -> JournalHeader:
-    origin = ("demo", "simulator", ("stressor", "demo", "--simulated"), story, os.getpid())
-    return JournalHeader(plan.run, plan.cluster, plan.suite, unix_s, boot_s, *origin, version=__version__)
-
-
-def _replay_records(run_records: Iterable[JournalRecord], journal: JournalWriter, clock: BootClock) -> None:
-    for record in run_records:
-        time.sleep(max(0.0, record.t - clock.now_s()))
-        journal.append(record.kind, record.t, record.data)
-    journal.close(SIMULATION_WAIT_S)
-
 
 SLOW_DISK_MS = 20
 """With 32 synced writers on a disk with 20 ms flushes, an etcd fsync exceeds the immediate gate's 0.5 s limit. Without
@@ -176,6 +77,9 @@ def demo(phases: Path, simulated: bool) -> None:
       stressor demo --simulated
     """
     if simulated:
+        from stressor.lab.simulated_demo import run_simulated_demo
+        from stressor.state.lifeline import get_state_dir
+
         run_simulated_demo(get_state_dir(os.environ))
         return
     started_s = time.monotonic()

@@ -7,7 +7,6 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
-from enum import StrEnum
 from pathlib import Path
 from types import MappingProxyType
 
@@ -21,6 +20,7 @@ from stressor.lab import cgroups, components, network, slow_disk
 from stressor.lab import host as lab_host
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError, LabRefused
+from stressor.lab.fault_names import LabFault
 from stressor.lab.paths import LabHost, LabPaths, select_control_plane
 from stressor.lab.process import run_checked, run_unchecked
 from stressor.lab.state import LabProcess, LabState, write_atomic
@@ -261,28 +261,6 @@ HOST_FAULTS: Mapping[str, HostFault] = MappingProxyType(
         "lock": HostFault(_restart_with_locked_db, lambda node: _kill_helper_unit(node, _LOCK_HOLDER_UNIT)),
     }
 )
-
-
-class LabFault(StrEnum):
-    """The faults that `lab break` can inject."""
-
-    SPINDLE = "spindle"
-    APISERVER = "apiserver"
-    ETCD = "etcd"
-    KUBELET = "kubelet"
-    CONTAINERD = "containerd"
-    SSHD = "sshd"
-    FREEZE = "freeze"
-    CUT = "cut"
-    PARTITION = "partition"
-    FSFREEZE = "fsfreeze"
-    DISKHANG = "diskhang"
-    LOGPIPE = "logpipe"
-    NOSPACE = "nospace"
-    CERTIFICATE = "certificate"
-    TWIN = "twin"
-    LOCK = "lock"
-    PODSTART = "podstart"
 
 
 _COMPONENT_FAULTS = frozenset({LabFault.APISERVER, LabFault.ETCD, LabFault.KUBELET, LabFault.CONTAINERD})

@@ -13,10 +13,9 @@ from stressor.lab import faults, paths
 from stressor.lab import host as lab_host
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError
-from stressor.lab.faults import LabFault, RunningLab
+from stressor.lab.fault_names import LabFault
+from stressor.lab.faults import RunningLab
 
-FAULT_NAMES = ("quorum-loss", "incident-003")
-"""Both select this fault in `lab break`. The second is the released name."""
 _LOAD_UNIT = "stressor-lab-soak"
 _WRITERS = 16
 _DELAY_MS = 100.0

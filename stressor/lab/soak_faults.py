@@ -15,7 +15,8 @@ from stressor.kube.connection import ApiTarget, HttpsConnection
 from stressor.lab import slow_disk
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError
-from stressor.lab.faults import LabFault, RunningLab, inject_fault
+from stressor.lab.fault_names import LabFault
+from stressor.lab.faults import RunningLab, inject_fault
 from stressor.lab.launch import signal_process
 
 _PERIOD_S = 0.5

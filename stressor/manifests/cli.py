@@ -16,7 +16,6 @@ from stressor.manifests import monitoring, rbac, scheduling
 from stressor.manifests.monitoring import render_dashboard
 from stressor.manifests.rbac import ExtraPermissions, Manifest, RbacProfile
 from stressor.manifests.scheduling import NightlyArgs
-from stressor.plan.service import parse_max_duration
 from stressor.plan.suites import resolve_phase_file
 
 _DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?")
@@ -211,7 +210,6 @@ def _parse_nightly_args(args: tuple[str, ...]) -> NightlyArgs:
     """Validate the extra nightly options now, instead of failing at the scheduled time. Raises ConfigError."""
     if not args:
         return NightlyArgs()
-    # Imported lazily: these modules load everything that a run needs.
     from stressor.nightly.cli import nightly_command
     from stressor.run.cli import run
 
@@ -231,6 +229,8 @@ def _parse_nightly_args(args: tuple[str, ...]) -> NightlyArgs:
 
 
 def _parse_max_duration(max_duration: str) -> float:
+    from stressor.plan.service import parse_max_duration
+
     seconds = parse_max_duration(max_duration)
     assert seconds is not None
     return seconds

@@ -6,12 +6,10 @@ from typing import Any
 import click
 
 from stressor.common.options import output_option
-from stressor.exporter.textfile import validate_textfile_path
-from stressor.history.service import resolve_store_location, store_option
-from stressor.nightly import metrics, profiles, rerun
-from stressor.nightly.notify.sender import Notifier, notify_option
-from stressor.nightly.service import NightlyRequest, run_nightly
-from stressor.regression.options import RuleOverrides, ack_option, html_option, load_acks, rule_options
+from stressor.common.startup import announce_startup
+from stressor.history.options import store_option
+from stressor.nightly.options import RERUN_OPTION, metrics_options, notify_option, profile_options
+from stressor.regression.options import ack_option, html_option, rule_options
 
 
 @click.command("nightly", context_settings={"ignore_unknown_options": True})
@@ -23,13 +21,13 @@ from stressor.regression.options import RuleOverrides, ack_option, html_option, 
     metavar="PHASEFILE|PLAN [RUN OPTION]...",
     help="Phase file or saved plan, then any options of `stressor run`.",
 )
-@metrics.metrics_options
-@profiles.profile_options
+@metrics_options
+@profile_options
 @notify_option
 @rule_options
 @ack_option
 @click.option(
-    rerun.RERUN_OPTION,
+    RERUN_OPTION,
     metavar="DURATION",
     help="Rerun the phases with a suspected regression, if they fit within this time, like 30m.",
 )
@@ -79,6 +77,14 @@ def nightly_command(
     Example:
       stressor nightly phases/smoke.yaml --junit nightly.xml
     """
+    with announce_startup():
+        from stressor.exporter.textfile import validate_textfile_path
+        from stressor.history.service import resolve_store_location
+        from stressor.nightly import metrics, profiles, rerun
+        from stressor.nightly.notify.sender import Notifier
+        from stressor.nightly.service import NightlyRequest, run_nightly
+        from stressor.regression.overrides import RuleOverrides, load_acks
+
     request = NightlyRequest(
         run_args=run_args,
         notifier=Notifier.from_file(notify),

@@ -2,12 +2,10 @@
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 import click
 
-from stressor.common.parameters import combine_options
 from stressor.errors import COMPLETED_CODES, StressorError
 from stressor.history import service as history_service
 from stressor.history.model import PhaseQueryResult, get_query_problems, summarize_query
@@ -22,22 +20,6 @@ from stressor.state.lifeline import get_journal_path, get_state_dir
 
 QUERIES_TIMEOUT_S = 300.0
 """For all queries of a run together; the default of `stressor metrics`."""
-_PATH = click.Path(path_type=Path)
-metrics_options = combine_options(
-    click.option(
-        "--metrics", type=_PATH, metavar="FILE", help="Also store and evaluate the queries of this metrics profile."
-    ),
-    click.option("--prometheus", metavar="URL", help="Prometheus base URL (with --metrics)."),
-    click.option(
-        "--metrics-phase", multiple=True, metavar="NAME", help="Query only this phase. Repeatable.  [default: all]"
-    ),
-    click.option(
-        "--set", multiple=True, metavar="NAME=VALUE", help="Set a variable of the metrics profile. Repeatable."
-    ),
-    click.option("--step", metavar="DURATION", help="Query resolution, such as 15s."),
-    click.option("--token-file", type=_PATH, help="File with a bearer token for Prometheus."),
-    click.option("--ca-file", type=_PATH, help="CA bundle that verifies Prometheus."),
-)
 _DEPENDENT_OPTIONS = ("prometheus", "metrics_phase", "set", "step", "token_file", "ca_file")
 
 

@@ -19,51 +19,25 @@ from urllib.parse import quote
 import click
 
 from stressor.common.fs import create_memory_file, open_private
-from stressor.common.parameters import Duration, combine_options
 from stressor.common.process import print_stderr
 from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import escape_to_ascii
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
+from stressor.nightly.options import DEFAULT_PROFILE_S
 from stressor.nightly.rerun import parse_run_args
 from stressor.nightly.result import NightlyResult
 from stressor.plan.plan_file import is_plan_file, read_plan
 from stressor.profiling import service as profiling_service
-from stressor.profiling.cli import MAX_RECORDING_S
 from stressor.profiling.flamegraph import render_differential_graph
-from stressor.profiling.model import KubeComponent
 from stressor.profiling.render import ComponentComparison, ProfileRegression, format_diff_headings, summarize_comparison
 from stressor.profiling.store import find_run_collection, get_profiles_root
 from stressor.report import records
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path, get_state_dir
 
-DEFAULT_PROFILE_S = 15
-"""The shipped density phase holds its load for 20 s. In 15 s a kubelet at 0.25 cores gives 375 samples: enough to
-detect a new function with 5 % of its time (`profiling.diff`)."""
 COLLECTOR_WAIT_S = 15.0
 """Time for fetching and writing profiles after the run ends."""
 _NICE = 19
-profile_options = combine_options(
-    click.option(
-        "--profile-phase",
-        metavar="NAME",
-        help="Record CPU profiles during this phase, and report the functions that became slower.",
-    ),
-    click.option(
-        "--profile-seconds",
-        type=Duration(click.IntRange(1, MAX_RECORDING_S)),
-        help=f"Profile length, in seconds or like 1m. Shorter than a step's load.  [default: {DEFAULT_PROFILE_S}]",
-    ),
-    click.option(
-        "--profile-component",
-        multiple=True,
-        type=click.Choice([str(component) for component in KubeComponent]),
-        help="Profile only this component. Repeatable.  [default: all]",
-    ),
-    click.option(
-        "--profile-node", multiple=True, metavar="HOST", help="Profile only this host. Repeatable.  [default: all]"
-    ),
-)
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,6 +19,7 @@ from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ConfigError, Str
 from stressor.history.model import StoredRun
 from stressor.history.service import load_run_from_journal
 from stressor.history.store import open_store
+from stressor.nightly.options import RERUN_OPTION
 from stressor.nightly.result import NightlyResult, RerunCheck
 from stressor.plan.includes import expand_includes
 from stressor.plan.plan_file import is_plan_file
@@ -56,7 +57,6 @@ def build_rerun_phase_file(path: Path, phase_names: Collection[str]) -> str:
     return yaml.dump(document, Dumper=_NoAliasDumper, sort_keys=False, allow_unicode=True)
 
 
-RERUN_OPTION = "--confirm-within"
 _NOT_INHERITED = frozenset({"phasefile", "phases", "max_duration", "resume", "reason", "output"})
 """Parameters of `run` that the rerun does not inherit."""
 

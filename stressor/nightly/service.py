@@ -35,7 +35,7 @@ from stressor.nightly.textfile import export_nightly_metrics
 from stressor.preflight.checks.cold_abort import NIGHTLY_VARIABLE
 from stressor.regression import sources
 from stressor.regression.detect import Ack, evaluate_regressions
-from stressor.regression.options import RuleOverrides
+from stressor.regression.overrides import RuleOverrides
 from stressor.regression.service import build_context
 from stressor.regression.trends_page import render_trends_page
 from stressor.report import records

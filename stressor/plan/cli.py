@@ -8,10 +8,8 @@ import click
 
 from stressor.common.options import output_option
 from stressor.common.parameters import Duration
+from stressor.common.startup import announce_startup
 from stressor.config.settings import ELECTION_TIMEOUT_S
-from stressor.plan.preview import preview_plan
-from stressor.plan.render import render_plan_json, render_plan_summary, render_plan_text
-from stressor.plan.service import PlanOptions, load_plan_source
 from stressor.plan.suites import PHASE_FILE
 
 
@@ -58,6 +56,11 @@ def plan(
     Example:
       stressor plan cpu --dry-run=server --out cpu.plan
     """
+    with announce_startup():
+        from stressor.plan.preview import preview_plan
+        from stressor.plan.render import render_plan_json, render_plan_summary, render_plan_text
+        from stressor.plan.service import PlanOptions, load_plan_source
+
     options = PlanOptions(inventory, image, election_timeout, phases, max_duration, levels_from)
     source = load_plan_source(phasefile, options, os.environ)
     preview = preview_plan(source, options, use_api=dry_run is not None, out=out, force=force)

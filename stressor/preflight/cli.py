@@ -1,26 +1,27 @@
 """`stressor preflight`: check that load can start safely and can be stopped."""
 
+from __future__ import annotations
+
 import json
 import sys
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
-from stressor.cluster.pull_secret import override_pull_secret
 from stressor.common.options import output_option_with, pull_secret_option
 from stressor.common.parameters import Duration
+from stressor.common.startup import announce_startup
 from stressor.common.text import format_row
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.errors import ConfigError
-from stressor.inventory.resolution import ResolveOptions
-from stressor.plan.service import PlanOptions
 from stressor.plan.suites import PHASE_FILE, format_phase_file_argument, resolve_phase_file
-from stressor.preflight import audit, render, service
-from stressor.preflight.checks.host_audit import build_audit_commands
-from stressor.preflight.next_step import DEFAULT_SUITE, Invocation
-from stressor.preflight.prepare import PreparationInterrupted, prepare_cluster
+
+if TYPE_CHECKING:
+    from stressor.plan.service import PlanOptions
+    from stressor.preflight import render, service
 
 _print_note = partial(click.echo, err=True)
 
@@ -84,6 +85,15 @@ def preflight(
       stressor preflight cpu
       stressor preflight --only login --only clock
     """
+    with announce_startup():
+        from stressor.cluster.pull_secret import override_pull_secret
+        from stressor.inventory.resolution import ResolveOptions
+        from stressor.plan.service import PlanOptions
+        from stressor.preflight import audit, render, service
+        from stressor.preflight.checks.host_audit import build_audit_commands
+        from stressor.preflight.next_step import Invocation
+        from stressor.preflight.prepare import PreparationInterrupted, prepare_cluster
+
     if prepare and (only or script or answers is not None):
         raise click.UsageError("--prepare needs every check: leave out --only, --script and --answers")
     if script:
@@ -119,6 +129,9 @@ def preflight(
 
 def _load_request_to_prepare(phasefile: Path | None, options: PlanOptions) -> service.PreflightRequest:
     """Without a phase file, check the suite that will be suggested next."""
+    from stressor.preflight import service
+    from stressor.preflight.next_step import DEFAULT_SUITE
+
     if phasefile is not None or options.phases is not None:
         return service.load_request(phasefile, options, frozenset(), _print_note, will_prepare=True)
     try:
@@ -139,6 +152,8 @@ def _announce_checks(request: service.PreflightRequest) -> None:
 
 
 def _render_result(result: render.PreflightResult, output: str, *, show_all: bool) -> str:
+    from stressor.preflight import render
+
     if output == "json":
         return render.render_preflight_json(result)
     if output == "junit":

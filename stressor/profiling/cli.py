@@ -7,17 +7,9 @@ from typing import Any
 
 import click
 
-from stressor import __version__
 from stressor.common.options import output_option, output_option_with, parse_timestamp
 from stressor.common.parameters import Duration
-from stressor.errors import ConfigError
-from stressor.profiling import render
-from stressor.profiling.diff import build_scale, format_folded_stacks, render_speedscope
-from stressor.profiling.flamegraph import render_differential_graph, render_flame_graph
-from stressor.profiling.model import KubeComponent
-from stressor.profiling.render import NamedProfile
-from stressor.profiling.store import read_profile, read_profile_program
-from stressor.state.lifeline import get_state_dir
+from stressor.profiling.model import MAX_RECORDING_S, KubeComponent
 
 _FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 _FILE_OR_DIR = click.Path(exists=True, path_type=Path)
@@ -28,8 +20,6 @@ _SPEEDSCOPE = click.option(
 )
 _FORCE = click.option("--force", is_flag=True, help="Let --svg and --speedscope overwrite an existing file.")
 _COMPONENT = click.Choice([str(component) for component in KubeComponent])
-MAX_RECORDING_S = 300
-"""With a longer recording, a server with many busy cores exceeds the decoder's stack limit."""
 
 
 @click.group()
@@ -84,8 +74,7 @@ def collect_command(
     Example:
       stressor profile collect --component kubelet --seconds 60
     """
-    # Imported lazily to keep --help fast.
-
+    from stressor.profiling import render
     from stressor.profiling.service import CollectOptions, collect_profiles
 
     options = CollectOptions(tuple(map(KubeComponent, components)), nodes, seconds, phase)
@@ -103,12 +92,17 @@ def collect_command(
 @output_option_with("folded", help_text="Output format. folded prints one stack per line, for flamegraph.pl.")
 def show_command(file: Path, svg: Path | None, speedscope: Path | None, force: bool, output: str) -> None:
     """Show which functions use the most CPU time in the profile FILE."""
-    named = _read_named_profile(file)
+    from stressor.profiling import render
+    from stressor.profiling.diff import build_scale, format_folded_stacks
+    from stressor.profiling.flamegraph import render_flame_graph
+    from stressor.profiling.output import read_named_profile, write_file, write_speedscope
+
+    named = read_named_profile(file)
     scale = build_scale(named.profile, named.profile)
     if svg is not None:
         heading = render.format_heading("", named, scale.after, scale.unit)
-        _write_file(svg, render_flame_graph(named.profile, [heading]), force)
-    _write_speedscope(speedscope, (named,), force)
+        write_file(svg, render_flame_graph(named.profile, [heading]), force)
+    write_speedscope(speedscope, (named,), force)
     if output == "folded":
         for line in format_folded_stacks(named.profile):
             click.echo(line)
@@ -140,22 +134,24 @@ def diff_command(before: Path, after: Path, component: str | None, output: str, 
     Example:
       stressor profile diff before.pb.gz after.pb.gz --svg diff.svg
     """
+    from stressor.profiling.output import print_collection_diff, print_diff, read_named_profile
+
     folders = {before.is_dir(), after.is_dir()}
     if len(folders) == 2:
         raise click.UsageError("give two files, or two directories written by `collect`")
     if folders == {False}:
         if component is not None:
             raise click.UsageError("--component needs two directories")
-        _print_diff(_read_named_profile(before), _read_named_profile(after), output, options)
+        print_diff(read_named_profile(before), read_named_profile(after), output, options)
     elif component is not None:
         from stressor.profiling.service import merge_common_hosts, open_collection
 
         merged_profiles = merge_common_hosts(open_collection(before), open_collection(after), KubeComponent(component))
-        _print_diff(*merged_profiles, output, options, "--component", component)
+        print_diff(*merged_profiles, output, options, "--component", component)
     elif any(options.values()):
         raise click.UsageError("with two directories, --svg, --speedscope and --cores need --component")
     else:
-        _print_collection_diff(before, after, output)
+        print_collection_diff(before, after, output)
 
 
 @profile.command("since")
@@ -170,59 +166,10 @@ def since_command(time: str, phase: str | None, cluster: str | None, output: str
     Example:
       stressor profile since 2026-10-19T14:13:20Z
     """
-
+    from stressor.profiling.output import print_collection_diff
     from stressor.profiling.service import find_collections_around
+    from stressor.state.lifeline import get_state_dir
 
-    _print_collection_diff(
+    print_collection_diff(
         *find_collections_around(get_state_dir(os.environ), cluster, parse_timestamp(time), phase), output
     )
-
-
-def _print_diff(
-    before: NamedProfile, after: NamedProfile, output: str, options: dict[str, Any], *selection_args: str
-) -> None:
-    """Print the diff of two profiles and exit. `selection_args` selected them from their directories."""
-    result = render.diff_profiles(before, after, build_scale(before.profile, after.profile, options["cores"]))
-    if options["svg"] is not None:
-        lines = render.format_diff_headings(result)
-        svg = render_differential_graph(result.before.profile, after.profile, result.scale, lines)
-        _write_file(options["svg"], svg, options["force"])
-    _write_speedscope(options["speedscope"], (before, after), options["force"])
-    next_command = None if options["svg"] else render.build_svg_command(result, *selection_args)
-    render_output = render.render_diff_json if output == "json" else render.render_diff_text
-    click.echo(render_output(result, next_command), nl=False)
-    sys.exit(int(result.exit_code))
-
-
-def _print_collection_diff(before: Path, after: Path, output: str) -> None:
-    """Print a summary for each component, regressed ones first, and exit."""
-    from stressor.profiling import service
-
-    old, new = service.open_collection(before), service.open_collection(after)
-    comparisons = service.compare_collections(old, new)
-    render_output = render.render_comparison_json if output == "json" else render.render_comparison_text
-    next_command = service.build_detail_command(comparisons)
-    click.echo(render_output(old.collection, new.collection, comparisons, next_command), nl=False)
-    sys.exit(int(render.get_comparison_exit_code(comparisons)))
-
-
-def _read_named_profile(path: Path) -> NamedProfile:
-    """Raises ProfileError, which names the file."""
-    return NamedProfile(str(path), read_profile(path), read_profile_program(path))
-
-
-def _write_speedscope(path: Path | None, profiles: tuple[NamedProfile, ...], force: bool) -> None:
-    if path is not None:
-        views = {named.name: named.profile for named in profiles}
-        _write_file(path, render_speedscope(views, f"stressor {__version__}"), force)
-
-
-def _write_file(path: Path, text: str, force: bool) -> None:
-    """Raises ConfigError if the file exists or cannot be written."""
-    try:
-        with path.open("w" if force else "x", encoding="utf-8") as file:
-            file.write(text)
-    except FileExistsError as error:
-        raise ConfigError((f"{path} exists: choose another file, or add --force",)) from error
-    except OSError as error:
-        raise ConfigError((f"{path}: {error.strerror}",)) from error

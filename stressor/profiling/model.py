@@ -16,6 +16,9 @@ from stressor.common import parse_limits
 from stressor.errors import ProfileError
 from stressor.profiling.pprof import MAX_STACKS, CpuProfile, Stack, escape_unprintable
 
+MAX_RECORDING_S = 300
+"""With a longer recording, a server with many busy cores exceeds the decoder's stack limit."""
+
 RBAC_COMMAND = "stressor manifests rbac --profile pprof"
 """Prints the permissions that the API server, controller manager and scheduler require."""
 

@@ -1,20 +1,24 @@
 """`stressor changepoints`: find the run in which a metric regressed, from the history or from a file."""
 
+from __future__ import annotations
+
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import click
 
 from stressor.common.options import output_option
+from stressor.common.startup import announce_startup
 from stressor.errors import ConfigError
-from stressor.history.service import store_option
-from stressor.regression.file_source import ReadOptions
-from stressor.regression.options import RuleOverrides, html_option, load_acks, rule_options
-from stressor.regression.render import get_history_exit_code, render_changepoints_json, render_changepoints_text
-from stressor.regression.service import ChangeQuery, EvaluatedHistory, evaluate_history_file, evaluate_stored_history
+from stressor.history.options import store_option
+from stressor.regression.options import html_option, rule_options
 from stressor.tables.model import normalize_text
 from stressor.tables.numbers import DecimalMark
 from stressor.tables.options import decimal_option
 from stressor.tables.times import NAMED_FORMATS
+
+if TYPE_CHECKING:
+    from stressor.regression.service import EvaluatedHistory
 
 
 def _check_time_format(_: click.Context, __: click.Parameter, value: str | None) -> str | None:
@@ -95,6 +99,12 @@ def changepoints_command(
     Example:
       stressor changepoints --since 14d
     """
+    with announce_startup():
+        from stressor.regression.file_source import ReadOptions
+        from stressor.regression.overrides import RuleOverrides, load_acks
+        from stressor.regression.render import get_history_exit_code, render_changepoints_json, render_changepoints_text
+        from stressor.regression.service import ChangeQuery, evaluate_history_file, evaluate_stored_history
+
     names, labels = tuple(map(normalize_text, names)), tuple(map(normalize_text, labels))
     overrides = RuleOverrides.from_options(directions, precisions, max_p)
     acks = None if ack is None else load_acks(ack)

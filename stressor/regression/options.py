@@ -1,50 +1,9 @@
 """Options that `changepoints`, `nightly` and `exporter textfile` share: detection rules and acks."""
 
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
-from pathlib import Path
-from typing import TypeVar
-
 import click
 
 from stressor.common.parameters import combine_options
-from stressor.config.yaml_loader import read_yaml
-from stressor.errors import ConfigError
-from stressor.regression.acks import parse_acks
-from stressor.regression.detect import Ack
-from stressor.regression.file_source import parse_precision, parse_worse
-from stressor.regression.model import RunHistory
-from stressor.stats.changepoint import MAX_P, DetectionRules, WorseDirection
-from stressor.tables.model import normalize_text
-
-T = TypeVar("T")
-
-
-@dataclass(frozen=True, slots=True)
-class RuleOverrides:
-    """Detection rules from the command line: per metric, and `defaults` for metrics without other rules."""
-
-    defaults: DetectionRules
-    worse: Mapping[str, WorseDirection]
-    precision: Mapping[str, float]
-
-    @classmethod
-    def from_options(cls, directions: Sequence[str], precisions: Sequence[str], max_p: float) -> "RuleOverrides":
-        """Raises ConfigError for a malformed option."""
-        worse, default_worse = _parse_rule_option("--worse", directions, parse_worse)
-        precision, default_precision = _parse_rule_option("--precision", precisions, parse_precision)
-        defaults = DetectionRules(default_precision or 0.0, default_worse or WorseDirection.EITHER, max_p)
-        return cls(defaults, worse, precision)
-
-    def apply_to(self, history: RunHistory) -> RunHistory:
-        """Return the history with the per-metric overrides applied."""
-        metrics = dict(history.metrics)
-        for name in metrics.keys() & {*self.worse, *self.precision}:
-            rules = metrics[name].rules
-            worse, precision = self.worse.get(name, rules.worse), self.precision.get(name, rules.precision)
-            metrics[name] = replace(metrics[name], rules=replace(rules, worse=worse, precision=precision))
-        return replace(history, metrics=metrics)
-
+from stressor.stats.changepoint import MAX_P
 
 rule_options = combine_options(
     click.option(
@@ -73,26 +32,3 @@ html_option = click.option("--html", metavar="FILE", help="Also write an HTML pa
 ack_option = click.option(
     "--ack", metavar="FILE", help="YAML file of acknowledged regressions, which do not fail the result."
 )
-
-
-def load_acks(ack: str | None) -> tuple[Ack, ...]:
-    """Load the --ack file, if any. Raises ConfigError."""
-    return () if ack is None else parse_acks(read_yaml(Path(ack)))
-
-
-def _parse_rule_option(
-    option: str, arguments: Sequence[str], parse: Callable[[object], T]
-) -> tuple[dict[str, T], T | None]:
-    """Return the values given for named metrics, and the default."""
-    named: dict[str, T] = {}
-    default: T | None = None
-    for argument in arguments:
-        name, _, value = argument.rpartition("=")
-        try:
-            if name:
-                named[normalize_text(name)] = parse(value)
-            else:
-                default = parse(value)
-        except ValueError as error:
-            raise ConfigError((f"{option} {argument}: {error}",)) from error
-    return named, default

@@ -14,7 +14,7 @@ from stressor.regression import sources
 from stressor.regression.detect import Ack, evaluate_regressions
 from stressor.regression.file_source import ReadOptions, parse_history, parse_time
 from stressor.regression.model import RunHistory, evaluate_history, flag_infinite_values
-from stressor.regression.options import RuleOverrides
+from stressor.regression.overrides import RuleOverrides
 from stressor.regression.render import RegressionContext
 from stressor.stats.changepoint import MetricEvaluation
 from stressor.tables.options import print_warning, read_table_text

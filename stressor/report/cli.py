@@ -7,11 +7,6 @@ from functools import partial
 import click
 
 from stressor.common.options import WIDE_HELP, output_option, output_option_with
-from stressor.journal.reader import read_journal
-from stressor.report.builder import build_report
-from stressor.report.json import render_json_report
-from stressor.report.status import render_status_json, render_status_text
-from stressor.state.lookup import find_journal
 
 
 @click.command("report")
@@ -30,11 +25,14 @@ def report_command(run: str | None, output: str) -> None:
     Example:
       stressor report -o html > report.html
     """
-    # Imported here, so that `status` does not load rich.
     from stressor.common.table import get_table_width
+    from stressor.journal.reader import read_journal
+    from stressor.report.builder import build_report
+    from stressor.report.json import render_json_report
     from stressor.report.junit import render_junit_report
     from stressor.report.markdown import render_markdown_report
     from stressor.report.text import render_text_report
+    from stressor.state.lookup import find_journal
 
     journal = read_journal(find_journal(run))
     if output == "html":
@@ -58,6 +56,11 @@ def status_command(run: str | None, output: str) -> None:
     Example:
       stressor status r4f09c2
     """
+    from stressor.journal.reader import read_journal
+    from stressor.report.builder import build_report
+    from stressor.report.status import render_status_json, render_status_text
+    from stressor.state.lookup import find_journal
+
     journal = read_journal(find_journal(run))
     now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (journal.header.anchor_boot_s if journal.header else 0.0)
     report = build_report(journal)

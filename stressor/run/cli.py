@@ -7,10 +7,9 @@ import click
 
 from stressor.common.options import output_option, pull_secret_option
 from stressor.common.parameters import Duration
+from stressor.common.startup import announce_startup
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.plan.suites import PHASE_FILE
-from stressor.run.detach import run_detached
-from stressor.run.service import RunOptions, run_suite
 
 
 @click.command()
@@ -59,6 +58,10 @@ def run(detach: bool, **params: Any) -> None:
     Example:
       stressor run cpu --reason "kernel upgrade"
     """
+    with announce_startup():
+        from stressor.run.detach import run_detached
+        from stressor.run.service import RunOptions, run_suite
+
     if detach:
         sys.exit(run_detached(click.get_current_context(), as_json=params["output"] == "json"))
     sys.exit(run_suite(RunOptions(**params)))

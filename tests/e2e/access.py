@@ -14,7 +14,8 @@ from pathlib import Path
 from stressor.lab import faults
 from stressor.lab import host as lab_host
 from stressor.lab.base_image import prepare_builder_environment
-from stressor.lab.faults import LabFault, RunningLab
+from stressor.lab.fault_names import LabFault
+from stressor.lab.faults import RunningLab
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.state import LabState
 from tests.e2e.harness import SCAN, LabHarness, wait_for

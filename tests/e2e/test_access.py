@@ -14,7 +14,7 @@ from stressor.lab import faults
 from stressor.lab.access import bastion, services, token_plugin
 from stressor.lab.access.etcd_tls import METRICS_PORT
 from stressor.lab.components import Component, LabNode
-from stressor.lab.faults import LabFault
+from stressor.lab.fault_names import LabFault
 from stressor.lab.launch import signal_process
 from stressor.report.probe_windows import read_probe_windows
 from stressor.state.lifeline import get_journal_path

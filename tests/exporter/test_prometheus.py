@@ -22,7 +22,7 @@ from stressor.model import Sample
 from stressor.nightly.result import NightlyResult
 from stressor.nightly.service import evaluate_nightly_run
 from stressor.nightly.textfile import export_nightly_metrics
-from stressor.regression.options import RuleOverrides
+from stressor.regression.overrides import RuleOverrides
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
 from tests.exporter.test_cli import serve_exporter

@@ -17,7 +17,8 @@ from stressor.kubelet.audit import DISTRO_EVICTION_HARD
 from stressor.lab import faults, host_files, inventory, kubeadm, network, requirements, slow_disk
 from stressor.lab import paths as lab_paths
 from stressor.lab.cli import lab
-from stressor.lab.faults import LabFault, RunningLab
+from stressor.lab.fault_names import LabFault
+from stressor.lab.faults import RunningLab
 from stressor.lab.presets import PROFILES, Flavour, ProfileName, get_layout, get_profile
 from stressor.lab.state import LabRecord, LabState, decode_record, encode_record
 from stressor.lab.up import LabSpec

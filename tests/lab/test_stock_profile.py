@@ -9,7 +9,8 @@ from stressor.lab import host as lab_host
 from stressor.lab import paths as lab_paths
 from stressor.lab.down import take_down
 from stressor.lab.errors import LabRefused
-from stressor.lab.faults import LabFault, RunningLab
+from stressor.lab.fault_names import LabFault
+from stressor.lab.faults import RunningLab
 from stressor.lab.presets import get_layout, get_profile
 from stressor.lab.state import LabRecord, LabState
 from stressor.model import Role

@@ -16,7 +16,7 @@ from stressor.cluster.reservation import derive_follow_up_name
 from stressor.nightly import result as nightly_result_module
 from stressor.nightly.cli import nightly_command
 from stressor.nightly.service import evaluate_nightly_run, write_report
-from stressor.regression.options import RuleOverrides
+from stressor.regression.overrides import RuleOverrides
 from stressor.run.child_process import ChildRunResult, build_run_command, preserve_exit_code, supervise_run
 from tests.support.journals import build_aborted_run, build_passed_run, encode_journal
 from tests.support.nightly_runs import (

@@ -24,7 +24,7 @@ from stressor.prometheus.profile import load_metrics_profile
 from stressor.prometheus.query import NO_SERIES, QueryResult, SeriesStats
 from stressor.regression.cli import changepoints_command
 from stressor.regression.model import infer_worse_direction
-from stressor.regression.options import RuleOverrides
+from stressor.regression.overrides import RuleOverrides
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
 from stressor.stats.changepoint import WorseDirection

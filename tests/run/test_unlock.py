@@ -12,7 +12,7 @@ from stressor.common.checks import HostReading, ScriptFacts, ScriptOutput, parse
 from stressor.errors import ExitCode, KubeError
 from stressor.guard.leftovers import NAME, HostHold, build_command, evaluate_reading, get_host_hold
 from stressor.model import Host, Transport
-from stressor.run.unlock.cli import format_unlock_json
+from stressor.run.unlock.render import format_unlock_json
 from stressor.run.unlock.service import CLOCK_SKEW_S, UnlockResult, check_hosts, release_lease
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry

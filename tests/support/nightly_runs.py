@@ -5,7 +5,7 @@ from pathlib import Path
 
 from stressor.nightly.result import NightlyResult
 from stressor.nightly.service import evaluate_nightly_run
-from stressor.regression.options import RuleOverrides
+from stressor.regression.overrides import RuleOverrides
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
 from tests.support.journals import HEADER, build_passed_run, encode_journal

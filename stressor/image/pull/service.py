@@ -22,6 +22,7 @@ from stressor.config.load_image import select_load_image
 from stressor.config.settings import Settings
 from stressor.controller.pod_start import GRACE_S, describe_cause
 from stressor.errors import KubeError, Refused
+from stressor.image.model import DEFAULT_PULL_LIMIT_S
 from stressor.image.pull.display import PullDisplay, PullResult
 from stressor.inventory.loader import open_inventory
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
@@ -37,7 +38,6 @@ from stressor.state.protection import refuse_protected
 from stressor.workloads.density.startup_latency import PULLED, classify_pulled_event, parse_pull_duration_s
 
 API_DEADLINE_S = 10.0
-DEFAULT_LIMIT_S = 300
 DELETE_S = 60.0
 POLL_INTERVAL_S = 0.5
 EVENT_WAIT_S = 3.0
@@ -244,7 +244,7 @@ def pull_missing_image(
     inventory: Inventory, kube: Kube, image: str, nodes: Mapping[str, str], echo: Callable[[str], None]
 ) -> list[str]:
     """Pull with the default time limit, and return the problems. Raises as `pull_under_lock`."""
-    puller = _create_puller(inventory, kube, image, DEFAULT_LIMIT_S)
+    puller = _create_puller(inventory, kube, image, DEFAULT_PULL_LIMIT_S)
     results, leftovers = pull_under_lock(puller, nodes, PullDisplay(len(nodes), echo), NullLogger())
     problems = [f"{result.host}: {result.problem}" for result in results if result.problem]
     return problems + [f"left in the cluster: {leftover}" for leftover in leftovers]

@@ -19,7 +19,6 @@ from http import HTTPStatus
 from pathlib import Path
 from typing import NoReturn
 
-import click
 from tenacity import RetryCallState, Retrying, retry_if_result
 
 from stressor.common.ci import detect_ci_job
@@ -172,10 +171,6 @@ SEND_BUDGET_S = 10.0
 """For all messages of a nightly run together."""
 URGENT_SEND_BUDGET_S = 2.0
 """Used if load may be alive, because the caller is waiting for the exit code."""
-
-notify_option = click.option(
-    "--notify", metavar="FILE", help="Webhooks, silences and annotations, in YAML (`stressor docs monitoring`)."
-)
 
 
 @dataclass(frozen=True, slots=True)

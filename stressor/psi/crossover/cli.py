@@ -3,15 +3,6 @@
 import click
 
 from stressor.common.options import output_option
-from stressor.psi.crossover.analysis import (
-    analyze_crossover,
-)
-from stressor.psi.crossover.render import (
-    get_crossover_exit_code,
-    render_crossover_json,
-    render_crossover_text,
-)
-from stressor.psi.crossover.table import parse_experiment
 from stressor.tables.numbers import DecimalMark
 from stressor.tables.options import decimal_option, read_table_text
 
@@ -35,6 +26,10 @@ def crossover(ctx: click.Context, file: str, baseline: str | None, decimal: Deci
     Example:
       stressor crossover measurements.csv --baseline psi=0
     """
+    from stressor.psi.crossover.analysis import analyze_crossover
+    from stressor.psi.crossover.render import get_crossover_exit_code, render_crossover_json, render_crossover_text
+    from stressor.psi.crossover.table import parse_experiment
+
     experiment = parse_experiment(file, read_table_text(file), baseline, decimal)
     result = analyze_crossover(experiment.pairs)
     if output == "json":

@@ -4,9 +4,7 @@ import click
 
 from stressor.common.options import output_option
 from stressor.common.parameters import Duration, run_argument
-from stressor.config.cli import start_logging_best_effort
-from stressor.run.cleanup import render, service
-from stressor.state.lookup import find_run_entry
+from stressor.common.startup import announce_startup
 
 
 @click.command()
@@ -32,6 +30,11 @@ def cleanup(run: str, suspend: bool, dry_run: bool, keep_lock: bool, timeout: fl
     Example:
       stressor cleanup r4f09c2 --dry-run
     """
+    with announce_startup():
+        from stressor.config.cli import start_logging_best_effort
+        from stressor.run.cleanup import render, service
+        from stressor.state.lookup import find_run_entry
+
     if dry_run and suspend:
         raise click.UsageError("--dry-run cannot be combined with --suspend")
     cluster, entry = find_run_entry(run)

@@ -8,19 +8,15 @@ from collections.abc import Sequence
 from functools import partial
 
 import click
-from rich.console import Console
 
 from stressor import wire
-from stressor.common.log import LogLevel
 from stressor.common.options import output_option, pull_secret_option
 from stressor.common.parameters import Duration
+from stressor.common.startup import announce_startup
 from stressor.common.text import RULE, NextStep, format_next_step, format_row, render_json_document
-from stressor.config.cli import get_global_flags, start_logging_best_effort
 from stressor.config.settings import load_settings
 from stressor.errors import ExitCode
-from stressor.image.pull.display import PullDisplay
-from stressor.image.pull.service import DEFAULT_LIMIT_S, prepare_pull, pull_under_lock
-from stressor.run.watch.terminal import is_interactive_terminal
+from stressor.image.model import DEFAULT_PULL_LIMIT_S
 
 
 @click.command()
@@ -33,7 +29,7 @@ from stressor.run.watch.terminal import is_interactive_terminal
 @click.option(
     "--timeout",
     type=Duration(click.IntRange(1, 3600)),
-    default=DEFAULT_LIMIT_S,
+    default=DEFAULT_PULL_LIMIT_S,
     show_default=True,
     help="Time limit per node, in seconds or like 5m; at most 1h.",
 )
@@ -49,6 +45,15 @@ def pull(
     Example:
       stressor pull --host worker-1
     """
+    with announce_startup():
+        from rich.console import Console
+
+        from stressor.common.log import LogLevel
+        from stressor.config.cli import get_global_flags, start_logging_best_effort
+        from stressor.image.pull.display import PullDisplay
+        from stressor.image.pull.service import prepare_pull, pull_under_lock
+        from stressor.run.watch.terminal import is_interactive_terminal
+
     config = load_settings(os.environ, inventory_flag=inventory, flags=get_global_flags())
     puller, nodes = prepare_pull(config, image, host, timeout, pull_secret)
     for number in (signal.SIGTERM, signal.SIGHUP):

@@ -1,17 +1,11 @@
-"""The `stressor unlock` command and its output."""
+"""The `stressor unlock` command."""
 
 import sys
-from collections.abc import Iterator
 
 import click
 
 from stressor.common.options import output_option
-from stressor.common.text import RULE, escape_to_ascii, format_row, format_timestamp, render_json_document
-from stressor.errors import ExitCode
-from stressor.kube.model import Lease
-from stressor.run.unlock.service import HostLocks, UnlockResult, unlock_run
-
-_VERDICTS = {ExitCode.PASS: "pass", ExitCode.LOCK_HELD: "fail", ExitCode.UNVERIFIED_HOSTS: "unknown"}
+from stressor.common.startup import announce_startup
 
 
 @click.command()
@@ -28,38 +22,13 @@ def unlock(run: str, inventory: str | None, output: str) -> None:
     Example:
       stressor unlock r4f09c2
     """
+    with announce_startup():
+        from stressor.run.unlock.render import format_unlock_json, format_unlock_text
+        from stressor.run.unlock.service import unlock_run
+
     host_locks, result = unlock_run(run, inventory)
     if output == "json":
         click.echo(format_unlock_json(run, host_locks, result), nl=False)
     else:
-        click.echo("\n".join(_format_text(run, host_locks, result)))
+        click.echo("\n".join(format_unlock_text(run, host_locks, result)))
     sys.exit(int(result.code))
-
-
-def _format_text(run: str, host_locks: HostLocks, result: UnlockResult) -> Iterator[str]:
-    for name, hold in host_locks.items():
-        yield f"  {escape_to_ascii(name):<16} {hold or 'unknown'}"
-    yield RULE
-    yield from format_row("UNLOCK" if result.code is ExitCode.PASS else "LOCKED", f"{run}: {result.text}")
-    yield from format_row("NEXT", result.next_command)
-
-
-def _serialize_lease(lease: Lease) -> dict[str, str]:
-    """Times are UTC, or `?` if unknown."""
-    return {
-        "holder": lease.holder,
-        "run": lease.run,
-        "since": format_timestamp(lease.acquired_unix_s),
-        "until": format_timestamp(lease.expires_unix_s),
-    }
-
-
-def format_unlock_json(run: str, host_locks: HostLocks, result: UnlockResult) -> str:
-    document = {
-        "run": run,
-        "hosts": {name: str(hold or "unknown") for name, hold in host_locks.items()},
-        "code": result.refusal_code,
-        "detail": result.text,
-        "lease": None if result.lease is None else _serialize_lease(result.lease),
-    }
-    return render_json_document(_VERDICTS[result.code], result.code, result.next_command, document)

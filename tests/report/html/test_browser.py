@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from stressor.journal.reader import Journal
-from stressor.lab.demo import build_simulated_header
+from stressor.lab.simulated_demo import build_simulated_header
 from stressor.lab.simulation.incident import create_incident
 from stressor.report.html.render import render_html_report
 from stressor.run.watch.server import LivePage, serve_page

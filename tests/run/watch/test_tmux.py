@@ -18,7 +18,7 @@ from stressor.controller import events as ev
 from stressor.errors import ConfigError
 from stressor.report.tui.render import Viewport
 from stressor.run import tui
-from stressor.run.watch import cli as watch_cli
+from stressor.run.watch import service as watch_service
 from stressor.run.watch.terminal import RunFollower
 from stressor.state.lookup import find_journal
 from tests.report.html.test_browser import BROWSER
@@ -78,7 +78,7 @@ def wait_for_frame(tmux: Tmux, path: Path, view: Viewport) -> None:
 def test_screen_survives_resizes_and_restores_the_terminal(tmp_path: Path, command: str) -> None:
     path = write_journal(tmp_path, journals.build_loading_run(), 11.5)
     argv = (*STRESSOR, "watch") if command == "watch" else (sys.executable, "-c", FAKE_RUN)
-    keys = watch_cli.KEY_HINTS if command == "watch" else tui.KEY_HINTS
+    keys = watch_service.KEY_HINTS if command == "watch" else tui.KEY_HINTS
     with open_pane(tmp_path, *argv, str(path)) as tmux:
         for columns, lines in SIZES:
             tmux("resize-window", "-x", str(columns), "-y", str(lines))

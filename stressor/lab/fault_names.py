@@ -1,0 +1,28 @@
+"""The names that `lab break` accepts."""
+
+from enum import StrEnum
+
+INCIDENT_NAMES = ("quorum-loss", "incident-003")
+"""Both select the quorum loss of `lab.incident`. The second is the released name."""
+
+
+class LabFault(StrEnum):
+    """The faults that `lab break` can inject."""
+
+    SPINDLE = "spindle"
+    APISERVER = "apiserver"
+    ETCD = "etcd"
+    KUBELET = "kubelet"
+    CONTAINERD = "containerd"
+    SSHD = "sshd"
+    FREEZE = "freeze"
+    CUT = "cut"
+    PARTITION = "partition"
+    FSFREEZE = "fsfreeze"
+    DISKHANG = "diskhang"
+    LOGPIPE = "logpipe"
+    NOSPACE = "nospace"
+    CERTIFICATE = "certificate"
+    TWIN = "twin"
+    LOCK = "lock"
+    PODSTART = "podstart"
