@@ -56,6 +56,13 @@ def _render_access(data: dict[str, list[dict[str, Any]]]) -> Iterator[str]:
     yield from render_markdown_table(head, rows)
 
 
+def _render_help(data: dict[str, Any]) -> Iterator[str]:
+    times_s = data["median_s"]
+    slowest = max(times_s, key=times_s.__getitem__)
+    yield f"`stressor abort --help` takes {times_s['abort']:.2f} s. The slowest of {len(times_s)} commands is"
+    yield f"`{slowest}`, at {times_s[slowest] / times_s['abort']:.1f} times that (medians of {data['rounds']} rounds)."
+
+
 def _format_mib(size_bytes: float) -> str:
     return f"{size_bytes / 2**20:,.1f} MiB"
 
@@ -102,6 +109,7 @@ CHARTS: Mapping[str, Callable[[Any], str]] = {
 }
 RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
     "access": _render_access,
+    "help": _render_help,
     "hosts": _render_hosts,
     "soak": _render_soak,
     "nodes": _render_nodes,
