@@ -63,6 +63,12 @@ def _render_help(data: dict[str, Any]) -> Iterator[str]:
     yield f"`{slowest}`, at {times_s[slowest] / times_s['abort']:.1f} times that (medians of {data['rounds']} rounds)."
 
 
+def _render_preflight(data: dict[str, Any]) -> Iterator[str]:
+    times_s = data["times_s"]
+    yield f"Preflight of {data['hosts']} hosts took {min(times_s)} to {max(times_s)} s in {len(times_s)} runs."
+    yield f"The target is {data['target_s']:g} s."
+
+
 def _format_mib(size_bytes: float) -> str:
     return f"{size_bytes / 2**20:,.1f} MiB"
 
@@ -113,6 +119,7 @@ RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
     "hosts": _render_hosts,
     "soak": _render_soak,
     "nodes": _render_nodes,
+    "preflight": _render_preflight,
     "sim": _render_sim,
     "scale": _render_scale,
     "page": _render_page_cost,

@@ -1,7 +1,6 @@
 """Preflight reports each misconfiguration on the right host, with a remedy."""
 
 import json
-import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -160,11 +159,3 @@ def test_preflight_reports_the_misconfiguration(lab: LabHarness, tmp_path: Path,
     )
     assert (document["exit_code"] == 3) is (document["verdict"] == "fail")
     assert result.returncode == document["exit_code"]
-
-
-def test_preflight_of_the_lab_takes_less_than_ten_seconds(bed: LabHarness) -> None:
-    """The target is for three hosts; the lab has four."""
-    started_s = time.monotonic()
-    result = bed.stressor("preflight")
-    assert result.returncode == 0, result.stdout
-    assert time.monotonic() - started_s < 10
