@@ -87,7 +87,8 @@ def test_first_output_precedes_importing_the_command(tmp_path: Path, command: st
     probe = str(ROOT / "tests" / "support" / "first_output.py")
     result = run_isolated(sys.executable, "-P", probe, command, state=tmp_path, TERM="xterm", CI="")
     imported = {name for name in result.stdout.split() if name.startswith("stressor")}
-    assert imported == {"stressor", "stressor.errors", "stressor.main"}, result.stderr
+    expected = {"stressor", "stressor.errors", "stressor.main", "stressor.common", "stressor.common.startup"}
+    assert imported == expected, result.stderr
 
 
 @pytest.mark.slow
