@@ -91,6 +91,13 @@ def test_help_of_every_command_imports_no_heavy_library_or_service(tmp_path: Pat
     assert [name for name in imported if name.startswith("stressor.") and name.endswith(".service")] == []
 
 
+@pytest.mark.slow
+def test_help_of_a_drill_subcommand_imports_no_service(tmp_path: Path) -> None:
+    """click calls a group's function before it shows the help of a subcommand."""
+    result = run_isolated(sys.executable, "-c", PRINT_IMPORTS, "drill", "lifeline", "--help", state=tmp_path)
+    assert {"stressor.drill.cli", "stressor.drill.service"} & set(result.stderr.split()) == {"stressor.drill.cli"}
+
+
 def test_every_option_and_argument_has_help() -> None:
     assert [name for name, param in walk_parameters() if not param.help] == []
 

@@ -59,10 +59,10 @@ def drill(ctx: click.Context, /, **options: Any) -> None:
     Example:
       stressor drill --backstops
     """
-    with announce_startup():
-        from stressor.drill.service import DrillOptions, run_drill
-
     if ctx.invoked_subcommand is None:
+        with announce_startup():
+            from stressor.drill.service import DrillOptions, run_drill
+
         sys.exit(int(run_drill(DrillOptions(**options))))
     elif any(options[name] for name in ("inventory", "names", "backstops", "export_sh", "pull_secret")):
         raise click.UsageError(f"put options after the subcommand: drill {ctx.invoked_subcommand} ...")
