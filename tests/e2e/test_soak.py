@@ -28,10 +28,10 @@ def stock():
 
 
 def write_soak(folder, *, baseline=None, has_disk=True, idle_pods=None, **changes):
-    """Write the built-in soak-full, with these keys of its phase changed."""
+    """Write the built-in soak-full with a hold of two minutes, and with these keys of its phase changed."""
     suite = yaml.safe_load(resolve_phase_file("soak-full").read_text())
     (phase,) = suite["phases"]
-    phase |= changes
+    phase |= {"hold": "120s", "deadline": "210s"} | changes
     phase["params"]["idle_pods"] = idle_pods or phase["params"]["idle_pods"]
     if not has_disk:
         phase["kind"] = "soak"
