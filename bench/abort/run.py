@@ -56,7 +56,7 @@ def _build_parser() -> argparse.ArgumentParser:
     default = ",".join((*map(str, SIZES), "scenarios", "cost"))
     parser.add_argument("--parts", default=default, help=f"comma-separated parts to run, from {default}")
     parser.add_argument("--scenarios", help="only scenarios whose name contains one of these")
-    parser.add_argument("--clients", help="only clients whose name contains one of these")
+    parser.add_argument("--clients", help="only clients whose name contains one of these; =NAME selects exactly one")
     parser.add_argument("--repeats", type=int, help="trials per client")
     parser.add_argument("--hosts", type=int, default=200, help="armed hosts of the part `cost`")
     parser.add_argument("--seconds", type=float, default=30.0, help="seconds of heartbeats in the part `cost`")
@@ -117,7 +117,7 @@ def _run_size(count: int, options: argparse.Namespace) -> None:
 
 
 def _is_selected(name: str, patterns: str | None) -> bool:
-    return patterns is None or any(pattern in name for pattern in patterns.split(","))
+    return patterns is None or any(pattern in name or pattern == f"={name}" for pattern in patterns.split(","))
 
 
 def _run_trials(bed: BenchCluster, client: BenchClient, times: int) -> list[dict[str, object]]:

@@ -6,11 +6,13 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 from stressor.abort import control_client
-from stressor.abort.kill import ClusterKiller, KillProgress, SshKiller
+from stressor.abort.kill import ClusterKiller, SshKiller
+from stressor.abort.staging import ProofQueue
 from stressor.model import Host, Transport
 from stressor.ssh.connect import connect
 from stressor.ssh.dialer import try_start_thread
@@ -27,16 +29,20 @@ def create_ssh_killer() -> SshKiller:
     return SshKiller(lambda host, route: connect(host, route=route))
 
 
-def create_cluster_kill(
-    now_s: Callable[[], float], budget_s: float, run: str, reason: str, left_s: float | None
-) -> Callable[[tuple[Host, ...]], Iterable[KillProgress]]:
-    """Return a function that kills `run` on the given hosts until `now_s()` reaches `budget_s`."""
-    killer = ClusterKiller(create_ssh_killer(), now_s, time.sleep, budget_s)
-    return lambda hosts: killer.run(hosts, run, reason, left_s)
+def create_cluster_killer(
+    hosts: tuple[Host, ...], now_s: Callable[[], float], budget_s: float, on_kills_sent: Callable[[int], None]
+) -> tuple[ClusterKiller, ProofQueue]:
+    """Return a killer that retries until `now_s()` reaches `budget_s`, and the queue that holds back its proofs."""
+    killer = create_ssh_killer()
+    handshakes = killer.dialer.handshakes
+    proofs = ProofQueue([host.name for host in hosts], lambda: handshakes.mean_login_s, on_kills_sent)
+    return ClusterKiller(replace(killer, proof_queue=proofs), now_s, time.sleep, budget_s), proofs
 
 
 def preload_backends(hosts: tuple[Host, ...]) -> None:
     """Import the SSH backends of `hosts` in a background thread."""
+    # paramiko imports invoke if it can, for an ssh_config feature that is not used. That is half of its import time.
+    sys.modules.setdefault("invoke", None)  # type: ignore[arg-type]  # None makes the import fail
     names = sorted({_BACKENDS[host.transport] for host in hosts})
     try_start_thread(lambda: [importlib.import_module(name) for name in names], "preload")
 

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import assert_never
 
+from stressor.abort.staging import ProofQueue, run_staged_kill
 from stressor.guard import protocol
 from stressor.guard.script import build_kill_command
 from stressor.model import PROVEN, Host, HostProof, HostState
@@ -45,6 +46,7 @@ _STATE_PRECEDENCE = (
 """From least to most informative. Decides between routes that disagree."""
 
 RouteOutcomes = list[tuple[RouteCandidate, CommandOutcome]]
+_RemoteCall = Callable[[Remote, RouteProgress], CommandOutcome]
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,12 +95,14 @@ class SshKiller:
     """Kills load on one host over a new SSH connection.
 
     `connect` takes a host and a route index. `dialer` is shared by all code that connects to these hosts. `stagger_s`
-    is how long a route may be unresponsive before the next one is also tried.
+    is how long a route may be unresponsive before the next one is also tried. With `proof_queue`, the first attempt on
+    each host is staged.
     """
 
     connect: Callable[[Host, int], Remote]
     dialer: Dialer = field(default_factory=Dialer)
     stagger_s: float = STAGGER_S
+    proof_queue: ProofQueue | None = None
 
     def kill(self, host: Host, run: str, reason: str, left_s: float | None, unseen: Sequence[str] = ()) -> HostProof:
         """Kill the load of `run` ("all": every run) on `host` and return the proof. Never raises.
@@ -112,7 +116,9 @@ class SshKiller:
         self, host: Host, run: str, reason: str, left_s: float | None, attempt: int = 1, unseen: Sequence[str] = ()
     ) -> KillAttempt:
         """Like `kill`, but also return what a retry needs. `attempt` starts at 1 and rotates the detours."""
-        argv = (*build_kill_command(run, reason, left_s), *unseen)
+        proof_queue = self.proof_queue if attempt == 1 else None
+        argv = (*build_kill_command(run, reason, left_s, is_staged=proof_queue is not None), *unseen)
+        call = partial(_run_command, argv) if proof_queue is None else partial(_run_in_stages, argv, proof_queue)
 
         def get_detours() -> tuple[RouteCandidate, ...]:
             return list_detours(host, self.dialer.route_cache.list_working_routes(), attempt)
@@ -120,7 +126,7 @@ class SshKiller:
         def is_decisive(outcome: CommandOutcome) -> bool:
             return evaluate_kill_outcome(host.name, outcome, run).state in _DECISIVE
 
-        return summarize_attempt(host, self._race_routes(host, argv, get_detours, is_decisive), run)
+        return summarize_attempt(host, self._race_routes(host, call, get_detours, is_decisive), run)
 
     def verify_abort_route(self, host: Host) -> str | None:
         """Log in as `kill` would and check for root. Return None on success, else the reason (I1).
@@ -128,9 +134,9 @@ class SshKiller:
         Detours do not count, because they depend on another host. Lost connections are retried, up to ARMING_TRIES
         attempts in total.
         """
-        attempt = 1
+        attempt, call = 1, partial(_run_command, ("id", "-u"))
         while True:
-            outcomes = self._race_routes(host, ("id", "-u"), tuple, lambda o: _find_root_problem(o) is None)
+            outcomes = self._race_routes(host, call, tuple, lambda o: _find_root_problem(o) is None)
             if any(_find_root_problem(outcome) is None for _, outcome in outcomes):
                 return None
             reasons = _list_failure_reasons(outcomes)
@@ -143,7 +149,7 @@ class SshKiller:
     def _race_routes(
         self,
         host: Host,
-        argv: tuple[str, ...],
+        call: _RemoteCall,
         list_detours: Callable[[], Sequence[RouteCandidate]],
         is_decisive: Callable[[CommandOutcome], bool],
     ) -> RouteOutcomes:
@@ -159,7 +165,7 @@ class SshKiller:
 
         race = RouteRace[CommandOutcome](
             route_queue.pop_route,
-            lambda candidate, progress: self._run_on_route(candidate, progress, argv),
+            lambda candidate, progress: self._run_on_route(candidate, progress, call),
             record_and_check,
             lambda candidate: TimedOut(candidate.inventory_host.name, KILL_DEADLINE_S),
         )
@@ -168,17 +174,15 @@ class SshKiller:
             route_cache.record_failure(host)
         return route_queue.outcomes
 
-    def _run_on_route(
-        self, candidate: RouteCandidate, progress: RouteProgress, argv: tuple[str, ...]
-    ) -> CommandOutcome:
-        """Run `argv` over a new connection. Verification gets the same deadline as a real kill."""
+    def _run_on_route(self, candidate: RouteCandidate, progress: RouteProgress, call: _RemoteCall) -> CommandOutcome:
+        """Make `call` over a new connection. Verification gets the same deadline as a real kill."""
         try:
             remote = self.connect(candidate.host, candidate.route)
             if not isinstance(remote, HandshakeLimited):
-                return _run_and_close(remote, argv)
+                return _call_and_close(remote, progress, call)
             remote.handshake_slot = progress.hold_slot
             with progress.reserve_slot(candidate.host.routes[candidate.route]):
-                return _run_and_close(remote, argv)
+                return _call_and_close(remote, progress, call)
         except TimeoutError as error:
             detail = f"timed out waiting for a handshake slot: {error}"
             return Unreachable(candidate.inventory_host.name, UnreachableReason.SILENT, detail)
@@ -187,11 +191,24 @@ class SshKiller:
             return Unreachable(candidate.inventory_host.name, UnreachableReason.PROTOCOL, detail)
 
 
-def _run_and_close(remote: Remote, argv: tuple[str, ...]) -> CommandOutcome:
+def _call_and_close(remote: Remote, progress: RouteProgress, call: _RemoteCall) -> CommandOutcome:
     try:
-        return remote.run(argv, deadline_s=KILL_DEADLINE_S)
+        return call(remote, progress)
     finally:
         remote.close()
+
+
+def _run_command(argv: tuple[str, ...], remote: Remote, _progress: RouteProgress) -> CommandOutcome:
+    return remote.run(argv, deadline_s=KILL_DEADLINE_S)
+
+
+def _run_in_stages(
+    argv: tuple[str, ...], proofs: ProofQueue, remote: Remote, progress: RouteProgress
+) -> CommandOutcome:
+    name = remote.host.name
+    outcome = run_staged_kill(remote, argv, KILL_DEADLINE_S, lambda: progress.wait_in_queue(proofs.hold_turn(name)))
+    proofs.stop_waiting_for(name)
+    return outcome
 
 
 def _explain_route_failure(outcomes: RouteOutcomes) -> str:

@@ -52,6 +52,9 @@ class ProgressPrinter:
             case KillAcknowledged():
                 pass
 
+    def print_kills_sent(self, total: int, killed: int) -> None:
+        self.console.print_line(f"{self.console.now_s():5.1f}s kill sent on {killed} of {total} hosts; verifying")
+
     def _print_progress(self, progress: KillProgress) -> None:
         proof = progress.proof
         state = (proof.state, proof.detail)

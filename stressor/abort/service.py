@@ -13,7 +13,7 @@ from stressor.abort import factory, fencing, render
 from stressor.abort.console import DRAIN_S, WIDTH, AbortConsole
 from stressor.abort.race import AbortRace, AfterKillTrigger
 from stressor.abort.target import AbortTarget, resolve_target_hosts
-from stressor.model import PROVEN, Host, HostProof
+from stressor.model import PROVEN, Host, HostProof, HostState
 from stressor.ssh.dialer import try_start_thread
 from stressor.state.lifeline import get_state_dir
 from stressor.state.mark_ended import mark_runs_ended
@@ -70,28 +70,35 @@ class JobSuspender:
 def run_abort(console: AbortConsole, target: AbortTarget) -> None:
     """Run the abort and exit with the verdict's code."""
     suspender = JobSuspender(target)
-    race = _kill_load(console, target, suspender.start)
-    _report_and_exit(console, target, race, suspender)
+    race, killed = _kill_load(console, target, suspender.start)
+    _report_and_exit(console, target, race, killed, suspender)
 
 
-def _kill_load(console: AbortConsole, target: AbortTarget, suspend_jobs: Callable[[], None]) -> AbortRace:
-    """Kill the load and print progress. `suspend_jobs` is called once, after the kill is sent."""
+def _kill_load(
+    console: AbortConsole, target: AbortTarget, suspend_jobs: Callable[[], None]
+) -> tuple[AbortRace, frozenset[str]]:
+    """Kill the load, print progress, and return the results and the hosts that reported a kill.
+
+    `suspend_jobs` is called once, after the kill is sent.
+    """
     hosts, default_proofs = resolve_target_hosts(target)
     console.column = min(_MAX_HOST_WIDTH, max(console.column, *map(len, default_proofs)))
     left_s = target.remaining_s(time.time())
-    kill_hosts = factory.create_cluster_kill(console.now_s, target.budget_s, target.run, target.reason, left_s)
+    printer, names = render.ProgressPrinter(console), frozenset(host.name for host in hosts)
+    on_kills_sent = partial(printer.print_kills_sent, len(hosts))
+    killer, proof_queue = factory.create_cluster_killer(hosts, console.now_s, target.budget_s, on_kills_sent)
+    kill_hosts = partial(killer.run, run=target.run, reason=target.reason, left_s=left_s)
     requests = factory.build_abort_requests(target.list_runs(), target.reason, target.budget_s)
     # Proofs relayed by several runs do not prove that all runs are stopped.
     race = AbortRace(kill_hosts, requests, console.now_s, target.budget_s, trust_relayed=target.entry is not None)
     factory.preload_backends(hosts)
     _install_signal_handlers(race.interrupt)
-    printer, names = render.ProgressPrinter(console), frozenset(host.name for host in hosts)
     trigger = AfterKillTrigger(suspend_jobs, names, console.now_s, SUSPEND_AFTER_S)
     for event in race.run(hosts):
         printer.print_event(event)
         trigger.observe_event(event)
     trigger.fire_once()
-    return race
+    return race, proof_queue.list_killed_hosts()
 
 
 def _install_signal_handlers(interrupt: Callable[[], None]) -> None:
@@ -100,8 +107,11 @@ def _install_signal_handlers(interrupt: Callable[[], None]) -> None:
         signal.signal(number, lambda _signal, _frame: interrupt())
 
 
-def _report_and_exit(console: AbortConsole, target: AbortTarget, race: AbortRace, suspender: JobSuspender) -> None:
+def _report_and_exit(
+    console: AbortConsole, target: AbortTarget, race: AbortRace, killed: frozenset[str], suspender: JobSuspender
+) -> None:
     hosts, default_proofs = resolve_target_hosts(target)
+    default_proofs |= {name: HostProof(name, HostState.UNVERIFIED, detail="kill sent, no proof yet") for name in killed}
     proofs, excluded = race.collect_proofs(default_proofs), _list_untried_hosts(hosts, race)
     proofs = fencing.apply_fencing(target.fence, hosts, proofs, console.print_line, excluded)
     suspended = suspender.wait(console)

@@ -111,8 +111,8 @@ def list_target_names(target: AbortTarget) -> tuple[str, ...]:
 def resolve_target_hosts(target: AbortTarget) -> tuple[tuple[Host, ...], dict[str, HostProof]]:
     """Return the hosts to contact and a default proof for each name. A host without a route is unverified (I5)."""
     names = list_target_names(target)
-    hosts = tuple(host for host in target.lifeline.hosts if host.name in names)
-    reachable = {host.name for host in hosts}
+    reachable = {host.name: host for host in target.lifeline.hosts}
+    hosts = tuple(reachable[name] for name in dict.fromkeys(names) if name in reachable)
     no_answer = HostState.UNREACHABLE, "no answer within the budget"
     no_route = HostState.UNVERIFIED, "no route in the lifeline file"
     states = {name: no_answer if name in reachable else no_route for name in names}

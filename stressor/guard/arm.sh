@@ -37,15 +37,6 @@ is_host_held() {
     return 1
 }
 
-# detect_limits -> LIMIT (a timeout prefix for forked commands) and TASKS_MAX. Forks.
-detect_limits() {
-    LIMIT=''
-    tasks_max
-    if command -v timeout >/dev/null 2>&1 && timeout -s KILL 3 true 2>/dev/null; then
-        LIMIT='timeout -s KILL 3'
-    fi
-}
-
 # start_host_timer: make systemd run the kill at the deadline, even if the guard dies. Uses sh because /run is often
 # mounted noexec.
 start_host_timer() {

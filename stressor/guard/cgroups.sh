@@ -7,7 +7,7 @@
 find_cgroup_mounts() {
     FREEZER_MNT='' BLKIO_MNT='' PIDS_MNT='' CPU_MNT='' V2_MNT=''
     while read -r lib_x mo_at mo_type mo_opts lib_x; do
-        case $mo_at in *\\*) continue ;; esac
+        case $mo_type,$mo_at in *\\*) continue ;; cgroup*) ;; *) continue ;; esac
         case $mo_type,$mo_opts, in
         cgroup2,*) V2_MNT=${V2_MNT:-$mo_at} ;;
         cgroup,*,freezer,*) FREEZER_MNT=${FREEZER_MNT:-$mo_at} ;;
@@ -23,14 +23,14 @@ find_cgroup_mounts() {
 read_cgroup_paths() {
     IN_FREEZER='' IN_BLKIO='' IN_PIDS='' IN_V2='' IN_ALL=''
     {
-        while IFS= read -r pt_line; do
-            pt_rest=${pt_line#*:}
-            pt_path=${pt_rest#*:}
+        while IFS=: read -r lib_x pt_names pt_path; do
             IN_ALL="$IN_ALL $pt_path "
-            case ,${pt_rest%%:*}, in ,,) IN_V2=$pt_path ;; esac
-            case ,${pt_rest%%:*}, in *,freezer,*) IN_FREEZER=$pt_path ;; esac
-            case ,${pt_rest%%:*}, in *,blkio,*) IN_BLKIO=$pt_path ;; esac
-            case ,${pt_rest%%:*}, in *,pids,*) IN_PIDS=$pt_path ;; esac
+            case ,$pt_names, in ,,) IN_V2=$pt_path ;; *,freezer,* | *,blkio,* | *,pids,*)
+                case ,$pt_names, in *,freezer,*) IN_FREEZER=$pt_path ;; esac
+                case ,$pt_names, in *,blkio,*) IN_BLKIO=$pt_path ;; esac
+                case ,$pt_names, in *,pids,*) IN_PIDS=$pt_path ;; esac
+                ;;
+            esac
         done <"$1/cgroup"
     } 2>/dev/null
     [ -n "$IN_ALL" ]
@@ -122,14 +122,22 @@ is_load_only() {
     LOOKED_AT=$1 QUALIFIED='' wh_all=yes
     [ "$ODD" = no ] || wh_all=no
     for wh_pid in $PIDS; do
-        if [ "$wh_pid" = 0 ] || [ "$wh_pid" = 1 ] || [ "$wh_pid" = "$$" ] || [ "$wh_pid" = "$ME" ]; then
-            wh_all=no
-        elif is_run_scope "$1" || is_load_process "/proc/$wh_pid"; then
+        case $wh_pid in 0 | 1 | "$$" | "$ME") wh_all=no && continue ;; esac
+        # The first test is a shortcut for the usual case, with one comparison instead of five.
+        # shellcheck disable=SC3013
+        if [ "/proc/$wh_pid/ns/mnt" -ef "${NEAR:-/none}/ns/mnt" ] || is_run_scope "$1" ||
+            is_load_process "/proc/$wh_pid"; then
             QUALIFIED="$QUALIFIED $wh_pid"
         elif pstat "/proc/$wh_pid" && [ -e "/proc/$wh_pid/ns/mnt" ]; then
             wh_all=no
         fi
     done
+    if [ -n "${NEAR:-}" ] && ! has_own_ns "$NEAR"; then
+        # Its PID now belongs to a host process, so the shortcut was not valid.
+        NEAR=''
+        is_load_only "$1"
+        return
+    fi
     [ -n "$QUALIFIED" ] || wh_all=no
     WHOLE=$wh_all
     [ "$WHOLE" = yes ]

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
-# The one-shot kill: RUN|all REASON [LEFT_S [UNSEEN...]]. Used by abort over a new SSH connection, by the host
+# The one-shot kill: [--staged] RUN|all REASON [LEFT_S [UNSEEN...]]. Used by abort over a new SSH connection, by the host
 # timer, and from the console: sh /run/stressor/<run>/kill.sh
 
 # print_kill_result -> PROOF (the last state): print the child's result as protocol lines.
@@ -195,7 +195,11 @@ start_late_killers() {
 # arguments, the run is the script's directory name. --killed carries the PIDs over a re-exec and suppresses a second
 # hello.
 parse_kill_args() {
-    LATE=no AGAIN=no
+    LATE=no AGAIN=no STAGED=no
+    if [ "${1:-}" = --staged ]; then
+        STAGED=yes
+        shift
+    fi
     if [ "${1:-}" = --killed ]; then
         AGAIN=yes KILLED=${2:-}
         case $KILLED in *[!0-9\ ]*) return 1 ;; esac
@@ -222,17 +226,49 @@ parse_kill_args() {
 # fork, the files from arming are enough.
 prepare_kill_dir() {
     DIR=$BASE/$RUN ANSWER=$BASE/$RUN/cold.$ME ARMED=0
-    if can_fork; then
-        { mkdir -p "$DIR" && create_canary; } 2>/dev/null
-        { [ -e "$DIR/cold" ] || mkfifo "$DIR/cold"; } 2>/dev/null
-    fi
-    if [ -p "$DIR/cold" ]; then exec 9<>"$DIR/cold"; else READ_T=no; fi
+    if can_fork; then { create_canary; } 2>/dev/null; fi
     if line "$DIR/armed"; then
         case $LINE in '' | *[!0-9]*) ;; *) ARMED=$LINE ;; esac
     fi
     read_known_cgroups
     [ -z "$STRESSOR_TEXT" ] || [ -e "$DIR/kill.sh" ] ||
         { printf '%s\n' "$STRESSOR_TEXT" >"$DIR/kill.sh"; } 2>/dev/null
+}
+
+# prepare_waits: find `timeout`, and open the FIFO on which `pause` waits. This starts five programs.
+prepare_waits() {
+    if can_fork; then
+        detect_limits
+        { [ -e "$DIR/cold" ] || mkfifo "$DIR/cold"; } 2>/dev/null
+    fi
+    if [ -p "$DIR/cold" ]; then exec 9<>"$DIR/cold"; else READ_T=no; fi
+}
+
+# kill_before_proof: kill what a scan finds, and again every 5 s until the client asks for the proof. Any line, the end
+# of input or 20 s end the wait. The scan runs in a child, because it may hang. A shell that cannot fork or limit the
+# wait goes straight on to the full kill.
+kill_before_proof() {
+    for kp_round in 1 2 3 4; do
+        if [ "$READ_T" = no ] || ! can_fork; then break; fi
+        (
+            trap unfreeze EXIT
+            identify_self
+            TALLY=$ANSWER.killed FROZEN_FILE=$ANSWER.frozen READ_T=no KILL_ONLY=yes
+            job late "$ORDERED" >/dev/null
+            [ "$kp_round" != 1 ] || echo '! kill-sent'
+        ) </dev/null 2>/dev/null &
+        kp_child=$!
+        # shellcheck disable=SC3045
+        read -r -t 5 lib_x
+        kp_status=$?
+        pstat "/proc/$kp_child" && [ "$P_PPID" = "$ME" ] && { kill -9 "$kp_child"; } 2>/dev/null
+        thaw_recorded "$ANSWER.frozen"
+        read_killed_pids
+        # Only bash reports a timeout. Other shells wait once.
+        [ "$kp_status" -gt 128 ] || break
+    done
+    now
+    ORDERED=$NOW
 }
 
 # was_killed_before: true if an earlier kill found load here, even if its caller timed out.
@@ -296,13 +332,11 @@ kill_main() {
     # shellcheck disable=SC2086
     [ -n "$STRESSOR_TEXT" ] || [ $LATE = yes ] || [ "${#KILLED}" -gt 100000 ] ||
         exec_shell_with_timeout "$0" --killed "$KILLED" "$RUN" "$REASON" "$LEFT_S" $UNSEEN_ARGS
-    if can_fork; then
-        detect_limits
-        [ $LATE = yes ] || boost_cpu yes
-    fi
+    [ $LATE = yes ] || ! can_fork || boost_cpu yes
     [ $LATE = no ] || [ -d "$DIR" ] || exit 0
     prepare_kill_dir
     if [ $LATE = yes ]; then
+        prepare_waits
         trap unfreeze EXIT
         late_loop "${LATE_MIN:-0}"
     fi
@@ -311,6 +345,8 @@ kill_main() {
     if [ "$RUN" = all ]; then mark_all_killed; else mark_killed; fi
     cancel_follow_ups
     store_proof ''
+    [ $STAGED = no ] || kill_before_proof
+    prepare_waits
     kill_and_report
     store_proof "$PROOF"
     unboost_cpu

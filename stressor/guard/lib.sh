@@ -172,6 +172,15 @@ tasks_max() {
     done
 }
 
+# detect_limits -> LIMIT (a timeout prefix for forked commands) and TASKS_MAX. Forks.
+detect_limits() {
+    LIMIT=''
+    tasks_max
+    if command -v timeout >/dev/null 2>&1 && timeout -s KILL 3 true 2>/dev/null; then
+        LIMIT='timeout -s KILL 3'
+    fi
+}
+
 # pause SECONDS: sleep, without a fork if read has -t (descriptor 9 is a FIFO with no writer). If dash cannot fork, it
 # busy-waits for 0.1 s, so long-running loops must check `can_wait` first.
 pause() {

@@ -232,9 +232,25 @@ grep_candidates() {
     HITS=${HITS%"$DIR/canary/$hi_file"*}
 }
 
-# scan_with_grep: scan all candidates with a few greps. False if the result is unreliable.
+# scan_with_grep: scan all candidates with a few greps. False if the result is unreliable. KILL_ONLY=yes skips
+# the work that only a proof needs.
 scan_with_grep() {
     lg_own=$CAND lg_scoped=''
+    lg_id=$RUN
+    [ "$RUN" = all ] && lg_id='[a-z0-9][a-z0-9-]*'
+    grep_candidates mountinfo -H "~empty-dir/stressor-${lg_id}[/ ]" || return 1
+    lg_ifs=$IFS
+    IFS='
+'
+    for lg_hit in $HITS; do
+        IFS=$lg_ifs
+        lg_base=${lg_hit%%/mountinfo:*}
+        case ${KILL_ONLY:-no}" $KILLED " in yes*" ${lg_base#/proc/} "*) continue ;; esac
+        # shellcheck disable=SC2086
+        set -- ${lg_hit#*/mountinfo:}
+        case $lg_base in /proc/*) mount_mark "${4:-}" "${5:-}" && add_marked "$lg_base" && kill_early ;; esac
+    done
+    IFS=$lg_ifs
     set +f
     for lg_base in /proc/[0-9]*; do lg_scoped="$lg_scoped $lg_base"; done
     set -f
@@ -247,24 +263,10 @@ scan_with_grep() {
         3) lg_scoped="$lg_scoped ${lg_hit%/cgroup}" ;;
         esac
     done
-    CAND=$lg_own
-    lg_id=$RUN
-    [ "$RUN" = all ] && lg_id='[a-z0-9][a-z0-9-]*'
-    grep_candidates mountinfo -H "~empty-dir/stressor-${lg_id}[/ ]" || return 1
-    lg_ifs=$IFS
-    IFS='
-'
-    for lg_hit in $HITS; do
-        IFS=$lg_ifs
-        lg_base=${lg_hit%%/mountinfo:*}
-        # shellcheck disable=SC2086
-        set -- ${lg_hit#*/mountinfo:}
-        case $lg_base in /proc/*) mount_mark "${4:-}" "${5:-}" && add_marked "$lg_base" && kill_early ;; esac
-    done
-    IFS=$lg_ifs
     CAND=$lg_own$lg_scoped
     grep_candidates environ -zlx "STRESSOR_RUN=$lg_id" || return 1
     for lg_hit in $HITS; do add_marked "${lg_hit%/environ}" && kill_early; done
+    [ "${KILL_ONLY:-no}" = no ] || return 0
     grep_candidates environ -l '' || return 1
     lg_readable=$HITS
     for lg_base in $CAND; do
@@ -307,7 +309,7 @@ scan() {
 create_canary() {
     ca_id=$RUN
     [ "$RUN" = all ] && ca_id=canary
-    mkdir -p "$DIR/canary" || return 1
+    [ -d "$DIR/canary" ] || mkdir -p "$DIR/canary" || return 1
     printf 'A=1\000STRESSOR_RUN=%s\000B=2\000' "$ca_id" >"$DIR/canary/environ" &&
         printf '1 1 0:1 /x~empty-dir/stressor-%s /x rw - x x rw\n' "$ca_id" >"$DIR/canary/mountinfo" &&
         printf '0::/x/stressor-%s.scope\n' "$ca_id" >"$DIR/canary/cgroup"

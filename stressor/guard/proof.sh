@@ -135,9 +135,10 @@ print_remaining_pid() {
 }
 
 # prove KILL UNTIL -> QUIET (yes|no), SCANNED (start of the last scan): scan until two full scans at least 250 ms apart
-# find nothing, or until uptime UNTIL (centiseconds). With KILL=yes, kill what each scan finds.
+# find nothing, or until uptime UNTIL (centiseconds). With KILL=yes, kill what each scan finds. The first load found
+# is killed and checked again even after UNTIL.
 prove() {
-    pr_quiet='' QUIET=no
+    pr_quiet='' QUIET=no pr_must_kill=$1
     while :; do
         now
         SCANNED=$NOW
@@ -155,7 +156,8 @@ prove() {
             continue
         fi
         pr_quiet=''
-        [ "$NOW" -ge "$2" ] && return 0
+        [ "$pr_must_kill" = no ] && [ "$NOW" -ge "$2" ] && return 0
+        pr_must_kill=no
         [ "$1" = yes ] && { kill_known && kill_marked; }
         pause 0.05
     done
@@ -248,9 +250,6 @@ job() {
         compute_report_due "$2"
         KILL_EARLY=yes
         kill_known
-        scan
-        kill_marked
-        pause 0.05
         prove yes "$DUE" && report "$2"
         ;;
     late)

@@ -8,15 +8,13 @@ import re
 from collections.abc import Sequence
 from enum import StrEnum
 from functools import cache
-from importlib.resources import files
+from pathlib import Path
 
 from stressor.model import StopReason
 
 STATE_DIR = "/run/stressor"
-_SCRIPT_PARTS = (
-    *("lib", "cgroups", "marks", "unseen", "proof", "kill"),
-    *("arm", "protect", "limits", "sample", "worker", "guard", "main"),
-)
+_KILL_PARTS = ("lib", "cgroups", "marks", "unseen", "proof", "boost", "kill")
+_GUARD_PARTS = (*_KILL_PARTS, "arm", "protect", "limits", "sample", "worker", "guard")
 
 
 class GuardShell(StrEnum):
@@ -29,21 +27,26 @@ class GuardShell(StrEnum):
 
 
 def _read_script_part(name: str) -> str:
-    return files("stressor.guard").joinpath(f"{name}.sh").read_text(encoding="utf-8")
+    return Path(__file__).with_name(f"{name}.sh").read_text(encoding="utf-8")
 
 
 def _strip_comments(text: str) -> str:
-    lines = (line for line in text.splitlines() if not line.lstrip().startswith("#"))
-    return "\n".join(line for line in lines if line.strip())
+    """Also remove indentation, which is a sixth of the script."""
+    lines = (line.lstrip(" ") for line in text.splitlines())
+    return "\n".join(line for line in lines if line and not line.startswith("#"))
+
+
+def build_guard_script(state_dir: str = STATE_DIR) -> str:
+    """Return the whole script without comments. Raises ValueError unless `state_dir` is a plain absolute path."""
+    return _join_parts(_GUARD_PARTS, state_dir)
 
 
 @cache
-def build_guard_script(state_dir: str = STATE_DIR) -> str:
-    """Return the script without comments. Raises ValueError unless `state_dir` is a plain absolute path."""
+def _join_parts(parts: tuple[str, ...], state_dir: str) -> str:
     plain = state_dir.replace("/", "").replace("-", "").replace("_", "").replace(".", "")
     if not (state_dir.startswith("/") and plain.isascii() and plain.isalnum()):
         raise ValueError(f"not a plain absolute path: {state_dir!r}")
-    body = "\n".join(_strip_comments(_read_script_part(name)) for name in _SCRIPT_PARTS)
+    body = "\n".join(_strip_comments(_read_script_part(name)) for name in (*parts, "main"))
     return f"#!/bin/sh\nBASE={state_dir}\n{body}\n"
 
 
@@ -78,12 +81,14 @@ def build_kill_command(
     *,
     shell: GuardShell = GuardShell.AUTO,
     state_dir: str = STATE_DIR,
+    is_staged: bool = False,
 ) -> tuple[str, ...]:
     """Build the command for a one-shot kill of `run` ("all": every run).
 
     A detached loop then kills late-starting load for at least `left_s` (None: until the deadline stored on the host; 0:
-    no loop). The command exits 0 for CLEAN or STOPPED, 2 for a usage error, else 4.
+    no loop). The command exits 0 for CLEAN or STOPPED, 2 for a usage error, else 4. A staged kill waits for a line
+    on stdin between the kill and the proof.
     """
-    text = build_guard_script(state_dir)
-    head = ("sh", "-c", _read_launcher(), "stressor-kill", shell.value, text)
+    text, options = _join_parts(_KILL_PARTS, state_dir), ("--staged",) if is_staged else ()
+    head = ("sh", "-c", _read_launcher(), "stressor-kill", shell.value, text, *options)
     return (*head, run, str(reason), "-" if left_s is None else f"{max(0.0, left_s):.2f}")

@@ -250,6 +250,7 @@ def _build_journal_header(request: RunRequest, clock: BootClock) -> JournalHeade
 
 
 def _build_run_entry(request: RunRequest, journal: Path, started_unix_s: float) -> RunEntry:
+    loaded = {node for step in request.plan.steps for part in (step, *step.parts) for node in part.nodes}
     return RunEntry(
         run=request.plan.run,
         started_unix_s=started_unix_s,
@@ -258,7 +259,7 @@ def _build_run_entry(request: RunRequest, journal: Path, started_unix_s: float) 
         namespace=request.plan.namespace,
         kubeconfig_path=request.api.kubeconfig_paths,
         context=request.api.context,
-        hosts=request.plan.guarded,
+        hosts=tuple(sorted(request.plan.guarded, key=lambda host: host not in loaded)),
         beat_timeout_s=request.plan.beat_timeout_s,
         control_path=str(get_socket_path(journal)),
     )

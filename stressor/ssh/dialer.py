@@ -10,7 +10,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, field
 from typing import Generic, TypeVar
 
@@ -166,6 +166,14 @@ class RouteProgress:
             yield
             self._set_state(logged_in=True)
             self._handshakes.record_login(self.since_s - began_s)
+
+    @contextmanager
+    def wait_in_queue(self, turn: AbstractContextManager[object]) -> Iterator[None]:
+        """Hold `turn` after the login. A route that waits for it is neither stalled nor overdue."""
+        self._set_state(waiting=True, logged_in=True)
+        with turn:
+            self._set_state(logged_in=True)
+            yield
 
     def _acquire_slot(self, route: Route, wait_s: float) -> ExitStack:
         self._set_state(waiting=True)

@@ -44,9 +44,9 @@ _CLUSTER_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")
 class RunEntry:
     """A run that may have load on the cluster.
 
-    `hosts` have a guard. `deadline_unix_s` is the latest end of the load. `closed_unix_s` is None until the load is
-    proven stopped. `kubeconfig_path` is a list in KUBECONFIG format. `beat_timeout_s` is the guards' heartbeat timeout.
-    `control_path` is the run's control socket.
+    `hosts` have a guard; an abort contacts them in this order, so those with load come first. `deadline_unix_s` is the
+    latest end of the load. `closed_unix_s` is None until the load is proven stopped. `kubeconfig_path` is a list in
+    KUBECONFIG format. `beat_timeout_s` is the guards' heartbeat timeout. `control_path` is the run's control socket.
     """
 
     run: str

@@ -18,7 +18,7 @@ from tests.support.faulty_disks import frozen_disk
 from tests.support.paths import FIXTURE_DIR, ROOT
 from tests.support.sshd import running_sshd
 
-HEAVY = ("kubernetes", "ansible", "ansible_runner", "rich", "pydantic", "sqlalchemy", "jinja2")
+HEAVY = ("kubernetes", "ansible", "ansible_runner", "rich", "pydantic", "sqlalchemy", "jinja2", "invoke")
 
 ABORT = """\
 import json, sys
@@ -27,7 +27,7 @@ try:
     main(["abort", "--budget", "20", "--run", "t0000000"])
 except SystemExit as ended:
     code = ended.code
-print(json.dumps({"code": code, "modules": sorted(sys.modules)}))
+print(json.dumps({"code": code, "modules": sorted(name for name, module in sys.modules.items() if module)}))
 """
 
 

@@ -9,7 +9,7 @@ import pytest
 from stressor.abort import factory as abort_factory
 from stressor.abort.console import AbortConsole
 from stressor.abort.service import MAX_SUSPENDED_RUNS, JobSuspender
-from stressor.abort.target import AbortTarget, FenceMode, select_abort_target
+from stressor.abort.target import AbortTarget, FenceMode, resolve_target_hosts, select_abort_target
 from stressor.model import Host, HostProof, HostState, Route
 from stressor.state.lifeline import Lifeline, RunEntry
 
@@ -38,6 +38,11 @@ def test_several_active_runs_are_all_targeted() -> None:
     assert target.list_stopped_runs(clean) == ("r1", "r8", "r9")
     half = {**clean, "b": HostProof("b", HostState.UNVERIFIED)}
     assert target.list_stopped_runs(half) == ("r8",)
+
+
+def test_hosts_are_contacted_in_the_order_of_the_run_entry() -> None:
+    hosts, _ = resolve_target_hosts(make_target(replace(CURRENT, hosts=("b", "a"))))
+    assert [host.name for host in hosts] == ["b", "a"]
 
 
 def test_unknown_run_is_not_suspended_or_closed() -> None:
