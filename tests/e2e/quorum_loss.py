@@ -127,6 +127,11 @@ def kill_all_members(_: LabHarness) -> None:
         signal_process(process, signal.SIGKILL)
 
 
+def freeze_all_members(bed: LabHarness) -> None:
+    """Suspend every etcd, so that it keeps its ports and its lock but answers nothing."""
+    run_lab(bed, "break", "etcd", "all", "--frozen")
+
+
 def measure_recovery(bed: LabHarness, lose: Callable[[LabHarness], None], end: End, value: str) -> Recovered:
     """Lose the quorum, recover it with `end`, heal the lab, and assert that no data was lost."""
     nodes = list_nodes()

@@ -54,7 +54,7 @@ class RecoveryResult:
     """The result of a recovery.
 
     `decision` is the last one, and is a plan only if the time ran out. `before` and `facts` are the first and last
-    observations.
+    observations. `quorum_after_s` is the time from the start until a lost quorum was seen to be back.
     """
 
     decision: RecoveryDecision
@@ -63,6 +63,7 @@ class RecoveryResult:
     facts: tuple[MemberFacts, ...]
     plan_results: tuple[PlanResult, ...]
     is_within_budget: bool = True
+    quorum_after_s: float | None = None
 
 
 def _ignore_stage(_stage: RecoveryStage, _results: Sequence[StepResult]) -> None:
@@ -85,6 +86,7 @@ class RecoveryExecutor:
     _plan_results: list[PlanResult] = field(default_factory=list)
     _before: tuple[MemberFacts, ...] = ()
     _start_s: float = 0.0
+    _quorum_after_s: float | None = None
     _wait_starts_s: dict[tuple[str, ...], float] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
@@ -108,7 +110,9 @@ class RecoveryExecutor:
             if not isinstance(decision, RecoveryPlan) or self._get_remaining_s() <= 0.0:
                 in_time = not isinstance(decision, RecoveryPlan)
                 plan_results = tuple(self._plan_results)
-                return RecoveryResult(decision, diagnosis, self._before, facts, plan_results, in_time)
+                return RecoveryResult(
+                    decision, diagnosis, self._before, facts, plan_results, in_time, self._quorum_after_s
+                )
             if _is_wait_plan(decision):
                 self.sleep(min(DIAGNOSIS_INTERVAL_S, self._get_remaining_s()))
             else:
@@ -182,6 +186,8 @@ class RecoveryExecutor:
             is_reached = (
                 stage.barrier.is_reached(served) if steps else self._check_barrier_by_diagnosis(plan, stage.barrier)
             )
+            if is_reached and stage.barrier in (Barrier.QUORUM, Barrier.SERVING):
+                self._record_quorum(is_present=True)
             if is_reached or self.now_s() >= end_s:
                 return results, is_reached
             self.sleep(POLL_INTERVAL_S if steps else DIAGNOSIS_INTERVAL_S)
@@ -224,7 +230,14 @@ class RecoveryExecutor:
     def _diagnose_members(self, *, thorough: bool = False) -> tuple[tuple[MemberFacts, ...], Diagnosis]:
         facts = tuple(self.observe(thorough))
         self._before = self._before or facts
+        self._record_quorum(is_present=has_quorum(facts))
         return facts, diagnose_cluster(facts, now_unix_s=self.unix_s())
+
+    def _record_quorum(self, *, is_present: bool) -> None:
+        if not is_present or has_quorum(self._before):
+            self._quorum_after_s = None
+        elif self._quorum_after_s is None:
+            self._quorum_after_s = self.now_s() - self._start_s
 
     def _get_remaining_s(self) -> float:
         return self.budget_s - (self.now_s() - self._start_s)

@@ -253,7 +253,8 @@ def _monitor_recovery(request: RecoveryRequest, result: RecoveryResult, runner: 
         before = result.facts
         if problems:
             return MonitoringResult(0.0, problems)
-    print_progress(f"the quorum is back; monitoring it for {request.hold_s:.0f} s")
+    after = "" if result.quorum_after_s is None else f" after {result.quorum_after_s:.1f} s"
+    print_progress(f"the quorum is back{after}; monitoring it for {request.hold_s:.0f} s")
     history = [*result.before, *result.facts]
 
     def poll_facts() -> tuple[MemberFacts, ...]:
@@ -261,7 +262,7 @@ def _monitor_recovery(request: RecoveryRequest, result: RecoveryResult, runner: 
         history.extend(facts)
         return facts
 
-    monitoring = monitor_quorum(before, poll_facts, request.hold_s)
+    monitoring = monitor_quorum(before, poll_facts, request.hold_s, print_line=print_progress)
     if monitoring.problems:
         return monitoring
     excluded_hosts = resolve_exclusions(result.facts, request.options.without).hosts

@@ -123,6 +123,8 @@ def render_stage_progress(stage: RecoveryStage, results: Sequence[StepResult]) -
 def render_result_text(result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions) -> str:
     """Render the applied plans, the remaining problems, the verdict and the next command."""
     lines = [line for plan_result in result.plan_results for line in _render_plan_result(plan_result)]
+    if result.quorum_after_s is not None:
+        lines.append(f"quorum was back after {result.quorum_after_s:.1f} s")
     if monitoring is not None:
         lines.append(f"monitored for {monitoring.held_s:.0f} s")
         lines += [part for problem in monitoring.problems for part in wrap_line("    ", problem)]
@@ -159,6 +161,7 @@ def render_result_json(result: RecoveryResult, monitoring: MonitoringResult | No
         options.cluster,
         **_summarize_diagnosis(result.diagnosis),
         performed=encode_value(result.plan_results),
+        quorum_after_s=result.quorum_after_s and round(result.quorum_after_s, 1),
         watched=encode_value(monitoring),
         decision=serialize_decision(result.decision),
         text=render_result_text(result, monitoring, options),

@@ -105,6 +105,7 @@ def monitor_quorum(
     *,
     now_s: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
+    print_line: Callable[[str], None] = lambda _: None,
 ) -> MonitoringResult:
     """Monitor the members for `hold_s`, at least once.
 
@@ -123,6 +124,8 @@ def monitor_quorum(
         held_s, unobserved_s = at_s - start_s, 0.0 if evaluate_quorum(facts) else at_s - seen_s
         if problems or held_s >= hold_s:
             return MonitoringResult(held_s, problems, unobserved_s)
+        state = f"unknown for {unobserved_s:.0f} s" if unobserved_s else "holds, no new election"
+        print_line(f"monitor   {held_s:.0f} of {hold_s:.0f} s: quorum {state}")
         sleep(min(MONITOR_INTERVAL_S, hold_s - held_s))
 
 

@@ -194,7 +194,12 @@ def test_level_blocked_by_another_recovery_is_retried(cluster: FakeCluster) -> N
 def test_cluster_that_recovers_during_the_wait_is_untouched(cluster: FakeCluster) -> None:
     starting = [etcd_clusters.down(host, unit_state="active") for host in etcd_clusters.HOSTS]
     result = cluster.create_executor(starting, starting, HEALTHY).run()
-    assert (list_levels(result), cluster.now_s) == ([], 10.0)
+    assert (list_levels(result), cluster.now_s, result.quorum_after_s) == ([], 10.0, 10.0)
+
+
+@pytest.mark.parametrize("facts", [HEALTHY, NO_QUORUM], ids=["never-lost", "lost-again"])
+def test_time_to_quorum_is_given_only_if_it_came_back(cluster, facts):
+    assert cluster.create_executor(facts).run().quorum_after_s is None
 
 
 def test_new_wedge_evidence_ends_the_wait(cluster: FakeCluster) -> None:

@@ -189,6 +189,16 @@ def monitor_observations(*observations: list[MemberFacts]) -> tuple[float, tuple
     return result.held_s, result.problems
 
 
+def test_monitoring_prints_its_progress():
+    lines, polls = [], iter((HEALTHY, UNREACHABLE, HEALTHY))
+    clock = iter((0.0, 1.0, 11.0, 21.0)).__next__
+    monitor_quorum(NO_QUORUM, polls.__next__, 20.0, now_s=clock, sleep=lambda _: None, print_line=lines.append)
+    assert lines == [
+        "monitor   1 of 20 s: quorum holds, no new election",
+        "monitor   11 of 20 s: quorum unknown for 10 s",
+    ]
+
+
 def test_stable_cluster_is_monitored_for_the_full_duration() -> None:
     assert monitor_observations(HEALTHY) == (300.0, ())
 
