@@ -16,9 +16,18 @@ def _render_scale(data: dict[str, Any]) -> Iterator[str]:
     head = ("Hosts", "Duration", "CPU (one core)", "Journal per hour")
     yield from render_markdown_table(head, [_format_cost_row(entry) for entry in data["costs"]])
     yield ""
-    for name, label in (("hour", "one hour of 10 hosts"), ("day", "one day of 3 hosts")):
-        entry = data["report"][name]
-        yield f"A report on {label} takes {entry['cpu_s']:.0f} s of CPU and {_format_mib(entry['memory_bytes'])}."
+    reports = data["report"]
+    commands = {
+        "`report`, one hour": reports["hour"],
+        "`report`, one day": reports["day"],
+        "`status`, one day": data["status"],
+        "`report`, six hours in the format of 0.1.0": reports["unpacked"],
+    }
+    rows = [[name, f"{cost['cpu_s']:.1f} s", _format_mib(cost["memory_bytes"])] for name, cost in commands.items()]
+    yield from render_markdown_table(("Reading a run on 3 hosts", "CPU", "Memory"), rows)
+    yield ""
+    ratio = reports["unpacked"]["cpu_s"] / data["parsing_s"]
+    yield f"The last takes {ratio:.1f} times as long as parsing that file's JSON."
 
 
 def _render_hosts(data: list[dict[str, Any]]) -> Iterator[str]:
@@ -41,8 +50,8 @@ def _render_soak(data: dict[str, Any]) -> Iterator[str]:
 
 
 def _render_nodes(data: list[dict[str, Any]]) -> Iterator[str]:
-    head = ("Nodes", "Pods", "Plan with dry run", "Capacity check", "Create 100 Jobs", "List pods")
-    times = ("plan_s", "ceilings_s", "create_s", "look_s")
+    head = ("Nodes", "Pods", "Plan with dry run", "Capacity check", "Create 100 Jobs", "With kubectl", "List pods")
+    times = ("plan_s", "ceilings_s", "create_s", "kubectl_s", "look_s")
     rows = [[f"{entry['nodes']:,}", f"{entry['pods']:,}", *(f"{entry[name]} s" for name in times)] for entry in data]
     yield from render_markdown_table(head, rows)
 

@@ -101,15 +101,17 @@ class LoadCreated:
     pods: int = 1
 
 
-@wire.names("at_s step reason created", tag="StartDropped")
+@wire.names("at_s step reason created", "nodes?", tag="StartDropped")
 @dataclass(frozen=True, slots=True)
 class StartDropped:
-    """A start was abandoned after `created` Jobs had been created."""
+    """A start was abandoned after `created` Jobs may have been created. They are on the step's first nodes, unless
+    `nodes` lists others."""
 
     at_s: float
     step: int
     reason: str
     created: int
+    nodes: tuple[str, ...] = ()
 
 
 @wire.names("at_s step pods", tag="PodsPending")

@@ -5,12 +5,13 @@ the limit, for half of the gate's hold time. The next level could then use the o
 leaves out signals that rest at their limit, such as etcd_has_leader, and those that were already high without load.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from statistics import median
 
 from stressor.common.units import format_number
 from stressor.controller.election_timeout import compute_slow_fsync_s
+from stressor.controller.persistent import MonitorSet, PersistentMap
 from stressor.controller.thresholds import GateMonitor, GateState, apply_sample, evaluate_gate
 from stressor.model import Comparison, Gate, GateAction, Plan, Sample, Step, Trip
 
@@ -19,7 +20,7 @@ IDLE_SAMPLES = 9
 """The idle value is the median of this many samples, so that one spike does not move it."""
 _FSYNC_SIGNAL = "etcd_wal_fsync_p99_s"
 
-IdleValues = Mapping[tuple[str, str], tuple[float, ...]]
+IdleValues = PersistentMap[tuple[str, str], tuple[float, ...]]
 """The last samples before a phase, by signal and source."""
 
 
@@ -31,17 +32,21 @@ class MarginMonitor:
     limit: float
     owner: str
 
+    @property
+    def series(self) -> tuple[str, str]:
+        return self.monitor.series
+
 
 def record_idle_value(idle: IdleValues, sample: Sample) -> IdleValues:
     if sample.value is None:
         return idle
     key = sample.signal, sample.source
-    return {**idle, key: (*idle.get(key, ())[1 - IDLE_SAMPLES :], sample.value)}
+    return idle.with_value(key, (*idle.get(key, ())[1 - IDLE_SAMPLES :], sample.value))
 
 
 def build_margin_monitors(
     plan: Plan, step: Step, monitors: Iterable[GateMonitor], idle: IdleValues
-) -> tuple[MarginMonitor, ...]:
+) -> MonitorSet[MarginMonitor]:
     """Return a monitor for each stopping gate among `monitors`, and for each guard limit that has a signal."""
     gates = (
         _build_margin_monitor(monitor, "the gate", step, idle)
@@ -49,7 +54,7 @@ def build_margin_monitors(
         if monitor.gate.action is GateAction.STOP
     )
     trips = (_build_margin_monitor(monitor, "the guard", step, idle) for monitor in _list_trip_monitors(plan))
-    return (*gates, *trips)
+    return MonitorSet.from_monitors((*gates, *trips))
 
 
 def _list_trip_monitors(plan: Plan) -> Iterator[GateMonitor]:
@@ -79,17 +84,20 @@ def _build_margin_monitor(monitor: GateMonitor, owner: str, step: Step, idle: Id
     return MarginMonitor(replace(monitor, gate=near, bad_since_s=None), gate.limit, owner)
 
 
-def check_margins(margins: tuple[MarginMonitor, ...], sample: Sample) -> tuple[tuple[MarginMonitor, ...], str]:
+def check_margins(margins: MonitorSet[MarginMonitor], sample: Sample) -> tuple[MonitorSet[MarginMonitor], str]:
     """Apply a sample. Also return a description of the limit that it came near to, or ""."""
-    updated, description = list(margins), ""
-    for index, margin in enumerate(margins):
+    descriptions = [""]
+
+    def update_margin(margin: MarginMonitor) -> MarginMonitor:
         monitor = apply_sample(margin.monitor, sample)
         if monitor is margin.monitor:
-            continue
-        updated[index] = MarginMonitor(monitor, margin.limit, margin.owner)
+            return margin
         if monitor.value is not None and evaluate_gate(monitor, sample.at_s) is GateState.FIRING:
-            description = (
+            descriptions.append(
                 f"{sample.signal} at {sample.source} reached {format_number(monitor.value, 3)}, and {margin.owner} "
                 f"stops the run {monitor.gate.comparison} {format_number(margin.limit)}"
             )
-    return tuple(updated), description
+        return MarginMonitor(monitor, margin.limit, margin.owner)
+
+    margins, _ = margins.update_series((sample.signal, sample.source), update_margin)
+    return margins, descriptions[-1]

@@ -29,7 +29,7 @@ from stressor.controller.probe_grants import add_probe_baselines, add_probe_effe
 from stressor.controller.schedule import validate_plan
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision, stop_run
-from stressor.controller.thresholds import GateMonitor, apply_sample, apply_sample_to_all, detect_breach
+from stressor.controller.thresholds import GateMonitor, apply_sample_to_all, detect_breach
 from stressor.controller.trip_reasons import describe_trip_reason
 from stressor.model import GateAction, Plan, Sample, StopReason
 
@@ -100,7 +100,7 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
 
 
 def _record_ack(state: RunState, host: str, at_s: float) -> RunState:
-    return replace(state, last_ack_s={**state.last_ack_s, host: at_s})
+    return state.with_changes(last_ack_s=state.last_ack_s.with_value(host, at_s))
 
 
 # --- guards
@@ -143,11 +143,11 @@ def _handle_guard_armed(state: RunState, event: ev.GuardArmed) -> Decision:
 
 
 def _handle_sample(state: RunState, sample: Sample, at_s: float) -> Decision:
-    """Evaluate only the gates of the sample's source; ticks detect stale ones. Evaluating all gates for every sample
+    """Evaluate only the gates of the sample's series; ticks detect stale ones. Evaluating all gates for every sample
     would be quadratic in the number of hosts."""
     leader_state, sample = leader_transfer.discount_requested_change(state.leader_state, sample)
     monitors, updated = apply_sample_to_all(state.monitors, sample)
-    return _evaluate_gates(replace(state, leader_state=leader_state, monitors=monitors), updated, at_s)
+    return _evaluate_gates(state.with_changes(leader_state=leader_state, monitors=monitors), updated, at_s)
 
 
 def _evaluate_gates(state: RunState, monitors: Iterable[GateMonitor], at_s: float) -> Decision:
@@ -239,7 +239,7 @@ def _handle_transfer_result(state: RunState, event: ev.LeaderMoved) -> Decision:
     monitors = state.monitors
     for sample in leader_transfer.list_unrequested_changes(state.leader_state, state.plan.members, event):
         # The next tick evaluates these before it starts anything.
-        monitors = tuple(apply_sample(monitor, sample) for monitor in monitors)
+        monitors, _ = apply_sample_to_all(monitors, sample)
     state = replace(state, leader_state=state.leader_state.apply_result(event), monitors=monitors)
     return _handle_transfer_failure(state, event.at_s, event.problem) if event.problem else (state, ())
 

@@ -40,7 +40,7 @@ def record_evidence(state: RunState, event: ev.Event) -> RunState:
             is_current = event.at_s - (proof.took_s or 0.0) >= (state.load_since_s or 0.0)
             return replace(state, unseen=state.unseen - {proof.host}) if is_current else state
         case ev.StartDropped() if event.step == state.step.index:
-            return replace(state, unseen=state.unseen & set(state.step.nodes[: event.created]))
+            return replace(state, unseen=state.unseen & set(event.nodes or state.step.nodes[: event.created]))
         case ev.PodsChecked() if event.step == state.step.index and event.node in state.step.nodes:
             return replace(state, pod_checks={**state.pod_checks, event.node: event})
         case _:

@@ -12,6 +12,7 @@ from itertools import takewhile
 from stressor.controller import effects as fx
 from stressor.controller.gate_margin import build_margin_monitors
 from stressor.controller.latency_log import LatencyLog, Slowdown, measure_slowdown
+from stressor.controller.persistent import MonitorSet
 from stressor.controller.proving import prepare_next_step
 from stressor.controller.ramp import Trial, build_stop, choose_next_level, find_bracket, format_level
 from stressor.controller.schedule import count_steps_per_level
@@ -60,7 +61,9 @@ def watch_load(state: RunState) -> RunState:
         level=old.level,
         is_pending=is_pending,
         idle_values=old.idle_values,
-        margins=build_margin_monitors(state.plan, step, state.monitors, old.idle_values) if is_pending else (),
+        margins=build_margin_monitors(state.plan, step, state.monitors, old.idle_values)
+        if is_pending
+        else MonitorSet(),
         probe_until_s=old.probe_until_s,
     )
     return replace(state, search=search)

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from stressor.controller.gate_margin import IdleValues, MarginMonitor
 from stressor.controller.latency_log import MAX_DELAY_S, LatencyLog
+from stressor.controller.persistent import MonitorSet, PersistentMap
 from stressor.controller.ramp import Trial
 
 PROBE_WAIT_S = MAX_DELAY_S + 2.0
@@ -34,8 +35,8 @@ class SearchState:
     first_seen_s: float | None = None
     leaders: Mapping[str, float] = field(default_factory=dict)
     has_leader_changed: bool = False
-    idle_values: IdleValues = field(default_factory=dict)
-    margins: tuple[MarginMonitor, ...] = ()
+    idle_values: IdleValues = field(default_factory=PersistentMap)
+    margins: MonitorSet[MarginMonitor] = field(default_factory=MonitorSet)
     near_gate: str = ""
     probe_until_s: Mapping[str, float] = field(default_factory=dict)
     quiet_since_s: float = 0.0

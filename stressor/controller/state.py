@@ -8,6 +8,7 @@ from functools import partial
 from stressor.controller.election_timeout import adjust_gate
 from stressor.controller.events import PodsChecked
 from stressor.controller.leader_transfer import LEADER_SETTLE_S, LeaderState
+from stressor.controller.persistent import MonitorSet, PersistentMap
 from stressor.controller.proof_order import ScanTime, has_survivors
 from stressor.controller.search_state import SearchState
 from stressor.controller.thresholds import GateMonitor, build_monitors
@@ -54,7 +55,7 @@ class UnseenLoad:
     is_findable: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class RunState:
     """The complete state of the controller.
 
@@ -80,8 +81,8 @@ class RunState:
     step_index: int = 0
     started: bool = False
     armed: frozenset[str] = frozenset()
-    last_ack_s: Mapping[str, float] = field(default_factory=dict)
-    monitors: tuple[GateMonitor, ...] = ()
+    last_ack_s: PersistentMap[str, float] = field(default_factory=PersistentMap)
+    monitors: MonitorSet[GateMonitor] = field(default_factory=MonitorSet)
     warned: frozenset[tuple[str, str]] = frozenset()
     load_since_s: float | None = None
     last_scan_s: float | None = None
@@ -129,6 +130,12 @@ class RunState:
         """Whether the current step is the last of its phase to run."""
         return all(step.phase != self.step.phase for step in self.upcoming_steps)
 
+    def with_changes(self, **changes: object) -> "RunState":
+        """Like `dataclasses.replace`, without its checks and ten times faster. For the events that every host sends."""
+        state = object.__new__(RunState)
+        state.__dict__.update(self.__dict__, **changes)
+        return state
+
     def enter_stage(self, stage: Stage, at_s: float) -> "RunState":
         return replace(self, stage=stage, stage_since_s=at_s)
 
@@ -136,7 +143,8 @@ class RunState:
         """Switch to these gates. Gates that were already monitored keep their history."""
         sources, periods_s = dict(self.plan.sources), dict(self.plan.periods_s)
         adjust = partial(adjust_gate, self.plan)
-        return replace(self, monitors=build_monitors(gates, sources, periods_s, at_s, self.monitors, adjust))
+        monitors = build_monitors(gates, sources, periods_s, at_s, self.monitors, adjust)
+        return replace(self, monitors=MonitorSet.from_monitors(monitors))
 
     def list_silent_hosts(self, since_s: float) -> tuple[str, ...]:
         """Return the hosts whose guards have not answered since `since_s`."""

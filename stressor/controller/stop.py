@@ -124,7 +124,7 @@ def finish_run(state: RunState, at_s: float) -> Decision:
 
     If any host is unproven, the guards stay armed and keep killing until the run's deadline.
     """
-    code, summary = _decide_outcome(state)
+    code, summary = decide_outcome(state)
     disarm = () if state.list_unproven(state.plan.guarded) else (fx.Disarm(),)
     return state.enter_stage(Stage.ENDED, at_s), (*disarm, fx.Finish(code, summary))
 
@@ -227,7 +227,8 @@ def _is_ssh_kill_due(state: RunState, host: str, at_s: float) -> bool:
     return at_s - state.stage_since_s > wait_s
 
 
-def _decide_outcome(state: RunState) -> tuple[int, str]:
+def decide_outcome(state: RunState) -> tuple[int, str]:
+    """Return the exit code and summary that the evidence so far supports."""
     missing = state.list_unproven(state.plan.guarded)
     if missing:
         detail = "load appeared after all steps had ended" if state.stop is None else state.stop.detail

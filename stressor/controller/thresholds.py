@@ -6,9 +6,10 @@ missing data counts as a breach (I4).
 
 import math
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from enum import StrEnum
 
+from stressor.controller.persistent import MonitorSet
 from stressor.model import Breach, Comparison, Gate, Sample
 
 STALE_PERIODS = 3.0
@@ -38,13 +39,17 @@ class GateMonitor:
     value: float | None = None
     window: tuple[tuple[float, float], ...] = ()
 
+    @property
+    def series(self) -> tuple[str, str]:
+        return self.gate.signal, self.source
+
 
 def build_monitors(
     gates: Iterable[Gate],
     sources: dict[str, tuple[str, ...]],
     periods_s: dict[str, float],
     at_s: float,
-    existing: tuple[GateMonitor, ...] = (),
+    existing: Iterable[GateMonitor] = (),
     adjust: Callable[[Gate, str], Gate] = lambda gate, _: gate,
 ) -> tuple[GateMonitor, ...]:
     """Return a monitor for each gate and source, reusing those in `existing` with their history.
@@ -65,27 +70,21 @@ def apply_sample(monitor: GateMonitor, sample: Sample) -> GateMonitor:
         return monitor
     if sample.value is None or math.isnan(sample.value):
         return monitor
-    window = (*_trim_window(monitor, sample.at_s), (sample.at_s, sample.value))
-    value = sum(v for _, v in window) if monitor.gate.window_s else sample.value
+    window, value = monitor.window, sample.value
+    if monitor.gate.window_s:
+        window = (*_trim_window(monitor, sample.at_s), (sample.at_s, sample.value))
+        value = sum(v for _, v in window)
     bad_since_s = _update_violation_start(monitor, value, sample.at_s)
-    return replace(
-        monitor,
-        last_good_s=sample.at_s,
-        bad_since_s=bad_since_s,
-        value=value,
-        window=window if monitor.gate.window_s else (),
-    )
+    # This runs for every sample, and `replace` takes three times as long.
+    gate, source = monitor.gate, monitor.source
+    return GateMonitor(gate, source, monitor.period_s, monitor.since_s, sample.at_s, bad_since_s, value, window)
 
 
 def apply_sample_to_all(
-    monitors: Iterable[GateMonitor], sample: Sample
-) -> tuple[tuple[GateMonitor, ...], list[GateMonitor]]:
-    """Return all monitors after `sample`, and those at its source."""
-    updated, source = list(monitors), sample.source
-    indexes = [index for index, monitor in enumerate(updated) if monitor.source == source]
-    for index in indexes:
-        updated[index] = apply_sample(updated[index], sample)
-    return tuple(updated), [updated[index] for index in indexes]
+    monitors: MonitorSet[GateMonitor], sample: Sample
+) -> tuple[MonitorSet[GateMonitor], list[GateMonitor]]:
+    """Return all monitors after `sample`, and those of its series."""
+    return monitors.update_series((sample.signal, sample.source), lambda monitor: apply_sample(monitor, sample))
 
 
 def evaluate_gate(monitor: GateMonitor, at_s: float) -> GateState:

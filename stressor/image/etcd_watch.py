@@ -10,6 +10,7 @@ from stressor.common.units import format_number
 from stressor.controller.election_timeout import compute_slow_fsync_s, resolve_member_timeout_s
 from stressor.controller.etcd_coverage import list_coverage_gaps
 from stressor.controller.events import EventQueue, SampleTaken
+from stressor.controller.persistent import MonitorSet
 from stressor.controller.thresholds import GateState, apply_sample_to_all, build_monitors, detect_breach, evaluate_gate
 from stressor.errors import ExitCode, Refused, StressorError
 from stressor.model import Breach, Gate, Host, Inventory
@@ -35,7 +36,7 @@ class EtcdWatch:
     def __init__(self, gates: Mapping[str, Sequence[Gate]], events: EventQueue, clock: Clock) -> None:
         self._events, self._clock = events, clock
         self._sample_errors = dict[tuple[str, str], str]()
-        self._monitors = tuple(
+        self._monitors = MonitorSet.from_monitors(
             monitor
             for member, member_gates in gates.items()
             for monitor in build_monitors(member_gates, dict.fromkeys(_PERIODS_S, (member,)), _PERIODS_S, clock.now_s())

@@ -2,19 +2,25 @@
 
 import contextlib
 import json
+import re
 import sys
-from array import array
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO
 
 from stressor import wire
 from stressor.errors import JournalError
+from stressor.journal.digest import DigestBuilder, JournalDigest, digest_records
+from stressor.journal.records import CHECKPOINT_KIND, FREQUENT_KINDS, PACKED_KINDS, JournalRecord
+from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder
 
-JOURNAL_SCHEMA = 1
-MAX_IN_MEMORY_BYTES = 2**22
-"""Larger journals are read from disk on demand, because parsed records take twelve times the file's size."""
+JOURNAL_SCHEMA, PACKED_SCHEMA = 1, 2
+"""A journal has the second version if it may contain packed rows, as a run's does."""
+MAX_IN_MEMORY_BYTES = 2**19
+"""Larger journals are read from disk on demand, because unpacked records take a hundred times the file's size."""
 
 
 @wire.names(
@@ -45,77 +51,102 @@ class JournalHeader:
     build_url: str = ""
 
 
-@dataclass(frozen=True, slots=True)
-class JournalRecord:
-    """One journal line. `t` is in seconds since the anchor."""
-
-    t: float
-    kind: str
-    data: Mapping[str, object]
-
-
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Journal:
-    """A journal's contents. `is_truncated`: an incomplete last line was dropped. `header` is None if the writer died
-    before its first write."""
+    """A journal's contents, with packed rows as the records that they stand for. `is_truncated`: an incomplete last
+    line was dropped. `header` is None if the writer died before its first write."""
 
     header: JournalHeader | None
     records: Sequence[JournalRecord]
     is_truncated: bool
+    known_digest: JournalDigest | None = field(default=None, compare=False)
 
-    def filter_records(self, kinds: Container[str]) -> Iterator[JournalRecord]:
-        """Yield the records of these kinds without parsing the others."""
-        if isinstance(self.records, _LazyRecords):
-            return self.records.read_at(n for n, kind in enumerate(self.records.kinds) if kind in kinds)
-        return (record for record in self.records if record.kind in kinds)
+    @classmethod
+    def from_digest(cls, header: JournalHeader, digest: JournalDigest, is_truncated: bool) -> "Journal":
+        return cls(header, digest.records, is_truncated, digest)
+
+    def with_record(self, record: JournalRecord) -> "Journal":
+        """Return this journal as if an infrequent `record` followed. A large one gains it only in its digest."""
+        if not isinstance(self.records, _StoredRecords):
+            return Journal(self.header, (*self.records, record), self.is_truncated)
+        digest = replace(self.digest, records=[*self.digest.records, record], end_s=record.t, last_s=record.t)
+        return replace(self, records=replace(self.records, digest=digest, last=(record,)))
+
+    @cached_property
+    def digest(self) -> JournalDigest:
+        if isinstance(self.records, _StoredRecords):
+            return self.records.digest
+        return self.known_digest or digest_records(self.records)
+
+    def filter_records(self, kinds: Collection[str]) -> Iterator[JournalRecord]:
+        """Yield the records of these kinds. A large journal is read again only for FREQUENT_KINDS."""
+        if not isinstance(self.records, _StoredRecords):
+            return (record for record in self.records if record.kind in kinds)
+        if FREQUENT_KINDS.isdisjoint(kinds):
+            return (record for record in self.digest.records if record.kind in kinds)
+        return self.records.read_records(kinds)
 
 
 def read_journal(path: Path, max_in_memory_bytes: int = MAX_IN_MEMORY_BYTES) -> Journal:
     """Read the journal as it is now. Drop an incomplete last line; raise JournalError for any other damage."""
-    with _open_journal(path) as file:
+    with open_journal(path) as file:
         raw = file.read(max_in_memory_bytes + 1)
         if len(raw) <= max_in_memory_bytes:
             return parse_journal(raw, str(path))
         file.seek(0)
-        header, records = parse_journal(line := file.readline(), str(path)).header, _LazyRecords(path, len(line))
-        while line.endswith(b"\n") and (line := file.readline()).endswith(b"\n"):
-            records.index_line(line)
-    return Journal(header, records, is_truncated=line != b"")
+        header = parse_journal(line := file.readline(), str(path)).header
+        if header is None:
+            return Journal(None, (), is_truncated=True)
+        builder, number, last = DigestBuilder(), 1, b""
+        try:
+            while (line := file.readline()).endswith(b"\n"):
+                number += 1
+                record = parse_line(line, path, number)
+                (builder.add_rows if record.kind in PACKED_KINDS else builder.add_record)(record)
+                last = last if record.kind == CHECKPOINT_KIND else line
+            digest = builder.finish()
+            last_records = _unpack(builder.decoder, parse_line(last, path, number), path, number) if last else ()
+        except DAMAGE_ERRORS as error:
+            raise JournalError(f"{path}:{number}: damaged: invalid packed rows in or before this line") from error
+    return Journal(header, _StoredRecords(path, number - 1, digest, last_records[-1:]), is_truncated=line != b"")
 
 
-class _LazyRecords(Sequence[JournalRecord]):
-    """Records that are read on demand. Only each record's kind and offset stay in memory."""
+@dataclass(frozen=True, slots=True)
+class _StoredRecords(Sequence[JournalRecord]):
+    """The records in the `line_count` lines after the header, read from disk each time. Only the last is kept."""
 
-    def __init__(self, path: Path, first_byte: int) -> None:
-        self._path, self._starts, self.kinds = path, array("q", (first_byte,)), list[str]()
+    path: Path
+    line_count: int
+    digest: JournalDigest
+    last: Sequence[JournalRecord]
 
-    def index_line(self, line: bytes) -> None:
-        self.kinds.append(sys.intern(self._parse_at(line, len(self)).kind))
-        self._starts.append(self._starts[-1] + len(line))
-
-    def read_at(self, numbers: Iterable[int]) -> Iterator[JournalRecord]:
-        with _open_journal(self._path) as file:
-            for number in numbers:
-                file.seek(self._starts[number])
-                yield self._parse_at(file.readline(), number)
-
-    def _parse_at(self, line: bytes, number: int) -> JournalRecord:
-        location = f"{self._path}:{number + 2}"
-        return _parse_record(_decode_line(line, location), location)
-
-    def __len__(self) -> int:
-        return len(self.kinds)
+    def read_records(self, kinds: Collection[str] | None = None) -> Iterator[JournalRecord]:
+        # Most lines have none of the kinds, and searching is twenty times faster than parsing.
+        wanted = re.compile("|".join(map(re.escape, (*kinds, *PACKED_KINDS))).encode() if kinds else b"")
+        decoder = RowDecoder()
+        with open_journal(self.path) as file:
+            for number, line in enumerate(islice(file, 1, self.line_count + 1), 2):
+                if wanted.search(line):
+                    yield from _unpack(decoder, parse_line(line, self.path, number), self.path, number, kinds)
 
     def __iter__(self) -> Iterator[JournalRecord]:
-        return self.read_at(range(len(self)))
+        return self.read_records()
+
+    def __bool__(self) -> bool:
+        return bool(self.last)
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def __reversed__(self) -> Iterator[JournalRecord]:
+        return reversed(tuple(iter(self)))
 
     def __getitem__(self, index: int | slice) -> Any:
-        selected = range(len(self))[index]
-        return tuple(self.read_at(selected)) if isinstance(selected, range) else next(self.read_at((selected,)))
+        return self.last[-1] if index == -1 else tuple(iter(self))[index]
 
 
 @contextlib.contextmanager
-def _open_journal(path: Path) -> Iterator[BinaryIO]:
+def open_journal(path: Path) -> Iterator[BinaryIO]:
     try:
         with open(path, "rb") as file:
             yield file
@@ -123,24 +154,36 @@ def _open_journal(path: Path) -> Iterator[BinaryIO]:
         raise JournalError(f"{path}: cannot be read: {error.strerror}") from error
 
 
-def parse_journal(raw: bytes, name: str) -> Journal:
-    """Parse a journal from bytes. `name` appears in error messages."""
+def parse_journal(raw: bytes, name: str, decoder: RowDecoder | None = None) -> Journal:
+    """Parse a journal from bytes. `name` appears in error messages. `decoder` knows the lines that `raw` leaves out."""
     *lines, rest = raw.split(b"\n")
-    values = [_decode_line(line, f"{name}:{number}") for number, line in enumerate(lines, 1)]
-    if not values:
+    if not lines:
         return Journal(None, (), is_truncated=True)
-    header = _parse_header(values[0], f"{name}:1")
-    records = tuple(_parse_record(value, f"{name}:{n}") for n, value in enumerate(values[1:], 2))
-    return Journal(header, records, is_truncated=rest != b"")
+    header, decoder = _parse_header(_decode_line(lines[0], name, 1), f"{name}:1"), decoder or RowDecoder()
+    records: list[JournalRecord] = []
+    for number, line in enumerate(lines[1:], 2):
+        records += _unpack(decoder, parse_line(line, name, number), name, number)
+    return Journal(header, tuple(records), is_truncated=rest != b"")
 
 
-def _decode_line(line: bytes, location: str) -> dict[str, object]:
+def _unpack(
+    decoder: RowDecoder, line: JournalRecord, name: object, number: int, kinds: Collection[str] | None = None
+) -> Sequence[JournalRecord]:
+    if line.kind not in PACKED_KINDS:
+        return (line,) if kinds is None or line.kind in kinds else ()
+    try:
+        return decoder.unpack_line(line, kinds)
+    except DAMAGE_ERRORS as error:
+        raise JournalError(f"{name}:{number}: damaged: invalid packed rows") from error
+
+
+def _decode_line(line: bytes, name: object, number: int) -> dict[str, object]:
     try:
         value = json.loads(line)
     except (ValueError, RecursionError) as error:
-        raise JournalError(f"{location}: damaged: not JSON") from error
+        raise JournalError(f"{name}:{number}: damaged: not JSON") from error
     if not isinstance(value, dict):
-        raise JournalError(f"{location}: damaged: not a record")
+        raise JournalError(f"{name}:{number}: damaged: not a record")
     return value
 
 
@@ -148,9 +191,9 @@ def _parse_header(value: dict[str, object], location: str) -> JournalHeader:
     schema = value.get("schema")
     if value.pop("kind", None) != "header" or not isinstance(schema, int):
         raise JournalError(f"{location}: damaged: the first line is not a journal header")
-    if schema > JOURNAL_SCHEMA:
+    if schema > PACKED_SCHEMA:
         raise JournalError(
-            f"{location}: schema {schema} is newer than this version supports ({JOURNAL_SCHEMA}); upgrade stressor"
+            f"{location}: schema {schema} is newer than this version supports ({PACKED_SCHEMA}); upgrade stressor"
         )
     types = {field.key: field.annotation for field in wire.get_fields(JournalHeader)}
     values: dict[str, Any] = {name: inner for name, inner in value.items() if name in types}
@@ -171,10 +214,12 @@ def _matches_type(value: object, kind: object) -> bool:
     return isinstance(items, list) and all(isinstance(item, str) for item in items)
 
 
-def _parse_record(value: dict[str, object], location: str) -> JournalRecord:
+def parse_line(line: bytes, name: object, number: int) -> JournalRecord:
+    """Parse line `number` of the journal `name`, without unpacking it. Raises JournalError."""
+    value = _decode_line(line, name, number)
     t, kind, data = value.get("t"), value.get("kind"), value.get("data")
-    if isinstance(t, bool) or not isinstance(t, int | float) or not abs(t) <= sys.float_info.max:
-        raise JournalError(f"{location}: damaged: a record without a valid time")
+    if isinstance(t, bool) or not isinstance(t, (int, float)) or not abs(t) <= sys.float_info.max:
+        raise JournalError(f"{name}:{number}: damaged: a record without a valid time")
     if not isinstance(kind, str) or not isinstance(data, dict):
-        raise JournalError(f"{location}: damaged: a record without kind or data")
+        raise JournalError(f"{name}:{number}: damaged: a record without kind or data")
     return JournalRecord(float(t), kind, data)

@@ -18,7 +18,7 @@ from stressor.errors import JournalError
 from stressor.journal.reader import JournalHeader
 
 QUEUE_LIMIT = 20_000
-"""Maximum queued records: one minute of 64 hosts with five signals per second each."""
+"""Maximum queued lines. A run stops long before, when a write is 2 s late."""
 BATCH_INTERVAL_S = 0.1
 """Batching delay unless a caller waits in `sync`. At most ten fsyncs per second keeps the journal's own I/O low."""
 
@@ -48,7 +48,7 @@ def get_record_kind(family: str, value: object) -> str:
 
 def format_record(kind: str, t: float, data: object) -> bytes:
     """Format one journal line. Raises JournalError unless `data` encodes to a mapping."""
-    return _dump_line({"t": encode_value(t), "kind": kind, "data": _encode_mapping(data)})
+    return dump_line({"t": encode_value(t), "kind": kind, "data": _encode_mapping(data)})
 
 
 class JournalWriter:
@@ -77,7 +77,7 @@ class JournalWriter:
         self._oldest_in_flight: float | None = None
         self._closing = False
         self._failure: str | None = None
-        self._fd = _create_file(path, _dump_line({"kind": "header", **_encode_mapping(header)}))
+        self._fd = _create_file(path, dump_line({"kind": "header", **_encode_mapping(header)}))
         self._process = _WriterProcess(path, self._fd) if use_subprocess else None
         self._thread = threading.Thread(target=self._write_batches, name="journal", daemon=True)
         self._thread.start()
@@ -94,14 +94,18 @@ class JournalWriter:
 
     def append(self, kind: str, t: float, data: object) -> None:
         """Queue a record without blocking, or count it as dropped. Raises JournalError as `format_record`."""
-        line = format_record(kind, t, data)
+        self.append_line(format_record(kind, t, data))
+
+    def append_line(self, line: bytes) -> bool:
+        """Queue a formatted line without blocking. Return False if it was dropped."""
         with self._changed:
             if self._closing or self._failure or len(self._queue) >= self._limit:
                 self._dropped += 1
-                return
+                return False
             self._queue.append((self._clock(), line))
             self._appended += 1
             self._changed.notify_all()
+        return True
 
     def get_write_lag_s(self, now_s: float) -> float:
         """Return the age of the oldest record that is not on disk yet, or 0. Above 2 s the run must stop."""
@@ -232,7 +236,7 @@ def _encode_mapping(data: object) -> dict[str, object]:
     return encoded
 
 
-def _dump_line(value: Mapping[str, object]) -> bytes:
+def dump_line(value: Mapping[str, object]) -> bytes:
     return json.dumps(value, separators=(",", ":"), allow_nan=False).encode("ascii") + b"\n"
 
 

@@ -20,7 +20,8 @@ from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import WIDTH, format_row
 from stressor.controller.effects import RecordDecision
 from stressor.errors import StressorError
-from stressor.journal.reader import JournalHeader, JournalRecord, read_journal
+from stressor.journal.reader import JournalHeader, read_journal
+from stressor.journal.records import JournalRecord
 from stressor.journal.writer import JournalWriter
 from stressor.lab.simulation.capacity import create_capacity_search
 from stressor.lab.simulation.incident import NEIGHBOUR, create_incident, to_journal_records

@@ -56,15 +56,13 @@ def status_command(run: str | None, output: str) -> None:
     Example:
       stressor status r4f09c2
     """
-    from stressor.journal.reader import read_journal
-    from stressor.report.builder import build_report
     from stressor.report.status import render_status_json, render_status_text
+    from stressor.report.status_reader import read_status
     from stressor.state.lookup import find_journal
 
-    journal = read_journal(find_journal(run))
-    now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (journal.header.anchor_boot_s if journal.header else 0.0)
-    report = build_report(journal)
+    header, report = read_status(find_journal(run))
+    now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (header.anchor_boot_s if header else 0.0)
     if output == "json":
-        click.echo(render_status_json(report, now_s, has_anchor=journal.header is not None), nl=False)
+        click.echo(render_status_json(report, now_s, has_anchor=header is not None), nl=False)
     else:
         click.echo(render_status_text(report, now_s), nl=False)

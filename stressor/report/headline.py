@@ -11,7 +11,7 @@ from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.model import StopReason, Verdict
 from stressor.report.capacity import STOP_FINDING, build_capacity_lines, find_first_bottleneck, select_fixes
 from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
-from stressor.report.phases import list_inherited_phases
+from stressor.report.phase_progress import list_inherited_phases
 from stressor.report.signal_text import describe_breach, describe_breached_component
 from stressor.report.stop_evidence import get_breach
 

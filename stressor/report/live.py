@@ -5,7 +5,8 @@ from dataclasses import dataclass
 from types import MappingProxyType
 
 from stressor.errors import ExitCode
-from stressor.journal.reader import Journal, JournalHeader, JournalRecord
+from stressor.journal.reader import Journal, JournalHeader
+from stressor.journal.records import JournalRecord
 from stressor.report.builder import build_report
 from stressor.report.model import GuardFact, RecordData, RunReport
 from stressor.report.prometheus import SIGNAL_PREFIX, MetricFamilies, add_in_base_units, add_run_info, is_load_unproven

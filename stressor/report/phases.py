@@ -1,22 +1,21 @@
 """Derive each phase's result, evidence, load times and sustained load from a journal."""
 
 import math
-from array import array
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from stressor.common.results import Finding, PhaseResult
+from stressor.common.results import PhaseResult
 from stressor.common.units import format_number, try_parse_size
-from stressor.common.verdict import merge_verdicts
-from stressor.controller.dependencies import CPU, CPU_SHARE, MEMORY, ResumedRun, SustainedLoad, select_runnable_phases
+from stressor.controller.dependencies import CPU, CPU_SHARE, MEMORY, SustainedLoad
 from stressor.controller.parts import is_part_source
-from stressor.journal.reader import Journal, JournalRecord
-from stressor.model import DeferredPhase, LoadResult, Ramp, RampStop, Verdict
+from stressor.journal.reader import Journal
+from stressor.journal.records import JournalRecord
+from stressor.model import LoadResult, Ramp, RampStop, Verdict
 from stressor.prometheus.query import TimeSpan
 from stressor.report import records
-from stressor.report.model import RecordData, RunReport, StepFact
+from stressor.report.model import RunReport, StepFact
+from stressor.report.phase_progress import list_phase_results
 from stressor.report.probe_windows import add_probe_evidence
 from stressor.report.ramp_records import parse_ramp_stop, parse_ramps
 from stressor.workloads.base import analysis
@@ -26,41 +25,20 @@ from stressor.workloads.memory import spec as memory_spec
 from stressor.workloads.registry import WORKLOADS_BY_KIND, evaluate_phase
 from stressor.workloads.soak.levels import derive_capacity_share
 
-# Evidence is a separate pass over the journal: analysis needs every reading, and the report only summaries.
-
 
 def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
     """Return the evidence of each phase that started, in order."""
     builder = _EvidenceBuilder()
-    for record in journal.filter_records(_EVIDENCE_HANDLERS):
-        _EVIDENCE_HANDLERS[record.kind](builder, record)
-    # Notes can be written after monitoring has ended.
-    end_s = next((record.t for record in reversed(journal.records) if not record.kind.startswith("note.")), 0.0)
+    for record in journal.digest.records:
+        if record.kind in _EVIDENCE_HANDLERS:
+            _EVIDENCE_HANDLERS[record.kind](builder, record)
+    end_s = journal.digest.end_s
     series = {
         (signal, source): SignalSeries(signal, source, builder.periods_s.get(signal, 1.0), readings.at_s, readings)
-        for (signal, source), readings in builder.readings.items()
+        for (signal, source), readings in journal.digest.series.items()
     }
     phases = dict.fromkeys((info.phase, info.kind) for info in builder.step_info.values())
     return add_probe_evidence(journal, (_build_phase_evidence(builder, *phase, series, end_s) for phase in phases))
-
-
-class _Readings(Sequence[float | None]):
-    """A series' values and times, packed: a day has millions, at 16 bytes each instead of 120. NaN encodes None."""
-
-    def __init__(self) -> None:
-        self.at_s, self._values = array("d"), array("d")
-
-    def add(self, at_s: float, value: float | None) -> None:
-        self.at_s.append(at_s)
-        self._values.append(math.nan if value is None else value)
-
-    def __len__(self) -> int:
-        return len(self._values)
-
-    def __getitem__(self, index: int | slice) -> Any:
-        if isinstance(index, slice):
-            return tuple(None if math.isnan(value) else value for value in self._values[index])
-        return None if math.isnan(value := self._values[index]) else value
 
 
 class _StepInfo(NamedTuple):
@@ -93,7 +71,6 @@ class _EvidenceBuilder:
     ramps: dict[str, Ramp] = field(default_factory=dict)
     ramp_stops: dict[str, RampStop] = field(default_factory=dict)
     baseline_from_s: dict[str, float] = field(default_factory=dict)
-    readings: dict[tuple[str, str], _Readings] = field(default_factory=lambda: defaultdict(_Readings))
 
     def on_plan(self, record: JournalRecord) -> None:
         periods_s = records.get_mapping(record.data, "periods_s")
@@ -210,17 +187,11 @@ class _EvidenceBuilder:
             step = self.steps[index]
             self.steps[index] = replace(step, facts=(*step.facts, analysis.StepFact(record.t, topic, data)))
 
-    def on_sample(self, record: JournalRecord) -> None:
-        sample = records.get_mapping(record.data, "sample")
-        key = (records.get_text(sample, "signal"), records.get_text(sample, "source"))
-        self.readings[key].add(record.t, records.get_number(sample, "value"))
-
 
 _EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], None]] = {
     "note.Plan": _EvidenceBuilder.on_plan,
     "note.Fact": _EvidenceBuilder.on_fact,
     "event.GuardArmed": _EvidenceBuilder.on_armed,
-    "event.SampleTaken": _EvidenceBuilder.on_sample,
     "event.LeaderMoved": _EvidenceBuilder.on_leader_moved,
     "event.LoadSeen": _EvidenceBuilder.on_seen,
     "effect.GrantRequests": _EvidenceBuilder.on_granted,
@@ -257,141 +228,9 @@ def _drop_open_window(step: StepEvidence) -> StepEvidence:
     return replace(step, held=None) if step.held and not step.held.length_s else step
 
 
-NOT_RUN = "not run"
-_SKIPPED_PREFIX = "skipped: "
-
-
 def evaluate_phases(journal: Journal) -> tuple[PhaseResult, ...]:
-    """Return the planned phases in order, then those skipped after an earlier run, then those deferred.
-
-    A phase that started only some of its steps is at best UNKNOWN. One that breached a limit is FAIL.
-    """
-    progress = _read_progress(journal)
-    evaluated = {result.phase: result for result in (evaluate_phase(phase) for phase in collect_evidence(journal))}
-    names = dict.fromkeys((*progress.steps, *evaluated, *progress.skipped))
-    own_results = tuple(
-        _add_level_notes(_complete_result(name, evaluated.get(name), progress), progress.levels) for name in names
-    )
-    return (*own_results, *_list_deferred_phases(progress, own_results))
-
-
-def list_inherited_phases(
-    continued: ResumedRun | None, own_results: tuple[PhaseResult, ...]
-) -> tuple[PhaseResult, ...]:
-    """Return the phases of resumed runs that this run did not repeat."""
-    names = {phase.phase for phase in own_results}
-    return tuple(result for result in (continued.phases if continued else ()) if result.phase not in names)
-
-
-@dataclass(slots=True)
-class _PlanProgress:
-    """How far each phase got.
-
-    `steps` and `begun` count planned and started steps. `skipped` has the reason for skipping all or part of a phase.
-    `last` is the phase that started last, and `stopped` what ended its load. `inherited` has the verdicts of resumed
-    runs.
-    """
-
-    steps: dict[str, int] = field(default_factory=dict)
-    kinds: dict[str, str] = field(default_factory=dict)
-    begun: dict[str, int] = field(default_factory=dict)
-    skipped: dict[str, str] = field(default_factory=dict)
-    last: str = ""
-    stopped: Finding | None = None
-    deferred: tuple[DeferredPhase, ...] = ()
-    levels: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    inherited: dict[str, Verdict] = field(default_factory=dict)
-    has_ended: bool = False
-
-    def on_end(self, _: RecordData) -> None:
-        self.has_ended = True
-
-    def on_plan(self, data: RecordData) -> None:
-        self.deferred = tuple(map(records.parse_deferred_phase, records.get_mappings(data, "later")))
-        levels = records.get_mapping(data, "levels")
-        self.levels = {phase: records.get_texts(levels, phase) for phase in levels}
-        for step in records.get_mappings(data, "steps"):
-            phase = records.get_text(step, "phase")
-            self.steps[phase] = self.steps.get(phase, 0) + 1
-            self.kinds[phase] = records.get_text(step, "kind")
-
-    def on_start(self, data: RecordData) -> None:
-        phase = records.get_text(records.get_mapping(data, "step"), "phase")
-        self.begun[phase] = self.begun.get(phase, 0) + 1
-        self.last = phase
-
-    def on_stop(self, data: RecordData) -> None:
-        """A breached limit is FAIL; a stale signal or a manual stop is UNKNOWN."""
-        breach = records.parse_breach(records.get_mapping(data, "breach"))
-        is_breach = breach is not None and not breach.stale
-        severity = Verdict.FAIL if is_breach else Verdict.UNKNOWN
-        self.stopped = Finding(severity, f"load was stopped: {records.get_text(data, 'detail')}", code="load-stopped")
-
-    def on_decision(self, data: RecordData) -> None:
-        """Spare steps that were not needed are not missing."""
-        if (phase := records.get_text(data, "phase")) in self.steps:
-            self.steps[phase] -= records.get_int(data, "dropped_steps") or 0
-
-    def on_skip(self, data: RecordData) -> None:
-        skip = records.parse_skipped_phase(data)
-        self.skipped[skip.phase], self.kinds[skip.phase] = skip.reason, skip.kind
-
-    def on_continued(self, data: RecordData) -> None:
-        self.inherited = {entry.phase: entry.verdict for entry in records.parse_resumed_run(data).phases}
-        for entry in records.get_mappings(data, "skipped"):
-            self.on_skip(entry)
-
-
-_PROGRESS_HANDLERS = {
-    "note.Plan": _PlanProgress.on_plan,
-    "note.Continued": _PlanProgress.on_continued,
-    "effect.StartLoad": _PlanProgress.on_start,
-    "effect.RecordDecision": _PlanProgress.on_decision,
-    "effect.SkipPhase": _PlanProgress.on_skip,
-    "effect.StopLoad": _PlanProgress.on_stop,
-    "effect.Finish": _PlanProgress.on_end,
-}
-
-
-def _read_progress(journal: Journal) -> _PlanProgress:
-    progress = _PlanProgress()
-    for record in journal.filter_records(_PROGRESS_HANDLERS):
-        _PROGRESS_HANDLERS[record.kind](progress, record.data)
-    return progress
-
-
-def _add_level_notes(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) -> PhaseResult:
-    notes = (Finding(Verdict.PASS, text, code="soak-level-derived") for text in levels.get(phase.phase, ()))
-    return replace(phase, findings=(*phase.findings, *notes))
-
-
-def _list_deferred_phases(progress: _PlanProgress, own_results: tuple[PhaseResult, ...]) -> Iterator[PhaseResult]:
-    """Yield the deferred phases, as skipped if the finished run already rules them out."""
-    verdicts = {entry.phase: entry.verdict for entry in own_results if progress.has_ended and entry.measured != NOT_RUN}
-    skip_reasons = {
-        entry.phase: entry.reason
-        for entry in select_runnable_phases(progress.deferred, {**progress.inherited, **verdicts})[1]
-    }
-    for entry in progress.deferred:
-        summary = f"{_SKIPPED_PREFIX}{skip_reasons[entry.name]}" if entry.name in skip_reasons else NOT_RUN
-        yield PhaseResult(entry.name, entry.kind, Verdict.UNKNOWN, summary)
-
-
-def _complete_result(name: str, result: PhaseResult | None, progress: _PlanProgress) -> PhaseResult:
-    if result is None:
-        reason = progress.skipped.get(name)
-        summary = NOT_RUN if reason is None else f"{_SKIPPED_PREFIX}{reason}"
-        return PhaseResult(name, progress.kinds[name], Verdict.UNKNOWN, summary)
-    begun, steps = progress.begun.get(name, 0), progress.steps.get(name, 0)
-    if begun < steps:
-        detail = f": {progress.skipped[name]}" if name in progress.skipped else ""
-        reason = f"only {begun} of {steps} steps started{detail}"
-        verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
-        result = replace(result, verdict=verdict, reasons=(*result.reasons, reason))
-    if progress.stopped is None or name != progress.last:
-        return result
-    verdict = merge_verdicts((result.verdict, progress.stopped.severity))
-    return replace(result, verdict=verdict, findings=(progress.stopped, *result.findings))
+    """Analyse the phases that started, and return a result for every phase of the suite."""
+    return list_phase_results(journal, map(evaluate_phase, collect_evidence(journal)))
 
 
 # Wall-clock load times of phases, for Prometheus queries.

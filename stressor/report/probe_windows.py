@@ -18,7 +18,7 @@ _MAX_BUCKET, _MAX_COUNT = 1000, 10_000
 def add_probe_evidence(journal: Journal, phases: Iterable[PhaseEvidence]) -> tuple[PhaseEvidence, ...]:
     """Give each phase the probe's windows. Where the probe starts or stops writing between two phases, the idle time
     before that belongs to the first phase, and the rest to the second."""
-    windows = read_probe_windows(journal)
+    windows = read_probe_windows(journal) if journal.digest.has_probe_data else ()
     switches_s = [record.t for record in journal.filter_records(("effect.GrantProbe",))][1:]
     return tuple(replace(_trim_idle_windows(phase, switches_s), probe=windows) for phase in phases)
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.controller.proof_order import ScanTime
 from stressor.controller.state import PROOF_ROUNDING_S
-from stressor.journal.reader import JournalRecord
+from stressor.journal.records import JournalRecord
 from stressor.model import PROVEN, HostState
 from stressor.report import records
 from stressor.report.model import ProofFact

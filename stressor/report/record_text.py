@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
 from stressor.common.text import format_compact
-from stressor.journal.reader import JournalRecord
+from stressor.journal.records import JournalRecord
 from stressor.model import HostState
 from stressor.report.model import RecordData
 from stressor.report.records import get_mapping, get_text, parse_breach, parse_host_proof, parse_load_result, parse_step

@@ -8,7 +8,7 @@ from stressor.common.table import render_table
 from stressor.common.text import WIDTH, escape_to_ascii, format_item, format_row
 from stressor.model import Verdict
 from stressor.report.model import RunReport
-from stressor.report.phases import NOT_RUN, list_inherited_phases
+from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
 from stressor.report.resume_command import build_resume_command
 from stressor.storage.isolation import is_isolation_proof
 

@@ -8,7 +8,8 @@ from dataclasses import dataclass, field, replace
 
 from stressor.controller.election_timeout import compute_slow_fsync_s
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
-from stressor.journal.reader import Journal, JournalRecord
+from stressor.journal.reader import Journal
+from stressor.journal.records import JournalRecord
 from stressor.model import Plan, Sample
 from stressor.report import records
 from stressor.report.model import BreachFact, LeaderOutcome, SlowFsyncFact, StopFact

@@ -9,10 +9,12 @@ from pathlib import Path
 from typing import BinaryIO
 
 from stressor.errors import JournalError
-from stressor.journal.reader import JournalHeader, JournalRecord, parse_journal
+from stressor.journal.reader import JournalHeader, parse_journal
+from stressor.journal.records import JournalRecord
+from stressor.journal.unpacking import RowDecoder
 from stressor.report.live import CompactedJournal, LiveRunStatus
 
-READ_CHUNK_BYTES = 2**20
+READ_CHUNK_BYTES = 2**17
 
 
 @dataclass(slots=True)
@@ -39,6 +41,7 @@ class JournalTail:
     header: JournalHeader | None = None
     _head: bytes = b""
     _lines: LineTail = field(init=False)
+    _decoder: RowDecoder = field(default_factory=RowDecoder, init=False)
 
     def __post_init__(self) -> None:
         self._lines = LineTail(self.path)
@@ -59,7 +62,7 @@ class JournalTail:
 
     def _parse_records(self, lines: bytes) -> tuple[JournalRecord, ...]:
         head = self._head or lines[: lines.index(b"\n") + 1]
-        journal = parse_journal(self._head + lines, str(self.path))
+        journal = parse_journal(self._head + lines, str(self.path), self._decoder)
         self.header, self._head = journal.header, head
         return tuple(journal.records)
 

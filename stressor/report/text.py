@@ -37,7 +37,7 @@ from stressor.report.model import (
     StepFact,
     StopFact,
 )
-from stressor.report.phases import NOT_RUN
+from stressor.report.phase_progress import NOT_RUN
 from stressor.report.recovery import render_recovery_details, render_recovery_outcome
 from stressor.report.scorecard import render_phase_lines, render_scorecard, render_short_scorecard
 from stressor.report.status import UNFINISHED_NOTE

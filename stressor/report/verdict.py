@@ -12,10 +12,10 @@ from stressor.common.results import PhaseResult
 from stressor.common.verdict import exit_code_to_verdict, merge_verdicts, verdict_to_exit_code
 from stressor.controller.dependencies import ResumedRun
 from stressor.errors import COMPLETED_CODES, ExitCode
-from stressor.journal.reader import JournalRecord
+from stressor.journal.records import JournalRecord
 from stressor.model import Verdict
 from stressor.report import records
-from stressor.report.phases import NOT_RUN, list_inherited_phases
+from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
 
 VERDICT_KIND = "note.Verdict"
 RULES_KIND, RULES_VERSION = "note.VerdictRules", 2

@@ -25,12 +25,14 @@ from stressor.common.clock import BootClock
 from stressor.common.log import Logger, NullLogger, TextStream
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
-from stressor.controller.events import EventQueue
+from stressor.controller.events import EventQueue, Tick
+from stressor.controller.parts import expand_parts
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import ExitCode, StressorError
 from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command
-from stressor.journal.reader import JournalHeader
+from stressor.journal.packing import PackingJournal
+from stressor.journal.reader import PACKED_SCHEMA, JournalHeader
 from stressor.journal.writer import JournalWriter
 from stressor.kube.model import Kube
 from stressor.kube.pull_secret import PullSecret
@@ -38,6 +40,7 @@ from stressor.model import Inventory, Plan, StopReason, Taint
 from stressor.report.model import RecoveryFact
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
 from stressor.run.control_server import ControlServer
+from stressor.run.early_verdict import EarlyVerdict, open_early_verdict
 from stressor.run.event_log import EventLogger
 from stressor.run.executor import EffectExecutor
 from stressor.run.job_watcher import JobWatcher
@@ -129,14 +132,17 @@ def generate_run_name() -> str:
 
 def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
     """Run to completion. Return the final effect, and the etcd recovery outcome if quorum was in doubt."""
-    with closing(request.api.servers) as servers:
+    journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
+    with closing(request.api.servers) as servers, open_early_verdict(journal) as verdict:
         # This may log in to hosts, so it comes before the run's clock starts.
         servers.prepare(request.plan)
         with open_latency_probe(request.plan, request.inventory, servers) as probe:
-            return _execute_with_journal(request, probe)
+            return _execute_with_journal(request, probe, verdict)
 
 
-def _execute_with_journal(request: RunRequest, probe: LatencyProbe) -> tuple[Finish, RecoveryFact | None]:
+def _execute_with_journal(
+    request: RunRequest, probe: LatencyProbe, verdict: EarlyVerdict
+) -> tuple[Finish, RecoveryFact | None]:
     state_path = get_state_dir(os.environ)
     clock = BootClock.start()
     started_unix_s = clock.unix_s()
@@ -160,7 +166,7 @@ def _execute_with_journal(request: RunRequest, probe: LatencyProbe) -> tuple[Fin
             if listen_error is not None:
                 record_note("control", f"no control socket; abort will use new SSH connections: {listen_error}")
             record_run(state_path, plan.cluster, _build_run_entry(request, path, started_unix_s))
-            finish = _run_event_loop(request, clock, journal, record_note, control, observer, probe)
+            finish = _run_event_loop(request, clock, journal, record_note, control, probe, verdict)
             control.close(CONTROL_CLOSE_S)
             # Keep the lock, so that no other run loads an etcd that is being recovered.
             recovery = _check_etcd_after_run(request, clock, journal, control.events, observer, finish)
@@ -235,6 +241,7 @@ def _build_journal_header(request: RunRequest, clock: BootClock) -> JournalHeade
         run=request.plan.run,
         cluster=request.plan.cluster,
         suite=request.plan.suite,
+        schema=PACKED_SCHEMA,
         anchor_unix_s=clock.unix_s(),
         anchor_boot_s=clock.anchor_s,
         user=getpass.getuser(),
@@ -250,7 +257,7 @@ def _build_journal_header(request: RunRequest, clock: BootClock) -> JournalHeade
 
 
 def _build_run_entry(request: RunRequest, journal: Path, started_unix_s: float) -> RunEntry:
-    loaded = {node for step in request.plan.steps for part in (step, *step.parts) for node in part.nodes}
+    loaded = {node for load in expand_parts(request.plan.steps) for node in load.nodes}
     return RunEntry(
         run=request.plan.run,
         started_unix_s=started_unix_s,
@@ -271,13 +278,13 @@ def _run_event_loop(
     journal: JournalWriter,
     note: Callable[[str, str], None],
     control: ControlServer,
-    observer: EtcdHealthObserver,
     probe: LatencyProbe,
+    verdict: EarlyVerdict,
 ) -> Finish:
     preload_abort_modules()
     plan, events = request.plan, control.events
-    printer = _create_printer(request, clock)
-    killer = create_ssh_killer()
+    printer, killer = _create_printer(request, clock), create_ssh_killer()
+    print_line = partial(printer.print_now, clock)
     guards = GuardPool(
         plan.run,
         clock,
@@ -290,7 +297,7 @@ def _run_event_loop(
     )
     hostname = request.hostnames.__getitem__
     kube, on_hosts = request.api.kube, _build_host_loads(request, clock, events, journal)
-    note_and_print = _wrap_note_with_output(note, lambda text: printer.print_line(clock.now_s(), text))
+    note_and_print = _wrap_note_with_output(note, print_line)
     launcher = LoadLauncher(
         plan,
         clock,
@@ -318,35 +325,45 @@ def _run_event_loop(
     leader_mover = _build_leader_mover(request, clock, events, journal, launcher)
     executor = EffectExecutor(plan, hosts, clock, events, *components, leader_mover, probe)
     probe.attach(clock, launcher, partial(note_and_print, "probe"))
-    recorder = ServerStatsRecorder(clock.now_s, record_fact)
+    verdict.sync_journal, verdict.print_line = journal.sync, print_line
+    recorder, packer = ServerStatsRecorder(clock.now_s, record_fact), PackingJournal(journal)
     observers = (
+        lambda _, event, __: packer.flush_if_due(event.at_s) if isinstance(event, Tick) else None,
         recorder.observe_event,
         printer.observe_event,
         EventLogger(request.log).observe_event,
         control.observe_event,
-        observer.observe_event,
+        request.observer.observe_event,
+        verdict.observe_event,
         probe.observe_event,
         _add_node_collectors(request, record_fact, launcher, lambda *_: None),
         job_watcher.monitor.observe_event,
     )
-    loop = EventLoop(plan, clock, events, executor, journal, observers, request.hang_after_s)
+    loop = EventLoop(plan, clock, events, executor, packer, observers, request.hang_after_s)
     sampler = Sampler(clock, events)
     install_signal_handlers(clock, events, printer.leave_screen)
     guards.start()
     monitored = (host for host in hosts.values() if host.name in plan.guarded)
-    probes = request.api.servers.get_probes(plan)
-    start_monitors(monitored, probes, request.slow_fsync_s, sampler, recorder, requesting.observe_queues)
+    start_monitors(
+        monitored,
+        request.api.servers.get_probes(plan),
+        request.slow_fsync_s,
+        sampler,
+        recorder,
+        requesting.observe_queues,
+    )
     job_watcher.start()
     try:
         finish = loop.run()
         for text in describe_late_load_killers(guards.late_s, clock.unix_s()):
             note("late", text)
-            printer.print_line(clock.now_s(), f"late   {text}")
+            print_line(f"late   {text}")
         return finish
     finally:
         sampler.stop()
         job_watcher.stop()
         guards.close()
+        packer.flush()
 
 
 def _add_node_collectors(

@@ -18,7 +18,7 @@ from stressor.model import Plan
 from stressor.plan.service import PlanSource, restrict_to_phases
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport
-from stressor.report.phases import NOT_RUN
+from stressor.report.phase_progress import NOT_RUN
 from stressor.state.lifeline import get_journal_path, get_lifeline_path, get_state_dir, read_lifeline
 from stressor.state.lookup import find_journal, find_run_entry
 

@@ -1,7 +1,7 @@
 """Start a step's load: sync the journal, confirm that every guard answers, and only then call the API.
 
 Each start runs in a thread and produces one event: LoadCreated, or StartDropped with the number of Jobs that may exist.
-A stop takes effect before the next request; a Job already in flight is handled by late-load killing and cleanup. If the
+A stop takes effect before the next batch; Jobs already in flight are handled by late-load killing and cleanup. If the
 load has a server, its Job starts first and the clients wait for its address. A step's parts start before its
 own load.
 """
@@ -12,7 +12,6 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
-from http import HTTPStatus
 from typing import Protocol
 
 from stressor.common.clock import Clock
@@ -33,19 +32,18 @@ from stressor.kube.job import (
     build_namespace_manifests,
     build_run_annotations,
 )
-from stressor.kube.model import Kube, KubeRefused, PodFacts
+from stressor.kube.model import Kube, PodFacts
 from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.pull_secret import PullSecret
 from stressor.kube.taints import list_tolerations
 from stressor.model import Plan, Step, Taint
+from stressor.run.load_creation import CreationAttempts, split_batches
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
 
 START_AGE_LIMIT_S = 2.0
 """An older start effect is dropped, because the state that it was based on may have changed."""
 API_DEADLINE_S = 5.0
-CLIENT_CLOSED_REQUEST = 499
-"""The status with which some proxies report a request that they cut off."""
 PEER_LIMIT_S = 30.0
 """Time for the server pod to run and get an address. A slow kubelet has taken this long."""
 PEER_PERIOD_S = 1.0
@@ -122,7 +120,7 @@ class LoadLauncher:
         self.idle.clear()
         if not try_start_thread(partial(self._launch_and_report, effect), "start"):
             self.idle.set()
-            self.events.put(self._build_dropped_event(effect, NO_THREAD, 0))
+            self.events.put(self._build_dropped_event(effect, NO_THREAD, ()))
 
     def grant(self, effect: fx.GrantRequests) -> None:
         """Forward a request grant without blocking."""
@@ -137,7 +135,7 @@ class LoadLauncher:
             self.idle.set()
 
     def _launch_step(self, effect: fx.StartLoad) -> ev.Event:
-        attempts: list[str] = []
+        attempts = CreationAttempts()
         try:
             self._check_preconditions(effect)
             self.ensure_namespace()
@@ -149,23 +147,20 @@ class LoadLauncher:
                 self._start_load(load, attempts)
             pods = self._count_pods_per_node(effect)
             return ev.LoadCreated(self.clock.now_s(), effect.step.index, pods)
-        except KubeRefused as error:
-            # With a slow etcd, the API server may time out although the Job was stored.
-            timed_out = error.status in (HTTPStatus.REQUEST_TIMEOUT, CLIENT_CLOSED_REQUEST)
-            refused = error.status < HTTPStatus.INTERNAL_SERVER_ERROR and not timed_out
-            return self._build_dropped_event(effect, str(error), len(set(attempts[:-1] if refused else attempts)))
         except (StartAbandonedError, KubeError) as error:
-            return self._build_dropped_event(effect, str(error), len(set(attempts)))
+            return self._build_dropped_event(effect, str(error), attempts.list_nodes())
 
-    def _start_load(self, effect: fx.StartLoad, attempts: list[str]) -> None:
+    def _start_load(self, effect: fx.StartLoad, attempts: CreationAttempts) -> None:
         """Start the step's own load or a part. Each node on which load may then exist is added to `attempts`."""
         step, peer = effect.step, ""
-        for node in step.nodes:
+        is_podless = is_podless_step(step)
+        if step.part and is_podless:
+            # It sends nothing until it is granted.
+            attempts = CreationAttempts()
+        for nodes in ((node,) for node in step.nodes) if is_podless else split_batches(step.nodes):
             self._raise_if_halted()
-            if not (step.part and is_podless_step(step)):
-                attempts.append(node)
-            self._create_load(effect, node, peer)
-            peer = peer or self._wait_for_server(step, node)
+            attempts.create_batch(nodes, partial(self._create_load, effect, peer=peer))
+            peer = peer or self._wait_for_server(step, nodes[0])
         if step.part and _count_pods(step) > 1:
             # The other parts must not queue behind this burst.
             self._wait_for_pods((step,), effect.issued_at_s + PART_BURST_LIMIT_S)
@@ -200,8 +195,9 @@ class LoadLauncher:
             self._raise_if_halted()
         return False
 
-    def _build_dropped_event(self, effect: fx.StartLoad, reason: str, created: int) -> ev.StartDropped:
-        return ev.StartDropped(self.clock.now_s(), effect.step.index, reason, max(created, 0))
+    def _build_dropped_event(self, effect: fx.StartLoad, reason: str, nodes: tuple[str, ...]) -> ev.StartDropped:
+        others = () if nodes == effect.step.nodes[: len(nodes)] else nodes
+        return ev.StartDropped(self.clock.now_s(), effect.step.index, reason, len(nodes), others)
 
     def _check_preconditions(self, effect: fx.StartLoad) -> None:
         if not self.journal.sync(START_AGE_LIMIT_S):

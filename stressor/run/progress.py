@@ -12,6 +12,7 @@ from itertools import takewhile
 from typing import TextIO
 
 from stressor.abort.console import DRAIN_S, start_stream_writer
+from stressor.common.clock import Clock
 from stressor.common.log import TextStream
 from stressor.common.text import escape_to_ascii, format_elapsed, wrap_hanging
 from stressor.common.units import format_duration, format_number
@@ -73,6 +74,9 @@ class ProgressPrinter:
             self.screen.flush()
         except OSError:
             self.muted = True
+
+    def print_now(self, clock: Clock, text: str) -> None:
+        self.print_line(clock.now_s(), text)
 
     def leave_screen(self) -> None:
         """Stop printing. The run and its verification continue."""

@@ -9,7 +9,7 @@ from stressor.abort.kill import KillProgress
 from stressor.abort.race import AbortRace
 from stressor.controller import events as ev
 from stressor.errors import ExitCode
-from stressor.journal.reader import JournalRecord
+from stressor.journal.records import JournalRecord
 from stressor.journal.writer import encode_value
 from stressor.lab.simulation.scenarios import ControllerScenario
 from stressor.model import Host, HostProof, HostState, Survivor

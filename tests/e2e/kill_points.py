@@ -6,6 +6,9 @@ import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
+from stressor.journal.records import PACKED_KINDS, JournalRecord
+from stressor.journal.unpacking import RowDecoder
+
 SEED = 20261201
 LOAD_SEEN = "event.LoadSeen with load"
 """The guards' first scans find no process yet."""
@@ -62,7 +65,8 @@ def await_record(
 
 
 def _follow_journal(journal: Path, is_running: Callable[[], bool], end_s: float) -> Iterator[bytes]:
-    offset = 0
+    """Yield a line for each record, also for those in packed rows."""
+    offset, decoder = 0, RowDecoder()
     while is_running():
         assert time.monotonic() < end_s, f"{journal}: the run neither ends nor gets there"
         if journal.exists():
@@ -70,5 +74,10 @@ def _follow_journal(journal: Path, is_running: Callable[[], bool], end_s: float)
                 file.seek(offset)
                 *lines, _ = file.read().split(b"\n")
             offset += sum(len(line) + 1 for line in lines)
-            yield from lines
+            for line in lines:
+                if (document := json.loads(line))["kind"] not in PACKED_KINDS:
+                    yield line
+                    continue
+                for record in decoder.unpack_line(JournalRecord(**document)):
+                    yield json.dumps({"kind": record.kind, "data": record.data}).encode()
         time.sleep(POLL_S)

@@ -82,7 +82,7 @@ def test_unreadable_journal_does_not_block_other_imports(call: Call, state: Path
     document = _parse_output(result)
     assert (result.exit_code, document["verdict"]) == (6, "unknown")
     assert [item["run"] for item in document["runs"]] == [None, "r1", "r2"]
-    assert document["runs"][0]["problem"] == f"{path}:2: damaged: not JSON"
+    assert document["runs"][0]["problem"] == f"{path}:1: damaged: the first line is not a journal header"
     assert [item["run"] for item in _parse_output(call(history, "list", "-o", "json"))["runs"]] == ["r1", "r2"]
 
 

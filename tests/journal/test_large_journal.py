@@ -34,9 +34,14 @@ def test_damage_is_reported_when_the_journal_is_opened(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_journal_fits_its_size_estimate_and_is_read_in_less_memory(tmp_path: Path) -> None:
-    size_bytes, plan = measure_cost(10, 120, tmp_path / "j").journal_bytes, build_plan(10, 120)
-    assert size_bytes < capacity.estimate_journal_bytes(plan) * 120 / plan.deadline_s < 3 * size_bytes
+def test_journal_fits_its_size_estimate(tmp_path: Path) -> None:
+    size_bytes, plan = measure_cost(10, 1200, tmp_path / "j").journal_bytes, build_plan(10, 1200)
+    assert size_bytes < capacity.estimate_journal_bytes(plan) * 1200 / plan.deadline_s < 4 * size_bytes
+
+
+@pytest.mark.slow
+def test_unpacked_journal_is_reported_in_less_memory_than_its_size(tmp_path: Path) -> None:
+    size_bytes = measure_cost(10, 120, tmp_path / "j", is_packed=False).journal_bytes
     tracemalloc.start()
     try:
         build_report(read_journal(tmp_path / "j", max_in_memory_bytes=0))
@@ -46,5 +51,5 @@ def test_journal_fits_its_size_estimate_and_is_read_in_less_memory(tmp_path: Pat
 
 
 def test_day_long_run_fails_without_journal_space() -> None:
-    findings = [capacity.check_journal_space(build_plan(10, 86400), free)[0] for free in (2**33, 2**30, None)]
+    findings = [capacity.check_journal_space(build_plan(10, 86400), free)[0] for free in (2**30, 2**26, None)]
     assert [finding.level for finding in findings] == [CheckLevel.PASS, CheckLevel.FAIL, CheckLevel.WARN]

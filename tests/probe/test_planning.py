@@ -9,7 +9,8 @@ import yaml
 from stressor.common.checks import CheckLevel
 from stressor.controller.probe_grants import add_probe_baselines
 from stressor.errors import ConfigError
-from stressor.journal.reader import Journal, JournalRecord
+from stressor.journal.reader import Journal
+from stressor.journal.records import JournalRecord
 from stressor.journal.writer import encode_value
 from stressor.kube.transport import KubeRequest
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile, build_rbac_manifests

@@ -5,7 +5,8 @@ import json
 import pytest
 
 from stressor.controller.events import ProbeMeasured
-from stressor.journal.reader import Journal, JournalRecord
+from stressor.journal.reader import Journal
+from stressor.journal.records import JournalRecord
 from stressor.journal.writer import encode_value
 from stressor.model import ProbeVerb, ProbeWindow
 from stressor.probe.windows import WindowRecorder

@@ -2,7 +2,7 @@
 
 import pytest
 
-from stressor.journal.reader import JournalRecord
+from stressor.journal.records import JournalRecord
 from stressor.report.record_text import describe_record
 
 

@@ -19,7 +19,7 @@ from stressor.controller.effects import Finish
 from stressor.errors import Refused
 from stressor.model import StopReason, Verdict
 from stressor.plan.service import PlanOptions, PlanSource, load_plan_source, restrict_to_phases
-from stressor.report.phases import NOT_RUN
+from stressor.report.phase_progress import NOT_RUN
 from stressor.run import cli, factory, follow_up, service
 from stressor.run.subcommand import SubcommandResult
 from stressor.run.watch.follow_up import wait_for_follow_up

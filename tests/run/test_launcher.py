@@ -2,6 +2,7 @@
 
 import queue
 import threading
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
@@ -9,11 +10,15 @@ import pytest
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller import pod_coverage
+from stressor.controller.machine import start_run
 from stressor.controller.schedule import START_MARGIN_S
-from stressor.kube.model import JobFacts
+from stressor.kube.job import NODE_ANNOTATION
+from stressor.kube.model import JobFacts, KubeRefused
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import Plan, Step
 from stressor.run.launcher import JOB_EXIT_MARGIN_S, LoadLauncher
+from stressor.run.load_creation import MAX_CONCURRENT_CREATES
 from stressor.ssh.dialer import NO_THREAD
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import ApiFault, FakeKube
@@ -234,3 +239,38 @@ def test_start_is_dropped_if_no_thread_is_available() -> None:
         event = bench.start()
     assert isinstance(event, ev.StartDropped)
     assert (event.reason, event.created, bench.count_jobs()) == (NO_THREAD, 0, 0)
+
+
+class BatchKube(FakeKube):
+    """Counts concurrent Job creations, and refuses the Job on one node."""
+
+    def __init__(self, refused_node=""):
+        super().__init__()
+        self.refused_node, self.active, self.peak = refused_node, set(), 0
+
+    def create_job(self, manifest, *, deadline_s):
+        self.active.add(node := manifest["metadata"]["annotations"][NODE_ANNOTATION])
+        time.sleep(0.05)
+        self.peak = max(self.peak, len(self.active))
+        self.active.remove(node)
+        if node == self.refused_node:
+            raise KubeRefused("denied", 403)
+        return super().create_job(manifest, deadline_s=deadline_s)
+
+
+MANY_NODES = tuple(f"w{number}" for number in range(20))
+
+
+def test_jobs_are_created_several_at_a_time_within_a_bound():
+    bench = LauncherHarness(plan=make_plan(replace(STEP, nodes=MANY_NODES)), kube=BatchKube())
+    assert bench.start() == ev.LoadCreated(0.0, 0)
+    assert bench.count_jobs() == len(MANY_NODES)
+    assert 1 < bench.kube.peak <= MAX_CONCURRENT_CREATES
+
+
+def test_i5_refusal_in_a_batch_names_exactly_the_nodes_with_a_job():
+    bench = LauncherHarness(plan=make_plan(replace(STEP, nodes=MANY_NODES)), kube=BatchKube("w5"))
+    dropped = bench.start()
+    assert (dropped.created, bench.count_jobs()) == (7, 7)
+    state = pod_coverage.expect_pods(start_run(bench.plan)[0])
+    assert pod_coverage.record_evidence(state, dropped).unseen == {*MANY_NODES[:8]} - {"w5"}

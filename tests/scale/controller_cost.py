@@ -5,18 +5,27 @@ No hosts exist; bench/abort measures the cost of SSH.
 
 import pickle
 import time
+from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.controller import events as ev
 from stressor.controller.effects import SendHeartbeat
 from stressor.controller.machine import handle_event, start_run
 from stressor.controller.state import Stage
+from stressor.journal.packing import PackingJournal
+from stressor.journal.reader import PACKED_SCHEMA
 from stressor.journal.writer import JournalWriter, get_record_kind
 from stressor.model import Host, Inventory, LoadResult, Phase, Plan, Role, Sample, Suite, Verdict
 from stressor.plan.service import make_plan
+from stressor.report.verdict import VERDICT_KIND, RunVerdict
 from tests.support.journals import HEADER
+
+_FIXED_VALUES = {
+    **dict.fromkeys(("apiserver_ready", "etcd_has_leader", "etcd_is_leader"), 1.0),
+    **dict.fromkeys(("etcd_wal_fsync_slow_count", "etcd_leader_changes_count", "apiserver_throttled_count"), 0.0),
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,35 +49,51 @@ def build_plan(count: int, length_s: int) -> Plan:
     return make_plan(Suite("s", 0.0, (phase,)), inventory, run="r1", image="i", election_timeout_s=1.0)
 
 
-def generate_events(plan: Plan, at_s: int) -> Iterator[ev.Event]:
-    """Yield one second's events. As in a real run, API server metrics come every 10 s."""
-    for host in plan.guarded:
-        yield from (ev.GuardArmed(0, host, ()),) if at_s == 0 else ()
-        yield ev.GuardAcknowledged(at_s, host, "beat", 0.012345678)
-    yield from (ev.LoadCreated(1, 0),) if at_s == 1 else ()
-    yield from (ev.LoadSeen(at_s, host, 2, ("x",)) for host in plan.guarded if at_s % 10 == 1)
+def list_scrapes(plan: Plan) -> dict[tuple[str, str, float], list[str]]:
+    """Return the signals that arrive together, by source, program and period."""
+    scrapes = defaultdict(list)
     for signal, sources in plan.sources.items():
-        value = 0.0 if signal.endswith("_count") else 0.012345678
-        value = 1.0 if signal.endswith(("_ready", "_leader")) else value
-        if plan.periods_s[signal] < 10 or at_s % 10 == 0:
-            yield from (ev.SampleTaken(at_s, Sample(at_s, signal, item, value)) for item in sources)
-    yield from (ev.Tick(at_s + quarter / 4, 0.0) for quarter in range(4))
+        for source in sources:
+            scrapes[source, signal.partition("_")[0], plan.periods_s[signal]].append(signal)
+    return scrapes
 
 
-def measure_cost(count: int, length_s: int, path: Path) -> ControllerCost:
+def generate_events(plan: Plan, scrapes: dict[tuple[str, str, float], list[str]], second: int) -> Iterator[ev.Event]:
+    """Yield one second's events. As in a real run, each guard acknowledges a heartbeat and a request for samples, and
+    API server metrics come every 10 s."""
+    at_s, noise = second + 0.0123, 0.001 + second * 0.6180339 % 0.01
+    for host in plan.guarded:
+        yield from (ev.GuardArmed(0, host, ()),) if second == 0 else ()
+        yield ev.GuardAcknowledged(at_s, host, "beat", noise)
+        yield ev.GuardAcknowledged(at_s, host, "sample", noise)
+    yield from (ev.LoadCreated(at_s, 0),) if second == 1 else ()
+    yield from (ev.LoadSeen(at_s, host, 2, ("x",)) for host in plan.guarded if second % 10 == 1)
+    for (source, _, period_s), signals in scrapes.items():
+        for signal in signals if period_s < 10 or second % 10 == 0 else ():
+            yield ev.SampleTaken(at_s + 0.1, Sample(at_s, signal, source, _FIXED_VALUES.get(signal, noise)))
+    yield from (ev.Tick(second + quarter / 4, 0.0) for quarter in range(1, 5))
+
+
+def measure_cost(count: int, length_s: int, path: Path, *, is_packed: bool = True) -> ControllerCost:
+    """Without `is_packed`, the journal has one line per record, as in release 0.1.0."""
     plan, started_s = build_plan(count, length_s), time.process_time()
-    journal = JournalWriter(path, HEADER, clock=float, queue_limit=10**6)
+    writer = JournalWriter(path, replace(HEADER, schema=PACKED_SCHEMA), clock=float, queue_limit=10**6)
+    journal = PackingJournal(writer) if is_packed else writer
     journal.append("note.Plan", 0.0, plan)
-    state, _ = start_run(plan)
-    for event in (event for at_s in range(length_s) for event in generate_events(plan, at_s)):
+    (state, _), scrapes = start_run(plan), list_scrapes(plan)
+    for event in (event for at_s in range(length_s) for event in generate_events(plan, scrapes, at_s)):
         state, effects = handle_event(state, event)
         for effect in (item for item in effects if not isinstance(item, SendHeartbeat)):
             journal.append(get_record_kind("effect", effect), event.at_s, effect)
         if not isinstance(event, ev.Tick):
             journal.append(get_record_kind("event", event), event.at_s, event)
+        elif is_packed:
+            journal.flush_if_due(event.at_s)
     for host in plan.guarded:
         finished = ev.LoadFinished(length_s, 0, LoadResult(host, Verdict.PASS))
         journal.append(get_record_kind("event", finished), length_s, finished)
-    assert (state.stage, journal.close(60.0), journal.dropped) == (Stage.LOADING, True, 0)
+    for kind in ("effect.Finish", VERDICT_KIND):
+        journal.append(kind, length_s, RunVerdict(0, "all steps completed"))
+    assert (state.stage, writer.close(60.0), writer.dropped) == (Stage.LOADING, True, 0)
     cores = round((time.process_time() - started_s) / length_s, 4)
     return ControllerCost(count, length_s, cores, path.stat().st_size, len(pickle.dumps(state)))

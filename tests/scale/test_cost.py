@@ -1,8 +1,10 @@
 """The controller's resource use by host count and run length: `make experiment NAME=scale`."""
 
+import json
 import os
 import subprocess
 import sys
+import time
 from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
@@ -11,22 +13,36 @@ import pytest
 
 from tests.scale.controller_cost import measure_cost
 
+DAY_S = 24 * 3600
+
 
 @pytest.mark.evidence
 @pytest.mark.timeout(3000)
 def test_evidence_scale(record: Callable[[object], None], tmp_path: Path) -> None:
-    costs = [measure_cost(10, 3600, tmp_path / "hour")]
-    costs += [measure_cost(count, 20, tmp_path / str(count)) for count in (50, 200, 500, 1000)]
-    hour, day = measure_cost(3, 3600, tmp_path / "short"), measure_cost(3, 24 * 3600, tmp_path / "day")
-    report = {name: _measure_report(tmp_path / name) for name in ("hour", "day")}
-    (tmp_path / "day").unlink()
+    costs = [measure_cost(count, 600, tmp_path / str(count)) for count in (10, 50, 200)]
+    costs += [measure_cost(count, 120, tmp_path / str(count)) for count in (500, 1000)]
+    hour, day = measure_cost(3, 3600, tmp_path / "hour"), measure_cost(3, DAY_S, tmp_path / "day")
+    measure_cost(3, DAY_S // 4, tmp_path / "unpacked", is_packed=False)
+    report = {name: _measure_command("report", tmp_path / name) for name in ("hour", "day", "unpacked")}
+    status = _measure_command("status", tmp_path / "day")
+    parsing_s = _measure_parsing_s(tmp_path / "unpacked")
     assert day.state_bytes < 1.5 * hour.state_bytes
-    record({"costs": [asdict(item) for item in (hour, day, *costs)], "report": report})
+    record(
+        {"costs": [asdict(item) for item in (day, *costs)], "report": report, "status": status, "parsing_s": parsing_s}
+    )
 
 
-def _measure_report(journal: Path) -> dict[str, float]:
-    argv = (sys.executable, "-m", "stressor", "report", str(journal))
+def _measure_command(command: str, journal: Path) -> dict[str, float]:
+    argv = (sys.executable, "-m", "stressor", command, str(journal))
     with subprocess.Popen(argv, stdout=subprocess.DEVNULL) as child:
         _, status, used = os.wait4(child.pid, 0)
     assert status == 0
-    return {"cpu_s": round(used.ru_utime + used.ru_stime, 1), "memory_bytes": used.ru_maxrss * 1024}
+    return {"cpu_s": round(used.ru_utime + used.ru_stime, 2), "memory_bytes": used.ru_maxrss * 1024}
+
+
+def _measure_parsing_s(journal: Path) -> float:
+    started_s = time.process_time()
+    with journal.open("rb") as file:
+        for line in file:
+            json.loads(line)
+    return round(time.process_time() - started_s, 2)

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -86,7 +87,22 @@ def _measure_burst(api: LocalControlPlane, kube: Kube, plan: Plan, count: int) -
     assert result["pods"] == count
     # Eight cores, and 100m for each pod.
     assert [data["pods"] for topic, data in facts if topic == CAPACITY_TOPIC] == [80] * LOADED
+    result["kubectl_s"] = _time_kubectl_create(api, kube, plan)
     return result
+
+
+def _time_kubectl_create(api: LocalControlPlane, kube: Kube, plan: Plan) -> float:
+    """Create the same Jobs with kubectl, in a namespace with the same quota, on as many other nodes."""
+    nodes = tuple(f"n{number}" for number in range(LOADED, 2 * LOADED))
+    plan = replace(plan, run="r2", namespace="stressor-r2", steps=(replace(plan.steps[0], nodes=nodes),))
+    clock, stub = BootClock.start(), LauncherHarness(plan=plan)
+    launcher = LoadLauncher(plan, clock, queue.SimpleQueue(), stub, stub, kube, str)
+    launcher.ensure_namespace()
+    order = fx.StartLoad(plan.steps[0], clock.now_s())
+    jobs, outputs = "\n".join(json.dumps(launcher._build_manifest(order, node, "")) for node in nodes), []
+    took_s = _time_call(lambda: outputs.append(api.kubectl("create", "-f", "-", stdin=jobs)))
+    assert outputs[0].count("created") == LOADED
+    return took_s
 
 
 def _write_inputs(api: LocalControlPlane, names: list[str]) -> tuple[Path, Path]:

@@ -6,7 +6,8 @@ Every host reports every signal, and all values are noise, which compresses wors
 import random
 from collections.abc import Iterator
 
-from stressor.journal.reader import Journal, JournalRecord
+from stressor.journal.reader import Journal
+from stressor.journal.records import JournalRecord
 from stressor.signals.registry import SIGNALS
 from tests.support import journals
 

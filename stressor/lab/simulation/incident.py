@@ -11,7 +11,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller import schedule
 from stressor.controller.election_timeout import compute_slow_fsync_s
-from stressor.journal.reader import JournalRecord
+from stressor.journal.records import JournalRecord
 from stressor.journal.writer import encode_value, get_record_kind
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.model import Host, Inventory, Phase, Plan, Role, Suite

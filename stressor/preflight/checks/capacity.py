@@ -13,6 +13,7 @@ from stressor.common.checks import Check, CheckFinding, CheckLevel, HostReading,
 from stressor.common.framing import parse_unsigned_int
 from stressor.common.units import format_number
 from stressor.controller.parts import expand_parts
+from stressor.journal.records import STEADY_AFTER_S
 from stressor.kube.capacity import FreeResources, compute_pod_capacity
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests, get_ephemeral_limit_bytes
 from stressor.kube.model import LimitFacts, LimitRangeFacts, QuotaFacts
@@ -394,19 +395,23 @@ def _parse_meminfo_bytes(text: str | None) -> int | None:
 JOURNAL_CHECK = "journal-room"
 _JOURNAL = Check(JOURNAL_CHECK)
 JOURNAL_RECORD_BYTES = 200
-"""A sample record takes 140 to 170 bytes plus its host's name."""
+"""A record on a line of its own takes 140 to 170 bytes plus its host's name."""
+JOURNAL_ROW_BYTES = 20
+"""For a sample or an acknowledgement in a packed line."""
 JOURNAL_BUCKET_BYTES = 10
 _JOURNAL_REMEDY = "free up space, or set STRESSOR_STATE to a directory on another disk"
 
 
 def estimate_journal_bytes(plan: Plan) -> int:
-    """Estimate the worst-case journal size: per second, one record per signal and three per guard, and the
-    probe's histograms."""
-    records_per_s = sum(map(len, plan.sources.values())) + 3 * len(plan.guarded)
-    record_bytes = JOURNAL_RECORD_BYTES + max(map(len, plan.guarded), default=0)
+    """Estimate the worst-case journal size: per second, a row for each signal, three for each guard, and the probe's
+    histograms. In a step's first minute, each guard's report is a full record."""
+    rows_per_s = sum(map(len, plan.sources.values())) + 3 * len(plan.guarded)
     servers = len(plan.sources.get(READYZ_LATENCY_SIGNAL, ())) if plan.probe_rate_per_s else 0
-    probe_bytes = servers * (len(ProbeVerb) * record_bytes + plan.probe_rate_per_s * JOURNAL_BUCKET_BYTES)
-    return int((records_per_s * record_bytes + probe_bytes) * plan.deadline_s)
+    probe_bytes = servers * (2 * len(ProbeVerb) * JOURNAL_ROW_BYTES + plan.probe_rate_per_s * JOURNAL_BUCKET_BYTES)
+    record_bytes = JOURNAL_RECORD_BYTES + max(map(len, plan.guarded), default=0)
+    step_records = sum(len(step.nodes) for step in plan.steps) * STEADY_AFTER_S
+    bytes_per_s = rows_per_s * JOURNAL_ROW_BYTES + probe_bytes + JOURNAL_RECORD_BYTES
+    return int(bytes_per_s * plan.deadline_s + step_records * record_bytes)
 
 
 def check_journal_space(plan: Plan | None, free_bytes: int | None) -> tuple[CheckFinding, ...]:

@@ -13,7 +13,7 @@ from itertools import groupby
 from stressor.common.text import format_signal_value
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.thresholds import STALE_PERIODS
-from stressor.journal.reader import JournalRecord
+from stressor.journal.records import JournalRecord
 from stressor.model import Comparison, Gate, Plan
 from stressor.report.model import BreachFact, StopFact
 from stressor.report.record_text import describe_record

@@ -17,7 +17,7 @@ from stressor.controller.machine import ARMING_LIMIT_S
 from stressor.controller.state import STOPPED_STAGES, RemainingTime, RunState, Stage, estimate_remaining_time
 from stressor.controller.thresholds import GateMonitor, apply_sample, build_monitors
 from stressor.errors import ExitCode
-from stressor.journal.reader import JournalRecord
+from stressor.journal.records import JournalRecord
 from stressor.model import Gate, Plan, Sample, Step
 from stressor.report.model import BreachFact, ProofFact
 from stressor.report.proofs import ProofTracker

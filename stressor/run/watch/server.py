@@ -13,7 +13,8 @@ from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 
 from stressor.errors import ConfigError, JournalError
-from stressor.journal.reader import JournalRecord, read_journal
+from stressor.journal.reader import read_journal
+from stressor.journal.records import JournalRecord
 from stressor.net.server import CLIENT_TIMEOUT_S, BoundedServer
 from stressor.report.html.charts import Timeline
 from stressor.report.html.render import render_html_report, render_live_page

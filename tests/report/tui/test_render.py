@@ -8,7 +8,7 @@ from syrupy.assertion import SnapshotAssertion
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.journal.reader import JournalRecord
+from stressor.journal.records import JournalRecord
 from stressor.lab.simulation.incident import create_incident, to_journal_records
 from stressor.model import HostProof, HostState, StopReason
 from stressor.report.builder import build_report

@@ -1,0 +1,73 @@
+"""Read a long journal without the packed rows that its last checkpoint summarises."""
+
+from collections.abc import Iterator
+from operator import itemgetter
+from pathlib import Path
+from typing import Any, BinaryIO, NamedTuple
+
+from stressor.errors import JournalError
+from stressor.journal.digest import DigestBuilder, SignalTotals
+from stressor.journal.reader import PACKED_SCHEMA, Journal, open_journal, parse_journal, parse_line
+from stressor.journal.records import ACK_KIND, CHECKPOINT_KIND, PACKED_KIND, PACKED_KINDS, JournalRecord
+from stressor.journal.unpacking import DAMAGE_ERRORS
+
+_KIND_BYTES = 48
+"""The writer puts a line's kind this near its start."""
+_PACKED, _CHECKPOINT = (f'"kind":"{kind}"'.encode() for kind in (PACKED_KIND, CHECKPOINT_KIND))
+
+
+class RecentJournal(NamedTuple):
+    """`journal` has only the records of its digest, whose series begin at the checkpoint. `totals` covers the samples
+    before that."""
+
+    journal: Journal
+    totals: list[SignalTotals]
+
+
+def read_since_checkpoint(path: Path) -> RecentJournal | None:
+    """Return None if the journal has no checkpoint, or is damaged: `read_journal` then names the line."""
+    builder, totals, is_truncated = DigestBuilder(), None, False
+    try:
+        with open_journal(path) as file:
+            header = parse_journal(file.readline(), str(path)).header
+            if header is None or header.schema < PACKED_SCHEMA:
+                return None
+            for line in _skip_summarised_lines(file):
+                if is_truncated := not line.endswith(b"\n"):
+                    break
+                record = parse_line(line, path, 0)
+                if record.kind == CHECKPOINT_KIND:
+                    totals = _apply_checkpoint(builder, record)
+                (builder.add_rows if record.kind in PACKED_KINDS else builder.add_record)(record)
+        digest = builder.finish()
+    except (JournalError, *DAMAGE_ERRORS):
+        return None
+    return None if totals is None else RecentJournal(Journal.from_digest(header, digest, is_truncated), totals)
+
+
+def _apply_checkpoint(builder: DigestBuilder, checkpoint: JournalRecord) -> list[SignalTotals]:
+    """Add each guard's last acknowledgement, and return the totals."""
+    data: Any = checkpoint.data
+    for host, at_s in sorted(dict(data["acks"]).items(), key=itemgetter(1)):
+        builder.add_record(JournalRecord(float(at_s), ACK_KIND, {"host": host}))
+    return [_parse_totals(*row) for row in data["signals"]]
+
+
+def _parse_totals(signal: Any, source: Any, count: Any, unknown: Any, *numbers: Any) -> SignalTotals:
+    low, high, last, last_s = (None if number is None else float(number) for number in numbers)
+    return SignalTotals(str(signal), str(source), int(count), int(unknown), low, high, last, last_s or 0.0)
+
+
+def _skip_summarised_lines(file: BinaryIO) -> Iterator[bytes]:
+    """Yield every plain line, and the packed lines from the last checkpoint on. Yield nothing without one."""
+    plain: list[bytes] = []
+    recent: list[bytes] = []
+    has_checkpoint = False
+    for line in file:
+        start = line[:_KIND_BYTES]
+        if _CHECKPOINT in start and line.endswith(b"\n"):
+            recent, has_checkpoint = plain.copy(), True
+        elif _PACKED not in start:
+            plain.append(line)
+        recent.append(line)
+    return iter(recent if has_checkpoint else ())

@@ -1,0 +1,214 @@
+"""Reduce a journal, in one pass, to what a report needs: its infrequent records, and its samples as columns."""
+
+import math
+import sys
+from array import array
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from itertools import filterfalse
+from operator import itemgetter
+from typing import Any, NamedTuple
+
+from stressor.journal.records import ACK_KIND, PROBE_KIND, REPEATED_KINDS, SAMPLE_KIND, JournalRecord
+from stressor.journal.unpacking import FIRST_VALUE, Row, RowDecoder
+
+SeriesKey = tuple[str, str]
+"""A signal and its source."""
+
+_BATCH_ROWS = 20_000
+"""Rows are turned into columns this many at a time, which is ten times faster than one by one."""
+
+
+class SignalTotals(NamedTuple):
+    """A summary of one series. `unknown` counts samples without a value."""
+
+    signal: str
+    source: str
+    samples: int
+    unknown: int
+    low: float | None
+    high: float | None
+    last: float | None
+    last_s: float
+
+
+class Readings(Sequence[float | None]):
+    """A series' values and arrival times, at 16 bytes each instead of 120. NaN encodes None."""
+
+    def __init__(self) -> None:
+        self.at_s, self.values = array("d"), array("d")
+
+    def __len__(self) -> int:
+        return len(self.values)
+
+    def __getitem__(self, index: int | slice) -> Any:
+        if not isinstance(index, slice):
+            return None if math.isnan(value := self.values[index]) else value
+        values = self.values[index]
+        if math.isnan(sum(values)):
+            return tuple(None if math.isnan(value) else value for value in values)
+        return tuple(values)
+
+
+@dataclass(slots=True)
+class JournalDigest:
+    """A journal without its repetitions.
+
+    `records` leaves out samples and probe histograms, all but each guard's first and last routine acknowledgement, and
+    REPEATED_KINDS that add nothing to the one before. `arrived_s`: when each series last had a sample before the load
+    was stopped. `end_s`: the time of the last event or effect. `last_s`: that of the last record, which may be a
+    later note.
+    """
+
+    records: list[JournalRecord] = field(default_factory=list)
+    series: dict[SeriesKey, Readings] = field(default_factory=lambda: defaultdict(Readings))
+    arrived_s: dict[SeriesKey, float] = field(default_factory=dict)
+    end_s: float = 0.0
+    last_s: float | None = None
+    has_probe_data: bool = False
+
+    def sum_series(self, earlier: Iterable[SignalTotals] = ()) -> list[SignalTotals]:
+        """Summarise each series, together with the samples that `earlier` covers."""
+        totals = {entry[:2]: entry for entry in earlier}
+        for key, readings in self.series.items():
+            old, known = totals.get(key, SignalTotals(*key, 0, 0, None, None, None, 0.0)), readings.values
+            if math.isnan(sum(known)):
+                known = array("d", filterfalse(math.isnan, known))
+            ends = (old.low, old.high, min(known, default=None), max(known, default=None))
+            bounds = [value for value in ends if value is not None]
+            counts = old.samples + len(readings), old.unknown + len(readings) - len(known)
+            low, high = min(bounds, default=None), max(bounds, default=None)
+            totals[key] = SignalTotals(*key, *counts, low, high, readings[-1], readings.at_s[-1])
+        return list(totals.values())
+
+
+@dataclass(slots=True)
+class DigestBuilder:
+    """Takes a journal's lines in order. `add_rows` and `finish` raise DAMAGE_ERRORS."""
+
+    decoder: RowDecoder = field(default_factory=RowDecoder)
+    _digest: JournalDigest = field(default_factory=JournalDigest)
+    _last_acks: dict[str, JournalRecord] = field(default_factory=dict)
+    _repeats: set[str] = field(default_factory=set)
+    _repeated_layouts: set[int] = field(default_factory=set)
+    _rows: dict[int, list[Row]] = field(default_factory=dict)
+    _row_count: int = 0
+
+    def add_record(self, record: JournalRecord) -> None:
+        kind, digest = record.kind, self._digest
+        digest.last_s = record.t
+        if self._row_count and (kind in (SAMPLE_KIND, ACK_KIND, "effect.StopLoad")):
+            self._convert_rows()
+        if kind == SAMPLE_KIND:
+            self._add_sample(record)
+        elif kind == ACK_KIND:
+            self._add_acknowledgement(record)
+        elif kind == PROBE_KIND:
+            digest.has_probe_data = True
+        elif kind in REPEATED_KINDS:
+            self._add_repeated(record)
+        else:
+            digest.records.append(record)
+            if kind.startswith("note."):
+                return
+            self._repeats.clear()
+            self._repeated_layouts.clear()
+            if kind == "effect.StopLoad":
+                digest.arrived_s = {key: readings.at_s[-1] for key, readings in digest.series.items()}
+        digest.end_s = record.t
+
+    def add_rows(self, line: JournalRecord) -> None:
+        rows, base_ms, pending = self.decoder.read_rows(line), round(line.t * 1000), self._rows
+        for row in rows:
+            row[1] += base_ms
+            if row[0] in pending:
+                pending[row[0]].append(row)
+            elif row[0] not in self._repeated_layouts:
+                self._add_row_of_new_layout(row)
+        if rows:
+            self._digest.end_s = self._digest.last_s = rows[-1][1] / 1000
+        self._row_count += len(rows)
+        if self._row_count >= _BATCH_ROWS:
+            self._convert_rows()
+
+    def finish(self) -> JournalDigest:
+        self._convert_rows()
+        self._digest.records += self._last_acks.values()
+        self._digest.series = dict(self._digest.series)
+        return self._digest
+
+    def _add_sample(self, record: JournalRecord) -> None:
+        sample = record.data.get("sample")
+        data = sample if isinstance(sample, dict) else {}
+        readings = self._digest.series[_to_text(data.get("signal")), _to_text(data.get("source"))]
+        readings.at_s.append(record.t)
+        readings.values.append(_to_value(data.get("value")))
+
+    def _add_acknowledgement(self, record: JournalRecord) -> None:
+        host = _to_text(record.data.get("host"))
+        if host not in self._last_acks or record.data.get("verb") == "kill":
+            self._digest.records.append(record)
+        self._last_acks[host] = record
+
+    def _add_repeated(self, record: JournalRecord) -> None:
+        subject = repr((record.kind, *map(record.data.get, ("host", "processes", "step"))))
+        if subject not in self._repeats:
+            self._repeats.add(subject)
+            self._digest.records.append(record)
+
+    def _add_row_of_new_layout(self, row: Row) -> None:
+        kind = self.decoder.definitions[row[0]]["kind"]
+        if kind in (SAMPLE_KIND, ACK_KIND):
+            self._rows[row[0]] = [row]
+            return
+        self._digest.has_probe_data |= kind == PROBE_KIND
+        for record in () if kind == PROBE_KIND else self.decoder.unpack_row(row, 0):
+            self._add_repeated(record)
+        self._repeated_layouts.add(row[0])
+
+    def _convert_rows(self) -> None:
+        columns = defaultdict[SeriesKey, list[tuple[Sequence[float], Sequence[object]]]](list)
+        acks: list[Row] = []
+        for number, rows in self._rows.items():
+            layout: Mapping[str, Any] = self.decoder.definitions[number]
+            if layout["kind"] == ACK_KIND:
+                acks.append(rows[-1])
+                continue
+            _, times_ms, *others = zip(*rows, strict=False)
+            times_s, signals = array("d", [at_ms / 1000 for at_ms in times_ms]), layout["signals"]
+            for signal, values in zip(signals, others[FIRST_VALUE - 2 :][: len(signals)], strict=True):
+                columns[_to_text(signal), _to_text(layout["source"])].append((times_s, values))
+        self._rows, self._row_count = {}, 0
+        for key, parts in columns.items():
+            _extend_readings(self._digest.series[key], parts)
+        for row in sorted(acks, key=itemgetter(1)):
+            self._add_acknowledgement(next(self.decoder.unpack_row(row, 0)))
+
+
+def digest_records(records: Iterable[JournalRecord]) -> JournalDigest:
+    builder = DigestBuilder()
+    for record in records:
+        builder.add_record(record)
+    return builder.finish()
+
+
+def _extend_readings(readings: Readings, parts: Sequence[tuple[Sequence[float], Sequence[Any]]]) -> None:
+    """A series is in several layouts if its scrapes did not always have the same signals."""
+    times_s, values = parts[0]
+    if len(parts) > 1:
+        pairs = sorted((pair for part in parts for pair in zip(*part, strict=True)), key=itemgetter(0))
+        times_s, values = zip(*pairs, strict=True)
+    readings.at_s.extend(times_s)
+    is_plain = None not in values and math.isfinite(sum(values))
+    readings.values.extend(array("d", values if is_plain else map(_to_value, values)))
+
+
+def _to_text(value: object) -> str:
+    return value if isinstance(value, str) else ""
+
+
+def _to_value(value: object) -> float:
+    """Return NaN for anything but a finite number."""
+    is_number = isinstance(value, int | float) and not isinstance(value, bool) and abs(value) <= sys.float_info.max
+    return value if is_number else math.nan  # type: ignore[return-value]

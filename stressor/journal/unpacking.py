@@ -1,0 +1,76 @@
+"""Turn the rows that `journal.packing` wrote back into records."""
+
+from collections.abc import Container, Iterator, Mapping
+from dataclasses import dataclass, field
+from itertools import zip_longest
+from typing import Any
+
+from stressor.journal.records import PROBE_KIND, SAMPLE_KIND, JournalRecord
+
+DAMAGE_ERRORS = (ArithmeticError, LookupError, TypeError, ValueError)
+"""What a packed line of the wrong shape raises."""
+FIRST_VALUE = 3
+"""The position of the first value in a row of samples."""
+
+Row = list[Any]
+
+
+@dataclass(slots=True)
+class RowDecoder:
+    """Holds the definitions of the packed lines read so far. Its methods raise DAMAGE_ERRORS."""
+
+    definitions: dict[int, Any] = field(default_factory=dict)
+
+    def read_rows(self, line: JournalRecord) -> list[Row]:
+        """Store the line's definitions and return its rows."""
+        data: Mapping[str, Any] = line.data
+        if "define" in data:
+            self.definitions.update(enumerate(data["define"], data["first"]))
+        rows: list[Row] = data.get("rows", [])
+        return rows
+
+    def unpack_line(self, line: JournalRecord, kinds: Container[str] | None = None) -> list[JournalRecord]:
+        """Return the line's records, or only those of `kinds`."""
+        base_ms = round(line.t * 1000)
+        rows = (row for row in self.read_rows(line) if kinds is None or self.definitions[row[0]]["kind"] in kinds)
+        return [record for row in rows for record in self.unpack_row(row, base_ms)]
+
+    def unpack_row(self, row: Row, base_ms: int) -> Iterator[JournalRecord]:
+        layout, t = self.definitions[row[0]], (base_ms + row[1]) / 1000
+        kind = str(layout["kind"])
+        if kind == SAMPLE_KIND:
+            for sample in self._unpack_samples(layout, row, base_ms):
+                yield JournalRecord(t, kind, {"at_s": t, "sample": sample})
+        elif kind == PROBE_KIND:
+            yield JournalRecord(t, kind, {"at_s": t, "windows": [_unpack_window(layout, row, base_ms)]})
+        else:
+            arrival = {"at_s": t} if kind.startswith("event.") else {}
+            numbers = dict(zip(layout["fields"], row[2:], strict=True))
+            yield JournalRecord(t, kind, {**arrival, **layout["data"], **numbers})
+
+    def _unpack_samples(self, layout: Mapping[str, Any], row: Row, base_ms: int) -> Iterator[dict[str, object]]:
+        end, at_s = FIRST_VALUE + len(layout["signals"]), (base_ms + row[2]) / 1000
+        counts, details = (*row[end:], (), ())[:2]
+        values = zip(layout["signals"], row[FIRST_VALUE:end], strict=True)
+        for (signal, value), count, detail in zip_longest(values, counts, details):
+            yield {
+                "at_s": at_s,
+                "signal": signal,
+                "source": layout["source"],
+                "value": None if value is None else float(value),
+                "n": count,
+                "detail": self.definitions[detail] if isinstance(detail, int) else detail or "",
+            }
+
+
+def _unpack_window(layout: Mapping[str, Any], row: Row, base_ms: int) -> dict[str, object]:
+    _, _, from_ms, to_ms, timeouts, errors, *numbers = row
+    return {
+        "server": layout["server"],
+        "verb": layout["verb"],
+        "from_s": (base_ms + from_ms) / 1000,
+        "to_s": (base_ms + to_ms) / 1000,
+        "counts": [list(pair) for pair in zip(numbers[::2], numbers[1::2], strict=True)],
+        "timeouts": timeouts,
+        "errors": errors,
+    }

@@ -1,0 +1,36 @@
+"""Read what `stressor status` shows. For a long run it starts at a checkpoint and analyses no phase."""
+
+from pathlib import Path
+
+from stressor.common.results import PhaseResult
+from stressor.journal.checkpoint import RecentJournal, read_since_checkpoint
+from stressor.journal.reader import JournalHeader, read_journal
+from stressor.model import Verdict
+from stressor.report.model import RunReport
+from stressor.report.phase_progress import list_phase_results
+from stressor.report.records import get_mapping, get_text
+from stressor.report.summary import summarize_run
+from stressor.report.verdict import VERDICT_KIND
+
+
+def read_status(path: Path) -> tuple[JournalHeader | None, RunReport]:
+    """Return a report whose phases and stop may lack their analysis. Raises JournalError."""
+    recent = read_since_checkpoint(path)
+    if recent is not None and (report := _summarize_without_analysis(recent)) is not None:
+        return recent.journal.header, report
+    # Not at the top: the workloads take half of the import time.
+    from stressor.report.builder import build_report
+
+    journal = read_journal(path)
+    return journal.header, build_report(journal)
+
+
+def _summarize_without_analysis(recent: RecentJournal) -> RunReport | None:
+    """Return None if the analysis of a phase could change the verdict: load has ended, and no verdict is recorded."""
+    journal = recent.journal
+    kinds = {record.kind for record in journal.records}
+    if VERDICT_KIND not in kinds and not kinds.isdisjoint(("event.LoadFinished", "effect.StopLoad")):
+        return None
+    steps = (get_mapping(record.data, "step") for record in journal.filter_records(("effect.StartLoad",)))
+    started = (PhaseResult(get_text(step, "phase"), get_text(step, "kind"), Verdict.UNKNOWN, "") for step in steps)
+    return summarize_run(journal, list_phase_results(journal, started), recent.totals, is_analysed=False)

@@ -1,0 +1,425 @@
+"""Replay a journal's events and effects: the stage, steps, guards, stop, proofs and verdict of its run."""
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from stressor.common.results import PhaseResult
+from stressor.common.verdict import merge_verdicts
+from stressor.controller.dependencies import ResumedRun
+from stressor.controller.events import LeaderMoved
+from stressor.controller.leader_transfer import LeaderState
+from stressor.controller.parts import is_part_source
+from stressor.errors import ExitCode
+from stressor.journal.digest import SignalTotals
+from stressor.journal.reader import Journal, JournalHeader
+from stressor.journal.records import JournalRecord
+from stressor.model import HostState, Verdict
+from stressor.report import records
+from stressor.report.model import (
+    BreachFact,
+    CleanupFact,
+    GuardFact,
+    HostTiming,
+    PlanFact,
+    ProofFact,
+    RecoveryFact,
+    RunReport,
+    SignalFact,
+    StepFact,
+    StopFact,
+)
+from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
+from stressor.report.proofs import ProofTracker
+from stressor.report.resume_command import build_resume_command
+from stressor.report.verdict import RULES_KIND, VERDICT_KIND, RunVerdict, evaluate_run, prefer_recorded, read_verdict
+
+_AFTER_STOP = frozenset({"cleaning", "ended"})
+
+
+def summarize_run(
+    journal: Journal, phases: tuple[PhaseResult, ...], earlier: Iterable[SignalTotals] = (), *, is_analysed: bool = True
+) -> RunReport:
+    """Build the report around the results of its phases. `earlier` covers samples that `journal` leaves out.
+
+    Without `is_analysed`, `phases` only say how far each got, and a recorded verdict is not checked against them.
+    """
+    signals = tuple(SignalFact(*totals) for totals in journal.digest.sum_series(earlier))
+    builder = _ReportBuilder(arrived_s=journal.digest.arrived_s, signals=signals)
+    for record in journal.digest.records:
+        builder.apply_record(record)
+    return _finish_report(journal, builder, phases, is_analysed)
+
+
+@dataclass(slots=True)
+class _ReportBuilder:
+    """The state after the records applied so far."""
+
+    stage: str = "created"
+    plan: PlanFact | None = None
+    steps: dict[int, StepFact] = field(default_factory=dict)
+    step: int | None = None
+    stop: StopFact | None = None
+    warnings: list[BreachFact] = field(default_factory=list)
+    guarded: tuple[str, ...] = ()
+    guards: dict[str, GuardFact] = field(default_factory=dict)
+    proofs: ProofTracker = field(default_factory=ProofTracker)
+    acked_s: dict[str, float] = field(default_factory=dict)
+    proven_s: dict[str, float] = field(default_factory=dict)
+    arrived_s: dict[tuple[str, str], float] = field(default_factory=dict)
+    signals: tuple[SignalFact, ...] = ()
+    cleanup: CleanupFact | None = None
+    recovery: RecoveryFact | None = None
+    manual_abort_commands: tuple[str, ...] = ()
+    suspend_only: bool = False
+    finish: RunVerdict | None = None
+    recorded: RunVerdict | None = None
+    rules_version: int = 1
+    unknown_kinds: dict[str, None] = field(default_factory=dict)
+    continued: ResumedRun | None = None
+    ramp_phases: frozenset[str] = frozenset()
+    dropped_steps: int = 0
+
+    @property
+    def exit_code(self) -> int | None:
+        """The controller's exit code, or that of an error which ended the run without one."""
+        end = self.finish or self.recorded
+        return None if end is None else end.exit_code
+
+    def apply_record(self, record: JournalRecord) -> None:
+        handler = _HANDLERS.get(record.kind)
+        if handler is not None:
+            handler(self, record)
+        elif record.kind not in _IGNORED_KINDS and not record.kind.startswith("note."):
+            self.unknown_kinds[record.kind] = None
+
+    def _enter_stage(self, stage: str) -> None:
+        """Enter a stage. An abort can only be followed by cleanup or the end (I3)."""
+        if self.stage != "aborting" or stage in _AFTER_STOP:
+            self.stage = stage
+
+    def _update_guard(self, record: JournalRecord, **changes: Any) -> None:
+        host = records.get_text(record.data, "host")
+        self.guards[host] = replace(self.guards.get(host) or GuardFact(host), **changes)
+
+    def _update_step(self, index: int | None, change: Callable[[StepFact], StepFact]) -> None:
+        if index is not None and index in self.steps:
+            self.steps[index] = change(self.steps[index])
+
+    def on_plan(self, record: JournalRecord) -> None:
+        self.plan = records.parse_plan_summary(record.data)
+        self.guarded = self.plan.guarded
+        self.ramp_phases = frozenset(records.get_mapping(record.data, "ramps"))
+
+    def on_decision(self, record: JournalRecord) -> None:
+        """Steps that a search does not need no longer count as planned."""
+        if self.plan is not None and (dropped := records.get_int(record.data, "dropped_steps")):
+            plan, self.dropped_steps = self.plan, self.dropped_steps + dropped
+            self.plan = replace(plan, steps=plan.steps - dropped, spare_steps=max(0, plan.spare_steps - dropped))
+
+    def on_continued(self, record: JournalRecord) -> None:
+        self.continued = records.parse_resumed_run(record.data)
+
+    def on_manual_abort(self, record: JournalRecord) -> None:
+        self.manual_abort_commands = records.get_texts(record.data, "commands")
+
+    def on_arm(self, record: JournalRecord) -> None:
+        self.guarded = self.guarded or records.get_texts(record.data, "hosts")
+        self._enter_stage("arming")
+
+    def on_armed(self, record: JournalRecord) -> None:
+        facts = records.get_texts(record.data, "facts")
+        self._update_guard(record, armed_s=record.t, facts=facts)
+        armed = {guard.host for guard in self.guards.values() if guard.armed_s is not None}
+        if armed.issuperset(self.guarded) and self.stage == "arming":
+            self._enter_stage("baseline")
+
+    def on_refused(self, record: JournalRecord) -> None:
+        holder = records.get_text(record.data, "lock_holder")
+        reason = records.get_text(record.data, "reason") + (f" (held by run {holder})" if holder else "")
+        self._update_guard(record, refused=reason)
+
+    def on_acknowledged(self, record: JournalRecord) -> None:
+        self._update_guard(record, last_ack_s=record.t)
+        if self.stop is not None and records.get_text(record.data, "verb") == "kill":
+            self.acked_s.setdefault(records.get_text(record.data, "host"), record.t)
+
+    def on_lost(self, record: JournalRecord) -> None:
+        self._update_guard(record, lost=records.get_text(record.data, "reason"))
+
+    def on_tripped(self, record: JournalRecord) -> None:
+        """Ignore trips during cleanup: its tombstones trip every guard."""
+        if self.stage not in _AFTER_STOP:
+            self._update_guard(record, tripped=records.get_text(record.data, "reason"))
+
+    def on_start(self, record: JournalRecord) -> None:
+        step = records.get_mapping(record.data, "step")
+        index = records.get_int(step, "index")
+        if index is None:
+            return
+        self.step, self.proofs = index, ProofTracker()
+        if self.plan is not None:
+            spare_steps = max(0, self.plan.spare_steps - (step.get("spare") is True))
+            self.plan = replace(self.plan, spare_steps=spare_steps, dropped_before=self.dropped_steps)
+        self.steps[index] = StepFact(
+            index=index,
+            phase=records.get_text(step, "phase"),
+            kind=records.get_text(step, "kind"),
+            nodes=records.get_texts(step, "nodes"),
+            params=records.get_mapping(step, "params"),
+            verdict=Verdict.UNKNOWN,
+            ordered_s=record.t,
+        )
+        self._enter_stage("starting")
+
+    def on_created(self, record: JournalRecord) -> None:
+        step = records.get_int(record.data, "step")
+        self._update_step(step, lambda s: replace(s, created_s=record.t))
+        self._enter_stage("appearing")
+
+    def on_granted(self, _: JournalRecord) -> None:
+        self._enter_stage("loading")
+
+    def on_dropped(self, record: JournalRecord) -> None:
+        reason, created = records.get_text(record.data, "reason"), records.get_int(record.data, "created")
+        step = records.get_int(record.data, "step")
+        self._update_step(step, lambda s: replace(s, dropped=reason, created=created))
+
+    def on_seen(self, record: JournalRecord) -> None:
+        if records.get_int(record.data, "processes") and self.stage == "appearing":
+            self._enter_stage("loading")
+
+    def on_finished(self, record: JournalRecord) -> None:
+        result = records.parse_load_result(records.get_mapping(record.data, "result"))
+        step = records.get_int(record.data, "step")
+        self._update_step(step, lambda s: replace(s, results=(*s.results, result)))
+
+    def on_prove(self, record: JournalRecord) -> None:
+        self.proofs.record_request(records.get_texts(record.data, "hosts") if self.stop else (), record.t)
+        self._enter_stage("proving")
+
+    def on_warning(self, record: JournalRecord) -> None:
+        breach = records.parse_breach(records.get_mapping(record.data, "breach"))
+        if breach is not None:
+            self.warnings.append(breach)
+            self._update_step(self.step, lambda s: replace(s, breaches=(*s.breaches, breach)))
+
+    def on_stop(self, record: JournalRecord) -> None:
+        breach = records.parse_breach(records.get_mapping(record.data, "breach"))
+        reason, detail = records.get_text(record.data, "reason"), records.get_text(record.data, "detail")
+        self.stop = StopFact(record.t, reason, detail, breach, self._get_sample_time(breach), ())
+        self.proofs = ProofTracker()
+        self.proofs.record_request(self.guarded, record.t)
+        if breach is not None:
+            self._update_step(self.step, lambda s: replace(s, breaches=(*s.breaches, breach)))
+        self._enter_stage("aborting")
+
+    def _get_sample_time(self, breach: BreachFact | None) -> float | None:
+        """Return when the breaching sample arrived; None for a stale signal."""
+        if breach is None or breach.stale:
+            return None
+        return self.arrived_s.get((breach.signal, breach.source))
+
+    def on_proven(self, record: JournalRecord) -> None:
+        proof = self.proofs.record_proof(record)
+        if self.stop is not None and proof.proven:
+            self.proven_s.setdefault(proof.host, record.t)
+        elif proof.state is HostState.SURVIVORS:
+            self.proven_s.pop(proof.host, None)
+
+    def on_fallback_kill(self, record: JournalRecord) -> None:
+        self.proofs.record_fallback_kill(record)
+
+    def on_cleaning(self, record: JournalRecord) -> None:
+        self.suspend_only = record.data.get("suspend_only") is True
+        self._enter_stage("cleaning")
+
+    def on_cleaned(self, record: JournalRecord) -> None:
+        self.cleanup = CleanupFact(record.data.get("ok") is True, records.get_text(record.data, "detail"))
+
+    def on_recovery(self, record: JournalRecord) -> None:
+        self.recovery = records.parse_recovery_start(record.data)
+
+    def on_recovery_message(self, record: JournalRecord) -> None:
+        if self.recovery is not None:
+            messages = (*self.recovery.messages, records.get_text(record.data, "text"))
+            self.recovery = replace(self.recovery, messages=messages)
+
+    def on_recovered(self, record: JournalRecord) -> None:
+        if self.recovery is not None:
+            self.recovery = records.parse_recovery_end(self.recovery, record.data)
+
+    def on_end(self, record: JournalRecord) -> None:
+        self.finish = read_verdict(record)
+        self._enter_stage("ended")
+
+    def on_verdict(self, record: JournalRecord) -> None:
+        self.recorded = read_verdict(record)
+        self._enter_stage("ended")
+
+    def on_rules(self, record: JournalRecord) -> None:
+        self.rules_version = records.get_int(record.data, "version") or 1
+
+
+_HANDLERS: Mapping[str, Callable[[_ReportBuilder, JournalRecord], None]] = {
+    "note.Plan": _ReportBuilder.on_plan,
+    "note.ByHand": _ReportBuilder.on_manual_abort,
+    "note.Continued": _ReportBuilder.on_continued,
+    "note.RecoveryBegun": _ReportBuilder.on_recovery,
+    "note.RecoveryTold": _ReportBuilder.on_recovery_message,
+    "note.RecoveryEnded": _ReportBuilder.on_recovered,
+    "effect.ArmGuards": _ReportBuilder.on_arm,
+    "event.GuardArmed": _ReportBuilder.on_armed,
+    "event.GuardRefused": _ReportBuilder.on_refused,
+    "event.GuardAcknowledged": _ReportBuilder.on_acknowledged,
+    "event.GuardLost": _ReportBuilder.on_lost,
+    "event.GuardTripped": _ReportBuilder.on_tripped,
+    "effect.StartLoad": _ReportBuilder.on_start,
+    "effect.RecordDecision": _ReportBuilder.on_decision,
+    "event.LoadCreated": _ReportBuilder.on_created,
+    "effect.GrantRequests": _ReportBuilder.on_granted,
+    "event.StartDropped": _ReportBuilder.on_dropped,
+    "event.LoadSeen": _ReportBuilder.on_seen,
+    "event.LoadFinished": _ReportBuilder.on_finished,
+    "effect.ProveClean": _ReportBuilder.on_prove,
+    "effect.WarnOperator": _ReportBuilder.on_warning,
+    "effect.StopLoad": _ReportBuilder.on_stop,
+    "event.HostProven": _ReportBuilder.on_proven,
+    "effect.ColdKill": _ReportBuilder.on_fallback_kill,
+    "effect.CleanUp": _ReportBuilder.on_cleaning,
+    "event.CleanupDone": _ReportBuilder.on_cleaned,
+    "effect.Finish": _ReportBuilder.on_end,
+    VERDICT_KIND: _ReportBuilder.on_verdict,
+    RULES_KIND: _ReportBuilder.on_rules,
+}
+_IGNORED_KINDS = frozenset(
+    {
+        "event.Tick",
+        "event.StopRequested",
+        "event.PodsPending",
+        "event.PodsChecked",
+        "effect.GrantProbe",
+        "effect.StopProbe",
+        "effect.Beat",
+        "effect.SkipPhase",
+        "effect.ExtendIdle",
+        "effect.SetBaseline",
+        "effect.WatchLoad",
+        "effect.MoveLeader",
+        "event.LeaderMoved",
+        "effect.Disarm",
+    }
+)
+
+
+def _finish_report(
+    journal: Journal, builder: _ReportBuilder, phases: tuple[PhaseResult, ...], is_analysed: bool
+) -> RunReport:
+    header = journal.header
+    started = any(not step.never_started for step in builder.steps.values())
+    accepted = builder.exit_code not in (None, ExitCode.NOT_PROVEN_DEAD)
+    proofs = builder.proofs.get_final_proofs(builder.guarded, accepted=accepted) if started else ()
+    steps = tuple(_evaluate_step(step, builder) for step in builder.steps.values())
+    # A level that a ramp could not carry is a result, so only the phase's analysis judges such steps.
+    evidence = _list_evidence(tuple(step for step in steps if step.phase not in builder.ramp_phases), proofs)
+    computed = builder.finish
+    if computed is not None and is_analysed:
+        computed = evaluate_run(computed, phases, builder.continued, evidence, builder.rules_version)
+    elif computed is not None and computed.exit_code != ExitCode.NOT_PROVEN_DEAD:
+        computed = None
+    end = prefer_recorded(builder.recorded, computed)
+    so_far = (*evidence, *(p.verdict for p in (*list_inherited_phases(builder.continued, phases), *phases)))
+    summary = (end.summary if end else "", "" if builder.finish else describe_final_leader(journal))
+    return RunReport(
+        run=header.run if header else "",
+        cluster=header.cluster if header else "",
+        suite=header.suite if header else "",
+        user=header.user if header else "",
+        host=header.host if header else "",
+        argv=header.argv if header else (),
+        reason=header.reason if header else "",
+        started_unix_s=header.anchor_unix_s if header else None,
+        stage=builder.stage,
+        verdict=end.verdict if end else merge_verdicts((Verdict.UNKNOWN, *so_far)),
+        exit_code=end.exit_code if end else None,
+        summary="; ".join(filter(None, summary)),
+        next_command=_choose_next_command(header, builder, started, proofs, phases),
+        is_truncated=journal.is_truncated,
+        last_s=journal.digest.last_s,
+        plan=builder.plan,
+        steps=steps,
+        phases=phases,
+        stop=_add_host_timings(builder),
+        warnings=tuple(builder.warnings),
+        proofs=proofs,
+        guards=tuple(builder.guards.values()),
+        signals=builder.signals,
+        cleanup=builder.cleanup,
+        recovery=builder.recovery,
+        manual_abort_commands=builder.manual_abort_commands,
+        unknown_kinds=tuple(builder.unknown_kinds),
+        continued=builder.continued,
+    )
+
+
+def _evaluate_step(step: StepFact, builder: _ReportBuilder) -> StepFact:
+    """Set the step's verdict from its results (one per node) and from a stop during it."""
+    verdicts = [result.verdict for result in step.results]
+    if {result.node for result in step.results if not is_part_source(result.node)} != set(step.nodes):
+        verdicts.append(Verdict.UNKNOWN)
+    if builder.stop is not None and step.index == builder.step:
+        verdicts.append(Verdict.FAIL if builder.stop.breach else Verdict.UNKNOWN)
+    return replace(step, verdict=merge_verdicts(verdicts))
+
+
+def _list_evidence(steps: tuple[StepFact, ...], proofs: tuple[ProofFact, ...]) -> list[Verdict]:
+    """The verdict of each step, and one for each host that is not proven clean."""
+    verdicts = [step.verdict for step in steps]
+    verdicts += [
+        Verdict.FAIL if proof.state is HostState.SURVIVORS else Verdict.UNKNOWN for proof in proofs if not proof.proven
+    ]
+    return verdicts
+
+
+def _choose_next_command(
+    header: JournalHeader | None,
+    builder: _ReportBuilder,
+    started: bool,
+    proofs: tuple[ProofFact, ...],
+    phases: tuple[PhaseResult, ...],
+) -> str:
+    proven = bool(proofs) and all(proof.proven for proof in proofs)
+    if header is None or (started and not proven) or builder.exit_code == ExitCode.NOT_PROVEN_DEAD:
+        return "stressor abort"
+    if builder.recovery is not None and builder.recovery.next_command:
+        return builder.recovery.next_command
+    cleaned = builder.cleanup is not None and builder.cleanup.ok and not builder.suspend_only
+    if started and not cleaned:
+        return f"stressor cleanup --run {header.run}"
+    completed = builder.stop is None and builder.exit_code is not None and started
+    if completed and any(phase.measured == NOT_RUN for phase in phases):
+        return build_resume_command(header.run, header.suite, header.argv)
+    return f"stressor report {header.run}"
+
+
+def _add_host_timings(builder: _ReportBuilder) -> StopFact | None:
+    if builder.stop is None:
+        return None
+    hosts = dict.fromkeys((*builder.guarded, *builder.acked_s, *builder.proven_s))
+    proven_s = {h: at_s for h, at_s in builder.proven_s.items() if h not in builder.proofs.unseen_load}
+    timings = tuple(HostTiming(h, builder.acked_s.get(h), proven_s.get(h)) for h in hosts)
+    return replace(builder.stop, hosts=timings)
+
+
+def describe_final_leader(journal: Journal) -> str:
+    """Describe who leads etcd after an unfinished run; "" if leadership was not moved or was restored."""
+    leadership = LeaderState()
+    for record in journal.filter_records(("effect.MoveLeader", "event.LeaderMoved")):
+        to = records.get_text(record.data, "to")
+        if record.kind == "effect.MoveLeader":
+            leadership = leadership.begin_transfer(to, ())
+        else:
+            was, now = (records.get_text(record.data, key) or None for key in ("was", "now"))
+            problem = records.get_text(record.data, "problem")
+            leadership = leadership.apply_result(LeaderMoved(record.t, to, was, now, problem))
+    return "" if leadership.is_original_leader else leadership.describe_status()
