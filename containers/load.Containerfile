@@ -26,6 +26,16 @@ RUN set -eu; \
         dpkg-query -s "$package" >"/out/var/lib/dpkg/status.d/$package"; \
         cp --parents -L "/usr/share/doc/$package/copyright" /out || true; \
     done
+# Debian has no vegeta package. Go verifies the modules against its checksum database.
+ARG VEGETA=
+ARG GOPROXY
+RUN set -eu; \
+    [ -n "$VEGETA" ] || exit 0; \
+    apt-get update; \
+    DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends ca-certificates golang-go; \
+    module="github.com/tsenart/vegeta/v12@$VEGETA"; \
+    CGO_ENABLED=0 GOBIN=/out/usr/bin go install -trimpath -ldflags "-s -w -X main.Version=$VEGETA" "$module"; \
+    install -D -m 644 "$(go env GOMODCACHE)/$module/LICENSE" /out/usr/share/doc/vegeta/copyright
 COPY --chmod=755 entrypoint.sh /out/usr/local/bin/stressor-entry
 
 FROM scratch

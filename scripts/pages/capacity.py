@@ -84,7 +84,19 @@ def _render_pod_startup(data: dict[str, Any]) -> Iterator[str]:
     yield f"Nights that measured nothing and were repeated: {len(data['repeated'])}."
 
 
+def _render_api_distributed(data: dict[str, Any]) -> Iterator[str]:
+    rows = [
+        [str(step["pods"]), f"{step['planned_per_s']:,}", f"{step['offered_per_s']:,.0f}"] for step in data["growth"]
+    ]
+    yield from render_markdown_table(("Pods", "Planned requests/s", "Offered requests/s"), rows)
+    pods, alone = (", ".join(f"{rate:,.0f}" for rate in data[key]) for key in ("pods_per_s", "alone_per_s"))
+    yield ""
+    yield f"At saturation, the servers answered {pods} requests a second from the pods, and {alone} from vegeta alone."
+    yield f"The ratio of the medians is {data['ratio']:.2f}."
+
+
 RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
+    "api-distributed": _render_api_distributed,
     "healthy": _render_healthy,
     "knee": _render_knee,
     "placement": _render_placement,

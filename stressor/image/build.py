@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from stressor.config.load_image import compute_default_image, read_default_base
 from stressor.errors import ConfigError
-from stressor.image.builder import Builder, compute_base_name, find_local_base
+from stressor.image.builder import VEGETA_SUFFIX, Builder, compute_base_name, find_local_base
 from stressor.image.model import ImageError
 from stressor.image.parse import normalize_architecture
 from stressor.kube.images import is_valid_image_name, parse_reference
@@ -32,6 +32,7 @@ def build_if_needed(
     *,
     base: str | None = None,
     force: bool = False,
+    with_vegeta: bool = False,
 ) -> bool:
     """Return whether a build was needed. Without `base`, an image on any base is up to date.
 
@@ -39,7 +40,8 @@ def build_if_needed(
     """
     root = None if base is None else find_local_base(base)
     base_image = base if root is None else compute_base_name(root, architecture)
-    recipe, stored = parse_reference(compute_default_image()).tag, builder.inspect_image(image)
+    recipe = parse_reference(compute_default_image()).tag + (VEGETA_SUFFIX if with_vegeta else "")
+    stored = builder.inspect_image(image)
     is_current = stored is not None and (stored.architecture, stored.recipe) == (architecture, recipe)
     if stored is not None and is_current and base_image in (None, stored.base) and not force:
         return False

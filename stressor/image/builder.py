@@ -16,13 +16,16 @@ from pathlib import Path
 from stressor.common.supervisor import build_prefix
 from stressor.config.load_image import get_build_context_dir, get_containerfile_path
 from stressor.errors import ConfigError, Refused
-from stressor.image.model import ImageError
+from stressor.image.model import VEGETA_VERSION, ImageError
 from stressor.kube.images import is_valid_image_name
 
 BUILDERS = ("podman", "docker", "buildah")
 PROBE_DEADLINE_S = 20.0
 BUILD_DEADLINE_S = 3600.0
 BASE_LABEL = "dev.stressor.base"
+VEGETA_SUFFIX = "-vegeta"
+"""Ends the recipe, and the default tag, of an image with vegeta."""
+_VEGETA_OPTIONS = (f"--build-arg=VEGETA={VEGETA_VERSION}", "--build-arg=GOPROXY")
 RECIPE_LABEL = "dev.stressor.recipe"
 _ERROR_LINES = 12
 
@@ -73,6 +76,7 @@ class Builder:
             *(() if use_cache else ("--no-cache",)),
             f"--platform=linux/{architecture}",
             f"--build-arg=BASE={base}",
+            *(_VEGETA_OPTIONS if recipe.endswith(VEGETA_SUFFIX) else ()),
             f"--label={BASE_LABEL}={base}",
             f"--label={RECIPE_LABEL}={recipe}",
             f"--file={get_containerfile_path()}",

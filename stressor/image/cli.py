@@ -17,7 +17,7 @@ from stressor.common.startup import announce_startup
 from stressor.common.text import RULE, escape_to_ascii, format_row, render_json_document
 from stressor.config.settings import load_settings
 from stressor.errors import ConfigError, ExitCode, Refused
-from stressor.image.builder import BUILDERS, find_local_base, select_builder
+from stressor.image.builder import BUILDERS, VEGETA_SUFFIX, find_local_base, select_builder
 from stressor.image.model import DEFAULT_RATE_BYTES, LoadResult, LoadStatus
 from stressor.image.parse import MIB
 from stressor.plan.suites import PHASE_FILE
@@ -48,8 +48,11 @@ def image_group() -> None:
     help="Architecture of the nodes. Default: this machine's.",
 )
 @click.option("--force", is_flag=True, help="Build even if the image is up to date, without cached layers.")
+@click.option("--with-vegeta", is_flag=True, help="Add vegeta, for phases of kind api_distributed. Needs a Go proxy.")
 @_builder_option
-def build(image: str | None, base: str | None, arch: str | None, force: bool, builder: str | None) -> None:
+def build(
+    image: str | None, base: str | None, arch: str | None, force: bool, with_vegeta: bool, builder: str | None
+) -> None:
     """Build the load image on this machine, and print its name.
 
     \b
@@ -60,12 +63,13 @@ def build(image: str | None, base: str | None, arch: str | None, force: bool, bu
         from stressor.config.load_image import compute_default_image
         from stressor.image.build import build_if_needed, get_local_architecture, require_tagged_name
 
-    name = image or compute_default_image()
+    name = image or compute_default_image() + (VEGETA_SUFFIX if with_vegeta else "")
     require_tagged_name(name)
     if base is not None:
         find_local_base(base)
     architecture = arch or get_local_architecture()
-    if not build_if_needed(select_builder(builder, name), name, architecture, print_stderr, base=base, force=force):
+    selected = select_builder(builder, name)
+    if not build_if_needed(selected, name, architecture, print_stderr, base=base, force=force, with_vegeta=with_vegeta):
         print_stderr(f"{name} is up to date")
     click.echo(name)
 

@@ -11,8 +11,9 @@ DEFAULT_RATE_BYTES = 20 * 2**20
 """Uncompressed bytes per second."""
 DEFAULT_PULL_LIMIT_S = 300
 
-TOOLS = ("fio", "stress-ng", "iperf3")
+TOOLS, OPTIONAL_TOOL = ("fio", "stress-ng", "iperf3"), "vegeta"
 """Must match the list in query.sh."""
+VEGETA_VERSION = "v12.13.0"
 
 
 class ImageError(StressorError):

@@ -1,7 +1,7 @@
 """Parse the output of `query.sh`, and decide whether an import fits on the node."""
 
 from stressor.common.framing import parse_facts
-from stressor.image.model import TOOLS, RuntimeState, RuntimeUnknown
+from stressor.image.model import OPTIONAL_TOOL, TOOLS, RuntimeState, RuntimeUnknown
 
 MIB = 1024 * 1024
 MIN_FREE_RATIO = 0.15
@@ -20,7 +20,7 @@ def parse_runtime_state(text: str) -> RuntimeState | RuntimeUnknown:
     machine, image_id = facts.get_last("machine"), facts.get_last("id") or ""
     if not machine or not facts.get_all("id"):
         return RuntimeUnknown(facts.get_last("error") or "the container runtime gave no answer")
-    versions = {tool: line for tool in TOOLS for line in facts.get_all(tool)}
+    versions = {tool: line for tool in (*TOOLS, OPTIONAL_TOOL) for line in facts.get_all(tool)}
     free_bytes, total_bytes = _parse_kib(facts.get_last("free_kib")), _parse_kib(facts.get_last("total_kib"))
     last_abort = facts.get_last("last_abort") or ""
     return RuntimeState(normalize_architecture(machine), image_id, free_bytes, total_bytes, versions, last_abort)

@@ -15,7 +15,8 @@ print_image_id() {
 
 print_tool_versions() {
     # shellcheck disable=SC2016 # expanded in the container
-    script='for t in fio stress-ng iperf3; do echo "$t=$(timeout 5 $t --version 2>/dev/null | head -n 1)"; done'
+    script='for t in fio stress-ng iperf3 $(command -v vegeta); do
+        echo "${t##*/}=$(timeout 5 $t --version 2>/dev/null | head -n 1)"; done'
     if [ "$runtime" = containerd ]; then
         # ctr 1.6 has no --user, and takes the image's user.
         set --

@@ -26,7 +26,7 @@ def read_tool_versions(
     if state.image_id in cache:
         return replace(state, tool_versions=cache[state.image_id])
     # A tool without output may have timed out, so only complete answers are kept.
-    if all(state.tool_versions.get(tool) for tool in TOOLS):
+    if all(state.tool_versions.get(tool) for tool in (*TOOLS, *state.tool_versions)):
         entries = [*cache.items(), (state.image_id, state.tool_versions)][-MAX_CACHED_IMAGES:]
         with suppress(OSError):
             write_atomically(path, json.dumps(dict(entries)).encode())
@@ -37,6 +37,6 @@ def _read_cache(path: Path) -> dict[str, Mapping[str, str]]:
     """A missing or damaged cache is empty."""
     try:
         entries = json.loads(path.read_bytes()).items()
-        return {image_id: {tool: str(versions[tool]) for tool in TOOLS} for image_id, versions in entries}
+        return {image_id: {tool: str(versions[tool]) for tool in (*TOOLS, *versions)} for image_id, versions in entries}
     except (OSError, ValueError, AttributeError, LookupError, TypeError):
         return {}

@@ -24,7 +24,7 @@ PEER = "PEER"
 @wire.names(
     "cpu_limit_cores cpu_request_cores memory_limit_bytes memory_request_bytes held_bytes",
     "scratch_bytes host_path host_path_bytes ios_per_s storage_class claim_bytes claim_file_bytes",
-    "host_network server on_host from_here pods may_wait",
+    "host_network server on_host from_here pods may_wait reads_api?",
 )
 @dataclass(frozen=True, slots=True)
 class LoadRequirements:
@@ -43,7 +43,8 @@ class LoadRequirements:
     With `on_host` there is no pod: the load runs on the node in a transient scope, and the other fields do not apply.
     With `from_here`, stressor itself sends requests to the node's API server or etcd.
 
-    `pods` run on each node at once. With `may_wait`, pods that do not fit may stay Pending.
+    `pods` run on each node at once. With `may_wait`, pods that do not fit may stay Pending. With `reads_api`,
+    they mount the token of a service account that may read the namespace's ConfigMaps.
     """
 
     cpu_limit_cores: float = 1.0
@@ -64,6 +65,7 @@ class LoadRequirements:
     from_here: bool = False
     pods: int = 1
     may_wait: bool = False
+    reads_api: bool = False
 
     @property
     def privileged_feature(self) -> str:
@@ -275,7 +277,7 @@ def _build_pod_spec(run: str, node: str, needs: LoadRequirements) -> Manifest:
         "restartPolicy": "Never",
         "terminationGracePeriodSeconds": _GRACE_S,
         "enableServiceLinks": False,
-        "automountServiceAccountToken": False,
+        "automountServiceAccountToken": needs.reads_api,
         "nodeSelector": {"kubernetes.io/hostname": node},
         "securityContext": {
             "runAsNonRoot": True,

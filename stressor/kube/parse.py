@@ -532,6 +532,7 @@ def get_kind_path(kind: str, namespace: str) -> str:
         "Secret": f"{namespace_path}/secrets",
         "ResourceQuota": f"{namespace_path}/resourcequotas",
         "Job": f"/apis/batch/v1/namespaces/{namespace}/jobs",
+        "Role": f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/roles",
         "RoleBinding": f"/apis/rbac.authorization.k8s.io/v1/namespaces/{namespace}/rolebindings",
     }
     if kind not in paths:

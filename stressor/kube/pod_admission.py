@@ -4,13 +4,14 @@ Pod Security, SCCs, quotas and most policies judge pods, not Jobs. An accepted J
 """
 
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from stressor.errors import KubeError
 from stressor.kube import openshift
 from stressor.kube.api import NO_DRY_RUN
+from stressor.kube.api_reader_role import build_reader_role
 from stressor.kube.job import LoadRequirements, Manifest
 from stressor.kube.model import AccessQuery, DryRunResult, Kube
 from stressor.kube.pod_causes import NAMESPACE_NOT_READY
@@ -37,13 +38,14 @@ class PodAdmission:
     _can_dry_run: bool = field(default=True, init=False)
 
     def build_bindings(
-        self, run: str, namespace: str, requirements: Iterable[LoadRequirements]
+        self, run: str, namespace: str, requirements: Sequence[LoadRequirements]
     ) -> tuple[Manifest, ...]:
-        """Build the RoleBindings that the run's namespace needs for this load."""
+        """Build the Roles and RoleBindings that the run's namespace needs for this load."""
+        reader = build_reader_role(run, namespace) if any(needs.reads_api for needs in requirements) else ()
         sccs = openshift.list_extra_sccs(requirements)
         if not sccs or not self._is_openshift():
-            return ()
-        return tuple(openshift.build_scc_binding(run, namespace, scc) for scc in sccs)
+            return reader
+        return (*reader, *(openshift.build_scc_binding(run, namespace, scc) for scc in sccs))
 
     def build_secrets(self, run: str, namespace: str) -> tuple[Manifest, ...]:
         """Build the Secrets that adapted Jobs refer to."""

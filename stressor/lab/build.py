@@ -70,7 +70,7 @@ def _list_images(
         *(lab_images.define_program_image(name, version, {name: programs[name]}) for name in names),
         lab_images.define_program_image("etcd", lab_images.ETCD_TAG, etcd),
         lab_images.define_pause_image(pause),
-        lab_images.define_load_image(root, paths.image_folder),
+        lab_images.define_load_image(root, paths.image_folder, programs["vegeta"]),
     )
 
 
@@ -132,7 +132,8 @@ def _build_containerd_seed(paths: LabPaths, root: Path, tars: Path, progress: Ca
 
 def describe_load_image(paths: LabPaths) -> lab_images.ImageSpec:
     """Return the spec of the load image, without building it."""
-    return lab_images.define_load_image(rootfs.get_rootfs_path(paths), paths.image_folder)
+    vegeta = golang.get_binary_path(paths, golang.VEGETA)
+    return lab_images.define_load_image(rootfs.get_rootfs_path(paths), paths.image_folder, vegeta)
 
 
 def is_cache_cold(paths: LabPaths) -> bool:

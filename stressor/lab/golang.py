@@ -1,4 +1,4 @@
-"""Build Kubernetes and etcd binaries from Go modules, pinned by the go.sum files in `golang/`."""
+"""Build Kubernetes, etcd and vegeta from Go modules, pinned by the go.sum files in `golang/`."""
 
 import hashlib
 import os
@@ -10,6 +10,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+from stressor.image.model import VEGETA_VERSION
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.images import is_static_binary
 from stressor.lab.paths import ETCD_VERSION, KUBERNETES_VERSION, LabPaths
@@ -18,6 +19,7 @@ from stressor.lab.process import run_checked, run_unchecked
 _PINS_DIR = Path(__file__).with_name("golang")
 _BUILD_LIMIT_S = 3600.0
 """The longest single build took 326 s on 2 cores; a slow machine may need ten times that."""
+_VERSIONS = {"kubernetes": KUBERNETES_VERSION, "etcd": ETCD_VERSION, "vegeta": VEGETA_VERSION}
 _VERSION_PACKAGE = "k8s.io/component-base/version"
 
 
@@ -34,7 +36,7 @@ class GoProgram:
 
     @property
     def version(self) -> str:
-        return KUBERNETES_VERSION if self.module == "kubernetes" else ETCD_VERSION
+        return _VERSIONS[self.module]
 
 
 def _define_kubernetes_program(name: str, typical_duration: str, *version: str) -> GoProgram:
@@ -46,6 +48,7 @@ def _define_etcd_program(name: str, folder: str, *version: str) -> GoProgram:
     return GoProgram(name, "etcd", f"go.etcd.io/etcd/{folder}/v3", version, "10-20 s")
 
 
+VEGETA = GoProgram("vegeta", "vegeta", "github.com/tsenart/vegeta/v12", ("--version",), "10 s")
 PROGRAMS = (
     _define_kubernetes_program("kube-apiserver", "5-6 min"),
     _define_kubernetes_program("kube-controller-manager", "80-90 s"),
@@ -56,10 +59,13 @@ PROGRAMS = (
     _define_etcd_program("etcd", "server", "--version"),
     _define_etcd_program("etcdctl", "etcdctl", "version"),
     _define_etcd_program("etcdutl", "etcdutl", "version"),
+    VEGETA,
 )
 
 
 def _build_link_flags(program: GoProgram) -> str:
+    if program is VEGETA:
+        return f"-s -w -X main.Version={program.version}"
     if program.module != "kubernetes":
         return "-s -w"
     major, minor = KUBERNETES_VERSION.lstrip("v").split(".")[:2]
@@ -72,8 +78,7 @@ def compute_cache_key(module: str) -> str:
     digest = hashlib.sha256()
     for name in ("go.mod", "go.sum", "tools.go"):
         digest.update((_PINS_DIR / module / name).read_bytes())
-    version = KUBERNETES_VERSION if module == "kubernetes" else ETCD_VERSION
-    return f"{module}-{version}-{digest.hexdigest()[:12]}"
+    return f"{module}-{_VERSIONS[module]}-{digest.hexdigest()[:12]}"
 
 
 def get_binary_path(paths: LabPaths, program: GoProgram) -> Path:
@@ -88,7 +93,7 @@ def read_min_go_version() -> tuple[int, int]:
     """Return the highest `go` directive of the pinned modules."""
     matches = [
         re.search(r"^go (\d+)\.(\d+)", (_PINS_DIR / module / "go.mod").read_text(), re.MULTILINE)
-        for module in ("kubernetes", "etcd")
+        for module in _VERSIONS
     ]
     return max((int(m[1]), int(m[2])) for m in matches if m)
 

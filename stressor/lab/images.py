@@ -13,6 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from stressor.image.model import VEGETA_VERSION
 from stressor.lab import paths
 from stressor.lab.errors import LabError
 from stressor.lab.process import run_checked
@@ -112,10 +113,10 @@ def _apply_usr_merge(path: str) -> str:
     return f"{_USR_MERGE_LINKS[first]}/{rest}" if first in _USR_MERGE_LINKS else path.lstrip("/")
 
 
-def define_load_image(root: Path, image_folder: Path | None) -> ImageSpec:
-    """Define the load image: tools and libraries from `root`, plus stressor's entry point."""
+def define_load_image(root: Path, image_folder: Path | None, vegeta: Path) -> ImageSpec:
+    """Define the load image: tools and libraries from `root`, plus vegeta and stressor's entry point."""
     tools = [f"/usr/bin/{name}" for name in LOAD_TOOLS]
-    files = {path.lstrip("/"): resolve_rootfs_file(root, path) for path in tools}
+    files = {path.lstrip("/"): resolve_rootfs_file(root, path) for path in tools} | {"usr/bin/vegeta": vegeta}
     executable = set(files)
     dynamic = [path for path in tools if not path.endswith("busybox")]
     for path in find_shared_libraries(root, dynamic):
@@ -141,7 +142,7 @@ def define_load_image(root: Path, image_folder: Path | None) -> ImageSpec:
 
 def compute_load_image_name(root: Path, image_folder: Path | None) -> str:
     """Return the load image's name. The tag hashes the root filesystem, the tool list and `image/`."""
-    digest = hashlib.sha256(" ".join([root.name, *LOAD_TOOLS]).encode())
+    digest = hashlib.sha256(" ".join([root.name, *LOAD_TOOLS, VEGETA_VERSION]).encode())
     for source in sorted(image_folder.rglob("*")) if image_folder else ():
         if source.is_file():
             digest.update(f"\0{source.name}\0".encode() + source.read_bytes())

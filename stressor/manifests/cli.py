@@ -61,6 +61,7 @@ def manifests() -> None:
 )
 @click.option("--namespace", default="stressor", show_default=True, help="Namespace of the service account.")
 @click.option("--api-load", is_flag=True, help="Add permissions for phases of kind api.")
+@click.option("--api-distributed", is_flag=True, help="Add permissions for phases of kind api_distributed.")
 @click.option("--ceph", is_flag=True, help="Add permissions to query Ceph for the placement of volumes.")
 @click.option(
     "--openshift",
@@ -70,7 +71,14 @@ def manifests() -> None:
 @click.option("--rancher", is_flag=True, help="Add Rancher's permission to set a namespace's Pod Security level.")
 @click.option("--pull-secret", metavar="SOURCE", help="Add permissions for this pull secret: NAMESPACE/NAME or a file.")
 def print_rbac(
-    profile: str, namespace: str, api_load: bool, ceph: bool, openshift: bool, rancher: bool, pull_secret: str | None
+    profile: str,
+    namespace: str,
+    api_load: bool,
+    api_distributed: bool,
+    ceph: bool,
+    openshift: bool,
+    rancher: bool,
+    pull_secret: str | None,
 ) -> None:
     """Print a service account with least-privilege roles.
 
@@ -82,7 +90,12 @@ def print_rbac(
     """
     _validate_namespace(namespace)
     extras = ExtraPermissions(
-        api_load=api_load, ceph=ceph, openshift=openshift, rancher=rancher, pull_secret=pull_secret
+        api_load=api_load,
+        ceph=ceph,
+        openshift=openshift,
+        rancher=rancher,
+        pull_secret=pull_secret,
+        api_pods=api_distributed,
     )
     rbac_profile = RbacProfile(profile)
     click.echo(

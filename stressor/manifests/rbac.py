@@ -28,13 +28,14 @@ class RbacProfile(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class ExtraPermissions:
-    """Optional permissions: for phases of kind api, Ceph placement queries, OpenShift, Rancher and pull secrets."""
+    """Optional permissions: for both kinds of API load, Ceph placement queries, OpenShift, Rancher and pull secrets."""
 
     api_load: bool = False
     ceph: bool = False
     openshift: bool = False
     rancher: bool = False
     pull_secret: str | None = None
+    api_pods: bool = False
 
 
 def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[AccessQuery, ...]:
@@ -53,6 +54,7 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
         "",
         storage_class=True,
         api_load=extras.api_load,
+        api_pods=extras.api_pods,
         calico=True,
         pod_watch=True,
         rancher=extras.rancher,

@@ -88,8 +88,7 @@ def make_plan(
         storage_notes=tuple(storage_notes),
         slow_fsync_s=compute_slow_fsync_s(election_timeout_s),
     )
-    steps = tuple(replace(step, parts=get_workload(step.kind).plan_parts(step, inventory)) for step in plan.steps)
-    plan = replace(plan, steps=steps)
+    plan = replace(plan, steps=tuple(_complete_step(step, inventory) for step in plan.steps))
     if errors := tuple(dict.fromkeys(_validate_node_pairs(plan))):
         raise ConfigError(tuple(f"{suite.source_path}: {text}" for text in errors))
     plan = add_probe(plan, suite.probe_rate_per_s, inventory, list_storage_kinds())
@@ -98,6 +97,12 @@ def make_plan(
     return replace(
         plan, deferred=deferred, levels=levels, election_timeout_s=election_timeout_s, member_timeouts_s=timeouts_s
     )
+
+
+def _complete_step(step: Step, inventory: Inventory) -> Step:
+    workload = get_workload(step.kind)
+    params = workload.complete_params(step.params, inventory)
+    return replace(step, params=params, parts=workload.plan_parts(step, inventory))
 
 
 def _validate_node_pairs(plan: Plan) -> Iterator[str]:

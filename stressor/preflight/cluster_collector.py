@@ -159,13 +159,15 @@ class ClusterChecker:
     def _check_rbac(self, kube: Kube) -> tuple[CheckFinding, ...]:
         plan, groups = self.plan, kube.list_api_groups(deadline_s=API_DEADLINE_S)
         kinds = () if plan is None else [step.kind for step in plan.steps]
-        sccs = openshift.list_extra_sccs(map(capacity.get_step_requirements, () if plan is None else plan.steps))
+        needs = tuple(map(capacity.get_step_requirements, () if plan is None else plan.steps))
+        sccs = openshift.list_extra_sccs(needs)
         permissions = rbac.list_run_permissions(
             "" if plan is None else plan.namespace,
             storage_class=plan is not None and bool(capacity.list_required_storage_classes(plan)),
             cluster_quotas=OPENSHIFT_QUOTA_GROUP in groups,
             calico=CALICO_GROUP in groups and network_spec.KIND in kinds,
             api_load=plan is not None and any(map(is_apiserver_load, expand_parts(plan.steps))),
+            api_pods=any(step_needs.reads_api for step_needs in needs),
             ceph=self.inventory.ceph_conf_path is not None,
             pod_watch=density_spec.KIND in kinds,
             rancher=RANCHER_GROUP in groups,

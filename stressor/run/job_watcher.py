@@ -149,6 +149,11 @@ class JobWatcher:
 
     def _report_finished(self, job: str, progress: JobProgress) -> None:
         result = merge_pod_results(progress.node, progress.pods, progress.ended.values())
+        if add_up_pods := get_workload(progress.step.kind).add_up_pods:
+            totals = add_up_pods(progress.ended.values())
+            result = replace(result, metrics=totals.metrics)
+            for topic, data in totals.facts.items():
+                self.record_fact(progress.step.index, topic, data)
         if metrics := self.startup_watcher.finish_job(progress.step.index, progress.node, job, progress.pods):
             result = replace(result, metrics={**result.metrics, **metrics})
         if (cause := self.monitor.inspector.get_final_cause(job)) is not None:

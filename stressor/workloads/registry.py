@@ -18,6 +18,7 @@ _PACKAGES = (
     "network",
     "control_plane",
     "api",
+    "api_distributed",
     "density",
     "soak",
     "soak_disk",

@@ -14,6 +14,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from stressor.inventory.schema import load_inventory
+from stressor.journal.reader import read_journal
+from stressor.lab import golang
 from stressor.lab.paths import IMAGE_REPOSITORY, PAUSE_TAG, resolve_lab_paths
 from stressor.model import Inventory, Role
 from stressor.ssh.base import Completed
@@ -214,11 +216,10 @@ class RunProcess:
         return None if result is None else result.group(1)
 
     def read_records(self) -> Iterator[dict[str, object]]:
-        """The journal's complete lines so far."""
+        """The journal's records so far."""
         path = get_journal_path(get_state_dir(self.bed.make_env()), self.name)
-        for line in path.read_text().splitlines(keepends=True) if path.exists() else ():
-            if line.endswith("\n"):
-                yield json.loads(line)
+        for record in read_journal(path).records if path.exists() else ():
+            yield {"t": record.t, "kind": record.kind, "data": record.data}
 
     def list_kinds(self) -> tuple[str, ...]:
         return tuple(str(record["kind"]) for record in self.read_records())
@@ -272,6 +273,10 @@ class RunProcess:
             self.process.wait(10)
         if name := self.name or self._parse_name():
             self.bed.stressor("cleanup", "--run", name)
+
+
+def find_vegeta() -> Path:
+    return golang.get_binary_path(resolve_lab_paths(), golang.VEGETA)
 
 
 def wait_for(check: Callable[[], T | None], limit_s: float, describe: Callable[[], str]) -> T:

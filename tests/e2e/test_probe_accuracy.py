@@ -12,11 +12,10 @@ from stressor.cluster.api_servers import ApiServers
 from stressor.probe import spec
 from stressor.probe.engine import ProbeServer, ProbeSettings, measure_latency
 from stressor.stats.latency import list_latencies_s
-from tests.support.paths import ROOT
+from tests.e2e.harness import find_vegeta
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(900)]
 
-VEGETA = ROOT / "build" / "vegeta" / "vegeta"
 SERVER, NAMESPACE = "node2", "probe-accuracy"
 RATE_PER_S, DURATION_S = 11, 230
 """Enough requests for a p99. vegeta's intervals are constant, so they must not divide the CPU quota's period.
@@ -46,12 +45,12 @@ def compare_with_vegeta(target, folder):
     """Return each tool's number of requests, p50 and p99 in milliseconds."""
     folder.mkdir()
     pace = (f"-rate={RATE_PER_S}", f"-duration={DURATION_S}s", "-format=json", "-http2=false")
-    with subprocess.Popen((VEGETA, "attack", *pace, *write_vegeta_options(target, folder))) as vegeta:
+    with subprocess.Popen((find_vegeta(), "attack", *pace, *write_vegeta_options(target, folder))) as vegeta:
         # One schedule, as in a run. Several would overlap each other, which vegeta's constant intervals never do.
         server = ProbeServer(SERVER, target, NAMESPACE, "probe")
         windows = measure_latency([server], ProbeSettings(RATE_PER_S), DURATION_S)
     assert vegeta.returncode == 0
-    encoded = subprocess.run((VEGETA, "encode", folder / "results"), capture_output=True, check=True).stdout
+    encoded = subprocess.run((find_vegeta(), "encode", folder / "results"), capture_output=True, check=True).stdout
     results = list(map(json.loads, encoded.splitlines()))
     assert {result["code"] for result in results} == {200}
     return {

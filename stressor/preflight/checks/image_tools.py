@@ -1,19 +1,19 @@
-"""Check the versions of fio, stress-ng and iperf3 in the load image against what the plan needs."""
+"""Check the versions of the tools in the load image against what the plan needs."""
 
 import re
 from collections.abc import Iterator, Mapping
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.controller.parts import expand_parts
-from stressor.image.model import TOOLS
+from stressor.image.model import OPTIONAL_TOOL, TOOLS
 from stressor.model import Plan, Step
 from stressor.preflight.checks.images import IMAGES_CHECK
 from stressor.workloads.base.spec import parse_int_param
 from stressor.workloads.network import spec as network_spec
 from stressor.workloads.registry import get_workload, is_podless_step
 
-OLDEST_TESTED = {"fio": "3.33", "stress-ng": "0.15.06", "iperf3": "3.12"}
-"""Debian 12's versions, the oldest whose output the parsers are tested with."""
+OLDEST_TESTED = {"fio": "3.33", "stress-ng": "0.15.06", "iperf3": "3.12", "vegeta": "12.13.0"}
+"""The oldest versions whose output the parsers are tested with. The first three are Debian 12's."""
 _IMAGES = Check(IMAGES_CHECK)
 _VERSION = re.compile(r"\d{1,9}(?:\.\d{1,9})+")
 _REBUILD = "use an image from stressor image build"
@@ -21,11 +21,11 @@ _REBUILD = "use an image from stressor image build"
 
 def summarize_versions(lines: Mapping[str, str]) -> dict[str, str]:
     """Return the version number in each tool's `--version` line, for the tools that printed one."""
-    return {tool: match[0] for tool in TOOLS if (match := _VERSION.search(lines.get(tool, "")))}
+    return {tool: match[0] for tool in OLDEST_TESTED if (match := _VERSION.search(lines.get(tool, "")))}
 
 
 def check_tool_versions(lines: Mapping[str, str], plan: Plan | None) -> tuple[CheckFinding, ...]:
-    """FAIL if the plan needs a tool that does not run. WARN for old versions. Without a plan, all tools count."""
+    """FAIL if the plan needs a tool that does not run. WARN for old versions. Without a plan, TOOLS count."""
     versions = summarize_versions(lines)
     text = ", ".join(f"{tool} {version}" for tool, version in versions.items()) or "none of the load tools"
     return tuple(_find_problems(versions, plan)) or (_IMAGES.ok(f"the image has {text}"),)
@@ -38,7 +38,8 @@ def report_unknown_versions(reason: str) -> CheckFinding:
 
 def _find_problems(versions: Mapping[str, str], plan: Plan | None) -> Iterator[CheckFinding]:
     steps = () if plan is None else tuple(step for step in expand_parts(plan.steps) if not is_podless_step(step))
-    for tool in TOOLS:
+    for tool in TOOLS if plan is None else OLDEST_TESTED:
+        remedy = f"{_REBUILD} --with-vegeta" if tool == OPTIONAL_TOOL else _REBUILD
         if plan is not None and not any(_uses_tool(step, tool) for step in steps):
             continue
         if tool not in versions:
@@ -46,10 +47,10 @@ def _find_problems(versions: Mapping[str, str], plan: Plan | None) -> Iterator[C
                 CheckLevel.FAIL if plan else CheckLevel.WARN,
                 f"{tool} is missing in the image, or does not run",
             )
-            yield _IMAGES.report(level, text, _REBUILD, code="image-tool-missing")
+            yield _IMAGES.report(level, text, remedy, code="image-tool-missing")
         elif _parse_version(versions[tool]) < _parse_version(OLDEST_TESTED[tool]):
             text = f"the image has {tool} {versions[tool]}; the oldest tested version is {OLDEST_TESTED[tool]}"
-            yield _IMAGES.warn(text, _REBUILD, code="image-tool-old")
+            yield _IMAGES.warn(text, remedy, code="image-tool-old")
         elif tool == "iperf3" and not _has_threads(versions[tool]) and any(map(_has_parallel_streams, steps)):
             text = f"iperf3 {versions[tool]} sends all streams from one thread, which may limit the throughput"
             yield _IMAGES.warn(text, _REBUILD, code="image-iperf3-single-thread")

@@ -8,6 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel
+from stressor.kube.api_reader_role import list_reader_role_permissions
 from stressor.kube.job import LEASE_NAME
 from stressor.kube.model import (
     CALICO_GROUP,
@@ -27,6 +28,7 @@ _UPDATE_PSA = AccessQuery("updatepsa", "projects", RANCHER_GROUP, is_optional=Tr
 without the webhook; the namespace's dry run decides."""
 _OPTION_BY_GROUP = {RANCHER_GROUP: "--rancher", SCC_GROUP: "--openshift", RBAC_GROUP: "--openshift"}
 """The option of `manifests rbac` that adds the permissions of an API group."""
+_API_PODS_OPTION = "--api-distributed"
 
 
 def list_run_permissions(
@@ -36,6 +38,7 @@ def list_run_permissions(
     cluster_quotas: bool,
     ceph: bool = False,
     api_load: bool = False,
+    api_pods: bool = False,
     calico: bool = False,
     rancher: bool = False,
     pod_watch: bool = False,
@@ -44,7 +47,7 @@ def list_run_permissions(
     """List the permissions for a run in `namespace` (empty: any).
 
     The flags add permissions for volumes, OpenShift cluster quotas, Ceph volume lookup, API load, Calico and Rancher.
-    `pod_watch` times pod startup in `density` phases.
+    `api_pods` gives generator pods their Role. `pod_watch` times pod startup in `density` phases.
     `sccs` are the OpenShift SCCs that the run binds in its namespace.
     """
     return (
@@ -52,6 +55,7 @@ def list_run_permissions(
         *_list_namespace_permissions(namespace),
         *_list_job_permissions(namespace),
         *(_list_api_load_permissions(namespace) if api_load else ()),
+        *(list_reader_role_permissions(namespace) if api_pods else ()),
         *_list_lock_permissions(),
         *_list_monitoring_permissions(),
         *_list_optional_permissions(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph),
@@ -175,11 +179,13 @@ def _report_denied(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
             )
     for (resource, scope, level), verbs in groups.items():
         text = f"not allowed to {', '.join(dict.fromkeys(verbs))} {resource}{scope}"
-        yield _RBAC.report(level, text, _suggest_role(resource, verbs), code="permission-denied")
+        yield _RBAC.report(level, text, _suggest_role(resource, verbs, results), code="permission-denied")
 
 
-def _suggest_role(resource: str, verbs: Sequence[str]) -> str:
-    if option := _OPTION_BY_GROUP.get(resource.partition(".")[2]):
+def _suggest_role(resource: str, verbs: Sequence[str], results: Sequence[AccessResult]) -> str:
+    group = resource.partition(".")[2]
+    is_for_api_pods = group == RBAC_GROUP and any(result.query.resource == "roles" for result in results)
+    if option := _API_PODS_OPTION if is_for_api_pods else _OPTION_BY_GROUP.get(group):
         return f"apply the role from `stressor manifests rbac --profile run {option}`, and bind it to this user"
     name = resource.strip("/").replace("/", "-").split(".")[0]
     flag = "non-resource-url" if resource.startswith("/") else "resource"

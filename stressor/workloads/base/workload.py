@@ -1,6 +1,6 @@
 """The definition of a workload kind: everything that plan, run, report and regression detection know about it."""
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from stressor.common.results import PhaseResult
@@ -11,6 +11,14 @@ from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_p
 from stressor.workloads.base.evidence_gaps import PlannedEvidence
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import Params
+
+
+@dataclass(frozen=True, slots=True)
+class PodTotals:
+    """The metrics of all pods of one Job, and facts for the journal by topic."""
+
+    metrics: Mapping[str, float]
+    facts: Mapping[str, Mapping[str, object]]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -27,6 +35,8 @@ class Workload:
     """Returns the tool's command line for that many seconds of load. Load without a pod needs a driver in `run`."""
     parse_result: Callable[[str, int | None, float, str], LoadResult]
     """Takes the tool's output and exit code, the requested seconds and the node."""
+    add_up_pods: Callable[[Collection[LoadResult]], PodTotals] | None = None
+    """Without it, a Job with several pods reports only how many passed."""
 
     # Safety and planning
     touches_storage: bool = False
@@ -43,6 +53,8 @@ class Workload:
     """The extra deadline, beyond warm-up and hold, if pods start one by one."""
     divide_load: Callable[[Params, int], Params] | None = None
     """Divides one node's load among that many nodes, for `turns`. Raises ValueError if it does not divide."""
+    complete_params: Callable[[Params, Inventory], Params] = lambda params, inventory: params
+    """Adds the parameters whose default comes from the inventory."""
     plan_parts: Callable[[Step, Inventory], tuple[StepPart, ...]] = lambda step, inventory: ()
     """Returns the load of other kinds that runs during a step."""
     scale: LoadScale | None = None

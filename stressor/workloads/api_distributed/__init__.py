@@ -1,0 +1,1 @@
+"""API load from generator pods on the workers."""

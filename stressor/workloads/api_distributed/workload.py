@@ -1,0 +1,21 @@
+"""The definition of the `api_distributed` workload."""
+
+from stressor.workloads.api_distributed import analysis, parse, planning, spec
+from stressor.workloads.base.workload import Workload
+
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    tools=("vegeta",),
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=spec.get_requirements,
+    build_command=spec.build_command,
+    parse_result=parse.parse_result,
+    add_up_pods=parse.add_up_pods,
+    startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
+    complete_params=planning.add_servers,
+    validate_plan=planning.validate_plan,
+    describe_step=planning.describe_step,
+    list_objects=planning.list_objects,
+    evaluate=analysis.evaluate_phase,
+)
