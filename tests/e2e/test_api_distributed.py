@@ -26,7 +26,9 @@ def stock():
 def write_suite(folder, steps, hold_s=HOLD_S):
     phase = {"name": "reads", "kind": "api_distributed", "placement": {"nodes": WORKERS}, "gates": LENIENT_GATES}
     phase |= {"hold": f"{hold_s}s", "deadline": f"{hold_s + 90}s", "steps": steps}
-    (path := folder / "reads.yaml").write_text(json.dumps({"suite": "s", "baseline": "3s", "phases": [phase]}))
+    # The probe is a second load, and its writes would take a quarter of the lab's two cores from the reads.
+    suite = {"suite": "s", "baseline": "3s", "probe": "off", "phases": [phase]}
+    (path := folder / "reads.yaml").write_text(json.dumps(suite))
     return path
 
 
@@ -82,9 +84,10 @@ def run_vegeta_alone(lab, folder):
         for server in servers
     )
     options = ("-rate=0", f"-max-workers={CONNECTIONS}", f"-duration={HOLD_S}s", "-http2=false", "-max-body=0")
-    attack = (find_vegeta(), "attack", *options, f"-root-certs={folder / 'ca'}")
-    results = subprocess.run(attack, input=targets.encode(), capture_output=True, check=True).stdout
-    report = subprocess.run((find_vegeta(), "report", "-type=json"), input=results, capture_output=True, check=True)
+    (folder / "targets").write_text(targets)
+    argv = (find_vegeta(), "attack", *options, f"-root-certs={folder / 'ca'}", f"-targets={folder / 'targets'}")
+    with subprocess.Popen(argv, stdout=subprocess.PIPE) as attack:
+        report = subprocess.run((argv[0], "report", "-type=json"), stdin=attack.stdout, capture_output=True, check=True)
     assert json.loads(report.stdout)["success"] == 1
     return round(json.loads(report.stdout)["throughput"], 1)
 
@@ -102,7 +105,7 @@ def test_evidence_api_distributed(stock, tmp_path, record):
     try:
         stock.kubectl("create", "-f", "-", stdin="\n".join(map(json.dumps, build_reader_role("alone", NAMESPACE))))
         for _ in range(2):
-            (step,) = run_steps(stock, tmp_path, [{"pods": 2, "requests_per_s": 5000, "connections": CONNECTIONS // 4}])
+            (step,) = run_steps(stock, tmp_path, [{"pods": 1, "requests_per_s": 5000, "connections": CONNECTIONS // 2}])
             pods_per_s.append(round(step["requests_answered_per_s"]["value"], 1))
             alone_per_s.append(run_vegeta_alone(stock, tmp_path))
     finally:

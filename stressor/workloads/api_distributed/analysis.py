@@ -112,11 +112,10 @@ def _describe_short_overlap(step: StepEvidence) -> tuple[str, ...]:
 
 
 def _list_levels(steps: Iterable[StepTotals]) -> Iterator[capacity.LoadLevel]:
-    """A step that the generators limited counts at the rate that they offered."""
+    """A step that fell short of its rate counts at the rate that it reached."""
     groups = defaultdict[float, list[StepTotals]](list)
     for totals in steps:
-        is_limited = totals.is_short and not totals.waited_for_servers
-        groups[round(totals.offered_per_s) if is_limited else totals.planned_per_s].append(totals)
+        groups[round(totals.offered_per_s) if totals.is_short else totals.planned_per_s].append(totals)
     for rate_per_s, group in sorted(groups.items()):
         failure = next(filter(None, (_describe_errors(totals) or _describe_waiting(totals) for totals in group)), "")
         yield capacity.LoadLevel(rate_per_s, tuple(totals.step.held for totals in group if totals.step.held), failure)
@@ -130,7 +129,7 @@ def _describe_errors(totals: StepTotals) -> str:
 
 
 def _describe_waiting(totals: StepTotals) -> str:
-    text = f"the servers answered {totals.answered_per_s:.0f} requests/s with every connection in use"
+    text = f"every connection was busy, and the servers answered only {totals.answered_per_s:.0f} of {totals.planned_per_s}"
     return text if totals.waited_for_servers else ""
 
 
@@ -142,7 +141,7 @@ def _report_step(totals: StepTotals) -> Iterator[Finding]:
         yield Finding(Verdict.FAIL, f"{level}, {errors}{first}", advice, code="api-distributed-errors")
     elif waiting := _describe_waiting(totals):
         advice = "if the API servers have CPU left, increase `connections`"
-        yield Finding(Verdict.PASS, f"{level}, {waiting}", advice, code="api-distributed-saturated")
+        yield Finding(Verdict.PASS, f"{waiting} requests/s", advice, code="api-distributed-saturated")
     elif totals.is_short:
         text = f"{level}, the pods sent only {totals.offered_per_s:.0f}, although the servers kept up"
         yield Finding(Verdict.PASS, text, "use more `pods` or more nodes", code="api-load-generator-limit")

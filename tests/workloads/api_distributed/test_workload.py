@@ -128,7 +128,7 @@ def test_percentiles_come_from_the_merged_histogram_of_all_pods():
     [
         (build_report({"200": 3900, "429": 100}), Verdict.FAIL, "api-distributed-errors", (100, 200)),
         (build_report({"200": 3900, "0": 100}), Verdict.FAIL, "api-distributed-errors", (100, 200)),
-        (build_report({"200": 2400}, SLOW_US), Verdict.PASS, "api-distributed-saturated", (100, 200)),
+        (build_report({"200": 2400}, SLOW_US), Verdict.PASS, "api-distributed-saturated", (100, 120)),
         (build_report({"200": 2400}), Verdict.PASS, "api-load-generator-limit", (120, None)),
     ],
     ids=["rejected", "timeouts", "slow-servers", "slow-generator"],
