@@ -8,13 +8,16 @@ from statistics import median
 import pytest
 
 from stressor.kube.api_reader_role import build_reader_role
-from tests.e2e.access import WORKERS, start_stock_lab
+from tests.e2e.access import CONTROL_PLANE, WORKERS, start_stock_lab
+from tests.e2e.capacity import limit_cpu
 from tests.e2e.harness import find_vegeta
 from tests.e2e.test_abort import disable_guards
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(900, func_only=True)]
 
-HOLD_S, CONNECTIONS, NAMESPACE = 25, 16, "vegeta-alone"
+HOLD_S, CONNECTIONS, NAMESPACE = 20, 16, "vegeta-alone"
+SERVER_CORES = 0.4
+"""The API servers must saturate before the machine does, or the generators would compete with them for its cores."""
 LENIENT_GATES = [{"signal": "etcd_wal_fsync_slow_count", "above": 20, "action": "stop"}]
 
 
@@ -104,10 +107,13 @@ def test_evidence_api_distributed(stock, tmp_path, record):
     pods_per_s, alone_per_s = [], []
     try:
         stock.kubectl("create", "-f", "-", stdin="\n".join(map(json.dumps, build_reader_role("alone", NAMESPACE))))
-        for _ in range(2):
-            (step,) = run_steps(stock, tmp_path, [{"pods": 1, "requests_per_s": 5000, "connections": CONNECTIONS // 2}])
-            pods_per_s.append(round(step["requests_answered_per_s"]["value"], 1))
-            alone_per_s.append(run_vegeta_alone(stock, tmp_path))
+        with limit_cpu(stock, CONTROL_PLANE, SERVER_CORES):
+            for _ in range(3):
+                (step,) = run_steps(
+                    stock, tmp_path, [{"pods": 1, "requests_per_s": 5000, "connections": CONNECTIONS // 2}]
+                )
+                pods_per_s.append(round(step["requests_answered_per_s"]["value"], 1))
+                alone_per_s.append(run_vegeta_alone(stock, tmp_path))
     finally:
         stock.kubectl("delete", "namespace", NAMESPACE, "--wait=false")
     ratio = median(pods_per_s) / median(alone_per_s)

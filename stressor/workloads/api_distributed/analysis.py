@@ -129,8 +129,8 @@ def _describe_errors(totals: StepTotals) -> str:
 
 
 def _describe_waiting(totals: StepTotals) -> str:
-    text = f"every connection was busy, and the servers answered only {totals.answered_per_s:.0f} of {totals.planned_per_s}"
-    return text if totals.waited_for_servers else ""
+    rates = f"{totals.answered_per_s:.0f} of {totals.planned_per_s} requests/s"
+    return f"every connection was busy, and the servers answered only {rates}" if totals.waited_for_servers else ""
 
 
 def _report_step(totals: StepTotals) -> Iterator[Finding]:
@@ -141,7 +141,7 @@ def _report_step(totals: StepTotals) -> Iterator[Finding]:
         yield Finding(Verdict.FAIL, f"{level}, {errors}{first}", advice, code="api-distributed-errors")
     elif waiting := _describe_waiting(totals):
         advice = "if the API servers have CPU left, increase `connections`"
-        yield Finding(Verdict.PASS, f"{waiting} requests/s", advice, code="api-distributed-saturated")
+        yield Finding(Verdict.PASS, waiting, advice, code="api-distributed-saturated")
     elif totals.is_short:
         text = f"{level}, the pods sent only {totals.offered_per_s:.0f}, although the servers kept up"
         yield Finding(Verdict.PASS, text, "use more `pods` or more nodes", code="api-load-generator-limit")
