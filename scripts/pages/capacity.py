@@ -1,6 +1,7 @@
 """Render the results of the capacity, soak and pod start-up experiments for docs/benchmarks.md."""
 
 from collections.abc import Callable, Iterator, Mapping
+from statistics import median
 from typing import Any
 
 from stressor.report.markdown import render_markdown_table
@@ -89,10 +90,21 @@ def _render_api_distributed(data: dict[str, Any]) -> Iterator[str]:
         [str(step["pods"]), f"{step['planned_per_s']:,}", f"{step['offered_per_s']:,.0f}"] for step in data["growth"]
     ]
     yield from render_markdown_table(("Pods", "Planned requests/s", "Offered requests/s"), rows)
-    pods, alone = (", ".join(f"{rate:,.0f}" for rate in data[key]) for key in ("pods_per_s", "alone_per_s"))
     yield ""
-    yield f"At saturation, the servers answered {pods} requests a second from the pods, and {alone} from vegeta alone."
-    yield f"The ratio of the medians is {data['ratio']:.2f}."
+    labels = {
+        "pods": "Pods",
+        "monitored": "vegeta alone, during a run's baseline",
+        "alone": "vegeta alone, without a run",
+    }
+    rows = [
+        [
+            label,
+            ", ".join(f"{rates[key]:.0f}" for rates in data["rounds"]),
+            "" if key == "pods" else f"{median(rates['pods'] / rates[key] for rates in data['rounds']):.0%}",
+        ]
+        for key, label in labels.items()
+    ]
+    yield from render_markdown_table(("Saturated by", "Requests/s of each round", "The pods reach (median)"), rows)
 
 
 RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {

@@ -16,10 +16,13 @@ def _render_scale(data: dict[str, Any]) -> Iterator[str]:
     head = ("Hosts", "Duration", "CPU (one core)", "Journal per hour")
     yield from render_markdown_table(head, [_format_cost_row(entry) for entry in data["costs"]])
     yield ""
+    yield f"With the latency probe, the journal of 3 hosts grows by {_format_mib(data['probed_bytes'] / 24)} an hour."
+    yield ""
     reports = data["report"]
     commands = {
         "`report`, one hour": reports["hour"],
         "`report`, one day": reports["day"],
+        "`report`, one day with the latency probe": reports["probed"],
         "`status`, one day": data["status"],
         "`report`, six hours in the format of 0.1.0": reports["unpacked"],
     }
@@ -85,7 +88,7 @@ def _format_mib(size_bytes: float) -> str:
 def _format_cost_row(cost: Mapping[str, Any]) -> list[str]:
     length_s = cost["length_s"]
     length = f"{length_s} s" if length_s < 3600 else f"{length_s // 3600} h"
-    journal = f"{cost['journal_bytes'] / length_s * 3600 / 2**20:,.0f} MiB"
+    journal = f"{cost['journal_bytes'] / length_s * 3600 / 2**20:,.1f} MiB"
     return [f"{cost['hosts']:,}", length, f"{cost['cores']:.1%}", journal]
 
 

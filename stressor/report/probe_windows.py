@@ -2,6 +2,9 @@
 
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from functools import lru_cache
+from itertools import starmap
+from typing import Any
 
 from stressor.journal.reader import Journal
 from stressor.model import ProbeVerb, ProbeWindow
@@ -9,6 +12,7 @@ from stressor.report import records
 from stressor.report.model import RecordData
 from stressor.workloads.base.analysis import PhaseEvidence
 
+_VERBS = {verb.value: verb for verb in ProbeVerb}
 _MIN_IDLE_S = 0.5
 """In a suite without a baseline, the probe switches as the second phase starts."""
 _MAX_BUCKET, _MAX_COUNT = 1000, 10_000
@@ -46,17 +50,23 @@ def read_probe_windows(journal: Journal) -> tuple[ProbeWindow, ...]:
 def _parse_window(data: RecordData) -> Iterator[ProbeWindow]:
     from_s, to_s = records.get_number(data, "from_s"), records.get_number(data, "to_s")
     timeouts, errors = records.get_int(data, "timeouts"), records.get_int(data, "errors")
-    verb, counts = records.get_text(data, "verb"), data.get("counts")
-    if from_s is None or to_s is None or timeouts is None or errors is None or verb not in tuple(ProbeVerb):
+    verb, counts = _VERBS.get(records.get_text(data, "verb")), _parse_counts(data.get("counts"))
+    if from_s is None or to_s is None or timeouts is None or errors is None or verb is None or counts is None:
         return
-    if isinstance(counts, list) and all(map(_is_bucket, counts)) and _is_count(timeouts) and _is_count(errors):
-        buckets = tuple((bucket, count) for bucket, count in counts)
-        yield ProbeWindow(records.get_text(data, "server"), ProbeVerb(verb), from_s, to_s, buckets, timeouts, errors)
+    if 0 <= timeouts <= _MAX_COUNT and 0 <= errors <= _MAX_COUNT:
+        yield ProbeWindow(records.get_text(data, "server"), verb, from_s, to_s, counts, timeouts, errors)
 
 
-def _is_bucket(entry: object) -> bool:
-    return isinstance(entry, list) and len(entry) == 2 and all(map(_is_count, entry)) and entry[0] <= _MAX_BUCKET
+def _parse_counts(entries: Any) -> tuple[tuple[int, int], ...] | None:
+    try:
+        return tuple(starmap(_parse_bucket, entries)) if isinstance(entries, list) else None
+    except (TypeError, ValueError):
+        return None
 
 
-def _is_count(value: object) -> bool:
-    return isinstance(value, int) and 0 <= value <= _MAX_COUNT
+@lru_cache(maxsize=8192, typed=True)
+def _parse_bucket(bucket: object, count: object) -> tuple[int, int]:
+    """Cached, because a day has two million of these pairs and few different ones."""
+    if isinstance(bucket, int) and isinstance(count, int) and 0 <= bucket <= _MAX_BUCKET and 0 <= count <= _MAX_COUNT:
+        return bucket, count
+    raise ValueError("invalid histogram bucket")

@@ -10,7 +10,7 @@ import pytest
 from stressor.kube.api_reader_role import build_reader_role
 from tests.e2e.access import CONTROL_PLANE, WORKERS, start_stock_lab
 from tests.e2e.capacity import limit_cpu
-from tests.e2e.harness import find_vegeta
+from tests.e2e.harness import find_vegeta, wait_for
 from tests.e2e.test_abort import disable_guards
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(900, func_only=True)]
@@ -26,11 +26,11 @@ def stock():
     return start_stock_lab()
 
 
-def write_suite(folder, steps, hold_s=HOLD_S):
+def write_suite(folder, steps, hold_s=HOLD_S, baseline_s=3):
     phase = {"name": "reads", "kind": "api_distributed", "placement": {"nodes": WORKERS}, "gates": LENIENT_GATES}
     phase |= {"hold": f"{hold_s}s", "deadline": f"{hold_s + 90}s", "steps": steps}
     # The probe is a second load, and its writes would take a quarter of the lab's two cores from the reads.
-    suite = {"suite": "s", "baseline": "3s", "probe": "off", "phases": [phase]}
+    suite = {"suite": "s", "baseline": f"{baseline_s}s", "probe": "off", "phases": [phase]}
     (path := folder / "reads.yaml").write_text(json.dumps(suite))
     return path
 
@@ -40,11 +40,12 @@ def run_steps(lab, folder, steps, hold_s=HOLD_S):
     done = lab.stressor("run", str(write_suite(folder, steps, hold_s)), "-o", "json", timeout_s=400)
     assert done.returncode == 0, done.stderr
     assert done.stderr.index("RESULT PASS") < done.stderr.index("api    cleaned")
-    figures = json.loads(done.stdout)["phases"][0]["figures"]
-    return [
-        {figure["name"]: figure for figure in figures if figure["source"] == f"vegeta, step {index}"}
-        for index in range(len(steps))
-    ]
+    return [select_figures(done.stdout, index) for index in range(len(steps))]
+
+
+def select_figures(report, index):
+    figures = json.loads(report)["phases"][0]["figures"]
+    return {figure["name"]: figure for figure in figures if figure["source"] == f"vegeta, step {index}"}
 
 
 def test_histograms_of_all_pods_are_merged(stock, tmp_path):
@@ -95,28 +96,37 @@ def run_vegeta_alone(lab, folder):
     return round(json.loads(report.stdout)["throughput"], 1)
 
 
+def compare_with_vegeta(lab, folder):
+    """Return three rates. `monitored` is vegeta alone in a run's baseline, where monitoring also loads the servers."""
+    step = {"pods": 1, "requests_per_s": 5000, "connections": CONNECTIONS // len(WORKERS)}
+    alone = run_vegeta_alone(lab, folder)
+    run = lab.start(write_suite(folder, [step], baseline_s=HOLD_S + 5), log=folder / "log")
+    try:
+        wait_for(lambda: " ARMED " in run.read_output() or None, 30.0, run.read_output)
+        monitored = run_vegeta_alone(lab, folder)
+        assert " START " not in run.read_output()
+        assert run.wait_for_exit(150.0) == 0, run.read_output()
+    finally:
+        run.clean_up()
+    figures = select_figures(lab.stressor("report", run.name, "-o", "json").stdout, 0)
+    return {"alone": alone, "monitored": monitored, "pods": round(figures["requests_answered_per_s"]["value"], 1)}
+
+
 @pytest.mark.evidence
 def test_evidence_api_distributed(stock, tmp_path, record):
     counts = (1, 2, 4)
-    steps = run_steps(stock, tmp_path, [{"pods": pods, "requests_per_s": 40} for pods in counts], hold_s=20)
+    steps = run_steps(stock, tmp_path, [{"pods": pods, "requests_per_s": 40} for pods in counts], hold_s=15)
     growth = [
         {"pods": 2 * pods, "planned_per_s": 80 * pods, "offered_per_s": step["requests_offered_per_s"]["value"]}
         for pods, step in zip(counts, steps, strict=True)
     ]
     stock.kubectl("create", "namespace", NAMESPACE)
-    pods_per_s, alone_per_s = [], []
     try:
         stock.kubectl("create", "-f", "-", stdin="\n".join(map(json.dumps, build_reader_role("alone", NAMESPACE))))
         with limit_cpu(stock, CONTROL_PLANE, SERVER_CORES):
-            for _ in range(3):
-                (step,) = run_steps(
-                    stock, tmp_path, [{"pods": 1, "requests_per_s": 5000, "connections": CONNECTIONS // 2}]
-                )
-                pods_per_s.append(round(step["requests_answered_per_s"]["value"], 1))
-                alone_per_s.append(run_vegeta_alone(stock, tmp_path))
+            rounds = [compare_with_vegeta(stock, tmp_path) for _ in range(3)]
     finally:
         stock.kubectl("delete", "namespace", NAMESPACE, "--wait=false")
-    ratio = median(pods_per_s) / median(alone_per_s)
-    record({"growth": growth, "pods_per_s": pods_per_s, "alone_per_s": alone_per_s, "ratio": round(ratio, 3)})
+    record({"growth": growth, "rounds": rounds})
     assert all(step["offered_per_s"] >= 0.9 * step["planned_per_s"] for step in growth)
-    assert ratio >= 0.9
+    assert median(rates["pods"] / rates["monitored"] for rates in rounds) >= 0.9

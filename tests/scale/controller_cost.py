@@ -16,8 +16,21 @@ from stressor.controller.machine import handle_event, start_run
 from stressor.controller.state import Stage
 from stressor.journal.packing import PackingJournal
 from stressor.journal.reader import PACKED_SCHEMA
+from stressor.journal.records import PROBE_KIND
 from stressor.journal.writer import JournalWriter, get_record_kind
-from stressor.model import Host, Inventory, LoadResult, Phase, Plan, Role, Sample, Suite, Verdict
+from stressor.model import (
+    Host,
+    Inventory,
+    LoadResult,
+    Phase,
+    Plan,
+    ProbeVerb,
+    ProbeWindow,
+    Role,
+    Sample,
+    Suite,
+    Verdict,
+)
 from stressor.plan.service import make_plan
 from stressor.report.verdict import VERDICT_KIND, RunVerdict
 from tests.support.journals import HEADER
@@ -74,7 +87,20 @@ def generate_events(plan: Plan, scrapes: dict[tuple[str, str, float], list[str]]
     yield from (ev.Tick(second + quarter / 4, 0.0) for quarter in range(1, 5))
 
 
-def measure_cost(count: int, length_s: int, path: Path, *, is_packed: bool = True) -> ControllerCost:
+def build_probe_event(second: int) -> ev.ProbeMeasured:
+    """Return a second of the latency probe: ten requests to each of three servers."""
+    sizes = {ProbeVerb.WRITE: 6, ProbeVerb.GET: 3, ProbeVerb.LIST: 1}
+    windows = (
+        ProbeWindow(f"cp{n}", verb, second - 1, second, tuple((240 + 9 * k + second % 9, 1) for k in range(size)))
+        for n in range(3)
+        for verb, size in sizes.items()
+    )
+    return ev.ProbeMeasured(second, tuple(windows))
+
+
+def measure_cost(
+    count: int, length_s: int, path: Path, *, is_packed: bool = True, has_probe: bool = False
+) -> ControllerCost:
     """Without `is_packed`, the journal has one line per record, as in release 0.1.0."""
     plan, started_s = build_plan(count, length_s), time.process_time()
     writer = JournalWriter(path, replace(HEADER, schema=PACKED_SCHEMA), clock=float, queue_limit=10**6)
@@ -88,6 +114,8 @@ def measure_cost(count: int, length_s: int, path: Path, *, is_packed: bool = Tru
         if not isinstance(event, ev.Tick):
             journal.append(get_record_kind("event", event), event.at_s, event)
         elif is_packed:
+            if has_probe and event.at_s % 1 == 0:
+                journal.append(PROBE_KIND, event.at_s, build_probe_event(round(event.at_s)))
             journal.flush_if_due(event.at_s)
     for host in plan.guarded:
         finished = ev.LoadFinished(length_s, 0, LoadResult(host, Verdict.PASS))

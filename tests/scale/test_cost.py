@@ -23,13 +23,13 @@ def test_evidence_scale(record: Callable[[object], None], tmp_path: Path) -> Non
     costs += [measure_cost(count, 120, tmp_path / str(count)) for count in (500, 1000)]
     hour, day = measure_cost(3, 3600, tmp_path / "hour"), measure_cost(3, DAY_S, tmp_path / "day")
     measure_cost(3, DAY_S // 4, tmp_path / "unpacked", is_packed=False)
-    report = {name: _measure_command("report", tmp_path / name) for name in ("hour", "day", "unpacked")}
+    probed = measure_cost(3, DAY_S, tmp_path / "probed", has_probe=True)
+    report = {name: _measure_command("report", tmp_path / name) for name in ("hour", "day", "probed", "unpacked")}
     status = _measure_command("status", tmp_path / "day")
     parsing_s = _measure_parsing_s(tmp_path / "unpacked")
     assert day.state_bytes < 1.5 * hour.state_bytes
-    record(
-        {"costs": [asdict(item) for item in (day, *costs)], "report": report, "status": status, "parsing_s": parsing_s}
-    )
+    figures = {"report": report, "status": status, "parsing_s": parsing_s, "probed_bytes": probed.journal_bytes}
+    record({"costs": [asdict(item) for item in (day, *costs)], **figures})
 
 
 def _measure_command(command: str, journal: Path) -> dict[str, float]:

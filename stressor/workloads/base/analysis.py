@@ -45,13 +45,15 @@ class SignalSeries:
 
     def get_readings(self, window: TimeWindow) -> tuple[tuple[float, float | None], ...]:
         """Return (time, value) for each reading in the window."""
-        first = bisect_left(self.at_s, window.from_s)
-        end = bisect_right(self.at_s, window.to_s)
-        return tuple(zip(self.at_s[first:end], self.values[first:end], strict=True))
+        span = self._find_span(window)
+        return tuple(zip(self.at_s[span], self.values[span], strict=True))
+
+    def _find_span(self, window: TimeWindow) -> slice:
+        return slice(bisect_left(self.at_s, window.from_s), bisect_right(self.at_s, window.to_s))
 
     def get_samples(self, window: TimeWindow | None) -> tuple[float | None, ...]:
         """Return the readings in the window, including failed ones."""
-        return () if window is None else tuple(value for _, value in self.get_readings(window))
+        return () if window is None else tuple(self.values[self._find_span(window)])
 
     def get_values(self, *windows: TimeWindow | None) -> list[float]:
         """Return the successful readings in the windows."""

@@ -47,7 +47,10 @@ class ReadinessFlap:
 
 def find_flaps(ready: SignalSeries) -> tuple[ReadinessFlap, ...]:
     """Return the flaps in one server's `apiserver_ready` readings."""
-    readings = zip(ready.at_s, ready.values, strict=True)
+    values = ready.values[:]
+    if values.count(1.0) == len(values):
+        return ()
+    readings = zip(ready.at_s, values, strict=True)
     spans = [(is_ready, list(group)) for is_ready, group in groupby(readings, lambda reading: reading[1] == 1.0)]
     flaps = []
     for number, (is_ready, span) in enumerate(spans):
