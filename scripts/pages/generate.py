@@ -6,7 +6,7 @@ from typing import Any
 
 from bench.section import replace_section
 from scripts import ROOT
-from scripts.pages import abort, capacity, diagnosis, nightly, recovery, sections
+from scripts.pages import abort, capacity, diagnosis, nightly, recovery, sections, stop_times
 from scripts.pages.results import FOLDER, format_provenance, load_result
 
 PAGE = ROOT / "docs" / "benchmarks.md"
@@ -17,6 +17,7 @@ RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
     "recovery": recovery.render,
     **capacity.RENDERERS,
     **sections.RENDERERS,
+    **stop_times.RENDERERS,
 }
 """By experiment. Each takes the recorded `figures` and yields the lines of the section `experiment-NAME`."""
 

@@ -7,7 +7,6 @@ from typing import Any
 _LABELS = {
     "rke2": "RKE2 imitation",
     "incident-003": "Shared disk overloaded",
-    "every etcd frozen": "All members suspended",
     "every etcd dead, units stopped": "All members down",
 }
 

@@ -42,6 +42,9 @@ def _render_hosts(data: list[dict[str, Any]]) -> Iterator[str]:
         for entry in data
     ]
     yield from render_markdown_table((*head, "Verified, p99"), rows)
+    codes = data[-1]["exit_codes"]
+    yield ""
+    yield f"The last row is the median by CPU of {len(codes)} runs; {codes.count(130)} verified every host."
 
 
 def _render_soak(data: dict[str, Any]) -> Iterator[str]:

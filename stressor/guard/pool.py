@@ -234,13 +234,20 @@ class GuardPool:
 
     def send_command(self, command: str, hosts: Iterable[str] | None = None) -> None:
         """Send a command to all guards, or to those on `hosts`, without blocking."""
-        names = self.connections if hosts is None else hosts
+        self._send_commands((command,), self.connections if hosts is None else hosts)
+
+    def send_heartbeat(self) -> None:
+        """Send `beat` and `sample` to each guard in turn, so that they usually share a packet."""
+        self._send_commands(("beat", "sample"), self.connections)
+
+    def _send_commands(self, commands: tuple[str, ...], names: Iterable[str]) -> None:
         for name in tuple(names):
             connection = self.connections.get(name)
             if connection is None:
                 continue
             try:
-                connection.send_command(command, self.clock.now_s())
+                for command in commands:
+                    connection.send_command(command, self.clock.now_s())
             except ChannelClosed as error:
                 self._mark_lost(connection, str(error))
 

@@ -82,8 +82,7 @@ class EffectExecutor:
             case fx.ArmGuards():
                 self._arm_guards(effect.hosts)
             case fx.SendHeartbeat():
-                self.guards.send_command("beat")
-                self.guards.send_command("sample")
+                self.guards.send_heartbeat()
             case fx.WatchLoad():
                 self.guards.send_command("watch", effect.hosts)
             case fx.ProveClean():

@@ -76,12 +76,20 @@ def test_target_requires_100x_ansible_at_64_hosts() -> None:
 
 def test_above_16_hosts_target_is_relative_to_the_floor() -> None:
     armed = make_client("armed", make_trial(make_spread(2, 4), make_spread(500, 600)))
-    near = make_client("floor", make_trial(make_spread(1, 1), make_spread(200, 300)))
-    far = make_client("floor", make_trial(make_spread(1, 1), make_spread(200, 299)))
+    near = make_client("floor", make_trial(make_spread(1, 1), make_spread(100, 200)))
+    far = make_client("floor", make_trial(make_spread(1, 1), make_spread(100, 199)))
     label = "paramiko, 64 hosts: load gone"
     assert list_outcomes(make_results("64", paramiko=armed, floor=near), label) == [True]
     assert list_outcomes(make_results("64", paramiko=armed, floor=far), label) == [False]
     assert list_outcomes(make_results("16", paramiko=armed, floor=near), "16 hosts: load gone") == [False, None]
+
+
+def test_cold_abort_is_compared_with_plain_ssh():
+    ssh = make_client("cold", make_trial(make_spread(1, 1), make_spread(90, 100)))
+    abort = {"stressor abort, cold": make_client("cold", make_trial(make_spread(1, 1), make_spread(90, 140)))}
+    assert list_outcomes(make_results("16", ssh=ssh, **abort), "plain ssh") == [True]
+    assert list_outcomes(make_results("64", ssh=ssh, **abort), "plain ssh") == [False]
+    assert list_outcomes(make_results("200", **abort), "abort, cold") == [None, None]
 
 
 def test_unmeasured_target_is_neither_met_nor_missed() -> None:

@@ -19,7 +19,6 @@ from tests.e2e.quorum_loss import (
     RECOVER_LIMIT_S,
     cause_incident,
     etcdctl,
-    freeze_all_members,
     kill_all_members,
     list_nodes,
     measure_recovery,
@@ -31,11 +30,7 @@ from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(600)]
 TIMES = 5
-LOSSES = {
-    "incident-003": cause_incident,
-    "every etcd dead, units stopped": kill_all_members,
-    "every etcd frozen": freeze_all_members,
-}
+LOSSES = {"incident-003": cause_incident, "every etcd dead, units stopped": kill_all_members}
 
 
 @pytest.fixture

@@ -39,15 +39,19 @@ COUNTS = tuple(map(int, os.environ.get("STRESSOR_SCALE_HOSTS", "10,50,100,200").
 LOADED = 3
 API_THREADS = 2
 """Threads that share the API client during load: the pod poller and the Lease renewer."""
-PROVABLE = 50
-"""A host has 2 s for its scan. With more hosts on two cores, some may time out."""
+REPEATS = 5
+"""Of the largest count."""
 
 
 def test_evidence_hosts(record: Callable[[object], None], tmp_path: Path) -> None:
     with run_control_plane(tmp_path / "plane") as api:
         # Largest first, as it is the most likely to overload the machine.
-        result = [run_trial(api, tmp_path / f"hosts{count}", count, 20) for count in reversed(COUNTS)]
-    record(result[::-1])
+        largest = [run_trial(api, tmp_path / f"largest{number}", COUNTS[-1], 20) for number in range(REPEATS)]
+        smaller = [run_trial(api, tmp_path / f"hosts{count}", count, 20) for count in COUNTS[:-1]]
+    exit_codes = [trial["exit_code"] for trial in largest]
+    typical = sorted(largest, key=lambda trial: trial["cores"])[REPEATS // 2]
+    record([*smaller, {**typical, "exit_codes": exit_codes}])
+    assert {*exit_codes, *(trial["exit_code"] for trial in smaller)} == {130}
 
 
 def test_evidence_soak(record: Callable[[object], None], tmp_path: Path) -> None:
@@ -83,7 +87,7 @@ def run_trial(api: LocalControlPlane, state: Path, count: int, length_s: int) ->
         sixths = [_sample_resources(run, log, length_s / 6, api.api_url) for _ in range(6)]
         cores = (read_cpu_s(run.pid) - before_s) / length_s
         run.send_signal(signal.SIGINT)
-        assert run.wait(120.0) in ((130,) if count <= PROVABLE else (130, 98)), log.read_text()[-2000:]
+        assert run.wait(120.0) in (130, 98), log.read_text()[-2000:]
         assert not any(count_processes(host.tree) for host in cluster.hosts)
     path = get_journal_path(state, plan.run)
     sizes = {"journal_bytes": path.stat().st_size, "foretold_bytes": estimate_journal_bytes(plan)}
