@@ -112,7 +112,8 @@ def run_staged_kill(
             reader.read_until(Deadline.after(remaining_s))
     if reader.close_reason is None:
         return TimedOut(remote.host.name, deadline_s, bytes(reader.output))
-    if b"! proof " not in reader.output:
+    # A host that began to answer is unverified, not unreachable: only an unreachable one may be fenced.
+    if not any(line.startswith(b"! ") for line in reader.output.splitlines()):
         return Unreachable(remote.host.name, UnreachableReason.LOST, f"no proof: {reader.close_reason}")
     # A channel has no exit status. Only the output is evidence (I5).
     return Completed(0, bytes(reader.output), b"", deadline.elapsed_s())

@@ -1,8 +1,8 @@
 """Print a run's verdict as soon as its load is proven dead, instead of after the API cleanup.
 
 Deleting a namespace takes ten seconds or more. A child process evaluates the journal meanwhile. It starts before the
-run, so that its imports delay no verdict and disturb no measurement. The summary after the cleanup is authoritative:
-only there can load that appears during the cleanup change the exit code.
+run, so that its imports delay no verdict and disturb no measurement. The line is provisional, because proofs and
+measurements can still arrive. The summary after the cleanup is authoritative.
 """
 
 import contextlib
@@ -25,8 +25,9 @@ from stressor.journal.records import JournalRecord
 from stressor.report.builder import build_report
 from stressor.report.headline import build_headline
 from stressor.ssh.dialer import try_start_thread
+from stressor.workloads.base.collector_threads import wait_for_collectors
 
-SYNC_LIMIT_S = 2.0
+SYNC_LIMIT_S, COLLECTORS_LIMIT_S = 2.0, 10.0
 
 
 @dataclass(slots=True)
@@ -45,13 +46,13 @@ class EarlyVerdict:
             return
         self._is_requested = True
         code, summary = decide_outcome(state)
-        if code in COMPLETED_CODES:
-            try_start_thread(partial(self._evaluate_journal, code, summary), "early-verdict")
-        else:
+        if code not in COMPLETED_CODES:
             self.print_line(format_result_line(code, summary))
+        elif not state.plan.deferred:  # Otherwise another run may follow and decide.
+            try_start_thread(partial(self._evaluate_journal, code, summary), "early-verdict")
 
     def _evaluate_journal(self, code: int, summary: str) -> None:
-        if self.child is None or not self.sync_journal(SYNC_LIMIT_S):
+        if self.child is None or not wait_for_collectors(COLLECTORS_LIMIT_S) or not self.sync_journal(SYNC_LIMIT_S):
             return
         # `close` ends a child that hangs.
         with contextlib.suppress(OSError, ValueError):
@@ -78,7 +79,7 @@ def open_early_verdict(journal: Path) -> Iterator[EarlyVerdict]:
 
 
 def format_result_line(code: int, text: str) -> str:
-    return f"RESULT {exit_code_to_verdict(code).upper()}, exit code {code}: {text}"
+    return f"RESULT {exit_code_to_verdict(code).upper()} (provisional), exit code {code}: {text}"
 
 
 def evaluate_unfinished(journal: Journal, finish: dict[str, object]) -> str:

@@ -147,7 +147,8 @@ class LoadLauncher:
                 self._start_load(load, attempts)
             pods = self._count_pods_per_node(effect)
             return ev.LoadCreated(self.clock.now_s(), effect.step.index, pods)
-        except (StartAbandonedError, KubeError) as error:
+        except (StartAbandonedError, KubeError, RuntimeError) as error:
+            # RuntimeError: no thread could be started for a request.
             return self._build_dropped_event(effect, str(error), attempts.list_nodes())
 
     def _start_load(self, effect: fx.StartLoad, attempts: CreationAttempts) -> None:

@@ -72,7 +72,8 @@ def test_proof_is_read_whether_or_not_the_host_waits(script, monkeypatch):
 
 
 def test_i5_a_kill_without_proof_is_not_clean():
-    assert run_script('echo "! kill-sent"').reason is UnreachableReason.LOST
+    assert run_script("true").reason is UnreachableReason.LOST
+    assert kill.evaluate_kill_outcome("n1", run_script('echo "! kill-sent"')).state is HostState.UNVERIFIED
     frozen = run_script('echo "! kill-sent"; cat >/dev/null', deadline_s=0.5)
     assert isinstance(frozen, TimedOut)
     assert kill.evaluate_kill_outcome("n1", frozen).state is HostState.UNVERIFIED

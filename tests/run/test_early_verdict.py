@@ -1,6 +1,8 @@
 """The result line that a run prints before its cleanup has ended."""
 
 import queue
+import threading
+import time
 
 import pytest
 
@@ -11,6 +13,7 @@ from stressor.lab.simulation.scenarios import ControllerScenario, make_plan
 from stressor.report.builder import build_report
 from stressor.report.headline import build_headline
 from stressor.run.early_verdict import EarlyVerdict, evaluate_unfinished, open_early_verdict
+from stressor.workloads.base.collector_threads import start_collector
 from tests.support.journals import build_journal, build_passed_run, encode_journal
 
 UNFINISHED = [item for item in build_passed_run() if item[1] != "effect.Finish"]
@@ -42,9 +45,16 @@ def test_i5_stopped_run_prints_its_result_once_and_only_after_every_proof():
 
 
 @pytest.mark.slow
-def test_completed_run_is_evaluated_by_the_child_process(tmp_path):
+def test_completed_run_is_evaluated_once_its_facts_are_collected(tmp_path):
+    release = threading.Event()
     scenario = ControllerScenario(make_plan()).advance_to_loading().report_finished().tick().report_proofs()
     assert scenario.run_healthy(20.0).is_at(Stage.CLEANING)
     with open_early_verdict(path := tmp_path / "j") as verdict:
         path.write_bytes(encode_journal(UNFINISHED))
-        assert observe(verdict, scenario).get(timeout=30.0).startswith("RESULT ")
+        start_collector(release.wait, "slow")
+        lines = observe(verdict, scenario)
+        time.sleep(3.0)
+        was_early = not lines.empty()
+        release.set()
+        assert lines.get(timeout=30.0).startswith("RESULT ")
+    assert not was_early

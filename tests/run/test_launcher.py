@@ -274,3 +274,11 @@ def test_i5_refusal_in_a_batch_names_exactly_the_nodes_with_a_job():
     assert (dropped.created, bench.count_jobs()) == (7, 7)
     state = pod_coverage.expect_pods(start_run(bench.plan)[0])
     assert pod_coverage.record_evidence(state, dropped).unseen == {*MANY_NODES[:8]} - {"w5"}
+
+
+def test_start_is_dropped_if_a_batch_gets_no_threads():
+    bench = LauncherHarness(plan=make_plan(replace(STEP, nodes=MANY_NODES)))
+    launcher = LoadLauncher(bench.plan, bench.clock, bench.events, bench, bench, bench.kube, str)
+    with exhaust_threads():
+        launcher._launch_and_report(fx.StartLoad(bench.plan.steps[0], 0.0))
+    assert "thread" in bench.events.get_nowait().reason

@@ -15,6 +15,7 @@ from stressor.workloads.base import capacity
 from stressor.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,
+    TimeWindow,
     find_invalid_reasons,
     format_step_reasons,
     get_number,
@@ -70,6 +71,13 @@ class StepTotals:
         is_busy = self.sum_metric(parse.IN_FLIGHT) >= BUSY_CONNECTIONS_RATIO * self.sum_param("connections")
         return self.is_short and is_busy
 
+    @property
+    def overlap(self) -> TimeWindow:
+        """When all pods were sending. `held` starts with each node's first pod."""
+        held = self.step.held or TimeWindow(0.0, 0.0)
+        spread_s = max((result.metrics.get(parse.START_SPREAD, 0.0) for result in self.step.results), default=0.0)
+        return TimeWindow(min(held.from_s + spread_s, held.to_s), held.to_s)
+
     def merge_histograms(self) -> Counter[int]:
         counts = Counter[int]()
         for fact in self.step.get_facts(parse.HISTOGRAM_TOPIC):
@@ -102,23 +110,29 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
 
 
 def _describe_short_overlap(step: StepEvidence) -> tuple[str, ...]:
-    totals, held_s = StepTotals(step), step.held.length_s if step.held else 0.0
+    totals = StepTotals(step)
     if not totals.offered_per_s:
         return ("no pod reported its requests",)
-    hold_s = totals.sum_metric(parse.MADE) / totals.offered_per_s
-    if held_s >= MIN_OVERLAP_RATIO * hold_s:
+    hold_s, overlap_s = totals.sum_metric(parse.MADE) / totals.offered_per_s, totals.overlap.length_s
+    if overlap_s >= MIN_OVERLAP_RATIO * hold_s:
         return ()
-    return (f"the nodes sent together for only {held_s:.0f} s of {hold_s:.0f} s: use a longer `hold`",)
+    return (f"the pods sent together for only {overlap_s:.0f} s of {hold_s:.0f} s: use a longer `hold`",)
 
 
 def _list_levels(steps: Iterable[StepTotals]) -> Iterator[capacity.LoadLevel]:
-    """A step that fell short of its rate counts at the rate that it reached."""
-    groups = defaultdict[float, list[StepTotals]](list)
+    """Yield the levels by planned rate. One that fell short counts at the rate that it reached."""
+    groups = defaultdict[int, list[StepTotals]](list)
     for totals in steps:
-        groups[round(totals.offered_per_s) if totals.is_short else totals.planned_per_s].append(totals)
-    for rate_per_s, group in sorted(groups.items()):
+        groups[totals.planned_per_s].append(totals)
+    highest_per_s = 0
+    for planned_per_s, group in sorted(groups.items()):
+        rate_per_s = min(round(totals.offered_per_s) if totals.is_short else planned_per_s for totals in group)
         failure = next(filter(None, (_describe_errors(totals) or _describe_waiting(totals) for totals in group)), "")
-        yield capacity.LoadLevel(rate_per_s, tuple(totals.step.held for totals in group if totals.step.held), failure)
+        if failure and rate_per_s <= highest_per_s:
+            # The servers collapsed below an earlier level, so only the planned rate is known to be too high.
+            rate_per_s = planned_per_s
+        highest_per_s = max(highest_per_s, rate_per_s)
+        yield capacity.LoadLevel(rate_per_s, tuple(totals.overlap for totals in group), failure)
 
 
 def _describe_errors(totals: StepTotals) -> str:

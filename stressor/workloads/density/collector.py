@@ -14,7 +14,7 @@ from stressor.kube.images import has_image
 from stressor.kube.job import build_job_name
 from stressor.kube.model import Kube
 from stressor.model import Plan, Step
-from stressor.ssh.dialer import try_start_thread
+from stressor.workloads.base.collector_threads import start_collector
 from stressor.workloads.base.driver import FactRecorder, RunObserver
 from stressor.workloads.density import spec
 from stressor.workloads.density.startup_latency import IMAGE_TOPIC, PULLED, PULLING, ImageState, classify_pulled_event
@@ -46,7 +46,7 @@ class ImagePullCollector:
             if (state.step.index, state.stage) not in self._started:
                 self._started.add((state.step.index, state.stage))
                 collect = self.record_present_images if state.stage is Stage.STARTING else self.record_pull_events
-                try_start_thread(partial(collect, state.step), "image-collector")
+                start_collector(partial(collect, state.step), "image")
 
         return observe_event
 

@@ -22,7 +22,7 @@ from stressor.kubelet import parse as kubelet_parse
 from stressor.kubelet.audit import SettingSeverity
 from stressor.model import Host, Step, StopReason
 from stressor.ssh.base import Completed, Remote
-from stressor.ssh.dialer import try_start_thread
+from stressor.workloads.base.collector_threads import start_collector
 from stressor.workloads.base.driver import FactRecorder, RunObserver, identify_api_servers
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.memory import parse, spec
@@ -57,7 +57,7 @@ class MemoryCollector:
                 self._start_queries(state.step, when)
             if self._is_soak_stopped_by_gate(state) and (state.step.index, CollectionPoint.AFTER) not in self._done:
                 self._done.add((state.step.index, CollectionPoint.AFTER))
-                try_start_thread(partial(self.collect_api_processes, state.step, CollectionPoint.AFTER), "api-servers")
+                start_collector(partial(self.collect_api_processes, state.step, CollectionPoint.AFTER), "api-servers")
             watch(state, event, effects)
 
         return observe_event
@@ -84,11 +84,11 @@ class MemoryCollector:
         return None
 
     def _start_queries(self, step: Step, when: CollectionPoint) -> None:
-        try_start_thread(partial(self.collect_from_api, step, when), f"memory-{when}")
+        start_collector(partial(self.collect_from_api, step, when), f"memory-{when}")
         for name in step.nodes:
-            try_start_thread(partial(self.collect_from_host, step, when, self.hosts[name]), f"memory-{name}")
+            start_collector(partial(self.collect_from_host, step, when, self.hosts[name]), f"memory-{name}")
         if self.get_workload(step.kind).is_soak and when is not CollectionPoint.HELD:
-            try_start_thread(partial(self.collect_api_processes, step, when), "memory-api-servers")
+            start_collector(partial(self.collect_api_processes, step, when), "memory-api-servers")
 
     def collect_from_api(self, step: Step, when: CollectionPoint) -> None:
         """Record every node's conditions, and new events."""

@@ -19,9 +19,9 @@ from stressor.kube.job import build_job_name
 from stressor.kube.model import FelixFacts, Kube, KubeRefused, resolve_felix_config
 from stressor.model import Host, Plan, Step
 from stressor.ssh.base import Completed, Remote
-from stressor.ssh.dialer import try_start_thread
 from stressor.storage.clients import query_servers
 from stressor.storage.parse import NovaServer
+from stressor.workloads.base.collector_threads import start_collector
 from stressor.workloads.base.driver import FactRecorder, RunObserver
 from stressor.workloads.network import parse, spec
 from stressor.workloads.network.analysis import NETWORK_TOPIC
@@ -92,14 +92,14 @@ class NetworkCollector:
         if step.kind != spec.KIND or step.index in self._collected:
             return
         self._collected.add(step.index)
-        try_start_thread(partial(self._collect_step, step), "network-collector")
+        start_collector(partial(self._collect_step, step), "network")
 
     def _collect_step(self, step: Step) -> None:
         targets = self._build_targets(step)
         remotes = [self.connect(entry.host) for entry in targets]
         try:
             first = [_take_snapshot(*pair) for pair in zip(remotes, targets, strict=True)]
-            try_start_thread(self.fetch_felix_settings, "network-felix")
+            start_collector(self.fetch_felix_settings, "network-felix")
             self.halted.wait(SNAPSHOT_GAP_RATIO * (step.warm_up_s + step.hold_s))
             second = first
             if not self.halted.is_set():

@@ -22,10 +22,11 @@ FAST_US, SLOW_US = BOUNDS_US[25], BOUNDS_US[75]
 READY = [build_series("apiserver_ready", "cp", {float(at_s): 1.0 for at_s in range(200)})]
 
 
-def build_report(statuses, latency_us=FAST_US, ran_s=HOLD_S):
+def build_report(statuses, latency_us=FAST_US, ran_s=HOLD_S, late_s=0):
     """An imitation of vegeta's JSON report."""
     made = sum(statuses.values())
     report = {"requests": made, "duration": ran_s * 1e9, "wait": 0, "status_codes": statuses, "errors": ["timeout"]}
+    report["earliest"] = f"2026-01-01T00:00:{late_s:02}.123456789Z"
     buckets = {str(bound * 1000): made * (bound == latency_us) for bound in BOUNDS_US}
     return json.dumps({**report, "buckets": buckets, "latencies": {"total": made * latency_us * 1000}})
 
@@ -129,9 +130,10 @@ def test_percentiles_come_from_the_merged_histogram_of_all_pods():
         (build_report({"200": 3900, "429": 100}), Verdict.FAIL, "api-distributed-errors", (100, 200)),
         (build_report({"200": 3900, "0": 100}), Verdict.FAIL, "api-distributed-errors", (100, 200)),
         (build_report({"200": 2400}, SLOW_US), Verdict.PASS, "api-distributed-saturated", (100, 120)),
+        (build_report({"200": 20, "0": 60}), Verdict.FAIL, "api-distributed-errors", (100, 200)),
         (build_report({"200": 2400}), Verdict.PASS, "api-load-generator-limit", (120, None)),
     ],
-    ids=["rejected", "timeouts", "slow-servers", "slow-generator"],
+    ids=["rejected", "timeouts", "slow-servers", "collapse", "slow-generator"],
 )
 def test_rate_that_is_not_carried_bounds_the_capacity(report, verdict, code, bounds):
     low = build_load_step({"a": [build_report({"200": 2000})]}, pods=1)
@@ -145,3 +147,9 @@ def test_rates_of_nodes_that_barely_overlapped_are_not_added():
     result = evaluate(replace(step, held=TimeWindow(30.0, 35.0)))
     assert (result.verdict, result.capacity) == (Verdict.UNKNOWN, None)
     assert "together for only 5 s of 20 s" in result.reasons[0]
+
+
+def test_rates_of_a_nodes_pods_that_barely_overlapped_are_not_added():
+    result = evaluate(build_load_step({"a": [build_report({"200": 2000}, late_s=late_s) for late_s in (0, 16)]}))
+    assert (result.verdict, result.capacity) == (Verdict.UNKNOWN, None)
+    assert "together for only 4 s of 20 s" in result.reasons[0]

@@ -225,7 +225,7 @@ def test_soak_stopped_by_a_gate_identifies_the_api_servers_after_the_kill(harnes
     story = ControllerScenario(make_plan(make_step(kind="soak"))).advance_to_loading()
     observe = harness.build_collector().wrap_observer(lambda *_: None)
     story.request_stop(StopReason.STALE)
-    with patch("stressor.workloads.memory.collector.try_start_thread", lambda work, _: work()):
+    with patch("stressor.workloads.memory.collector.start_collector", lambda work, _: work()):
         observe(story.state, ev.Tick(story.at_s, 0.0), ())
         assert STARTS_AFTER_TOPIC not in harness.facts
         observe(story.report_proofs().tick().state, ev.Tick(story.at_s, 0.0), ())
