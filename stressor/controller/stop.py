@@ -11,6 +11,7 @@ from stressor.common.verdict import get_refusal_exit_code, get_stop_exit_code, m
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller import pod_coverage
+from stressor.controller.parts import expand_parts
 from stressor.controller.proof_order import has_survivors
 from stressor.controller.state import RunState, Stage, StopCause
 from stressor.errors import ExitCode
@@ -27,6 +28,9 @@ SSH_KILL_RETRY_S = 8.0
 """Interval between attempts. One attempt takes up to 7 s."""
 MAX_PENDING_SSH_KILLS = 32
 """The limit on concurrent SSH handshakes. Beyond it, retries only lengthen the queue (733 kills for 200 hosts)."""
+MAX_UNHURRIED_SSH_KILLS = 4
+"""The limit for hosts that have no load and whose guard acknowledged the kill. If many of them are slow to scan, they
+probably share their CPUs, and a new connection to each would starve them all."""
 ABORT_BUDGET_S = 30.0
 """After this time the verdict uses the evidence so far. `stressor abort` can be repeated."""
 START_BY_S = 62.0
@@ -186,7 +190,21 @@ def _advance_abort(state: RunState, at_s: float) -> Decision:
     elif _is_proven(state) or at_s - state.stage_since_s > ABORT_BUDGET_S:
         return state.enter_stage(Stage.CLEANING, at_s), (fx.CleanUp(suspend_only=True),)
     hosts = tuple(h for h in state.list_unproven(state.plan.guarded) if _is_ssh_kill_due(state, h, at_s))
-    return _request_ssh_kills(state, hosts, at_s)
+    return _request_ssh_kills(state, _limit_unhurried_kills(state, hosts), at_s)
+
+
+def _limit_unhurried_kills(state: RunState, due: tuple[str, ...]) -> tuple[str, ...]:
+    """Never delay a host that was silent, has survivors or was given load. The others take turns."""
+    if not due:
+        return due
+    loaded = {node for load in expand_parts((state.step,)) for node in load.nodes}
+    with_survivors = {host for host, proof in state.proofs.items() if has_survivors(proof)}
+    unhurried = state.kill_acked - loaded - with_survivors
+    free = max(0, MAX_UNHURRIED_SSH_KILLS - len(state.ssh_kills_pending & unhurried))
+    waiting = sorted((h for h in due if h in unhurried), key=lambda host: state.ssh_kill_sent_s.get(host, -1.0))
+    # An attempt that never ended must not keep its host from being tried again.
+    allowed = {*[host for host in waiting if host not in state.ssh_kills_pending][:free], *state.ssh_kills_pending}
+    return tuple(host for host in due if host not in unhurried or host in allowed)
 
 
 def _is_proven(state: RunState) -> bool:

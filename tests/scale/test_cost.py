@@ -1,7 +1,6 @@
 """The controller's resource use by host count and run length: `make experiment NAME=scale`."""
 
 import json
-import os
 import subprocess
 import sys
 import time
@@ -14,12 +13,19 @@ import pytest
 from tests.scale.controller_cost import measure_cost
 
 DAY_S = 24 * 3600
+MEASURE = """\
+import resource, subprocess, sys
+subprocess.run(sys.argv[1:], stdout=subprocess.DEVNULL, check=True)
+used = resource.getrusage(resource.RUSAGE_CHILDREN)
+print(used.ru_utime + used.ru_stime, used.ru_maxrss)
+"""
+"""A small parent, because a child's peak memory is at least that of the process that forked it."""
 
 
 @pytest.mark.evidence
 @pytest.mark.timeout(3000)
 def test_evidence_scale(record: Callable[[object], None], tmp_path: Path) -> None:
-    costs = [measure_cost(count, 600, tmp_path / str(count)) for count in (10, 50, 200)]
+    costs = [measure_cost(count, 1800, tmp_path / str(count)) for count in (10, 50, 200)]
     costs += [measure_cost(count, 120, tmp_path / str(count)) for count in (500, 1000)]
     hour, day = measure_cost(3, 3600, tmp_path / "hour"), measure_cost(3, DAY_S, tmp_path / "day")
     measure_cost(3, DAY_S // 4, tmp_path / "unpacked", is_packed=False)
@@ -33,11 +39,9 @@ def test_evidence_scale(record: Callable[[object], None], tmp_path: Path) -> Non
 
 
 def _measure_command(command: str, journal: Path) -> dict[str, float]:
-    argv = (sys.executable, "-m", "stressor", command, str(journal))
-    with subprocess.Popen(argv, stdout=subprocess.DEVNULL) as child:
-        _, status, used = os.wait4(child.pid, 0)
-    assert status == 0
-    return {"cpu_s": round(used.ru_utime + used.ru_stime, 2), "memory_bytes": used.ru_maxrss * 1024}
+    argv = (sys.executable, "-c", MEASURE, sys.executable, "-m", "stressor", command, str(journal))
+    cpu_s, memory_kib = map(float, subprocess.check_output(argv).split())
+    return {"cpu_s": round(cpu_s, 2), "memory_bytes": memory_kib * 1024}
 
 
 def _measure_parsing_s(journal: Path) -> float:

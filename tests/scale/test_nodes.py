@@ -75,8 +75,9 @@ def _measure_burst(api: LocalControlPlane, kube: Kube, plan: Plan, count: int) -
         JobWatcher(plan, clock, events, kube, str, print, record_fact),
     )
     result, stub = {"ceilings_s": _time_call(startups.read_capacity)}, LauncherHarness(plan=plan)
-    order = fx.StartLoad(plan.steps[0], clock.now_s())
-    LoadLauncher(plan, clock, events, stub, stub, kube, str).start(order)
+    launcher = LoadLauncher(plan, clock, events, stub, stub, kube, str)
+    launcher.ensure_namespace()
+    launcher.start(order := fx.StartLoad(plan.steps[0], clock.now_s()))
     created = events.get(timeout=120.0)
     assert isinstance(created, ev.LoadCreated), created
     result["create_s"] = round(created.at_s - order.issued_at_s, 2)
