@@ -2,6 +2,7 @@
 
 import re
 import subprocess
+import sys
 import time
 
 import pytest
@@ -27,9 +28,15 @@ def time_plain_ssh(bed, known_hosts):
 
 
 def time_abort(bed, run):
-    started_s = time.monotonic()
-    assert bed.stressor("abort", "--run", run).returncode == 0
-    return round(time.monotonic() - started_s, 3)
+    """Return the time until every host is verified. The command then still waits for the API to suspend the Jobs."""
+    argv, times_s, started_s = (sys.executable, "-m", "stressor", "abort", "--run", run), {}, time.monotonic()
+    with subprocess.Popen(argv, env=bed.make_env(), stdout=subprocess.PIPE, text=True) as abort:
+        for line in abort.stdout:
+            for host in bed.inventory.hosts:
+                if {host.name, "CLEAN"} <= set(line.split()):
+                    times_s.setdefault(host.name, time.monotonic() - started_s)
+    assert (abort.returncode, len(times_s)) == (0, len(bed.inventory.hosts))
+    return round(max(times_s.values()), 3)
 
 
 def measure_verdict_delays(run):
