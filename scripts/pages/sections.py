@@ -20,11 +20,11 @@ def _render_scale(data: dict[str, Any]) -> Iterator[str]:
     yield ""
     reports = data["report"]
     commands = {
-        "`report`, one hour": reports["hour"],
-        "`report`, one day": reports["day"],
-        "`report`, one day with the latency probe": reports["probed"],
-        "`status`, one day": data["status"],
-        "`report`, six hours in the format of 0.1.0": reports["unpacked"],
+        "stressor report, one hour": reports["hour"],
+        "stressor report, one day": reports["day"],
+        "stressor report, one day with the latency probe": reports["probed"],
+        "stressor status, one day": data["status"],
+        "stressor report, six hours in the format of 0.1.0": reports["unpacked"],
     }
     rows = [[name, f"{cost['cpu_s']:.1f} s", _format_mib(cost["memory_bytes"])] for name, cost in commands.items()]
     yield from render_markdown_table(("Reading a run on 3 hosts", "CPU", "Memory"), rows)
@@ -63,7 +63,7 @@ def _render_nodes(data: list[dict[str, Any]]) -> Iterator[str]:
 
 
 def _render_access(data: dict[str, list[dict[str, Any]]]) -> Iterator[str]:
-    head = ("Lab profile", "`init`", "`preflight --prepare`", "`run cpu`", "`abort`, API frozen")
+    head = ("Lab profile", "`init`", "`preflight --prepare`", "`run cpu`", "stressor abort, API frozen")
     rows = [
         [profile, *(f"exit {step['exit_code']}, {step['took_s']:.0f} s" for step in steps[: len(head) - 1])]
         for profile, steps in data.items()

@@ -19,12 +19,12 @@ def _render_stop_times(data: dict[str, Any]) -> Iterator[str]:
     ratio = median(abort / ssh for abort, ssh in data["abort_and_ssh_s"])
     rows = [
         [
-            "`abort` until four idle hosts are verified",
+            "stressor abort until four idle hosts are verified",
             f"{abort_s:.2f} s, {ratio:.1f} times plain ssh ({ssh_s:.2f} s)",
             "1.8 times",
         ],
-        ["Last proof to the `RESULT` line", f"{result_s:.2f} s; the cleanup ends after {cleanup_s:.0f} s", "2 s"],
-        ["`recover` of three suspended members, to quorum", f"{median(data['quorum_s']):.0f} s", "15 s"],
+        ["Last proof to the RESULT line", f"{result_s:.2f} s; the cleanup ends after {cleanup_s:.0f} s", "2 s"],
+        ["stressor recover of three suspended members, to quorum", f"{median(data['quorum_s']):.0f} s", "15 s"],
     ]
     yield from render_markdown_table(("Case", "Median", "Target"), rows)
 
