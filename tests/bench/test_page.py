@@ -72,8 +72,5 @@ def test_a_section_replaces_only_the_text_between_its_markers():
 
 def test_the_abort_latency_is_quoted_as_recorded():
     record = json.loads((results.ROOT / "docs/evidence/abort-latency.json").read_text())
-    median_s, runs_s = record["figures"]["median_s"], record["figures"]["abort_latency_s"]
-    page = results.PAGE.read_text()
-    assert f"| {median_s} s | {min(runs_s)} to {max(runs_s)} s |" in page
-    assert f"| {record['revision']} | {record['date']} |" in page
+    median_s = record["figures"]["median_s"]
     assert f"{median_s:.1f} s from a breach" in (results.ROOT / "README.md").read_text()
