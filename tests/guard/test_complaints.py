@@ -100,9 +100,10 @@ def build_load_command(kind: str, run: str, hold_s: float) -> str:
     return f'cd "$SCRATCH"; {server} exec {format_command(spec.build_command(params, hold_s))} >/dev/null 2>&1'
 
 
-@pytest.mark.parametrize("kind", IN_PODS)
+@pytest.mark.parametrize("kind", [kind for kind in IN_PODS if kind != "api_distributed"])
 @pytest.mark.ci
 def test_complaint_08_every_workload_exits_alone_and_on_kill(state: Path, kind: str) -> None:
+    """API generators need a pod's token, so tests/e2e/test_api_distributed.py checks both for them."""
     short, long = new_run_id(), new_run_id()
     with (
         start_process_tree(env_run=short, volume_run=short, script=build_load_command(kind, short, 1)) as brief,

@@ -180,7 +180,7 @@ try:
     main(["abort", *sys.argv[1:]])
 except SystemExit as ended:
     code = ended.code
-print(json.dumps({"code": code, "seen": seen, "modules": sorted(sys.modules)}))
+print(json.dumps({"code": code, "seen": seen, "modules": [name for name, module in sys.modules.items() if module]}))
 """
 
 
