@@ -66,7 +66,9 @@ def open_early_verdict(journal: Path) -> Iterator[EarlyVerdict]:
     """Start the child process. It waits for its input, and exits if the run dies."""
     argv, pipe = (sys.executable, "-m", __name__, str(journal)), subprocess.PIPE
     try:
-        child = subprocess.Popen(argv, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, start_new_session=True)
+        child = subprocess.Popen(
+            argv, bufsize=0, stdin=pipe, stdout=pipe, stderr=subprocess.DEVNULL, start_new_session=True
+        )
     except OSError:
         yield EarlyVerdict(None)
         return
@@ -76,6 +78,8 @@ def open_early_verdict(journal: Path) -> Iterator[EarlyVerdict]:
         child.kill()
         with contextlib.suppress(subprocess.TimeoutExpired):
             child.wait(0.2)
+        for stream in filter(None, (child.stdin, child.stdout)):
+            stream.close()
 
 
 def format_result_line(code: int, text: str) -> str:

@@ -33,6 +33,7 @@ OTHER_KINDS = {
         "params": {**LIGHT, "host_path": SCRATCH_DIR, "idle_pods": 1, "network_mbps": 10, "requests_per_s": 5},
     },
     "api": {**ON_MEMBER, "hold": "4s", "params": {"requests_per_s": 5}},
+    "api_distributed": {**ON_WORKER, "params": {"pods": 1, "requests_per_s": 20}},
     "control_plane": {**ON_MEMBER, "hold": "60s"},
 }
 """One short step of each kind that smoke leaves out. etcdctl's benchmark always takes 60 s."""

@@ -22,7 +22,7 @@ MUTANTS: Mapping[str, tuple[str, str, str]] = {
     "a missing value counts as zero": (
         "thresholds",
         "math.isnan(sample.value):\n        return monitor",
-        "math.isnan(sample.value):\n        sample = replace(sample, value=0.0)",
+        "math.isnan(sample.value):\n        sample = Sample(sample.at_s, sample.signal, sample.source, 0.0)",
     ),
     "a gate fires a sample late": ("thresholds", "held >= monitor", "held > monitor"),
     "an old proof counts": ("state", "PROOF_ROUNDING_S = 0.01", "PROOF_ROUNDING_S = 1e9"),
