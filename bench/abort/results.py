@@ -82,7 +82,7 @@ def describe_machine() -> Document:
 
 
 def _write_results(path: Path, document: Document) -> None:
-    document.setdefault("machine", describe_machine())
+    document["machine"] = describe_machine()
     text = json.dumps(document, indent=1, sort_keys=True) + "\n"
     temporary = path.with_suffix(".new")
     temporary.write_text(text)

@@ -28,6 +28,8 @@ def test_the_readme_quotes_the_recorded_results(document):
     assert f"acknowledge a kill in {median_ms['stressor, armed, paramiko']:.0f} ms" in readme
     assert f"{median_ms['asyncssh'] / 1000:.1f} s with asyncssh" in readme
     assert f"{median_ms['ansible raw'] / 1000:.1f} s with Ansible" in readme
+    (cold,) = document["sizes"]["200"]["stressor abort, cold"]["trials"]
+    assert f"{cold['proven']['max_ms'] / 1000:.0f} s to kill and verify load on 200 hosts" in readme
 
 
 def test_each_result_records_its_commit_and_date(document):
