@@ -102,12 +102,13 @@ def test_preflight_names_the_build_option_if_the_image_lacks_vegeta():
     [
         ("sh: 1: vegeta: not found", 127, "vegeta: not found"),
         (build_report({"200": 2000})[:-40], 0, "no complete report"),
+        (build_report({"200": 2000}, latency_us=FAST_US + 1), 0, "no complete report"),
         (build_report({"200": 2000}), 137, "killed"),
         (build_report({"200": 500}, ran_s=5.0), 0, "ended early"),
         (build_report({"0": 2000}), 0, "no API server answered"),
         (build_report({"200": 1000, "403": 1000}), 0, "status 403"),
     ],
-    ids=["missing", "truncated", "killed", "short", "unreachable", "denied"],
+    ids=["missing", "truncated", "empty-histogram", "killed", "short", "unreachable", "denied"],
 )
 def test_i4_incomplete_load_is_unknown(output, exit_code, message):
     result = parse.parse_result(output, exit_code, HOLD_S, "n")
