@@ -53,6 +53,7 @@ PLACEHOLDERS = {
     "--before START/END": "--before 2026-01-01T00:00Z/2026-01-01T06:00Z",
     "--after START/END": "--after 2026-01-02T00:00Z/2026-01-02T06:00Z",
     r"\.\./kubespray/\S+": "inventory.yaml",
+    "/var/lib/prometheus/node-exporter/stressor.prom": "stressor.prom",
     "fsync_p99": "sync_iops",
     "--since 14d": "--since 99999d",
     "abort": "abort --budget 6",
