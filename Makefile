@@ -32,8 +32,8 @@ check: $(VENV)/python ## Linters and fast tests, side by side: no root, no lab; 
 	@$(MAKE) -j2 lint test-fast
 
 test: ONLY := ci
-test: ## What CI runs: check, then the tests marked `ci` of each tier; at most 20 minutes
-test-all: lint-playbooks ## Every test once, except the experiments; at most 75 minutes
+test: ## What CI runs: check, then the tests marked `ci` of each tier; time budget 20 minutes
+test-all: lint-playbooks ## Every test once, except the experiments; time budget 75 minutes
 test test-all: setup
 	@$(MAKE) check
 	@# One after the other, also under -j: the later tiers need the machine to themselves.
