@@ -11,7 +11,14 @@ from stressor.guard.protocol import parse_kill_output
 from stressor.guard.script import GuardShell, build_guard_script, build_kill_command
 from stressor.model import PROVEN
 from tests.guard.client import end_late_loops, for_all_shells, run_one_shot_kill, start_guard
-from tests.guard.trees import PIDS, eventually, is_alive, new_run_id, start_process_tree, temporary_cgroup
+from tests.guard.trees import (
+    PIDS,
+    eventually,
+    is_alive,
+    new_run_id,
+    start_late_load,
+    temporary_cgroup,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -40,8 +47,8 @@ def test_quit_after_kill_leaves_loop_until_deadline(state: Path, shell: GuardShe
         assert client.process.wait(timeout=5) == 0
         # dash leaves a `sleep 1`, which exits by itself.
         assert eventually(lambda: client.list_pids() == [], within_s=3)
-        with start_process_tree(env_run=run, count=1) as late:
-            assert eventually(lambda: late.pids == [], within_s=30)
+        with start_late_load(run) as late:
+            assert eventually(late.was_killed, within_s=30)
         assert is_alive(read_late_pid(state, run))
 
 

@@ -10,7 +10,7 @@ from stressor.guard.protocol import parse_kill_output
 from stressor.guard.script import GuardShell, build_kill_command
 from stressor.model import HostState
 from tests.guard.client import TIME_LIMIT, end_late_loops
-from tests.guard.trees import FREEZER, eventually, new_run_id, start_process_tree, temporary_cgroup
+from tests.guard.trees import FREEZER, eventually, new_run_id, start_late_load, start_process_tree, temporary_cgroup
 
 pytestmark = pytest.mark.slow
 
@@ -60,8 +60,8 @@ def test_load_that_starts_during_the_wait_is_killed(state):
     run = new_run_id()
     with start_staged_kill(state, run) as client:
         wait_for_first_stage(client)
-        with start_process_tree(env_run=run) as late:
-            assert eventually(lambda: not late.pids, within_s=15)
+        with start_late_load(run) as late:
+            assert eventually(late.was_killed, within_s=15)
         assert (state / run / "proof").read_text() == "\n"
 
 
@@ -73,8 +73,8 @@ def test_late_load_dies_if_the_client_dies_before_the_proof(state):
         client.stdout.close()
         assert client.wait(20) == 0
         assert (state / run / "proof").read_text() == "CLEAN\n"
-        with start_process_tree(env_run=run) as late:
-            assert eventually(lambda: not late.pids, within_s=15)
+        with start_late_load(run) as late:
+            assert eventually(late.was_killed, within_s=15)
 
 
 def test_proof_follows_if_the_channel_freezes(state, shell):

@@ -11,7 +11,7 @@ from stressor.guard.protocol import parse_kill_output
 from stressor.guard.script import GuardShell, build_kill_command
 from stressor.model import PROVEN, HostState
 from tests.guard.client import TIME_LIMIT, GuardClient, run_one_shot_kill, start_guard
-from tests.guard.trees import eventually, new_run_id, start_process_tree
+from tests.guard.trees import eventually, new_run_id, start_late_load, start_process_tree
 
 pytestmark = pytest.mark.slow
 
@@ -125,7 +125,7 @@ def test_late_load_invalidates_stored_proof(state: Path) -> None:
         client.arm(run)
         client.kill(2)
         assert eventually(lambda: read_stored_proof(state, run) == "CLEAN", within_s=1)
-        with start_process_tree(env_run=run, count=1):
+        with start_late_load(run):
             client.wait_for("! late n=")
             assert read_stored_proof(state, run) == "LATE"
 

@@ -22,6 +22,7 @@ from tests.guard.trees import (
     kill_pid,
     new_run_id,
     read_cmdline,
+    start_late_load,
     start_process_tree,
     temporary_cgroup,
 )
@@ -152,16 +153,16 @@ def test_complaint_15_late_load_is_killed_by_every_mechanism(state: Path) -> Non
         disconnected.hang_up()
         assert run_one_shot_kill(state / "cold", run, GuardShell.AUTO, left_s=15)[0] == 0
         with (
-            start_process_tree(env_run=killed_run) as late,
-            start_process_tree(env_run=disconnected_run) as late_for_gone,
-            start_process_tree(env_run=run) as late_for_loop,
+            start_late_load(killed_run) as late,
+            start_late_load(disconnected_run) as late_for_gone,
+            start_late_load(run) as late_for_loop,
         ):
             message = parse_guard_line(killed.wait_for("! late n="))
             assert isinstance(message, LateLoadKilled)
             assert message.processes >= 1
-            assert eventually(lambda: late.pids == [], within_s=2)
-            assert eventually(lambda: late_for_gone.pids == [], within_s=9)
-            assert eventually(lambda: late_for_loop.pids == [], within_s=9)
+            assert eventually(late.was_killed, within_s=2)
+            assert eventually(late_for_gone.was_killed, within_s=9)
+            assert eventually(late_for_loop.was_killed, within_s=9)
         kill_pid(int((state / "cold" / run / "late.pid").read_text().split()[0]))
         disconnected.process.wait(timeout=14)
         assert eventually(lambda: disconnected.list_pids() == [], within_s=3)

@@ -12,7 +12,7 @@ from stressor.guard.protocol import ProofLine, parse_guard_line
 from stressor.guard.script import GuardShell
 from stressor.model import HostState
 from tests.guard.client import GuardClient, for_all_shells, start_guard
-from tests.guard.trees import eventually, is_alive, new_run_id, read_cmdline, start_process_tree
+from tests.guard.trees import eventually, is_alive, new_run_id, read_cmdline, start_late_load, start_process_tree
 
 pytestmark = pytest.mark.slow
 
@@ -43,9 +43,8 @@ def test_i2_load_dies_if_main_dies_right_after_arming(state: Path, shell: GuardS
         os.kill(read_main_pid(client, run), signal.SIGKILL)
         assert eventually(lambda: not load.pids, within_s=8)
         assert (state / run / "tombstone").exists()
-        # It may be killed while it is still starting.
-        with start_process_tree(env_run=run, script="sleep 50") as late:
-            assert eventually(lambda: not late.pids, within_s=8)
+        with start_late_load(run) as late:
+            assert eventually(late.was_killed, within_s=8)
 
 
 @for_all_shells()

@@ -139,6 +139,10 @@ class ProcessTree:
                 pids.append(int(entry.name))
         return pids
 
+    def was_killed(self) -> bool:
+        """Return whether all processes are gone and the leader ended by SIGKILL, its own or its command's."""
+        return self.leader.poll() in (-signal.SIGKILL, 128 + signal.SIGKILL) and not self.pids
+
 
 SLEEPERS = "for i in $(seq {n}); do timeout 60 sleep 50 & done; wait"
 START_S = 20.0
@@ -166,7 +170,10 @@ def start_process_tree(
     count: int = 3,
     env: Mapping[str, str] | None = None,
 ) -> Iterator[ProcessTree]:
-    """Start sleepers (or `script`, in sh; $SCRATCH is the volume) with the marks asked for."""
+    """Start sleepers (or `script`, in sh; $SCRATCH is the volume) with the marks asked for.
+
+    Nothing may kill the tree while it starts. For a run that was already killed, use `start_late_load`.
+    """
     scratch = Path(tempfile.mkdtemp(prefix="guardtest-"))
     variables = {"PATH": os.environ["PATH"], "SCRATCH": str(scratch / "scratch"), **(env or {})}
     if env_run is not None:
@@ -198,3 +205,10 @@ def start_process_tree(
         process.kill()
         process.wait(timeout=10)
         shutil.rmtree(scratch, ignore_errors=True)
+
+
+@contextmanager
+def start_late_load(run: str) -> Iterator[ProcessTree]:
+    """Start load of a run that was already killed. It gets its mark after start-up, and may die at once."""
+    with start_process_tree(script='exec env STRESSOR_RUN="$LATE_RUN" sleep 50', env={"LATE_RUN": run}) as tree:
+        yield tree
