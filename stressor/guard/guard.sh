@@ -214,7 +214,14 @@ execute_kill() {
     KILLED_AT=$ex_from
     put "$DIR/killed" "$KILLED"
     queue_job kill "$1" "$ex_from"
+    schedule_late_scan
+}
+
+# schedule_late_scan -> NEXT_LATE: in 5 s, or at the deadline if that is sooner. Empty once the deadline has passed.
+schedule_late_scan() {
     NEXT_LATE=$((NOW + 500))
+    [ "$NEXT_LATE" -le "$DEADLINE" ] || NEXT_LATE=$DEADLINE
+    [ "$NOW" -lt "$DEADLINE" ] || NEXT_LATE=''
 }
 
 # trip REASON: kill on the guard's own decision, then report it.
@@ -265,8 +272,8 @@ check_watchers() {
         REPORT_AT=''
         queue_job kill "$REPORT_SEQ" "$REPORT_ORDERED"
     fi
-    if [ "$NOW" -ge "$NEXT_LATE" ] && [ "$NOW" -lt "$DEADLINE" ] && [ -z "$QUEUE" ]; then
-        NEXT_LATE=$((NOW + 500))
+    if [ -n "$NEXT_LATE" ] && [ "$NOW" -ge "$NEXT_LATE" ] && [ -z "$QUEUE" ]; then
+        schedule_late_scan
         queue_job late 0
     fi
 }
@@ -351,7 +358,7 @@ on_guard_exit() {
 
 # is_work_finished: true if no job is pending. A worker that cannot be replaced gets 30 s beyond the deadline.
 is_work_finished() {
-    [ -z "$QUEUE$REPORT_AT" ] || [ "$NOW" -ge $((DEADLINE + 3000)) ]
+    [ -z "$QUEUE$REPORT_AT$NEXT_LATE" ] || [ "$NOW" -ge $((DEADLINE + 3000)) ]
 }
 
 guard_loop() {

@@ -113,15 +113,16 @@ worker_watch() {
         put "$DIR/proof" ''
         tombstone watcher
     fi
-    # Keep killing until the deadline. If main resumes, it finds the tombstone.
+    # Keep killing until a scan has started at or after the deadline. If main resumes, it finds the tombstone.
     if [ "$NOW" -ge "$wo_next" ]; then
-        KILLED=''
+        KILLED='' wo_scanned=$NOW
         # Backdate the command, because no caller waits for an early report.
         job kill $((NOW - 25)) >/dev/null 2>&1
         now
         wo_next=$((NOW + 500))
+        [ "$wo_scanned" -ge "$DEADLINE" ] || [ "$wo_next" -le "$DEADLINE" ] || wo_next=$DEADLINE
     fi
-    is_same_process "/proc/$MAIN" "$MAIN_START" || { [ "$NOW" -lt "$DEADLINE" ] || exit 0; }
+    is_same_process "/proc/$MAIN" "$MAIN_START" || [ "$wo_scanned" -lt "$DEADLINE" ] || exit 0
     is_same_process "/proc/$MAIN" "$MAIN_START" && pulse && [ $((NOW - LINE)) -lt 200 ] && wo_alone=no
     return 0
 }

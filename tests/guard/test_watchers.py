@@ -48,6 +48,25 @@ def test_i2_load_dies_if_main_dies_right_after_arming(state: Path, shell: GuardS
 
 
 @for_all_shells()
+@pytest.mark.parametrize("failure", ["channel closes", "channel is silent", "main dies"])
+def test_i2_tripped_guard_scans_again_at_the_deadline(state: Path, shell: GuardShell, failure: str) -> None:
+    """The deadline comes before the first scan for late load, which is due 5 s after the kill."""
+    run = new_run_id()
+    with start_guard(state, shell) as client, start_process_tree(env_run=run, count=1) as load:
+        client.arm(run, left_s=5, beat_s=1 if failure == "channel is silent" else 30)
+        if failure == "channel closes":
+            client.hang_up()
+        elif failure == "main dies":
+            os.kill(read_main_pid(client, run), signal.SIGKILL)
+        assert eventually(load.was_killed)
+        time.sleep(0.5)  # The scans of that kill must not find the late load.
+        with start_late_load(run) as late:
+            assert eventually(late.was_killed, within_s=15)
+        client.hang_up()  # The reader stays as long as the channel is open.
+        assert eventually(lambda: not any(map(is_alive, client.list_pids())), within_s=15), "the guard must exit"
+
+
+@for_all_shells()
 @pytest.mark.ci
 def test_i2_dead_tickers_trip_despite_heartbeats(state: Path, shell: GuardShell) -> None:
     """Without its tickers, main checks its watchers on client lines."""
