@@ -30,7 +30,7 @@ from stressor.ssh.handshake_limit import HandshakeLimited
 from stressor.ssh.routing import DETOUR_REASONS, RouteCandidate, get_openssh_fallback, list_detours, list_direct_routes
 
 KILL_DEADLINE_S = 8.0
-"""Covers the login, the kill, and the survivor reports at 1 s and 5 s."""
+"""Covers the login, the kill, and the survivor reports up to the one at 5 s."""
 _OVERRUN_S = 2.0
 """A backend that overruns its deadline by more than this is considered stuck."""
 _DECISIVE = PROVEN | {HostState.SURVIVORS}

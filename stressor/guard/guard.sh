@@ -134,7 +134,8 @@ report_unknown() {
     esac
 }
 
-# retry_kill STATE: store the state on the host. Without proof, keep killing until the report at 1 s, and again at 5 s.
+# retry_kill STATE: store the state on the host. Without proof, keep killing and reporting for 2 s, because a write to
+# a slow disk can delay an exit that long, and try again at 5 s.
 # The immediate retry happens once per command, because it would spin if results cannot be written.
 retry_kill() {
     put "$DIR/proof" "$1"
@@ -145,6 +146,8 @@ retry_kill() {
         queue_job kill "$Q_SEQ" "$Q_ORDERED"
     elif [ $((NOW - Q_ORDERED)) -lt 100 ]; then
         REPORT_AT=$((Q_ORDERED + 100))
+    elif [ $((NOW - Q_ORDERED)) -lt 200 ]; then
+        REPORT_AT=$NOW
     elif [ $((NOW - Q_ORDERED)) -lt 500 ]; then
         REPORT_AT=$((Q_ORDERED + 500))
     fi

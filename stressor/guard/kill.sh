@@ -74,10 +74,10 @@ attempt_kill() {
     report_unverified "$at_why"
 }
 
-# kill_and_report: kill and report. Without proof, keep killing until a report at 1 s, and try again at 5 s.
+# kill_and_report: kill and report. Without proof, keep killing and reporting for 2 s, and try again at 5 s.
 kill_and_report() {
     attempt_kill
-    for rp_at in 100 500; do
+    for rp_at in 100 200 200 500; do
         case $PROOF in CLEAN | STOPPED) return 0 ;; esac
         now
         [ "$NOW" -lt $((ORDERED + rp_at)) ] || continue

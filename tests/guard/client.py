@@ -89,7 +89,7 @@ class GuardClient:
     def wait_for_verdict(self, sequence: int, *, last_s: float = 5.0) -> ProofLine:
         """Return the first clean proof of a kill, or the report after `last_s`.
 
-        Reports come at 250 ms, 1 s and 5 s. On a starved machine, early survivors may still be exiting.
+        The last report comes at 5 s. On a starved machine, early survivors may still be exiting.
         """
         proof = self.wait_for_proof(sequence)
         while proof.state not in PROVEN and proof.took_s < last_s:

@@ -97,7 +97,7 @@ class FinalReport:
 
 
 def wait_for_final_report(client: GuardClient, sequence: int, until: frozenset[HostState] = PROVEN) -> FinalReport:
-    """There are reports after a quarter of a second, after 1 s and after 5 s."""
+    """Reports continue until the one at 5 s."""
     first = proof = client.wait_for_proof(sequence, within_s=20)
     while proof.state not in until and proof.took_s < 5:
         proof = client.wait_for_proof(sequence, within_s=20)

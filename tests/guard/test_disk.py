@@ -1,14 +1,15 @@
 """Load blocked on a hung disk is never reported dead before it exits."""
 
 import subprocess
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from stressor.guard.protocol import SurvivorLine
-from stressor.guard.script import GuardShell
+from stressor.guard.protocol import ProofLine, SurvivorLine, parse_guard_line
+from stressor.guard.script import GuardShell, build_kill_command
 from stressor.model import PROVEN, HostState
-from tests.guard.client import run_one_shot_kill, start_guard
+from tests.guard.client import TIME_LIMIT, run_one_shot_kill, start_guard
 from tests.guard.disks import mount_small_disk
 from tests.guard.trees import eventually, new_run_id, read_cmdline, read_process_state, start_process_tree
 from tests.support.sshd import list_descendants
@@ -37,11 +38,14 @@ def test_i5_load_on_hung_disk_survives_until_thaw_complaint_19(state: Path, shel
             mark = f"STRESSOR_RUN={run}".encode()
             assert not any(mark in Path(f"/proc/{p}/environ").read_bytes() for p in stuck)
             client.request("2 kill test")
-            spans_s = ((0, 1.6), (1, 3), *([(5, 7.5)] if shell is GuardShell.BUSYBOX else []))
-            for least_s, most_s in spans_s:
+            for least_s, most_s in ((0, 1.6), (1, 3)):
                 proof = client.wait_for_proof(2)
                 assert proof.state is HostState.SURVIVORS
                 assert least_s <= proof.took_s < most_s
+            if shell is GuardShell.BUSYBOX:
+                proof = client.wait_for_verdict(2)
+                assert proof.state is HostState.SURVIVORS
+                assert 5 <= proof.took_s < 7.5
             code, lines, _ = run_one_shot_kill(state, run, shell)
             assert code == 4
             assert any("comm=stress-ng-hdd state=D" in line for line in lines)
@@ -54,6 +58,34 @@ def test_i5_load_on_hung_disk_survives_until_thaw_complaint_19(state: Path, shel
             subprocess.run(["fsfreeze", "-u", str(mount)], check=True, timeout=30)
             assert eventually(lambda: load.pids == [])
             assert client.kill(3).state in PROVEN
+
+
+@pytest.mark.serial
+@pytest.mark.parametrize("is_armed", [True, False], ids=["guard", "one-shot kill"])
+def test_load_that_exits_after_the_report_at_1_s_is_proven_before_5_s(state: Path, is_armed: bool) -> None:
+    """A write to a slow disk can outlast the first second, and the controller waits only 3 s for a guard."""
+    run = new_run_id()
+    with mount_small_disk() as (mount, _), start_guard(state, GuardShell.BUSYBOX) as client:
+        subprocess.run(["fsfreeze", "-f", str(mount)], check=True, timeout=30)
+        with start_process_tree(env_run=run, script=f"exec touch {mount}/blocked") as load:
+            assert eventually(lambda: "D" in map(read_process_state, load.pids))
+            if is_armed:
+                client.arm(run)
+                client.request("2 kill test")
+                proofs = iter(lambda: client.wait_for_proof(2), None)
+            else:
+                proofs = stream_one_shot_proofs(state, run)
+            assert next(proof for proof in proofs if proof.took_s >= 1).state is HostState.SURVIVORS
+            subprocess.run(["fsfreeze", "-u", str(mount)], check=True, timeout=30)
+            assert next(proof for proof in proofs if proof.state in PROVEN).took_s < 5
+
+
+def stream_one_shot_proofs(state: Path, run: str) -> Iterator[ProofLine]:
+    argv = [*TIME_LIMIT, *build_kill_command(run, "test", 0, shell=GuardShell.BUSYBOX, state_dir=str(state))]
+    with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as process:
+        for line in process.stdout:
+            if isinstance(message := parse_guard_line(line.rstrip()), ProofLine):
+                yield message
 
 
 def list_writers(pids: list[int]) -> list[int]:

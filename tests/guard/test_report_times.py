@@ -40,12 +40,19 @@ def test_survivors_are_reported_at_250_ms_and_1_s(
 
 @pytest.mark.parametrize("shell", SHELLS, ids=" ".join)
 @pytest.mark.parametrize(
-    ("now", "expected"), [(30, ["order kill 9 0", "REPORT_AT="]), (110, ["REPORT_AT=500"]), (560, ["REPORT_AT="])]
+    ("now", "expected"),
+    [
+        (30, ["order kill 9 0", "REPORT_AT="]),
+        (103, ["REPORT_AT=103"]),
+        (199, ["REPORT_AT=199"]),
+        (200, ["REPORT_AT=500"]),
+        (560, ["REPORT_AT="]),
+    ],
 )
 def test_kill_continues_immediately_after_first_report(
     shell: tuple[str, ...], tmp_path: Path, now: int, expected: list[str]
 ) -> None:
-    """Otherwise load that dies at 300 ms would be proven dead only a second later."""
+    """Otherwise load that dies at 300 ms would be proven dead only at 1 s, and load that dies at 1.1 s only at 5 s."""
     (tmp_path / "answer.1").write_text("proof state=SURVIVORS stopped=0\nend 1\n")
     script = (
         f"queue_job() {{ echo order $*; }}; DIR=$1 QUEUE=1:kill:9:0:0 NOW={now} TRIPPED=x KILLED_AT=0; "
