@@ -75,6 +75,7 @@ attempt_kill() {
 }
 
 # kill_and_report: kill and report. Without proof, keep killing and reporting for 2 s, and try again at 5 s.
+# The limit of 2 s is listed twice: an attempt that starts after 1 s lasts half a second, so it takes two to get there.
 kill_and_report() {
     attempt_kill
     for rp_at in 100 200 200 500; do

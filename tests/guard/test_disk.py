@@ -43,9 +43,10 @@ def test_i5_load_on_hung_disk_survives_until_thaw_complaint_19(state: Path, shel
                 assert proof.state is HostState.SURVIVORS
                 assert least_s <= proof.took_s < most_s
             if shell is GuardShell.BUSYBOX:
-                proof = client.wait_for_verdict(2)
-                assert proof.state is HostState.SURVIVORS
-                assert 5 <= proof.took_s < 7.5
+                while proof.took_s < 5:
+                    proof = client.wait_for_proof(2)
+                    assert proof.state is HostState.SURVIVORS
+                assert proof.took_s < 7.5
             code, lines, _ = run_one_shot_kill(state, run, shell)
             assert code == 4
             assert any("comm=stress-ng-hdd state=D" in line for line in lines)

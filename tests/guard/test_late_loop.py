@@ -11,14 +11,7 @@ from stressor.guard.protocol import parse_kill_output
 from stressor.guard.script import GuardShell, build_guard_script, build_kill_command
 from stressor.model import PROVEN
 from tests.guard.client import end_late_loops, for_all_shells, run_one_shot_kill, start_guard
-from tests.guard.trees import (
-    PIDS,
-    eventually,
-    is_alive,
-    new_run_id,
-    start_late_load,
-    temporary_cgroup,
-)
+from tests.guard.trees import PIDS, eventually, is_alive, new_run_id, start_late_load, temporary_cgroup
 
 pytestmark = pytest.mark.slow
 
