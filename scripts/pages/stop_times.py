@@ -10,7 +10,10 @@ from stressor.report.markdown import render_markdown_table
 def _render_abort_latency(data: dict[str, Any]) -> Iterator[str]:
     times_s = data["abort_latency_s"]
     yield f"The median is {median(times_s):.2f} s, and the range {min(times_s):.2f} to {max(times_s):.2f} s."
-    yield "The target is 0.7 s."
+    exits_s = data["load_exit_s"]
+    proof_s = median(total_s - exit_s for total_s, exit_s in zip(times_s, exits_s, strict=True))
+    yield f"The median time until `fio` exits is {median(exits_s):.2f} s, and from then to the proof {proof_s:.2f} s."
+    yield "The target is 0.7 s, apart from waiting for blocked I/O."
 
 
 def _render_stop_times(data: dict[str, Any]) -> Iterator[str]:

@@ -8,7 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from stressor.journal.reader import read_journal
+from stressor.state.lifeline import get_journal_path, get_state_dir
 from tests.e2e.harness import LabHarness, RunProcess
+from tests.e2e.process_exits import record_exit_times
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(300)]
 
@@ -75,11 +78,12 @@ def freeze_channel(bed: LabHarness, host: str, run: str) -> str:
 
 @pytest.mark.ci
 def test_complaint_13_a_breach_stops_the_disk_phase_within_three_seconds(bed: LabHarness, launch: Launch) -> None:
-    assert measure_abort_latency_s(bed, launch) < 3.0
+    sample_s, proven_s = run_until_breach(bed, launch)
+    assert proven_s - sample_s < 3.0
 
 
-def measure_abort_latency_s(bed: LabHarness, launch: Launch) -> float:
-    """Return the seconds from the breaching sample to the last host proven clean. Quorum must hold.
+def run_until_breach(bed: LabHarness, launch: Launch) -> tuple[float, float]:
+    """Return the CLOCK_BOOTTIME of the breaching sample and of the last host's proof. Quorum must hold.
 
     The guards' limits are off, because they watch the same etcds and sometimes fire first.
     """
@@ -95,15 +99,22 @@ def measure_abort_latency_s(bed: LabHarness, launch: Launch) -> float:
     assert stop["sample_s"] is not None
     proven = [host["proven_s"] for host in stop["hosts"]]
     assert len(proven) == 4
-    return float(max(proven)) - float(stop["sample_s"])
+    anchor_s = read_journal(get_journal_path(get_state_dir(bed.make_env()), run.name)).header.anchor_boot_s
+    return anchor_s + stop["sample_s"], anchor_s + max(proven)
 
 
 @pytest.mark.evidence
 @pytest.mark.timeout(1200)
 def test_evidence_abort_latency(bed: LabHarness, launch: Launch, record: Callable[[object], None]) -> None:
-    """Median and maximum of five."""
-    latencies_s = [round(measure_abort_latency_s(bed, launch), 3) for _ in range(5)]
-    record({"abort_latency_s": latencies_s, "median_s": statistics.median(latencies_s)})
+    """Five breaches. The exit of fio separates the wait for the disk from the time that the proof takes."""
+    latencies_s, load_exits_s = [], []
+    for _ in range(5):
+        with record_exit_times("fio") as exits_s:
+            sample_s, proven_s = run_until_breach(bed, launch)
+        assert sample_s < max(exits_s) < proven_s
+        latencies_s.append(round(proven_s - sample_s, 3))
+        load_exits_s.append(round(max(exits_s) - sample_s, 3))
+    record({"abort_latency_s": latencies_s, "median_s": statistics.median(latencies_s), "load_exit_s": load_exits_s})
     assert max(latencies_s) < 3.0, latencies_s
 
 
