@@ -88,16 +88,21 @@ class DrillEntry:
     verified: tuple[VerifiedMechanism, ...] = ()
 
 
-@wire.names("cluster written_unix_s hosts runs drills")
+@wire.names("cluster written_unix_s hosts runs drills cluster_uid?")
 @dataclass(frozen=True, slots=True)
 class Lifeline:
-    """One cluster. `runs` holds the latest MAX_RUNS, oldest first. `drills` has one entry per host."""
+    """One cluster. `runs` holds the latest MAX_RUNS, oldest first. `drills` has one entry per host.
+
+    `cluster_uid` is the UID of the cluster that the hosts belong to. It is None in an older file, and until an
+    inventory has pinned it or the API has reported it.
+    """
 
     cluster: str
     written_unix_s: float
     hosts: tuple[Host, ...]
     runs: tuple[RunEntry, ...] = ()
     drills: tuple[DrillEntry, ...] = ()
+    cluster_uid: str | None = None
 
     @property
     def open_runs(self) -> tuple[RunEntry, ...]:
@@ -352,7 +357,7 @@ def _build_damage_error(path: Path, problem: str) -> ConfigError:
 def _parse_lifeline(data: dict[str, object]) -> Lifeline:
     if data["schema"] not in (FIRST_SCHEMA, SCHEMA):
         raise ValueError(f"schema {data['schema']}, expected {FIRST_SCHEMA} or {SCHEMA}")
-    values = _select_known_fields(Lifeline, data, "cluster")
+    values = _select_known_fields(Lifeline, data, "cluster", "cluster_uid")
     hosts, runs = _require_list(values.pop("hosts")), _require_list(values.pop("runs", []))
     drills = tuple(map(_parse_drill, _require_list(values.pop("drills", []))))
     nested = {"hosts": tuple(map(parse_host, hosts)), "runs": tuple(map(_parse_run, runs)), "drills": drills}
