@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import assert_never
 
+from stressor.abort.route_history import RouteHistory
 from stressor.abort.staging import ProofQueue, run_staged_kill
 from stressor.guard import protocol
 from stressor.guard.script import build_kill_command
@@ -96,13 +97,14 @@ class SshKiller:
 
     `connect` takes a host and a route index. `dialer` is shared by all code that connects to these hosts. `stagger_s`
     is how long a route may be unresponsive before the next one is also tried. With `proof_queue`, the first attempt on
-    each host is staged.
+    each host is staged. `history` keeps the outcome of every route, for the decision to fence.
     """
 
     connect: Callable[[Host, int], Remote]
     dialer: Dialer = field(default_factory=Dialer)
     stagger_s: float = STAGGER_S
     proof_queue: ProofQueue | None = None
+    history: RouteHistory = field(default_factory=RouteHistory)
 
     def kill(self, host: Host, run: str, reason: str, left_s: float | None, unseen: Sequence[str] = ()) -> HostProof:
         """Kill the load of `run` ("all": every run) on `host` and return the proof. Never raises.
@@ -157,6 +159,11 @@ class SshKiller:
         route_cache = self.dialer.route_cache
         route_queue = _RouteQueue(list_direct_routes(host, route_cache.get_working_route(host)), list_detours)
 
+        def try_route(candidate: RouteCandidate, progress: RouteProgress) -> CommandOutcome:
+            route_attempt = self.history.add_attempt(candidate, progress)
+            route_attempt.outcome = self._run_on_route(candidate, progress, call)
+            return route_attempt.outcome
+
         def record_and_check(candidate: RouteCandidate, outcome: CommandOutcome) -> bool:
             route_queue.record_outcome(candidate, outcome)
             if isinstance(outcome, Completed):
@@ -165,7 +172,7 @@ class SshKiller:
 
         race = RouteRace[CommandOutcome](
             route_queue.pop_route,
-            lambda candidate, progress: self._run_on_route(candidate, progress, call),
+            try_route,
             record_and_check,
             lambda candidate: TimedOut(candidate.inventory_host.name, KILL_DEADLINE_S),
         )

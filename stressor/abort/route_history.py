@@ -1,0 +1,39 @@
+"""Remembers every connection that the kills made to each host.
+
+A host's proof describes only the best route of its last attempt. Fencing must consider all of them.
+"""
+
+import threading
+from dataclasses import dataclass
+
+from stressor.ssh.base import CommandOutcome
+from stressor.ssh.dialer import RouteProgress
+from stressor.ssh.routing import RouteCandidate
+
+
+@dataclass(slots=True)
+class RouteAttempt:
+    """One connection over one route. `outcome` is None until it ends, but `progress` already shows a login."""
+
+    candidate: RouteCandidate
+    progress: RouteProgress
+    outcome: CommandOutcome | None = None
+
+
+class RouteHistory:
+    """The route attempts of each host, oldest first. Thread-safe."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._attempts: dict[str, list[RouteAttempt]] = {}
+
+    def add_attempt(self, candidate: RouteCandidate, progress: RouteProgress) -> RouteAttempt:
+        """Record that a connection starts. The caller sets its outcome."""
+        attempt = RouteAttempt(candidate, progress)
+        with self._lock:
+            self._attempts.setdefault(candidate.inventory_host.name, []).append(attempt)
+        return attempt
+
+    def list_attempts(self, host: str) -> tuple[RouteAttempt, ...]:
+        with self._lock:
+            return tuple(self._attempts.get(host, ()))
