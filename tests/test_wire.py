@@ -18,7 +18,7 @@ from stressor.controller import effects, events
 from stressor.etcd.recover import model as recover_model
 from stressor.journal.writer import encode_value, get_record_kind
 from stressor.state import lifeline
-from tests.compat.workspace import RELEASE
+from tests.compat.workspace import RELEASE, SECOND_RELEASE
 
 PACKAGE = Path(stressor.__file__).parent
 
@@ -156,6 +156,12 @@ def test_released_lifeline_file_is_rewritten_byte_for_byte(tmp_path):
     assert lifeline.write_lifeline(tmp_path, content).read_bytes() == released.read_bytes()
     # As df6fafe computes it. Another digest would invalidate every recorded drill.
     assert lifeline.compute_access_digest(content.hosts[0]) == "63ad685096d9ef98"
+
+
+def test_lifeline_file_of_fcc26c1_is_rewritten_byte_for_byte(tmp_path):
+    released = SECOND_RELEASE / "state" / "lifeline" / "lab.json"
+    content = lifeline.read_lifeline(released)
+    assert lifeline.write_lifeline(tmp_path, content).read_bytes() == released.read_bytes()
 
 
 def test_no_module_derives_a_format_from_python_names(sources):

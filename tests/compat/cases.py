@@ -1,6 +1,6 @@
-"""Commands whose JSON output is recorded in df6fafe/expected, by the name of the recording.
+"""Commands whose JSON output is recorded in RELEASE/expected, by the name of the recording.
 
-    python -m tests.compat.cases PATH/TO/RELEASED/bin/stressor
+    python -m tests.compat.cases RELEASE PATH/TO/RELEASED/bin/stressor
 
 records them with the released program. To add a case, add a line here and record again.
 """
@@ -19,7 +19,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
-from tests.compat.workspace import RELEASE, TIMEOUT_S, open_workspace
+from tests.compat.workspace import RELEASE, SECOND_RELEASE, TIMEOUT_S, open_workspace
 from tests.support.sshd import free_port
 
 COMMANDS = {
@@ -45,18 +45,25 @@ COMMANDS = {
     "abort-unreachable": "abort --run rac4853 --budget 1",
     "exit-codes": "exit-codes",
 }
-PHASE_FILES = sorted(path.name for path in RELEASE.glob("phases/*.yaml"))
+SECOND_COMMANDS = {
+    **{f"report-{run.name}": f"report {run.name}" for run in sorted(SECOND_RELEASE.glob("state/runs/*"))},
+    "status": "status rc38c45",
+    "compare": "compare raa1791 rfc7361",
+    "history-list": "history list",
+    "history-show-cpu": "history show _ --suite cpu",
+    "history-import": "history import --store new.db",
+}
 METRICS_PROFILES = sorted(path.stem for path in RELEASE.glob("phases/metrics/*.yaml"))
 STEP_KEYS = ("phase", "kind", "nodes", "params", "warm_up_s", "hold_s", "cool_down_s")
 
 
 def plan_phase_files(workspace):
     """Return the exit code and the planned steps of every released phase file."""
-    options = ["--inventory", "inventory.yaml", "-o", "json"]
-    results = workspace.run_batch([["plan", f"phases/{name}", *options] for name in PHASE_FILES])
-    return {
-        name: summarize_plan(workspace.parse_output(*result)) for name, result in zip(PHASE_FILES, results, strict=True)
-    }
+    names = sorted(path.name for path in workspace.path.glob("phases/*.yaml"))
+    # The demos of both releases name the hosts of this inventory.
+    options = ["--inventory", str(RELEASE / "inventory.yaml"), "-o", "json"]
+    results = workspace.run_batch([["plan", f"phases/{name}", *options] for name in names])
+    return {name: summarize_plan(workspace.parse_output(*result)) for name, result in zip(names, results, strict=True)}
 
 
 def summarize_plan(output):
@@ -173,12 +180,20 @@ def collect_outputs(workspace):
     yield "metric-names", collect_series(workspace)
 
 
-def record_outputs(executable):
-    with tempfile.TemporaryDirectory() as path, open_workspace(Path(path), executable) as workspace:
-        for name, output in collect_outputs(workspace):
+def collect_second_outputs(workspace):
+    results = workspace.run_batch([[*command.split(), "-o", "json"] for command in SECOND_COMMANDS.values()])
+    for name, result in zip(SECOND_COMMANDS, results, strict=True):
+        yield name, workspace.parse_output(*result)
+    yield "phase-files", plan_phase_files(workspace)
+
+
+def record_outputs(release, executable):
+    collect = {RELEASE: collect_outputs, SECOND_RELEASE: collect_second_outputs}[release]
+    with tempfile.TemporaryDirectory() as path, open_workspace(Path(path), executable, release) as workspace:
+        for name, output in collect(workspace):
             lines = (f"{json.dumps(key)}: {json.dumps(value)}" for key, value in output.items())
-            (RELEASE / "expected" / f"{name}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
+            (release / "expected" / f"{name}.json").write_text("{\n" + ",\n".join(lines) + "\n}\n")
 
 
 if __name__ == "__main__":
-    record_outputs(Path(sys.argv[1]).absolute())
+    record_outputs(RELEASE.with_name(sys.argv[1]), Path(sys.argv[2]).absolute())

@@ -29,8 +29,8 @@ def find_breaks(released, current, path=""):
         yield f"{path} is {current!r}, was {released!r}"
 
 
-def assert_compatible(name, current):
-    released = json.loads((RELEASE / "expected" / f"{name}.json").read_text())
+def assert_compatible(name, current, release=RELEASE):
+    released = json.loads((release / "expected" / f"{name}.json").read_text())
     breaks = list(find_breaks(released, current))
     assert not breaks, "\n".join(breaks)
 

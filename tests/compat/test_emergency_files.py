@@ -11,9 +11,9 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.compat.workspace import RELEASE, RELEASES, SECOND_RELEASE
 from tests.support.sshd import running_sshd
 
-HOSTS = ["node1", "node2", "node3", "bystander"]
 LOOPBACK_INVENTORY = """\
 all:
   vars: {{stressor_cluster: lab, stressor_bystanders_none: test, stressor_kubeconfig: missing}}
@@ -48,8 +48,12 @@ def start_process():
 
 
 @pytest.mark.ssh
+@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
 def test_abort_through_released_lifeline_file_kills_load(workspace, run_id, start_process):
-    lifeline = json.loads(workspace.lifeline.read_text().replace("rf4c44a", run_id))
+    text = workspace.lifeline.read_text()
+    last_run = json.loads(text)["runs"][-1]["run"]
+    lifeline = json.loads(text.replace(last_run, run_id))
+    hosts = [host["name"] for host in lifeline["hosts"]]
     # Reopen the last run. Its deadline is in the past, so no killer stays behind for late pods.
     lifeline["runs"][-1] |= {"closed_unix_s": None, "started_unix_s": 1.0, "deadline_unix_s": 2.0}
     load, unrelated = start_process(run_id), start_process(f"{run_id}x")
@@ -63,7 +67,7 @@ def test_abort_through_released_lifeline_file_kills_load(workspace, run_id, star
         output = workspace.run_json("abort", "--run", run_id, "--budget", "30")
 
     assert (output["process_exit_code"], output["verdict"]) == (0, "pass"), output
-    assert {host["host"]: host["proven"] for host in output["hosts"]} == dict.fromkeys(HOSTS, True)
+    assert {host["host"]: host["proven"] for host in output["hosts"]} == dict.fromkeys(hosts, True)
     assert any(host["state"] == "STOPPED" and host["stopped"] == 1 for host in output["hosts"])
     assert (load.poll(), unrelated.poll()) == (-signal.SIGKILL, None)
 
@@ -101,10 +105,15 @@ def resume_recovery(workspace, line_count):
 
 
 @pytest.mark.slow
-def test_recover_resumes_the_plan_in_a_released_journal(workspace):
+@pytest.mark.parametrize(("release", "run"), [(RELEASE, "r1798268980-55b917"), (SECOND_RELEASE, "r1798561390-5e125b")])
+def test_recover_resumes_the_plan_in_a_released_journal(workspace, run):
+    # The recovery journal of fcc26c1 is from a lab with other host names than its lifeline file.
+    text = workspace.lifeline.read_text()
+    workspace.lifeline.write_text(text.replace("cp-a", "node1").replace("cp-b", "node2").replace("cp-c", "node3"))
+
     old, new = resume_recovery(workspace, line_count=6)
 
-    assert new[0]["run"] == old[0]["run"] == "r1798268980-55b917"
+    assert new[0]["run"] == old[0]["run"] == run
     assert new[1]["kind"] == "effect.PlanBegun"
     assert list(find_changes(old[1]["data"]["plan"], new[1]["data"]["plan"])) == []
     assert new[1]["data"]["done"] == [[0, "node1"], [0, "node2"], [0, "node3"]]

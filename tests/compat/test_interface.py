@@ -8,7 +8,7 @@ import pytest
 
 from tests.compat.cases import collect_series
 from tests.compat.compare import assert_compatible
-from tests.compat.workspace import RELEASE
+from tests.compat.workspace import RELEASE, RELEASES
 
 pytestmark = pytest.mark.slow
 COMMANDS = json.loads((RELEASE / "commands.json").read_text())
@@ -23,12 +23,14 @@ def build_option_args(option, values):
     return [option, *["1"] * count]
 
 
-def test_commands_and_options_are_still_accepted(workspace):
+@pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.name)
+def test_commands_and_options_are_still_accepted(workspace, release):
     """The whole line is parsed before --help is acted on, so a removed name is an error, a hidden
     one is not, and no command runs."""
-    lines = [[*command.split(), "--help"] for command in COMMANDS] + [
+    commands = json.loads((release / "commands.json").read_text())
+    lines = [[*command.split(), "--help"] for command in commands] + [
         [*command.split(), "--help", *build_option_args(option, values)]
-        for command, options in COMMANDS.items()
+        for command, options in commands.items()
         for option, values in options.items()
     ]
     results = workspace.run_batch(lines)

@@ -5,10 +5,14 @@ import json
 import pytest
 
 from tests.compat.cases import STEP_KEYS
-from tests.compat.workspace import RELEASE
+from tests.compat.workspace import RELEASES
 
 pytestmark = pytest.mark.slow
-PLAN_FILES = sorted(f"plans/{path.name}" for path in RELEASE.glob("plans/*.json"))
+PLAN_FILES = [
+    pytest.param(release, f"plans/{path.name}", id=f"{release.name}-{path.stem}")
+    for release in RELEASES
+    for path in sorted(release.glob("plans/*"))
+]
 
 
 def check_drift(workspace, plan_file):
@@ -22,7 +26,7 @@ def check_drift(workspace, plan_file):
     return result, differences
 
 
-@pytest.mark.parametrize("plan_file", PLAN_FILES)
+@pytest.mark.parametrize(("release", "plan_file"), PLAN_FILES)
 def test_plan_file_has_no_false_drift(workspace, plan_file):
     released = json.loads((workspace.path / plan_file).read_text())["footing"]
 

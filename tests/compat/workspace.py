@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 RELEASE = Path(__file__).with_name("df6fafe")
+SECOND_RELEASE = Path(__file__).with_name("fcc26c1")
+RELEASES = (RELEASE, SECOND_RELEASE)
 STRESSOR = Path(sys.executable).with_name("stressor")
 TIMEOUT_S = 50
 
@@ -77,10 +79,10 @@ class Workspace:
 
 
 @contextmanager
-def open_workspace(path: Path, executable: Path = STRESSOR) -> Iterator[Workspace]:
+def open_workspace(path: Path, executable: Path = STRESSOR, release: Path = RELEASE) -> Iterator[Workspace]:
     """Unpack the released files into `path`. Every host in the lifeline file gets a closed loopback
     port. The inventory keeps its addresses: pass it only to `plan`, which opens no connection."""
-    shutil.copytree(RELEASE, path, dirs_exist_ok=True, ignore=shutil.ignore_patterns("expected"))
+    shutil.copytree(release, path, dirs_exist_ok=True, ignore=shutil.ignore_patterns("expected"))
     for packed in list(path.glob("state/**/*.gz")):
         packed.with_suffix("").write_bytes(gzip.decompress(packed.read_bytes()))
         packed.unlink()

@@ -1,0 +1,42 @@
+"""The journals, history, phase files and role of fcc26c1 open whole and keep their meaning."""
+
+import pytest
+import yaml
+
+from tests.compat.cases import collect_second_outputs
+from tests.compat.compare import assert_compatible
+from tests.compat.workspace import SECOND_RELEASE
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def release():
+    return SECOND_RELEASE
+
+
+def test_stored_files_give_the_released_keys_and_values(workspace, release):
+    for name, output in collect_second_outputs(workspace):
+        assert_compatible(name, output, release)
+        if name.startswith("report-"):
+            assert (output["unknown_kinds"], output["cut"]) == ([], False), name
+
+
+def list_permissions(manifests):
+    permissions = set()
+    for manifest in filter(None, yaml.safe_load_all(manifests)):
+        namespace = manifest["metadata"].get("namespace")
+        for rule in manifest.get("rules", []):
+            scope = (namespace, *rule.get("apiGroups", []), *rule.get("resourceNames", []))
+            for resource in rule.get("resources") or rule["nonResourceURLs"]:
+                permissions.update((scope, resource, verb) for verb in rule["verbs"])
+    return permissions
+
+
+def test_released_role_has_every_permission_that_a_run_needs(workspace):
+    granted = list_permissions((workspace.path / "rbac-run.yaml").read_text())
+
+    needed = list_permissions(workspace.run("manifests", "rbac", "--profile", "run").stdout)
+
+    assert needed
+    assert needed - granted == set()
