@@ -716,6 +716,17 @@ class StopReason(StrEnum):
     INTERNAL = "internal"
 
 
+RECOVERY_KILL_REASON = "recover"
+"""The `--reason` of the abort that `stressor recover` starts. The run does not report it as an operator's."""
+
+
+class OperatorStop(StrEnum):
+    """An operator stopped the run, and its load is proven dead. AFTER_FAILURE: a phase had already failed."""
+
+    STOPPED = "stopped"
+    AFTER_FAILURE = "after_failure"
+
+
 class Verdict(StrEnum):
     """The result of a step or a run. When merged, FAIL outranks UNKNOWN, which outranks PASS."""
 

@@ -3,10 +3,14 @@
 from collections.abc import Iterable
 
 from stressor.errors import ExitCode
-from stressor.model import LoadResult, StopReason, Verdict
+from stressor.model import LoadResult, OperatorStop, StopReason, Verdict
 
 _FAILURE_CODES = frozenset({ExitCode.FAILED, ExitCode.REGRESSION, ExitCode.BREACH})
 _SIGNAL_CODES = {StopReason.OPERATOR: ExitCode.INTERRUPTED, StopReason.TERMINATED: ExitCode.TERMINATED}
+_OPERATOR_STOP_LABELS = {
+    OperatorStop.STOPPED: "STOPPED by the operator",
+    OperatorStop.AFTER_FAILURE: "STOPPED by the operator after a FAILED phase",
+}
 
 
 def merge_verdicts(verdicts: Iterable[Verdict]) -> Verdict:
@@ -48,3 +52,13 @@ def get_stop_exit_code(reason: StopReason, *, proven: bool) -> ExitCode:
 def get_refusal_exit_code(reason: StopReason) -> ExitCode:
     """Return the exit code of a run that was stopped before any load started."""
     return _SIGNAL_CODES.get(reason, ExitCode.REFUSED)
+
+
+def is_operator_request(reason: str, *, is_automatic: bool) -> bool:
+    """Return whether an operator requested a stop. SIGTERM does not count: a CI timeout or an eviction sends it too."""
+    return reason in (StopReason.OPERATOR, StopReason.ABORTED_ELSEWHERE) and not is_automatic
+
+
+def format_verdict(verdict: Verdict, operator_stop: OperatorStop | None) -> str:
+    """Return the verdict as people read it. An abort shares exit code 99 with a breach, but is no cluster failure."""
+    return verdict.upper() if operator_stop is None else _OPERATOR_STOP_LABELS[operator_stop]

@@ -135,14 +135,18 @@ class WarnOperator:
     breach: Breach
 
 
-@wire.names("reason detail breach", tag="StopLoad")
+@wire.names("reason detail breach is_automatic?", tag="StopLoad")
 @dataclass(frozen=True, slots=True)
 class StopLoad:
-    """Kill through all armed guards. `breach` is the cause where a gate fired."""
+    """Kill through all armed guards. `breach` is the cause where a gate fired.
+
+    `is_automatic` marks an ABORTED_ELSEWHERE that is not known to come from an operator, such as a host timer's.
+    """
 
     reason: StopReason
     detail: str
     breach: Breach | None = None
+    is_automatic: bool = False
 
 
 @wire.names("host unseen_load? pod_uids? unverified_s?", tag="ColdKill")
@@ -175,13 +179,17 @@ class Disarm:
     late-starting load until the deadline."""
 
 
-@wire.names("exit_code summary", tag="Finish")
+@wire.names("exit_code summary by_operator?", tag="Finish")
 @dataclass(frozen=True, slots=True)
 class Finish:
-    """The run is over. Evaluating its phases may still raise an `exit_code` of 0 or 6."""
+    """The run is over. Evaluating its phases may still raise an `exit_code` of 0 or 6.
+
+    `by_operator`: an operator stopped the load, and it is proven dead on every guarded host.
+    """
 
     exit_code: int
     summary: str
+    by_operator: bool = False
 
 
 Effect = (

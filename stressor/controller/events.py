@@ -81,14 +81,18 @@ class GuardLost:
     reason: str
 
 
-@wire.names("at_s host reason", tag="GuardTripped")
+@wire.names("at_s host reason tombstone_reason?", tag="GuardTripped")
 @dataclass(frozen=True, slots=True)
 class GuardTripped:
-    """A guard killed the load itself: missed heartbeat, deadline, local limit or tombstone."""
+    """A guard killed the load itself: missed heartbeat, deadline, local limit or tombstone.
+
+    `tombstone_reason` is the reason of the kill that wrote the tombstone, or empty if the guard did not report it.
+    """
 
     at_s: float
     host: str
     reason: str
+    tombstone_reason: str = ""
 
 
 @wire.names("at_s step pods", tag="LoadCreated")
@@ -194,14 +198,15 @@ class HostProven:
     over_new_connection: bool = False
 
 
-@wire.names("at_s reason detail", tag="StopRequested")
+@wire.names("at_s reason detail is_automatic?", tag="StopRequested")
 @dataclass(frozen=True, slots=True)
 class StopRequested:
-    """A stop was requested by something other than a gate."""
+    """A stop was requested by something other than a gate. `is_automatic` is as in `StopLoad`."""
 
     at_s: float
     reason: StopReason
     detail: str
+    is_automatic: bool = False
 
 
 @wire.names("at_s ok detail", tag="CleanupDone")

@@ -30,7 +30,7 @@ from stressor.controller.schedule import validate_plan
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision, stop_run
 from stressor.controller.thresholds import GateMonitor, apply_sample_to_all, detect_breach
-from stressor.controller.trip_reasons import describe_trip_reason
+from stressor.controller.trip_reasons import describe_tombstone_writer, describe_trip_reason, is_automatic_kill
 from stressor.model import GateAction, Plan, Sample, StopReason
 
 ARMING_LIMIT_S = 45.0
@@ -92,7 +92,7 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
         case ev.HostProven():
             return proving.handle_proof(state, event.proof, event.at_s)
         case ev.StopRequested():
-            return stop_run(state, event.at_s, event.reason, event.detail)
+            return stop_run(state, event.at_s, event.reason, event.detail, is_automatic=event.is_automatic)
         case ev.CleanupDone() | ev.ProbeMeasured():
             return state, ()
         case _:
@@ -120,12 +120,13 @@ def _handle_guard_event(
         case ev.GuardLost():
             detail = f"lost the guard of {event.host}: {event.reason}"
             return stop_run(state, event.at_s, StopReason.GUARD_LOST, detail)
+        case ev.GuardTripped(reason="tombstone"):
+            detail = f"the load on {event.host} was killed by {describe_tombstone_writer(event.tombstone_reason)}"
+            is_automatic = is_automatic_kill(event.tombstone_reason)
+            return stop_run(state, event.at_s, StopReason.ABORTED_ELSEWHERE, detail, is_automatic=is_automatic)
         case ev.GuardTripped():
-            reason = StopReason.GUARD_TRIPPED
-            if event.reason == "tombstone":
-                reason = StopReason.ABORTED_ELSEWHERE
             detail = f"the guard of {event.host} killed the load: {describe_trip_reason(event.reason)}"
-            return stop_run(state, event.at_s, reason, detail)
+            return stop_run(state, event.at_s, StopReason.GUARD_TRIPPED, detail)
         case _:
             assert_never(event)
 

@@ -39,11 +39,12 @@ STOPPED_STAGES = frozenset({Stage.ABORTING, Stage.CLEANING, Stage.ENDED})
 
 @dataclass(frozen=True, slots=True)
 class StopCause:
-    """When and why the load was stopped."""
+    """When and why the load was stopped. `is_automatic` is as in `StopLoad`."""
 
     at_s: float
     reason: StopReason
     detail: str
+    is_automatic: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,13 @@ After it, load may exist, so hosts are killed and proven clean first. API cleanu
 from dataclasses import replace
 
 from stressor.common.units import format_number
-from stressor.common.verdict import get_refusal_exit_code, get_stop_exit_code, merge_verdicts, verdict_to_exit_code
+from stressor.common.verdict import (
+    get_refusal_exit_code,
+    get_stop_exit_code,
+    is_operator_request,
+    merge_verdicts,
+    verdict_to_exit_code,
+)
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller import pod_coverage
@@ -42,7 +48,15 @@ CLEANING_LIMIT_S = 40.0
 """Bounds a cleanup process that cannot be killed. The process has its own, shorter timeout."""
 
 
-def stop_run(state: RunState, at_s: float, reason: StopReason, detail: str, breach: Breach | None = None) -> Decision:
+def stop_run(
+    state: RunState,
+    at_s: float,
+    reason: StopReason,
+    detail: str,
+    breach: Breach | None = None,
+    *,
+    is_automatic: bool = False,
+) -> Decision:
     """Stop the run: refuse if no load was started, otherwise kill and prove.
 
     If load may still start, its Jobs are suspended at once. The proof still waits for the start deadline, because the
@@ -52,13 +66,13 @@ def stop_run(state: RunState, at_s: float, reason: StopReason, detail: str, brea
         return state, ()
     if not state.leader_state.is_original_leader:
         detail = f"{detail}; {state.leader_state.describe_status()}"
-    state = replace(state, stop=StopCause(at_s, reason, detail))
+    state = replace(state, stop=StopCause(at_s, reason, detail, is_automatic))
     if not state.started:
         return _end_without_load(state, at_s, int(get_refusal_exit_code(reason)), detail)
     state = replace(state.enter_stage(Stage.ABORTING, at_s), proofs={}, proofs_since_s=at_s)
     may_still_start = state.arrivals_until_s is not None
     suspend = (fx.CleanUp(suspend_only=True),) if may_still_start else ()
-    return state, (fx.StopLoad(reason, detail, breach), *suspend)
+    return state, (fx.StopLoad(reason, detail, breach, is_automatic), *suspend)
 
 
 def stop_on_breach(state: RunState, at_s: float, breach: Breach) -> Decision:
@@ -130,7 +144,14 @@ def finish_run(state: RunState, at_s: float) -> Decision:
     """
     code, summary = decide_outcome(state)
     disarm = () if state.list_unproven(state.plan.guarded) else (fx.Disarm(),)
-    return state.enter_stage(Stage.ENDED, at_s), (*disarm, fx.Finish(code, summary))
+    return state.enter_stage(Stage.ENDED, at_s), (*disarm, fx.Finish(code, summary, is_stopped_by_operator(state)))
+
+
+def is_stopped_by_operator(state: RunState) -> bool:
+    """Return whether the run ends as "stopped by the operator". An unproven host outranks that (I12)."""
+    if state.stop is None or state.list_unproven(state.plan.guarded):
+        return False
+    return is_operator_request(state.stop.reason, is_automatic=state.stop.is_automatic)
 
 
 def refuse_run(state: RunState, at_s: float, detail: str) -> Decision:

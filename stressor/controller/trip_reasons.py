@@ -2,6 +2,8 @@
 
 from types import MappingProxyType
 
+from stressor.model import RECOVERY_KILL_REASON
+
 _LIMIT_TRIP_TEXT = MappingProxyType(
     {
         "psi_cpu_some": "tasks waited for a CPU for {} % of the time",
@@ -24,6 +26,27 @@ _TRIP_TEXT = MappingProxyType(
         "guard-exit": "its shell exited",
     }
 )
+_UNKNOWN_WRITER = "another process, whose tombstone gives no reason"
+_AUTOMATIC_WRITERS = MappingProxyType(
+    {
+        "deadline": "the host timer, because the run's deadline passed",
+        "watcher": "the guard's worker, because the guard's main process hung",
+        RECOVERY_KILL_REASON: "`stressor recover`, before it acted on etcd",
+        # A guard that finds an empty tombstone writes its trip reason into it.
+        "tombstone": _UNKNOWN_WRITER,
+        "": _UNKNOWN_WRITER,
+    }
+)
+"""The writers other than an operator, by the tombstone's reason. An operator's `abort --reason` can be any word."""
+
+
+def is_automatic_kill(tombstone_reason: str) -> bool:
+    """Return whether a kill is not known to be an operator's. A missing reason must not hide a failure (I11)."""
+    return tombstone_reason in _AUTOMATIC_WRITERS
+
+
+def describe_tombstone_writer(tombstone_reason: str) -> str:
+    return _AUTOMATIC_WRITERS.get(tombstone_reason, f"an operator (reason: {tombstone_reason})")
 
 
 def describe_trip_reason(reason: str) -> str:

@@ -227,11 +227,15 @@ schedule_late_scan() {
     [ "$NOW" -lt "$DEADLINE" ] || NEXT_LATE=''
 }
 
-# trip REASON: kill on the guard's own decision, then report it.
+# trip REASON: kill on the guard's own decision, then report it. A tombstone's reason shows who wrote it.
 trip() {
     [ -z "$TRIPPED" ] || return 0
     TRIPPED=$1
     execute_kill 0 "$1"
+    if [ "$1" = tombstone ] && line "$DIR/tombstone"; then
+        token "$LINE"
+        say "! before $TOKEN"
+    fi
     say "! tripped $1"
 }
 

@@ -39,6 +39,7 @@ class GuardTranslator:
     host: str
     _totals: psi.PsiTotals | None = field(default=None, init=False)
     _survivors: dict[int, list[Survivor]] = field(default_factory=dict, init=False)
+    _tombstone_reason: str = field(default="", init=False)
 
     def translate_message(
         self, message: protocol.GuardMessage, request: SentCommand, at_s: float
@@ -59,8 +60,11 @@ class GuardTranslator:
             case protocol.ProofLine():
                 return self._translate_proof(message, request, at_s)
             case protocol.Tripped():
-                return (ev.GuardTripped(at_s, self.host, message.reason),)
-            case protocol.LateLoadKilled() | protocol.LateKillerActive() | protocol.EarlierKill() | protocol.Noise():
+                return (ev.GuardTripped(at_s, self.host, message.reason, self._tombstone_reason),)
+            case protocol.EarlierKill():
+                self._tombstone_reason = message.reason
+                return ()
+            case protocol.LateLoadKilled() | protocol.LateKillerActive() | protocol.Noise():
                 return ()
             case _:
                 assert_never(message)
@@ -87,7 +91,7 @@ class GuardTranslator:
                 reason = f"locked by run {run} of {user}; stressor abort --run {shlex.quote(run)}"
                 return (ev.GuardRefused(at_s, self.host, reason, run),)
             return (ev.GuardRefused(at_s, self.host, refusal.reason),)
-        return (ev.GuardTripped(at_s, self.host, refusal.reason.removeprefix("tripped ")),)
+        return (ev.GuardTripped(at_s, self.host, refusal.reason.removeprefix("tripped "), self._tombstone_reason),)
 
     def _translate_watch(self, report: protocol.WatchReport, at_s: float) -> tuple[ev.Event, ...]:
         if report.processes is None:

@@ -26,7 +26,7 @@ from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.controller.proof_order import has_survivors
 from stressor.controller.state import RunState
-from stressor.model import StopReason
+from stressor.model import RECOVERY_KILL_REASON, StopReason
 from stressor.ssh.process import run_child
 
 REQUEST_LIMIT_BYTES = 4096
@@ -132,7 +132,8 @@ class ControlServer:
             self._clients = (*self._clients, client)
         try:
             detail = f"stressor abort by {request.user} from {request.origin}: {request.reason}"
-            self.events.put(ev.StopRequested(client.requested_s, StopReason.ABORTED_ELSEWHERE, detail))
+            is_automatic = request.reason == RECOVERY_KILL_REASON
+            self.events.put(ev.StopRequested(client.requested_s, StopReason.ABORTED_ELSEWHERE, detail, is_automatic))
             connection.sendall(encode_message({"run": self.run}))
             while (event := client.events.get()) is not None:
                 data = _encode_event(event, client.requested_s)

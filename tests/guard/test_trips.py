@@ -173,6 +173,8 @@ def test_i3_tombstone_from_other_kill_trips(state: Path, shell: GuardShell) -> N
     with arm_with_load(state, shell) as (client, run, pids):
         code, _, _ = run_one_shot_kill(state, run, shell)
         assert code == 0
+        reason = (state / run / "tombstone").read_text().strip()
+        assert client.wait_for("! before ", within_s=2) == f"! before {reason}"
         assert client.wait_for("! tripped ", within_s=2) == "! tripped tombstone"
         assert client.wait_for_verdict(0).state in PROVEN
         assert are_dead(pids)

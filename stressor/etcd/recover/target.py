@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from stressor.errors import ConfigError
 from stressor.etcd.recover.model import RecoveryOptions
-from stressor.model import Host
+from stressor.model import RECOVERY_KILL_REASON, Host
 from stressor.state.protection import refuse_protected
 
-ABORT_COMMAND = (sys.executable, "-m", "stressor", "abort", "--cluster")
+ABORT_COMMAND = (sys.executable, "-m", "stressor", "abort", "--reason", RECOVERY_KILL_REASON, "--cluster")
 
 
 @dataclass(frozen=True, slots=True)
