@@ -44,6 +44,11 @@ class BenchHost:
     init: ProcessHandle
     tree: Path
 
+    @property
+    def enter_argv(self) -> tuple[str, ...]:
+        """The prefix that runs a command on this host."""
+        return ("nsenter", "--target", str(self.init.pid), "--mount", "--pid", "--ipc")
+
     def to_inventory_host(self, transport: Transport, key_path: Path) -> Host:
         route = Route(self.address, PORT, "root", str(key_path), host_key=self.host_key)
         return Host(self.name, (route,), transport=transport)
@@ -98,6 +103,7 @@ def run_hosts(folder: Path, count: int, *, weights: bool = False) -> Iterator[Be
         _write_client_files(bed)
         for host in hosts:
             _await_port(host)
+            require_isolation(host.init.pid)
         yield bed
     finally:
         for launcher in launchers:
@@ -200,6 +206,13 @@ def _await_port(host: BenchHost) -> None:
 
     if not poll_until(is_listening, within_s=30):
         raise RuntimeError(f"{host.name} does not answer on {host.address}")
+
+
+def require_isolation(init_pid: int) -> None:
+    """Raise RuntimeError if the host shares this machine's /proc or /run: a kill finds its targets through them."""
+    for path in ("/proc", "/run"):
+        if Path(f"/proc/{init_pid}/root{path}").samefile(path):
+            raise RuntimeError(f"a host shares {path} with this machine. Check that `unshare --mount --pid` works.")
 
 
 def kill_leftovers(bed: BenchCluster) -> None:

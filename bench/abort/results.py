@@ -6,11 +6,14 @@ import platform
 import subprocess
 import sys
 import time
+from dataclasses import asdict
+from functools import cache
 from pathlib import Path
 from typing import Any
 
-from bench.abort import judge, peers, table
+from bench.abort import peers, table
 from bench.abort.clients.base import BenchClient
+from bench.abort.speed_targets import Comparison, SpeedRow
 from bench.section import replace_section
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -40,6 +43,13 @@ def save_scenario(path: Path, name: str, result: Document) -> None:
     _write_results(path, document)
 
 
+def save_speed_row(path: Path, row: SpeedRow, comparisons: list[Comparison]) -> None:
+    document = read_results(path)
+    recorded = {"comparisons": [asdict(comparison) for comparison in comparisons], "made": make_stamp()}
+    document.setdefault("speed", {})[row] = recorded
+    _write_results(path, document)
+
+
 def save_client(path: Path, count: int, client: BenchClient, trials: list[Document]) -> None:
     document = read_results(path)
     size = document["sizes"].setdefault(str(count), {})
@@ -64,6 +74,7 @@ def _run_git(*args: str) -> str:
     return completed.stdout.strip()
 
 
+@cache
 def describe_machine() -> Document:
     models = [
         line.partition(":")[2].strip()
@@ -90,14 +101,12 @@ def _write_results(path: Path, document: Document) -> None:
 
 
 def write_page(path: Path, page: Path = PAGE) -> int:
-    """Print every target and write the tables of the results at `path` into `page`.
+    """Write the tables of the results at `path` into `page`.
 
     Returns the exit code: 1 if the page has no markers.
     """
     _write_results(path, read_results(path))
     document = read_results(path)
-    for target in judge.evaluate_targets(document):
-        print(table.format_target(target))
     updated = replace_section(page.read_text(), "abort", table.render(document))
     if updated is None:
         print(f"{page} has no `bench: abort` markers. Restore them from git.", file=sys.stderr)

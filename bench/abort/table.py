@@ -4,9 +4,11 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from bench.abort.judge import TargetResult, compute_typical_ms, compute_worst_ms, evaluate_targets
+from bench.abort.speed_targets import evaluate_speed_targets
 
 _KIND_ORDER = ("floor", "armed", "warm", "cold")
 _STATUS = {True: "met", False: "missed", None: "not measured"}
+_TARGET_HEADER = ("Case", "Target", "Measured", "Status")
 _SCENARIO_LABELS = {
     "cannot_fork": "host cannot fork",
     "cpu_weight_64_to_1": "CPU starvation",
@@ -25,10 +27,10 @@ Document = Mapping[str, Any]
 
 
 def render(document: Document) -> str:
-    """Render the generated section: provenance, latency by host count, faults and targets."""
+    """Render the generated section: provenance, speed ratios, latency by host count, faults and targets."""
     parts = (
         _render_provenance(document),
-        _LEGEND,
+        _render_speed(document),
         _render_sizes(document["sizes"]),
         _render_scenarios(document["scenarios"]),
         _render_targets(evaluate_targets(document)),
@@ -45,6 +47,7 @@ def _render_provenance(document: Document) -> str:
     """Name every commit and date: parts of the benchmark can be rerun separately."""
     parts = [client for size in document["sizes"].values() for client in size.values()]
     parts += [*document["scenarios"].values(), document.get("cost") or {}]
+    parts += document.get("speed", {}).values()
     stamps = [part["made"] for part in parts if "made" in part]
     commits = ", ".join(sorted({stamp["revision"] for stamp in stamps}))
     dates = ", ".join(sorted({stamp["at"][:10] for stamp in stamps}))
@@ -52,6 +55,11 @@ def _render_provenance(document: Document) -> str:
     hardware = f"{machine['cores']} cores ({machine['cpu']}), {machine['memory_gib']} GiB, Linux {machine['kernel']}"
     row = _format_row(("`make bench-abort`", commits, dates, hardware))
     return _format_table(("Command", "Commit", "Date", "Machine"), [row])
+
+
+def _render_speed(document: Document) -> str:
+    rows = [format_target(target) for target in evaluate_speed_targets(document)]
+    return "#### Speed targets\n\n" + _format_table(_TARGET_HEADER, rows)
 
 
 def _render_sizes(sizes: Document) -> str:
@@ -65,7 +73,7 @@ def _render_sizes(sizes: Document) -> str:
         cells = (_format_times(c["trials"]) if c else "not measured" for c in clients)
         rows.append(_format_row((_label_client(name, kinds[name]), *cells)))
     header = ("Client", *(f"{count} host{'' if count == '1' else 's'}" for count in counts))
-    return "#### By number of hosts\n\n" + _format_table(header, rows)
+    return f"#### By number of hosts\n\n{_LEGEND}\n\n" + _format_table(header, rows)
 
 
 def _label_client(name: str, kind: str) -> str:
@@ -91,10 +99,10 @@ def _render_scenarios(scenarios: Document) -> str:
 def _render_targets(results: Sequence[TargetResult]) -> str:
     """Count the targets met and list the rest. `python -m bench.abort table` prints them all."""
     rows = [format_target(target) for target in results if target.met is not True]
-    summary = f"#### Targets\n\n{len(results) - len(rows)} of {len(results)} targets were met."
+    summary = f"#### Other targets\n\n{len(results) - len(rows)} of {len(results)} targets were met."
     if not rows:
         return summary
-    table = _format_table(("Case", "Target", "Measured", "Status"), rows)
+    table = _format_table(_TARGET_HEADER, rows)
     return f"{summary} These were not:\n\n{table}"
 
 

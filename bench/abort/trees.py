@@ -18,7 +18,10 @@ LIFE_S = 600
 """A tree exits by itself after this long."""
 IDLE = "sleep {life}"
 BUSY = "timeout {life} sh -c 'while :; do :; done'"
-_SCRIPT = """\
+HOST_ONLY_MOUNTS = "/run/kubelet-pods"
+"""A crowded host's extra mounts. The load detaches them, because a container does not see its host's mounts."""
+_SCRIPT = f"""\
+[ ! -d {HOST_ONLY_MOUNTS} ] || umount --lazy {HOST_ONLY_MOUNTS}
 count=$1 volume=$2 scratch=$3 command=$4
 shift 4
 for group; do echo 0 >"$group/cgroup.procs"; done
@@ -84,10 +87,9 @@ def _start_tree(
     scratch.mkdir(exist_ok=True)
     args = (str(count), str(volume), str(scratch), command.format(life=life_s))
     groups = (str(host.tree), *map(str, extra_cgroups))
-    enter = ("nsenter", "--target", str(host.init.pid), "--mount", "--pid", "--ipc")
     leave = ("unshare", "--mount", "--propagation", "private", "timeout", str(life_s + 5))
     return subprocess.Popen(
-        (*enter, *leave, "sh", "-ec", _SCRIPT, "sh", *args, *groups),
+        (*host.enter_argv, *leave, "sh", "-ec", _SCRIPT, "sh", *args, *groups),
         env={"PATH": os.environ["PATH"], "STRESSOR_RUN": run},
         stdin=subprocess.DEVNULL,
         start_new_session=True,

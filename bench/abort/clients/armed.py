@@ -26,9 +26,10 @@ from bench.abort.processes import list_descendants, read_pss_mib
 from bench.abort.processes import read_cpu_s as process_cpu_s
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
+from stressor.controller.schedule import resolve_trip_limits
 from stressor.guard.pool import GuardPool
-from stressor.guard.script import build_guard_command
-from stressor.model import PROVEN, Host, Route, Transport
+from stressor.guard.script import GuardShell, build_guard_command
+from stressor.model import PROVEN, TRIP_LIMITS, Host, Route, Transport
 from stressor.ssh.connect import connect, preload_abort_modules
 
 AT_ONCE = 32
@@ -37,12 +38,23 @@ ARM_S = 60.0
 SCAN_AT_ONCE, SCAN_ATTEMPTS, SCAN_S = 8, 10, 6.0
 ACK_S = 20.0
 PROOF_S = 40.0
+SLOW_FSYNC_S = 0.5
 GUARD_LIFETIME_S = 300.0
 """Guards of an interrupted client exit after this long."""
 
 
-def build_armed_job(task: KillTask, transport: Transport, *, beat_s: float = 600.0) -> ClientMessage:
-    """Describe the job for the client process. `beat_s` is long, because a trial sends no heartbeats."""
+def build_armed_job(
+    task: KillTask,
+    transport: Transport,
+    *,
+    beat_s: float = 600.0,
+    shell: GuardShell = GuardShell.AUTO,
+    has_limits: bool = False,
+) -> ClientMessage:
+    """Describe the job for the client process. `beat_s` is long, because a trial sends no heartbeats.
+
+    `has_limits` arms the guards with a run's default limits.
+    """
     bed = task.bed
     return {
         "hosts": {host.name: [host.address, host.host_key] for host in bed.hosts},
@@ -51,6 +63,8 @@ def build_armed_job(task: KillTask, transport: Transport, *, beat_s: float = 600
         "run": task.run,
         "processes": task.processes,
         "beat_s": beat_s,
+        "shell": str(shell),
+        "has_limits": has_limits,
         "awaited": None if task.awaited is None else sorted(task.awaited),
     }
 
@@ -93,7 +107,7 @@ class ArmedClient:
     @classmethod
     def from_job(cls, job: ClientMessage) -> "ArmedClient":
         events: EventQueue = queue.SimpleQueue()
-        argv = build_guard_command()
+        argv = build_guard_command(GuardShell(job["shell"]))
         pool = GuardPool(job["run"], MonotonicClock(), events, connect, lambda _: None, argv, "bench")
         return cls(job, pool, events)
 
@@ -103,9 +117,10 @@ class ArmedClient:
         self.unarmed_mib = round(read_pss_mib(os.getpid()), 1)
         self.pool.start()
         hosts = _build_hosts(self.job)
+        limits = resolve_trip_limits(TRIP_LIMITS, SLOW_FSYNC_S) if self.job["has_limits"] else ()
         for start in range(0, len(hosts), AT_ONCE):
             batch = hosts[start : start + AT_ONCE]
-            self.pool.arm(batch, left_s=GUARD_LIFETIME_S, heartbeat_timeout_s=self.job["beat_s"])
+            self.pool.arm(batch, left_s=GUARD_LIFETIME_S, heartbeat_timeout_s=self.job["beat_s"], limits=limits)
             armed = self._collect_events({host.name for host in batch}, ARM_S, _match_armed)
             if len(armed) < len(batch):
                 raise RuntimeError(f"armed {len(armed)} of {len(batch)}: {self.lost}")
@@ -116,7 +131,7 @@ class ArmedClient:
         for start in range(0, len(hosts), SCAN_AT_ONCE):
             names = {host.name for host in hosts[start : start + SCAN_AT_ONCE]}
             for _ in range(SCAN_ATTEMPTS):
-                # As in a run, a guard whose scan takes over 2 s reports that and is asked again.
+                # As in a run, a guard whose scan did not finish is asked again.
                 self.pool.send_command("watch", names)
                 names -= set(self._collect_events(names, SCAN_S, self._match_load_seen))
                 if not names:
@@ -176,6 +191,39 @@ class ArmedClient:
             "slowest_ms": round(slowest_s * 1000, 1),
         }
 
+    def prove_hosts(self) -> ClientMessage:
+        """Request one proof from each guard. Raises RuntimeError unless all are clean."""
+        names = set(self.job["hosts"])
+        self.pool.send_command("prove")
+        proven = self._collect_events(names, PROOF_S, _match_proof)
+        if len(proven) < len(names):
+            raise RuntimeError(f"{len(proven)} of {len(names)} hosts were verified within {PROOF_S:.0f} s")
+        return {}
+
+    def watch_steady_load(self, seconds: float) -> ClientMessage:
+        """Send what a run sends while load holds. Raises RuntimeError if a guard stops reporting the load."""
+        # Imported here, so that they do not count as the pool's memory in the part `cost`.
+        from stressor.controller.machine import LOADING_SCAN_PERIOD_S
+        from stressor.run.loop import HEARTBEAT_INTERVAL_S
+
+        started_s, next_watch_s, watches = time.monotonic(), 0.0, 0
+        for tick in range(round(seconds / HEARTBEAT_INTERVAL_S)):
+            offset_s = tick * HEARTBEAT_INTERVAL_S
+            self.pool.send_heartbeat()
+            if offset_s >= next_watch_s:
+                self.pool.send_command("watch")
+                next_watch_s += LOADING_SCAN_PERIOD_S
+                watches += len(self.job["hosts"])
+            time.sleep(max(0.0, started_s + offset_s + HEARTBEAT_INTERVAL_S - time.monotonic()))
+        reports = 0
+        while not self.events.empty():
+            if self._match_load_seen(self.events.get()):
+                reports += 1
+        # A guard that has tripped or hangs uses little CPU, which must not count as meeting the target.
+        if reports < watches:
+            raise RuntimeError(f"{reports} of {watches} watches reported the load")
+        return {}
+
     def disarm_guards(self) -> ClientMessage:
         members = tuple(self.pool.connections.values())
         self.pool.send_command("quit")
@@ -188,6 +236,10 @@ class ArmedClient:
     def handle_request(self, command: str) -> ClientMessage:
         if command == "fire":
             return self.kill_load()
+        if command == "prove":
+            return self.prove_hosts()
+        if command.startswith("steady "):
+            return self.watch_steady_load(float(command.removeprefix("steady ")))
         if command == "end":
             return self.disarm_guards()
         return self.measure_heartbeats(float(command.removeprefix("beat ")))
