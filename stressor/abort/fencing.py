@@ -1,4 +1,4 @@
-"""Fencing: powering off a host that an abort cannot reach. This is the last resort.
+"""Fencing: powering off a host that is silent during an abort (see `abort.silence`). This is the last resort.
 
 The inventory provides the command (`stressor_fence`) and a read-only variant for drills (`stressor_fence_check`).
 Neither runs in a shell. Exit code 0 does not show that the right machine lost power, so a fenced host stays unverified
@@ -7,12 +7,15 @@ Neither runs in a shell. Exit code 0 does not show that the right machine lost p
 
 import contextlib
 import shlex
+import textwrap
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from queue import Empty, SimpleQueue
 
 from stressor.abort.console import WIDTH
+from stressor.abort.kill import SshKiller
+from stressor.abort.race import AbortRace
 from stressor.abort.target import FenceMode
 from stressor.common.concurrency import Deadline
 from stressor.controller.quorum import list_etcd_hosts
@@ -28,6 +31,7 @@ MAX_OUTPUT_LINES = 4
 MAX_LINE_LENGTH = 160
 FENCEABLE = frozenset({HostState.UNREACHABLE})
 """SURVIVORS and UNVERIFIED hosts still answer. With KEY_CHANGED, the command might power off another machine."""
+_INTERRUPTED = "the abort was interrupted, and a kill may still be running"
 _POSSIBLY_DOWN = frozenset({HostState.UNREACHABLE, HostState.KEY_CHANGED})
 
 
@@ -67,7 +71,7 @@ def check_fence_command(host: Host, deadline_s: float) -> FenceCheckResult:
 
 
 def find_fence_blocker(host: Host, proof: HostProof) -> str | None:
-    """Return why `host` must not be fenced, or None if it may be."""
+    """Return why the state or settings of `host` rule out fencing, or None."""
     if proof.state in PROVEN:
         return "it is proven clean"
     if proof.state not in FENCEABLE:
@@ -82,7 +86,7 @@ def find_fence_blocker(host: Host, proof: HostProof) -> str | None:
 
 
 def list_fenceable_hosts(hosts: Sequence[Host], proofs: Mapping[str, HostProof]) -> tuple[Host, ...]:
-    """Return the hosts that may be fenced, ignoring etcd quorum."""
+    """Return the hosts whose state and settings allow fencing."""
     with_proof = (host for host in hosts if host.name in proofs)
     return tuple(host for host in with_proof if find_fence_blocker(host, proofs[host.name]) is None)
 
@@ -132,7 +136,7 @@ def _mark_fence_failed(proof: HostProof, reason: str) -> HostProof:
 def fence_hosts(
     hosts: Sequence[Host], proofs: Mapping[str, HostProof], deadline_s: float = FENCE_DEADLINE_S
 ) -> Iterator[HostProof]:
-    """Fence all eligible hosts concurrently and yield the updated proofs. The caller must check quorum first."""
+    """Fence all eligible hosts concurrently and yield the updated proofs. The caller checks silence and quorum."""
     eligible = list_fenceable_hosts(hosts, proofs)
     results: SimpleQueue[HostProof] = SimpleQueue()
 
@@ -176,19 +180,60 @@ def _tail_output(output: bytes) -> tuple[str, ...]:
 PrintLine = Callable[[str], None]
 
 
+def collect_fence_blockers(
+    hosts: Sequence[Host],
+    proofs: Mapping[str, HostProof],
+    race: AbortRace,
+    killer: SshKiller,
+    print_line: PrintLine,
+    excluded: Mapping[str, str],
+) -> dict[str, str]:
+    """Return why each host must not be fenced, apart from quorum. The others are confirmed silent.
+
+    `excluded` holds the caller's reasons, by host name.
+    """
+    blockers, candidates = {}, []
+    for host in hosts:
+        blocker = find_fence_blocker(host, proofs[host.name]) or excluded.get(host.name)
+        blocker = blocker or _find_race_blocker(host.name, race)
+        if blocker is None:
+            candidates.append(host)
+        else:
+            blockers[host.name] = blocker
+    if not candidates:
+        return blockers
+    from stressor.abort import silence  # Not at the top: loading its SSH backend would delay every kill.
+
+    announce = partial(print_line, f"probe  unreachable hosts, {silence.CHECK_LIMIT_S:.0f} s at most")
+    check = silence.SilenceCheck(killer.history, killer.dialer, lambda: race.interrupted, announce)
+    blockers |= check.find_blockers(candidates)
+    if race.interrupted:
+        blockers |= {host.name: _INTERRUPTED for host in candidates}
+    return blockers
+
+
+def _find_race_blocker(host: str, race: AbortRace) -> str | None:
+    if race.interrupted:
+        return _INTERRUPTED
+    if host in race.acknowledged:
+        return "its guard acknowledged the kill; repeat the abort"
+    if not race.has_finished_attempt(host):
+        return f"no attempt finished within the budget of {race.budget_s:g} s; raise --budget"
+    return None
+
+
 def apply_fencing(
     mode: FenceMode,
     hosts: Sequence[Host],
     proofs: Mapping[str, HostProof],
     print_line: PrintLine,
-    excluded: frozenset[str] = frozenset(),
+    blockers: Mapping[str, str],
 ) -> dict[str, HostProof]:
-    """Fence the eligible hosts, except `excluded`, if `mode` allows it. Return the updated proofs."""
+    """Fence the hosts without a blocker, if `mode` allows it. Return the updated proofs."""
     updated = dict(proofs)
     if mode is FenceMode.NO:
         return updated
-    quorum_hosts = _find_hosts_needed_for_quorum(hosts, proofs) if mode is FenceMode.YES else frozenset[str]()
-    eligible = [host for host in list_fenceable_hosts(hosts, proofs) if host.name not in quorum_hosts | excluded]
+    eligible, quorum_hosts = _select_hosts(mode, hosts, proofs, blockers)
     if eligible or quorum_hosts:
         print_line("-" * (WIDTH - 2))
     if eligible:
@@ -205,23 +250,38 @@ def print_fence_commands(
     hosts: Sequence[Host],
     proofs: Mapping[str, HostProof],
     print_line: PrintLine,
-    excluded: frozenset[str] = frozenset(),
+    blockers: Mapping[str, str],
 ) -> None:
-    """Print the fence commands that were not run, omitting hosts that etcd needs for quorum."""
-    quorum_hosts = _find_hosts_needed_for_quorum(hosts, proofs)
-    not_fenced = {host.name for host in hosts} if mode is FenceMode.NO else excluded
-    eligible = [host for host in list_fenceable_hosts(hosts, proofs) if host.name in not_fenced - quorum_hosts]
+    """Print why hosts were not fenced. Without --fence, also print the commands that it would have run."""
+    names_by_blocker: dict[str, list[str]] = {}
+    for host in hosts:
+        is_fencing_expected = bool(host.fence) or mode is not FenceMode.NO
+        if is_fencing_expected and host.name in blockers and proofs[host.name].state not in PROVEN:
+            names_by_blocker.setdefault(blockers[host.name], []).append(host.name)
+    for blocker, names in names_by_blocker.items():
+        text = f"FENCE    not fenced: {', '.join(names)}: {blocker}"
+        for line in textwrap.wrap(text, WIDTH, subsequent_indent=" " * 9, break_on_hyphens=False):
+            print_line(line)
+    if mode is not FenceMode.NO:
+        return
+    eligible, quorum_hosts = _select_hosts(mode, hosts, proofs, blockers)
     if eligible:
         print_line("FENCE    last resort, not run: these commands cut the power")
     for host in eligible:
         for line in wrap_shell_command(host.fence) or (f"# {host.name[:20]}: too wide; stressor abort --fence",):
             print_line(line)
-    if mode is FenceMode.NO:
-        _print_quorum_warning(quorum_hosts, print_line)
+    _print_quorum_warning(quorum_hosts, print_line)
 
 
-def _find_hosts_needed_for_quorum(hosts: Sequence[Host], proofs: Mapping[str, HostProof]) -> frozenset[str]:
-    return find_quorum_critical_hosts(hosts, proofs) & {host.name for host in list_fenceable_hosts(hosts, proofs)}
+def _select_hosts(
+    mode: FenceMode, hosts: Sequence[Host], proofs: Mapping[str, HostProof], blockers: Mapping[str, str]
+) -> tuple[list[Host], frozenset[str]]:
+    """Return the hosts to fence, and the names of those that only etcd's quorum protects."""
+    silent = [host for host in list_fenceable_hosts(hosts, proofs) if host.name not in blockers]
+    if mode is FenceMode.WITH_QUORUM:
+        return silent, frozenset()
+    quorum_hosts = find_quorum_critical_hosts(hosts, proofs) & {host.name for host in silent}
+    return [host for host in silent if host.name not in quorum_hosts], quorum_hosts
 
 
 def _print_quorum_warning(quorum_hosts: frozenset[str], print_line: PrintLine) -> None:

@@ -93,10 +93,11 @@ class AbortRace:
             self._start_ssh_kill(tuple(first + later))
             yield from self._wait_for_hosts(hosts)
         except AbortInterrupted:
-            self.interrupted = True
+            return
 
     def interrupt(self) -> None:
         """End the abort with the results so far. Safe to call from a signal handler."""
+        self.interrupted = True  # Also after the kills, so that Ctrl-C prevents fencing.
         self._queue.put(AbortInterrupted())
 
     def has_finished_attempt(self, host: str) -> bool:

@@ -254,7 +254,7 @@ def explain_host_state(proof: HostProof, summary: AbortSummary) -> Iterator[str]
             yield "a pod may be running that scans cannot see: check"
             yield "crictl pods, then rm /run/stressor/RUN/unverified"
         case HostState.UNVERIFIED:
-            yield "the host answered without proof: load may be running"
+            yield "no proof from the host: load may be running"
         case HostState.KEY_CHANGED:
             yield "host reinstalled or connection intercepted: check the"
             yield "fingerprint on its console; no command was sent"

@@ -11,9 +11,10 @@ from functools import partial
 
 from stressor.abort import factory, fencing, render
 from stressor.abort.console import DRAIN_S, WIDTH, AbortConsole
+from stressor.abort.kill import SshKiller
 from stressor.abort.race import AbortRace, AfterKillTrigger
 from stressor.abort.target import AbortTarget, resolve_target_hosts
-from stressor.model import PROVEN, Host, HostProof, HostState
+from stressor.model import PROVEN, HostProof, HostState
 from stressor.ssh.dialer import try_start_thread
 from stressor.state.lifeline import get_state_dir
 from stressor.state.mark_ended import mark_runs_ended
@@ -70,14 +71,14 @@ class JobSuspender:
 def run_abort(console: AbortConsole, target: AbortTarget) -> None:
     """Run the abort and exit with the verdict's code."""
     suspender = JobSuspender(target)
-    race, killed = _kill_load(console, target, suspender.start)
-    _report_and_exit(console, target, race, killed, suspender)
+    race, killed, killer = _kill_load(console, target, suspender.start)
+    _report_and_exit(console, target, race, killed, killer, suspender)
 
 
 def _kill_load(
     console: AbortConsole, target: AbortTarget, suspend_jobs: Callable[[], None]
-) -> tuple[AbortRace, frozenset[str]]:
-    """Kill the load, print progress, and return the results and the hosts that reported a kill.
+) -> tuple[AbortRace, frozenset[str], SshKiller]:
+    """Kill the load, print progress, and return the results, the hosts that reported a kill, and the killer.
 
     `suspend_jobs` is called once, after the kill is sent.
     """
@@ -98,7 +99,7 @@ def _kill_load(
         printer.print_event(event)
         trigger.observe_event(event)
     trigger.fire_once()
-    return race, proof_queue.list_killed_hosts()
+    return race, proof_queue.list_killed_hosts(), killer.killer
 
 
 def _install_signal_handlers(interrupt: Callable[[], None]) -> None:
@@ -108,18 +109,24 @@ def _install_signal_handlers(interrupt: Callable[[], None]) -> None:
 
 
 def _report_and_exit(
-    console: AbortConsole, target: AbortTarget, race: AbortRace, killed: frozenset[str], suspender: JobSuspender
+    console: AbortConsole,
+    target: AbortTarget,
+    race: AbortRace,
+    killed: frozenset[str],
+    killer: SshKiller,
+    suspender: JobSuspender,
 ) -> None:
     hosts, default_proofs = resolve_target_hosts(target)
     default_proofs |= {name: HostProof(name, HostState.UNVERIFIED, detail="kill sent, no proof yet") for name in killed}
-    proofs, excluded = race.collect_proofs(default_proofs), _list_untried_hosts(hosts, race)
-    proofs = fencing.apply_fencing(target.fence, hosts, proofs, console.print_line, excluded)
+    proofs = race.collect_proofs(default_proofs)
+    blockers = fencing.collect_fence_blockers(hosts, proofs, race, killer, console.print_line, excluded={})
+    proofs = fencing.apply_fencing(target.fence, hosts, proofs, console.print_line, blockers)
     suspended = suspender.wait(console)
     stopped_runs = target.list_stopped_runs(proofs)
     if stopped_runs and target.cluster is not None:
         mark_runs_ended(get_state_dir(os.environ), target.cluster, *stopped_runs)
     console.print_log_error()
-    summary = _build_summary(console, target, race, proofs)
+    summary = _build_summary(console, target, race, proofs, blockers)
     for head, text in render.format_summary(summary, console.column):
         console.print_wrapped(head, text)
     took_s = console.now_s()
@@ -135,7 +142,7 @@ def _report_and_exit(
 
 
 def _build_summary(
-    console: AbortConsole, target: AbortTarget, race: AbortRace, proofs: dict[str, HostProof]
+    console: AbortConsole, target: AbortTarget, race: AbortRace, proofs: dict[str, HostProof], blockers: dict[str, str]
 ) -> render.AbortSummary:
     now_unix_s = time.time()
     began_unix_s = now_unix_s - console.now_s()
@@ -151,7 +158,8 @@ def _build_summary(
         if is_unknown
         else _format_retry_command(target)
     )
-    commands, fences = (_format_cleanup_command(target) + hint, retry), _format_fence_commands(target, race, proofs)
+    commands = (_format_cleanup_command(target) + hint, retry)
+    fences = _format_fence_commands(target, proofs, blockers)
     name = target.run if is_unknown else None
     return render.AbortSummary(proofs, backstops, late_unix_s, now_unix_s, *commands, fences, name)
 
@@ -173,15 +181,12 @@ def _suggest_other_run(target: AbortTarget, guarded_runs: tuple[str, ...]) -> st
     return f"stressor abort --cluster {target.cluster}{run_option}"
 
 
-def _list_untried_hosts(hosts: tuple[Host, ...], race: AbortRace) -> frozenset[str]:
-    """Return the hosts that must not be fenced automatically, because no attempt on them has finished."""
-    return frozenset(host.name for host in hosts if not race.has_finished_attempt(host.name))
-
-
-def _format_fence_commands(target: AbortTarget, race: AbortRace, proofs: dict[str, HostProof]) -> tuple[str, ...]:
+def _format_fence_commands(
+    target: AbortTarget, proofs: dict[str, HostProof], blockers: dict[str, str]
+) -> tuple[str, ...]:
     lines: list[str] = []
     hosts = resolve_target_hosts(target)[0]
-    fencing.print_fence_commands(target.fence, hosts, proofs, lines.append, _list_untried_hosts(hosts, race))
+    fencing.print_fence_commands(target.fence, hosts, proofs, lines.append, blockers)
     return tuple(lines)
 
 

@@ -4,7 +4,7 @@ import socket
 import time
 
 from stressor.model import Route
-from stressor.ssh.base import NO_ROUTE_ERRNOS, UnreachableReason, list_hops
+from stressor.ssh.base import NO_ROUTE_ERRNOS, Stream, UnreachableReason, list_hops
 
 BANNER = b"SSH-"
 _LIMIT_BYTES = 8192
@@ -21,7 +21,7 @@ def probe_ssh_banner(route: Route, deadline_s: float) -> UnreachableReason | Non
         return None
     try:
         with socket.create_connection((first.address, first.port), timeout=deadline_s) as stream:
-            return _read_banner(stream, end_s)
+            return read_banner(stream, end_s)
     except TimeoutError:
         return UnreachableReason.SILENT
     except ConnectionRefusedError:
@@ -31,7 +31,8 @@ def probe_ssh_banner(route: Route, deadline_s: float) -> UnreachableReason | Non
         return UnreachableReason.LOST if lost else UnreachableReason.NO_ROUTE
 
 
-def _read_banner(stream: socket.socket, end_s: float) -> UnreachableReason | None:
+def read_banner(stream: Stream, end_s: float) -> UnreachableReason | None:
+    """Return None if a banner arrives before the monotonic time `end_s`. Raises the stream's errors."""
     received = b""
     while len(received) < _LIMIT_BYTES:
         remaining_s = end_s - time.monotonic()

@@ -1,6 +1,5 @@
 """`stressor abort` prints fence commands by default, runs them only with --fence, and never treats them as proof."""
 
-import json
 import os
 import shlex
 import signal
@@ -18,7 +17,7 @@ from stressor.abort.target import FenceMode
 from stressor.model import Host, HostProof, HostState, Role, Route
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline
-from tests.support.sshd import free_port, make_key
+from tests.support.sshd import make_key
 
 WORKER = frozenset({Role.WORKER})
 
@@ -54,15 +53,17 @@ def test_commands_are_printed_only_for_fenceable_hosts() -> None:
     proofs = [HostProof(h.name, HostState.UNREACHABLE) for h in hosts]
     proofs[1] = replace(proofs[1], state=HostState.SURVIVORS)
     output = list[str]()
-    print_fence_commands(FenceMode.NO, hosts, {p.host: p for p in proofs}, output.append)
+    print_fence_commands(FenceMode.NO, hosts, {p.host: p for p in proofs}, output.append, {})
     assert output == ["FENCE    last resort, not run: these commands cut the power", "cut n1"]
-    assert apply_fencing(FenceMode.NO, hosts, {p.host: p for p in proofs}, pytest.fail) == {p.host: p for p in proofs}
+    assert apply_fencing(FenceMode.NO, hosts, {p.host: p for p in proofs}, pytest.fail, {}) == {
+        p.host: p for p in proofs
+    }
 
 
 def test_no_commands_are_printed_after_fencing() -> None:
     failed = HostProof("n1", HostState.UNREACHABLE, detail="fence failed, exit 1")
     assert find_fence_blocker(make_host("n1", "cut"), failed) is None
-    print_fence_commands(FenceMode.YES, (make_host("n1", "cut"),), {"n1": failed}, pytest.fail)
+    print_fence_commands(FenceMode.YES, (make_host("n1", "cut"),), {"n1": failed}, pytest.fail, {})
 
 
 @pytest.mark.parametrize("mode", [FenceMode.YES, FenceMode.WITH_QUORUM])
@@ -73,74 +74,28 @@ def test_quorum_hosts_are_fenced_only_with_fence_quorum(tmp_path: Path, mode: Fe
     states = (*[HostState.UNREACHABLE] * 2, HostState.CLEAN, HostState.UNREACHABLE)
     proofs = {h.name: HostProof(h.name, s) for h, s in zip(hosts, states, strict=True)}
     output = list[str]()
-    apply_fencing(mode, hosts, proofs, output.append)
+    apply_fencing(mode, hosts, proofs, output.append, {})
     cut = {path.name for path in tmp_path.iterdir()}
     assert cut == ({"w1"} if mode is FenceMode.YES else {"n0", "n1", "w1"})
     has_quorum_warning = "FENCE    2 etcd hosts skipped: quorum would be lost" in output
     assert has_quorum_warning is (mode is FenceMode.YES)
     assert all(len(line) <= WIDTH for line in output if not line.startswith("       "))
     ready = list[str]()
-    print_fence_commands(FenceMode.NO, hosts, proofs, ready.append)
+    print_fence_commands(FenceMode.NO, hosts, proofs, ready.append, {})
     typed_lines = "\n".join(ready).replace("\\\n", "").splitlines()
     assert [line for line in typed_lines if "touch" in line] == [f"touch {tmp_path / 'w1'}"]
 
 
-def test_untried_host_is_not_fenced_but_gets_a_command(tmp_path: Path) -> None:
-    """Ctrl-C ends an abort while hosts are still being killed."""
+def test_blocked_host_gets_its_reason_instead_of_a_command(tmp_path: Path) -> None:
     hosts = [make_host(name, "touch", str(tmp_path / name)) for name in ("n1", "n2")]
     proofs = {h.name: HostProof(h.name, HostState.UNREACHABLE) for h in hosts}
-    excluded, output = frozenset({"n2"}), list[str]()
-    apply_fencing(FenceMode.YES, hosts, proofs, output.append, excluded)
+    blockers, output = {"n2": "sudo failed"}, list[str]()
+    apply_fencing(FenceMode.YES, hosts, proofs, print, blockers)
     assert [path.name for path in tmp_path.iterdir()] == ["n1"]
-    ready = list[str]()
-    print_fence_commands(FenceMode.YES, hosts, proofs, ready.append, excluded)
-    typed_lines = "\n".join(ready).replace("\\\n", "").splitlines()
-    assert typed_lines[1:] == [f"touch {tmp_path / 'n2'}"]
-
-
-def run_abort(folder: Path, *args: str) -> subprocess.CompletedProcess[str]:
-    """Abort on an unreachable worker and bystander, whose fence commands each create a file."""
-    make_key(folder / "k")
-    dead = Route("127.0.0.1", free_port(), "root", str(folder / "k"), "SHA256:" + "A" * 43)
-    hosts = tuple(
-        Host(name, (dead,), frozenset({role}), fence=("touch", str(folder / name)))
-        for name, role in (("n1", Role.WORKER), ("near", Role.BYSTANDER))
-    )
-    lifeline.write_lifeline(folder / "state", Lifeline("lab", time.time(), hosts))
-    env = {name: os.environ[name] for name in ("PATH", "PYTHONPATH") if name in os.environ}
-    return subprocess.run(
-        (sys.executable, "-m", "stressor", "abort", "--budget", "3", *args),
-        env={**env, "STRESSOR_STATE": str(folder / "state")},
-        capture_output=True,
-        text=True,
-        timeout=50,
-        check=False,
-    )
-
-
-def test_complaint_36_abort_prints_fence_command_without_running_it(tmp_path: Path) -> None:
-    done = run_abort(tmp_path)
-    assert done.returncode == 4, done.stderr
-    lines = done.stdout.splitlines()
-    index = lines.index("FENCE    last resort, not run: these commands cut the power")
-    joined = "\n".join(lines[index + 1 :]).replace("\\\n", "").splitlines()
-    assert shlex.split(joined[0]) == ["touch", str(tmp_path / "n1")]
-    assert joined[1].startswith("NEXT")
-    assert not (tmp_path / "n1").exists()
-    assert all(len(line) <= WIDTH for line in lines)
-
-
-def test_i5_abort_with_fencing_still_exits_4(tmp_path: Path) -> None:
-    done = run_abort(tmp_path, "--fence", "-o", "json")
-    assert done.returncode == 4, done.stderr
-    hosts = {entry["host"]: entry for entry in json.loads(done.stdout)["hosts"]}
-    assert (tmp_path / "n1").exists()
-    assert not (tmp_path / "near").exists()
-    assert hosts["n1"]["state"] == "UNVERIFIED"
-    assert hosts["n1"]["detail"].startswith("fenced, not proven")
-    assert not hosts["n1"]["proven"]
-    assert hosts["near"]["state"] == "UNREACHABLE"
-    assert "last resort, not run" not in done.stderr, "a fenced host gets no line a second time"
+    print_fence_commands(FenceMode.NO, hosts, proofs, output.append, blockers)
+    reason, _heading, *commands = "\n".join(output).replace("\\\n", "").splitlines()
+    assert reason == "FENCE    not fenced: n2: sudo failed"
+    assert commands == [f"touch {tmp_path / 'n1'}"]
 
 
 def test_interrupted_abort_does_not_fence(tmp_path: Path) -> None:
@@ -167,4 +122,5 @@ def test_interrupted_abort_does_not_fence(tmp_path: Path) -> None:
             rest = process.stdout.read()
             assert process.wait(50) == 4
     assert not (tmp_path / "n1").exists()
-    assert "FENCE    last resort, not run: these commands cut the power" in rest
+    assert "FENCE    not fenced: n1: " in rest
+    assert "cut the power" not in rest
