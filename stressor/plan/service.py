@@ -267,7 +267,7 @@ def apply_levels_from_reports(reports: Sequence[RunReport], suite: Suite, cluste
 
 
 # A saved plan runs its own steps, because those were reviewed. If its inputs have drifted, the run is refused. A
-# changed phase file only produces a note.
+# changed phase file, or another version of stressor, only produces a note.
 
 PLACEHOLDER_RUN_ID = "planned"
 """Placeholder for the run ID, which `run` generates."""
@@ -492,9 +492,19 @@ def _load_saved_plan(
     )
     source = replace(source, phasefile=plan.phasefile, planned_cluster=planned.cluster)
     source = replace(source, is_saved_plan=True, levels_from=plan.levels_from)
-    differences = detect_drift(replace(planned, cluster=None), source.inputs)
+    # The version alone is not drift. This version has just derived the steps and gates again, so any change that it
+    # makes to them is still refused.
+    comparable = replace(planned, cluster=None, stressor_version=__version__)
+    differences = detect_drift(comparable, source.inputs)
     _refuse_drift(str(path), _build_replan_command(str(path), source), differences)
-    return replace(source, notes=(*_describe_phase_file_changes(plan, inventory), *source.notes))
+    notes = []
+    if planned.stressor_version != __version__:
+        notes.append(
+            f"{path} was saved by stressor {escape_to_ascii(planned.stressor_version)}, and this is {__version__};"
+            " its steps, gates and hosts are unchanged"
+        )
+    notes.extend(_describe_phase_file_changes(plan, inventory))
+    return replace(source, notes=(*notes, *source.notes))
 
 
 def _reject_fixed_options(path: Path, options: PlanOptions) -> None:

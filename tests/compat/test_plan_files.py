@@ -16,12 +16,10 @@ PLAN_FILES = [
 
 
 def check_drift(workspace, plan_file):
-    """Return the result of `plan` and the differences that it lists, except stressor's version."""
+    """Return the result of `plan` and the differences that it lists."""
     result = workspace.run("plan", plan_file, "--inventory", "inventory.yaml", "-o", "json")
     differences = [
-        line.strip()
-        for line in result.stderr.splitlines()
-        if " -> " in line and "stressor plan" not in line and "stressor_version" not in line
+        line.strip() for line in result.stderr.splitlines() if " -> " in line and "stressor plan" not in line
     ]
     return result, differences
 
@@ -33,12 +31,11 @@ def test_plan_file_has_no_false_drift(workspace, plan_file):
     result, differences = check_drift(workspace, plan_file)
 
     assert differences == []
-    if released["stressor_version"] not in workspace.run("--version").stdout.split():
-        # A plan is bound to the version that wrote it: that difference is real drift.
-        assert (result.returncode, "stressor_version" in result.stderr) == (3, True)
-        return
     assert result.returncode == 0, result.stderr
-    steps = json.loads(result.stdout)["plan"]["steps"]
+    output = json.loads(result.stdout)
+    assert "was saved by stressor 0.1.0" in output["notes"][0]
+    assert output["plan"]["image"] == released["image"]
+    steps = output["plan"]["steps"]
     for key in (*STEP_KEYS, "gates"):
         assert [step[key] for step in steps] == [step[key] for step in released["steps"]]
 

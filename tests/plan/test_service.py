@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from stressor import __version__
 from stressor.errors import ConfigError, Refused
 from stressor.model import Inventory
 from stressor.plan.drift import PlannedCluster
@@ -148,17 +149,21 @@ def rewrite_plan(folder: PlanDirectory, **changed: object) -> None:
     write_plan(folder.plan, replace(plan, inputs=inputs), force=True)
 
 
-def test_plan_from_another_version_is_refused(folder: PlanDirectory) -> None:
+def test_plan_from_another_version_is_accepted_with_a_note(folder: PlanDirectory) -> None:
     folder.write_plan_file()
     rewrite_plan(folder, stressor_version="0.0.9")
-    assert folder.list_drift() == ["stressor_version 0.0.9 -> 0.1.0"]
+    saved = folder.load_saved_plan()
+    assert saved.plan == folder.load_phase_file().plan
+    (note,) = saved.notes
+    assert f"saved by stressor 0.0.9, and this is {__version__}" in note
 
 
-def test_other_default_gates_are_refused_though_the_version_is_the_same(folder: PlanDirectory) -> None:
+@pytest.mark.parametrize("version", [__version__, "0.0.9"])
+def test_other_default_gates_are_refused(folder: PlanDirectory, version: str) -> None:
     folder.write_plan_file()
     first, *others = read_plan(folder.plan).inputs.steps
     gates = (replace(first.gates[0], limit=9.0), *first.gates[1:])
-    rewrite_plan(folder, steps=(replace(first, gates=gates), *others))
+    rewrite_plan(folder, stressor_version=version, steps=(replace(first, gates=gates), *others))
     assert folder.list_drift() == ["steps 0 gates 0 limit 9 -> 0"]
 
 
