@@ -13,9 +13,9 @@ docs/reference/inventory.md.
 
 import re
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
-from stressor.common.addresses import is_ip_address
+from stressor.common.addresses import SshDestination, is_ip_address, parse_ssh_destination
 from stressor.config.values import HOST_VARIABLES, UNSUPPORTED_VARIABLES, MultipleValueErrors, parse_host_address
 from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
 from stressor.inventory.outline import MAX_HOSTS
@@ -24,10 +24,6 @@ from stressor.inventory.schema import ROLES
 from stressor.model import Role
 
 _TOKEN = re.compile(r"""(?:[^\s"']|"[^"]*"|'[^']*')+""")
-_ENDPOINT = re.compile(
-    r"(?:(?P<user>[^@]+)@)?(?:\[(?P<six>[^\]]+)\]|(?P<four>[^\[\]@:]+)|(?P<bare>[^\[\]@]*:[^\[\]@]*:[^\[\]@]*))"
-    r"(?::(?P<port>\d+))?"
-)
 _GROUP_KEY = "group"
 _MAX_NAME_LENGTH = 253
 """The DNS limit (RFC 1035). YAML keys are limited to 1024."""
@@ -52,13 +48,6 @@ class HostEntry:
     raw_address: str = ""
     ambiguous_user: str = field(default="", compare=False)
     """The word after a leading address. It is the user, but /etc/hosts has the name there."""
-
-
-@dataclass(frozen=True, slots=True)
-class _Endpoint:
-    address: str
-    user: str | None = None
-    port: str | None = None
 
 
 def validate_host_name(name: str) -> str | None:
@@ -152,10 +141,10 @@ def _parse_host_line(tokens: tuple[str, ...], origin: str) -> HostEntry:
     return HostEntry(name, address, roles - {Role.ETCD}, has_etcd, variables, origin, raw_address, ambiguous_user)
 
 
-def _parse_name_and_endpoint(tokens: list[str], errors: list[str]) -> tuple[str, _Endpoint, list[str]]:
+def _parse_name_and_endpoint(tokens: list[str], errors: list[str]) -> tuple[str, SshDestination, list[str]]:
     """Return the name, the endpoint and the remaining tokens."""
     leading_endpoint = _parse_endpoint(tokens[0])
-    if leading_endpoint == _Endpoint(tokens[0]) and not is_ip_address(tokens[0]) and tokens[1:]:
+    if leading_endpoint == SshDestination(tokens[0]) and not is_ip_address(tokens[0]) and tokens[1:]:
         # A plain name is followed by its address, unless that is a port.
         leading_endpoint = leading_endpoint if tokens[1].isdecimal() else None
     name = tokens[0] if leading_endpoint is None else leading_endpoint.address
@@ -171,24 +160,18 @@ def _parse_name_and_endpoint(tokens: list[str], errors: list[str]) -> tuple[str,
     return tokens[0], endpoint, tokens[2:]
 
 
-def _parse_endpoint(token: str) -> _Endpoint | None:
+def _parse_endpoint(token: str) -> SshDestination | None:
     """Parse `[user@]address[:port]`, or return None. An IPv6 address with a port needs brackets."""
-    match = _ENDPOINT.fullmatch(token)
-    if match is None:
-        return None
-    bare = match["bare"]
-    if bare is not None:
-        # Without brackets, the last part of an IPv6 address is not a port.
-        bare = token.rpartition("@")[2]
     try:
-        address = parse_host_address(str(match["six"] or match["four"] or bare))
+        destination = parse_ssh_destination(token, allow_spaces_in_user=True)
+        return replace(destination, address=parse_host_address(destination.address))
     except ValueError:
         return None
-    return _Endpoint(address, match["user"], None if bare is not None else match["port"])
 
 
-def _parse_user_and_port(rest: list[str], endpoint: _Endpoint, errors: list[str]) -> tuple[str | None, str | None]:
-    user, port = endpoint.user, endpoint.port
+def _parse_user_and_port(rest: list[str], endpoint: SshDestination, errors: list[str]) -> tuple[str | None, str | None]:
+    user = endpoint.user
+    port = None if endpoint.port is None else str(endpoint.port)
     for token in rest:
         if token.isdecimal() and port is None:
             port = token

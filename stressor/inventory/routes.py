@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TypeVar
 
+from stressor.common.addresses import parse_ssh_destination
 from stressor.config import values
 from stressor.config.values import (
     MultipleValueErrors,
@@ -24,7 +25,7 @@ from stressor.config.values import (
     require_literal,
 )
 from stressor.config.yaml_loader import did_you_mean
-from stressor.inventory.ssh_arguments import IGNORED_OPTIONS, PROXY_OPTIONS
+from stressor.inventory.ssh_arguments import IGNORED_OPTIONS, PROXY_OPTIONS, build_jump
 
 _HOP_PARSERS: Mapping[str, ValueParser] = {
     "address": parse_host_address,
@@ -34,10 +35,6 @@ _HOP_PARSERS: Mapping[str, ValueParser] = {
     "host_key": parse_host_key,
     "known_hosts": parse_text,
 }
-_JUMP_PATTERN = re.compile(
-    r"(?:ssh://)?(?:(?P<user>[^@\s]+)@)?(?:\[(?P<six>[^\]]+)\]|(?P<four>[^:@\s]+))"
-    r"(?::(?P<port>\d+))?"
-)
 _SSH_OPTION = re.compile(r"(?P<name>\w+)(?:\s*=\s*|\s+)(?P<value>.*)")
 
 Hop = Mapping[str, object]
@@ -243,14 +240,14 @@ def _parse_hop(value: object) -> Hop:
     if isinstance(value, Mapping):
         return _parse_hop_mapping(value)
     raw = parse_text(value)
-    match = _JUMP_PATTERN.fullmatch(raw)
-    if match is None:
-        raise ValueError(f"`{raw}` is not a jump host: use USER@HOST:PORT, or a mapping")
-    fields = {"address": match["six"] or match["four"], "user": match["user"], "port": match["port"]}
-    return _parse_hop_mapping({key: item for key, item in fields.items() if item is not None})
+    try:
+        destination = parse_ssh_destination(raw)
+    except ValueError as error:
+        raise ValueError(f"`{raw}` is not a jump host: {error}; use USER@HOST:PORT, or a mapping") from error
+    return _parse_hop_mapping(build_jump(destination))
 
 
-def _parse_hop_mapping(value: Mapping[object, object]) -> Hop:
+def _parse_hop_mapping(value: Mapping[object, object] | Hop) -> Hop:
     hop, errors = dict[str, object](), list[str]()
     for key, item in value.items():
         name = str(key)

@@ -9,14 +9,14 @@ import shlex
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from stressor.common.addresses import SshDestination, parse_ssh_destination
+
 _SSH_FLAGS = "46AaCfGgKkMNnqsTtVvXxYyB:b:c:D:E:e:F:I:i:J:L:l:m:O:o:P:p:Q:R:S:W:w:"
 _OPTION_OF_FLAG = {"-J": "proxyjump", "-i": "identityfile", "-l": "user", "-p": "port"}
 _JUMP_KEY_OF_OPTION = {"identityfile": "key", "user": "user", "port": "port"}
 _FORWARD_TARGETS = ("%h:%p", "[%h]:%p")
 _NETCATS = ("nc", "ncat", "netcat")
 _OPTION = re.compile(r"\s*(\w+)\s*=?\s*(.*)", re.DOTALL)
-_DESTINATION = re.compile(r"(?:ssh://)?(?:(\S+)@)?(?:\[([^\]]+)\]|([^:@\s]+))(?::(\d+))?")
-"""Unlike in `stressor_jumps`, the user name may contain `@`."""
 
 PROXY_OPTIONS = ("proxyjump", "proxycommand")
 IGNORED_OPTIONS = frozenset(
@@ -76,11 +76,12 @@ def parse_ssh_forward(command: str) -> SshForward | None:
 
 def parse_destination(destination: str) -> Jump:
     """Parse `[USER@]HOST[:PORT]`. Raises ValueError."""
-    if destination.count(":") > 1 and "[" not in destination and "//" not in destination:
-        user, separator, address = destination.rpartition("@")
-        destination = f"{user}{separator}[{address}]"
-    match = _DESTINATION.fullmatch(destination.strip())
-    if match is None:
-        raise ValueError("its jump host is not USER@HOST:PORT")
-    jump = {"address": match[2] or match[3], "user": match[1], "port": match[4] and int(match[4])}
+    try:
+        return build_jump(parse_ssh_destination(destination.strip()))
+    except ValueError as error:
+        raise ValueError("its jump host is not USER@HOST:PORT") from error
+
+
+def build_jump(destination: SshDestination) -> Jump:
+    jump = {"address": destination.address, "user": destination.user, "port": destination.port}
     return {key: value for key, value in jump.items() if value is not None}

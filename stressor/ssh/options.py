@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from stressor.common.addresses import is_ip_address
+from stressor.common.addresses import is_ip_address, parse_ssh_destination
 from stressor.errors import ConfigError
 from stressor.model import Host, Route
 from stressor.ssh.base import SshError, is_host_name, list_hops
@@ -163,16 +163,15 @@ def _join_fingerprints(options: SshOptions) -> str | None:
 
 def _parse_jump(text: str, login: Route, default_user: str) -> Route:
     """Parse [USER@]ADDRESS[:PORT] into a hop that logs in like `login`. An IPv6 address with a port needs brackets."""
-    user, _, rest = text.rpartition("@")
-    address, port = rest, "22"
-    if rest.startswith("["):
-        address, _, port = rest[1:].partition("]")
-        port = port.removeprefix(":") or "22"
-    elif rest.count(":") == 1:
-        address, _, port = rest.partition(":")
-    if not (port.isascii() and port.isdigit() and 0 < int(port) < 65536):
-        raise ConfigError((f"--jump {text}: `{port}` is not a valid port. Use USER@ADDRESS:PORT",))
-    return replace(login, address=address, user=user or default_user, port=int(port))
+    try:
+        # An unset variable in `--jump "$NAME@ADDRESS"` must not stop an abort: the default user applies.
+        jump = parse_ssh_destination(text.removeprefix("@"), allow_spaces_in_user=True)
+    except ValueError as error:
+        raise ConfigError((f"--jump {text}: {error}. Use --jump USER@ADDRESS:PORT for each jump host",)) from error
+    port = 22 if jump.port is None else jump.port
+    if not 0 < port < 65536:
+        raise ConfigError((f"--jump {text}: `{port}` is not a valid port. Use 1 to 65535",))
+    return replace(login, address=jump.address, user=jump.user or default_user, port=port)
 
 
 def _add_known_hosts(hop: Route, home: Path | None) -> Route:
