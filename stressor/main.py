@@ -12,7 +12,8 @@ import click
 from click.exceptions import Exit
 
 from stressor import __version__
-from stressor.errors import ExitCode, StressorError
+from stressor.common.system import is_linux
+from stressor.errors import ConfigError, ExitCode, StressorError
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -65,9 +66,13 @@ COMMAND_GROUPS: Mapping[str, Mapping[str, tuple[str, str]]] = {
 COMMANDS = {name: entry for group in COMMAND_GROUPS.values() for name, entry in group.items()}
 ABORT_SYNONYMS = frozenset({"stop", "kill", "cancel", "halt"})
 """Unknown commands for which `abort` is suggested."""
+PORTABLE_COMMANDS = frozenset({"abort", "docs", "exit-codes", "completion"})
+"""The commands that do not need Linux."""
 
 MAX_DESCRIPTORS = 65536
 """Enough for thousands of hosts. The hard limit may be a billion, and some children close every descriptor below it."""
+MACOS_MAX_DESCRIPTORS = 10240
+"""OPEN_MAX. macOS may refuse more, although it reports no hard limit."""
 
 
 class LazyCommandGroup(click.Group):
@@ -96,6 +101,7 @@ class LazyCommandGroup(click.Group):
 
             suggestions = ["abort"] if args[0] in ABORT_SYNONYMS else difflib.get_close_matches(args[0], COMMANDS)
             ctx.fail(f"No such command {args[0]!r}.{f' Did you mean {suggestions[0]}?' if suggestions else ''}")
+        _require_supported_system(ctx, args)
         # abort imports little and prints its first line itself.
         if ctx.resilient_parsing or args[0] == "abort":
             return super().resolve_command(ctx, args)
@@ -138,6 +144,17 @@ class LazyCommandGroup(click.Group):
             with formatter.section(title):
                 formatter.write_dl([(name.ljust(width), summary) for name, (_, summary) in group.items()])
         click.Command.format_options(self, ctx, formatter)
+
+
+def _require_supported_system(ctx: click.Context, args: Sequence[str]) -> None:
+    """Raise ConfigError for a command that needs Linux, before a missing system call looks like a fault of a host."""
+    command = args[0]
+    if is_linux() or command in PORTABLE_COMMANDS or ctx.resilient_parsing:
+        return
+    if any(arg in ctx.help_option_names for arg in args):
+        return
+    problem = f"`{command}` needs Linux, and this system is {sys.platform}. Run it on a Linux machine."
+    raise ConfigError((problem, "  To stop load from this machine: stressor abort"))
 
 
 @click.group(
@@ -221,7 +238,8 @@ def main(argv: Sequence[str] | None = None, prog_name: str = "stressor") -> None
 def raise_descriptor_limit() -> None:
     """Raise the open-file limit up to MAX_DESCRIPTORS. The usual limit is 1024, and OpenSSH uses three per host."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = MAX_DESCRIPTORS if hard == resource.RLIM_INFINITY else min(hard, MAX_DESCRIPTORS)
+    ceiling = MACOS_MAX_DESCRIPTORS if sys.platform == "darwin" else MAX_DESCRIPTORS
+    wanted = ceiling if hard == resource.RLIM_INFINITY else min(hard, ceiling)
     if soft != resource.RLIM_INFINITY and soft < wanted:
         # A refusal must not stop an abort.
         with contextlib.suppress(OSError, ValueError):

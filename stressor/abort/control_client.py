@@ -20,6 +20,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor import wire
+from stressor.common.system import is_linux
 from stressor.guard.protocol import PROOF_STATES
 from stressor.model import HostProof, HostState, Survivor
 
@@ -80,6 +81,10 @@ def request_abort(path: Path, run: str, request: AbortRequest, limit_s: float, o
 
     Each wait is limited to `limit_s`. Never raises, because the abort continues over SSH regardless.
     """
+    if not is_linux():
+        # Runs need Linux, so the lifeline file is a copy. The socket's owner could not be checked here either.
+        on_message(ControlClosed("the run is not on this machine"))
+        return
     try:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:
             connection.settimeout(limit_s)

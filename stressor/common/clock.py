@@ -4,6 +4,8 @@ import time
 from dataclasses import dataclass
 from typing import Protocol
 
+from stressor.common import concurrency
+
 
 class Clock(Protocol):
     """A source of monotonic run time and of Unix time, both in seconds."""
@@ -27,10 +29,10 @@ class BootClock:
     @classmethod
     def start(cls) -> "BootClock":
         """Create a clock that reads zero now."""
-        return cls(time.clock_gettime(time.CLOCK_BOOTTIME), time.time())
+        return cls(concurrency.now_s(), time.time())
 
     def now_s(self) -> float:
-        return time.clock_gettime(time.CLOCK_BOOTTIME) - self.anchor_s
+        return concurrency.now_s() - self.anchor_s
 
     def unix_s(self) -> float:
         return self.anchor_unix_s + self.now_s()

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -14,16 +15,20 @@ T = TypeVar("T")
 GRACE_S = 0.15
 """How long a call may overrun its deadline before it is abandoned. Most calls notice the deadline themselves, and
 abandoning one costs the connection."""
+_CLOCK_ID = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+"""`abort` may be typed on any laptop, and macOS has no CLOCK_BOOTTIME."""
+_EVENT_TOKEN = (1).to_bytes(8, sys.byteorder)
+"""An eventfd is written and read as one 8-byte integer."""
 
 
 def now_s() -> float:
-    """Return seconds on CLOCK_BOOTTIME, which keeps counting during suspend."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    """Return seconds on a monotonic clock. On Linux it is CLOCK_BOOTTIME, which keeps counting during suspend."""
+    return time.clock_gettime(_CLOCK_ID)
 
 
 @dataclass(frozen=True, slots=True)
 class Deadline:
-    """A point in time on CLOCK_BOOTTIME, and the start of the wait for it."""
+    """A point in time on the clock of `now_s`, and the start of the wait for it."""
 
     started_s: float
     at_s: float
@@ -160,7 +165,9 @@ class WakeupPipe:
 
     @classmethod
     def create(cls) -> "WakeupPipe":
-        reader, writer = os.pipe2(os.O_NONBLOCK | os.O_CLOEXEC)
+        reader, writer = os.pipe()  # macOS has no pipe2.
+        os.set_blocking(reader, False)
+        os.set_blocking(writer, False)
         return cls(reader, writer)
 
     def wake(self) -> None:
@@ -182,28 +189,34 @@ class SelectableEvent(threading.Event):
     def __init__(self) -> None:
         super().__init__()
         self._lock = threading.Lock()
-        self._descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        # Each SSH channel has an event, and an eventfd takes one descriptor instead of two. macOS has none.
+        if hasattr(os, "eventfd"):
+            self._reader = self._writer = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        else:
+            pipe = WakeupPipe.create()
+            self._reader, self._writer = pipe.reader, pipe.writer
         self._closed = False
 
     def fileno(self) -> int:
-        return self._descriptor
+        return self._reader
 
     def set(self) -> None:
         with self._lock:
             if not self._closed and not self.is_set():
-                os.eventfd_write(self._descriptor, 1)
+                os.write(self._writer, _EVENT_TOKEN)
             super().set()
 
     def clear(self) -> None:
         with self._lock:
             if not self._closed:
                 with contextlib.suppress(BlockingIOError):
-                    os.eventfd_read(self._descriptor)
+                    os.read(self._reader, len(_EVENT_TOKEN))
             super().clear()
 
     def close(self) -> None:
-        """Close the descriptor. Idempotent."""
+        """Close the descriptors. Idempotent."""
         with self._lock:
             if not self._closed:
                 self._closed = True
-                os.close(self._descriptor)
+                for descriptor in {self._reader, self._writer}:
+                    os.close(descriptor)
