@@ -79,6 +79,11 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
         step.phase for step in expand_parts(plan.steps) if get_workload(step.kind).writes_to_etcd
     ):
         yield from format_row("CAUTION", f"load writes to etcd in {', '.join(writers)}")
+    risks: list[str] = []
+    for step in expand_parts(plan.steps):
+        risks.extend(get_workload(step.kind).describe_risks(step))
+    for risk in dict.fromkeys(risks):
+        yield from format_row("CAUTION", risk)
     if plan.probe_rate_per_s or plan.probe_note:
         yield from format_row("PROBE", describe_probe(plan))
     if plan.members:

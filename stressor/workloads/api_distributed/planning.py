@@ -1,12 +1,10 @@
 """Choose the servers of distributed API load, validate it, and describe it for `stressor plan`."""
 
-import contextlib
-import ipaddress
 from collections.abc import Iterator
-from urllib.parse import urlsplit
 
 from stressor.model import Inventory, Plan, Role, Step
 from stressor.workloads.api_distributed import spec
+from stressor.workloads.api_distributed.targets import validate_targets
 from stressor.workloads.base.spec import Params
 
 
@@ -21,18 +19,19 @@ def add_servers(params: Params, inventory: Inventory) -> Params:
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
     for step in plan.steps:
         if step.kind == spec.KIND:
-            yield from (f"step {step.index} ({step.phase}): {text}" for text in _find_problems(step, inventory))
+            yield from (f"step {step.index} ({step.phase}): {text}" for text in _find_problems(step, plan, inventory))
 
 
-def _find_problems(step: Step, inventory: Inventory) -> Iterator[str]:
+def _find_problems(step: Step, plan: Plan, inventory: Inventory) -> Iterator[str]:
     servers = spec.list_servers(step.params)
     if inventory.workers_only:
         yield "this load needs a control plane that stressor watches (workers-only mode): use `kind: api`"
     elif not servers:
-        yield "no control-plane host has an `apiserver_url`: run stressor preflight, or set `servers`"
-    yield from spec.validate_params({"servers": ",".join(servers)})
-    for url in filter(_is_loopback, servers):
-        yield f"pods cannot reach {url}: set `servers` to the API servers' addresses on the node network"
+        yield "no control-plane host has an `apiserver_url`: set it in the inventory"
+    if syntax_errors := spec.validate_params({"servers": ",".join(servers)}):
+        yield from syntax_errors
+    elif not inventory.workers_only:
+        yield from validate_targets(step, plan, inventory)
     if others := [node for node in step.nodes if Role.WORKER not in inventory.get_host(node).roles]:
         yield f"generators run only on workers, not on {', '.join(others)}: use `role: worker`"
     if step.warm_up_s:
@@ -41,11 +40,15 @@ def _find_problems(step: Step, inventory: Inventory) -> Iterator[str]:
         yield f"`hold` is {step.hold_s:g} s, but a pod's token allows {spec.MAX_HOLD_S:g} s: use several steps"
 
 
-def _is_loopback(url: str) -> bool:
-    with contextlib.suppress(ValueError):
-        host = urlsplit(url).hostname or ""
-        return host == "localhost" or ipaddress.ip_address(host).is_loopback
-    return False
+def describe_risks(step: Step) -> Iterator[str]:
+    if servers := spec.list_servers(step.params):
+        yield f"{step.phase} sends API load to {', '.join(servers)}"
+    yield from _describe_load_balancer(step)
+
+
+def _describe_load_balancer(step: Step) -> Iterator[str]:
+    if reason := step.params.get(spec.LOAD_BALANCER_REASON):
+        yield f"{step.phase} may use a load balancer, whose backends are not checked: {reason}"
 
 
 def describe_step(step: Step) -> Iterator[str]:
@@ -58,6 +61,7 @@ def describe_step(step: Step) -> Iterator[str]:
         f"limit: {pods * connections} requests in flight, and as many connections to each server; "
         f"{spec.REQUEST_TIMEOUT_S} s timeout each"
     )
+    yield from _describe_load_balancer(step)
 
 
 def list_objects(step: Step) -> Iterator[str]:

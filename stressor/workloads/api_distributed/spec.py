@@ -20,6 +20,8 @@ from stressor.workloads.base.spec import (
 
 KIND = "api_distributed"
 DEFAULTS: Params = {"pods": 2, "requests_per_s": 100, "connections": 20, "lists": "50%", "servers": ""}
+LOAD_BALANCER_REASON = "load_balancer_reason"
+"""The parameter that allows `servers` other than the control-plane hosts. It has no default."""
 REQUEST_TIMEOUT_S = 5
 MAX_HOLD_S = 2700.0
 """A generator reads its token once, and a kubelet's token is valid for an hour."""
@@ -62,12 +64,19 @@ def _is_server_url(url: str) -> bool:
         return False
 
 
+def _validate_reason(value: ParamValue) -> str | None:
+    if isinstance(value, str) and value.strip():
+        return None
+    return f"must be text that says why `servers` leads only to this cluster's API servers: {value!r}"
+
+
 _CHECKS: Mapping[str, ParamValidator] = {
     "pods": require_range(parse_int_param, "1", "20"),
     "requests_per_s": require_range(parse_int_param, "10", "5000"),
     "connections": require_range(parse_int_param, "1", "200"),
     "lists": require_range(parse_ratio_param, "0%", "100%"),
     "servers": _validate_servers,
+    LOAD_BALANCER_REASON: _validate_reason,
 }
 
 

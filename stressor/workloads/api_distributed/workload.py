@@ -16,6 +16,7 @@ WORKLOAD = Workload(
     complete_params=planning.add_servers,
     validate_plan=planning.validate_plan,
     describe_step=planning.describe_step,
+    describe_risks=planning.describe_risks,
     list_objects=planning.list_objects,
     evaluate=analysis.evaluate_phase,
 )

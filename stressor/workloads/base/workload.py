@@ -65,6 +65,8 @@ class Workload:
     """Returns the reasons why `evaluate` could never reach a verdict, each with its remedy."""
     describe_step: Callable[[Step], Iterable[str]] = lambda step: ()
     """Returns additional lines for a step in `stressor plan`."""
+    describe_risks: Callable[[Step], Iterable[str]] = lambda step: ()
+    """Returns CAUTION lines for the short plan, which `run` also prints."""
     list_objects: Callable[[Step], Iterable[str]] = lambda step: ()
     """Describes the objects that a step creates in the run's namespace, other than Jobs."""
 

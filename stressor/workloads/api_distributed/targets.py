@@ -1,0 +1,84 @@
+"""Check that distributed API load goes only to API servers whose failure would stop it. Names are not resolved."""
+
+import ipaddress
+from collections.abc import Iterator
+from urllib.parse import urlsplit
+
+from stressor.common.addresses import is_ip_address
+from stressor.model import GateAction, Host, Inventory, Plan, Role, Step
+from stressor.workloads.api_distributed import spec
+
+_READY_SIGNAL = "apiserver_ready"
+_HTTPS_PORT = 443
+
+
+def validate_targets(step: Step, plan: Plan, inventory: Inventory) -> Iterator[str]:
+    """Yield an error for each URL in `servers` that pods cannot reach or no gate covers. The URLs must be valid."""
+    control_plane = inventory.list_hosts_with_role(Role.CONTROL_PLANE)
+    watched = _list_watched_hosts(step, plan)
+    unwatched = [host.name for host in control_plane if host.name not in watched]
+    for url in spec.list_servers(step.params):
+        owners = [host for host in inventory.hosts if _is_api_server_of(host, url)]
+        bystanders = [host.name for host in owners if Role.BYSTANDER in host.roles]
+        if _is_loopback(url):
+            yield f"pods cannot reach {url}: set `servers` to the API servers' addresses on the node network"
+        elif any(host in control_plane and host.name in watched for host in owners):
+            continue
+        elif bystanders:
+            # No reason allows this: a bystander is outside the cluster under test.
+            yield f"{url} is the API server of the bystander {bystanders[0]}: remove it from `servers`"
+        elif spec.LOAD_BALANCER_REASON not in step.params:
+            yield (
+                f"{url} is not the API server of a watched control-plane host: use a host's `apiserver_url` in"
+                f" `servers`, or set `{spec.LOAD_BALANCER_REASON}` if it leads only to this cluster's API servers"
+            )
+        elif unwatched or not control_plane:
+            # A load balancer may send all of the load to the one server that has no gate.
+            yield (
+                f"{url} can reach any API server, but no gate watches {', '.join(unwatched) or 'them'}:"
+                " set `apiserver_url` on every control-plane host"
+            )
+
+
+def _list_watched_hosts(step: Step, plan: Plan) -> tuple[str, ...]:
+    """Return the hosts whose API server stops the step when it is not ready."""
+    for gate in step.gates:
+        if gate.signal == _READY_SIGNAL and gate.action is GateAction.STOP:
+            return plan.sources.get(_READY_SIGNAL, ())
+    return ()
+
+
+def _is_api_server_of(host: Host, url: str) -> bool:
+    """Return whether `url` has an address of the host and the port of its API server."""
+    if host.apiserver_url is None:
+        return False
+    try:
+        server_address, server_port = _parse_endpoint(host.apiserver_url)
+    except ValueError:
+        return False
+    addresses = {server_address}
+    for route in host.routes:
+        addresses.add(_normalize_address(route.address))
+        if route.name:
+            addresses.add(_normalize_address(route.name))
+    address, port = _parse_endpoint(url)
+    # Another port on the same host is often a load balancer in front of all API servers.
+    return address in addresses and port == server_port
+
+
+def _is_loopback(url: str) -> bool:
+    address, _ = _parse_endpoint(url)
+    if is_ip_address(address):
+        return ipaddress.ip_address(address).is_loopback
+    return address == "localhost"
+
+
+def _parse_endpoint(url: str) -> tuple[str, int]:
+    parts = urlsplit(url)
+    return _normalize_address(parts.hostname or ""), parts.port or _HTTPS_PORT
+
+
+def _normalize_address(address: str) -> str:
+    if is_ip_address(address):
+        return str(ipaddress.ip_address(address))
+    return address.lower().removesuffix(".")
