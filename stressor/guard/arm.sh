@@ -69,8 +69,10 @@ collect_facts() {
     fi
     fa_dead=read-t
     [ "$READ_T" = yes ] || fa_dead=watcher
+    # A sysctl file gives a byte-wise shell only its first character.
+    token "$(cat /proc/sys/kernel/random/boot_id 2>/dev/null)"
     line /proc/uptime
-    FACTS="$FACTS shell=$STRESSOR_SHELL deadman=$fa_dead timer=$TIMER oom=$OOM boot=${LINE%% *}"
+    FACTS="$FACTS shell=$STRESSOR_SHELL deadman=$fa_dead timer=$TIMER oom=$OOM boot=${LINE%% *} boot_id=$TOKEN"
 }
 
 refuse_arming() {

@@ -168,27 +168,10 @@ start_late_loop() {
     fi
 }
 
-# start_late_killers: start the late-start loop if requested, and report its duration. For "all", each killed run gets a
-# separate loop and deadline, because a loop for all runs would kill the next run.
+# start_late_killers: start the late-start loop if requested, and report its duration.
 start_late_killers() {
     [ "$LATE_MIN" != 0 ] || return 0
-    if [ "$RUN" != all ] || [ -n "$LATE_MIN" ]; then
-        ensure_late_loop
-    else
-        st_longest=none
-        set +f
-        for st_file in "$BASE"/*/deadline; do
-            set -f
-            DIR=${st_file%/*} RUN=''
-            is_run_id "${DIR##*/}" && [ -e "$DIR/tombstone" ] || continue
-            RUN=${DIR##*/}
-            ensure_late_loop
-            case $LATE_S in none) continue ;; esac
-            [ "$st_longest" != none ] && [ "$st_longest" -ge "$LATE_S" ] || st_longest=$LATE_S
-        done
-        set -f
-        LATE_S=$st_longest
-    fi
+    if [ "$RUN" = all ]; then ensure_late_loop_per_run; else ensure_late_loop; fi
     echo "! late left_s=$LATE_S"
 }
 
@@ -217,7 +200,7 @@ parse_kill_args() {
     RUN=${1:-} LATE_MIN=''
     token "${2:-console}"
     REASON=$TOKEN
-    LEFT_S=${3:--} POD_UIDS='' UNVERIFIED_FOR='' BAD_UNSEEN=no UNSEEN_ARGS=''
+    LEFT_S=${3:--} POD_UIDS='' UNVERIFIED_FOR='' BAD_UNSEEN=no UNSEEN_ARGS='' NAMED_RUNS=''
     [ "$#" -le 3 ] || { shift 3 && UNSEEN_ARGS=$* && parse_unseen "$@"; }
     [ "$RUN" = all ] || is_run_id "$RUN" || return 1
     [ "$LEFT_S" = - ] || { parse_centiseconds "$LEFT_S" && LATE_MIN=$CENTIS; }
@@ -226,12 +209,15 @@ parse_kill_args() {
 # prepare_kill_dir: set up state under /run. Without it the kill still runs, but there is no proof. If the host cannot
 # fork, the files from arming are enough.
 prepare_kill_dir() {
-    DIR=$BASE/$RUN ANSWER=$BASE/$RUN/cold.$ME ARMED=0
-    if can_fork; then { create_canary; } 2>/dev/null; fi
-    if line "$DIR/armed"; then
-        case $LINE in '' | *[!0-9]*) ;; *) ARMED=$LINE ;; esac
-    fi
+    DIR=$BASE/$RUN
+    if can_fork; then { create_canary; } 2>/dev/null; else borrow_run_dir; fi
+    ANSWER=$DIR/cold.$ME
+    read_arming_time
     read_known_cgroups
+    store_kill_script
+}
+
+store_kill_script() {
     [ -z "$STRESSOR_TEXT" ] || [ -e "$DIR/kill.sh" ] ||
         { printf '%s\n' "$STRESSOR_TEXT" >"$DIR/kill.sh"; } 2>/dev/null
 }
@@ -393,17 +379,4 @@ cancel_follow_ups() {
     done
     set -f
     DIR=$cf_dir
-}
-
-# mark_all_killed: write a tombstone for every run armed here. Earlier reasons are not reported.
-mark_all_killed() {
-    bu_dir=$DIR
-    tombstone "$REASON"
-    set +f
-    for bu_file in "$BASE"/*/guard.pid; do
-        DIR=${bu_file%/*}
-        [ ! -e "$bu_file" ] || tombstone "$REASON"
-    done
-    set -f
-    DIR=$bu_dir
 }

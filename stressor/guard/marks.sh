@@ -73,17 +73,22 @@ environ_marked() {
     return $em_found
 }
 
-# is_run_scope PATH: true if it is in a scope that can only belong to this run. Run IDs may contain hyphens, so
-# stressor-a-b.scope is ambiguous and also needs the environ mark.
+# is_run_scope PATH: true if it is in a scope that can only belong to a targeted run. Run IDs may contain hyphens, so
+# stressor-a-b.scope is ambiguous and also needs the environ mark. For "all", the run must have a directory on this
+# host, because an operator may have named an unrelated scope stressor-SOMETHING.
 is_run_scope() {
-    [ "$RUN" != all ] || return 1
-    case $1/ in
-    */stressor-"$RUN".scope/* | */stressor-"$RUN"_*.scope/*) ;;
-    *) return 1 ;;
-    esac
-    sn_rest=${1##*/stressor-"$RUN"}
-    case ${sn_rest%%/*} in .scope | _*.scope) return 0 ;; esac
-    return 1
+    sn_rest=$1/
+    while :; do
+        case $sn_rest in */stressor-*.scope/*) sn_rest=${sn_rest#*/stressor-} ;; *) return 1 ;; esac
+        sn_unit=${sn_rest%%/*}
+        case $sn_unit in *.scope) sn_run=${sn_unit%.scope} ;; *) continue ;; esac
+        sn_run=${sn_run%%_*}
+        if [ "$RUN" = all ]; then
+            is_run_id "$sn_run" && [ -d "$BASE/$sn_run" ] && return 0
+        elif [ "$sn_run" = "$RUN" ]; then
+            return 0
+        fi
+    done
 }
 
 # is_load_process BASE: true if it has the mount mark or shares a mount namespace with a marked process. NEAR is tried

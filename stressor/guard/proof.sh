@@ -7,9 +7,12 @@
 # one marked process.
 read_known_cgroups() {
     KNOWN=''
-    { while read -r kr_entry; do
-        case $kr_entry in v[12]:/*:/proc/*:*[0-9]) KNOWN="$KNOWN $kr_entry" ;; esac
-    done <"$DIR/known"; } 2>/dev/null
+    list_run_files known
+    for kr_file in $RUN_FILES; do
+        { while read -r kr_entry; do
+            case $kr_entry in v[12]:/*:/proc/*:*[0-9]) KNOWN="$KNOWN $kr_entry" ;; esac
+        done <"$kr_file"; } 2>/dev/null
+    done
     return 0
 }
 

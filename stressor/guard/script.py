@@ -5,7 +5,7 @@ installed earlier.
 """
 
 import re
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from functools import cache
 from pathlib import Path
@@ -13,7 +13,11 @@ from pathlib import Path
 from stressor.model import StopReason
 
 STATE_DIR = "/run/stressor"
-_KILL_PARTS = ("lib", "cgroups", "marks", "unseen", "proof", "boost", "kill")
+SCAN_LIMIT_S = 30.0
+"""How long the scans of one proof may take while they advance. Must match `is_scan_overdue` in progress.sh."""
+KILL_LIMIT_S = 45.0
+"""How long to wait for a one-shot kill whose scans advance: the login, the first kill and SCAN_LIMIT_S."""
+_KILL_PARTS = ("lib", "cgroups", "marks", "unseen", "proof", "boost", "all_runs", "kill")
 _GUARD_PARTS = (*_KILL_PARTS, "arm", "protect", "limits", "sample", "worker", "guard")
 
 
@@ -74,6 +78,19 @@ def build_unseen_args(pod_uids: Sequence[str], unverified_s: float) -> tuple[str
     return (*(f"pod={uid}" for uid in pod_uids), *hold)
 
 
+def build_known_run_args(left_s_by_run: Mapping[str, float | None]) -> tuple[str, ...]:
+    """Build extra arguments for a kill of all runs.
+
+    Each of these runs gets a tombstone and its own late loop, even if it has not armed on the host. The values mean the
+    same as `left_s` in `build_kill_command`.
+    """
+    return tuple(f"run={run}:{_format_left(left_s)}" for run, left_s in left_s_by_run.items())
+
+
+def _format_left(left_s: float | None) -> str:
+    return "-" if left_s is None else f"{max(0.0, left_s):.2f}"
+
+
 def build_kill_command(
     run: str,
     reason: StopReason | str,
@@ -91,4 +108,4 @@ def build_kill_command(
     """
     text, options = _join_parts(_KILL_PARTS, state_dir), ("--staged",) if is_staged else ()
     head = ("sh", "-c", _read_launcher(), "stressor-kill", shell.value, text, *options)
-    return (*head, run, str(reason), "-" if left_s is None else f"{max(0.0, left_s):.2f}")
+    return (*head, run, str(reason), _format_left(left_s))

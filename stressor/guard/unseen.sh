@@ -12,6 +12,7 @@ parse_unseen() {
         pod=*[!0-9a-f-]* | pod=*-*-*-*-*-*) BAD_UNSEEN=yes ;;
         pod=????????-????-????-????-????????????) POD_UIDS="$POD_UIDS ${pu_arg#*=}" ;;
         unverified=*) if parse_centiseconds "${pu_arg#*=}"; then UNVERIFIED_FOR=$CENTIS; else BAD_UNSEEN=yes; fi ;;
+        run=*:*) parse_named_run "${pu_arg#*=}" || BAD_UNSEEN=yes ;;
         *) BAD_UNSEEN=yes ;;
         esac
     done
@@ -26,16 +27,6 @@ store_unseen() {
     done
     now
     [ -z "$UNVERIFIED_FOR" ] || put "$DIR/unverified" "$((NOW + UNVERIFIED_FOR))" || BAD_UNSEEN=yes
-}
-
-# list_run_files NAME -> RUN_FILES: that file of the run, or of every run for "all".
-list_run_files() {
-    RUN_FILES=$DIR/$1
-    [ "$RUN" = all ] || return 0
-    set +f
-    set -- "$BASE"/*/"$1"
-    set -f
-    RUN_FILES=$*
 }
 
 # read_pods -> PODS: the stored pod UIDs. A torn line would match other pods, and is skipped.
