@@ -14,12 +14,23 @@ from stressor.model import Host, Inventory, Role
 
 PIN_CHECK = "pin"
 PIN_REMEDY = "check stressor_kubeconfig, stressor_context and the API server address"
+NAME_CONFLICT_REMEDY = (
+    "for a second cluster, set another stressor_cluster in its inventory;"
+    " for a rebuilt cluster, run stressor preflight --replace-cluster"
+)
+
+
+def report_changed_uid(uid: str, remembered: str) -> CheckFinding:
+    """Report that the cluster's name already belongs to the cluster with the UID `remembered`."""
+    text = f"wrong cluster: UID is {uid}, but earlier runs used {remembered} under this name"
+    remedy = f"{PIN_REMEDY}; {NAME_CONFLICT_REMEDY}"
+    return CheckFinding(PIN_CHECK, "", CheckLevel.FAIL, text, remedy, code="cluster-uid-changed")
 
 
 def check_cluster_uid(
     actual: str | None, pinned: str | None, problem: str = "", *, remembered: str | None = None
 ) -> tuple[CheckFinding, ...]:
-    """Compare the cluster's UID with the pinned one or, if none is pinned, the remembered one.
+    """Compare the cluster's UID with the pinned one, and with the one that is remembered under its name.
 
     `actual` is None if the API did not answer; `problem` gives the reason. A different or unknown UID fails. An
     unpinned UID warns.
@@ -27,10 +38,8 @@ def check_cluster_uid(
     if not actual:
         reason = problem or "the API returned no UID for kube-system"
         return (make_unknown_finding(PIN_CHECK, "", CheckLevel.FAIL, reason, PIN_REMEDY, code="cluster-uid-unknown"),)
-    if pinned is None and remembered not in (None, actual):
-        text = f"wrong cluster: UID is {actual}, but earlier runs used {remembered}"
-        remedy = f"{PIN_REMEDY}; if the cluster was rebuilt, set stressor_cluster_uid: {actual}"
-        return (CheckFinding(PIN_CHECK, "", CheckLevel.FAIL, text, remedy, code="cluster-uid-changed"),)
+    if pinned in (None, actual) and remembered is not None and remembered != actual:
+        return (report_changed_uid(actual, remembered),)
     if pinned is None:
         text, remedy = f"cluster UID {actual} is not pinned", f"set stressor_cluster_uid: {actual}"
         return (CheckFinding(PIN_CHECK, "", CheckLevel.WARN, text, remedy, code="cluster-uid-not-pinned"),)

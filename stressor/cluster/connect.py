@@ -6,8 +6,8 @@ from stressor.errors import ConfigError
 from stressor.kube.client import connect_cluster
 from stressor.kube.kubeconfig import Kubeconfig, build_login, load_kubeconfig
 from stressor.kube.model import Kube, KubeLogin
-from stressor.kube.nodes import match_nodes
-from stressor.model import Inventory, Role
+from stressor.kube.nodes import has_node_role, match_nodes
+from stressor.model import Inventory
 from stressor.state.lifeline import RunEntry
 
 API_DEADLINE_S = 5.0
@@ -15,8 +15,7 @@ API_DEADLINE_S = 5.0
 
 def fetch_hostname_labels(inventory: Inventory, kube: Kube, deadline_s: float) -> dict[str, str]:
     """Return the kubernetes.io/hostname label of each host that is a node, matched by address or name."""
-    hosts = (host for host in inventory.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER})
-    nodes = match_nodes(hosts, kube.list_nodes(deadline_s=deadline_s))
+    nodes = match_nodes(filter(has_node_role, inventory.hosts), kube.list_nodes(deadline_s=deadline_s))
     return {name: node.hostname for name, node in nodes.items()}
 
 

@@ -1,7 +1,7 @@
 """Update the lifeline file and the abort script from an inventory.
 
 A route in either file is replaced only after the new one has given root access (I11). The rules are in
-`host_merge`.
+`host_merge`. Neither file is written for another cluster of the same name; see `name_conflict`.
 """
 
 import time
@@ -13,6 +13,7 @@ from pathlib import Path
 from stressor.abort.factory import create_ssh_killer
 from stressor.abort.shell_script import list_hosts_with_changed_keys, write_script
 from stressor.cluster.host_merge import KeepReason, RunHosts, SshLogin, list_logins, list_logins_to_verify, merge_hosts
+from stressor.cluster.identity import ClusterIdentity, identify_cluster
 from stressor.cluster.stored_routes import check_stored_routes
 from stressor.common.checks import CheckFinding, CheckLevel, render_finding
 from stressor.common.discovered import strip_discovered
@@ -41,13 +42,27 @@ class LifelineUpdate:
     script_blockers: tuple[str, ...] = ()
 
 
+def publish_inventory(state: Path, inventory: Inventory) -> LifelineUpdate:
+    """Publish all hosts of the inventory, because a plain abort covers them all. Raises WrongCluster or ConfigError."""
+    identity = identify_cluster(state, inventory)
+    return publish_lifeline(state, inventory.cluster, inventory.hosts, time.time(), identity=identity)
+
+
 def publish_lifeline(
-    state: Path, cluster: str, hosts: Sequence[Host], now_unix_s: float, working: Collection[SshLogin] = ()
+    state: Path,
+    cluster: str,
+    hosts: Sequence[Host],
+    now_unix_s: float,
+    working: Collection[SshLogin] = (),
+    *,
+    identity: ClusterIdentity | None = None,
 ) -> LifelineUpdate:
     """Write both files without any login. New hosts are added; a stored route is replaced only by
-    one in `working`. Raises ConfigError if the lifeline file is damaged or cannot be written."""
+    one in `working`. Raises ConfigError if the lifeline file is damaged or cannot be written, and WrongCluster if it
+    belongs to another cluster than `identity`."""
     with lock_lifeline(state, cluster):
-        stored = read_or_create_lifeline(state, cluster)
+        # Compare under the lock, so that two commands cannot both claim an unused name.
+        stored = _read_stored_lifeline(state, cluster, identity)
         runs = _list_run_hosts(stored, now_unix_s)
         # Emergency commands discover etcd themselves, because stored values may be out of date by then.
         merged = merge_hosts(stored.hosts, tuple(map(strip_discovered, hosts)), runs, working)
@@ -69,6 +84,10 @@ def publish_lifeline(
     return LifelineUpdate(path, lifeline, merged.keep_reasons, blockers)
 
 
+def _read_stored_lifeline(state: Path, cluster: str, identity: ClusterIdentity | None) -> Lifeline:
+    return read_or_create_lifeline(state, cluster) if identity is None else identity.claim_lifeline(state)
+
+
 def _require_resolved_routes(hosts: Sequence[Host]) -> None:
     remedy = "check DNS, add a HostName to ssh_config, or set ansible_host to an IP address"
     unresolved = {name: host.name for host in reversed(hosts) for name in list_unresolved_names(host.routes)}
@@ -85,13 +104,14 @@ def verify_and_publish(
     verify: VerifyLogin,
     *,
     failed: Collection[SshLogin] = (),
+    identity: ClusterIdentity | None = None,
 ) -> LifelineUpdate:
     """Try the routes that would change, then `publish_lifeline`. The file is not locked during logins.
 
     The logins in `failed` are not tried again: OpenSSH 9.8 and later block an address after a few
     refused logins (PerSourcePenalties), and that would block an abort too.
     """
-    stored = read_or_create_lifeline(state, cluster)
+    stored = _read_stored_lifeline(state, cluster, identity)
     changed = list_logins_to_verify(stored.hosts, hosts, _list_run_hosts(stored, now_unix_s))
     rekeyed_hosts = list_hosts_with_changed_keys(state, stored)
     rekeyed = (login for host in rekeyed_hosts for login in list_logins(host))
@@ -99,7 +119,7 @@ def verify_and_publish(
     with ThreadPoolExecutor(MAX_PARALLEL_LOGINS, thread_name_prefix="verify-route") as pool:
         errors = list(pool.map(verify, map(_build_single_route_host, logins)))
     working = {login for login, error in zip(logins, errors, strict=True) if error is None}
-    return publish_lifeline(state, cluster, hosts, now_unix_s, working)
+    return publish_lifeline(state, cluster, hosts, now_unix_s, working, identity=identity)
 
 
 def _build_single_route_host(login: SshLogin) -> Host:
@@ -116,7 +136,10 @@ def _list_run_hosts(lifeline: Lifeline, now_unix_s: float) -> RunHosts:
 def update_lifeline(state: Path, inventory: Inventory, failed: Collection[SshLogin] = ()) -> LifelineUpdate:
     """Store the inventory's routes as far as they work. `failed`: logins that have just failed."""
     verify = create_ssh_killer().verify_abort_route
-    return verify_and_publish(state, inventory.cluster, inventory.hosts, time.time(), verify, failed=failed)
+    identity = identify_cluster(state, inventory)
+    return verify_and_publish(
+        state, inventory.cluster, inventory.hosts, time.time(), verify, failed=failed, identity=identity
+    )
 
 
 def list_findings(update: LifelineUpdate) -> tuple[CheckFinding, ...]:

@@ -26,6 +26,7 @@ from stressor.drill.model import Backstop, BackstopResult, DrillVerdict, KillRep
 from stressor.drill.workers import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.errors import ConfigError, KubeError, LockHeld, Refused
 from stressor.guard.cleanup import clean_up_host
+from stressor.guard.protocol import find_boot_id_problem
 from stressor.kube.job import LoadRequirements, Manifest, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
@@ -92,12 +93,13 @@ class JobDrill:
             return
         try:
             self._require_cluster()
+            boot_ids = {node.hostname: node.boot_id for node in self.kube.list_nodes(deadline_s=self.timeouts.api_s)}
             lock = ClusterLock.acquire(self.kube, self.holder, self._run_id, lambda _topic, _text: None)
         except (KubeError, LockHeld) as error:
             yield from build_untested_results(nodes, _describe_api_error(error))
             return
         try:
-            yield from self._run_under_lock(nodes)
+            yield from self._run_under_lock(nodes, boot_ids)
         finally:
             lock.release()
 
@@ -106,14 +108,14 @@ class JobDrill:
         if self.cluster_uid not in (None, uid):
             raise KubeError(f"wrong cluster: UID is {uid}, but the inventory pins {self.cluster_uid}")
 
-    def _run_under_lock(self, hosts: Sequence[Host]) -> tuple[BackstopResult, ...]:
+    def _run_under_lock(self, hosts: Sequence[Host], boot_ids: Mapping[str, str]) -> tuple[BackstopResult, ...]:
         with ExitStack() as stack:
             remotes = {h.name: stack.enter_context(self.workers.track_remote(self.connect(h))) for h in hosts}
             guards: dict[str, DrillGuard] = {}
             results: list[BackstopResult] = []
             completed = False
             try:
-                results += self._arm_guards(hosts, remotes, guards)
+                results += self._arm_guards(hosts, remotes, guards, boot_ids)
                 armed = [host for host in hosts if host.name in guards]
                 results += self._test_jobs(armed, guards) if armed else ()
                 completed = True
@@ -128,9 +130,13 @@ class JobDrill:
         return tuple(results if leftovers is None else (_fail_on_leftovers(result, leftovers) for result in results))
 
     def _arm_guards(
-        self, hosts: Sequence[Host], remotes: Mapping[str, Remote], guards: dict[str, DrillGuard]
+        self,
+        hosts: Sequence[Host],
+        remotes: Mapping[str, Remote],
+        guards: dict[str, DrillGuard],
+        boot_ids: Mapping[str, str],
     ) -> tuple[BackstopResult, ...]:
-        """Arm all guards. No Job may be created before they have answered (I1)."""
+        """Arm all guards. No Job may be created before they have answered (I1). `boot_ids` is by hostname label."""
 
         def arm_host(host: Host) -> str | None:
             if not self.workers.register_run(host, self._run_id):
@@ -141,6 +147,11 @@ class JobDrill:
                 guard = arm_drill_guard(remote, self._run_id, lifetime_s, self.holder, self.clock, wait_s)
             except NotTestedError as reason:
                 return str(reason)
+            # A guard on another machine could not kill the Job.
+            problem = find_boot_id_problem(guard.facts, boot_ids.get(self.hostname[host.name], ""))
+            if problem is not None:
+                guard.quit()
+                return problem
             guards[host.name] = guard
             return None
 

@@ -1,6 +1,6 @@
 """Run a drill: test every abort method on a harmless process, and record the results in the lifeline file.
 
-Hosts are tested over SSH only. The Kubernetes client is imported only for the Job test.
+Hosts are tested over SSH only. Only the Job test needs the Kubernetes API.
 """
 
 import os
@@ -18,7 +18,7 @@ import click
 from stressor.abort.factory import create_ssh_killer
 from stressor.abort.shell_script import export_script, get_abort_script_path
 from stressor.cluster.host_merge import KeepReason
-from stressor.cluster.lifeline_update import publish_lifeline, refuse_outdated_routes, update_lifeline
+from stressor.cluster.lifeline_update import publish_inventory, refuse_outdated_routes, update_lifeline
 from stressor.cluster.lock import get_lock_holder_id, verify_hosts_unlocked
 from stressor.cluster.pull_secret import override_pull_secret
 from stressor.cluster.stored_routes import check_stored_routes
@@ -96,7 +96,7 @@ def drill_hosts(
     with_backstops: bool = False,
 ) -> DrillOutcome:
     """Test `hosts`, pass a line for each result to `echo`, and record the results. Raises Refused or LockHeld."""
-    publish_lifeline(state_dir, inventory.cluster, inventory.hosts, time.time())
+    publish_inventory(state_dir, inventory)
     refuse_protected(inventory.cluster, inventory.hosts)
     verify_hosts_unlocked(hosts, connect)
     preload_abort_modules()

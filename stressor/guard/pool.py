@@ -10,7 +10,7 @@ A guard is armed over the route that was verified, or else the next one that wor
 import selectors
 import shlex
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import assert_never
@@ -37,6 +37,7 @@ class GuardTranslator:
     """Converts one guard's messages to events: matches replies, computes PSI deltas and collects survivors."""
 
     host: str
+    node_boot_id: str | None = None
     _totals: psi.PsiTotals | None = field(default=None, init=False)
     _survivors: dict[int, list[Survivor]] = field(default_factory=dict, init=False)
     _tombstone_reason: str = field(default="", init=False)
@@ -76,6 +77,11 @@ class GuardTranslator:
 
     def _translate_ack(self, ack: protocol.Ack, request: SentCommand, at_s: float) -> tuple[ev.Event, ...]:
         if request is not None and ack.command == request[0] == "arm":
+            if self.node_boot_id is not None:
+                # A guard on another machine could neither see nor kill the node's load (I1).
+                problem = protocol.find_boot_id_problem(ack.facts, self.node_boot_id)
+                if problem is not None:
+                    return (ev.GuardRefused(at_s, self.host, problem),)
             return (ev.GuardArmed(at_s, self.host, ack.facts),)
         return self._translate_round_trip(ack.command, request, at_s)
 
@@ -189,7 +195,8 @@ class GuardPool:
 
     `verify_route` tests a host's abort route and returns any error. It must share `dialer`, which caches the route that
     worked. `holder` identifies the operator to other runs that the guards refuse. `late_s` holds how long each host
-    keeps killing late-starting load after its guard quit.
+    keeps killing late-starting load after its guard quit. A host in `node_boot_ids` counts as armed only if its guard
+    reports that boot ID.
     """
 
     run: str
@@ -200,6 +207,7 @@ class GuardPool:
     guard_argv: tuple[str, ...]
     holder: str = "-"
     dialer: Dialer = field(default_factory=Dialer)
+    node_boot_ids: Mapping[str, str] = field(default_factory=dict)
     connections: dict[str, GuardConnection] = field(default_factory=dict, init=False)
     late_s: dict[str, float] = field(default_factory=dict, init=False)
     _selector: selectors.BaseSelector = field(default_factory=selectors.DefaultSelector, init=False)
@@ -301,7 +309,8 @@ class GuardPool:
         opened = opener.open(host, ARM_DEADLINE_S)
         if isinstance(opened, str):
             return opened
-        descriptor, translator = opened.channel.fileno(), GuardTranslator(host.name)
+        descriptor = opened.channel.fileno()
+        translator = GuardTranslator(host.name, self.node_boot_ids.get(host.name))
         # This may read known_hosts. In the reader thread, a hung disk would delay every guard's messages.
         facts = opened.candidate.list_facts()
         connection = GuardConnection(

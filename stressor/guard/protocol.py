@@ -185,6 +185,21 @@ def parse_late_kill_seconds(ack: Ack) -> float | None:
     return None if value is None else float(_parse_count(value) or 0)
 
 
+def find_boot_id_problem(arm_facts: Iterable[str], node_boot_id: str) -> str | None:
+    """Return why the guard that sent `ok arm` may not be on the node with `node_boot_id`, or None if it is."""
+    boot_id = _parse_facts(" ".join(arm_facts)).get("boot_id") or "-"
+    # A missing boot ID is never a match (I11).
+    if boot_id == "-":
+        problem = "the guard could not read the host's boot ID"
+    elif not node_boot_id:
+        problem = "the API reports no boot ID for its node"
+    elif boot_id != node_boot_id:
+        problem = f"its boot ID is {boot_id}, but its node reports {node_boot_id}: it rebooted or is another machine"
+    else:
+        return None
+    return f"{problem}; run stressor preflight --only boot-id"
+
+
 def parse_never_armed(lines: Iterable[str]) -> tuple[str, ...] | None:
     """If the target run was never armed on the host, return the runs that have a guard there. Else return None."""
     match = next(filter(None, map(_NEVER_ARMED.fullmatch, lines)), None)

@@ -3,7 +3,6 @@
 import os
 import signal
 import sys
-import time
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
@@ -150,7 +149,7 @@ def load(
     with announce_startup():
         from stressor.cluster.connect import open_cluster
         from stressor.cluster.identity import verify_cluster_identity
-        from stressor.cluster.lifeline_update import publish_lifeline
+        from stressor.cluster.lifeline_update import publish_inventory
         from stressor.config.load_image import select_load_image
         from stressor.discovery.service import refresh_discovery
         from stressor.image.build import require_tagged_name
@@ -170,7 +169,7 @@ def load(
         source = load_plan_source(phasefile, PlanOptions(inventory, image), os.environ)
         cluster, plan, timeout_s = source.inventory, source.plan, source.election_timeout_s
     # `stressor abort` needs the lifeline file to stop the import.
-    publish_lifeline(settings.state_dir, cluster.cluster, cluster.hosts, time.time())
+    publish_inventory(settings.state_dir, cluster)
     refuse_protected(cluster.cluster, cluster.hosts)
     name = select_load_image(settings.image, cluster) if plan is None else plan.image
     require_tagged_name(name)

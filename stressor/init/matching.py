@@ -322,8 +322,8 @@ def add_default_variables(host: DraftHost, variables: Mapping[str, object]) -> D
 
 # Option values and the cluster name.
 
-_GENERIC_CLUSTER_NAMES = frozenset({"kubernetes", "default", "local", "cluster", "k3s", "rke2"})
-"""Default names of kubeadm, k3s and RKE2. Two clusters with one name would share a lifeline file."""
+_GENERIC_CLUSTER_NAMES = frozenset({"kubernetes", "default", "local", "cluster", "cluster.local", "k3s", "rke2"})
+"""Default names of kubeadm, kubespray, k3s and RKE2. A name can belong to only one cluster."""
 _MAX_CLUSTER_NAME_LENGTH = 63
 _UID_PREFIX_LENGTH = 8
 """Long enough to distinguish one operator's clusters."""

@@ -18,6 +18,7 @@ from stressor.inventory.ssh_client import ResolutionError
 from stressor.inventory.ssh_config import RouteResolver, normalize_config_path
 from stressor.model import Host, Inventory, Route, Transport
 from stressor.ssh.base import list_hops
+from stressor.state.known_clusters import read_stored_uid
 from stressor.state.lifeline import get_lifeline_path, get_state_dir, read_or_create_lifeline, replace_file
 
 MAX_PARALLEL_HOSTS = 64
@@ -54,9 +55,15 @@ def resolve_inventory(
     route: planning works, but the route can be neither used nor stored.
     """
     state = get_state_dir(env)
-    config_path = _select_config_path(state, inventory.cluster, settings.config_path, options.ssh_config, env, notify)
+    # The ssh_config and routes that another cluster stored under this name lead to its hosts, and must not change.
+    is_name_taken = _is_name_taken(state, inventory)
+    config_path = settings.config_path
+    if not is_name_taken:
+        config_path = _select_config_path(state, inventory.cluster, config_path, options.ssh_config, env, notify)
+    elif options.ssh_config is not None and options.ssh_config != USE_INVENTORY_SETTING:
+        config_path = normalize_config_path(options.ssh_config, env)
     is_literal = config_path is None and all(_is_literal(r) for routes in settings.routes.values() for r in routes)
-    pins = {} if is_literal and not settings.bastions else _read_pins(state, inventory.cluster)
+    pins = {} if is_name_taken or (is_literal and not settings.bastions) else _read_pins(state, inventory.cluster)
     host_settings, bastions = settings.routes, settings.bastions
     if bastions and (
         not is_literal or is_bastion_needed(host_settings, bastions, pins, may_probe=options.probes_logins)
@@ -113,6 +120,15 @@ def _resolve_host(
     if list_unresolved_names(routes):
         return _ResolvedHost(replace(host, routes=pinned or routes), problem, bool(pinned))
     return _ResolvedHost(replace(host, routes=routes), problem, is_pinned=True)
+
+
+def _is_name_taken(state: Path, inventory: Inventory) -> bool:
+    if inventory.cluster_uid is None:
+        return False
+    try:
+        return read_stored_uid(state, inventory) not in (None, inventory.cluster_uid)
+    except ConfigError:
+        return False  # The commands that need the lifeline file report the damage.
 
 
 def _read_pins(state: Path, cluster: str) -> dict[str, tuple[Route, ...]]:

@@ -3,7 +3,8 @@
 from collections.abc import Iterable
 from typing import Protocol, TypeVar
 
-from stressor.model import Host
+from stressor.kube.model import NodeFacts
+from stressor.model import Host, Role
 
 
 class NodeIdentity(Protocol):
@@ -38,3 +39,17 @@ def match_nodes(hosts: Iterable[Host], nodes: Iterable[N]) -> dict[str, N]:
                 matches[host.name] = candidate
                 break
     return matches
+
+
+def has_node_role(host: Host) -> bool:
+    """Return whether the host must be a node. Bystanders and dedicated etcd hosts need not be, and get no pods."""
+    return bool(host.roles & {Role.CONTROL_PLANE, Role.WORKER})
+
+
+def map_node_boot_ids(hosts: Iterable[Host], nodes: Iterable[NodeFacts]) -> dict[str, str]:
+    """Map each host that must be a node to that node's boot ID. It is empty if the node or its boot ID is missing."""
+    node_hosts = [host for host in hosts if has_node_role(host)]
+    boot_ids = {host.name: "" for host in node_hosts}
+    for name, node in match_nodes(node_hosts, nodes).items():
+        boot_ids[name] = node.boot_id
+    return boot_ids

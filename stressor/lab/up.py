@@ -21,10 +21,11 @@ from stressor.lab.down import take_down
 from stressor.lab.errors import LabError, LabRefused, LabUnhealthy
 from stressor.lab.faults import RunningLab
 from stressor.lab.launch import launch_recorded
-from stressor.lab.paths import ETCD_VERSION, KUBERNETES_VERSION, LabHost, LabPaths, select_control_plane
+from stressor.lab.paths import ETCD_VERSION, KUBERNETES_VERSION, SUBNET, LabHost, LabPaths, select_control_plane
 from stressor.lab.presets import Flavour, ProfileName, get_base_profile, get_profile
 from stressor.lab.state import LabRecord, LabState, is_alive, read_boot_id, write_atomic
 from stressor.state import known_clusters
+from stressor.state.lifeline import read_or_create_lifeline
 
 _MOUNT_LIMIT_S = 15.0
 _TMPFS_SIZE = "size=4g"
@@ -254,6 +255,7 @@ def bring_up(paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabR
     network.require_names_free(hosts)
     artifacts = lab_build.build_artifacts(paths, progress)
     lab_host.ensure_ssh_keys(paths, hosts)
+    forget_previous_lab(paths.state.parent)
     record = LabRecord(
         boot_id=read_boot_id(),
         phase="starting",
@@ -266,9 +268,16 @@ def bring_up(paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabR
     state = LabState(paths.state_file, record)
     state.update()
     _write_inventory(state, paths, hosts, artifacts.load_image)
-    # This is a new cluster with the old name, so forget the old cluster's identity.
-    known_clusters.get_uid_path(paths.state.parent, inventory.LAB_CLUSTER_NAME).unlink(missing_ok=True)
     _start_cluster(state, paths, hosts, artifacts, progress)
     state.update(phase="up")
     _switch_access_profile(state, paths, spec, progress)
     return state.record
+
+
+def forget_previous_lab(state_dir: Path) -> None:
+    """Let a new lab, which has a new UID, use the old name. A real cluster with that name keeps its UID."""
+    addresses: list[str] = []
+    for host in read_or_create_lifeline(state_dir, inventory.LAB_CLUSTER_NAME).hosts:
+        addresses.extend(route.address for route in host.routes)
+    if not addresses or any(address.startswith(f"{SUBNET}.") for address in addresses):
+        known_clusters.forget_cluster_uid(state_dir, inventory.LAB_CLUSTER_NAME)

@@ -35,7 +35,7 @@ from stressor.plan.service import (
     list_storage_kinds,
 )
 from stressor.plan.suites import format_phase_file_argument
-from stressor.state.known_clusters import read_uid_unless_pinned
+from stressor.state.known_clusters import read_stored_uid
 from stressor.state.lifeline import compute_access_digest, get_lifeline_path, get_state_dir, read_lifeline
 from stressor.state.protection import describe_protection
 from stressor.storage import isolation
@@ -128,7 +128,7 @@ def _check_against_server(source: PlanSource) -> tuple[tuple[CheckFinding, ...],
     except (ConfigError, KubeError) as error:
         remedy = "check stressor_kubeconfig, the context and the server"
         return (_CLUSTER.fail_unknown(str(error), remedy, code="api-unreachable"),), None
-    known_uid = read_uid_unless_pinned(get_state_dir(os.environ), source.inventory)
+    known_uid = read_stored_uid(get_state_dir(os.environ), source.inventory)
     return check_plan_on_server(source.plan, source.inventory, kube, known_uid), cluster
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import sys
+import time
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -15,13 +17,14 @@ from stressor.common.options import output_option_with, pull_secret_option
 from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
 from stressor.common.text import format_row
-from stressor.config.settings import ELECTION_TIMEOUT_S
+from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.errors import ConfigError
 from stressor.plan.suites import PHASE_FILE, format_phase_file_argument, resolve_phase_file
 
 if TYPE_CHECKING:
     from stressor.plan.service import PlanOptions
     from stressor.preflight import render, service
+    from stressor.preflight.prepare import Echo, RunChecks
 
 _print_note = partial(click.echo, err=True)
 
@@ -34,6 +37,11 @@ _print_note = partial(click.echo, err=True)
     help="Phase file, saved plan, or the name of a built-in suite such as smoke or cpu.",
 )
 @click.option("--prepare", is_flag=True, help="Run the abort drill and load the image where they are missing.")
+@click.option(
+    "--replace-cluster",
+    is_flag=True,
+    help="The cluster was rebuilt: first archive the files of the previous cluster with this name.",
+)
 @click.option("--all", "show_all", is_flag=True, help="Also show general advice, and each finding of each host.")
 @click.option("--inventory", help="Ansible inventory (YAML). Default: $STRESSOR_INVENTORY or stressor.yaml.")
 @click.option(
@@ -57,6 +65,7 @@ _print_note = partial(click.echo, err=True)
 def preflight(
     phasefile: Path | None,
     prepare: bool,
+    replace_cluster: bool,
     show_all: bool,
     inventory: str | None,
     ssh_config: str | None,
@@ -92,10 +101,11 @@ def preflight(
         from stressor.preflight import audit, render, service
         from stressor.preflight.checks.host_audit import build_audit_commands
         from stressor.preflight.next_step import Invocation
-        from stressor.preflight.prepare import PreparationInterrupted, prepare_cluster
 
     if prepare and (only or script or answers is not None):
         raise click.UsageError("--prepare needs every check: leave out --only, --script and --answers")
+    if replace_cluster and (phasefile is not None or script or answers is not None):
+        raise click.UsageError("--replace-cluster acts on the inventory: leave out PHASEFILE, --script and --answers")
     if script:
         click.echo(json.dumps(build_audit_commands(audit.EXTRA_CHECKS), indent=1))
         return
@@ -110,6 +120,8 @@ def preflight(
     invocation = Invocation(argument, (*options.to_args(), *secret_args), inventory, only)
     echo = partial(click.echo, err=output != "text")
     run_checks = partial(service.collect_result, echo=echo if show_all else lambda _line: None)
+    if replace_cluster:
+        _replace_cluster(options)
     if prepare:
         request = _load_request_to_prepare(phasefile, options)
     else:
@@ -117,14 +129,35 @@ def preflight(
     request = replace(request, invocation=invocation, inventory=override_pull_secret(request.inventory, pull_secret))
     _announce_checks(request)
     if prepare:
-        try:
-            result = prepare_cluster(request, run_checks, echo, for_builtin_suites=phasefile is None)
-        except PreparationInterrupted as interrupt:
-            sys.exit(int(interrupt.exit_code))
+        result = _prepare_or_exit(request, run_checks, echo, for_builtin_suites=phasefile is None)
     else:
         result = run_checks(request)
     click.echo(_render_result(result, output, show_all=show_all), nl=False)
     sys.exit(int(result.exit_code))
+
+
+def _prepare_or_exit(
+    request: service.PreflightRequest, run_checks: RunChecks, echo: Echo, *, for_builtin_suites: bool
+) -> render.PreflightResult:
+    from stressor.preflight.prepare import PreparationInterrupted, prepare_cluster
+
+    try:
+        return prepare_cluster(request, run_checks, echo, for_builtin_suites=for_builtin_suites)
+    except PreparationInterrupted as interrupt:
+        sys.exit(int(interrupt.exit_code))
+
+
+def _replace_cluster(options: PlanOptions) -> None:
+    from stressor.inventory.loader import open_inventory
+    from stressor.preflight.cluster_replacement import replace_stored_cluster
+
+    settings = load_settings(os.environ, inventory_flag=options.inventory)
+    inventory = open_inventory(settings.inventory_path, options.resolve)
+    archive = replace_stored_cluster(settings.state_dir, inventory, time.time())
+    if archive is None:
+        _print_note(f"NOTE  nothing was replaced: no other cluster is known to have the name {inventory.cluster}")
+    else:
+        _print_note(f"NOTE  the files of the previous cluster {inventory.cluster} are now in {archive}")
 
 
 def _load_request_to_prepare(phasefile: Path | None, options: PlanOptions) -> service.PreflightRequest:

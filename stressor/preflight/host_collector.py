@@ -37,6 +37,7 @@ from stressor.etcd.probes.scripts import build_discovery_command
 from stressor.guard import protocol
 from stressor.guard.protocol import format_limit_args
 from stressor.guard.script import build_guard_command
+from stressor.kube.nodes import has_node_role
 from stressor.model import Host, Inventory, Route, Transport, TripLimit
 from stressor.preflight.checks import clock_skew, etcd_metrics, guard, routes, ssh
 from stressor.preflight.checks.etcd_limits import check_etcd_limits
@@ -157,7 +158,8 @@ class HostInspector:
 
     `only` selects checks (empty: all). `machine` is the local machine (None: not compared), which may be one of the
     hosts if `disposable`. `unix_s` is the wall clock for the clock check, and `now_s` measures durations. `limits` are
-    the guard limits to test. `failed_logins` collects the routes that did not work.
+    the guard limits to test. `failed_logins` collects the routes that did not work. With `reads_route_boot_ids`,
+    `route_boot_ids` collects the boot ID behind each route that did, by host name and route index.
     """
 
     connect: Connect
@@ -175,6 +177,8 @@ class HostInspector:
     explain_failure: Callable[[ssh.LoginAttempt, Route], ssh.LoginAttempt] = field(
         default_factory=lambda: LoginCollector({}).explain_failure
     )
+    reads_route_boot_ids: bool = False
+    route_boot_ids: dict[str, dict[int, str | None]] = field(default_factory=dict, init=False)
     failed_logins: set[SshLogin] = field(default_factory=set, init=False)
     _boot_ids: dict[Host, str] = field(default_factory=dict, init=False)
     _probe_cache: SshProbeCache = field(init=False)
@@ -269,7 +273,11 @@ class HostInspector:
             if attempt.reason is not None:
                 return RouteResult(self.explain_failure(attempt, route_info))
             report_progress()
-            return RouteResult(attempt, tuple(on_login(HostSession(self, host, remote, budget))) if on_login else ())
+            session = HostSession(self, host, remote, budget)
+            # An abort may use any route, so each one must lead to the node.
+            if self.reads_route_boot_ids and has_node_role(host):
+                self.route_boot_ids.setdefault(host.name, {})[route] = session.read_boot_id()
+            return RouteResult(attempt, tuple(on_login(session)) if on_login else ())
 
     def _probe_route(self, host: Host, route: Route, budget: HostBudget) -> UnreachableReason | None:
         if host.transport is Transport.LOCAL:
@@ -366,6 +374,12 @@ class HostSession:
             yield from ssh.evaluate_output(
                 output, ssh.SshdDemand(CONCURRENT_HANDSHAKES, CONCURRENT_SESSIONS[self.host.transport])
             )
+
+    def read_boot_id(self) -> str | None:
+        """Return the host's boot ID, or None if it cannot be read."""
+        output = self._run_script(routes.build_boot_id_command(self.host))
+        reading = parse_reading(routes.ORCHESTRATOR_CHECK, output)
+        return None if isinstance(reading, str) else reading.facts.get_last("boot")
 
     def _record_boot_id(self, reading: HostReading | str) -> None:
         boot = None if isinstance(reading, str) else reading.facts.get_last("boot")

@@ -18,7 +18,8 @@ from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.config_snapshot import ConfigTopic
 from stressor.cluster.connect import load_inventory_kubeconfig, open_cluster
-from stressor.cluster.lifeline_update import list_findings, publish_lifeline, update_lifeline
+from stressor.cluster.identity import WrongCluster, store_cluster_uid
+from stressor.cluster.lifeline_update import list_findings, publish_inventory, update_lifeline
 from stressor.common.checks import Check, CheckFinding, CheckLevel, sort_by_host
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
@@ -44,7 +45,7 @@ from stressor.plan.service import (
     list_storage_kinds,
     load_plan_source,
 )
-from stressor.preflight import cluster_collector, etcd_access
+from stressor.preflight import cluster_collector, etcd_access, host_identity
 from stressor.preflight.api_credentials import check_api_credentials
 from stressor.preflight.checks import (
     capacity,
@@ -84,7 +85,7 @@ from stressor.preflight.render import PreflightResult, format_host_line, render_
 from stressor.preflight.summary import Topic
 from stressor.report.recovery import describe_recovery_policy
 from stressor.signals.sampler import build_etcd_scraper
-from stressor.state.known_clusters import read_uid_unless_pinned
+from stressor.state.known_clusters import read_stored_uid
 from stressor.state.lifeline import Lifeline, compute_access_digest, get_state_dir
 from stressor.state.protection import refuse_protected
 from stressor.storage.isolation import touches_storage
@@ -119,6 +120,7 @@ CLUSTER_CHECK_NAMES = (
     credentials.NAME,
     stored_routes.LIFELINE_CHECK,
     *cluster_collector.API_CHECK_NAMES,
+    host_identity.NAME,
 )
 ALL_CHECK_NAMES = (*HOST_CHECK_NAMES, *CLUSTER_CHECK_NAMES)
 CHECKED_BY_RUN = frozenset({etcd.BASELINE_CHECK, etcd_access.ETCDCTL_CHECK, storage.ISOLATION_CHECK})
@@ -157,6 +159,8 @@ class PreflightRequest:
     api_servers: ApiServers | None = None
     """The connections of the run that follows, so that it uses the access that was checked."""
     discovery: DiscoverySession = field(default_factory=DiscoverySession)
+    name_conflict: CheckFinding | None = None
+    """Set if the cluster's name belongs to another cluster. Nothing else is then checked or stored."""
 
     @property
     def record_settings(self) -> SettingsRecorder | None:
@@ -202,7 +206,12 @@ def load_request(
         inventory = replace(inventory, load_image=settings.image or inventory.load_image)
     # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes are replaced only
     # after the checks.
-    lifeline = publish_lifeline(get_state_dir(os.environ), inventory.cluster, inventory.hosts, time.time()).lifeline
+    slow_fsync_s = compute_slow_fsync_s(timeout_s)
+    try:
+        lifeline = publish_inventory(get_state_dir(os.environ), inventory).lifeline
+    except WrongCluster as refusal:
+        no_lifeline = Lifeline(inventory.cluster, 0.0, ())
+        return PreflightRequest(inventory, no_lifeline, slow_fsync_s, only, name_conflict=refusal.finding)
     if will_prepare:
         refuse_protected(inventory.cluster, inventory.hosts)
     discovery = DiscoverySession()
@@ -217,7 +226,6 @@ def load_request(
     for text in notes:
         echo(f"NOTE  {text}")
     suite, plan = (None, None) if source is None else (source.suite, source.plan)
-    slow_fsync_s = compute_slow_fsync_s(timeout_s)
     return PreflightRequest(
         inventory,
         lifeline,
@@ -233,8 +241,7 @@ def load_request(
 
 def reload_lifeline(request: PreflightRequest) -> PreflightRequest:
     """Return the request with the current lifeline file, which a drill changes."""
-    inventory = request.inventory
-    published = publish_lifeline(get_state_dir(os.environ), inventory.cluster, inventory.hosts, time.time())
+    published = publish_inventory(get_state_dir(os.environ), request.inventory)
     return replace(request, lifeline=published.lifeline)
 
 
@@ -274,6 +281,10 @@ def _list_topics(suite: Suite | None) -> frozenset[Topic]:
 
 def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFinding, ...]]]:
     """Yield each host's name and findings as they arrive, then the cluster's under an empty name."""
+    if request.name_conflict is not None:
+        yield "", (request.name_conflict,)
+        return
+    compares_boot_ids = request.is_selected(host_identity.NAME)
     machine = read_local_machine(get_state_dir(os.environ), os.environ)
     if request.config_collector is not None and request.api_servers is not None:
         request.config_collector.query_api_servers(request.api_servers)
@@ -295,13 +306,14 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
             ),
             explain_failure=LoginCollector(os.environ).explain_failure,
             probe=request.discovery.probes.probe,
+            reads_route_boot_ids=compares_boot_ids,
         )
         futures = [
             pool.submit(check) for name, check in _build_cluster_checks(request).items() if request.is_selected(name)
         ]
-        if any(map(request.is_selected, cluster_collector.API_CHECK_NAMES)):
+        if compares_boot_ids or any(map(request.is_selected, cluster_collector.API_CHECK_NAMES)):
             inventory = request.inventory
-            known_uid = read_uid_unless_pinned(get_state_dir(os.environ), inventory)
+            known_uid = read_stored_uid(get_state_dir(os.environ), inventory)
             collector = request.config_collector
             runtimes = RuntimeInspector(inventory, get_state_dir(os.environ), collector)
             checker = ClusterChecker(inventory, request.plan, request.is_selected, collector, known_uid, runtimes)
@@ -311,11 +323,38 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
             host_findings += findings
             yield host.name, findings
         cluster_findings = (*_collect_findings(futures), *_check_snapshot(request, host_findings))
-        if request.updates_lifeline and not _is_other_cluster(cluster_findings):
+        verified_uid = None
+        if compares_boot_ids and not _has_failed(checks.PIN_CHECK, cluster_findings):
+            identity_findings, verified_uid = _identify_hosts(request, inspector.route_boot_ids)
+            cluster_findings = (*cluster_findings, *identity_findings)
+        # A route that may lead to another machine must not replace one that leads to the node (I11).
+        has_wrong_routes = _is_other_cluster(cluster_findings) or _has_failed(host_identity.NAME, cluster_findings)
+        if request.updates_lifeline and not has_wrong_routes:
             update = update_lifeline(get_state_dir(os.environ), request.inventory, inspector.failed_logins)
+            if verified_uid is not None:
+                store_cluster_uid(get_state_dir(os.environ), request.inventory, verified_uid)
             passed = (stored_routes.LIFELINE_UP_TO_DATE,) if request.is_selected(stored_routes.LIFELINE_CHECK) else ()
             cluster_findings = (*cluster_findings, *(list_findings(update) or passed))
         yield "", cluster_findings
+
+
+def _identify_hosts(
+    request: PreflightRequest, boot_ids: Mapping[str, host_identity.RouteBootIds]
+) -> tuple[tuple[CheckFinding, ...], str | None]:
+    """Compare the hosts with their nodes. Return the findings and, if all hosts match, the cluster's UID."""
+    inventory = request.inventory
+    try:
+        kube = open_cluster(inventory)
+        findings = host_identity.check_boot_ids(inventory.hosts, boot_ids, kube)
+        uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
+    except (ConfigError, KubeError) as error:
+        return (Check(host_identity.NAME).fail_unknown(str(error), checks.PIN_REMEDY, code="api-request-failed"),), None
+    levels = {finding.level for finding in findings}
+    return findings, uid if levels == {CheckLevel.PASS} else None
+
+
+def _has_failed(check: str, findings: Iterable[CheckFinding]) -> bool:
+    return any(finding.check == check and finding.level is CheckLevel.FAIL for finding in findings)
 
 
 def _is_other_cluster(findings: Iterable[CheckFinding]) -> bool:

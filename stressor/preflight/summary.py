@@ -24,7 +24,7 @@ class Area(StrEnum):
 
 _CHECKS_BY_AREA = {
     Area.SSH: "login privileges sshd routes lifeline",
-    Area.CLUSTER: "pin nodes rbac bystanders failure-domain leftover-runs orchestrator journal-room",
+    Area.CLUSTER: "pin nodes boot-id rbac bystanders failure-domain leftover-runs orchestrator journal-room",
     Area.ETCD: "probe-pace",
     Area.API: "access-path",
     Area.WORKLOAD: "placement quotas admission memory-room",

@@ -105,6 +105,8 @@ class RunRequest:
     config_snapshot: ConfigSnapshot = ()
     taints: Mapping[str, tuple[Taint, ...]] = field(default_factory=dict)
     """By hostname label."""
+    boot_ids: Mapping[str, str] = field(default_factory=dict)
+    """By host name: the boot ID that the host's node reports."""
     pull_secret: PullSecret | None = None
     reservation: Reservation | None = None
     """Of the run that may follow this one."""
@@ -294,6 +296,7 @@ def _run_event_loop(
         build_guard_command(),
         get_lock_holder_id(),
         killer.dialer,
+        node_boot_ids=request.boot_ids,
     )
     hostname = request.hostnames.__getitem__
     kube, on_hosts = request.api.kube, _build_host_loads(request, clock, events, journal)

@@ -3,7 +3,6 @@
 import contextlib
 import os
 import sys
-import time
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -13,7 +12,7 @@ from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.connect import fetch_hostname_labels, load_inventory_kubeconfig
 from stressor.cluster.identity import verify_cluster_identity
-from stressor.cluster.lifeline_update import publish_lifeline
+from stressor.cluster.lifeline_update import publish_inventory
 from stressor.cluster.lock import verify_hosts_unlocked
 from stressor.cluster.pull_secret import load_pull_secret, override_pull_secret
 from stressor.cluster.reservation import derive_follow_up_name
@@ -31,6 +30,7 @@ from stressor.errors import NOT_STARTED_CODES, LockHeld, Refused, StressorError
 from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
 from stressor.kube.model import Kube, NodeFacts
+from stressor.kube.nodes import map_node_boot_ids
 from stressor.model import Inventory, Plan, Suite
 from stressor.plan.level_service import refuse_unresolved_levels, resolve_on_cluster
 from stressor.plan.level_summary import render_level_rows
@@ -265,7 +265,7 @@ def _prepare_request(
     inventory, suite = override_pull_secret(source.inventory, options.pull_secret), source.suite
     log.info("suite loaded", suite=suite.name, cluster=inventory.cluster, phases=[phase.name for phase in suite.phases])
     # From now on `stressor abort` works on this machine, even against another operator's run.
-    lifeline = publish_lifeline(state_dir, inventory.cluster, inventory.hosts, time.time()).lifeline
+    lifeline = publish_inventory(state_dir, inventory).lifeline
     refuse_protected(inventory.cluster, inventory.hosts)
     discovery = DiscoverySession()
     if discovery.refresh(inventory, state_dir) != inventory:
@@ -340,6 +340,7 @@ def _prepare_request(
         versions={node.name: node.versions for node in nodes},
         config_snapshot=collector.close(inventory, nodes),
         taints={node.hostname: node.taints for node in nodes},
+        boot_ids=map_node_boot_ids(inventory.hosts, nodes),
         pull_secret=load_pull_secret(inventory, plan.image, kube),
         reservation=follow_up.plan_reservation(plan.run, source),
     )

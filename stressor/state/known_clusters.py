@@ -1,13 +1,21 @@
 """Remembers which cluster UID each cluster name referred to, like known_hosts for SSH.
 
-`lifeline/CLUSTER.uid` holds the UID of the cluster that was last changed under that name. Abort never reads it.
+The lifeline file holds the UID. `lifeline/CLUSTER.uid` repeats it once the API has confirmed it, and is the only record
+if there is no lifeline file or an older release wrote it.
 """
 
+from dataclasses import replace
 from pathlib import Path
 
 from stressor.errors import ConfigError
 from stressor.model import Inventory
-from stressor.state.lifeline import get_lifeline_path, replace_file
+from stressor.state.lifeline import (
+    get_lifeline_path,
+    lock_lifeline,
+    read_or_create_lifeline,
+    replace_file,
+    write_lifeline,
+)
 
 
 def get_uid_path(state: Path, cluster: str) -> Path:
@@ -29,9 +37,27 @@ def read_known_uid(state: Path, cluster: str) -> str | None:
     return fields[0]
 
 
-def read_uid_unless_pinned(state: Path, inventory: Inventory) -> str | None:
-    """Return the stored UID, or None if the inventory pins the UID itself."""
-    return None if inventory.cluster_uid else read_known_uid(state, inventory.cluster)
+def read_stored_uid(state: Path, inventory: Inventory) -> str | None:
+    """Return the UID of the cluster that owns the inventory's name, or None if it is unknown. Raises ConfigError."""
+    uid = read_or_create_lifeline(state, inventory.cluster).cluster_uid
+    if uid is not None:
+        return uid
+    try:
+        return read_known_uid(state, inventory.cluster)
+    except ConfigError:
+        if inventory.cluster_uid is None:
+            raise
+        # A pin repairs a damaged record, provided that the inventory shares a host with the lifeline file.
+        return None
+
+
+def forget_cluster_uid(state: Path, cluster: str) -> None:
+    """Forget the UID of a cluster that is rebuilt on the same hosts. Routes and drills stay. Raises ConfigError."""
+    with lock_lifeline(state, cluster):
+        get_uid_path(state, cluster).unlink(missing_ok=True)
+        stored = read_or_create_lifeline(state, cluster)
+        if stored.cluster_uid is not None:
+            write_lifeline(state, replace(stored, cluster_uid=None))
 
 
 def write_known_uid(state: Path, cluster: str, uid: str) -> None:

@@ -46,13 +46,12 @@ def test_a_wrong_context_at_the_first_contact_is_not_remembered(tmp_path: Path) 
     assert read_known_uid(tmp_path, "c") is None
 
 
-def test_different_uid_is_refused_until_pinned(tmp_path: Path) -> None:
+def test_different_uid_is_refused_even_if_pinned(tmp_path: Path) -> None:
     write_known_uid(tmp_path, "c", "first")
-    with pytest.raises(Refused, match=f"stressor_cluster_uid: {UID}"):
-        verify_cluster_identity(tmp_path, INVENTORY, build_cluster())
+    for pin in (None, UID):
+        with pytest.raises(Refused, match="--replace-cluster"):
+            verify_cluster_identity(tmp_path, replace(INVENTORY, cluster_uid=pin), build_cluster())
     assert read_known_uid(tmp_path, "c") == "first"
-    verify_cluster_identity(tmp_path, replace(INVENTORY, cluster_uid=UID), build_cluster())
-    assert read_known_uid(tmp_path, "c") == UID
 
 
 def test_pin_overrides_remembered_uid(tmp_path: Path) -> None:

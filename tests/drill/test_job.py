@@ -11,7 +11,7 @@ from stressor.drill.model import Backstop, BackstopResult, DrillVerdict
 from stressor.kube.job import build_job_name
 from stressor.kube.model import Kube
 from stressor.model import Host, Route
-from tests.support.fake_drill_host import HOST, FakeDrillHost, SequentialPool
+from tests.support.fake_drill_host import BOOT_ID, HOST, FakeDrillHost, SequentialPool
 from tests.support.fake_kube import ApiFault, FakeKube
 from tests.support.tolerations import list_posted_tolerations
 
@@ -68,6 +68,7 @@ class FakeCluster:
 def cluster() -> FakeCluster:
     kube = FakeKube()
     kube.api.add_node("node-1")
+    kube.api.objects["/api/v1/nodes/node-1"]["status"]["nodeInfo"]["bootID"] = BOOT_ID
     return FakeCluster(FakeDrillHost(), kube)
 
 
@@ -135,6 +136,13 @@ def test_wrong_cluster_gets_no_job(cluster: FakeCluster) -> None:
     results = cluster.run_drill(cluster_uid="the-right-one")
     assert "the inventory pins the-right-one" in results[Backstop.JOB].detail
     assert cluster.fake_host.orders == []
+
+
+def test_i1_host_that_is_not_its_node_gets_no_job(cluster):
+    cluster.kube.api.objects["/api/v1/nodes/node-1"]["status"]["nodeInfo"]["bootID"] = "another"
+    assert "its node reports another" in cluster.run_drill()[Backstop.JOB].detail
+    assert list_posted_tolerations(cluster.kube) == []
+    assert cluster.fake_host.orders[-1] == "quit"
 
 
 def test_locked_cluster_gets_no_job(cluster: FakeCluster) -> None:

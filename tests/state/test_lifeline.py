@@ -75,7 +75,7 @@ ENTRY = RunEntry(
 LIVE = replace(ENTRY, run="8000", closed_unix_s=None, kubeconfig_path=None)
 TIMER = VerifiedMechanism("timer", 1e9, lifeline.compute_access_digest(FULL_HOST))
 DRILL = DrillEntry("node1", 1e9, ("cold", "guard"), lifeline.compute_access_digest(FULL_HOST), (TIMER,))
-FULL = Lifeline("lab", 1e9, (FULL_HOST, Host("plain", (Route("10.0.0.2"),))), (ENTRY, LIVE), (DRILL,))
+FULL = Lifeline("lab", 1e9, (FULL_HOST, Host("plain", (Route("10.0.0.2"),))), (ENTRY, LIVE), (DRILL,), "uid")
 
 
 def test_every_field_round_trips(tmp_path: Path) -> None:
@@ -151,7 +151,9 @@ def test_runs_are_recorded_replaced_closed_and_bounded(tmp_path: Path) -> None:
 def test_a_new_preflight_keeps_the_runs(tmp_path: Path) -> None:
     lifeline.write_lifeline(tmp_path, FULL)
     path = publish_lifeline(tmp_path, "lab", FULL.hosts[:1], 2e9, list_logins(FULL_HOST)).path
-    assert lifeline.read_lifeline(path) == Lifeline("lab", 2e9, (strip_discovered(FULL_HOST),), FULL.runs, (DRILL,))
+    assert lifeline.read_lifeline(path) == Lifeline(
+        "lab", 2e9, (strip_discovered(FULL_HOST),), FULL.runs, (DRILL,), "uid"
+    )
 
 
 @pytest.mark.parametrize(

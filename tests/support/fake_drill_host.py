@@ -14,6 +14,7 @@ from tests.support.fake_ssh import CommandHandler, FakeHost, FakeRemote
 PROOF = "! proof {} state={} stopped={} scans=2 took_ms=300 detail=grep"
 HOST = Host("n1", (Route("10.0.0.1"),), frozenset({Role.WORKER}))
 SLEEP_S = 60.0
+BOOT_ID = "0f8fad5b-d9cb-469f-a165-70867728950e"
 
 A = TypeVar("A")
 T = TypeVar("T")
@@ -118,7 +119,7 @@ class FakeDrillHost:
         if self.refusal:
             return (f"{number} err arm {self.refusal}",)
         self.armed[run] = self.clock.at_s + left_s
-        output = [f"{number} ok arm cgroup=v2 timer={self.timer}"]
+        output = [f"{number} ok arm cgroup=v2 timer={self.timer} boot_id={BOOT_ID}"]
         if run.endswith("l") and "deadline" not in self.broken:
             self.clock.advance(left_s)
             output += ["! tripped deadline", self._format_proof("0", self.kill(run))]
