@@ -14,6 +14,7 @@ import hashlib
 import hmac
 import re
 from dataclasses import dataclass, replace
+from functools import lru_cache
 
 from stressor.common import userfile
 from stressor.model import Route
@@ -145,6 +146,7 @@ def _parse_entries(text: str, name: str) -> TrustedKeys:
     return TrustedKeys(list_keys(""), list_keys("@revoked"), (), list_keys("@cert-authority"))
 
 
+@lru_cache(maxsize=1)  # With --host, all hosts share one pin that lists every fingerprint.
 def parse_pin(text: str) -> TrustedKeys:
     """Parse a pinned key or fingerprints. Raises SshError (PROTOCOL) if `text` is neither."""
     fields = text.split()
@@ -196,6 +198,8 @@ def _matches_host_field(field: str, name: str) -> bool:
 
 
 def _matches_pattern(pattern: str, name: str) -> bool:
+    if "*" not in pattern and "?" not in pattern:
+        return pattern.lower() == name.lower()
     translated = re.sub(r"([\[\]])", lambda match: f"[{match[1]}]", pattern)
     return fnmatch.fnmatchcase(name.lower(), translated.lower())
 

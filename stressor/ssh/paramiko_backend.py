@@ -40,10 +40,9 @@ from stressor.ssh.paramiko_connection import (
     PARAMIKO_ERRORS,
     ConnectionLease,
     ParamikoConnection,
-    PrivateKeys,
     connect_route,
-    load_keys,
 )
+from stressor.ssh.paramiko_keys import PrivateKeys, load_keys
 
 T = TypeVar("T")
 

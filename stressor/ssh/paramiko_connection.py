@@ -6,24 +6,23 @@ abandons such calls and closes the connection.
 
 import contextlib
 import logging
-import os
 import socket
 import threading
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import paramiko
-from cryptography.exceptions import UnsupportedAlgorithm
 from paramiko.common import cMSG_CHANNEL_CLOSE
 
-from stressor.common import userfile
 from stressor.common.concurrency import Deadline
 from stressor.model import Route
 from stressor.ssh.base import NO_ROUTE_ERRNOS, SshError, UnreachableReason, hold_lock, list_hops
 from stressor.ssh.credentials import describe_expired_certificate
 from stressor.ssh.host_keys import HostKey, TrustedKeys
+from stressor.ssh.paramiko_keys import PrivateKeys
 
 if TYPE_CHECKING:
+    from _typeshed import ReadableBuffer
     from paramiko.message import Message
 
 
@@ -75,8 +74,6 @@ _RSA_NAMES = ("rsa-sha2-512", "rsa-sha2-256")
 
 _HOST_KEY_TYPES = ("ssh-ed25519", "ecdsa-sha2-nistp256", "ssh-rsa", "ecdsa-sha2-nistp384", "ecdsa-sha2-nistp521")
 """Host key types, most common first, so that an ed25519 fingerprint needs one handshake."""
-
-PrivateKeys = Mapping[str, paramiko.PKey]
 
 
 class ParamikoConnection:
@@ -146,6 +143,8 @@ class ParamikoConnection:
         """Poll less often, for a connection that is mostly idle."""
         for transport in self._transports:
             transport.sock.settimeout(_IDLE_POLL_S)
+            if isinstance(transport.sock, _QuickAckSocket):
+                transport.sock.is_quick = False
 
     def open_session(self, timeout_s: float, *, armed: bool = False) -> paramiko.Channel:
         """Open a session channel.
@@ -205,30 +204,6 @@ def connect_route(
         raise
 
 
-def load_keys(route: Route) -> PrivateKeys:
-    """Load the private key of every hop, by path. Raises SshError (AUTH) if one is missing or unusable."""
-    return {hop.key_path: _load_key(hop) for hop in list_hops(route) if hop.key_path is not None}
-
-
-def _load_key(hop: Route) -> paramiko.PKey:
-    assert hop.key_path is not None
-    try:
-        userfile.check_regular_file(os.path.expanduser(hop.key_path))
-        return paramiko.PKey.from_path(hop.key_path)
-    except (paramiko.PasswordRequiredException, TypeError) as error:  # TypeError: cryptography
-        detail = f"{hop.key_path} has a passphrase, and stressor never prompts for one"
-        raise SshError(UnreachableReason.AUTH, detail) from error
-    except (
-        OSError,
-        ValueError,
-        UnsupportedAlgorithm,  # a hardware key's file, which OpenSSH can use
-        paramiko.SSHException,
-        paramiko.pkey.UnknownKeyType,
-    ) as error:
-        detail = f"cannot use the key {hop.key_path}: {error}"
-        raise SshError(UnreachableReason.AUTH, detail) from error
-
-
 def _create_transport(hop: Route, connection: ParamikoConnection, deadline: Deadline) -> paramiko.Transport:
     timeout_s = max(deadline.remaining_s(), 0.001)
     raw: socket.socket | _Tunnel
@@ -265,13 +240,33 @@ class _Tunnel:
             self._channel.close()
 
 
+class _QuickAckSocket(socket.socket):
+    """A socket that acknowledges received data at once, while `is_quick`.
+
+    sshd holds back a small packet until its last one is acknowledged (Nagle's algorithm), and Linux delays that
+    acknowledgement by 40 ms. Linux returns to delaying whenever we answer, so the option is set after each send.
+    """
+
+    is_quick = True
+
+    def send(self, data: "ReadableBuffer", flags: int = 0, /) -> int:
+        sent = super().send(data, flags)
+        if self.is_quick:
+            # A kernel without the option only makes the login slower.
+            with contextlib.suppress(OSError):
+                self.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 1)
+        return sent
+
+
 def _open_socket(hop: Route, timeout_s: float) -> socket.socket:
     try:
         raw = socket.create_connection((hop.address, hop.port), timeout=timeout_s)
     except OSError as error:
         raise _classify_connect_error(hop, error) from error
     raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return raw
+    quick = _QuickAckSocket(fileno=raw.detach())
+    quick.settimeout(timeout_s)
+    return quick
 
 
 def _classify_connect_error(hop: Route, error: OSError) -> SshError:
