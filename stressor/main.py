@@ -1,6 +1,7 @@
 """The `stressor` entry point. Subcommands are imported on use, to keep startup fast."""
 
 import contextlib
+import gc
 import importlib
 import os
 import resource
@@ -71,6 +72,8 @@ PORTABLE_COMMANDS = frozenset({"abort", "docs", "exit-codes", "completion"})
 
 MAX_DESCRIPTORS = 65536
 """Enough for thousands of hosts. The hard limit may be a billion, and some children close every descriptor below it."""
+ABORT_GC_THRESHOLD = 100_000
+"""New objects between garbage collections. With Python's default, collections take 5% of an abort's start-up."""
 MACOS_MAX_DESCRIPTORS = 10240
 """OPEN_MAX. macOS may refuse more, although it reports no hard limit."""
 
@@ -222,6 +225,8 @@ def kubectl_plugin() -> None:
 def main(argv: Sequence[str] | None = None, prog_name: str = "stressor") -> None:
     """Run the command line. A StressorError exits with its code, any other error with 1."""
     raise_descriptor_limit()
+    if sys.argv[1:2] == ["abort"]:
+        gc.set_threshold(ABORT_GC_THRESHOLD)
     try:
         stressor.main(args=None if argv is None else list(argv), prog_name=prog_name)
     except StressorError as error:
