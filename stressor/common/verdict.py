@@ -62,3 +62,10 @@ def is_operator_request(reason: str, *, is_automatic: bool) -> bool:
 def format_verdict(verdict: Verdict, operator_stop: OperatorStop | None) -> str:
     """Return the verdict as people read it. An abort shares exit code 99 with a breach, but is no cluster failure."""
     return verdict.upper() if operator_stop is None else _OPERATOR_STOP_LABELS[operator_stop]
+
+
+def get_verdict_tone(verdict: Verdict, operator_stop: OperatorStop | None) -> Verdict:
+    """Return the verdict whose colour the text of `format_verdict` gets."""
+    if operator_stop is None:
+        return verdict
+    return Verdict.FAIL if operator_stop is OperatorStop.AFTER_FAILURE else Verdict.UNKNOWN

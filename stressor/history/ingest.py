@@ -24,6 +24,7 @@ from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.builder import build_report
 from stressor.report.model import RecordData, RunReport
+from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.verdict import RULES_KIND
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
@@ -62,6 +63,7 @@ def build_stored_run(journal: Journal) -> StoredRun:
         phases=tuple(build_stored_phase(phase, plan, report, mask_hosts, started) for phase in report.phases),
         workers_only=report.plan is not None and report.plan.workers_only,
         conditions=None if is_first_release else _read_conditions(plan, snapshot),
+        operator_stop=classify_operator_stop(report),
     )
 
 

@@ -9,7 +9,7 @@ from stressor import wire
 from stressor.cluster.config_snapshot import ConfigSnapshot
 from stressor.common.ci import CiJob
 from stressor.common.results import Measurement
-from stressor.model import Verdict
+from stressor.model import OperatorStop, Verdict
 from stressor.prometheus.query import QueryResult
 from stressor.stats.changepoint import WorseDirection
 
@@ -81,7 +81,7 @@ class RunConditions:
 
 @wire.names(
     "run cluster suite started_unix_s verdict exit_code plan version judged_by job versions",
-    "phases setup workers_only? conditions?",
+    "phases setup workers_only? conditions? operator_stop?",
 )
 @dataclass(frozen=True, slots=True)
 class StoredRun:
@@ -107,6 +107,7 @@ class StoredRun:
     config_snapshot: ConfigSnapshot = ()
     workers_only: bool = False
     conditions: RunConditions | None = None
+    operator_stop: OperatorStop | None = None
 
 
 @wire.names("cluster suite phase name source")

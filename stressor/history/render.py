@@ -14,13 +14,16 @@ from stressor.common.text import (
     escape_to_ascii,
     format_compact,
     format_item,
+    format_name_list,
     format_row,
     format_sample_count,
     format_timestamp,
 )
+from stressor.common.verdict import format_verdict
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.history.compare import DifferenceStatus, MeasurementDifference, VersionChange
 from stressor.history.model import HistoryMetric, HistoryPoint, StoredRun
+from stressor.model import OperatorStop
 
 SPARKLINE_LEVELS = "0123456789"
 """Digits read the same on every terminal, in logs and with a screen reader."""
@@ -28,6 +31,7 @@ UNMEASURED = "?"
 SPARKLINE_RUNS = 30
 MAX_REASON_CHARS = 60
 """JSON output has the full reason."""
+_OPERATOR_STOP_CELLS = {OperatorStop.STOPPED: "STOPPED", OperatorStop.AFTER_FAILURE: "FAIL"}
 
 
 def render_import_result(run: StoredRun | None, problem: str) -> list[str]:
@@ -36,7 +40,8 @@ def render_import_result(run: StoredRun | None, problem: str) -> list[str]:
     valid, total = count_valid_measurements(run)
     ended = "" if run.exit_code is not None else "; not finished"
     summary = f"{valid} of {total} measurements valid" if total else "nothing measured"
-    return format_item(f"{run.run}  {format_timestamp(run.started_unix_s)} {run.verdict}, {summary}{ended}", 0)
+    verdict = format_verdict(run.verdict, run.operator_stop).lower()
+    return format_item(f"{run.run}  {format_timestamp(run.started_unix_s)} {verdict}, {summary}{ended}", 0)
 
 
 def count_valid_measurements(run: StoredRun) -> tuple[int, int]:
@@ -64,7 +69,7 @@ def render_run_list(runs: Sequence[StoredRun], width: float = WIDTH) -> Iterator
             run.run,
             run.cluster,
             run.suite,
-            run.verdict.upper(),
+            run.verdict.upper() if run.operator_stop is None else _OPERATOR_STOP_CELLS[run.operator_stop],
             "none" if run.exit_code is None else str(run.exit_code),
             run.plan[:8],
             run.job.revision[:8],
@@ -72,6 +77,9 @@ def render_run_list(runs: Sequence[StoredRun], width: float = WIDTH) -> Iterator
         for run in runs
     ]
     yield from render_table(head, rows, width)
+    stopped_runs = [run.run for run in runs if run.operator_stop is not None]
+    if stopped_runs:
+        yield from format_row("note", f"stopped by the operator: {format_name_list(stopped_runs)}")
     yield from render_workers_only_notes(runs)
 
 
@@ -193,7 +201,7 @@ def render_comparison(
     """Render both runs, what changed between them, and each measurement."""
     for name, run in (("A", before), ("B", after)):
         identity = f"{run.run}  {format_timestamp(run.started_unix_s)}  {run.cluster}  {run.suite}"
-        yield from format_row(name, f"{identity}  {run.verdict.upper()}")
+        yield from format_row(name, f"{identity}  {format_verdict(run.verdict, run.operator_stop)}")
     yield from render_workers_only_notes((before, after))
     before_values, after_values = wire.to_shallow_dict(before), wire.to_shallow_dict(after)
     for key, text in COMPARISON_WARNINGS.items():

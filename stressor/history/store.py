@@ -42,6 +42,7 @@ from stressor.history.model import (
     StoredRun,
 )
 from stressor.model import Verdict
+from stressor.report.records import parse_operator_stop
 
 # Column cache. 60 metrics of 5,000 runs are 300,000 rows, which take longer to read than to evaluate, so each nightly
 # run reads only the new ones.
@@ -190,6 +191,8 @@ _WORKERS_ONLY_KEY = ("", "workers-only")
 releases out of a shared database."""
 _CONDITIONS_KEY = ("", "conditions")
 """Node and component of the `versions` row that holds a run's `RunConditions` as JSON."""
+_OPERATOR_STOP_KEY = ("", "operator-stop")
+"""Node and component of the `versions` row that holds the `OperatorStop` of a run that an operator stopped."""
 
 RowValues = dict[str, object]
 
@@ -246,9 +249,14 @@ class HistoryStore:
         with read_transaction(self.engine) as connection:
             node, component = _WORKERS_ONLY_KEY
             marker = select(VERSIONS).filter_by(run_id=RUNS.c.id, node=node, component=component)
-            query = select(RUNS, marker.exists().label("workers_only")).order_by(RUNS.c.started_unix_s, RUNS.c.run)
-            rows = connection.execute(query)
-            return tuple(replace(_row_to_run(row), workers_only=bool(row.workers_only)) for row in rows)
+            node, component = _OPERATOR_STOP_KEY
+            stop = select(VERSIONS.c.version).filter_by(run_id=RUNS.c.id, node=node, component=component)
+            query = select(RUNS, marker.exists().label("workers_only"), stop.scalar_subquery().label("operator_stop"))
+            runs = []
+            for row in connection.execute(query.order_by(RUNS.c.started_unix_s, RUNS.c.run)):
+                operator_stop = parse_operator_stop(row.operator_stop)
+                runs.append(replace(_row_to_run(row), workers_only=bool(row.workers_only), operator_stop=operator_stop))
+            return tuple(runs)
 
     def get_run(self, name: str) -> StoredRun | None:
         """Return the latest run with this ID in full, or None."""
@@ -271,6 +279,7 @@ class HistoryStore:
             config_snapshot = _parse_config_snapshot(versions.pop(_CONFIG_SNAPSHOT_KEY, ""))
             workers_only = versions.pop(_WORKERS_ONLY_KEY, None) is not None
             conditions = _parse_conditions(versions.pop(_CONDITIONS_KEY, ""))
+            operator_stop = parse_operator_stop(versions.pop(_OPERATOR_STOP_KEY, None))
             return replace(
                 _row_to_run(row),
                 phases=tuple(_row_to_phase(entry, measurements.get(entry.phase, ())) for entry in phases),
@@ -278,6 +287,7 @@ class HistoryStore:
                 config_snapshot=config_snapshot,
                 workers_only=workers_only,
                 conditions=conditions,
+                operator_stop=operator_stop,
             )
 
     def list_metrics(self) -> tuple[HistoryMetric, ...]:
@@ -405,6 +415,8 @@ def _list_versions_and_config(run: StoredRun) -> Iterator[ComponentVersion]:
     yield from run.versions
     if run.workers_only:
         yield ComponentVersion(*_WORKERS_ONLY_KEY, "true")
+    if run.operator_stop is not None:
+        yield ComponentVersion(*_OPERATOR_STOP_KEY, run.operator_stop.value)
     if run.conditions:
         yield ComponentVersion(*_CONDITIONS_KEY, json.dumps(wire.to_dict(run.conditions)))
     if run.config_snapshot:

@@ -5,7 +5,6 @@ from collections.abc import Iterable, Iterator, Sequence
 from xml.etree import ElementTree
 
 from stressor.common.text import escape_to_ascii, format_compact, format_timestamp
-from stressor.common.verdict import exit_code_to_verdict
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.nightly.result import (
@@ -13,6 +12,7 @@ from stressor.nightly.result import (
     describe_missing_values,
     describe_rerun_checks,
     describe_run_problem,
+    format_nightly_verdict,
     format_rerun_headline,
     format_run_headline,
     suggest_next_command,
@@ -146,7 +146,7 @@ def _render_markdown_lines(nightly: NightlyResult) -> Iterator[str]:
     scope = f": {nightly.context.suite} on {nightly.context.cluster}" if nightly.context.suite else ""
     yield f"## Nightly{escape_markdown(scope)}"
     yield ""
-    verdict = exit_code_to_verdict(nightly.exit_code).upper()
+    verdict = format_nightly_verdict(nightly)
     yield f"**{verdict}** (exit code {nightly.exit_code}): {escape_markdown(format_run_headline(nightly))}"
     if suggest_next_command(nightly):
         yield ""

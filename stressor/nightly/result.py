@@ -1,15 +1,16 @@
 """The result of a nightly run: its measurements, their evaluation against the history, and one exit code."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from stressor import wire
 from stressor.common.text import RULE, NextStep, format_compact, format_next_step, format_row, render_json_document
-from stressor.common.verdict import exit_code_to_verdict
+from stressor.common.verdict import exit_code_to_verdict, format_verdict
 from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, SIGNAL_EXIT_BASE, ExitCode
 from stressor.history.model import StoredRun
 from stressor.history.render import count_valid_measurements
+from stressor.model import Verdict
 from stressor.nightly import run_details
 from stressor.regression import render as regression_render
 from stressor.regression.detect import RegressionUpdate, RerunOutcome
@@ -106,12 +107,26 @@ class NightlyResult:
         return next(code for code in _WORST_FIRST if code in codes)
 
 
+def format_nightly_verdict(nightly: NightlyResult) -> str:
+    """Return the verdict as people read it. A stopped rerun does not hide what the first run found (I12)."""
+    verdict = exit_code_to_verdict(nightly.exit_code)
+    rerun_stop = None if nightly.rerun is None else run_details.get_operator_stop(nightly.rerun.report)
+    if rerun_stop is None:
+        return format_verdict(verdict, run_details.get_operator_stop(nightly.report))
+    rerun_label = format_verdict(verdict, rerun_stop)
+    first_verdict = exit_code_to_verdict(replace(nightly, rerun=None).exit_code)
+    return f"FAIL; rerun {rerun_label}" if first_verdict is Verdict.FAIL else rerun_label
+
+
 def describe_run_problem(nightly: NightlyResult) -> str:
     """Return why measurements are missing, or ""."""
     if _was_killed(nightly):
         return "the run was killed, and its load is not proven dead"
     if nightly.refusal_code == "follow-up-aborted":
         return "an abort arrived after the first run started; nothing more was started"
+    operator_stop = run_details.get_operator_stop(nightly.report)
+    if operator_stop is not None:
+        return f"the run was {format_verdict(exit_code_to_verdict(nightly.run_exit_code), operator_stop).lower()}"
     if nightly.run_exit_code == ExitCode.BREACH and run_details.is_aborted(nightly.report):
         return "the run was aborted and the load was stopped"
     if nightly.run_exit_code not in COMPLETED_CODES:
@@ -201,7 +216,7 @@ def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
     if describe_learning(nightly):
         yield from format_row("LEARNING", describe_learning(nightly))
     yield RULE
-    verdict = exit_code_to_verdict(nightly.exit_code).upper()
+    verdict = format_nightly_verdict(nightly)
     yield from format_row("VERDICT", f"{verdict}  exit code {nightly.exit_code}")
     yield from regression_render.render_verdict_reasons(
         nightly.history, nightly.evaluations, 0, describe_rerun_checks(nightly)

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from stressor.common.text import format_name_list
 from stressor.controller.quorum import QuorumStatus
 from stressor.errors import ExitCode
-from stressor.model import PROVEN, StopReason
+from stressor.model import PROVEN, OperatorStop, StopReason
 from stressor.report import records
 
 MAX_REFUSAL_LINES = 6
@@ -45,8 +45,12 @@ def describe_stop(report: Mapping[str, object]) -> Iterator[str]:
 
 
 def is_aborted(report: Mapping[str, object]) -> bool:
-    """Return whether `stressor abort` stopped the run."""
+    """Return whether another process stopped the run: an abort, a recovery or a host's timer."""
     return records.get_text(records.get_mapping(report, "stop"), "reason") == StopReason.ABORTED_ELSEWHERE
+
+
+def get_operator_stop(report: Mapping[str, object]) -> OperatorStop | None:
+    return records.parse_operator_stop(records.get_text(records.get_mapping(report, "headline"), "operator_stop"))
 
 
 def get_recovery_command(report: Mapping[str, object]) -> str:

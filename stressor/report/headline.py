@@ -8,9 +8,10 @@ from stressor.common.units import format_duration
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode
-from stressor.model import StopReason, Verdict
+from stressor.model import OperatorStop, StopReason, Verdict
 from stressor.report.capacity import STOP_FINDING, build_capacity_lines, find_first_bottleneck, select_fixes
 from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
+from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems
 from stressor.report.phase_progress import list_inherited_phases
 from stressor.report.signal_text import describe_breach, describe_breached_component
 from stressor.report.stop_evidence import get_breach
@@ -23,6 +24,7 @@ _TITLES = {
     Outcome.UNFINISHED: "The run has not finished",
     Outcome.NO_LOAD: "No load was started",
 }
+_OPERATOR_TITLE = "Stopped by the operator"
 _OUTCOMES_BY_REASON: dict[str, Outcome] = {
     **dict.fromkeys((StopReason.OPERATOR, StopReason.TERMINATED, StopReason.ABORTED_ELSEWHERE), Outcome.ABORTED),
     **dict.fromkeys((StopReason.START_FAILED, StopReason.LEFTOVERS, StopReason.INTERNAL), Outcome.ERROR),
@@ -46,25 +48,33 @@ def build_headline(report: RunReport) -> Headline:
         return Headline(outcome, title, (), lines, find_first_bottleneck(phases), select_fixes(phases))
     measured = [phase for phase in phases if _has_result(phase)]
     bottleneck, fixes = _explain_breach(report)
+    operator_stop = classify_operator_stop(report)
     return Headline(
         outcome,
-        _TITLES[outcome],
+        _TITLES[outcome] if operator_stop is None else _OPERATOR_TITLE,
         tuple(_describe_end(report, outcome)),
         build_capacity_lines(measured),
         bottleneck or (find_first_bottleneck(measured) if measured else ""),
         select_fixes(measured, fixes),
+        operator_stop,
     )
 
 
 def build_brief_headline(finish: Finish) -> Headline | None:
-    """Say what the exit code alone proves, for when the journal is not read. None if that is nothing."""
+    """Say what the run's end alone proves, for when the journal is not read. None if that is nothing."""
     if finish.exit_code == ExitCode.NOT_PROVEN_DEAD:
         outcome = Outcome.NOT_PROVEN_DEAD
         return Headline(outcome, _TITLES[outcome], ("Not every host is proven free of load. Abort it now.",))
+    if finish.by_operator:
+        caveat = "The phases were not evaluated here. The report shows whether one failed before the stop."
+        return Headline(Outcome.ABORTED, _OPERATOR_TITLE, (caveat,), operator_stop=OperatorStop.STOPPED)
     if finish.exit_code in (ExitCode.INTERRUPTED, ExitCode.TERMINATED):
         return Headline(Outcome.ABORTED, _TITLES[Outcome.ABORTED])
     if finish.exit_code == ExitCode.BREACH:
-        sentences = ("The load was proven dead on every host.", "The report shows whether etcd kept its leader.")
+        sentences = (
+            "The load was proven dead on every guarded host.",
+            "The report shows whether etcd kept its leader.",
+        )
         return Headline(Outcome.STOPPED_SAFELY, _TITLES[Outcome.STOPPED_SAFELY], sentences)
     return None
 
@@ -82,6 +92,8 @@ def _classify_run(report: RunReport) -> Outcome:
     if report.exit_code == ExitCode.NOT_PROVEN_DEAD or (has_started and not is_proven):
         return Outcome.NOT_PROVEN_DEAD
     if report.stop is not None and has_started:
+        if report.stop.is_automatic:
+            return Outcome.STOPPED_SAFELY
         return _OUTCOMES_BY_REASON.get(report.stop.reason, Outcome.STOPPED_SAFELY)
     if report.exit_code is None:
         return Outcome.UNFINISHED
@@ -128,6 +140,8 @@ def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:
         return
     breach = get_breach(stop)
     yield _to_sentence(describe_breach(breach, stop.slow_fsync) if breach else stop.detail or stop.reason)
+    if outcome is Outcome.ABORTED:
+        yield from describe_earlier_problems(report)
     if outcome not in (Outcome.NOT_PROVEN_DEAD, Outcome.NO_LOAD, Outcome.UNFINISHED):
         yield _describe_proof(stop, len(report.proofs))
     if report.recovery is not None:
@@ -138,7 +152,7 @@ def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:
 
 
 def _describe_proof(stop: StopFact, host_count: int) -> str:
-    hosts = "its host" if host_count == 1 else f"all {host_count} hosts"
+    hosts = "its host" if host_count == 1 else f"the run's {host_count} hosts"
     if stop.last_proven_s is None:
         return f"The load was proven dead on {hosts}."
     from_s, event = (stop.ordered_s, "the stop") if stop.sample_s is None else (stop.sample_s, "the breach was seen")

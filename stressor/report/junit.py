@@ -5,10 +5,12 @@ from xml.etree import ElementTree
 
 from stressor.common.results import PhaseResult
 from stressor.common.text import escape_to_ascii
+from stressor.common.verdict import format_verdict
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.report.model import RunReport
+from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.scorecard import list_all_phases
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
@@ -40,9 +42,13 @@ def count_cases(cases: Sequence[ElementTree.Element], kind: str) -> str:
 def _build_run_case(report: RunReport) -> ElementTree.Element:
     """Load that may be alive is an error, not a test failure."""
     is_unproven = report.exit_code in (None, ExitCode.NOT_PROVEN_DEAD)
+    operator_stop = classify_operator_stop(report)
     verdict = Verdict.UNKNOWN if is_unproven else report.verdict
+    message = report.summary
+    if operator_stop is not None:
+        message = f"{format_verdict(verdict, operator_stop)}; {message}"
     note = f"{ETCD_NOT_WATCHED}; " if report.plan is not None and report.plan.workers_only else ""
-    return _build_case("run", verdict, report.summary, f"run {report.run}; {note}next: {report.next_command}")
+    return _build_case("run", verdict, message, f"run {report.run}; {note}next: {report.next_command}")
 
 
 def _build_phase_case(phase: PhaseResult) -> ElementTree.Element:

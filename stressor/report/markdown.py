@@ -9,6 +9,7 @@ from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
 from stressor.report.headline import build_headline
 from stressor.report.model import Headline, Outcome, RunReport
+from stressor.report.operator_stop import format_run_verdict
 from stressor.report.scorecard import (
     SCORECARD_COLUMNS,
     SEVERITY_LABELS,
@@ -50,7 +51,7 @@ def _render_markdown_lines(report: RunReport) -> Iterator[str]:
     yield f"## Scorecard: {escape_markdown(report.suite or '?')} on {escape_markdown(report.cluster or '?')}"
     yield ""
     code = "no exit code" if report.exit_code is None else f"exit code {report.exit_code}"
-    yield f"**{report.verdict.upper()}** ({code}): {escape_markdown(report.summary)}"
+    yield f"**{format_run_verdict(report)}** ({code}): {escape_markdown(report.summary)}"
     yield ""
     yield f"Run {escape_markdown(report.run or '?')}, started {format_timestamp(report.started_unix_s)}."
     if report.continued is not None:

@@ -10,7 +10,7 @@ from enum import StrEnum
 from stressor import wire
 from stressor.common.results import PhaseResult
 from stressor.controller.dependencies import ResumedRun
-from stressor.model import PROVEN, HostState, Verdict
+from stressor.model import PROVEN, HostState, OperatorStop, Verdict
 
 RecordData = Mapping[str, object]
 
@@ -100,10 +100,13 @@ class SlowFsyncFact:
     is_upper_bound: bool
 
 
-@wire.names("ordered_s reason detail breach sample_s hosts leader? slow_fsync?")
+@wire.names("ordered_s reason detail breach sample_s hosts leader? slow_fsync? is_automatic?")
 @dataclass(frozen=True, slots=True)
 class StopFact:
-    """The timeline of an abort. `sample_s` is when the breaching sample arrived; None if no sample caused it."""
+    """The timeline of an abort. `sample_s` is when the breaching sample arrived; None if no sample caused it.
+
+    `is_automatic` is as in `StopLoad`.
+    """
 
     ordered_s: float
     reason: str
@@ -113,6 +116,7 @@ class StopFact:
     hosts: tuple[HostTiming, ...]
     leader: LeaderOutcome = LeaderOutcome.UNKNOWN
     slow_fsync: SlowFsyncFact | None = None
+    is_automatic: bool = False
 
     @property
     def last_proven_s(self) -> float | None:
@@ -312,7 +316,7 @@ class Fix:
     action: str
 
 
-@wire.names("outcome title sentences capacities bottleneck fixes")
+@wire.names("outcome title sentences capacities bottleneck fixes operator_stop?")
 @dataclass(frozen=True, slots=True)
 class Headline:
     """The answer that a report starts with. `sentences` say how a run ended that did not complete."""
@@ -323,3 +327,4 @@ class Headline:
     capacities: tuple[CapacityLine, ...] = ()
     bottleneck: str = ""
     fixes: tuple[Fix, ...] = ()
+    operator_stop: OperatorStop | None = None

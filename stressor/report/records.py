@@ -11,7 +11,18 @@ from stressor.common.results import Capacity, CurvePoint, Finding, Measurement, 
 from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
 from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S
-from stressor.model import Comparison, DeferredPhase, Gate, GateAction, HostState, Plan, Step, StepPart, Verdict
+from stressor.model import (
+    Comparison,
+    DeferredPhase,
+    Gate,
+    GateAction,
+    HostState,
+    OperatorStop,
+    Plan,
+    Step,
+    StepPart,
+    Verdict,
+)
 from stressor.report.model import (
     BreachFact,
     CapacityLine,
@@ -196,7 +207,13 @@ def parse_headline(data: RecordData) -> Headline | None:
             Fix(get_text(fix, "phase"), get_text(fix, "problem"), get_text(fix, "action"))
             for fix in get_mappings(data, "fixes")
         ),
+        operator_stop=parse_operator_stop(get_text(data, "operator_stop")),
     )
+
+
+def parse_operator_stop(value: str | None) -> OperatorStop | None:
+    """Return None for a missing value, or one from a later version. The plain verdict is shown then."""
+    return OperatorStop(value) if value is not None and value in tuple(OperatorStop) else None
 
 
 def _parse_capacity_line(data: RecordData) -> CapacityLine:

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from stressor.common.text import RULE, SCHEMA_VERSION, format_compact, format_item, format_row, format_seconds
 from stressor.journal.writer import encode_value
 from stressor.report.model import GateFact, RunReport, SignalFact
+from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems, format_run_verdict
 from stressor.report.recovery import render_recovery_outcome
 
 UNFINISHED_NOTE = "the run has not finished: its process was killed or is still running"
@@ -42,6 +43,7 @@ def _render_status_lines(report: RunReport, now_s: float) -> Iterator[str]:
         ago = None if guard.last_ack_s is None else now_s - guard.last_ack_s
         problem = guard.lost or guard.tripped or guard.refused
         yield from format_row("guard", f"{guard.host} answered {format_seconds(ago)} ago {problem or ''}")
+    yield from format_row("scope", "this run's journal only; hosts and other runs were not checked")
     yield RULE
     yield from _render_status_end(report, now_s)
 
@@ -58,9 +60,12 @@ def _render_gate_status(gate: GateFact, signals: tuple[SignalFact, ...], now_s: 
 def _render_status_end(report: RunReport, now_s: float) -> Iterator[str]:
     if report.exit_code is not None:
         yield from format_row("ENDED", report.summary)
+        if classify_operator_stop(report) is not None:
+            for problem in describe_earlier_problems(report):
+                yield from format_row("", problem)
         if report.recovery is not None:
             yield from render_recovery_outcome(report.recovery)
-        yield from format_row("VERDICT", f"{report.verdict.upper()}  exit code {report.exit_code}")
+        yield from format_row("VERDICT", f"{format_run_verdict(report)}  exit code {report.exit_code}")
         yield from format_row("NEXT", report.next_command)
     elif is_run_silent(report, now_s):
         ago = None if report.last_s is None else now_s - report.last_s

@@ -207,7 +207,10 @@ class _ReportBuilder:
     def on_stop(self, record: JournalRecord) -> None:
         breach = records.parse_breach(records.get_mapping(record.data, "breach"))
         reason, detail = records.get_text(record.data, "reason"), records.get_text(record.data, "detail")
-        self.stop = StopFact(record.t, reason, detail, breach, self._get_sample_time(breach), ())
+        is_automatic = record.data.get("is_automatic") is True
+        self.stop = StopFact(
+            record.t, reason, detail, breach, self._get_sample_time(breach), (), is_automatic=is_automatic
+        )
         self.proofs = ProofTracker()
         self.proofs.record_request(self.guarded, record.t)
         if breach is not None:

@@ -20,7 +20,7 @@ from stressor.common.text import (
     format_timestamp,
     wrap_command,
 )
-from stressor.common.verdict import exit_code_to_verdict
+from stressor.common.verdict import exit_code_to_verdict, format_verdict, get_verdict_tone
 from stressor.common.workers_only import ETCD_NOT_WATCHED, describe_unwatched_etcd
 from stressor.controller.effects import Finish
 from stressor.errors import ExitCode
@@ -37,6 +37,7 @@ from stressor.report.model import (
     StepFact,
     StopFact,
 )
+from stressor.report.operator_stop import format_run_verdict
 from stressor.report.phase_progress import NOT_RUN
 from stressor.report.recovery import render_recovery_details, render_recovery_outcome
 from stressor.report.scorecard import render_phase_lines, render_scorecard, render_short_scorecard
@@ -251,7 +252,7 @@ def _render_report_end(report: RunReport) -> Iterator[str]:
     if report.recovery is not None:
         yield from render_recovery_outcome(report.recovery)
     code = "none" if report.exit_code is None else str(report.exit_code)
-    yield from format_row("VERDICT", f"{report.verdict.upper()}  exit code {code}")
+    yield from format_row("VERDICT", f"{format_run_verdict(report)}  exit code {code}")
     yield from format_next_step(NextStep(_suggest_command_after_report(report)))
 
 
@@ -293,6 +294,8 @@ def render_run_summary(
         title, *details = render_headline(headline)
         yield _paint(title, get_headline_tone(headline, finish.exit_code)) if colour else title
         yield from details
+        if finish.exit_code in (ExitCode.BREACH, ExitCode.INTERRUPTED, ExitCode.TERMINATED):
+            yield from format_row("scope", "only this run's load, on the hosts that it guarded")
         yield RULE
     if phases:
         # A headline already has the worst findings.
@@ -304,8 +307,10 @@ def render_run_summary(
     if recovery is not None:
         yield from render_recovery_outcome(recovery)
     verdict = exit_code_to_verdict(finish.exit_code)
-    (verdict_line,) = format_row("VERDICT", f"{verdict.upper()}  exit code {finish.exit_code}")
-    yield _paint(verdict_line, Verdict.FAIL if unproven else verdict) if colour else verdict_line
+    operator_stop = None if headline is None else headline.operator_stop
+    (verdict_line,) = format_row("VERDICT", f"{format_verdict(verdict, operator_stop)}  exit code {finish.exit_code}")
+    tone = Verdict.FAIL if unproven else get_verdict_tone(verdict, operator_stop)
+    yield _paint(verdict_line, tone) if colour else verdict_line
     next_command = f"stressor {'abort --run' if unproven else 'report'} {run}"
     if resume_command and any(phase.measured == NOT_RUN for phase in phases):
         next_command = resume_command

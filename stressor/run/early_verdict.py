@@ -14,14 +14,15 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from stressor.common.verdict import exit_code_to_verdict
+from stressor.common.verdict import exit_code_to_verdict, format_verdict
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
-from stressor.controller.stop import decide_outcome
+from stressor.controller.stop import decide_outcome, is_stopped_by_operator
 from stressor.errors import COMPLETED_CODES
 from stressor.journal.reader import Journal, read_journal
 from stressor.journal.records import JournalRecord
+from stressor.model import OperatorStop
 from stressor.report.builder import build_report
 from stressor.report.headline import build_headline
 from stressor.ssh.dialer import try_start_thread
@@ -47,7 +48,8 @@ class EarlyVerdict:
         self._is_requested = True
         code, summary = decide_outcome(state)
         if code not in COMPLETED_CODES:
-            self.print_line(format_result_line(code, summary))
+            operator_stop = OperatorStop.STOPPED if is_stopped_by_operator(state) else None
+            self.print_line(format_result_line(code, summary, operator_stop))
         elif not state.plan.deferred:  # Otherwise another run may follow and decide.
             try_start_thread(partial(self._evaluate_journal, code, summary), "early-verdict")
 
@@ -82,8 +84,9 @@ def open_early_verdict(journal: Path) -> Iterator[EarlyVerdict]:
             stream.close()
 
 
-def format_result_line(code: int, text: str) -> str:
-    return f"RESULT {exit_code_to_verdict(code).upper()} (provisional), exit code {code}: {text}"
+def format_result_line(code: int, text: str, operator_stop: OperatorStop | None = None) -> str:
+    label = format_verdict(exit_code_to_verdict(code), operator_stop)
+    return f"RESULT {label} (provisional), exit code {code}: {text}"
 
 
 def evaluate_unfinished(journal: Journal, finish: dict[str, object]) -> str:

@@ -71,9 +71,10 @@ def evaluate_run(
 def fetch_stop_headline(run: str, finish: Finish, run_child: SubcommandRunner | None = None) -> Headline | None:
     """Return the headline of a stopped run, from its report if that is ready in time.
 
-    Only a breach waits for it. After Ctrl-C or SIGTERM, or if load may be alive, the verdict is printed at once.
+    A breach waits for it, and so does an operator's stop, because a phase may have failed before it (I12). After
+    SIGTERM, or if load may be alive, the verdict is printed at once.
     """
-    if finish.exit_code == ExitCode.BREACH:
+    if finish.exit_code == ExitCode.BREACH or finish.by_operator:
         run_child = run_child or partial(run_subcommand, grace_s=0.0)
         with contextlib.suppress(*_REPORT_ERRORS):
             report = parse_json_object(run_child(_build_report_argv(run), STOP_HEADLINE_LIMIT_S, _ignore_line).stdout)

@@ -45,6 +45,7 @@ class EtcdHealthObserver:
 
     latest: dict[tuple[str, str], Sample] = field(default_factory=dict)
     stopped: bool = False
+    is_automatic_abort: bool = False
     reasons: set[StopReason] = field(default_factory=set)
 
     def observe_event(self, _state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
@@ -58,6 +59,7 @@ class EtcdHealthObserver:
         for effect in effects:
             if isinstance(effect, fx.StopLoad):
                 self.stopped = True
+                self.is_automatic_abort = effect.is_automatic
                 self.reasons.add(effect.reason)
 
 
@@ -100,6 +102,9 @@ class PostRunRecovery:
         if finish.exit_code == ExitCode.NOT_PROVEN_DEAD:
             # This exit code pages an operator and must not be delayed.
             return "load may still be running, abort first"
+        if observer.is_automatic_abort:
+            # That process may be a recovery, and a second one must not start beside it.
+            return "another process stopped the run"
         if observer.reasons & _OPERATOR_STOPS:
             return "an operator stopped the run"
         if self.disk_hangs or StopReason.LATE_JOURNAL in observer.reasons:

@@ -120,8 +120,9 @@ def test_i5_safely_needs_proof_from_every_host() -> None:
 @pytest.mark.parametrize(
     ("reason", "title"),
     [
-        (StopReason.OPERATOR, "Aborted on request"),
-        (StopReason.ABORTED_ELSEWHERE, "Aborted on request"),
+        (StopReason.OPERATOR, "Stopped by the operator"),
+        (StopReason.ABORTED_ELSEWHERE, "Stopped by the operator"),
+        (StopReason.TERMINATED, "Aborted on request"),
         (StopReason.START_FAILED, "Stopped by an error"),
     ],
 )
@@ -139,7 +140,7 @@ def test_slow_fsync_is_stated_in_milliseconds() -> None:
     )
     assert build_headline(report).sentences == (
         "etcd fsync p99 on node1 reached up to 1.02 s, and 7 fsyncs took longer than the limit of 512 ms.",
-        "The load was proven dead on all 3 hosts 700 ms after the breach was seen.",
+        "The load was proven dead on the run's 3 hosts 700 ms after the breach was seen.",
         "Whether etcd kept its leader is unknown.",
     )
 
@@ -202,7 +203,7 @@ def test_end_of_a_breached_run_waits_briefly_for_its_headline() -> None:
     assert fetch_stop_headline("r1", finish, fail) == build_brief_headline(finish)
 
 
-@pytest.mark.parametrize(("code", "title"), [(98, "Load may still be running."), (130, "Aborted on request.")])
+@pytest.mark.parametrize(("code", "title"), [(98, "Load may still be running."), (143, "Aborted on request.")])
 def test_end_of_an_unproven_or_aborted_run_reads_no_journal(code: int, title: str) -> None:
     finish = fx.Finish(code, "")
     headline = fetch_stop_headline("r1", finish, lambda *_: pytest.fail("a report was requested"))

@@ -40,7 +40,9 @@ def test_i5_stopped_run_prints_its_result_once_and_only_after_every_proof():
     scenario = ControllerScenario(make_plan()).advance_to_loading().request_stop()
     assert observe(EarlyVerdict(None), scenario).empty()
     lines = observe(EarlyVerdict(None), scenario.tick().report_proofs())
-    assert "exit code 130: stopped, every host proven clean" in lines.get_nowait()
+    assert (
+        "STOPPED by the operator (provisional), exit code 130: stopped, every host proven clean" in lines.get_nowait()
+    )
     assert lines.empty()
 
 

@@ -25,6 +25,7 @@ from stressor.nightly.result import (
     is_load_possibly_alive,
     suggest_next_command,
 )
+from stressor.nightly.run_details import get_operator_stop
 from stressor.regression.detect import RegressionUpdate
 from stressor.regression.model import HistoryRun
 from stressor.regression.render import describe_causes, format_change_delta, format_change_levels, format_p_value
@@ -108,6 +109,8 @@ def _build_run_notification(nightly: NightlyResult, command_line: str, build_url
     head = (format_run_headline(nightly), f"next: {command}" if command else "")
     lines = (*head, *describe_run_details(nightly), f"arguments: {command_line}")
     title = "Nightly run was stopped" if nightly.run_exit_code == ExitCode.BREACH else ""
+    if get_operator_stop(nightly.report) is not None and not is_load_possibly_alive(nightly):
+        title = "Nightly run was stopped by the operator"
     return Notification(event, tuple(filter(None, lines)), build_url, custom_title=title)
 
 

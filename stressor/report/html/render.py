@@ -22,6 +22,7 @@ from stressor.common.text import (
     format_signal_value,
     format_timestamp,
 )
+from stressor.common.verdict import format_verdict, get_verdict_tone
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.journal.reader import Journal
 from stressor.report import scorecard
@@ -103,6 +104,8 @@ def load_environment() -> jinja2.Environment:
         "build_phase_charts": figures.build_phase_charts,
         "build_time_axis": plots.build_time_axis,
         "MARK_LABELS": charts.MARK_LABELS,
+        "format_verdict": format_verdict,
+        "get_verdict_tone": get_verdict_tone,
         "STOP_FINDING": STOP_FINDING,
         "format_measurement": figures.format_measurement,
         "format_value": format_signal_value,

@@ -263,11 +263,11 @@ def _render_safety_state(dashboard: DashboardState, now_s: float) -> ScreenLine:
     if dashboard.ended_unproven or survived:
         return ScreenLine("NOT PROVEN DEAD", LineStyle.ERROR)
     if dashboard.finish is not None:
-        return ScreenLine("ENDED", LineStyle.HEADING)
+        return ScreenLine("STOPPED by the operator" if dashboard.finish.by_operator else "ENDED", LineStyle.HEADING)
     if dashboard.is_silent(now_s):
         return ScreenLine("SILENT", LineStyle.ERROR)
     if dashboard.stage is Stage.ABORTING:
-        return ScreenLine("ABORTING", LineStyle.ERROR)
+        return ScreenLine("ABORTING (operator)" if dashboard.is_operator_stop else "ABORTING", LineStyle.ERROR)
     if dashboard.stage in (Stage.ARMING, Stage.CLEANING):
         return ScreenLine("NO LOAD", LineStyle.HEADING)
     if any(_get_guard_problem(dashboard, host, now_s) for host in dashboard.plan.guarded):

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from stressor.common.verdict import is_operator_request
 from stressor.controller import leader_transfer
 from stressor.controller.effects import Finish
 from stressor.controller.election_timeout import adjust_gate
@@ -89,6 +90,7 @@ class DashboardState:
     step: Step | None = None
     finish: Finish | None = None
     cause: BreachFact | None = None
+    is_operator_stop: bool = False
     watched: dict[tuple[str, str], list[GateMonitor]] = field(default_factory=dict)
     recent_values: dict[tuple[str, str], deque[tuple[float, float]]] = field(default_factory=dict)
     guard_responses: dict[str, tuple[float, float | None]] = field(default_factory=dict)
@@ -255,6 +257,8 @@ class DashboardState:
 
     def on_stop(self, record: JournalRecord) -> None:
         self.proofs, self.cause = ProofTracker(), parse_breach(get_mapping(record.data, "breach"))
+        is_automatic = record.data.get("is_automatic") is True
+        self.is_operator_stop = is_operator_request(get_text(record.data, "reason"), is_automatic=is_automatic)
         self.proofs.record_request(self.plan.guarded, record.t)
         self._enter_stage(Stage.ABORTING, record.t)
 
@@ -265,7 +269,7 @@ class DashboardState:
 
     def on_end(self, record: JournalRecord) -> None:
         if (code := get_int(record.data, "exit_code")) is not None and not self.ended_unproven:
-            self.finish = Finish(code, get_text(record.data, "summary"))
+            self.finish = Finish(code, get_text(record.data, "summary"), record.data.get("by_operator") is True)
             self._enter_stage(Stage.ENDED, record.t)
 
 
