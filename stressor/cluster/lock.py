@@ -32,7 +32,7 @@ def verify_hosts_unlocked(hosts: Iterable[Host], connect: Callable[[Host], Remot
     """
     hosts_by_run: dict[str, list[str]] = {}
     user_by_run: dict[str, str] = {}
-    for name, reading in _scan_hosts(hosts, connect):
+    for name, reading in read_host_states(hosts, connect):
         for owner in () if reading is None else leftovers.list_host_owners(reading):
             hosts_by_run.setdefault(owner.run, []).append(name)
             user_by_run[owner.run] = owner.user
@@ -44,15 +44,8 @@ def verify_hosts_unlocked(hosts: Iterable[Host], connect: Callable[[Host], Remot
         raise LockHeld("\n".join(("another run is in progress; nothing was started", *lines)), code="host-locked")
 
 
-def query_host_locks(
-    hosts: Iterable[Host], run: str, connect: Callable[[Host], Remote]
-) -> dict[str, leftovers.HostHold | None]:
-    """Return the status of `run` on each host, or None for a host that did not answer."""
-    readings = _scan_hosts(hosts, connect)
-    return {name: None if reading is None else leftovers.get_host_hold(reading, run) for name, reading in readings}
-
-
-def _scan_hosts(hosts: Iterable[Host], connect: Callable[[Host], Remote]) -> list[tuple[str, HostReading | None]]:
+def read_host_states(hosts: Iterable[Host], connect: Callable[[Host], Remote]) -> list[tuple[str, HostReading | None]]:
+    """Read the run directories of each host. The reading is None for a host that did not answer."""
     with ThreadPoolExecutor(max_workers=MAX_PARALLEL_HOSTS) as pool:
         return list(pool.map(lambda host: _scan_host(host, connect), hosts))
 

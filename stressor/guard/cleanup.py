@@ -6,11 +6,12 @@ Only names that contain the run ID are touched. Callers must first prove that th
 from stressor.model import Host
 from stressor.ssh.base import Completed, Remote
 
-CLEANUP_DEADLINE_S = 15.0
+CLEANUP_DEADLINE_S = 65.0
+"""Covers the script's own limits: 15 passes over /proc of 2 s, three units of 7 s, and 5 s for the scratch files."""
 
 # Pause the late-start killer and let its scan finish before stopping its unit. With cgroup v1 in a container, systemd
 # gets no empty-cgroup notification, so a scan that outlived the loop left the unit "deactivating" for 90 s (measured in
-# one stop out of eight).
+# one stop out of eight). The wait counts passes over /proc, so it grows with the host as that scan does.
 _SCRIPT = """\
 run=$1 scratch=$2 left=0 pid='' start=''
 [ ! -r "/run/stressor/$run/late.pid" ] || read -r pid start <"/run/stressor/$run/late.pid"
@@ -18,16 +19,23 @@ looping() { [ -n "$start" ] && [ "$(cut -d' ' -f22 "/proc/$pid/stat" 2>/dev/null
 if looping && kill -STOP "$pid"; then
     for _ in 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15; do
         sleep 0.05
-        timeout 1 grep -qs ") [^Z] $pid " /proc/[0-9]*/stat || break
+        timeout 2 grep -qs ") [^Z] $pid " /proc/[0-9]*/stat || break
     done
 fi
 for unit in "stressor-$run.timer" "stressor-$run.service" "stressor-late-$run.service"; do
     timeout 5 systemctl stop "$unit" >/dev/null 2>&1
-    [ $? != 124 ] || { left=1 && echo "$unit has not stopped" >&2; }
+    case $? in
+    0 | 5) continue ;; # stopped, or no such unit
+    124) ;;
+    *) timeout 2 systemctl is-active --quiet "$unit" 2>/dev/null || continue ;;
+    esac
+    left=1
+    echo "$unit has not stopped" >&2
 done
 if looping; then kill -9 "$pid"; fi
 if [ -n "$scratch" ] && [ -d "$scratch" ]; then
-    timeout 5 find "$scratch" -maxdepth 1 -type f -name "stressor-$run.*" -delete
+    timeout 5 find "$scratch" -maxdepth 1 -type f -name "stressor-$run.*" -delete ||
+        { left=1 && echo "scratch files may remain in $scratch" >&2; }
 fi
 rm -rf -- "/run/stressor/$run"
 [ -e "/run/stressor/$run" ] && left=1

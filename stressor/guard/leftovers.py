@@ -10,6 +10,7 @@ from stressor.model import RUN_ID_PATTERN, Host
 NAME = "leftovers"
 RECOVERY_DIR = "recover"
 """The directory of etcd recovery state, beside the run directories."""
+_SCOPE = "processes not scanned"
 # A reserved follow-up run that has not armed has no load, and is skipped.
 # Only the state and start time in /proc/PID/stat are used, because a process can choose its name.
 _SCRIPT = """\
@@ -27,7 +28,7 @@ for dir in /run/stressor/*/; do
     { read -r word <"$dir/proof"; } 2>/dev/null
     case $word in
     CLEAN | STOPPED) echo "proven=$run" ;;
-    *) [ -e "$dir/proof" ] && echo "unproven=$run" ;;
+    *) echo "unproven=$run" ;;
     esac
     { read -r who <"$dir/holder"; } 2>/dev/null && echo "holder=$run $who"
     for file in "$dir"/guard.pid "$dir"/claim.*; do
@@ -71,8 +72,8 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
     """FAIL for a running guard. WARN for a dead guard without a tombstone, or a kill without proof."""
     facts, host = reading.facts, reading.host
     if facts.get_last("folder") == "none":
-        return (CheckFinding(NAME, host, CheckLevel.PASS, "no state from earlier runs"),)
-    if facts.get_last("folder") is None:
+        return (CheckFinding(NAME, host, CheckLevel.PASS, f"no state from earlier runs; {_SCOPE}"),)
+    if not is_state_readable(reading):
         remedy = "run `ls -l /run/stressor` as root"
         return (
             make_unknown_finding(NAME, host, CheckLevel.FAIL, "/run/stressor", remedy, code="run-state-unreadable"),
@@ -86,7 +87,7 @@ def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
         *_report_unproven_runs(host, dead, "lost its guard", "guard-lost"),
         *_report_unproven_runs(host, unproven, "was killed without proof", "kill-not-proven"),
     )
-    text = f"no guard running; {len(ended)} ended runs left tombstones"
+    text = f"no guard running; {len(ended)} ended runs left tombstones; {_SCOPE}"
     return findings or (CheckFinding(NAME, host, CheckLevel.PASS, text),)
 
 
@@ -98,17 +99,26 @@ def list_host_owners(reading: HostReading) -> tuple[HostOwner, ...]:
     return tuple(HostOwner(run, pid, users.get(run, "-")[:64]) for run, pid in guard_pids.items())
 
 
+def is_state_readable(reading: HostReading) -> bool:
+    """Return whether /run/stressor was listed, or is known not to exist."""
+    return reading.facts.get_last("folder") is not None
+
+
 def get_host_hold(reading: HostReading, run: str) -> HostHold | None:
     """Return whether `run` holds the host, or None if /run/stressor is unreadable."""
-    facts = reading.facts
-    if facts.get_last("folder") == "none":
-        return HostHold.FREE
-    if facts.get_last("folder") is None:
+    if not is_state_readable(reading):
         return None
     if any(owner.run == run for owner in list_host_owners(reading)):
         return HostHold.HELD
-    killed = run in facts.get_all("tombstone") and run in facts.get_all("proven")
-    return HostHold.FREE if killed or run not in facts.get_all("run") else HostHold.UNPROVEN
+    return HostHold.UNPROVEN if run in list_unproven_runs(reading) else HostHold.FREE
+
+
+def list_unproven_runs(reading: HostReading) -> list[str]:
+    """Return the runs that have state on the host, but neither a running guard nor a kill that ended with proof."""
+    facts = reading.facts
+    proven = set(facts.get_all("tombstone")) & set(facts.get_all("proven"))
+    guarded = {owner.run for owner in list_host_owners(reading)}
+    return sorted(set(facts.get_all("run")) - proven - guarded - {RECOVERY_DIR})
 
 
 def _parse_running_guard(line: str) -> tuple[str, str] | None:

@@ -9,6 +9,7 @@ from stressor.common.results import PhaseResult
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.dependencies import ResumedRun
+from stressor.etcd.recover.target import EtcdTarget
 from stressor.guard.pool import GuardTranslator
 from stressor.guard.protocol import parse_guard_line
 from stressor.history.ingest import build_stored_run
@@ -156,3 +157,10 @@ def test_history_stores_and_lists_an_operator_abort(tmp_path, earlier, cell):
     assert run.verdict is Verdict.FAIL
     assert cell in output.split()
     assert f"{LABEL}: 7f3a" in output
+
+
+def test_i12_abort_that_recover_starts_is_not_an_operators():
+    argv = EtcdTarget("c", (), (), may_have_load=True).create_options().abort
+    _, finish = stop_run(trip_on_tombstone(argv[argv.index("--reason") + 1]))
+    assert not finish.by_operator
+    assert "`stressor recover`" in finish.summary

@@ -69,7 +69,13 @@ def test_clean_run_exits_0_and_is_closed(cleanup_env: CleanupEnv) -> None:
     cleanup_env.record_run()
     done = cleanup_env.run_stressor("cleanup", "--run", "r1")
     assert (done.returncode, done.stderr) == (0, "")
-    assert done.stdout == "api    nothing found\nCLEAN  nothing of run r1 is left\n"
+    assert done.stdout.splitlines() == [
+        "api    nothing found",
+        "scope  not checked: other runs",
+        "scope  not checked: hosts outside the run (node1)",
+        "scope  not checked: etcd keys (the run's journal cannot be read)",
+        "CLEAN  nothing of run r1 is left",
+    ]
     assert lifeline.read_lifeline(lifeline.get_lifeline_path(cleanup_env.state, "c")).open_runs == ()
 
 
@@ -162,7 +168,10 @@ def test_suspend_reports_unknown_verdict(cleanup_env: CleanupEnv) -> None:
 
 
 def test_text_ends_with_verdict_or_next_command() -> None:
-    assert format_cleanup_text(CLEAN) == "api    3 objects deleted\nCLEAN  nothing of run r1 is left\n"
+    assert (
+        format_cleanup_text(CLEAN)
+        == "api    3 objects deleted\nscope  not checked: other runs\nCLEAN  nothing of run r1 is left\n"
+    )
     incomplete = replace(CLEAN, host_problems={"n": "n: \x1b[2J"}, deleted=None, leftovers=("API objects: down",))
     assert format_cleanup_text(incomplete).splitlines() == [
         "LEFT   n: \\x1b[2J",

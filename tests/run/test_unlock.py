@@ -187,4 +187,5 @@ def test_host_script_reports_lock_status_of_each_run(tmp_path: Path, shell: str)
     assert [item.text for item in evaluate_reading(facts)] == [
         "run b was killed without proof: load may still be running",
         "run c was killed without proof: load may still be running",
+        "run d was killed without proof: load may still be running",
     ]

@@ -15,8 +15,11 @@ def format_cleanup_text(result: CleanupResult) -> str:
         summary = f"{result.deleted} objects deleted" if result.deleted else "nothing found"
         lines.append(f"api    {summary}")
     lines += [f"LEFT   {escape_to_ascii(problem)}" for problem in result.problems]
-    clean_line = f"CLEAN  nothing of run {result.run} is left"
-    lines.append(f"NEXT   {result.next_command}" if result.problems else clean_line)
+    if result.problems:
+        lines.append(f"NEXT   {result.next_command}")
+    else:
+        lines += [f"scope  not checked: {escape_to_ascii(subject)}" for subject in result.not_checked]
+        lines.append(f"CLEAN  nothing of run {result.run} is left")
     return "\n".join(lines) + "\n"
 
 
@@ -29,6 +32,7 @@ def format_cleanup_json(result: CleanupResult) -> str:
         ],
         "objects_deleted": result.deleted,
         "objects_left": list(result.leftovers),
+        "not_checked": list(result.not_checked),
     }
     verdict = "fail" if result.problems else "pass"
     return render_json_document(verdict, result.exit_code, result.next_command, data)

@@ -5,19 +5,19 @@ import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.abort.factory import create_ssh_killer
 from stressor.abort.kill import SshKiller
 from stressor.cluster.connect import open_run_cluster
 from stressor.common.log import Logger
+from stressor.common.text import format_name_list
 from stressor.errors import ConfigError, ExitCode, KubeError
 from stressor.guard.cleanup import clean_up_host
-from stressor.kube.model import Kube
 from stressor.model import PROVEN, Host
+from stressor.run.same_cluster import verify_same_cluster
 from stressor.ssh.connect import connect_with_fallback as connect
-from stressor.state.known_clusters import get_uid_path, read_known_uid
 from stressor.state.lifeline import RunEntry, close_run, get_lifeline_path, get_state_dir, read_lifeline
 
 API_DEADLINE_S = 5.0
@@ -26,18 +26,31 @@ API_DEADLINE_S = 5.0
 @dataclass(frozen=True, slots=True)
 class CleanupResult:
     """The result of a cleanup. `host_problems` is None for a cleaned host. `deleted` counts API objects, or is None if
-    the API did not answer. `leftovers` are remaining API objects and etcd keys."""
+    the API did not answer. `leftovers` are remaining API objects and etcd keys. `other_hosts` are the cluster's hosts
+    outside the run. Only the journal says where the run wrote etcd keys."""
 
     cluster: str
     run: str
     host_problems: Mapping[str, str | None]
     deleted: int | None
     leftovers: tuple[str, ...]
+    other_hosts: tuple[str, ...] = ()
+    has_journal: bool = True
 
     @property
     def problems(self) -> tuple[str, ...]:
         """One line for each thing that remains or may remain."""
         return (*(text for text in self.host_problems.values() if text is not None), *self.leftovers)
+
+    @property
+    def not_checked(self) -> tuple[str, ...]:
+        """What a CLEAN verdict does not cover (I12)."""
+        subjects = ["other runs"]
+        if self.other_hosts:
+            subjects.append(f"hosts outside the run ({format_name_list(self.other_hosts)})")
+        if not self.has_journal:
+            subjects.append("etcd keys (the run's journal cannot be read)")
+        return tuple(subjects)
 
     @property
     def exit_code(self) -> ExitCode:
@@ -67,77 +80,88 @@ def suspend_run(entry: RunEntry, timeout_s: float) -> tuple[Sequence[str], Seque
 
 
 def clean_up_run(cluster: str, entry: RunEntry, timeout_s: float, log: Logger, *, keep_lock: bool) -> CleanupResult:
-    """Clean up hosts, API objects and etcd keys, in that order. Close the run's lifeline entry if nothing is left."""
+    """Kill the load, then remove API objects, host files and etcd keys. Close the lifeline entry if nothing is left."""
     state_dir = get_state_dir(os.environ)
     hosts = read_lifeline(get_lifeline_path(state_dir, cluster)).hosts
     log.info("cleanup started", cluster=cluster, hosts=entry.hosts, timeout_s=timeout_s)
-    host_problems = _clean_up_hosts(hosts, entry, log)
+    # Only a run that has completed keeps its lock, and it has no pod that could still start.
+    may_load_start = not keep_lock
+    host_problems = _clean_up_hosts(hosts, entry, log, remove_files=not may_load_start)
+    deleted, leftovers = _delete_api_objects(cluster, entry, timeout_s)
+    if may_load_start:
+        # A pending pod can start until its Job is deleted, so only a later scan proves the host clean (I12).
+        proven = tuple(name for name, problem in host_problems.items() if problem is None)
+        host_problems |= _clean_up_hosts(hosts, replace(entry, hosts=proven), log, remove_files=True)
     # As in `unlock`, keep the lock while load may be alive. It expires on its own.
     keep_lock = keep_lock or any(host_problems.values())
-    deleted, leftovers = _delete_api_objects(cluster, entry, timeout_s, keep_lock)
+    if not keep_lock and deleted is not None:
+        leftovers += _release_stale_lease(entry)
     log.info("api cleaned", deleted=deleted, left=leftovers, keep_lock=keep_lock)
     # Imported late to keep `cleanup --suspend`, which abort calls, fast.
     from stressor.preflight.etcd_access import remove_leftover_keys
 
     keys = remove_leftover_keys(entry.run, Path(entry.journal_path), hosts)
-    result = CleanupResult(cluster, entry.run, host_problems, deleted, (*leftovers, *keys))
+    other_hosts = tuple(host.name for host in hosts if host.name not in entry.hosts)
+    has_journal = os.access(entry.journal_path, os.R_OK)
+    result = CleanupResult(cluster, entry.run, host_problems, deleted, (*leftovers, *keys), other_hosts, has_journal)
     if not result.problems:
         close_run(state_dir, cluster, entry.run, time.time())
     log.info("cleanup ended", exit_code=int(result.exit_code), problems=result.problems)
     return result
 
 
-def _clean_up_hosts(stored_hosts: Sequence[Host], entry: RunEntry, log: Logger) -> dict[str, str | None]:
-    """Return each host's problem, or None if it was proven clean and its files were removed."""
+def _clean_up_hosts(
+    stored_hosts: Sequence[Host], entry: RunEntry, log: Logger, *, remove_files: bool
+) -> dict[str, str | None]:
+    """Return each host's problem, or None if it was proven clean and, with `remove_files`, its files were removed."""
     hosts = tuple(host for host in stored_hosts if host.name in entry.hosts)
     unrouted = sorted(set(entry.hosts) - {host.name for host in hosts})
     killer = create_ssh_killer()  # Shared, so that it limits the handshakes on a jump host.
     with ThreadPoolExecutor(max_workers=max(1, min(len(hosts), 32))) as pool:
-        problems = tuple(pool.map(lambda host: _clean_up_host(killer, host, entry.run, log), hosts))
+        problems = tuple(pool.map(lambda host: _clean_up_host(killer, host, entry.run, log, remove_files), hosts))
     by_host = {host.name: text for host, text in zip(hosts, problems, strict=True)}
     return by_host | {name: f"{name}: no route in the lifeline file; not cleaned up" for name in unrouted}
 
 
-def _clean_up_host(killer: SshKiller, host: Host, run: str, log: Logger) -> str | None:
+def _clean_up_host(killer: SshKiller, host: Host, run: str, log: Logger, remove_files: bool) -> str | None:
     host_log = log.bind(node=host.name)
+    # Only this run: a colleague's run may have load on the same host.
     proof = killer.kill(host, run, "cleanup", 0.0)
     host_log.info("host scanned", state=proof.state, stopped=proof.stopped, took_s=proof.took_s)
     if proof.state not in PROVEN:
         return f"{host.name} {proof.state}: {proof.detail}; not cleaned up"
+    if not remove_files:
+        return None
     with closing(connect(host)) as remote:
         problem = clean_up_host(remote, host, run)
     host_log.info("host cleaned up" if problem is None else "host not cleaned up", detail=problem or "")
     return problem
 
 
-def _verify_same_cluster(cluster: str, kube: Kube) -> None:
-    """Raise KubeError for a different cluster, which would look clean because it never had the run."""
-    state_path = get_state_dir(os.environ)
-    if (expected := read_known_uid(state_path, cluster)) is None:
-        return
-    if (uid := kube.get_cluster_uid(deadline_s=API_DEADLINE_S)) != expected:
-        hint = f"if that cluster no longer exists, remove {get_uid_path(state_path, cluster)}"
-        raise KubeError(f"wrong cluster: UID is {uid}, but {cluster} had {expected}; {hint}")
-
-
-def _release_stale_lease(kube: Kube, run: str) -> None:
-    """Release the cluster lock if a killed process of this run still holds it."""
-    lease = kube.read_lease(deadline_s=API_DEADLINE_S)
-    if lease is not None and lease.run == run:
+def _release_stale_lease(entry: RunEntry) -> tuple[str, ...]:
+    """Release the cluster lock if a killed process of this run still holds it. Return a line if it may remain."""
+    try:
+        kube = open_run_cluster(entry)
+        lease = kube.read_lease(deadline_s=API_DEADLINE_S)
+        if lease is None or lease.run != entry.run:
+            return ()
         kube.release_lease(lease, deadline_s=API_DEADLINE_S)
+        # A Lease that was renewed since it was read is not deleted.
+        lease = kube.read_lease(deadline_s=API_DEADLINE_S)
+    except (ConfigError, KubeError) as error:
+        return (f"API objects: {error}",)
+    if lease is not None and lease.run == entry.run:
+        return (f"Lease: renewed by {lease.holder}, so the run is still active; wait for it to end",)
+    return ()
 
 
-def _delete_api_objects(
-    cluster: str, entry: RunEntry, timeout_s: float, keep_lock: bool
-) -> tuple[int | None, tuple[str, ...]]:
+def _delete_api_objects(cluster: str, entry: RunEntry, timeout_s: float) -> tuple[int | None, tuple[str, ...]]:
     """Return the number of objects found, and descriptions of those that remain."""
     try:
         kube = open_run_cluster(entry)
         deletion = kube.delete_run(entry.run, deadline_s=timeout_s)
         if not deletion.object_count:
-            _verify_same_cluster(cluster, kube)
-        if not keep_lock:
-            _release_stale_lease(kube, entry.run)
+            verify_same_cluster(cluster, kube)
     except (ConfigError, KubeError) as error:
         return None, (f"API objects: {error}",)
     leftovers = tuple(f"{o.kind} {o.namespace}/{o.name} {o.detail}" for o in deletion.remaining)

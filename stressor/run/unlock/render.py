@@ -14,6 +14,10 @@ def format_unlock_text(run: str, host_locks: HostLocks, result: UnlockResult) ->
     for name, hold in host_locks.items():
         yield f"  {escape_to_ascii(name):<16} {hold or 'unknown'}"
     yield RULE
+    for warning in result.warnings:
+        yield from format_row("WARNING", warning)
+    if result.code is ExitCode.PASS:
+        yield from format_row("scope", "locks and stored proofs only; no host was scanned for load")
     yield from format_row("UNLOCK" if result.code is ExitCode.PASS else "LOCKED", f"{run}: {result.text}")
     yield from format_row("NEXT", result.next_command)
 
@@ -35,5 +39,6 @@ def format_unlock_json(run: str, host_locks: HostLocks, result: UnlockResult) ->
         "code": result.refusal_code,
         "detail": result.text,
         "lease": None if result.lease is None else _serialize_lease(result.lease),
+        "warnings": list(result.warnings),
     }
     return render_json_document(_VERDICTS[result.code], result.code, result.next_command, document)

@@ -8,17 +8,27 @@ import os
 import shlex
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from stressor.cluster.connect import open_cluster, open_run_cluster
-from stressor.cluster.lock import API_DEADLINE_S, EXPIRES_S, query_host_locks
-from stressor.common.text import format_timestamp
+from stressor.cluster.lock import API_DEADLINE_S, EXPIRES_S, read_host_states
+from stressor.common.checks import HostReading
+from stressor.common.text import format_name_list, format_timestamp
 from stressor.errors import ConfigError, ExitCode, KubeError
-from stressor.guard.leftovers import HostHold
+from stressor.guard.leftovers import (
+    HostHold,
+    format_abort_command,
+    get_host_hold,
+    is_state_readable,
+    list_host_owners,
+    list_unproven_runs,
+)
 from stressor.inventory.loader import open_inventory
 from stressor.kube.model import Kube, Lease
 from stressor.model import Host
+from stressor.run.same_cluster import verify_same_cluster
 from stressor.ssh.connect import connect_with_fallback as connect
 from stressor.state.lifeline import get_lifeline_path, get_state_dir, read_lifeline
 from stressor.state.lookup import find_run_entry
@@ -39,44 +49,82 @@ class UnlockResult:
     next_command: str
     lease: Lease | None = None
     refusal_code: str | None = None
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class UnlockTarget:
-    """A run's hosts, the names of those without a known route, and its API client."""
+    """The cluster's hosts, the names of those that the run may have used, and the API client."""
 
     hosts: tuple[Host, ...]
-    unrouted: tuple[str, ...]
-    kube: Kube | KubeError
+    run_hosts: tuple[str, ...]
+    connect_api: Callable[[], Kube | KubeError]
 
 
 def unlock_run(run: str, inventory: str | None) -> tuple[HostLocks, UnlockResult]:
-    """Query the run's hosts, and release its Lease if all of them are free."""
+    """Query the cluster's hosts, and release the run's Lease if all of the run's hosts are free."""
     target = _resolve_target(run, inventory)
-    host_locks = query_host_locks(target.hosts, run, connect) | dict.fromkeys(target.unrouted)
-    return host_locks, check_hosts(run, host_locks) or release_lease(run, target.kube, time.time())
+    readings = dict(read_host_states(target.hosts, connect))
+    host_locks = {}
+    for name in target.run_hosts:
+        reading = readings.get(name)
+        host_locks[name] = None if reading is None else get_host_hold(reading, run)
+    result = check_hosts(run, host_locks) or release_lease(run, target.connect_api(), time.time())
+    if result.code is ExitCode.PASS:
+        result = _check_other_runs(result, readings)
+    return host_locks, result
 
 
 def _resolve_target(run: str, inventory: str | None) -> UnlockTarget:
-    """Find the run's hosts and API. An API error is returned as a value, because the hosts can be checked
-    without it."""
     if inventory is not None:
         loaded = open_inventory(Path(inventory))
-        return UnlockTarget(loaded.hosts, (), _try_connect(lambda: open_cluster(loaded)))
+        names = tuple(host.name for host in loaded.hosts)
+        connect_api = partial(_try_connect, lambda: open_cluster(loaded), loaded.cluster, loaded.cluster_uid)
+        return UnlockTarget(loaded.hosts, names, connect_api)
     cluster, entry = find_run_entry(run)
-    stored_hosts = read_lifeline(get_lifeline_path(get_state_dir(os.environ), cluster)).hosts
-    hosts = tuple(host for host in stored_hosts if host.name in entry.hosts)
-    unrouted = tuple(sorted(set(entry.hosts) - {host.name for host in hosts}))
-    return UnlockTarget(hosts, unrouted, _try_connect(lambda: open_run_cluster(entry)))
+    hosts = read_lifeline(get_lifeline_path(get_state_dir(os.environ), cluster)).hosts
+    return UnlockTarget(hosts, entry.hosts, partial(_try_connect, lambda: open_run_cluster(entry), cluster, None))
 
 
-def _try_connect(open_: Callable[[], Kube]) -> Kube | KubeError:
+def _try_connect(open_: Callable[[], Kube], cluster: str, pinned_uid: str | None) -> Kube | KubeError:
+    """Return an API error as a value, because the hosts' answers are still reported."""
     try:
-        return open_()
+        kube = open_()
+        verify_same_cluster(cluster, kube, pinned_uid)
     except KubeError as error:
         return error
     except ConfigError as error:
         return KubeError(str(error))
+    return kube
+
+
+def _check_other_runs(result: UnlockResult, readings: Mapping[str, HostReading | None]) -> UnlockResult:
+    """Correct a passing result by what the hosts say about other runs (I12).
+
+    A guard locks its host without a Lease, which expires while the API is down.
+    """
+    unknown_hosts = []
+    guarded_hosts: dict[str, list[str]] = {}
+    unproven_hosts: dict[str, list[str]] = {}
+    for name, reading in readings.items():
+        if reading is None or not is_state_readable(reading):
+            unknown_hosts.append(name)
+            continue
+        for owner in list_host_owners(reading):
+            guarded_hosts.setdefault(owner.run, []).append(name)
+        for run in list_unproven_runs(reading):
+            unproven_hosts.setdefault(run, []).append(name)
+    warnings = []
+    for run, names in unproven_hosts.items():
+        warnings.append(f"run {run} is not proven dead on {format_name_list(names)}: {format_abort_command(run)}")
+    if unknown_hosts:
+        warnings.append(f"no answer from {format_name_list(unknown_hosts)}; another run may have a guard there")
+    if not guarded_hosts:
+        return replace(result, warnings=tuple(warnings))
+    holders = "; ".join(f"run {run} has a guard on {format_name_list(names)}" for run, names in guarded_hosts.items())
+    text = f"the Lease is free, but {holders}. Wait for it to end, or abort it"
+    abort = format_abort_command(next(iter(guarded_hosts)))
+    return UnlockResult(ExitCode.LOCK_HELD, text, abort, result.lease, "host-locked", tuple(warnings))
 
 
 def check_hosts(run: str, host_locks: HostLocks) -> UnlockResult | None:
@@ -116,6 +164,8 @@ def release_lease(run: str, kube: Kube | KubeError, now_unix_s: float) -> Unlock
     if remaining is not None and remaining.run == run:
         text = f"{_format_holder(remaining)} is still active and has renewed the Lease"
         return UnlockResult(ExitCode.LOCK_HELD, text, f"stressor unlock {run}", remaining, "lease-renewed")
+    if remaining is not None:
+        return _describe_other_lease(remaining, now_unix_s)
     return UnlockResult(ExitCode.PASS, f"unlocked: was held by {lease.holder}", "stressor preflight", lease)
 
 

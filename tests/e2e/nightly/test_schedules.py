@@ -121,7 +121,7 @@ def test_timer_starts_a_night_and_abort_stops_it(
     assert f"ABORT  run {run}" in run_on_node(node, *as_service, "abort")
     assert stock_lab.list_marked_processes(LOAD_NODE, run) == ()
     wait_for(lambda: read_property("ExecMainStatus") == "99" or None, 90.0, read_log)
-    assert "the run was aborted" in " ".join(read_log().split())
+    assert "the run was stopped by the operator" in " ".join(read_log().split())
     run_on_node(node, *as_service, "cleanup", "--run", run)
 
 
@@ -176,4 +176,4 @@ def test_cronjob_starts_a_night_and_abort_from_outside_the_pod_stops_it(
     assert laptop.list_marked_processes(LOAD_NODE, run) == ()
     message = wait_for(lambda: query("jobs", ".status.conditions[*].message") or time.sleep(1.0), 90.0, read_log)
     assert "exit code 99 matching FailJob rule at index 1" in message, read_log()
-    assert "the run was aborted" in " ".join(read_log().split())
+    assert "the run was stopped by the operator" in " ".join(read_log().split())

@@ -252,12 +252,14 @@ def test_truncated_stat_line_is_not_a_live_guard() -> None:
 
 
 def test_tombstones_without_guards_pass() -> None:
-    assert list_levels_and_texts("leftovers", read_fixture("leftovers-none")) == [(PASS, "no state from earlier runs")]
+    assert list_levels_and_texts("leftovers", read_fixture("leftovers-none")) == [
+        (PASS, "no state from earlier runs; processes not scanned")
+    ]
     after_recovery = frame_facts("leftovers", "folder=read", f"run={PurePosixPath(SCRIPT_PATH).stem}")
     assert list_levels_and_texts("leftovers", after_recovery) == [
-        (PASS, "no guard running; 0 ended runs left tombstones")
+        (PASS, "no guard running; 0 ended runs left tombstones; processes not scanned")
     ]
-    tombs = (PASS, "no guard running; 2 ended runs left tombstones")
+    tombs = (PASS, "no guard running; 2 ended runs left tombstones; processes not scanned")
     assert list_levels_and_texts("leftovers", read_fixture("leftovers-tombstones")) == [tombs]
     assert evaluate_single("leftovers", frame_facts("leftovers")).unknown
 
