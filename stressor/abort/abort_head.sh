@@ -3,7 +3,7 @@
 # Stops all stressor load on the hosts below over SSH, and verifies that it is gone. Needs only sh and
 # OpenSSH: no Python, lifeline file, Kubernetes API, DNS or prompt. It is safe to repeat and starts no load.
 # It contains addresses, users, key paths and host keys, but no secrets. The private keys must be at those paths.
-# A route that needs an SSH agent uses the pinned one, or else the one at $SSH_AUTH_SOCK.
+# A route that needs an SSH agent uses the pinned one. If that is gone or rejected, it uses $SSH_AUTH_SOCK.
 #
 #   sh abort-CLUSTER.sh [RUN] [SECONDS]
 #
@@ -28,7 +28,7 @@ done
 trap 'rm -rf -- "$work"' EXIT
 trap '' HUP
 limit_s=20 pause_s=2 return=$(printf '\r') NO_AGENT='' PROXY=''
-detach=''
+detach='' PINNED_VARIABLES='' PINNED_AGENT='' BOTH_AGENTS=''
 ! command -v setsid >/dev/null || detach=setsid
 
 # run_with_timeout SECONDS COMMAND...: run it and send SIGKILL after that time. Does not need timeout(1).
@@ -65,11 +65,26 @@ select_agent() {
     for sa_socket in "$2" "${SSH_AUTH_SOCK:-}"; do
         if run_with_timeout 2 env "SSH_AUTH_SOCK=$sa_socket" ssh-add -l >/dev/null 2>&1; then
             export "$1=$sa_socket"
+            [ "$sa_socket" = "${SSH_AUTH_SOCK:-}" ] || PINNED_VARIABLES="$PINNED_VARIABLES $1" PINNED_AGENT=$2
             return 0
         fi
     done
     unset "$1"
     NO_AGENT=$2
+}
+
+# switch_agents LOG: true if ssh was rejected with a pinned agent, and $SSH_AUTH_SOCK now replaces it. It forgets the
+# variables that select_agent collected, so a route switches at most once.
+switch_agents() {
+    sw_variables=$PINNED_VARIABLES PINNED_VARIABLES='' sw_rejected=''
+    [ -n "$sw_variables" ] || return 1
+    while IFS= read -r sw_line; do
+        case $sw_line in *'Permission denied ('* | *'Too many authentication failures'*) sw_rejected=1 ;; esac
+    done <"$1"
+    [ -n "$sw_rejected" ] || return 1
+    run_with_timeout 2 ssh-add -l >/dev/null 2>&1 || return 1
+    for sw_variable in $sw_variables; do export "$sw_variable=$SSH_AUTH_SOCK"; done
+    BOTH_AGENTS="$PINNED_AGENT, $SSH_AUTH_SOCK"
 }
 
 # say HOST STATE DETAIL: print one line of at most 64 columns, unless the name is long.
@@ -141,6 +156,10 @@ try_route() {
         "$4 $run script $late" >"$wa_at.out" 2>"$wa_at.log" </dev/null
     explain_missing_proof $?
     parse_kill_output "$wa_at.out"
+    if [ -z "$STATE" ] && switch_agents "$wa_at.log"; then
+        try_route "$@"
+        return
+    fi
     [ -n "$STATE" ] || is_key_changed "$wa_at.log"
 }
 
@@ -205,6 +224,7 @@ print_result() {
             say "$2" "$STATE" "${WHY##*: }"
             [ -z "$NO_AGENT" ] || printf '    %s\n' "no key in the SSH agent at $NO_AGENT" \
                 'start an agent, run ssh-add, and retry with SSH_AUTH_SOCK set'
+            [ -z "$BOTH_AGENTS" ] || printf '    %s\n' "SSH agents tried: $BOTH_AGENTS"
             [ -z "$PROXY" ] || printf '    %s\n' "check that the proxy command works: $PROXY"
         fi
         ;;

@@ -7,7 +7,6 @@ and logging never delay the kill.
 import os
 import signal
 import time
-from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -38,7 +37,7 @@ from stressor.state.lookup import LifelineSelection
 @click.option("--reason", default="operator", help="One-word reason to record in the tombstones and the journal.")
 @click.option("--host", "hosts", multiple=True, metavar="IP", help="Use this host, not the lifeline file. Repeatable.")
 @ssh_login_options
-@click.option("--fence", is_flag=True, help="Power off hosts that are still unreachable at the end.")
+@click.option("--fence", is_flag=True, help="Power off hosts that stay silent while others answer.")
 @click.option("--fence-quorum", is_flag=True, help="Fence even if etcd would lose quorum (with --fence).")
 @click.option("--print-commands", is_flag=True, help="Print equivalent ssh commands and exit without running them.")
 @click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", help="Output format.")
@@ -88,13 +87,11 @@ def abort(
 def _print_commands(target: AbortTarget) -> None:
     """Print the equivalent ssh commands without running them."""
     from stressor.abort import manual_commands
-    from stressor.ssh.agent import select_agent_or_pinned
+    from stressor.ssh.agent_choice import AgentSelector
 
-    choose_agent = cache(lambda socket_path: select_agent_or_pinned(socket_path, os.environ))
+    agents = AgentSelector(os.environ)
     for host in resolve_target_hosts(target)[0]:
-        for line in manual_commands.format_ssh_commands(
-            host, target.run, target.remaining_s(time.time()), choose_agent
-        ):
+        for line in manual_commands.format_ssh_commands(host, target.run, target.remaining_s(time.time()), agents):
             click.echo(line)
 
 

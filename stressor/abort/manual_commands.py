@@ -14,6 +14,7 @@ from dataclasses import replace
 from stressor.common.framing import format_host_port
 from stressor.guard.script import STATE_DIR
 from stressor.model import Host, Route, Transport
+from stressor.ssh.agent_choice import AgentSelector
 from stressor.ssh.backend_choice import has_expiring_access
 from stressor.ssh.base import SshError, list_hops, require_usable_addresses
 from stressor.ssh.command import wrap_with_sudo
@@ -37,12 +38,10 @@ _STRICT_OPTIONS = (
 )
 
 
-def format_ssh_commands(
-    host: Host, run: str, left_s: float | None, choose_agent: Callable[[str], str] = str
-) -> Iterator[str]:
+def format_ssh_commands(host: Host, run: str, left_s: float | None, agents: AgentSelector) -> Iterator[str]:
     """Yield a comment and one command per route of `host`. `run` may be `all`.
 
-    `choose_agent` maps a pinned agent socket to the one to use.
+    A route gets a second command if either of two agents may hold its key.
     """
     yield f"# {sanitize_ascii(host.name)}"
     command = shlex.join(wrap_with_sudo(host, _build_kill_command(run, left_s)))
@@ -52,15 +51,20 @@ def format_ssh_commands(
     if not host.routes:
         yield "#   no route is known"
     for route in host.routes:
+        preferred = _replace_agents(route, lambda hop: agents.list_command_sockets(hop)[0])
+        alternative = _replace_agents(route, lambda hop: agents.list_command_sockets(hop)[-1])
         try:
-            yield shlex.join(build_ssh_command(_replace_agents(route, choose_agent), command))
+            yield shlex.join(build_ssh_command(preferred, command))
+            if alternative != preferred:
+                yield "#   if that login is refused, use the other SSH agent:"
+                yield shlex.join(build_ssh_command(alternative, command))
         except SshError as error:
             yield f"#   {route.address}: {sanitize_ascii(error.detail)}"
 
 
-def _replace_agents(route: Route, choose_agent: Callable[[str], str]) -> Route:
+def _replace_agents(route: Route, choose_agent: Callable[[Route], str]) -> Route:
     jumps = tuple(_replace_agents(jump, choose_agent) for jump in route.jumps)
-    return replace(route, agent_socket=route.agent_socket and choose_agent(route.agent_socket), jumps=jumps)
+    return replace(route, agent_socket=route.agent_socket and choose_agent(route), jumps=jumps)
 
 
 def _build_kill_command(run: str, left_s: float | None) -> tuple[str, ...]:

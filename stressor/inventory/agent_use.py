@@ -10,10 +10,10 @@ from contextlib import closing
 from dataclasses import replace
 
 from stressor.common.concurrency import Deadline
-from stressor.inventory.identities import read_key_file
 from stressor.model import Host, Route, Transport
 from stressor.ssh.base import Completed, Unreachable, UnreachableReason
 from stressor.ssh.connect import connect
+from stressor.ssh.identities import read_key_file
 from stressor.state.lifeline import mask_agent_socket
 
 LOGIN_TIMEOUT_S = 8.0

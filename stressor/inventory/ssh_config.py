@@ -18,8 +18,7 @@ from stressor.common.addresses import is_ip_address
 from stressor.common.concurrency import Deadline
 from stressor.config.values import parse_host_address
 from stressor.errors import ConfigError
-from stressor.inventory import identities, proxy_command, ssh_client
-from stressor.inventory.identities import KeyFile
+from stressor.inventory import proxy_command, ssh_client
 from stressor.inventory.route_settings import (
     DEFAULT_SSH_CONFIG,
     NO_SSH_CONFIG,
@@ -30,8 +29,10 @@ from stressor.inventory.route_settings import (
 )
 from stressor.inventory.ssh_client import ResolutionError, SshOptions
 from stressor.model import Route
+from stressor.ssh import identities
 from stressor.ssh.base import list_hops
 from stressor.ssh.host_keys import parse_known_hosts
+from stressor.ssh.identities import KeyFile
 
 RESOLUTION_TIMEOUT_S = 30.0
 """Total time for all hosts of one resolver."""

@@ -8,11 +8,14 @@ from dataclasses import replace
 from functools import cache
 
 from stressor.common.addresses import is_ip_address
-from stressor.inventory import identities, ssh_client
+from stressor.inventory import ssh_client
 from stressor.inventory.route_settings import DEFAULT_SSH_CONFIG, NO_SSH_CONFIG, RouteSettings
 from stressor.model import Host, Route
 from stressor.preflight.checks import ssh
 from stressor.preflight.checks.routes import RouteValidity
+from stressor.ssh import identities
+from stressor.ssh.agent import Agent
+from stressor.ssh.agent_choice import AgentSelector, read_required_keys
 from stressor.ssh.base import UnreachableReason, list_hops
 from stressor.ssh.key_lifetime import (
     FOREVER,
@@ -35,7 +38,7 @@ class LoginCollector:
 
     def __init__(self, env: Mapping[str, str]) -> None:
         self._env, self._lock = env, threading.Lock()
-        self._list_agent_keys = cache(identities.list_agent_keys)
+        self._agents = AgentSelector(env)
         self._can_sign = cache(identities.can_sign_unattended)
 
     def read_validities(self, host: Host) -> tuple[RouteValidity, ...]:
@@ -86,27 +89,25 @@ class LoginCollector:
         return replace(validity, ends_unix_s=None if ends == FOREVER else float(ends), begins_unix_s=begins or None)
 
     def _read_agent(self, hop: Route) -> tuple[str, ...]:
-        """A login falls back on the session's agent if the pinned one is gone."""
-        path = self._select_agent(hop)
-        return () if path is None else self._list_agent_keys(path)
+        """Return the keys of the agent that a login uses."""
+        agent = self._select_agent(hop)
+        return () if agent is None else agent.keys
 
-    def _select_agent(self, hop: Route) -> str | None:
-        paths = (hop.agent_socket, self._env.get("SSH_AUTH_SOCK")) if hop.agent_socket else ()
+    def _select_agent(self, hop: Route) -> Agent | None:
         with self._lock:
-            return next((path for path in paths if path and self._list_agent_keys(path)), None)
+            return self._agents.select_agent(hop)
 
     def _list_candidate_keys(self, hop: Route) -> tuple[str, ...]:
         """Return the agent's keys that a locked key file names, or else all of them."""
         agent_keys = self._read_agent(hop)
-        files = filter(None, map(identities.read_key_file, list_key_paths(hop) if agent_keys else ()))
-        configured = {file.public_key for file in files if file.is_locked or file.needs_touch}
+        configured = read_required_keys(hop)
         return tuple(key for key in agent_keys if key in configured) or agent_keys
 
     def _is_agent_waiting(self, hop: Route) -> bool:
         """Return whether the agent holds keys, but signs with none of them unless a person responds."""
-        path, keys = self._select_agent(hop), self._list_candidate_keys(hop)[:3]
+        agent, keys = self._select_agent(hop), self._list_candidate_keys(hop)[:3]
         with self._lock:
-            return path is not None and not any(self._can_sign(path, key) for key in keys)
+            return agent is not None and not any(self._can_sign(agent.socket_path, key) for key in keys)
 
     def _suggest_ssh_config(self, route: Route) -> str:
         """Name the user's ssh_config options for an IP address that the route does not use."""

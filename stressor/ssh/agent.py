@@ -1,4 +1,4 @@
-"""Finds an SSH agent that responds, without ever waiting for a frozen one.
+"""Queries an SSH agent, without ever waiting for a frozen one.
 
 OpenSSH has no timeout for its agent. So the agent is asked for its keys (draft-miller-ssh-agent, "Requesting a list of
 keys") before `ssh` starts.
@@ -7,11 +7,9 @@ keys") before `ssh` starts.
 import base64
 import socket
 import struct
-from collections.abc import Mapping
 from dataclasses import dataclass
 
 from stressor.common.concurrency import Deadline
-from stressor.ssh.base import SshError, UnreachableReason
 from stressor.ssh.key_lifetime import read_string
 
 AGENT_TIMEOUT_S = 2.0
@@ -26,38 +24,6 @@ class Agent:
 
     socket_path: str
     keys: tuple[str, ...]
-
-
-def select_agent(pinned_socket: str, env: Mapping[str, str], timeout_s: float = AGENT_TIMEOUT_S) -> Agent:
-    """Return the pinned agent, or else the one at $SSH_AUTH_SOCK. Each has `timeout_s` to respond.
-
-    Raises SshError (AUTH) if neither holds a key.
-    """
-    problems = []
-    for path in dict.fromkeys(filter(None, (pinned_socket, env.get("SSH_AUTH_SOCK")))):
-        try:
-            keys = list_keys(path, Deadline.after(timeout_s))
-        except TimeoutError:
-            problem = f"did not respond within {timeout_s:.1f} s"
-        except (FileNotFoundError, ConnectionRefusedError):
-            problem = "is not running"
-        except (OSError, ValueError) as error:
-            problem = f"cannot be used ({getattr(error, 'strerror', None) or error})"
-        else:
-            if keys:
-                return Agent(path, keys)
-            problem = "is locked or holds no key"
-        problems.append(f"the SSH agent at {path} {problem}")
-    remedy = "start an agent, load the key with ssh-add, and retry with SSH_AUTH_SOCK set"
-    raise SshError(UnreachableReason.AUTH, f"{', and '.join(problems)}: {remedy}")
-
-
-def select_agent_or_pinned(pinned_socket: str, env: Mapping[str, str]) -> str:
-    """Return the socket for an ssh command that someone else runs. Without a usable agent, that ssh reports it."""
-    try:
-        return select_agent(pinned_socket, env).socket_path
-    except SshError:
-        return pinned_socket
 
 
 def call_agent(path: str, request: bytes, deadline: Deadline) -> bytes:

@@ -6,11 +6,12 @@ These are checked before `ssh` starts, because sshd penalises failed logins, and
 import shutil
 import time
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from stressor.common import userfile
 from stressor.model import Route
-from stressor.ssh.agent import AGENT_TIMEOUT_S, Agent, select_agent
+from stressor.ssh.agent import AGENT_TIMEOUT_S, Agent
+from stressor.ssh.agent_choice import AgentSelector, has_required_key, record_accepted_agent
 from stressor.ssh.base import SshError, UnreachableReason, list_hops
 from stressor.ssh.key_lifetime import parse_certificate_validity, parse_private_key_type
 from stressor.ssh.openssh_config import get_agent_variable, list_key_paths
@@ -24,13 +25,48 @@ _NO_PROMPT_ENV = {"SSH_ASKPASS": "false", "SSH_ASKPASS_REQUIRE": "never", "SHELL
 class LoginContext:
     """The environment for the `ssh` processes of one login, and the agents that it uses.
 
-    `agent_error` is set if an agent is missing, so that only key files can be offered.
+    `hop_agents` is keyed by the index of the hop. `agent_error` is set if an agent is missing, so that only key files
+    can be offered. `rejected_agents` are those of the first try, if this is the second.
     """
 
     route: Route
-    env: Mapping[str, str] = field(repr=False)
-    agents: tuple[Agent, ...] = ()
+    base_env: Mapping[str, str] = field(repr=False)
+    selector: AgentSelector
+    hop_agents: Mapping[int, Agent]
     agent_error: SshError | None = None
+    rejected_agents: tuple[Agent, ...] = ()
+
+    @property
+    def agents(self) -> tuple[Agent, ...]:
+        return tuple(self.hop_agents.values())
+
+    @property
+    def env(self) -> dict[str, str]:
+        sockets = {get_agent_variable(index): agent.socket_path for index, agent in self.hop_agents.items()}
+        return build_ssh_env(self.base_env) | sockets
+
+    def switch_agents(self, remaining_s: float) -> "LoginContext | None":
+        """Return the second try after a rejection, or None if there is no other agent or this was the second try."""
+        if self.rejected_agents:
+            return None
+        self.selector.timeout_s = min(self.selector.timeout_s, remaining_s)
+        hops = list_hops(self.route)
+        # Any hop may have refused. One whose agent holds its key is the least likely, so it keeps that agent.
+        suspects = [index for index, agent in self.hop_agents.items() if not has_required_key(agent, hops[index])]
+        hop_agents = dict(self.hop_agents)
+        for index in suspects or self.hop_agents:
+            rejected = self.hop_agents[index]
+            hop_agents[index] = self.selector.select_agent(hops[index], rejected=rejected) or rejected
+        if hop_agents == self.hop_agents:
+            return None
+        return replace(self, hop_agents=hop_agents, rejected_agents=self.agents)
+
+    def record_success(self) -> None:
+        """Make later logins start with the agents of a successful second try."""
+        if self.rejected_agents:
+            hops = list_hops(self.route)
+            for index, agent in self.hop_agents.items():
+                record_accepted_agent(hops[index], agent)
 
     def explain_failure(self, error: SshError, output: str = "") -> SshError:
         """Add the likely cause and its remedy to a failed login. `output` is the proxy command's last message."""
@@ -48,11 +84,14 @@ class LoginContext:
     def _explain_refusal(self, error: SshError) -> SshError:
         if self.agent_error is not None:
             return self.agent_error
-        expiry = describe_expired_certificate(self.route, self.agents)
+        tried_agents = (*self.rejected_agents, *self.agents)
+        expiry = describe_expired_certificate(self.route, tried_agents)
         if expiry is not None:
             return SshError(error.reason, f"{expiry} ({error.detail})")
         if self.agents:
-            remedy = f"no key in the SSH agent at {self.agents[0].socket_path} was accepted: load it with ssh-add"
+            sockets = " or at ".join(dict.fromkeys(agent.socket_path for agent in tried_agents))
+            causes = [f"no key in the SSH agent at {sockets} was accepted", *self.selector.list_problems()]
+            remedy = f"{', and '.join(causes)}: load the key with ssh-add"
             return SshError(error.reason, f"{error.detail.removesuffix('.')}; {remedy}")
         return error
 
@@ -70,30 +109,20 @@ def build_ssh_env(env: Mapping[str, str]) -> dict[str, str]:
 
 def prepare_login(route: Route, env: Mapping[str, str], remaining_s: float) -> LoginContext:
     """Choose each hop's agent. Raises SshError if a hop lacks its proxy program, or has nothing to log in with."""
-    ssh_env, agent_error = build_ssh_env(env), None
-    selections: dict[str, Agent | SshError] = {}
+    selector = AgentSelector(env, min(AGENT_TIMEOUT_S, remaining_s / 3))
+    hop_agents, agent_error = {}, None
     for index, hop in enumerate(list_hops(route)):
         _require_proxy_program(hop)
         if hop.agent_socket is None:
             continue
-        if hop.agent_socket not in selections:
-            selections[hop.agent_socket] = _try_select_agent(hop.agent_socket, env, remaining_s)
-        selection = selections[hop.agent_socket]
-        if isinstance(selection, Agent):
-            ssh_env[get_agent_variable(index)] = selection.socket_path
+        agent = selector.select_agent(hop)
+        if agent is not None:
+            hop_agents[index] = agent
         elif any(map(is_unlocked_key, list_key_paths(hop))):
-            agent_error = selection
+            agent_error = selector.build_no_agent_error()
         else:
-            raise selection
-    agents = tuple(selection for selection in selections.values() if isinstance(selection, Agent))
-    return LoginContext(route, ssh_env, agents, agent_error)
-
-
-def _try_select_agent(pinned_socket: str, env: Mapping[str, str], remaining_s: float) -> Agent | SshError:
-    try:
-        return select_agent(pinned_socket, env, min(AGENT_TIMEOUT_S, remaining_s / 3))
-    except SshError as error:
-        return error
+            raise selector.build_no_agent_error()
+    return LoginContext(route, env, selector, hop_agents, agent_error)
 
 
 def _require_proxy_program(hop: Route) -> None:

@@ -115,12 +115,12 @@ def format_portable_config(hops: tuple[Route, ...]) -> str:
     return "".join(blocks) + "Host *\n" + common
 
 
-def format_standalone_config(config: str, route: Route, choose_agent: Callable[[str], str]) -> str:
+def format_standalone_config(config: str, route: Route, choose_agent: Callable[[Route], str]) -> str:
     """Adapt a route's ssh_config for a program that names the target in its own way and sets no agent variables."""
     config = config.replace(f"Host {TARGET_ALIAS}\n", "Host * !stressor-hop-*\n")
     for index, hop in enumerate(list_hops(route)):
         if hop.agent_socket is not None:
-            socket_path = quote_config_value(choose_agent(hop.agent_socket))
+            socket_path = quote_config_value(choose_agent(hop))
             config = config.replace(f"IdentityAgent ${get_agent_variable(index)}\n", f"IdentityAgent {socket_path}\n")
     # Such a program shows what ssh logs, and waits for slow hosts.
     return "LogLevel ERROR\nServerAliveInterval 15\n" + config

@@ -98,6 +98,11 @@ class ControlMaster:
     """One ControlMaster process. It starts to log in immediately."""
 
     def __init__(self, work_dir: SshWorkDir, login: LoginContext) -> None:
+        self._work_dir = work_dir
+        self._start_login(login)
+
+    def _start_login(self, login: LoginContext) -> None:
+        work_dir = self._work_dir
         self._login, self.env = login, login.env
         self._login_deadline = Deadline.after(CONNECT_TIMEOUT_S)
         self.socket = Path(tempfile.mktemp(prefix="mux-", dir=work_dir.path))  # noqa: S306 (private directory)
@@ -118,14 +123,21 @@ class ControlMaster:
         return self.is_alive() and not self.socket.exists() and not self._login_deadline.is_expired()
 
     def wait_until_ready(self, deadline: Deadline) -> None:
-        """Wait until the master accepts sessions. Raises SshError."""
+        """Wait until the master accepts sessions. After a rejection, try the other agent once. Raises SshError."""
         wait_until(lambda: not self.is_logging_in(), deadline)
         if self.is_ready():
+            self._login.record_success()
             return
         has_exited = not self.is_alive()
         log = self.log.read_bytes().decode("utf-8", "replace")
         error = classify_log_error(log) if has_exited else SshError(UnreachableReason.SILENT, "login timed out")
-        raise self._login.explain_failure(reclassify_unknown_key(error), find_proxy_message(log))
+        is_rejected = error.reason is UnreachableReason.AUTH
+        second_login = self._login.switch_agents(deadline.remaining_s()) if is_rejected else None
+        if second_login is None:
+            raise self._login.explain_failure(reclassify_unknown_key(error), find_proxy_message(log))
+        self.close()
+        self._start_login(second_login)
+        self.wait_until_ready(deadline)
 
     def close(self) -> None:
         """Terminate the master without waiting for the peer."""

@@ -6,13 +6,12 @@ unless the inventory gives it ssh arguments. All other hosts keep Ansible's conn
 
 import json
 import shlex
-from collections.abc import Callable, Iterator, Mapping
-from functools import cache
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from stressor.errors import ConfigError
 from stressor.model import Host, Route
-from stressor.ssh.agent import select_agent_or_pinned
+from stressor.ssh.agent_choice import AgentSelector
 from stressor.ssh.base import SshError
 from stressor.ssh.openssh_config import format_standalone_config
 from stressor.ssh.openssh_master import write_route_files
@@ -26,11 +25,11 @@ _CONDITION = (
 
 def write_route_inventory(env: Mapping[str, str], folder: Path) -> Path | None:
     """Write an inventory source into `folder`, to be read after the operator's. None if no route is pinned."""
-    choose_agent = cache(lambda socket_path: select_agent_or_pinned(socket_path, env))
+    agents = AgentSelector(env)
     arguments: dict[str, dict[str, str]] = {}
     for number, (cluster, host) in enumerate(_list_pinned_hosts(get_state_dir(env))):
         try:
-            config = _write_config(host.routes[0], folder / f"route-{number}", choose_agent)
+            config = _write_config(host.routes[0], folder / f"route-{number}", agents)
         except SshError:
             continue  # Ansible's settings may still reach the host, and it reports the host if they do not.
         arguments.setdefault(cluster, {})[host.name] = shlex.join(("-F", str(config)))
@@ -60,8 +59,8 @@ def _list_pinned_hosts(state: Path) -> Iterator[tuple[str, Host]]:
         yield from ((cluster, host) for host in hosts if host.routes)
 
 
-def _write_config(route: Route, folder: Path, choose_agent: Callable[[str], str]) -> Path:
+def _write_config(route: Route, folder: Path, agents: AgentSelector) -> Path:
     folder.mkdir()
     path = write_route_files(route, folder)
-    path.write_text(format_standalone_config(path.read_text(), route, choose_agent))
+    path.write_text(format_standalone_config(path.read_text(), route, lambda hop: agents.list_command_sockets(hop)[0]))
     return path
