@@ -6,6 +6,7 @@ import importlib
 import os
 import resource
 import sys
+import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, TextIO
 
@@ -13,7 +14,6 @@ import click
 from click.exceptions import Exit
 
 from stressor import __version__
-from stressor.common.system import is_linux
 from stressor.errors import ConfigError, ExitCode, StressorError
 
 if TYPE_CHECKING:
@@ -152,7 +152,8 @@ class LazyCommandGroup(click.Group):
 def _require_supported_system(ctx: click.Context, args: Sequence[str]) -> None:
     """Raise ConfigError for a command that needs Linux, before a missing system call looks like a fault of a host."""
     command = args[0]
-    if is_linux() or command in PORTABLE_COMMANDS or ctx.resilient_parsing:
+    is_linux = sys.platform == "linux" and hasattr(time, "CLOCK_BOOTTIME")
+    if is_linux or command in PORTABLE_COMMANDS or ctx.resilient_parsing:
         return
     if any(arg in ctx.help_option_names for arg in args):
         return

@@ -20,7 +20,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor import wire
-from stressor.common.system import is_linux
 from stressor.guard.protocol import PROOF_STATES
 from stressor.model import HostProof, HostState, Survivor
 
@@ -81,7 +80,7 @@ def request_abort(path: Path, run: str, request: AbortRequest, limit_s: float, o
 
     Each wait is limited to `limit_s`. Never raises, because the abort continues over SSH regardless.
     """
-    if not is_linux():
+    if not hasattr(socket, "SO_PEERCRED"):
         # Runs need Linux, so the lifeline file is a copy. The socket's owner could not be checked here either.
         on_message(ControlClosed("the run is not on this machine"))
         return
