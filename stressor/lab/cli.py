@@ -192,8 +192,12 @@ def show_status(output: str) -> None:
     help="Flush latency for `spindle`, in milliseconds or like 1s.",
 )
 @click.option("--frozen", is_flag=True, help="Suspend the component (SIGSTOP) instead of killing it.")
+@click.option("--processes", type=click.IntRange(0, 50_000), help="Sleeping processes for `crowd` (default: 2000).")
+@click.option("--mounts", type=click.IntRange(0, 50_000), help="Mounts for `crowd` (default: 1000).")
 @_handle_lab_errors
-def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> None:
+def break_lab(
+    fault: str, node: str | None, ms: float | None, frozen: bool, processes: int | None, mounts: int | None
+) -> None:
     """Inject FAULT on NODE (`all`: every Kubernetes node) until `lab heal`.
 
     \b
@@ -214,19 +218,26 @@ def break_lab(fault: str, node: str | None, ms: float | None, frozen: bool) -> N
     twin NODE        start a second etcd on the same data directory
     lock NODE        restart the member while another process locks its db
     podstart NODE    each pod's network setup takes 1 s longer
+    crowd NODE       add sleeping processes and mounts, as on a full node
     quorum-loss      shared-disk load causes a lasting quorum loss (takes 5 s)
     incident-003     the same as quorum-loss
     """
     from stressor.lab import faults as lab_faults
     from stressor.lab import incident
+    from stressor.lab.crowd import CrowdSize
 
+    size_options = {"processes": processes, "mounts": mounts}
+    given_sizes = {name: count for name, count in size_options.items() if count is not None}
+    if given_sizes and fault != LabFault.CROWD:
+        raise LabRefused(f"--processes and --mounts apply to crowd, not to {fault}")
+    crowd_size = CrowdSize(**given_sizes)
     paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
         running_lab = lab_faults.RunningLab(_load_running_lab(paths), paths)
         if fault in INCIDENT_NAMES:
             incident.reproduce_incident(running_lab, _make_progress_printer())
         else:
-            lab_faults.inject_fault(running_lab, LabFault(fault), node, ms, frozen=frozen)
+            lab_faults.inject_fault(running_lab, LabFault(fault), node, ms, frozen=frozen, crowd_size=crowd_size)
     click.echo(f"broken: {fault} {node or ''}{'' if ms is None else f'{ms:g} ms'}".rstrip())
 
 

@@ -26,3 +26,4 @@ class LabFault(StrEnum):
     TWIN = "twin"
     LOCK = "lock"
     PODSTART = "podstart"
+    CROWD = "crowd"

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from stressor import wire
 from stressor.common.polling import poll_while
-from stressor.lab import cgroups, components, network, slow_disk
+from stressor.lab import cgroups, components, crowd, network, slow_disk
 from stressor.lab import host as lab_host
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError, LabRefused
@@ -264,7 +264,7 @@ HOST_FAULTS: Mapping[str, HostFault] = MappingProxyType(
 
 
 _COMPONENT_FAULTS = frozenset({LabFault.APISERVER, LabFault.ETCD, LabFault.KUBELET, LabFault.CONTAINERD})
-_ANY_HOST_FAULTS = frozenset({LabFault.SSHD, LabFault.FREEZE, LabFault.CUT, LabFault.DISKHANG})
+_ANY_HOST_FAULTS = frozenset({LabFault.SSHD, LabFault.FREEZE, LabFault.CUT, LabFault.DISKHANG, LabFault.CROWD})
 """Faults that also apply to a host without Kubernetes."""
 _WORKER_FAULTS = _ANY_HOST_FAULTS | {
     LabFault.KUBELET,
@@ -374,6 +374,8 @@ def _revert_fault(lab: RunningLab, entry: ActiveFault) -> None:
         components.resume_processes(entry.processes)
     elif entry.fault in _COMPONENT_FAULTS:
         _get_node(lab, entry).start_component(Component(entry.fault))
+    elif entry.fault is LabFault.CROWD:
+        crowd.remove_crowd(_get_node(lab, entry))
     else:
         HOST_FAULTS[entry.fault].revert(_get_node(lab, entry))
 
@@ -386,15 +388,35 @@ def _find_processes_to_suspend(lab: RunningLab, fault: LabFault, host: LabHost, 
     return ()
 
 
+def _crowd_hosts(lab: RunningLab, hosts: tuple[LabHost, ...], size: crowd.CrowdSize) -> None:
+    crowd.require_free_pids(size.processes * len(hosts))
+    for host in hosts:
+        entry = ActiveFault(LabFault.CROWD, host.name)
+        active = load_active_faults(lab.paths.faults_file)
+        if entry not in active:
+            _save_active_faults(lab.paths.faults_file, (*active, entry))
+        crowd.add_crowd(_get_node(lab, entry), size)
+
+
 def inject_fault(
-    lab: RunningLab, fault: LabFault, name: str | None, delay_ms: float | None, *, frozen: bool = False
+    lab: RunningLab,
+    fault: LabFault,
+    name: str | None,
+    delay_ms: float | None,
+    *,
+    frozen: bool = False,
+    crowd_size: crowd.CrowdSize | None = None,
 ) -> None:
     """Inject `fault` on the hosts selected by `name`, skipping those that already have it.
 
-    `frozen` suspends a component instead of killing it. Raises LabRefused for bad arguments, or LabError.
+    `frozen` suspends a component instead of killing it. A crowd replaces an earlier one. Raises LabRefused for bad
+    arguments, or LabError.
     """
     if frozen and fault not in _COMPONENT_FAULTS:
         raise LabRefused(f"--frozen applies to {', '.join(sorted(_COMPONENT_FAULTS))}, not to {fault}")
+    if fault is LabFault.CROWD:
+        _crowd_hosts(lab, select_fault_targets(lab, fault, name), crowd_size or crowd.CrowdSize())
+        return
     path = lab.paths.faults_file
     active = load_active_faults(path)
     if fault is LabFault.SPINDLE:
