@@ -5,6 +5,7 @@ is in `preflight.checks`.
 """
 
 import os
+import secrets
 import shutil
 import threading
 import time
@@ -36,10 +37,10 @@ from stressor.etcd.probes.discovery import parse_etcd_servers
 from stressor.etcd.probes.scripts import build_discovery_command
 from stressor.guard import protocol
 from stressor.guard.protocol import format_limit_args
-from stressor.guard.script import build_guard_command
+from stressor.guard.script import KILL_LIMIT_S, build_guard_command
 from stressor.kube.nodes import has_node_role
 from stressor.model import Host, Inventory, Route, Transport, TripLimit
-from stressor.preflight.checks import clock_skew, etcd_metrics, guard, routes, ssh
+from stressor.preflight.checks import clock_skew, etcd_metrics, guard, routes, scan, ssh
 from stressor.preflight.checks.etcd_limits import check_etcd_limits
 from stressor.preflight.checks.registry import HOST_CHECKS
 from stressor.preflight.checks.routes import (
@@ -95,8 +96,8 @@ CONCURRENT_HANDSHAKES = 4
 """Concurrent logins that a host may get: its guard, the drill, a scrape and a kill."""
 CONCURRENT_SESSIONS = {Transport.OPENSSH: 8, Transport.PARAMIKO: 4, Transport.LOCAL: 1}
 """Concurrent sessions on one connection: scrapes plus a kill."""
-HOST_DEADLINE_S = 60.0
-"""Total time per host. It covers two unresponsive routes and a slow third one."""
+HOST_DEADLINE_S = 60.0 + KILL_LIMIT_S
+"""Total time per host. It covers two unresponsive routes, a slow third one, and the test proof."""
 MAX_HOST_THREADS = 256
 """One thread per host. With fewer, dead hosts would hold up live ones until their deadline."""
 MAX_CONCURRENT_LOGINS = 6
@@ -335,6 +336,13 @@ class HostSession:
             output = self._run_script(join_scripts(commands), SCRIPTS_DEADLINE_S)
             yield from (finding for check in checks for finding in evaluate_check(check, output))
             yield from self._evaluate_extra_output(output)
+        if is_selected(scan.NAME):
+            yield self._time_proof()
+
+    def _time_proof(self) -> CheckFinding:
+        started_s = self.inspector.now_s()
+        output = self._run_script(scan.build_command(secrets.token_hex(8)), KILL_LIMIT_S)
+        return scan.evaluate_output(output, self.inspector.now_s() - started_s)
 
     def _test_guard(self) -> tuple[CheckFinding, ...]:
         """Start a guard as a run does, ask which limits it can enforce, and stop it."""

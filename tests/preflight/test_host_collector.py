@@ -55,6 +55,7 @@ def test_i4_host_without_useful_output_passes_only_the_login() -> None:
         "sshd": CheckLevel.WARN,
         "orchestrator": CheckLevel.FAIL,
         "guard": CheckLevel.FAIL,
+        "scan": CheckLevel.FAIL,
     }
     assert all(finding.unknown for finding in findings if finding.check != "login")
 
@@ -119,7 +120,7 @@ def test_guard_must_respond_according_to_the_protocol(output: bytes, code: int, 
 def test_i4_hung_script_is_unknown() -> None:
     hung = TimedOut("n1", 8.0)
     findings = make_inspector(FakeHost(HOST, commands={**EMPTY, ("sh",): hung})).inspect_host(HOST)
-    selected = [finding for finding in findings if finding.check not in ("login", "guard")]
+    selected = [finding for finding in findings if finding.check not in ("login", "guard", "scan")]
     assert {(finding.unknown, finding.text) for finding in selected} == {(True, "unknown: silent")}
     assert [finding.text for finding in findings if finding.check == "guard"] == [
         "unknown: the guard did not start: silent"
@@ -289,7 +290,7 @@ def test_each_route_gets_one_login_and_checks_reuse_it() -> None:
     assert dialled == [(False, 0), (False, 1)]
     assert {"clock", "sshd"} < set(get_levels(findings))
     scripts = [call for call in machine.calls if "sh" in call]
-    assert [call[:4] for call in scripts] == [("sudo", "-n", "--", "sh")] * 3
+    assert [call[:4] for call in scripts] == [("sudo", "-n", "--", "sh")] * 4
 
 
 @pytest.mark.parametrize(
@@ -357,8 +358,8 @@ def test_host_checks_stop_at_the_host_deadline() -> None:
     host_inspector = HostInspector(lambda *_: FakeRemote(machine), probe=probe, now_s=clock.now_s)
     findings = host_inspector.inspect_host(host)
     assert clock.now_s() == pytest.approx(HOST_DEADLINE_S)
-    # Three sessions of 13 s, two full probes, and the remainder for a third.
-    assert given == pytest.approx([8.0, 8.0, 8.0, 5.0])
+    # The first probe, four sessions of 13 s, six full probes, and the remainder for another.
+    assert given == pytest.approx([8.0] * 7 + [5.0])
     logins = [finding for finding in findings if finding.check == "login"]
     assert [finding.level for finding in logins] == [CheckLevel.PASS] + [CheckLevel.FAIL] * 10
     assert all(finding.unknown for finding in findings if finding.check in {check.NAME for check in HOST_CHECKS})

@@ -48,7 +48,7 @@ def test_nothing_is_accepted_without_a_reason(option: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "name", ["login", "drill", "leftovers", "run-folder", "nodes", "storage", "memory-room", "nosuch"]
+    "name", ["login", "drill", "leftovers", "run-folder", "nodes", "storage", "memory-room", "scan", "nosuch"]
 )
 def test_i1_checks_that_abort_depends_on_cannot_be_accepted(name: str) -> None:
     with pytest.raises(ConfigError, match="cannot be accepted"):
