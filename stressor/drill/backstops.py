@@ -11,12 +11,12 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from stressor.abort.fencing import check_fence_command
-from stressor.abort.kill import KILL_DEADLINE_S, SshKiller, evaluate_kill_outcome
+from stressor.abort.kill import SshKiller, evaluate_kill_outcome
 from stressor.common.checks import build_script_argv, parse_facts
 from stressor.common.clock import Clock
 from stressor.common.polling import poll_until
 from stressor.drill.canary import is_canary_gone, start_canary
-from stressor.drill.guard import DETECT_TIMEOUT_S, DrillGuard, NotTestedError, arm_drill_guard
+from stressor.drill.guard import DETECT_TIMEOUT_S, SCAN_WAIT_S, DrillGuard, NotTestedError, arm_drill_guard
 from stressor.drill.model import (
     CANARY_LIFETIME_S,
     Backstop,
@@ -28,7 +28,7 @@ from stressor.drill.model import (
 )
 from stressor.drill.workers import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.guard.cleanup import clean_up_host
-from stressor.guard.script import STATE_DIR
+from stressor.guard.script import KILL_LIMIT_S, STATE_DIR
 from stressor.model import PROVEN, Host
 from stressor.ssh.base import Completed, Remote
 
@@ -40,7 +40,8 @@ FENCE_CHECK_TIMEOUT_S = 30.0
 """ipmitool makes 4 attempts of a few seconds each; a cloud client fetches a token first."""
 
 # Stop all of the guard's processes before killing them, so that none notices another's exit and kills the canary. The
-# pid and start time come from the guard's pid file.
+# pid and start time come from the guard's pid file. grep narrows the search for children, which would take a shell
+# seconds on a full node.
 _KILL_GUARD_SCRIPT = """\
 run=$1 pid='' start=''
 { read -r pid start <"/run/stressor/$run/guard.pid"; } 2>/dev/null
@@ -50,7 +51,8 @@ if [ -z "$pid" ] || [ "$now" != "$start" ]; then
 else
     all=$pid
     kill -STOP "$pid"
-    for stat in /proc/[0-9]*/stat; do
+    candidates=$(grep -ls ") . $pid " /proc/[0-9]*/stat 2>/dev/null </dev/null)
+    for stat in ${candidates:-/proc/[0-9]*/stat}; do
         read -r line <"$stat" || continue
         set -- ${line##*) }
         [ "${2:-}" = "$pid" ] && all="$all ${line%% *}"
@@ -72,23 +74,23 @@ fi
 
 @dataclass(frozen=True, slots=True)
 class BackstopTimeouts:
-    """Timeouts in seconds.
+    """Timeouts in seconds. Each wait for a kill includes the scan that finds the canary.
 
     `dead_man_s`: from channel close to kill. A run's guard takes 5 s without heartbeats.
     `deadline_s`, `timer_s`: lead times, long enough to arm a guard and to kill it.
     `slack_s`: from timer expiry to death. The timer is accurate to 0.1 s and a kill takes 2 s.
-    `proof_s`: a guard's last report comes 5 s after its kill.
+    `proof_s`: from a guard's kill to its last report.
     `late_s`: late load is scanned for every 5 s, or every 20 s if scans are slow.
     """
 
     arm_s: float = 25.0
     see_s: float = DETECT_TIMEOUT_S
-    dead_man_s: float = 5.0
+    dead_man_s: float = 5.0 + SCAN_WAIT_S
     deadline_s: float = 4.0
     timer_s: float = 6.0
-    slack_s: float = 5.0
-    proof_s: float = 10.0
-    late_s: float = 21.0
+    slack_s: float = 5.0 + SCAN_WAIT_S
+    proof_s: float = KILL_LIMIT_S
+    late_s: float = 21.0 + SCAN_WAIT_S
 
 
 _TestOutcome = tuple[DrillVerdict, float | None, str]
@@ -193,7 +195,7 @@ class BackstopDrill:
         self._run_initial_abort(remote, run, 0.0)
         started, began_s = self._start_canary(remote, run, is_second=True), self.clock.now_s()
         argv = ("sh", f"{STATE_DIR}/{run}/kill.sh")
-        proof = evaluate_kill_outcome(remote.host.name, remote.run(argv, deadline_s=KILL_DEADLINE_S))
+        proof = evaluate_kill_outcome(remote.host.name, remote.run(argv, deadline_s=KILL_LIMIT_S))
         took_s = self.clock.now_s() - began_s
         return _evaluate_backstop_kill(KillReport(proof, took_s), is_canary_gone(remote, started.canary))
 

@@ -10,12 +10,13 @@ from stressor.common.clock import Clock
 from stressor.errors import ChannelClosed
 from stressor.guard import protocol
 from stressor.guard.pool import ARM_DEADLINE_S
-from stressor.guard.script import build_guard_command
+from stressor.guard.script import SCAN_LIMIT_S, build_guard_command
 from stressor.model import PROVEN, HostProof, Survivor
 from stressor.ssh.base import Channel, Remote, TimedOut, Unreachable
 
-DETECT_TIMEOUT_S = 6.0
-"""Three scans. A guard answers each within 2 s."""
+SCAN_WAIT_S = SCAN_LIMIT_S / 2
+"""Time for one scan on a full node. The guard's limit covers two."""
+DETECT_TIMEOUT_S = SCAN_WAIT_S
 RESCAN_INTERVAL_S = 2.0
 HEARTBEAT_TIMEOUT_S = 60.0
 """Drills send no heartbeats, and only the mechanism under test may trip the guard."""

@@ -27,6 +27,7 @@ from stressor.drill.workers import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.errors import ConfigError, KubeError, LockHeld, Refused
 from stressor.guard.cleanup import clean_up_host
 from stressor.guard.protocol import find_boot_id_problem
+from stressor.guard.script import KILL_LIMIT_S
 from stressor.kube.job import LoadRequirements, Manifest, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
@@ -49,7 +50,8 @@ class JobDrillTimeouts:
     """Timeouts in seconds.
 
     `pod_s`: from Job creation until the guard sees its process. `entry_s`: the entry point's timeout, long enough for a
-    pod to start. `load_s`: the Jobs' deadline. `delete_s`: namespace deletion.
+    pod to start. `load_s`: the Jobs' deadline. `exit_s`: from the entry point's timeout until the API reports the exit.
+    `delete_s`: namespace deletion.
     """
 
     api_s: float = API_DEADLINE_S
@@ -57,7 +59,8 @@ class JobDrillTimeouts:
     pod_s: float = 30.0
     entry_s: float = 12.0
     load_s: float = 75.0
-    proof_s: float = 10.0
+    exit_s: float = 10.0
+    proof_s: float = KILL_LIMIT_S
     delete_s: float = 30.0
     interrupted_delete_s: float = 3.0
     poll_s: float = 0.5
@@ -214,7 +217,7 @@ class JobDrill:
         jobs = {build_job_name(self._run_id, EXPIRING_STEP, self.hostname[host.name]): host for host in hosts}
         took_s: dict[str, float] = {}
         pods: dict[str, PodFacts] = {}
-        give_up_unix_s = end_by_unix_s + self.timeouts.proof_s
+        give_up_unix_s = end_by_unix_s + self.timeouts.exit_s
 
         def count_ended_pods() -> int:
             for pod in self.kube.list_pods(self._run_id, deadline_s=self.timeouts.api_s):

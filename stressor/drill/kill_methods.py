@@ -35,7 +35,7 @@ from stressor.drill.workers import INTERRUPTED_DETAIL, DrillWorkers
 from stressor.errors import ChannelClosed, RemoteError
 from stressor.guard.cleanup import clean_up_host
 from stressor.guard.pool import GuardPool
-from stressor.guard.script import build_guard_command
+from stressor.guard.script import KILL_LIMIT_S, build_guard_command
 from stressor.model import PROVEN, Host, HostProof, HostState
 from stressor.ssh import process
 from stressor.ssh.base import Remote
@@ -43,11 +43,10 @@ from stressor.ssh.base import Remote
 SCRIPT_POLL_S = 0.25
 """How often the remaining time is checked. It drops to zero on an interrupt."""
 ARM_WAIT_S = 25.0
-PROOF_WAIT_S = 10.0
-"""A guard reports survivors for the last time 5 s after its kill."""
+PROOF_WAIT_S = KILL_LIMIT_S
 QUIT_WAIT_S = 12.0
 SCRIPT_WAIT_S = float(CANARY_LIFETIME_S)
-"""All canaries have expired by then. The script gives each route at most 20 s."""
+"""All canaries have expired by then."""
 METHOD_TIMEOUT_S = 180.0
 """Longer than any method takes. Hosts that have not answered by then are reported as unverified."""
 INTERRUPTED_QUIT_WAIT_S = 1.0

@@ -15,7 +15,7 @@ from tests.support.fake_drill_host import BOOT_ID, HOST, FakeDrillHost, Sequenti
 from tests.support.fake_kube import ApiFault, FakeKube
 from tests.support.tolerations import list_posted_tolerations
 
-QUICK = JobDrillTimeouts(arm_s=0.2, pod_s=0.2, proof_s=0.3)
+QUICK = JobDrillTimeouts(arm_s=0.2, pod_s=0.2, exit_s=0.3, proof_s=0.3)
 RUN = "d0j"
 
 

@@ -10,7 +10,7 @@ from functools import partial
 from stressor.abort.kill import SshKiller
 from stressor.controller import events
 from stressor.controller.schedule import START_MARGIN_S
-from stressor.drill.kill_methods import ARM_WAIT_S, PROOF_WAIT_S, QUIT_WAIT_S
+from stressor.drill.kill_methods import ARM_WAIT_S, QUIT_WAIT_S
 from stressor.errors import ExitCode
 from stressor.guard.cleanup import clean_up_host
 from stressor.guard.pool import GuardPool
@@ -135,6 +135,8 @@ def _build_value(outcome: str, host: Host, value: float | None, reason: str) -> 
     return OutcomeValue(outcome, host.name, value, problem)
 
 
+PROOF_WAIT_S = 10.0
+"""A host whose guard has sent no proof by then also gets a kill over a new connection."""
 BENCHMARK_TIMEOUT_S = 60
 """A benchmark is killed after this time."""
 HEARTBEAT_TIMEOUT_S = 5.0
