@@ -93,9 +93,9 @@ def parse_facts(name: str, text: str) -> ScriptFacts | None:
         end = lines.index(f"end {name}", start)
     except ValueError:
         return None
-    values: dict[str, tuple[str, ...]] = {}
+    values: dict[str, list[str]] = {}
     for line in lines[start + 1 : end]:
         key, separator, value = line.partition("=")
         if separator:
-            values[key] = (*values.get(key, ()), value.strip())
-    return ScriptFacts(values)
+            values.setdefault(key, []).append(value.strip())
+    return ScriptFacts({key: tuple(items) for key, items in values.items()})

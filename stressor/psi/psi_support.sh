@@ -20,6 +20,6 @@ for what in cpu io memory; do
         echo "$what=$line"
     done
 done
-while read -r _ at type _; do
+grep -F ' /sys/fs/cgroup ' /proc/self/mounts </dev/null | while read -r _ at type _; do
     [ "$at" = /sys/fs/cgroup ] && echo "cgroup=$type"
-done </proc/self/mounts
+done

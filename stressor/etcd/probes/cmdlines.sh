@@ -7,6 +7,7 @@ print_cmdline() {
     $limit tr '\000\n' '\n ' 2>/dev/null <"/proc/$1/cmdline" | sed "s/^/argv:$1=/"
 }
 
+[ "$is_listing_complete" = yes ] || exit 1
 running "$ETCD" | while read -r pid _; do
     print_cmdline "$pid"
     $limit tr '\000\n' '\n ' 2>/dev/null <"/proc/$pid/environ" |
@@ -15,6 +16,6 @@ running "$ETCD" | while read -r pid _; do
         print_cmdline "$parent"
     done
 done
-running '(kube-apiserver|hyperkube)' | while read -r pid _; do
+running "$APISERVER" | while read -r pid _; do
     print_cmdline "$pid"
 done

@@ -56,4 +56,4 @@ candidates | sort -un | while read -r pid; do
 done
 # With hidepid, the processes of other users are invisible, and so is pid 1.
 grep -qs '' /proc/1/comm </dev/null && command -v cut >/dev/null && command -v sort >/dev/null &&
-    echo complete=yes
+    [ "$is_listing_complete" = yes ] && echo complete=yes

@@ -28,7 +28,7 @@ _UNIX = re.compile(r"(\d{9,11})(?:\.(\d{1,9}))?")
 _HOLDER = re.compile(r"([0-9]{1,10}) (.+)")
 _NO_WCHAN = ("", "0")
 
-HIDDEN_PROCESSES = "some processes could not be inspected; log in as root or use sudo"
+HIDDEN_PROCESSES = "some processes could not be inspected; log in as root or use sudo, or retry if the host is busy"
 """The problem to report for a scan without `sees_all`."""
 
 
@@ -69,8 +69,8 @@ class ProcessScan:
     """One scan of a host's /proc.
 
     `unix_s` is the host's wall clock; `unix_error_s` is non-zero if `date` reports whole seconds. `psi_us` is the total
-    full I/O stall time since boot. `disks` is keyed by major and minor number. If `sees_all` is False (no root),
-    `etcds` may be incomplete.
+    full I/O stall time since boot. `disks` is keyed by major and minor number. If `sees_all` is False (no root, or
+    a timeout), `etcds` may be incomplete.
     """
 
     unix_s: float | None
@@ -99,19 +99,29 @@ def parse_process_scan(text: str) -> ProcessScan | None:
         for line in facts.get_all("apiserver")
         if _is_in_host_network(facts, line.partition(" ")[0]) is not False
     ]
+    sockets = tuple(filter(None, map(_parse_socket, facts.get_all("tcp"))))
+    listening = frozenset(socket.inode for socket in sockets)
     return ProcessScan(
         unix_s,
         error_s,
         _parse_float(facts.get_last("uptime")),
         _parse_psi_total(facts.get_last("psi") or ""),
-        tuple(filter(None, map(_parse_socket, facts.get_all("tcp")))),
+        sockets,
         tuple(filter(None, map(_parse_lock, facts.get_all("lock")))),
-        tuple(_parse_etcd_process(facts, cmdlines, line) for line in _filter_etcd_servers(facts, cmdlines)),
-        facts.get_last("user") == "root" and not facts.get_all("hidden"),
+        tuple(_parse_etcd_process(facts, cmdlines, line, listening) for line in _filter_etcd_servers(facts, cmdlines)),
+        _has_seen_all_processes(facts, cmdlines),
         next(filter(None, servers), None),
         dict(_parse_diskstats(facts.get_all("disk"), facts.get_all("uncounted"))),
         {int(match[1]): match[2] for match in map(_HOLDER.match, facts.get_all("holder")) if match},
     )
+
+
+def _has_seen_all_processes(facts: ScriptFacts, cmdlines: ScriptFacts) -> bool:
+    if facts.get_last("user") != "root" or facts.get_all("hidden"):
+        return False
+    # Only its command line shows that a k3s process is the server. If those were cut off, etcd would look absent.
+    has_k3s = any(not line.endswith("/etcd") for line in facts.get_all("etcd"))
+    return bool(cmdlines.values) or not has_k3s
 
 
 def _parse_diskstats(rows: Iterable[str], uncounted: Iterable[str]) -> Iterable[tuple[tuple[int, int], DeviceCounters]]:
@@ -152,7 +162,7 @@ def _is_proxy(argv: Sequence[str], environment: Sequence[str]) -> bool:
     return parse_etcd_args(argv, environment).get("proxy") in ("on", "readonly")
 
 
-def _parse_etcd_process(facts: ScriptFacts, cmdlines: ScriptFacts, line: str) -> ScannedEtcd:
+def _parse_etcd_process(facts: ScriptFacts, cmdlines: ScriptFacts, line: str, listening: frozenset[str]) -> ScannedEtcd:
     pid = line.partition(" ")[0]
     shims = [_parse_process_info(facts, cmdlines, shim_line) for shim_line in facts.get_all(f"shim:{pid}")]
     log_path = facts.get_last(f"stderr:{pid}") or ""
@@ -160,7 +170,7 @@ def _parse_etcd_process(facts: ScriptFacts, cmdlines: ScriptFacts, line: str) ->
         _parse_process_info(facts, cmdlines, line) or ProcessInfo(int(pid), line.partition(" ")[2], 0),
         _parse_threads(facts.get_all(f"thread:{pid}")),
         _sum_io_bytes(facts.get_all(f"io:{pid}")),
-        frozenset(re.findall(r"\d+", " ".join(facts.get_all(f"owns:{pid}")))),
+        listening.intersection(re.findall(r"\d+", " ".join(facts.get_all(f"owns:{pid}")))),
         _is_in_host_network(facts, pid),
         log_path if log_path.startswith("/") else "",
         cmdlines.get_all(f"env:{pid}"),

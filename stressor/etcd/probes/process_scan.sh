@@ -5,6 +5,7 @@
 echo "unix=$(date +%s.%N </dev/null)"
 # Report etcd processes that cannot be inspected, so that they are not taken as absent.
 [ "$(id -u </dev/null)" = 0 ] && echo user=root
+[ "$is_listing_complete" = yes ] || echo hidden=all
 grep -Elsx 'etcd|k3s(-server)?' /proc/[0-9]*/comm </dev/null | while read -r file; do
     readlink "${file%comm}exe" >/dev/null 2>&1 </dev/null && continue
     { read -r stat <"${file%comm}stat"; } 2>/dev/null || continue
@@ -21,11 +22,7 @@ grep -s ' FLOCK ' /proc/locks </dev/null | sed 's/^/lock=/'
 grep -Es '^[0-9]+: FLOCK ' /proc/locks </dev/null | while read -r _ _ _ _ pid _; do
     { read -r name <"/proc/$pid/comm"; } 2>/dev/null && echo "holder=$pid $name"
 done
-listening=$(grep -hs ' 0A ' /proc/net/tcp /proc/net/tcp6 </dev/null)
-[ -n "$listening" ] && printf '%s\n' "$listening" | sed 's/^/tcp=/'
-inodes=$(printf '%s\n' "$listening" | while read -r _ _ _ _ _ _ _ _ _ inode _; do
-    echo "socket:[${inode:-none}]"
-done)
+grep -hs ' 0A ' /proc/net/tcp /proc/net/tcp6 </dev/null | sed 's/^/tcp=/'
 
 # print_process KIND PID FILE
 print_process() {
@@ -44,11 +41,12 @@ running "$ETCD" | while read -r pid file; do
     grep -Hs '' /proc/"$pid"/task/[0-9]*/stat /proc/"$pid"/task/[0-9]*/wchan </dev/null |
         sed "s/^/thread:$pid=/"
     grep -Es '^(read|write)_bytes' "/proc/$pid/io" </dev/null | sed "s/^/io:$pid=/"
+    # The parser picks the listeners. Matching two lists here would take busybox quadratic time.
     # shellcheck disable=SC2010
-    ls -ln "/proc/$pid/fd" 2>/dev/null | grep -F "$inodes" | sed "s/^.* -> /owns:$pid=/"
+    ls -ln "/proc/$pid/fd" 2>/dev/null | grep -F ' -> socket:[' | sed "s/^.* -> /owns:$pid=/"
     echo "stderr:$pid=$(readlink "/proc/$pid/fd/2" 2>/dev/null </dev/null)"
 done
-running '(kube-apiserver|hyperkube)' | while read -r pid file; do
+running "$APISERVER" | while read -r pid file; do
     print_process apiserver "$pid" "$file"
 done
 echo looked=yes

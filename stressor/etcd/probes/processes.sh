@@ -3,14 +3,28 @@
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
 # All k3s components are one executable. The parser identifies the server by its arguments.
-# shellcheck disable=SC2034 # the scripts after this one use it
 ETCD='(etcd|k3s|k3s-server)'
+APISERVER='(kube-apiserver|hyperkube)'
 
-# running PATTERN: `PID FILE` of each process whose executable matches. One ls reads all links without a fork
-# per process. -n avoids user name lookups, which may need a directory service that is down.
+# One ls reads all links without a fork per process. -n avoids user name lookups, which may need a directory service
+# that is down.
+executables=$(
+    {
+        $limit ls -ln /proc/[0-9]*/exe
+        echo "status=$?"
+    } 2>/dev/null | grep -E "^status=|/($ETCD|$APISERVER)"
+)
+# ls exits with 1 or 2 for a process without an executable. After any other failure, such as the timeout, a missing
+# etcd may still be running.
+# shellcheck disable=SC2034 # the scripts after this one use it
+case $executables in
+*status=[012]) is_listing_complete=yes ;;
+*) is_listing_complete=no executables='' ;;
+esac
+
+# running PATTERN: `PID FILE` of each process whose executable matches $ETCD or $APISERVER.
 running() {
-    # shellcheck disable=SC2012
-    $limit ls -ln /proc/[0-9]*/exe 2>/dev/null |
+    printf '%s\n' "$executables" |
         grep -E " -> .*/$1( \\(deleted\\))?\$" |
         while IFS= read -r line; do
             pid=${line#* /proc/}

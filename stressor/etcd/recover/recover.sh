@@ -177,24 +177,21 @@ list_owned_listeners() {
 
 # list_blocked_threads PID HOW: the threads that are `stopped`, or blocked on a `disk` or `pipe`, each with its context
 # switch count. An unchanged entry in a later call is the same wait.
-list_blocked_threads() {
-    # shellcheck disable=SC2045
-    for wa_tid in $(ls "/proc/$1/task" 2>/dev/null); do
-        wa_state='' wa_count='' wa_where=''
-        { read -r wa_where <"/proc/$1/task/$wa_tid/wchan"; } 2>/dev/null
-        while read -r wa_name wa_value _; do
-            case $wa_name in
-                State:) wa_state=$wa_value ;;
-                voluntary_ctxt_switches:) wa_count=$wa_value ;;
-            esac
-        done 2>/dev/null <"/proc/$1/task/$wa_tid/status"
+list_blocked_threads() (
+    cd "/proc/$1/task" 2>/dev/null || exit
+    set +f
+    # One grep for all threads: a shell reads a status file byte by byte, or once for each line.
+    grep -EHs '^(State|voluntary_ctxt_switches):' [0-9]*/status | while read -r wa_name wa_value _; do
+        case $wa_name in *:State:) wa_state=$wa_value && continue ;; esac
+        wa_tid=${wa_name%%/*} wa_where=''
+        { read -r wa_where <"$wa_tid/wchan"; } 2>/dev/null
         case $2:$wa_state:$wa_where in
             stopped:[Tt]:* | stopped:*refrigerator | stopped:*freezer_trap | disk:D:* | pipe:*pipe_write)
-                echo "$wa_tid:$wa_count"
+                echo "$wa_tid:$wa_value"
                 ;;
         esac
     done
-}
+)
 
 # is_still_wedged HOW PID PEER_PORT: true if the evidence from the diagnosis is still present. A disk may have
 # recovered.
@@ -210,12 +207,9 @@ is_still_wedged() {
     esac
     st_first=$(list_blocked_threads "$2" "$1")
     [ "$1" = stopped ] || sleep 2
-    # shellcheck disable=SC2046
-    set -- $(list_blocked_threads "$2" "$1")
-    for st_one in $st_first; do
-        case " $* " in *" $st_one "*) return 0 ;; esac
-    done
-    return 1
+    st_second=$(list_blocked_threads "$2" "$1")
+    st_unchanged=$(printf '%s\n' "$st_first" "$st_second" | sort | uniq -d)
+    [ -n "$st_unchanged" ]
 }
 
 # wait_for_close SECONDS INODE...: true once these sockets are closed. A child process may still hold them.
@@ -342,11 +336,16 @@ do_end_api() {
 do_socket() {
     renew_lease
     [ -S "$1" ] || reply "done" "socket is not there"
-    while read -r _ _ _ so_flags _ _ _ so_path; do
-        # 00010000: it listens (__SO_ACCEPTCON).
-        [ "$so_flags" = 00010000 ] || continue
-        case $so_path in "$1" | "/var$1" | "${1#/var}") reply "done" "socket is served, and left alone" ;; esac
-    done </proc/net/unix
+    # 00010000: it listens (__SO_ACCEPTCON). A table that could not be read does not show that the socket is stale.
+    so_listeners=$(grep -aF ' 00010000 ' /proc/net/unix)
+    [ "$?" -le 1 ] || reply failed "cannot read /proc/net/unix"
+    so_state=$(printf '%s\n' "$so_listeners" | {
+        while read -r _ _ _ _ _ _ _ so_path; do
+            case $so_path in "$1" | "/var$1" | "${1#/var}") exit ;; esac
+        done
+        echo stale
+    })
+    [ "$so_state" = stale ] || reply "done" "socket is served, and left alone"
     so_aside=$1.stressor-$(date -u +%Y%m%dT%H%M%SZ)
     mv -- "$1" "$so_aside" || reply failed "cannot be moved"
     reply "done" "socket moved to $so_aside"

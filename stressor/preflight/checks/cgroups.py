@@ -1,25 +1,29 @@
 """Check how the guard can kill a load cgroup on the host."""
 
 from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
+from stressor.common.host_scripts import LIST_MOUNTS
 from stressor.model import Host
 
 NAME = "cgroup"
 _CHECK = Check(NAME)
 _SCRIPT = """\
-while read -r _ at type opts _; do
-    case $type,$opts, in
-    cgroup2,*) echo "v2=$at" && v2=$at ;;
-    cgroup,*,freezer,*) echo "freezer_v1=$at" ;;
-    esac
-done </proc/self/mounts && echo mounts=read
-for file in "${v2:-/nowhere}"/*/cgroup.kill; do [ -e "$file" ] && echo "kill=$file"; done
-for file in "${v2:-/nowhere}"/*/cgroup.freeze; do [ -e "$file" ] && echo "freeze=$file"; done
+mounts=$(list_mounts ' cgroup2? ') && echo mounts=read
+printf '%s\\n' "$mounts" | {
+    while read -r _ at type opts _; do
+        case $type,$opts, in
+        cgroup2,*) echo "v2=$at" && v2=$at ;;
+        cgroup,*,freezer,*) echo "freezer_v1=$at" ;;
+        esac
+    done
+    for file in "${v2:-/nowhere}"/*/cgroup.kill; do [ -e "$file" ] && echo "kill=$file" && break; done
+    for file in "${v2:-/nowhere}"/*/cgroup.freeze; do [ -e "$file" ] && echo "freeze=$file" && break; done
+}
 """
 
 
 def build_command(host: Host) -> tuple[str, ...]:
     """List the cgroup mounts and the files that a kill would write."""
-    return build_script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, LIST_MOUNTS + _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:

@@ -6,7 +6,7 @@ from stressor.model import Host
 NAME = "flush-count"
 _CHECK = Check(NAME)
 _SCRIPT = """\
-while IFS= read -r line; do echo "disk=$line"; done </proc/diskstats
+sed 's/^/disk=/' /proc/diskstats </dev/null
 """
 FIELDS_WITH_FLUSH = 20
 """Flush requests and their time are fields 19 and 20 of a line, since Linux 5.5

@@ -9,6 +9,7 @@ NAME = "own-name"
 _CHECK = Check(NAME)
 _MAX_HOSTNAME_LENGTH = 64
 """HOST_NAME_MAX on Linux."""
+# After `-s KILL`, the timeout of GNU and busybox exits with 137, and that of uutils with 124.
 _SCRIPT = """\
 name=$(hostname 2>/dev/null </dev/null) || name=$(cat /proc/sys/kernel/hostname)
 echo "name=$name"
@@ -18,7 +19,7 @@ echo "name=$name"
 done </etc/hosts
 command -v timeout >/dev/null 2>&1 && {
     { timeout -s KILL 3 getent hosts "$name" >/dev/null </dev/null; } 2>/dev/null
-    [ "$?" -eq 137 ] && echo lookup=slow
+    case $? in 124 | 137) echo lookup=slow ;; esac
 }
 while read -r word rest; do
     [ "$word" = nameserver ] && echo "resolver=$rest"

@@ -1,6 +1,7 @@
 """Check the guard's privileges: root, OOM killer exemption and a higher priority than the load."""
 
 from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
+from stressor.common.host_scripts import LIST_MOUNTS
 from stressor.model import Host
 
 NAME = "privileges"
@@ -10,16 +11,19 @@ _SCRIPT = """\
 echo "uid=$(id -u 2>/dev/null </dev/null)"
 sh -c 'echo -1000 >/proc/$$/oom_score_adj && read -r now </proc/$$/oom_score_adj &&
     echo "oom=$now"' 2>/dev/null </dev/null
-for tool in chrt nice; do
-    command -v "$tool" >/dev/null 2>&1 && echo "$tool=found" || echo "$tool=missing"
+list_mounts ' cgroup2? ' | while read -r _ at type opts _; do
+    controllers=''
+    case $type,$opts, in
+    cgroup,rw*,cpu,*) controllers=cpu ;;
+    cgroup2,rw,*) { read -r controllers <"$at/cgroup.subtree_control"; } 2>/dev/null ;;
+    esac
+    case " $controllers " in *' cpu '*) [ -w "$at" ] && echo "cpu_cgroup=$at" ;; esac
 done
-chrt -f 1 true >/dev/null 2>&1 </dev/null && echo fifo=granted
-echo "niceness=$(nice -n -20 nice 2>/dev/null </dev/null)"
 """
 
 
 def build_command(host: Host) -> tuple[str, ...]:
-    return build_script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, LIST_MOUNTS + _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:
@@ -45,12 +49,13 @@ def _check_oom_score(reading: HostReading) -> CheckFinding:
 
 
 def _check_priority(reading: HostReading) -> CheckFinding:
-    """Real-time priority is best effort: CONFIG_RT_GROUP_SCHED causes EPERM in a cgroup (systemd #329)."""
-    facts = reading.facts
-    if facts.get_last("fifo"):
-        return _CHECK.ok("real-time priority is granted", reading.host)
-    reason = "chrt is missing" if facts.get_last("chrt") == "missing" else "real-time priority is refused"
-    if facts.get_last("niceness") == "-20":
-        return _CHECK.ok(f"nice -20 is granted ({reason})", reading.host)
-    text = f"the guard cannot raise its priority ({reason}): a kill may be slow"
-    return _CHECK.warn(text, "grant CAP_SYS_NICE and install util-linux", reading.host, code="priority-denied")
+    """PASS if the guard can create its cgroup with the top CPU weight.
+
+    Nothing else puts a scan ahead of the load: niceness has no effect across cgroups, and scans never run at real-time
+    priority.
+    """
+    if reading.facts.get_last("cpu_cgroup"):
+        return _CHECK.ok("the guard can raise its CPU weight", reading.host)
+    text = "the guard cannot raise its CPU weight (no writable cpu cgroup): a kill may be slow"
+    remedy = "mount the cgroup filesystem read-write, with the cpu controller enabled"
+    return _CHECK.warn(text, remedy, reading.host, code="priority-denied")

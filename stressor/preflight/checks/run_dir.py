@@ -1,15 +1,16 @@
 """Check that the guard can write its state to /run, and that /run is in memory."""
 
 from stressor.common.checks import Check, CheckFinding, HostReading, build_script_argv
+from stressor.common.host_scripts import LIST_MOUNTS
 from stressor.model import Host
 
 NAME = "run-folder"
 _CHECK = Check(NAME)
 # A write to /run goes to the last mount on /run, or else to the mount on /.
 _SCRIPT = """\
-while read -r _ at type opts _; do
+list_mounts ' /(run)? ' | while read -r _ at type opts _; do
     case $at in / | /run) echo "$at=$type ${opts%%,*}" ;; esac
-done </proc/self/mounts
+done
 probe=/run/.stressor-preflight.$$
 error=$( { echo x >"$probe"; } 2>&1 </dev/null) && echo write=ok || echo "write=$error"
 rm -f -- "$probe"
@@ -19,7 +20,7 @@ _MEMORY_FILESYSTEMS = ("tmpfs", "ramfs")
 
 def build_command(host: Host) -> tuple[str, ...]:
     """Read the mount for /run, and write and remove a test file."""
-    return build_script_argv(NAME, _SCRIPT)
+    return build_script_argv(NAME, LIST_MOUNTS + _SCRIPT)
 
 
 def evaluate_reading(reading: HostReading) -> tuple[CheckFinding, ...]:

@@ -160,6 +160,7 @@ def _report_unknown(attempt: LoginAttempt, reason: str, remedy: str) -> CheckFin
 
 NAME = "sshd"
 _SSHD = Check(NAME)
+# After `-s KILL`, the timeout of GNU and busybox exits with 137, and that of uutils with 124.
 _SSHD_SCRIPT = """\
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 5'
@@ -167,7 +168,7 @@ $limit sshd -T 2>/dev/null </dev/null | while read -r key value; do
     echo "$key=$value"
     [ "$key $value" = 'usedns yes' ] && [ -n "$limit" ] || continue
     { timeout -s KILL 3 getent hosts 192.0.2.1 >/dev/null </dev/null; } 2>/dev/null
-    [ "$?" -eq 137 ] && echo 'stressor-lookup=slow'
+    case $? in 124 | 137) echo 'stressor-lookup=slow' ;; esac
 done
 """
 _STARTUPS = re.compile(r"(\d{1,9}):(\d{1,9}):(\d{1,9})")

@@ -47,6 +47,13 @@ def test_stopped_member_has_all_threads_in_state_t() -> None:
     assert member.threads_again == member.threads
 
 
+def test_i11_k3s_without_command_lines_is_not_taken_as_absent() -> None:
+    scan = "stressor-facts process_scan\nuser=root\netcd=7 /bin/k3s\nlooked=yes\nend process_scan\n"
+    truncated = scan + "stressor-facts cmdlines\nargv:7=k3s server\n"
+    assert not probes_host.parse_process_scan(truncated).sees_all
+    assert probes_host.parse_process_scan(truncated + "end cmdlines\n").sees_all
+
+
 def test_listener_reports_its_accept_queue() -> None:
     member = build_member_facts("n2", build_responses())
     assert member.listeners == (Listener(22379, 0, 812), Listener(22380, 5, 812))

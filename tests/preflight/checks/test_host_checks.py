@@ -88,9 +88,9 @@ def test_root_privileges_are_reported_separately() -> None:
     assert list_levels_and_texts("privileges", text) == [
         (PASS, "root"),
         (WARN, "oom_score_adj -1000 was refused: the OOM killer may kill the guard"),
-        (PASS, "real-time priority is granted"),
+        (PASS, "the guard can raise its CPU weight"),
     ]
-    assert evaluate_output("privileges", text.replace("chrt=", "oom=-1000\nchrt="))[1].level is PASS
+    assert evaluate_output("privileges", text.replace("uid=", "oom=-1000\nuid="))[1].level is PASS
 
 
 def test_non_root_user_fails() -> None:
@@ -98,11 +98,9 @@ def test_non_root_user_fails() -> None:
     assert levels == [FAIL, WARN, WARN]
 
 
-def test_nice_is_enough_where_real_time_is_refused() -> None:
-    text = read_fixture("privileges-root").replace("fifo=granted\n", "")
-    assert list_levels_and_texts("privileges", text)[2] == (PASS, "nice -20 is granted (real-time priority is refused)")
-    missing = text.replace("chrt=found", "chrt=missing")
-    assert list_levels_and_texts("privileges", missing)[2] == (PASS, "nice -20 is granted (chrt is missing)")
+def test_nice_does_not_replace_a_cpu_cgroup() -> None:
+    text = read_fixture("privileges-root").replace("cpu_cgroup=/sys/fs/cgroup/cpu", "niceness=-20")
+    assert evaluate_output("privileges", text)[2].code == "priority-denied"
     assert evaluate_output("privileges", text.replace("uid=0", "uid="))[0].unknown
 
 

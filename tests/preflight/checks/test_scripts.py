@@ -76,6 +76,7 @@ REPLACEABLE_PARTS = {
     "settings": "$limit sshd -T",
     "resolver": "getent hosts 192.0.2.1",
     "patience": "-s KILL 3",
+    "mounts": "/proc/self/mounts",
     "rancher": "/etc/rancher",
     "backups": "/var/backups",
     "own_name": 'getent hosts "$name"',
@@ -99,6 +100,29 @@ def test_slow_hostname_lookup_is_detected(shell: str) -> None:
     parsed = run_script(shell, "own-name", own_name="sleep 9", patience="-s KILL 0.2")
     assert parsed["lookup"] == ("slow",)
     assert "lookup" not in run_script(shell, "own-name", own_name="false")
+
+
+def test_exit_code_of_uutils_timeout_counts_as_a_slow_lookup() -> None:
+    expired = "sh -c 'exit 124'"
+    assert "lookup" in run_script("sh", "own-name", own_name=expired)
+    assert "stressor-lookup" in run_script("sh", "sshd", settings="echo usedns yes", resolver=expired)
+
+
+@pytest.mark.parametrize(
+    ("mount", "controllers", "is_usable"),
+    [
+        ("cgroup rw,relatime,cpu,cpuacct", "", True),
+        ("cgroup rw,cpuset", "", False),
+        ("cgroup ro,cpu", "", False),
+        ("cgroup2 rw", "cpuset cpu io", True),
+        ("cgroup2 rw", "cpuset io", False),
+        ("cgroup2 ro", "cpu", False),
+    ],
+)
+def test_cpu_weight_needs_a_writable_cpu_controller(mount, controllers, is_usable, tmp_path) -> None:
+    (tmp_path / "mounts").write_text(f"cgroup {tmp_path} {mount} 0 0\n")
+    (tmp_path / "cgroup.subtree_control").write_text(f"{controllers}\n")
+    assert ("cpu_cgroup" in run_script("sh", "privileges", mounts=str(tmp_path / "mounts"))) is is_usable
 
 
 @pytest.mark.parametrize("shell", [shell for shell in SHELLS if shutil.which(shell)])
