@@ -179,7 +179,7 @@ is_key_changed() {
 explain_missing_proof() {
     case $1 in
     255) ;;
-    124 | 137) SILENT="no proof; killed or $limit_s s timeout" ;;
+    137) SILENT="no proof; killed or $limit_s s timeout" ;;
     *) SILENT="no proof, exit $1" ;;
     esac
 }
