@@ -42,9 +42,9 @@ DEAD = HostProof("node1", HostState.STOPPED, 5, (), 0.4)
 class BackgroundClient:
     """Sends an abort request from a thread and queues the replies."""
 
-    def __init__(self, path: Path, *, run: str = "r1", limit_s: float = WAIT_S) -> None:
+    def __init__(self, path: Path, *, run: str = "r1", limit_s: float = WAIT_S, request=REQUEST) -> None:
         self.messages: queue.SimpleQueue[ControlMessage] = queue.SimpleQueue()
-        argv = (path, run, REQUEST, limit_s, self.messages.put)
+        argv = (path, run, request, limit_s, self.messages.put)
         threading.Thread(target=request_abort, args=argv, daemon=True).start()
 
     def next_message(self) -> ControlMessage:
@@ -365,3 +365,9 @@ def test_run_exits_although_socket_disk_hangs(tmp_path: Path) -> None:
             freeze()
             process.communicate("go\n", timeout=40)
         assert process.returncode == 98
+
+
+@pytest.mark.parametrize(("reason", "is_automatic"), [("operator", False), ("recover", True)])
+def test_i12_request_from_recover_is_marked_automatic(run, tmp_path, reason, is_automatic):
+    BackgroundClient(tmp_path / "control.sock", request=AbortRequest("ann", "desk", reason))
+    assert run.events.get(timeout=WAIT_S).is_automatic is is_automatic
