@@ -13,11 +13,13 @@ from functools import partial
 from typing import assert_never
 
 from stressor.abort.route_history import RouteHistory
+from stressor.abort.scan_deadline import ScanDeadline
 from stressor.abort.staging import ProofQueue, run_staged_kill
 from stressor.guard import protocol
 from stressor.guard.script import build_kill_command
 from stressor.model import PROVEN, Host, HostProof, HostState
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
+from stressor.ssh.command import OutputReporting
 from stressor.ssh.dialer import (
     STAGGER_S,
     Dialer,
@@ -31,7 +33,7 @@ from stressor.ssh.handshake_limit import HandshakeLimited
 from stressor.ssh.routing import DETOUR_REASONS, RouteCandidate, get_openssh_fallback, list_detours, list_direct_routes
 
 KILL_DEADLINE_S = 8.0
-"""Covers the login, the kill, and the survivor reports up to the one at 5 s."""
+"""Covers the login, the kill, and the survivor reports up to the one at 5 s. ScanDeadline extends it."""
 _OVERRUN_S = 2.0
 """A backend that overruns its deadline by more than this is considered stuck."""
 _DECISIVE = PROVEN | {HostState.SURVIVORS}
@@ -205,7 +207,9 @@ def _call_and_close(remote: Remote, progress: RouteProgress, call: _RemoteCall) 
         remote.close()
 
 
-def _run_command(argv: tuple[str, ...], remote: Remote, _progress: RouteProgress) -> CommandOutcome:
+def _run_command(argv: tuple[str, ...], remote: Remote, progress: RouteProgress) -> CommandOutcome:
+    if isinstance(remote, OutputReporting):
+        return remote.run_until(argv, ScanDeadline(KILL_DEADLINE_S, progress.record_progress))
     return remote.run(argv, deadline_s=KILL_DEADLINE_S)
 
 
@@ -213,7 +217,9 @@ def _run_in_stages(
     argv: tuple[str, ...], proofs: ProofQueue, remote: Remote, progress: RouteProgress
 ) -> CommandOutcome:
     name = remote.host.name
-    outcome = run_staged_kill(remote, argv, KILL_DEADLINE_S, lambda: progress.wait_in_queue(proofs.hold_turn(name)))
+    outcome = run_staged_kill(
+        remote, argv, KILL_DEADLINE_S, lambda: progress.wait_in_queue(proofs.hold_turn(name)), progress.record_progress
+    )
     proofs.stop_waiting_for(name)
     return outcome
 

@@ -11,6 +11,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager
 
+from stressor.abort.scan_deadline import ScanDeadline
 from stressor.common.concurrency import Deadline
 from stressor.errors import ChannelClosed
 from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
@@ -20,10 +21,10 @@ KILL_SENT_LINE = "! kill-sent"
 PROOF_WAIT_S = 20.0
 """Must match `kill_before_proof` in guard/kill.sh."""
 KILL_WAIT_S = 2.0
-"""The limit of a scan. A host that needs longer is asked for its proof at once, and kills again."""
+"""A host that needs longer for its first scan is asked for its proof at once. It finishes that scan first."""
 MIN_QUIET_S = 0.1
 MIN_PROOFS = 8
-"""The concurrent proofs at the start. Two cores finish this many well within a scan's limit."""
+"""The concurrent proofs at the start. Two cores finish this many within a second or two."""
 SLOW_PROOF_S = 1.0
 """A proof takes about 0.4 s on an idle host."""
 STUCK_PROOF_S = 2.0
@@ -94,9 +95,13 @@ class ProofQueue:
 
 
 def run_staged_kill(
-    remote: Remote, argv: Sequence[str], deadline_s: float, hold_turn: Callable[[], AbstractContextManager[object]]
+    remote: Remote,
+    argv: Sequence[str],
+    deadline_s: float,
+    hold_turn: Callable[[], AbstractContextManager[object]],
+    on_progress: Callable[[], None] = lambda: None,
 ) -> CommandOutcome:
-    """Run a staged kill command. The time spent waiting in `hold_turn` does not count against `deadline_s`."""
+    """Run a staged kill command. Waiting in `hold_turn`, or for a scan that advances, extends `deadline_s`."""
     deadline = Deadline.after(deadline_s)
     channel = remote.open_channel(argv, deadline_s=deadline_s)
     if isinstance(channel, Unreachable | TimedOut):
@@ -109,7 +114,7 @@ def run_staged_kill(
             # A host that could not wait has closed the channel. Its proof is still there to be read.
             with contextlib.suppress(ChannelClosed):
                 channel.send("prove")
-            reader.read_until(Deadline.after(remaining_s))
+            reader.read_until(ScanDeadline(remaining_s, on_progress))
     if reader.close_reason is None:
         return TimedOut(remote.host.name, deadline_s, bytes(reader.output))
     # A host that began to answer is unverified, not unreachable: only an unreachable one may be fenced.
@@ -140,6 +145,7 @@ class _OutputReader:
                 break
             if len(self.output) < OUTPUT_LIMIT_BYTES:
                 self.output += "".join(f"{line}\n" for line in lines).encode()
+            deadline.observe_output(self.output)
             if wanted in lines:
                 return True
         return False

@@ -26,7 +26,7 @@ def now_s() -> float:
     return time.clock_gettime(_CLOCK_ID)
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class Deadline:
     """A point in time on the clock of `now_s`, and the start of the wait for it."""
 
@@ -47,6 +47,9 @@ class Deadline:
 
     def elapsed_s(self) -> float:
         return now_s() - self.started_s
+
+    def observe_output(self, output: bytearray) -> None:
+        """Receive a command's output so far. A subclass may move the deadline if the output shows progress."""
 
 
 class DeadlineExceeded(Exception):
@@ -72,8 +75,10 @@ class TimedCall(Generic[T]):
     def wait(self, deadline: Deadline) -> T:
         """Return the call's value or raise its exception. Raises DeadlineExceeded `GRACE_S` after the deadline."""
         threading.Thread(target=self._run, name="stressor-remote", daemon=True).start()
-        if not self._done.wait(deadline.remaining_s() + GRACE_S) and self._try_abandon():
-            raise DeadlineExceeded
+        while not self._done.wait(deadline.remaining_s() + GRACE_S):
+            # The deadline may have moved during the wait.
+            if now_s() >= deadline.at_s + GRACE_S / 2 and self._try_abandon():
+                raise DeadlineExceeded
         if self._error is not None:
             raise self._error
         return self._value  # type: ignore[return-value]  # set whenever _error is not

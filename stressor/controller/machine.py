@@ -49,8 +49,8 @@ SILENCE_LIMIT_S = 3.0
 LATENESS_LIMIT_S = 1.0
 """A longer delay may mean that the operator's machine was suspended."""
 LOADING_SCAN_PERIOD_S = 10.0
-"""Scan interval once load runs on all hosts. A scan costs a host 20 to 90 ms of CPU, and monitoring may use 1 % of a
-core (I10)."""
+"""Scan interval once load runs on all hosts. The guard then reads only the load and new processes, because
+monitoring may use 1 % of a core (I10)."""
 
 
 def start_run(plan: Plan) -> Decision:

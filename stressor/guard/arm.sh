@@ -91,7 +91,7 @@ prepare_run_dir() {
     create_canary || return 1
     rm -f -- "$DIR/events" "$DIR/jobs" "$DIR/idle" "$DIR/killed" "$DIR/proof" "$DIR/frozen" "$DIR/overdue"
     set +f
-    rm -f -- "$DIR"/answer.[0-7]
+    rm -f -- "$DIR"/answer.[0-7] "$DIR/kill.job"
     set -f
     mkfifo "$DIR/events" "$DIR/jobs" "$DIR/idle" || return 1
     # For a one-shot kill that cannot fork.
@@ -131,6 +131,7 @@ arm() {
     start_host_timer
     exec 7<>"$DIR/jobs" 8<>"$DIR/events" 9<>"$DIR/idle"
     read_known_cgroups
+    begin_pid_window
     ARM_SEQ=$1
     shift
     enable_limits "$@"
@@ -143,10 +144,11 @@ arm() {
 await_arm() {
     identify_self
     find_cgroup_mounts
-    detect_limits
+    tasks_max
+    detect_timeout
     now
-    KNOWN='' KILLED='' TALLY='' REPS='' TRIPPED='' QUEUE='' JOBS=0 WORKER_FLOOR=0 OVERDUE_JOB=0 REPORT_AT=''
-    NEXT_LATE=0 NEXT_CHECK=0
+    TALLY='' REPS='' TRIPPED='' QUEUE='' JOBS=0 WORKER_FLOOR=0 OVERDUE_JOB=0 REPORT_AT=''
+    NEXT_LATE=0 NEXT_CHECK=0 OBSERVED_JOB='' IS_SCAN_HELD=no
     FROZEN='' FROZEN_V2='' GONE=no READER_GONE=0 TIMER=missing EVENT='' ARMED=0 KILLED_AT=0
     while IFS= read -r aw_line <&3; do
         # shellcheck disable=SC2086

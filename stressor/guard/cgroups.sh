@@ -6,26 +6,34 @@
 # find_cgroup_mounts -> FREEZER_MNT BLKIO_MNT PIDS_MNT CPU_MNT V2_MNT (empty if not mounted).
 find_cgroup_mounts() {
     FREEZER_MNT='' BLKIO_MNT='' PIDS_MNT='' CPU_MNT='' V2_MNT=''
-    while read -r lib_x mo_at mo_type mo_opts lib_x; do
-        case $mo_type,$mo_at in *\\*) continue ;; cgroup*) ;; *) continue ;; esac
-        case $mo_type,$mo_opts, in
-        cgroup2,*) V2_MNT=${V2_MNT:-$mo_at} ;;
-        cgroup,*,freezer,*) FREEZER_MNT=${FREEZER_MNT:-$mo_at} ;;
-        esac
-        case $mo_type,$mo_opts, in cgroup,*,blkio,*) BLKIO_MNT=${BLKIO_MNT:-$mo_at} ;; esac
-        case $mo_type,$mo_opts, in cgroup,*,pids,*) PIDS_MNT=${PIDS_MNT:-$mo_at} ;; esac
-        case $mo_type,$mo_opts, in cgroup,*,cpu,*) CPU_MNT=${CPU_MNT:-$mo_at} ;; esac
-    done </proc/self/mounts
+    read_cgroup_paths /proc/self
+    find_line /proc/self/mounts ' cgroup' note_cgroup_mount
+    return 0
 }
 
-# read_cgroup_paths BASE -> IN_FREEZER IN_BLKIO IN_PIDS IN_V2 IN_ALL, read from /proc/PID/cgroup. Paths are never
+# note_cgroup_mount SOURCE POINT TYPE OPTIONS: true once every hierarchy that this process is in has a mount. They come
+# early in the table, and the rest of it would delay the kill.
+note_cgroup_mount() {
+    case $2 in *\\*) return 1 ;; esac
+    [ "$3" != cgroup2 ] || V2_MNT=${V2_MNT:-$2}
+    case $3,$4, in cgroup,*,freezer,*) FREEZER_MNT=${FREEZER_MNT:-$2} ;; esac
+    case $3,$4, in cgroup,*,blkio,*) BLKIO_MNT=${BLKIO_MNT:-$2} ;; esac
+    case $3,$4, in cgroup,*,pids,*) PIDS_MNT=${PIDS_MNT:-$2} ;; esac
+    case $3,$4, in cgroup,*,cpu,*) CPU_MNT=${CPU_MNT:-$2} ;; esac
+    nc_wanted=${IN_V2:+2}${IN_FREEZER:+f}${IN_BLKIO:+b}${IN_PIDS:+p}${IN_CPU:+c}
+    nc_found=${V2_MNT:+2}${FREEZER_MNT:+f}${BLKIO_MNT:+b}${PIDS_MNT:+p}${CPU_MNT:+c}
+    [ -n "$nc_wanted" ] && [ "$nc_found" = "$nc_wanted" ]
+}
+
+# read_cgroup_paths BASE -> IN_FREEZER IN_BLKIO IN_PIDS IN_CPU IN_V2 IN_ALL, from /proc/PID/cgroup. Paths are never
 # derived from a pod UID: cgroup drivers differ, and a wrong guess would look like an empty cgroup.
 read_cgroup_paths() {
-    IN_FREEZER='' IN_BLKIO='' IN_PIDS='' IN_V2='' IN_ALL=''
+    IN_FREEZER='' IN_BLKIO='' IN_PIDS='' IN_CPU='' IN_V2='' IN_ALL=''
     {
         while IFS=: read -r lib_x pt_names pt_path; do
             IN_ALL="$IN_ALL $pt_path "
-            case ,$pt_names, in ,,) IN_V2=$pt_path ;; *,freezer,* | *,blkio,* | *,pids,*)
+            case ,$pt_names, in ,,) IN_V2=$pt_path ;; *,freezer,* | *,blkio,* | *,pids,* | *,cpu,*)
+                case ,$pt_names, in *,cpu,*) IN_CPU=$pt_path ;; esac
                 case ,$pt_names, in *,freezer,*) IN_FREEZER=$pt_path ;; esac
                 case ,$pt_names, in *,blkio,*) IN_BLKIO=$pt_path ;; esac
                 case ,$pt_names, in *,pids,*) IN_PIDS=$pt_path ;; esac
@@ -60,7 +68,13 @@ list_cgroup_pids() {
         set -- $LISTED
         LISTED=$*
     else
-        { while read -r ls_pid; do LISTED="$LISTED $ls_pid"; done <"$1/cgroup.procs"; } 2>/dev/null
+        # Extend a short string, because each append copies it.
+        ls_part=''
+        { while read -r ls_pid; do
+            ls_part="$ls_part $ls_pid"
+            [ "${#ls_part}" -lt 1000 ] || LISTED=$LISTED$ls_part ls_part=''
+        done <"$1/cgroup.procs"; } 2>/dev/null
+        LISTED=$LISTED$ls_part
     fi
     return 0
 }
@@ -88,8 +102,8 @@ cgroup_of() {
 
 # is_confirmed_cgroup DIR: true if DIR contains PID, or was already confirmed for another process.
 is_confirmed_cgroup() {
-    case "${CONFIRMED_CGROUPS:-} " in *" $1 "*) return 0 ;; esac
-    has_cgroup_pid "$1" "$PID" && CONFIRMED_CGROUPS="${CONFIRMED_CGROUPS:-} $1"
+    set_has CONFIRMED_CGROUPS "$1" && return 0
+    has_cgroup_pid "$1" "$PID" && set_add CONFIRMED_CGROUPS "$1"
 }
 
 # list_cgroup_tree DIR -> TREE (DIR and its descendants), PIDS (all their processes), ODD (yes if a descendant has an
@@ -119,7 +133,7 @@ list_cgroup_tree() {
 # process outside this PID namespace is listed as 0 and never qualifies.
 is_load_only() {
     list_cgroup_tree "$1"
-    LOOKED_AT=$1 QUALIFIED='' wh_all=yes
+    LOOKED_AT=$1 QUALIFIED='' wh_part='' wh_all=yes
     [ "$ODD" = no ] || wh_all=no
     for wh_pid in $PIDS; do
         case $wh_pid in 0 | 1 | "$$" | "$ME") wh_all=no && continue ;; esac
@@ -127,11 +141,13 @@ is_load_only() {
         # shellcheck disable=SC3013
         if [ "/proc/$wh_pid/ns/mnt" -ef "${NEAR:-/none}/ns/mnt" ] || is_run_scope "$1" ||
             is_load_process "/proc/$wh_pid"; then
-            QUALIFIED="$QUALIFIED $wh_pid"
-        elif pstat "/proc/$wh_pid" && [ -e "/proc/$wh_pid/ns/mnt" ]; then
+            wh_part="$wh_part $wh_pid"
+            [ "${#wh_part}" -lt 1000 ] || QUALIFIED=$QUALIFIED$wh_part wh_part=''
+        elif [ -e "/proc/$wh_pid/ns/mnt" ]; then
             wh_all=no
         fi
     done
+    QUALIFIED=$QUALIFIED$wh_part
     if [ -n "${NEAR:-}" ] && ! has_own_ns "$NEAR"; then
         # Its PID now belongs to a host process, so the shortcut was not valid.
         NEAR=''
@@ -174,13 +190,22 @@ lift_blkio_limits() {
     return 0
 }
 
-# kill_pids PID...: send SIGKILL and add each PID to KILLED once.
+# kill_pids PID...: send SIGKILL, and record each PID that received it.
 kill_pids() {
     for sh_pid in "$@"; do
         case $sh_pid in '' | 0 | 1 | *[!0-9]*) continue ;; esac
-        { kill -9 "$sh_pid"; } 2>/dev/null || continue
-        case " $KILLED " in *" $sh_pid "*) ;; *) KILLED="$KILLED $sh_pid" ;; esac
+        kill -9 "$sh_pid" && record_killed "$sh_pid"
+    done 2>/dev/null
+    return 0
+}
+
+# record_killed PID...: add them to the set KILLED, and to the file $TALLY, if set. The count then survives if this
+# shell hangs and is killed.
+record_killed() {
+    for rk_pid in "$@"; do
+        set_add KILLED "$rk_pid" && [ -n "${TALLY:-}" ] && { echo "$rk_pid" >>"$TALLY"; } 2>/dev/null
     done
+    return 0
 }
 
 # kill_if_same BASE START: kill it unless the PID has been reused.
@@ -227,11 +252,9 @@ kill_v1() {
 kill_v2() {
     # shellcheck disable=SC2086
     lift_io_limits_v2 $TREE
-    k2_pids=$PIDS
     if put "$1/cgroup.kill" 1; then
-        for k2_pid in $k2_pids; do
-            case " $KILLED " in *" $k2_pid "*) ;; *) KILLED="$KILLED $k2_pid" ;; esac
-        done
+        # shellcheck disable=SC2086
+        record_killed $PIDS
     else
         FROZEN_V2=$1
         record_frozen "$1"

@@ -13,12 +13,6 @@ say() {
     echo "$1" 2>/dev/null
 }
 
-# is_child_alive PID: true if this child is alive. `kill -0` would accept a zombie, which dash does not reap while it
-# runs only builtins. A reused PID has a different parent.
-is_child_alive() {
-    read_parent "$1" && [ "$P_PPID" = "$MAIN" ] && case $P_STATE in Z | X | x) false ;; esac
-}
-
 reader() {
     trap - EXIT TERM
     exec >/dev/null
@@ -49,175 +43,38 @@ ticker() {
     done
 }
 
-start_worker() {
-    worker &
-    WORKER=$!
-}
-
-# queue_job WHAT SEQ [ORDERED [ASKED]]: queue a job for the worker. QUEUE holds "ID:WHAT:SEQ:ORDERED:ASKED" entries.
-queue_job() {
-    JOBS=$((JOBS + 1))
-    QUEUE="$QUEUE $JOBS:$1:$2:${3:-$NOW}:${4:-$NOW}"
-    echo "job $JOBS $1 ${3:-$NOW}" >&7
-}
-
-parse_queue_entry() {
-    Q_ID=${1%%:*} fi_rest=${1#*:}
-    Q_WHAT=${fi_rest%%:*} fi_rest=${fi_rest#*:}
-    Q_SEQ=${fi_rest%%:*} fi_rest=${fi_rest#*:}
-    Q_ORDERED=${fi_rest%%:*} Q_ASKED=${fi_rest#*:}
-}
-
-# forward_job_result ID: forward the worker's result. The worker may be several jobs ahead, so results rotate through
-# eight files. A file counts only if it ends with its job ID.
-forward_job_result() {
-    # shellcheck disable=SC2086
-    set -- "$1" $QUEUE
-    [ "$#" -ge 2 ] || return 0
-    parse_queue_entry "$2"
-    [ "$Q_ID" = "$1" ] || return 0
-    shift 2
-    QUEUE=$*
-    case $Q_WHAT in watch | prove) [ "$Q_ID" -gt "$OVERDUE_JOB" ] || { restart_next_timeout && return 0; } ;; esac
-    an_state=UNVERIFIED an_text='' an_line=''
-    { while IFS= read -r an_line && [ "$an_line" != "end $Q_ID" ]; do
-        an_text="$an_text$an_line
-"
-    done <"$DIR/answer.$((Q_ID % 8))"; } 2>/dev/null
-    if [ "$an_line" = "end $Q_ID" ]; then
-        an_ifs=$IFS
-        IFS='
-'
-        # shellcheck disable=SC2086
-        set -- $an_text
-        IFS=$an_ifs
-        for an_line in "$@"; do
-            case $an_line in
-            survivor\ * | watch\ *) say "! ${an_line%% *} $Q_SEQ ${an_line#* }" ;;
-            late\ n=0) ;;
-            late\ *)
-                put "$DIR/proof" LATE
-                say "! $an_line"
-                ;;
-            proof\ *)
-                an_state=${an_line#*state=}
-                an_state=${an_state%% *}
-                say "! proof $Q_SEQ ${an_line#* }"
-                # A proof requested after the kill replaces the stored state, whether better or worse.
-                [ "$Q_WHAT" = prove ] && [ -n "$TRIPPED" ] && [ "$Q_ORDERED" -ge "$KILLED_AT" ] &&
-                    put "$DIR/proof" "$an_state"
-                ;;
-            esac
-        done
-        read_known_cgroups
-    else
-        report_unknown answer-cut
-    fi
-    [ "$Q_WHAT" != kill ] || retry_kill "$an_state"
-    restart_next_timeout
-}
-
-# restart_next_timeout: the first queued job was waiting for the one that has just ended.
-restart_next_timeout() {
-    # shellcheck disable=SC2086
-    set -- $QUEUE
-    [ "$#" -eq 0 ] || { parse_queue_entry "$1" && shift && QUEUE="$Q_ID:$Q_WHAT:$Q_SEQ:$Q_ORDERED:$NOW $*"; }
-}
-
-# report_unknown WHY: report the result as unknown.
-report_unknown() {
-    case $Q_WHAT in
-    watch) say "! watch $Q_SEQ processes=- cgroups=- comms=-" ;;
-    prove | kill)
-        say "! proof $Q_SEQ state=UNVERIFIED stopped=0 scans=0 took_ms=$(((NOW - Q_ORDERED) * 10)) detail=$1"
-        ;;
-    esac
-}
-
-# retry_kill STATE: store the state on the host. Without proof, keep killing and reporting for 2 s, because a write to
-# a slow disk can delay an exit that long, and try again at 5 s.
-# The immediate retry happens once per command, because it would spin if results cannot be written.
-retry_kill() {
-    put "$DIR/proof" "$1"
-    REPORT_AT='' REPORT_SEQ=$Q_SEQ REPORT_ORDERED=$Q_ORDERED
-    case $1 in CLEAN | STOPPED) return 0 ;; esac
-    if [ $((NOW - Q_ORDERED)) -lt 100 ] && [ "${RETRIED_AT:-}" != "$Q_ORDERED" ]; then
-        RETRIED_AT=$Q_ORDERED
-        queue_job kill "$Q_SEQ" "$Q_ORDERED"
-    elif [ $((NOW - Q_ORDERED)) -lt 100 ]; then
-        REPORT_AT=$((Q_ORDERED + 100))
-    elif [ $((NOW - Q_ORDERED)) -lt 200 ]; then
-        REPORT_AT=$NOW
-    elif [ $((NOW - Q_ORDERED)) -lt 500 ]; then
-        REPORT_AT=$((Q_ORDERED + 500))
-    fi
-}
-
-# keep_slow_worker ENTRY...: report each overdue job as unknown, once. A worker that cannot be replaced keeps running,
-# because only its scan finds load that no watch has seen. It skips overdue jobs that do not kill, so that no backlog
-# delays a kill. The first job stays queued in any case, so that the worker is replaced once the host can fork.
-keep_slow_worker() {
-    QUEUE=''
-    for ks_entry in "$@"; do
-        parse_queue_entry "$ks_entry"
-        if [ $((NOW - Q_ASKED)) -ge 200 ] && [ "$Q_ID" -gt "$OVERDUE_JOB" ]; then
-            OVERDUE_JOB=$Q_ID
-            put "$DIR/overdue" "$Q_ID"
-            report_unknown no-scan-answer
-            case $Q_WHAT in
-            watch | prove) [ -z "$QUEUE" ] || continue ;;
-            kill) put "$DIR/proof" UNVERIFIED ;;
-            esac
-        fi
-        QUEUE="$QUEUE $ks_entry"
-    done
-}
-
-# replace_stuck_worker: replace the worker if a scan takes 2 s and the host can still fork. The stuck worker dies when
-# the kernel releases it. Jobs younger than 2 s move to the new worker with their original times.
-replace_stuck_worker() {
-    # shellcheck disable=SC2086
-    set -- $QUEUE
-    [ "$#" -gt 0 ] || return 0
-    parse_queue_entry "$1"
-    [ $((NOW - Q_ASKED)) -ge 200 ] || return 0
-    if is_child_alive "$WORKER" && ! can_fork; then
-        keep_slow_worker "$@"
-        return 0
-    fi
-    QUEUE='' WORKER_FLOOR=$JOBS
-    is_child_alive "$WORKER" && { kill -9 "$WORKER"; } 2>/dev/null
-    thaw_recorded "$DIR/frozen"
-    WORKER=0
-    if can_fork; then start_worker; fi
-    for ov_entry in "$@"; do
-        parse_queue_entry "$ov_entry"
-        if [ "$Q_ID" -le "$OVERDUE_JOB" ]; then
-            # Already reported as overdue, but a kill must still finish.
-            [ "$Q_WHAT" != kill ] || queue_job kill "$Q_SEQ" "$Q_ORDERED"
-        elif [ $((NOW - Q_ASKED)) -lt 200 ]; then
-            queue_job "$Q_WHAT" "$Q_SEQ" "$Q_ORDERED" "$Q_ASKED"
-        else
-            report_unknown no-scan-answer
-            [ "$Q_WHAT" != kill ] || retry_kill UNVERIFIED
-        fi
-    done
-}
-
-# execute_kill SEQ REASON: handle the kill command. Known cgroups are killed before anything else.
+# execute_kill SEQ REASON [hold]: handle the kill command. Known cgroups are killed before anything else.
 execute_kill() {
     now
     ex_from=$NOW
-    KILLED='' QUICK=yes
+    set_clear KILLED
+    QUICK=yes IS_SCAN_HELD=no
+    # A running scan may have recorded more.
+    [ -z "$QUEUE" ] || read_known_cgroups
     kill_known
     QUICK=no
     put "$DIR/proof" ''
     tombstone "$2"
     [ -n "$TRIPPED" ] || TRIPPED=$2
     KILLED_AT=$ex_from
-    put "$DIR/killed" "$KILLED"
-    queue_job kill "$1" "$ex_from"
+    save_killed_pids "$DIR/killed"
+    # The scan never waits if the recorded cgroups had no load, or if the worker is still looking for some.
+    if [ "${3:-}" = hold ] && [ -s "$DIR/killed" ] && [ -z "$QUEUE" ]; then
+        IS_SCAN_HELD=yes REPORT_AT=$((ex_from + 50)) REPORT_SEQ=$1 REPORT_ORDERED=$ex_from
+    else
+        queue_job kill "$1" "$ex_from"
+    fi
     schedule_late_scan
+}
+
+# release_scan: start the scan of a held kill. Without the client's request, check_watchers does so within a second.
+release_scan() {
+    [ "$IS_SCAN_HELD" = no ] || continue_kill
+}
+
+continue_kill() {
+    REPORT_AT='' IS_SCAN_HELD=no
+    queue_job kill "$REPORT_SEQ" "$REPORT_ORDERED"
 }
 
 # schedule_late_scan -> NEXT_LATE: in 5 s, or at the deadline if that is sooner. Empty once the deadline has passed.
@@ -275,10 +132,7 @@ check_watchers() {
         return 0
     fi
     [ "$WORKER" = 0 ] || is_child_alive "$WORKER" || WORKER=0
-    if [ -n "$REPORT_AT" ] && [ "$NOW" -ge "$REPORT_AT" ]; then
-        REPORT_AT=''
-        queue_job kill "$REPORT_SEQ" "$REPORT_ORDERED"
-    fi
+    if [ -n "$REPORT_AT" ] && [ "$NOW" -ge "$REPORT_AT" ]; then continue_kill; fi
     if [ -n "$NEXT_LATE" ] && [ "$NOW" -ge "$NEXT_LATE" ] && [ -z "$QUEUE" ]; then
         schedule_late_scan
         queue_job late 0
@@ -295,7 +149,8 @@ beat() {
 }
 
 end_children() {
-    for en_pid in "$READER" "$TICKER_A" "$TICKER_B" "$TICKER_C" "$WORKER" "$ETCD_READER"; do
+    end_scan "$WORKER"
+    for en_pid in "$READER" "$TICKER_A" "$TICKER_B" "$TICKER_C" "$ETCD_READER"; do
         is_child_alive "$en_pid" && { kill -9 "$en_pid"; } 2>/dev/null
     done
     thaw_recorded "$DIR/frozen"
@@ -327,13 +182,14 @@ handle_command() {
     case ${2:-} in
     beat) beat "$1" ;;
     sample) sample "$1" ;;
-    watch) say "$1 ok watch" && queue_job watch "$1" ;;
-    prove) say "$1 ok prove" && queue_job prove "$1" ;;
+    watch) say "$1 ok watch" && request_scan watch "$1" ;;
+    prove) say "$1 ok prove" && release_scan && request_scan prove "$1" ;;
+    scan) say "$1 ok scan" && release_scan ;;
     kill)
         say "$1 ok kill"
         token "${3:-unknown}"
         REPORT_AT=''
-        execute_kill "$1" "$TOKEN"
+        execute_kill "$1" "$TOKEN" "${4:-}"
         ;;
     quit) quit "$1" ;;
     arm) say "$1 err arm armed" ;;
@@ -355,7 +211,7 @@ handle_channel_loss() {
 on_guard_exit() {
     trap '' EXIT HUP PIPE INT TERM
     unfreeze
-    QUICK=yes KILLED=''
+    QUICK=yes
     kill_known
     put "$DIR/proof" ''
     tombstone guard-exit

@@ -31,47 +31,59 @@ report_unverified() {
     echo "! proof 0 state=UNVERIFIED stopped=0 scans=0 took_ms=$(((NOW - ORDERED) * 10)) detail=$1"
 }
 
-# read_killed_pids -> KILLED: the PIDs that the child killed, even if it was killed itself.
-read_killed_pids() {
-    line "$ANSWER.killed" && KILLED=$LINE
+# wait_for_scan PID: wait for a scanning child as long as it advances. False if it is overdue.
+wait_for_scan() {
+    now
+    begin_observing "$NOW"
+    ws_observed_at=$NOW
+    while is_child_alive "$1"; do
+        pause 0.05
+        now
+        [ $((NOW - ws_observed_at)) -ge 25 ] || continue
+        ws_observed_at=$NOW
+        observe_scan "$1"
+        is_scan_overdue && return 1
+    done
+    return 0
 }
 
-# attempt_kill: kill and verify in a child, which may hang, for at most 2 s. Without a result file, the kill still runs
-# but proves nothing.
-attempt_kill() {
+# announce_own_progress: between the batches of a scan that runs in this shell. Descriptor 6 is the client.
+announce_own_progress() {
     now
-    at_until=$((NOW + 200)) at_out=$ANSWER at_why=no-scan-answer
+    announce_progress >&6
+    return 0
+}
+
+# attempt_kill: kill and verify in a child, which may hang. Without a result file, the kill still runs but proves
+# nothing.
+attempt_kill() {
+    at_out=$ANSWER at_why=answer-cut PROOF=''
     put "$ANSWER" '' || at_out=/dev/null at_why=no-folder
-    if ! can_fork; then
-        { job kill "$ORDERED" >"$at_out"; } 2>/dev/null
-        print_kill_result
-        [ -n "$PROOF" ] || report_unverified no-folder
-        return 0
-    fi
-    (
-        trap unfreeze EXIT
-        identify_self
-        TALLY=$ANSWER.killed FROZEN_FILE=$ANSWER.frozen
-        read_known_cgroups
-        job kill "$ORDERED" >"$at_out"
-    ) </dev/null >/dev/null 2>&1 &
-    at_child=$!
-    while now && [ "$NOW" -lt "$at_until" ]; do
-        if has_child_finished; then
-            print_kill_result
-            read_killed_pids
-            [ -n "$PROOF" ] || report_unverified answer-cut
-            return 0
+    if can_fork; then
+        (
+            trap unfreeze EXIT
+            identify_self
+            TALLY=$ANSWER.killed FROZEN_FILE=$ANSWER.frozen
+            read_known_cgroups
+            job kill "$ORDERED" >"$at_out"
+        ) </dev/null >/dev/null 2>&1 &
+        at_child=$!
+        # Without a result file, nothing records a frozen cgroup, so let the child finish the kill.
+        if ! wait_for_scan "$at_child" && [ "$at_out" != /dev/null ]; then
+            at_why=$OVERDUE_WHY
+            end_scan "$at_child"
         fi
-        pause 0.05
-    done
-    # Without a result file, let the child finish the kill.
-    if [ "$at_out" != /dev/null ]; then
-        { kill -9 "$at_child"; } 2>/dev/null
         thaw_recorded "$ANSWER.frozen"
+        read_killed_pids "$ANSWER.killed"
+    else
+        now
+        begin_observing "$NOW"
+        ON_BATCH=announce_own_progress
+        { job kill "$ORDERED" 6>&1 >"$at_out"; } 2>/dev/null
+        ON_BATCH=''
     fi
-    read_killed_pids
-    report_unverified "$at_why"
+    has_child_finished && print_kill_result
+    [ -n "$PROOF" ] || report_unverified "$at_why"
 }
 
 # kill_and_report: kill and report. Without proof, keep killing and reporting for 2 s, and try again at 5 s.
@@ -111,9 +123,11 @@ late_loop() {
         can_wait || exit 4
         pause "$ll_wait"
         now
-        ll_from=$NOW KILLED=''
+        ll_from=$NOW
+        set_clear KILLED
         job late "$NOW" >/dev/null 2>&1
-        [ -z "$KILLED" ] || store_proof LATE
+        set_count KILLED
+        [ "$SET_SIZE" -eq 0 ] || store_proof LATE
         now
         ll_wait=$(((NOW - ll_from) * 4 / 100))
         [ "$ll_wait" -ge 5 ] || ll_wait=5
@@ -155,6 +169,7 @@ ensure_late_loop() {
 
 # start_late_loop SECONDS: start it in a new session with no inherited descriptors, so that ssh can return.
 start_late_loop() {
+    [ -n "$LIMIT" ] || detect_timeout
     # shellcheck disable=SC2086
     if command -v systemd-run >/dev/null 2>&1 && $LIMIT systemd-run --collect \
         --unit="stressor-late-$RUN" /bin/sh "$DIR/kill.sh" --late "$RUN" "$1" \
@@ -185,8 +200,10 @@ parse_kill_args() {
         shift
     fi
     if [ "${1:-}" = --killed ]; then
-        AGAIN=yes KILLED=${2:-}
-        case $KILLED in *[!0-9\ ]*) return 1 ;; esac
+        AGAIN=yes
+        case ${2:-} in *[!0-9\ ]*) return 1 ;; esac
+        # shellcheck disable=SC2086
+        record_killed ${2:-}
         shift 2
     fi
     if [ "${1:-}" = --late ]; then
@@ -222,10 +239,10 @@ store_kill_script() {
         { printf '%s\n' "$STRESSOR_TEXT" >"$DIR/kill.sh"; } 2>/dev/null
 }
 
-# prepare_waits: find `timeout`, and open the FIFO on which `pause` waits. This starts five programs.
+# prepare_waits: read the task limit, and open the FIFO on which `pause` waits. This starts three programs.
 prepare_waits() {
     if can_fork; then
-        detect_limits
+        [ -n "${TASKS_MAX:-}" ] || tasks_max
         { [ -e "$DIR/cold" ] || mkfifo "$DIR/cold"; } 2>/dev/null
     fi
     if [ -p "$DIR/cold" ]; then exec 9<>"$DIR/cold"; else READ_T=no; fi
@@ -236,11 +253,12 @@ prepare_waits() {
 # wait goes straight on to the full kill.
 kill_before_proof() {
     for kp_round in 1 2 3 4; do
-        if [ "$READ_T" = no ] || ! can_fork; then break; fi
+        now
+        if [ "$READ_T" = no ] || [ $((NOW - ORDERED)) -ge 2000 ] || ! can_fork; then break; fi
         (
             trap unfreeze EXIT
             identify_self
-            TALLY=$ANSWER.killed FROZEN_FILE=$ANSWER.frozen READ_T=no KILL_ONLY=yes
+            TALLY=$ANSWER.killed FROZEN_FILE=$ANSWER.frozen READ_T=no
             job late "$ORDERED" >/dev/null
             [ "$kp_round" != 1 ] || echo '! kill-sent'
         ) </dev/null 2>/dev/null &
@@ -248,9 +266,10 @@ kill_before_proof() {
         # shellcheck disable=SC3045
         read -r -t 5 lib_x
         kp_status=$?
-        pstat "/proc/$kp_child" && [ "$P_PPID" = "$ME" ] && { kill -9 "$kp_child"; } 2>/dev/null
+        prepare_waits
+        wait_for_scan "$kp_child" || end_scan "$kp_child"
         thaw_recorded "$ANSWER.frozen"
-        read_killed_pids
+        read_killed_pids "$ANSWER.killed"
         # Only bash reports a timeout. Other shells wait once.
         [ "$kp_status" -gt 128 ] || break
     done
@@ -294,7 +313,7 @@ on_kill_exit() {
 
 kill_main() {
     trap '' HUP PIPE
-    KNOWN='' KILLED='' TALLY='' REPS='' FROZEN='' FROZEN_V2='' PROOF='' LIMIT='' DIR=''
+    TALLY='' REPS='' FROZEN='' FROZEN_V2='' PROOF='' LIMIT='' DIR=''
     parse_kill_args "$@" || {
         echo "usage: kill.sh RUN|all [REASON [LEFT_S]]" >&2
         exit 2
@@ -316,9 +335,10 @@ kill_main() {
     QUICK=no
     # Run from a file (host timer, console), the shell may be dash. Switch only now, because that reads the disk. One
     # argument holds at most 128 KiB.
+    set_list KILLED
     # shellcheck disable=SC2086
-    [ -n "$STRESSOR_TEXT" ] || [ $LATE = yes ] || [ "${#KILLED}" -gt 100000 ] ||
-        exec_shell_with_timeout "$0" --killed "$KILLED" "$RUN" "$REASON" "$LEFT_S" $UNSEEN_ARGS
+    [ -n "$STRESSOR_TEXT" ] || [ $LATE = yes ] || [ "${#WORDS}" -gt 100000 ] ||
+        exec_shell_with_timeout "$0" --killed "$WORDS" "$RUN" "$REASON" "$LEFT_S" $UNSEEN_ARGS
     [ $LATE = yes ] || ! can_fork || boost_cpu yes
     [ $LATE = no ] || [ -d "$DIR" ] || exit 0
     prepare_kill_dir
@@ -328,6 +348,7 @@ kill_main() {
         late_loop "${LATE_MIN:-0}"
     fi
     put "$DIR/proof" ''
+    save_killed_pids "$ANSWER.killed"
     store_unseen
     if [ "$RUN" = all ]; then mark_all_killed; else mark_killed; fi
     cancel_follow_ups
@@ -341,7 +362,7 @@ kill_main() {
     trap - EXIT
     if can_fork; then
         { rm -f -- "$ANSWER" "$ANSWER.frozen"; } 2>/dev/null
-        [ -n "$KILLED" ] || { rm -f -- "$ANSWER.killed"; } 2>/dev/null
+        [ -s "$ANSWER.killed" ] || { rm -f -- "$ANSWER.killed"; } 2>/dev/null
     fi
     case $PROOF in CLEAN | STOPPED) exit 0 ;; esac
     exit 4

@@ -11,6 +11,7 @@ PATH=/usr/sbin:/usr/bin:/sbin:/bin:/usr/local/sbin:/usr/local/bin:$PATH
 export LC_ALL PATH
 IFS=' 	
 '
+BLANKS=$IFS NEWLINE=${IFS#??}
 umask 077
 # Globbing is off, except where a function enables it for one loop.
 set -f
@@ -44,6 +45,7 @@ parse_centiseconds() {
 # token TEXT -> TOKEN: one word of at most 64 safe characters, or "-" if TEXT is empty.
 token() {
     TOKEN='' tk_rest=$1
+    case $1 in *[!A-Za-z0-9._:+/@-]*) ;; *) [ "${#1}" -gt 64 ] || TOKEN=$1 tk_rest='' ;; esac
     while [ -n "$tk_rest" ] && [ "${#TOKEN}" -lt 64 ]; do
         tk_tail=${tk_rest#?}
         tk_c=${tk_rest%"$tk_tail"}
@@ -65,6 +67,32 @@ line() {
     { IFS= read -r LINE <"$1"; } 2>/dev/null || [ -n "$LINE" ]
 }
 
+# find_line FILE TEXT TEST: call the function TEST with the fields of each line that contains TEXT, until it is true.
+# Returns 0 if it was, 1 if not, and 2 if the file is unreadable or empty. TEST must not call find_line.
+# bash reads the file at once: it seeks after each line, and the kernel then generates the table again from its start.
+find_line() {
+    fn_status=2 fn_table=''
+    if [ -z "${BASH_VERSION:-}" ]; then
+        { while IFS= read -r fn_line; do
+            fn_status=1
+            # shellcheck disable=SC2086
+            case $fn_line in *"$2"*) "$3" $fn_line && return 0 ;; esac
+        done <"$1"; } 2>/dev/null
+        return $fn_status
+    fi
+    # shellcheck disable=SC3045
+    { IFS= read -r -d '' fn_table <"$1"; } 2>/dev/null
+    case $fn_table in '') return 2 ;; *"$2"*) ;; *) return 1 ;; esac
+    IFS=$NEWLINE
+    for fn_line in $fn_table; do
+        IFS=$BLANKS
+        # shellcheck disable=SC2086
+        case $fn_line in *"$2"*) "$3" $fn_line && return 0 ;; esac
+    done
+    IFS=$BLANKS
+    return 1
+}
+
 # put FILE TEXT: write with builtins only. False on failure.
 put() {
     { echo "$2" >"$1"; } 2>/dev/null
@@ -76,18 +104,19 @@ tombstone() {
     line "$DIR/tombstone" || put "$DIR/tombstone" "$1"
 }
 
-# pstat BASE -> P_COMM P_STATE P_PPID P_START. BASE is /proc/PID or /proc/PID/task/TID. A process name may contain
-# parentheses, spaces and newlines.
+# pstat BASE -> P_COMM P_STATE P_PPID P_START P_CPU (its CPU time counters). BASE is /proc/PID or /proc/PID/task/TID.
+# A process name may contain parentheses, spaces and newlines.
 pstat() {
     P_COMM='' P_STATE='' P_PPID='' P_START='' ps_all=''
     { while IFS= read -r ps_line; do ps_all="$ps_all $ps_line"; done <"$1/stat"; } 2>/dev/null
     case $ps_all in *\(*\)\ *) ;; *) return 1 ;; esac
-    P_COMM=${ps_all#*\(}
-    P_COMM=${P_COMM%\)*}
+    # Removing the longest match of a pattern would take bash several times as long as the rest of this function.
+    ps_head=${ps_all%\)*}
+    P_COMM=${ps_head#*\(}
     # shellcheck disable=SC2086
-    set -- ${ps_all##*\) }
+    set -- ${ps_all#"$ps_head)"}
     [ "$#" -ge 20 ] || return 1
-    P_STATE=$1 P_PPID=$2 P_START=${20}
+    P_STATE=$1 P_PPID=$2 P_START=${20} P_CPU=${12},${13},${14},${15}
 }
 
 # read_parent PID -> P_STATE P_PPID. Reads only the first 40 bytes if possible: some shells make two system calls per
@@ -103,15 +132,26 @@ read_parent() {
     P_STATE=$2 P_PPID=$3
 }
 
+# is_child_alive PID: true if this child is alive. `kill -0` would accept a zombie, which dash does not reap while it
+# runs only builtins. A reused PID has a different parent.
+is_child_alive() {
+    read_parent "$1" && [ "$P_PPID" = "$ME" ] && case $P_STATE in Z | X | x) false ;; esac
+}
+
 # pid_of BASE -> PID: the process ID, also for a thread.
 pid_of() {
     PID=${1#/proc/}
     PID=${PID%%/*}
 }
 
+# is_alive BASE: pstat, but false for a zombie.
+is_alive() {
+    pstat "$1" && case $P_STATE in Z | X | x) false ;; esac
+}
+
 # is_same_process BASE START: true if the same process or thread is still alive and not a zombie.
 is_same_process() {
-    pstat "$1" && [ "$P_START" = "$2" ] && case $P_STATE in Z | X | x) false ;; esac
+    is_alive "$1" && [ "$P_START" = "$2" ]
 }
 
 # is_pid_file_alive FILE -> HOLDER (its PID): true if "PID START" in FILE is a running process.
@@ -172,10 +212,10 @@ tasks_max() {
     done
 }
 
-# detect_limits -> LIMIT (a timeout prefix for forked commands) and TASKS_MAX. Forks.
-detect_limits() {
+# detect_timeout -> LIMIT: a timeout prefix for forked commands. Forks. Scans do not use it, because the timeout of
+# uutils adds up to 100 ms to each command (uutils/coreutils#11615).
+detect_timeout() {
     LIMIT=''
-    tasks_max
     if command -v timeout >/dev/null 2>&1 && timeout -s KILL 3 true 2>/dev/null; then
         LIMIT='timeout -s KILL 3'
     fi

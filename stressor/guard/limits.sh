@@ -104,19 +104,21 @@ psi_over() {
 # columns 19 and 20 of diskstats, added in Linux 5.5 (admin-guide/iostats.rst).
 read_flushes() {
     FLUSHES='' FLUSH_WHY=no-diskstats
-    { while read -r lib_x lib_x fl_disk fl_rest; do
-        # Skip devices that are removable or backed by another disk or by memory.
-        case $fl_disk in loop* | ram* | zram* | fd* | sr*) continue ;; esac
-        # shellcheck disable=SC2086
-        set -- $fl_rest
-        if [ "$#" -lt 17 ]; then
-            [ "$FLUSH_WHY" = no-flush-yet ] || FLUSH_WHY=old-diskstats
-            continue
-        fi
-        FLUSH_WHY=no-flush-yet
-        case ${16}${17},${16} in *,0 | *[!0-9]*,*) ;; *) FLUSHES="$FLUSHES $fl_disk/${16}/${17}" ;; esac
-    done <"${DISKSTATS:-/proc/diskstats}"; } 2>/dev/null
+    find_line "${DISKSTATS:-/proc/diskstats}" ' ' note_flushes
     [ -n "$FLUSHES" ]
+}
+
+# note_flushes FIELD...: handle one line of diskstats. Always false, so that every line is read.
+note_flushes() {
+    # Skip devices that are removable or backed by another disk or by memory.
+    case ${3:-} in loop* | ram* | zram* | fd* | sr*) return 1 ;; esac
+    if [ "$#" -lt 20 ]; then
+        [ "$FLUSH_WHY" = no-flush-yet ] || FLUSH_WHY=old-diskstats
+        return 1
+    fi
+    FLUSH_WHY=no-flush-yet
+    case ${19}${20},${19} in *,0 | *[!0-9]*,*) ;; *) FLUSHES="$FLUSHES $3/${19}/${20}" ;; esac
+    return 1
 }
 
 # flush_over -> OVER ("MS:DISK"): a disk whose mean flush time in the window exceeds L_ABOVE ms. Needs at least two

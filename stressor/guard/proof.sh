@@ -1,43 +1,37 @@
 # shellcheck shell=sh
 # shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
 # shellcheck disable=SC2015,SC2094 # "A and B, else C" is meant; the files are the kernel's
-# Actions based on a scan: kill, watch report and proof. They run in a child, because a scan can block forever.
+# Actions based on a scan: kill and proof. They run in a child, because a scan can block forever.
 
-# read_known_cgroups -> KNOWN ("KIND:DIR:BASE:START" each): the load-only cgroups that earlier scans recorded, each with
-# one marked process.
+# read_known_cgroups -> the sets KNOWN ("KIND:DIR:BASE:START" each) and KNOWN_DIRS: the load-only cgroups that earlier
+# scans recorded, each with one marked process.
 read_known_cgroups() {
-    KNOWN=''
+    set_clear KNOWN KNOWN_DIRS
     list_run_files known
     for kr_file in $RUN_FILES; do
         { while read -r kr_entry; do
-            case $kr_entry in v[12]:/*:/proc/*:*[0-9]) KNOWN="$KNOWN $kr_entry" ;; esac
+            case $kr_entry in v[12]:/*:/proc/*:*[0-9]) remember_cgroup "$kr_entry" ;; esac
         done <"$kr_file"; } 2>/dev/null
     done
     return 0
 }
 
+# remember_cgroup ENTRY: false if its cgroup is already known.
+remember_cgroup() {
+    rc_dir=${1%:/proc/*}
+    set_add KNOWN_DIRS "${rc_dir#*:}" && set_add KNOWN "$1"
+}
+
 # record_cgroup ENTRY: write it at once, because a scan of hundreds of pods may be killed before it finishes.
 record_cgroup() {
-    KNOWN="$KNOWN $1"
+    remember_cgroup "$1" || return 0
     { printf '%s\n' "$1" >>"$DIR/known"; } 2>/dev/null
 }
 
-# prefer_rep BASE -> NEAR: compare namespaces with BASE first, if it is a known marked process.
+# prefer_rep BASE -> NEAR: compare namespaces with this marked process first.
 prefer_rep() {
-    case " $REPS " in *" $1 "*) NEAR=$1 ;; *) NEAR='' ;; esac
-}
-
-# record_load_cgroups -> CGROUPS (how many contain load): record the cgroups of MARKED.
-record_load_cgroups() {
-    CGROUPS=0 CONFIRMED_CGROUPS='' le_seen=' '
-    for le_entry in $MARKED; do
-        cgroup_of "${le_entry%:*}" || continue
-        case $le_seen in *" $CG "*) continue ;; esac
-        le_seen="$le_seen$CG " CGROUPS=$((CGROUPS + 1))
-        case "$KNOWN " in *":$CG:"*) continue ;; esac
-        prefer_rep "${le_entry%:*}"
-        is_load_only "$CG" && record_cgroup "$KIND:$CG:$le_entry"
-    done
+    NEAR=''
+    if has_own_ns "$1"; then NEAR=$1; fi
 }
 
 # parse_known_entry ENTRY -> KIND CG REP REP_START
@@ -48,55 +42,64 @@ parse_known_entry() {
     REP=/proc/${sp_rest##*:/proc/} CG=${sp_rest%:/proc/*}
 }
 
-# save_killed_pids: save KILLED, so that the count survives if a hung scan is killed.
+# save_killed_pids FILE: write the set KILLED.
 save_killed_pids() {
-    [ -z "$TALLY" ] || put "$TALLY" "$KILLED"
+    set_list KILLED
+    # shellcheck disable=SC2086
+    { if [ -n "$WORDS" ]; then printf '%s\n' $WORDS; fi >"$1"; } 2>/dev/null
+}
+
+# read_killed_pids FILE: add what another shell has killed to the set KILLED.
+read_killed_pids() {
+    { while read -r rd_pid; do set_add KILLED "$rd_pid"; done <"$1"; } 2>/dev/null
+    return 0
 }
 
 # kill_known: kill the recorded cgroups, without a scan or a fork.
 kill_known() {
-    REPS=''
-    for kk_entry in $KNOWN; do
+    forget_namespaces
+    set_list KNOWN
+    for kk_entry in $WORDS; do
         parse_known_entry "$kk_entry"
-        is_same_process "$REP" "$REP_START" && has_own_ns "$REP" && REPS="$REPS $REP"
+        [ -d "$CG" ] || continue
+        NEAR=''
+        is_same_process "$REP" "$REP_START" && prefer_rep "$REP"
+        kill_cgroup "$KIND" "$CG"
     done
-    for kk_entry in $KNOWN; do
-        parse_known_entry "$kk_entry"
-        prefer_rep "$REP"
-        [ -d "$CG" ] && kill_cgroup "$KIND" "$CG"
-    done
-    save_killed_pids
     return 0
 }
 
 # kill_marked: kill everything that the scan found.
 kill_marked() {
-    CONFIRMED_CGROUPS='' KILLED_CGROUPS=' '
+    set_clear CONFIRMED_CGROUPS KILLED_CGROUPS
     for st_entry in $MARKED; do kill_entry "$st_entry"; done
-    save_killed_pids
+}
+
+# kill_early ENTRY: kill a process and its cgroup as soon as the scan finds it, because the rest of the scan may take
+# seconds or hang. Skips the pause per cgroup, because there may be hundreds of pods.
+kill_early() {
+    QUICK=yes
+    kill_entry "$1"
+    QUICK=no
 }
 
 # kill_entry ENTRY: kill a marked process and its cgroup. KILLED_CGROUPS ensures that each cgroup is killed once.
 kill_entry() {
     is_same_process "${1%:*}" "${1##*:}" || return 0
-    if cgroup_of "${1%:*}"; then
-        case $KILLED_CGROUPS in *" $CG "*) ;; *)
-            KILLED_CGROUPS="$KILLED_CGROUPS$CG "
-            prefer_rep "${1%:*}"
-            if is_load_only "$CG"; then
-                case "$KNOWN " in *":$CG:"*) ;; *) record_cgroup "$KIND:$CG:$1" ;; esac
-            fi
-            kill_cgroup "$KIND" "$CG" looked
-            ;;
-        esac
+    if cgroup_of "${1%:*}" && set_add KILLED_CGROUPS "$CG"; then
+        prefer_rep "${1%:*}"
+        is_load_only "$CG" && record_cgroup "$KIND:$CG:$1"
+        kill_cgroup "$KIND" "$CG" looked
     fi
     kill_if_same "${1%:*}" "${1##*:}"
 }
 
 # list_remaining_pids -> LEFT: the processes still in a recorded cgroup. BLIND=yes if a hierarchy is gone.
 list_remaining_pids() {
-    LEFT='' BLIND=no
-    for kl_entry in $KNOWN; do
+    BLIND=no
+    set_clear LEFT
+    set_list KNOWN
+    for kl_entry in $WORDS; do
         parse_known_entry "$kl_entry"
         case $KIND in v1) kl_mnt=$FREEZER_MNT ;; *) kl_mnt=$V2_MNT ;; esac
         [ -e "$kl_mnt/cgroup.procs" ] || BLIND=yes
@@ -105,18 +108,18 @@ list_remaining_pids() {
         for kl_pid in $PIDS; do
             # A host process that moved in later is not load. One without a namespace is still exiting.
             [ -e "/proc/$kl_pid/ns/mnt" ] && ! is_run_scope "$CG" && ! has_own_ns "/proc/$kl_pid" && continue
-            LEFT="$LEFT $kl_pid"
+            set_add LEFT "$kl_pid"
         done
     done
+    set_list LEFT
+    LEFT=$WORDS
 }
 
 # print_survivor BASE: print a survivor line, unless the process is gone.
 print_survivor() {
-    pstat "$1" || return 0
-    case $P_STATE in Z | X | x) return 0 ;; esac
     pid_of "$1"
-    case $DESCRIBED in *" $PID "*) return 0 ;; esac
-    DESCRIBED="$DESCRIBED$PID " COUNT=$((COUNT + 1))
+    is_alive "$1" && set_add DESCRIBED "$PID" || return 0
+    COUNT=$((COUNT + 1))
     [ "$COUNT" -le 32 ] || return 0
     token "$P_COMM"
     de_comm=$TOKEN de_state=$P_STATE de_age=$((NOW - P_START))
@@ -131,21 +134,21 @@ print_remaining_pid() {
     print_survivor "/proc/$1"
     set +f
     for dl_task in "/proc/$1"/task/[0-9]*; do
-        case $DESCRIBED in *" $1 "*) break ;; esac
+        set -f
+        set_has DESCRIBED "$1" && break
         print_survivor "$dl_task"
     done
-    set -f
 }
 
 # prove KILL UNTIL -> QUIET (yes|no), SCANNED (start of the last scan): scan until two full scans at least 250 ms apart
 # find nothing, or until uptime UNTIL (centiseconds). With KILL=yes, kill what each scan finds. The first load found
-# is killed and checked again even after UNTIL.
+# is killed and checked again even after UNTIL. False if a scan was ended early.
 prove() {
     pr_quiet='' QUIET=no pr_must_kill=$1
     while :; do
         now
         SCANNED=$NOW
-        scan
+        scan || return 1
         list_remaining_pids
         now
         if [ -z "$MARKED$UNCLEAR$LEFT" ] && [ "$BLIND" = no ]; then
@@ -177,15 +180,15 @@ is_root() {
 # report ORDERED: survivor lines and the proof line, on stdout.
 report() {
     now
-    DESCRIBED=' ' COUNT=0
+    COUNT=0
+    set_clear DESCRIBED
     for re_entry in $MARKED; do
         is_same_process "${re_entry%:*}" "${re_entry##*:}" && print_survivor "${re_entry%:*}"
     done
     for re_pid in $LEFT; do print_remaining_pid "$re_pid"; done
     re_killed=0
-    for re_pid in $KILLED; do
-        case $DESCRIBED in *" $re_pid "*) ;; *) re_killed=$((re_killed + 1)) ;; esac
-    done
+    set_list KILLED
+    for re_pid in $WORDS; do set_has DESCRIBED "$re_pid" || re_killed=$((re_killed + 1)); done
     re_detail=$HOW
     if [ "$QUIET" = yes ] && ! is_root; then
         re_state=UNVERIFIED re_detail=$HOW,not-root
@@ -213,24 +216,6 @@ report() {
         "$re_detail"
 }
 
-# watch_report: report the running load and record its cgroups.
-watch_report() {
-    scan
-    record_load_cgroups
-    wa_pids=' ' wa_comms='' wa_n=0
-    for wa_entry in $MARKED; do
-        pid_of "${wa_entry%:*}"
-        case $wa_pids in *" $PID "*) continue ;; esac
-        wa_pids="$wa_pids$PID " wa_n=$((wa_n + 1))
-        pstat "${wa_entry%:*}" && token "$P_COMM" || continue
-        case ,$wa_comms, in *,"$TOKEN",*) ;; *)
-            [ "${#wa_comms}" -gt 200 ] || wa_comms=${wa_comms:+$wa_comms,}$TOKEN
-            ;;
-        esac
-    done
-    printf 'watch processes=%s cgroups=%s comms=%s\n' "$wa_n" "$CGROUPS" "${wa_comms:--}"
-}
-
 # compute_report_due ORDERED -> DUE: when to stop killing and report survivors: 250 ms after the command, then 1 s after
 # it, and later 0.5 s from now.
 compute_report_due() {
@@ -240,30 +225,30 @@ compute_report_due() {
     [ "$NOW" -ge $(($1 + 20)) ] || DUE=$(($1 + 25))
 }
 
-# job WHAT ORDERED [ID]: print the result, ending with the line "end" or "end ID".
+# job WHAT ORDERED [ID]: print the result, ending with the line "end" or "end ID". A job that was ended early has none.
 job() {
-    jo_end="end${3:+ $3}"
+    jo_end="end${3:+ $3}" ON_MARKED='' IS_WANTED=''
     case $1 in
-    watch) watch_report ;;
+    watch) watch_report || return 0 ;;
     prove)
         now
-        prove no $((NOW + 30)) && report "$2"
+        prove no $((NOW + 30)) || return 0
+        report "$2"
         ;;
     kill)
         compute_report_due "$2"
-        KILL_EARLY=yes
+        ON_MARKED=kill_early
         kill_known
-        prove yes "$DUE" && report "$2"
+        prove yes "$DUE" || return 0
+        report "$2"
         ;;
     late)
-        KILL_EARLY=yes
-        scan
+        ON_MARKED=kill_early
+        scan || return 0
         kill_marked
-        # shellcheck disable=SC2086
-        set -- $KILLED
-        printf 'late n=%s\n' "$#"
+        set_count KILLED
+        printf 'late n=%s\n' "$SET_SIZE"
         ;;
     esac
-    KILL_EARLY=no
     printf '%s\n' "$jo_end"
 }

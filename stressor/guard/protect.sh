@@ -41,7 +41,7 @@ protect_from_oom() {
 raise_priority() {
     SCHED='' WEIGHT_DIR='' MOVED=''
     if [ "$KILL_BY" = cgroup.kill ]; then
-        set_fifo_priority && return 0
+        set_fifo_priority && raise_worker_weight && return 0
         pr_why=$SCHED
     else
         pr_why=busy-kill
@@ -66,14 +66,25 @@ set_fifo_priority() {
     done
 }
 
+# raise_worker_weight: the worker's long scans must not run at real-time priority, but in the login's cgroup they would
+# get almost no CPU beside the pods. A failure is reported in SCHED.
+raise_worker_weight() {
+    cpu_cgroup && create_weight_cgroup && put "$WEIGHT_DIR/cgroup.procs" "$WORKER" || SCHED=$SCHED:unweighted-scans
+}
+
+# create_weight_cgroup -> WEIGHT_DIR
+create_weight_cgroup() {
+    WEIGHT_DIR=$WEIGHT_MNT/stressor-guard
+    { mkdir -p "$WEIGHT_DIR"; } 2>/dev/null && put "$WEIGHT_DIR/$WEIGHT_FILE" "$WEIGHT_TOP"
+}
+
 # raise_cpu_weight: move the guard to the host's maximum-weight cgroup. sshd moves only on v1: on v2 it would leave its
 # login scope, which would then end.
 raise_cpu_weight() {
     SCHED=no-cpu-cgroup
     cpu_cgroup || return 1
     SCHED=weight-refused
-    WEIGHT_DIR=$WEIGHT_MNT/stressor-guard
-    { mkdir -p "$WEIGHT_DIR"; } 2>/dev/null && put "$WEIGHT_DIR/$WEIGHT_FILE" "$WEIGHT_TOP" || return 1
+    create_weight_cgroup || return 1
     we_all="$READER: $TICKER_A: $TICKER_B: $TICKER_C: $WORKER: $ETCD_READER: $MAIN:$MAIN_START"
     SCHED=weight
     if [ "$WEIGHT_FILE" = cpu.shares ]; then we_all="$SSHDS $we_all"; else SCHED=weight:self; fi

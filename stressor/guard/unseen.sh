@@ -41,19 +41,9 @@ read_pods() {
     done
 }
 
-# scan_pods BASE...: mark the processes whose cgroup is named after a stored pod. The kubelet writes the UID with
-# hyphens (cgroupfs driver) or underscores (systemd driver).
-scan_pods() {
-    read_pods
-    [ -n "$PODS" ] || return 0
-    for sc_pod_base in "$@"; do
-        read_cgroup_paths "$sc_pod_base" || continue
-        is_stored_pod "$IN_ALL" && add_marked "$sc_pod_base" && kill_early
-    done
-}
-
 # is_stored_pod PATHS: true if any component of these cgroup paths names a UID in PODS. A node that is itself a
-# container has other "pod" components above those of its pods.
+# container has other "pod" components above those of its pods. The kubelet writes the UID with hyphens (cgroupfs
+# driver) or underscores (systemd driver).
 is_stored_pod() {
     ip_rest=$1
     while :; do

@@ -48,6 +48,11 @@ is_dropped_job() {
     case $2 in watch | prove) line "$DIR/overdue" && [ "$1" -le "$LINE" ] ;; *) false ;; esac
 }
 
+# is_no_kill_waiting: a long scan that kills nothing gives way to a kill behind it, and its result is unknown.
+is_no_kill_waiting() {
+    ! { line "$DIR/kill.job" && [ "$LINE" -gt "$wo_job" ]; }
+}
+
 # worker: read jobs from the FIFO, write results to the run's directory, and notify main.
 worker() {
     exec 3<&- >/dev/null
@@ -55,6 +60,8 @@ worker() {
     wo_notifier='' FROZEN_FILE=$DIR/frozen
     trap worker_end EXIT
     identify_self
+    # A replacement does not inherit the CPU weight if main has real-time priority instead.
+    [ -z "${WEIGHT_DIR:-}" ] || put "$WEIGHT_DIR/cgroup.procs" "$ME"
     read_known_cgroups
     wo_alone=no
     while :; do
@@ -66,8 +73,12 @@ worker() {
             # shellcheck disable=SC2086
             set -- $wo_line
             [ "$2" -gt "$WORKER_FLOOR" ] || continue
-            KILLED='' TALLY=''
-            [ "$3" = kill ] && TALLY=$DIR/killed && line "$TALLY" && KILLED=$LINE
+            set_clear KILLED
+            TALLY='' ON_BATCH='' wo_job=$2
+            case $3 in
+            kill) TALLY=$DIR/killed && read_killed_pids "$TALLY" ;;
+            watch | prove) ON_BATCH=is_no_kill_waiting ;;
+            esac
             is_dropped_job "$2" "$3" || { job "$3" "$4" "$2" >"$DIR/answer.$(($2 % 8))"; } 2>/dev/null
             notify_main "$2"
             ;;
@@ -115,7 +126,8 @@ worker_watch() {
     fi
     # Keep killing until a scan has started at or after the deadline. If main resumes, it finds the tombstone.
     if [ "$NOW" -ge "$wo_next" ]; then
-        KILLED='' wo_scanned=$NOW
+        set_clear KILLED
+        ON_BATCH='' wo_scanned=$NOW
         # Backdate the command, because no caller waits for an early report.
         job kill $((NOW - 25)) >/dev/null 2>&1
         now

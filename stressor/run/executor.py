@@ -110,7 +110,7 @@ class EffectExecutor:
 
     def _stop_load(self, effect: fx.StopLoad) -> None:
         self.launcher.halted.set()
-        self.guards.send_command(f"kill {effect.reason}")
+        self.guards.send_kill(effect.reason)
 
     def _start_ssh_kill(self, effect: fx.KillOverSsh) -> None:
         """Always produce a HostProven, because the controller counts pending kills."""

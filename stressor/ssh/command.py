@@ -8,7 +8,9 @@ import shlex
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Protocol, runtime_checkable
 
+from stressor.common.concurrency import Deadline
 from stressor.model import Host
 from stressor.ssh.base import CommandOutcome, Completed, SshError, TimedOut, UnreachableReason
 
@@ -40,6 +42,15 @@ class ProcessResult:
     returncode: int | None
     stdout: bytes
     stderr: bytes
+
+
+@runtime_checkable
+class OutputReporting(Protocol):
+    """A backend that shows a command's output to its deadline while the command runs."""
+
+    def run_until(self, argv: Sequence[str], deadline: Deadline, stdin: bytes = b"") -> CommandOutcome:
+        """Like Remote.run, with a deadline that may move."""
+        ...
 
 
 class FileTransferMixin(ABC):

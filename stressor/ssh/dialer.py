@@ -175,6 +175,10 @@ class RouteProgress:
             self._set_state(logged_in=True)
             yield
 
+    def record_progress(self) -> None:
+        """The host is working on the command, so this route is neither stalled nor overdue."""
+        self._set_state(logged_in=True)
+
     def _acquire_slot(self, route: Route, wait_s: float) -> ExitStack:
         self._set_state(waiting=True)
         with ExitStack() as stack:

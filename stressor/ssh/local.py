@@ -32,7 +32,10 @@ class LocalRemote(FileTransferMixin):
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         """See Remote.run. A missing program gives return code 127, as in a shell."""
-        deadline = Deadline.after(deadline_s)
+        return self.run_until(argv, Deadline.after(deadline_s), stdin)
+
+    def run_until(self, argv: Sequence[str], deadline: Deadline, stdin: bytes = b"") -> CommandOutcome:
+        """See OutputReporting."""
         try:
             result = run_child(wrap_with_begin_marker(self.host, argv), stdin, deadline)
         except OSError as error:

@@ -79,7 +79,10 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         """See Remote.run. A command killed by a signal gives return code 255, as with ssh."""
-        deadline = Deadline.after(deadline_s)
+        return self.run_until(argv, Deadline.after(deadline_s), stdin)
+
+    def run_until(self, argv: Sequence[str], deadline: Deadline, stdin: bytes = b"") -> CommandOutcome:
+        """See OutputReporting."""
         command = format_remote_command(self.host, argv)
         try:
             with hold_lock(self._sessions, deadline.remaining_s(), f"{MAX_SESSIONS} sessions are still busy"):

@@ -74,7 +74,11 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
 
     def run(self, argv: Sequence[str], *, deadline_s: float, stdin: bytes = b"") -> CommandOutcome:
         """See Remote.run. A command killed by a signal gives return code 255, as with ssh."""
-        command, deadline = format_remote_command(self.host, argv), Deadline.after(deadline_s)
+        return self.run_until(argv, Deadline.after(deadline_s), stdin)
+
+    def run_until(self, argv: Sequence[str], deadline: Deadline, stdin: bytes = b"") -> CommandOutcome:
+        """See OutputReporting."""
+        command = format_remote_command(self.host, argv)
         lease = ConnectionLease()
         return self._wait_for_call(
             TimedCall(lambda: self._run_in_session(command, stdin, deadline, lease)), deadline, lease

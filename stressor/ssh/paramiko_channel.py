@@ -95,6 +95,7 @@ class ParamikoSession:
             ended = self._has_ended()
             if not self._drain_output() and ended:
                 return
+            self._deadline.observe_output(self.out)
             unsent = self._feed_stdin(unsent, first=False)
             wait_s = 0 if ended else self._deadline.remaining_s()
             self._data_ready.wait(min(wait_s, _SENDING_POLL_S) if unsent else wait_s)

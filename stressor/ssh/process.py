@@ -104,6 +104,7 @@ class _PipePump:
             while self._selector.get_map():
                 for key, _ in self._selector.select(deadline.remaining_s()):
                     self._handle_ready(key)
+                deadline.observe_output(self.out)
                 if deadline.is_expired():
                     return not self._selector.get_map()
         return True

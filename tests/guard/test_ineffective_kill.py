@@ -29,7 +29,7 @@ POD = "kubepods/burstable/pod1"
 CONCLUSIVE = PROVEN | {HostState.SURVIVORS}
 
 MAIN = "\ncase $0 in\nstressor-guard)"
-NOOP_KILL = '\nkill_cgroup() { :; }\nkill_pids() { KILLED="$KILLED $*"; }'
+NOOP_KILL = '\nkill_cgroup() { :; }\nkill_pids() { record_killed "$@"; }'
 """A kill that only counts, as if the kernel ignored it."""
 
 

@@ -235,10 +235,10 @@ def test_reused_pid_is_not_killed() -> None:
     start = Path(f"/proc/{sleeper.pid}/stat").read_text().rpartition(") ")[2].split()[19]
     try:
         for shell in (["dash"], ["busybox", "ash"], ["bash"]):
-            call = f"{library}\nKILLED=; kill_if_same /proc/{sleeper.pid} {int(start) - 1}"
+            call = f"{library}\nkill_if_same /proc/{sleeper.pid} {int(start) - 1}"
             subprocess.run([*shell, "-c", call], check=False, timeout=10)
             assert is_alive(sleeper.pid)
-        call = f"{library}\nKILLED=; kill_if_same /proc/{sleeper.pid} {start}"
+        call = f"{library}\nkill_if_same /proc/{sleeper.pid} {start}"
         subprocess.run(["dash", "-c", call], check=False, timeout=10)
         assert sleeper.wait(timeout=5) == -9
     finally:

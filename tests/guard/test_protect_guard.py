@@ -90,9 +90,10 @@ def test_one_shot_kill_is_not_starved_by_load(state: Path, shell: GuardShell) ->
 
 
 PRIORITY = """
-detect_limits; find_cgroup_mounts; identify_self; SSHDS='' ETCD_READER=0 WORKER=0 KILL_BY=$1
+detect_timeout; find_cgroup_mounts; identify_self; SSHDS='' ETCD_READER=0 WORKER=0 KILL_BY=$1
 MAIN=$2 READER=$2 TICKER_A=$2 TICKER_B=$2 TICKER_C=$3; MAIN_START=1
 raise_cpu_weight() { SCHED=no-cpu-cgroup; return 1; }
+raise_worker_weight() { :; }
 raise_priority
 echo "$SCHED"
 """

@@ -57,10 +57,8 @@ def test_mount_cache_distinguishes_roots(shell: tuple[str, ...]) -> None:
     with start_process_tree(volume_run=run, script=script) as load:
         assert eventually(lambda: len(find_sleepers(load.pids)) == 2)
         inside, outside = find_sleepers(load.pids)["51"], find_sleepers(load.pids)["50"]
-        scan = (
-            'RUN=$1 CAND="$2 $3" MARKED="" UNCLEAR="" REPS="" ARMED=0; find_host_ns; scan_with_builtins; echo $MARKED'
-        )
-        output = run_guard_functions(scan, shell, run, f"/proc/{inside}", f"/proc/{outside}")
+        scan = "RUN=$1 ARMED=0; can_fork() { false; }; find_host_ns; scan; echo $MARKED"
+        output = run_guard_functions(scan, shell, run)
         assert f"/proc/{outside}:" in output
         assert f"/proc/{inside}:" not in output
 

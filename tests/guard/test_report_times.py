@@ -9,7 +9,7 @@ from tests.guard.test_reading import SHELLS, run_guard_functions
 pytestmark = pytest.mark.slow
 
 CLOCK = """
-T=$2 KNOWN='' KILLED='' KILL_EARLY=no
+T=$2
 now() { NOW=$T; }
 pause() { T=$((T + 5)); }
 scan() { T=$((T + 6)) MARKED='' UNCLEAR=/proc/none:1 HOW=grep; [ "$T" -lt "$DIES" ] || UNCLEAR=''; }

@@ -54,7 +54,7 @@ def test_arm_reports_facts_and_installs_kill_script(state: Path, shell: GuardShe
     run = new_run_id()
     with start_guard(state, shell) as client:
         facts = dict(arg.split("=", 1) for arg in client.arm(run).split()[3:])
-        names = {"cgroup", "kill", "shell", "deadman", "timer", "oom", "boot", "sched", "sshd"}
+        names = {"cgroup", "kill", "shell", "deadman", "timer", "oom", "boot", "boot_id", "sched", "sshd"}
         assert set(facts) == names
         assert facts["shell"] == shell
         assert facts["deadman"] == ("watcher" if shell is GuardShell.DASH else "read-t")

@@ -144,7 +144,7 @@ class ArmedClient:
         names = set(self.job["awaited"] or self.pool.connections)
         beaten_ms = self._time_heartbeat_ms(names)
         before_s, started_s = read_own_cpu_s(), time.monotonic()
-        self.pool.send_command("kill bench")
+        self.pool.send_kill("bench")
         proven: dict[str, float] = {}
 
         def match_event(event: ev.Event) -> str | None:

@@ -1,0 +1,230 @@
+# shellcheck shell=sh
+# shellcheck disable=SC2034,SC2153,SC2154 # the pieces share their variables; the whole is checked too
+# shellcheck disable=SC2015,SC2094 # "A and B, else C" is meant; the files are the kernel's
+# Scans the host for marked processes, in time linear in its processes and mounts. Processes are handled in batches,
+# which keeps strings and command lines short. grep reads a batch if the host can fork, and builtins do otherwise.
+#
+# The caller may set:
+#   ON_MARKED   a function that gets each marked process ("BASE:START") as soon as it is found, with P_COMM set
+#   ON_BATCH    a function that runs between batches, and ends the scan if it is false
+#   IS_WANTED   a function that selects PIDs, for a scan that is no proof
+
+SCAN_BATCH=250
+
+# scan -> MARKED, UNCLEAR ("BASE:START" each), HOW (grep|builtin). False if ON_BATCH ended it. Reading the environ of a
+# stuck process can block, so all other marks on the host are handled first.
+scan() {
+    begin_scan
+    scan_mounts || return 1
+    for sc_step in scan_cgroups scan_environs; do
+        sc_batch=0
+        while [ "$sc_batch" -lt "$BATCH_COUNT" ]; do
+            [ "$sc_batch" -eq 0 ] || "${ON_BATCH:-:}" || return 1
+            sc_batch=$((sc_batch + 1))
+            eval "BATCH=\$BATCH_$sc_batch CANDIDATES=\$CANDIDATES_$sc_batch"
+            "$sc_step"
+            eval "CANDIDATES_$sc_batch=\$CANDIDATES"
+        done
+    done
+    recheck_unclear
+    set_list MARKED
+    MARKED=$WORDS
+    set_list UNCLEAR
+    UNCLEAR=$WORDS
+}
+
+begin_scan() {
+    set_clear MARKED MARKED_BASES UNCLEAR SEEN_VIEWS SUSPECT_VIEWS CONFIRMED_CGROUPS KILLED_CGROUPS
+    forget_namespaces
+    read_pods
+    BATCH_COUNT=0 HAS_SUSPECT_VIEW=no RUN_PATTERN=$RUN HOW=grep
+    [ "$RUN" != all ] || RUN_PATTERN='[a-z0-9][a-z0-9-]*'
+    can_fork || HOW=builtin
+    begin_batch
+}
+
+# begin_batch -> BATCH (all its processes), CANDIDATES (those on which a mark would count), FIRST_OF_VIEW ("BASE=VIEW"
+# for each view that is new to this scan), BY_VIEW (the other candidates, in groups that start with "=VIEW").
+begin_batch() {
+    BATCH='' CANDIDATES='' FIRST_OF_VIEW='' BY_VIEW='' LAST_VIEW='' BATCH_SIZE=0
+}
+
+# scan_mounts: divide the processes into batches, and look for the mount mark. A process whose main thread exited looks
+# like a zombie while its other threads keep writing, so those threads are included.
+scan_mounts() {
+    set +f
+    for sm_base in /proc/[0-9]*; do
+        set -f
+        [ -z "${IS_WANTED:-}" ] || "$IS_WANTED" "${sm_base#/proc/}" || continue
+        add_to_batch "$sm_base" || return 1
+        [ "$HAS_VIEW" = no ] || continue
+        set +f
+        for sm_task in "$sm_base"/task/[0-9]*; do
+            set -f
+            [ "${sm_task##*/}" != "${sm_base##*/}" ] && [ -e "$sm_task" ] || continue
+            add_to_batch "$sm_task" || return 1
+        done
+    done
+    end_batch
+}
+
+# add_to_batch BASE -> HAS_VIEW (no if its mounts are needed but unreadable). False if ON_BATCH ended the scan.
+add_to_batch() {
+    if [ "$BATCH_SIZE" -ge "$SCAN_BATCH" ]; then
+        end_batch
+        "${ON_BATCH:-:}" || return 1
+    fi
+    BATCH="$BATCH $1" BATCH_SIZE=$((BATCH_SIZE + 1)) HAS_VIEW=yes
+    [ "$1" != /proc/1 ] && has_own_ns "$1" || return 0
+    CANDIDATES="$CANDIDATES $1"
+    if ! read_mount_view "$1"; then
+        HAS_VIEW=no
+        add_unclear "$1"
+    elif [ "$VIEW" = "$LAST_VIEW" ]; then
+        BY_VIEW="$BY_VIEW $1"
+    elif set_add SEEN_VIEWS "$VIEW"; then
+        FIRST_OF_VIEW="$FIRST_OF_VIEW $1=$VIEW"
+    else
+        BY_VIEW="$BY_VIEW =$VIEW $1" LAST_VIEW=$VIEW
+    fi
+    return 0
+}
+
+# end_batch: look for the mount mark in this batch, and store the batch. One process answers for all that share its
+# view. If it is marked, or exited before its table was read, the view is suspect and each process answers for itself.
+end_batch() {
+    eb_bases=''
+    for eb_entry in $FIRST_OF_VIEW; do eb_bases="$eb_bases ${eb_entry%%=*}"; done
+    check_mount_tables "$eb_bases"
+    for eb_entry in $FIRST_OF_VIEW; do
+        eb_base=${eb_entry%%=*} eb_view=${eb_entry#*=}
+        if set_has MARKED_BASES "$eb_base" || ! read_mount_view "$eb_base" || [ "$VIEW" != "$eb_view" ]; then
+            HAS_SUSPECT_VIEW=yes
+            set_add SUSPECT_VIEWS "$eb_view"
+        fi
+    done
+    [ "$HAS_SUSPECT_VIEW" = no ] || check_suspect_views
+    BATCH_COUNT=$((BATCH_COUNT + 1))
+    eval "BATCH_$BATCH_COUNT=\$BATCH CANDIDATES_$BATCH_COUNT=\$CANDIDATES"
+    begin_batch
+}
+
+# check_suspect_views: read the mount table of every candidate in this batch whose view is suspect.
+check_suspect_views() {
+    cs_bases='' cs_is_suspect=no
+    for cs_word in $BY_VIEW; do
+        case $cs_word in
+        =*) if set_has SUSPECT_VIEWS "${cs_word#=}"; then cs_is_suspect=yes; else cs_is_suspect=no; fi ;;
+        *) [ "$cs_is_suspect" = no ] || cs_bases="$cs_bases $cs_word" ;;
+        esac
+    done
+    check_mount_tables "$cs_bases"
+}
+
+# check_mount_tables BASES: add those with the mount mark to MARKED.
+check_mount_tables() {
+    # shellcheck disable=SC2088
+    if ! grep_processes "$1" mountinfo -H "~empty-dir/stressor-${RUN_PATTERN}[/ ]"; then
+        for ct_base in $1; do mountinfo_marked "$ct_base" && add_marked "$ct_base"; done
+        return 0
+    fi
+    IFS=$NEWLINE
+    for ct_hit in $HITS; do
+        IFS=$BLANKS
+        # shellcheck disable=SC2086
+        set -- $ct_hit
+        case $1 in /proc/*) mount_mark "$@" && add_marked "${1%/mountinfo:*}" ;; esac
+    done
+    IFS=$BLANKS
+}
+
+# scan_cgroups: look for the run's scopes and stored pods in BATCH. Extends CANDIDATES.
+scan_cgroups() {
+    sg_patterns='/stressor-[^/]*\.scope'
+    for sg_uid in $PODS; do sg_patterns=$sg_patterns$NEWLINE${sg_uid##*-}; done
+    grep_processes "$BATCH" cgroup -l "$sg_patterns" || HITS=$BATCH
+    for sg_hit in $HITS; do
+        cgroup_marked "${sg_hit%/cgroup}"
+        case $? in
+        0) add_marked "${sg_hit%/cgroup}" ;;
+        3) CANDIDATES="$CANDIDATES ${sg_hit%/cgroup}" ;;
+        esac
+    done
+}
+
+# scan_environs: look for the environment mark in CANDIDATES.
+scan_environs() {
+    if grep_processes "$CANDIDATES" environ -zlx "STRESSOR_RUN=$RUN_PATTERN"; then
+        for se_hit in $HITS; do add_marked "${se_hit%/environ}"; done
+        return 0
+    fi
+    for se_base in $CANDIDATES; do set_has MARKED_BASES "$se_base" || check_environ "$se_base"; done
+}
+
+# check_environ BASE: classify it with builtins. False if its environ is unreadable or empty.
+check_environ() {
+    environ_marked "$1"
+    case $? in
+    0) add_marked "$1" ;;
+    2) return 1 ;;
+    3) add_unclear "$1" ;;
+    esac
+    return 0
+}
+
+# grep_processes BASES FILE OPTIONS PATTERN -> HITS: grep FILE of each process. False if the caller must use builtins.
+# The exit code is useless, because a vanished process also gives 2. Instead a canary file that must match comes last.
+grep_processes() {
+    HITS='' gp_canary=$DIR/canary/$2
+    [ -n "$1" ] || return 0
+    [ "$HOW" = grep ] || return 1
+    # shellcheck disable=SC2046,SC2059,SC2086
+    HITS=$(exec grep "$3" -e "$4" -- $(printf "%s/$2 " $1) "$gp_canary" </dev/null 2>/dev/null)
+    case $HITS in *"$gp_canary"*) ;; *) HOW=builtin && return 1 ;; esac
+    HITS=${HITS%"$gp_canary"*}
+}
+
+# add_marked BASE: add it to MARKED with its start time, unless it is already listed or gone.
+add_marked() {
+    set_add MARKED_BASES "$1" && is_alive "$1" || return 0
+    am_entry=$1:$P_START
+    set_add MARKED "$am_entry"
+    add_rep "$1"
+    "${ON_MARKED:-:}" "$am_entry"
+    return 0
+}
+
+add_unclear() {
+    is_alive "$1" && set_add UNCLEAR "$1:$P_START"
+}
+
+# recheck_unclear: marks are briefly unreadable during exec or exit. A process stays UNCLEAR if neither mark can be read
+# a moment later, unless it started before the run was armed.
+recheck_unclear() {
+    set_list UNCLEAR
+    set_clear UNCLEAR
+    ru_has_paused=no
+    for ru_entry in $WORDS; do
+        ru_base=${ru_entry%:*} ru_start=${ru_entry##*:}
+        is_same_process "$ru_base" "$ru_start" || continue
+        [ "$ru_has_paused" = yes ] || pause 0.03
+        ru_has_paused=yes
+        mountinfo_marked "$ru_base"
+        ru_mounts=$?
+        if [ "$ru_mounts" -eq 0 ]; then
+            add_marked "$ru_base"
+        elif ! check_environ "$ru_base" && [ "$ru_mounts" -eq 2 ] && [ "$ru_start" -ge "$ARMED" ]; then
+            add_unclear "$ru_base"
+        fi
+    done
+}
+
+# create_canary: create the files that every scan must match.
+create_canary() {
+    ca_id=$RUN
+    [ "$RUN" = all ] && ca_id=canary
+    [ -d "$DIR/canary" ] || mkdir -p "$DIR/canary" || return 1
+    printf 'A=1\000STRESSOR_RUN=%s\000B=2\000' "$ca_id" >"$DIR/canary/environ" &&
+        printf '1 1 0:1 /x~empty-dir/stressor-%s /x rw - x x rw\n' "$ca_id" >"$DIR/canary/mountinfo" &&
+        printf '0::/x/stressor-%s.scope\n' "$ca_id" >"$DIR/canary/cgroup"
+}
