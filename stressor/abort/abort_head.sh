@@ -9,6 +9,7 @@
 #
 # RUN      Stop only this run. Default: all runs.
 # SECONDS  Keep killing load that starts late for at least this long. Default: until the run's deadline.
+#          With the RUN "all", this also kills any new run during that time.
 # Exits 0 if every host is proven clean, else 4.
 # Globbing is off, because host output is split into words.
 set -uf
@@ -27,11 +28,20 @@ done
 # Remove only the directory that mktemp created.
 trap 'rm -rf -- "$work"' EXIT
 trap '' HUP
-limit_s=20 pause_s=2 return=$(printf '\r') NO_AGENT='' PROXY=''
+limit_s=20 pause_s=2 return=$(printf '\r') NO_AGENT='' PROXY='' OUTPUT=/dev/null scan_limit_s=0
 detach='' PINNED_VARIABLES='' PINNED_AGENT='' BOTH_AGENTS=''
 ! command -v setsid >/dev/null || detach=setsid
 
+# is_scanning: true if the host has reported in the file OUTPUT that its scan advances.
+is_scanning() {
+    while IFS= read -r sc_line; do
+        case $sc_line in '! scanning'*) return 0 ;; esac
+    done <"$OUTPUT"
+    return 1
+}
+
 # run_with_timeout SECONDS COMMAND...: run it and send SIGKILL after that time. Does not need timeout(1).
+# A crowded host that is still scanning gets scan_limit_s more. A silent one does not delay its next route.
 run_with_timeout() {
     li_seconds=$1
     shift
@@ -42,6 +52,11 @@ run_with_timeout() {
         li_sleep=$!
         trap 'kill "$li_sleep" 2>/dev/null; exit 0' TERM
         wait "$li_sleep"
+        if is_scanning; then
+            sleep "$scan_limit_s" &
+            li_sleep=$!
+            wait "$li_sleep"
+        fi
         kill -9 "$li_child"
     ) >/dev/null 2>&1 </dev/null &
     li_dog=$!
@@ -62,6 +77,7 @@ run_ssh() {
 # select_agent VARIABLE SOCKET: export the first of SOCKET and $SSH_AUTH_SOCK that lists a key within 2 s. ssh would
 # wait for a frozen agent forever. Sets NO_AGENT if neither does.
 select_agent() {
+    OUTPUT=/dev/null
     for sa_socket in "$2" "${SSH_AUTH_SOCK:-}"; do
         if run_with_timeout 2 env "SSH_AUTH_SOCK=$sa_socket" ssh-add -l >/dev/null 2>&1; then
             export "$1=$sa_socket"
@@ -149,7 +165,7 @@ parse_kill_output() {
 
 # try_route NUMBER CONFIG KNOWN_HOSTS PREFIX: try one route of host NUMBER. True if the host answered.
 try_route() {
-    wa_at="$work/$1"
+    wa_at="$work/$1" OUTPUT="$work/$1.out"
     printf '%s\n' "$2" "  UserKnownHostsFile \"$wa_at.known\"" >"$wa_at.config" &&
         printf '%s\n' "$3" >"$wa_at.known" || return 1
     run_ssh -F "$wa_at.config" -o ConnectTimeout=8 stressor-target \
@@ -179,13 +195,14 @@ is_key_changed() {
 explain_missing_proof() {
     case $1 in
     255) ;;
-    137) SILENT="no proof; killed or $limit_s s timeout" ;;
+    124 | 137) SILENT='no proof; killed or timed out' ;;
     *) SILENT="no proof, exit $1" ;;
     esac
 }
 
 # kill_locally NUMBER PREFIX: run the kill on the local machine.
 kill_locally() {
+    OUTPUT="$work/$1.out"
     run_with_timeout "$limit_s" sh -c "$2 $run script $late" >"$work/$1.out" 2>"$work/$1.log" </dev/null
     explain_missing_proof $?
     parse_kill_output "$work/$1.out"
@@ -241,6 +258,16 @@ print_result() {
     printf '%s\n' "$STATE ${LATE:-}" >"$work/$1.state"
 }
 
+# print_scope COUNT: what the verdict covers. The script does not know hosts that joined after it was written.
+print_scope() {
+    if [ "$run" != all ]; then
+        echo "scope    only run $run, on the $1 hosts in this script"
+        return 0
+    fi
+    echo "scope    all runs, on the $1 hosts in this script"
+    case $late in *[1-9]*) echo "         a run that starts within $late s is also killed" ;; esac
+}
+
 # print_verdict COUNT
 print_verdict() {
     ve_at=0 ve_bad=0 ve_staying=0 ve_least=''
@@ -257,6 +284,7 @@ print_verdict() {
         echo 'NOTHING  this script lists no hosts, so nothing was stopped'
         exit 4
     fi
+    print_scope "$1"
     if [ "$ve_staying" -gt 0 ]; then
         echo "late     load is killed on $ve_staying of $1 hosts for $ve_least s"
     fi

@@ -1,17 +1,19 @@
 """`stressor abort`: the emergency stop. Prints plain lines of at most 64 columns, with the verdict last.
 
-It needs only the lifeline file: no API, DNS, lock, prompt or journal. It is idempotent and never starts load. Output
-and logging never delay the kill.
+It needs only the lifeline file or the inventory: no API, DNS, lock, prompt or journal. It is idempotent and never
+starts load. Output and logging never delay the kill.
 """
 
 import os
 import signal
 import time
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import click
 
+from stressor.abort.cluster_selection import ClusterSelection, describe_sudo_state
 from stressor.abort.console import DRAIN_S, WIDTH, AbortConsole, AbortLog, get_abort_log_path
 from stressor.abort.target import (
     AbortTarget,
@@ -19,18 +21,18 @@ from stressor.abort.target import (
     list_target_names,
     load_abort_target,
     require_usable_hosts,
-    resolve_target_hosts,
 )
 from stressor.common.parameters import Duration, run_argument, ssh_login_options
 from stressor.errors import ConfigError, StressorError
+from stressor.model import Host
 from stressor.ssh.options import SshOptions
 from stressor.state.lifeline import check_file_permissions, get_state_dir
-from stressor.state.lookup import LifelineSelection
 
 
 @click.command()
-@run_argument("Stop only this run. Default: the open run, or all runs.")
+@run_argument("Stop only this run. Default: all runs, on all hosts of the cluster.")
 @click.option("--cluster", help="Cluster name. Required only when several clusters are known.")
+@click.option("--inventory", metavar="FILE", help="Use the hosts of this inventory. Needs no lifeline file.")
 @click.option(
     "--budget", type=Duration(), default=60, show_default=True, help="How long to keep retrying, in seconds or like 2m."
 )
@@ -43,6 +45,7 @@ from stressor.state.lookup import LifelineSelection
 @click.option("-o", "--output", type=click.Choice(["text", "json"]), default="text", help="Output format.")
 def abort(
     cluster: str | None,
+    inventory: str | None,
     budget: float,
     reason: str,
     fence: bool,
@@ -60,6 +63,7 @@ def abort(
     Example:
       stressor abort
       stressor abort r4f09c2
+      stressor abort --inventory inventory.yaml
       stressor abort --host 10.0.0.11 --user ops --sudo
     """
     console = AbortConsole(time.monotonic(), as_json=output == "json")
@@ -68,7 +72,7 @@ def abort(
         raise ConfigError(("--fence-quorum requires --fence",))
     fence_mode = FenceMode.WITH_QUORUM if fence_quorum else FenceMode.YES if fence else FenceMode.NO
     options = SshOptions(**ssh_params)
-    selection, target = load_abort_target(options, cluster, reason, budget, fence_mode)
+    selection, target = load_abort_target(options, cluster, inventory or None, reason, budget, fence_mode)
     if print_commands:
         _print_commands(target)
         return
@@ -78,6 +82,9 @@ def abort(
     except StressorError:
         console.drain(DRAIN_S)
         raise
+    if target.inventory_path is not None:
+        # A slow inventory must not use up the time for the kill.
+        target = replace(target, budget_s=budget + console.now_s())
     # Imported late so that the first line of output does not wait for it.
     from stressor.abort import service
 
@@ -86,16 +93,27 @@ def abort(
 
 def _print_commands(target: AbortTarget) -> None:
     """Print the equivalent ssh commands without running them."""
-    from stressor.abort import manual_commands
+    from stressor.abort import manual_commands, scope
     from stressor.ssh.agent_choice import AgentSelector
 
     agents = AgentSelector(os.environ)
-    for host in resolve_target_hosts(target)[0]:
-        for line in manual_commands.format_ssh_commands(host, target.run, target.remaining_s(time.time()), agents):
+    left_s = target.remaining_s(time.time())
+
+    def print_host(host: Host) -> None:
+        for line in manual_commands.format_ssh_commands(host, target.run, left_s, agents):
             click.echo(line)
 
+    hosts_by_name = {host.name: host for host in target.lifeline.hosts}
+    for name in list_target_names(target):
+        print_host(hosts_by_name.get(name, Host(name, ())))
+    inventory = scope.check_inventory(target)
+    for host in inventory.missing_hosts:
+        print_host(host)
+    for text in scope.describe_scope(scope.evaluate_scope(target, inventory, time.time())):
+        click.echo(f"# scope: {manual_commands.sanitize_ascii(text)}")
 
-def _print_header(console: AbortConsole, selection: LifelineSelection | None, target: AbortTarget) -> None:
+
+def _print_header(console: AbortConsole, selection: ClusterSelection | None, target: AbortTarget) -> None:
     """Print the first lines, before any slow operation."""
     count = len(list_target_names(target))
     if selection is None:
@@ -107,7 +125,10 @@ def _print_header(console: AbortConsole, selection: LifelineSelection | None, ta
     log = get_abort_log_path(get_state_dir(os.environ), time.time(), os.getpid())
     console.attach_log(AbortLog(log))
     console.print_line("log    " + _shorten_path(log, WIDTH - 7))
-    warning = check_file_permissions(selection.path)
+    if target.run == "all" and target.list_runs():
+        console.print_wrapped("open   ", ", ".join(f"run {entry.run}" for entry in reversed(target.list_runs())))
+    _print_inventory_notes(console, selection)
+    warning = None if selection.path is None else check_file_permissions(selection.path)
     if warning is not None:
         console.print_line(f"WARNING  lifeline file {warning}")
     for name in selection.damaged:
@@ -115,6 +136,17 @@ def _print_header(console: AbortConsole, selection: LifelineSelection | None, ta
         console.print_wrapped("         to try it: ", f"stressor abort --cluster {name}")
     if target.entry is None and target.run != "all":
         console.print_line("WARNING  this run was not started from this machine")
+
+
+def _print_inventory_notes(console: AbortConsole, selection: ClusterSelection) -> None:
+    if selection.inventory is None:
+        return
+    console.print_line("hosts  from " + _shorten_path(Path(selection.inventory.path), WIDTH - 12))
+    for note in selection.inventory.notes:
+        console.print_wrapped("NOTE   ", note)
+    sudo_note = describe_sudo_state(os.environ)
+    if selection.path is None and sudo_note is not None:
+        console.print_wrapped("NOTE   ", sudo_note)
 
 
 def _shorten_path(path: Path, limit: int) -> str:

@@ -12,7 +12,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TextIO
@@ -24,6 +24,8 @@ WIDTH = 64
 DRAIN_S = 2.0
 """Time allowed for flushing output after the budget has expired."""
 _DETAIL_LINES = 4
+_MAX_HOST_WIDTH = 39
+"""The length of a full IPv6 address."""
 _LOG_DIR = "aborts"
 
 
@@ -173,12 +175,21 @@ class AbortConsole:
         for line in self._unlogged_lines:
             log.put(line)
 
+    def fit_host_names(self, names: Iterable[str]) -> None:
+        """Widen the host column for these names."""
+        longest = max(map(len, names), default=0)
+        self.column = min(_MAX_HOST_WIDTH, max(self.column, longest))
+
     def now_s(self) -> float:
         return time.monotonic() - self.started_s
 
     def print_line(self, text: str) -> None:
         """Print one line, truncated to WIDTH."""
-        line = text[:WIDTH] + "\n"
+        self.print_command(text[:WIDTH])
+
+    def print_command(self, text: str) -> None:
+        """Print one whole line, even if it is too wide: a cut or wrapped command could not be pasted."""
+        line = text + "\n"
         self._text_writer.put(line)
         stamped = f"{time.strftime('%Y-%m-%dT%H:%M:%SZ', time.gmtime())} {line}"
         if self._log is None:

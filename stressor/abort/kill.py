@@ -7,7 +7,7 @@ next one, and the first proof wins. The host's output is the only evidence (I5).
 import queue
 import random
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import assert_never
@@ -345,7 +345,8 @@ _AttemptReport = tuple[KillProgress, _ScheduledAttempt | None]
 class ClusterKiller:
     """Kills on all hosts and retries until each is proven clean or the budget expires.
 
-    `now_s` returns seconds since the abort began. `jitter` returns a value in [0, 1).
+    `now_s` returns seconds since the abort began. `jitter` returns a value in [0, 1). `extra_args` are appended to the
+    kill command, by host name.
     """
 
     killer: SshKiller
@@ -353,6 +354,7 @@ class ClusterKiller:
     sleep: Callable[[float], None]
     budget_s: float
     jitter: Callable[[], float] = random.random
+    extra_args: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
     def run(self, hosts: tuple[Host, ...], run: str, reason: str, left_s: float | None) -> Iterator[KillProgress]:
         """Kill on all hosts concurrently, as far as threads are available, and yield results as they arrive.
@@ -407,7 +409,8 @@ class ClusterKiller:
         on_result: Callable[[_AttemptReport], None],
     ) -> None:
         started_s = self.now_s()
-        result = self.killer.try_kill(scheduled.host, run, reason, left_s, scheduled.attempt)
+        extra_args = self.extra_args.get(scheduled.host.name, ())
+        result = self.killer.try_kill(scheduled.host, run, reason, left_s, scheduled.attempt, extra_args)
         now_s = self.now_s()
         due_s = now_s + compute_retry_delay_s(result.reasons, scheduled.attempt, self.jitter())
         last = result.proof.state in PROVEN or result.final or due_s > self.budget_s

@@ -28,7 +28,9 @@ from stressor.ssh.openssh_config import (
 )
 from stressor.ssh.options import SshOptions, format_command_line
 
-_KILL_ALL_SCRIPT = f'set -- {STATE_DIR}/*/kill.sh; exec sh "$1" all'
+_KILL_ALL_SCRIPT = (
+    f'set -- {STATE_DIR}/*/kill.sh; [ -e "$1" ] && exec sh "$1" all; echo "not verified: no run is armed here"; exit 4'
+)
 """Given `all`, the kill script of any run kills the load of every run."""
 _STRICT_OPTIONS = (
     "BatchMode=yes",

@@ -5,6 +5,8 @@ gets a kill over a new connection, unacknowledged hosts first: an acknowledgemen
 frozen or wrong. The direct result takes precedence. A proof relayed by the run is used, and labelled, only if the host
 sent no direct result (for example, sshd is starved but the guard answers). Survivors from either source count until a
 later scan is clean.
+
+The configured inventory is read beside the kill, never before it. Hosts that only it lists are then killed too.
 """
 
 import queue
@@ -23,11 +25,14 @@ from stressor.abort.control_client import (
     RequestAccepted,
 )
 from stressor.abort.kill import KillProgress
+from stressor.abort.scope import InventoryCheck
+from stressor.abort.target import has_route
 from stressor.controller.proof_order import ScanTime, has_survivors
 from stressor.model import PROVEN, Host, HostProof, HostState
 from stressor.ssh.dialer import try_start_thread
 
 RELAYED_DETAIL = "reported by its guard; new SSH login failed"
+RELAYED_RUN_DETAIL = "its guard stopped the open run; other runs not checked"
 BUDGET_SLACK_S = 0.5
 """Backstop in case the cluster-wide kill does not end at the budget."""
 
@@ -49,8 +54,8 @@ class _ClusterKillFinished:
     """The cluster-wide kill has finished."""
 
 
-AbortEvent = KillProgress | ControlMessage | SshKillStarted
-_QueueItem = KillProgress | ControlMessage | _ClusterKillFinished | AbortInterrupted
+AbortEvent = KillProgress | ControlMessage | SshKillStarted | InventoryCheck
+_QueueItem = KillProgress | ControlMessage | InventoryCheck | _ClusterKillFinished | AbortInterrupted
 AbortRequester = Callable[[ControlCallback], None]
 ClusterKill = Callable[[tuple[Host, ...]], Iterable[KillProgress]]
 
@@ -60,7 +65,8 @@ class AbortRace:
     """The state of one abort.
 
     Each of `requests` contacts one run. `trust_relayed` means that relayed proofs cover all of the targeted load.
-    `late_until_s` holds the time until which each host keeps killing load that starts late.
+    `late_until_s` holds the time until which each host keeps killing load that starts late. `guarded_hosts`
+    can acknowledge a request (None: all hosts). `inventory` is the result of `check_inventory`, which may block.
     """
 
     kill_hosts: ClusterKill
@@ -68,6 +74,9 @@ class AbortRace:
     now_s: Callable[[], float]
     budget_s: float
     trust_relayed: bool = True
+    guarded_hosts: frozenset[str] | None = None
+    check_inventory: Callable[[], InventoryCheck] | None = None
+    inventory: InventoryCheck = field(default_factory=InventoryCheck, init=False)
     direct_proofs: dict[str, HostProof] = field(default_factory=dict, init=False)
     relayed_proofs: dict[str, HostProof] = field(default_factory=dict, init=False)
     late_until_s: dict[str, float] = field(default_factory=dict, init=False)
@@ -78,10 +87,14 @@ class AbortRace:
     _finished_hosts: set[str] = field(default_factory=set, init=False)
     _clean_scans: dict[str, list[ScanTime]] = field(default_factory=dict, init=False)
     _survivors: dict[str, list[tuple[ScanTime, HostProof]]] = field(default_factory=dict, init=False)
+    _running_kills: int = field(default=0, init=False)
+    _is_inventory_pending: bool = field(default=False, init=False)
     _closed_requests: int = field(default=0, init=False)
 
     def run(self, hosts: tuple[Host, ...]) -> Iterator[AbortEvent]:
         """Kill on all hosts and yield events until every host is done, the budget expires or `interrupt` is called."""
+        if self.check_inventory is not None:
+            self.inventory = InventoryCheck(problem="the abort ended before it was read")
         for request in self.requests:
             # If no thread can be started, the request is skipped. The kill over SSH still runs.
             try_start_thread(partial(request, self._queue.put), "abort-request")
@@ -91,6 +104,7 @@ class AbortRace:
             later = [host for host in hosts if host.name in self.acknowledged]
             yield SshKillStarted(len(later), len(first))
             self._start_ssh_kill(tuple(first + later))
+            self._start_inventory_check()
             yield from self._wait_for_hosts(hosts)
         except AbortInterrupted:
             return
@@ -109,7 +123,7 @@ class AbortRace:
         return {host: self._select_proof(host) or default for host, default in defaults.items()}
 
     def _select_proof(self, host: str) -> HostProof | None:
-        proof = merge_proofs(self.direct_proofs.get(host), self.relayed_proofs.get(host))
+        proof = merge_proofs(self.direct_proofs.get(host), self.relayed_proofs.get(host), self.trust_relayed)
         if proof is None or proof.state in PROVEN:
             return self._find_survivors(host) or proof
         return proof
@@ -131,6 +145,8 @@ class AbortRace:
 
     def _wait_for_guards(self, hosts: tuple[Host, ...]) -> Iterator[AbortEvent]:
         names = {host.name for host in hosts}
+        if self.guarded_hosts is not None:
+            names &= self.guarded_hosts
         end_s = self.now_s() + HEAD_START_S
         while self._closed_requests < len(self.requests) and not names <= self.acknowledged:
             item = self._next_item(end_s)
@@ -139,6 +155,7 @@ class AbortRace:
             yield from self._record_event(item)
 
     def _start_ssh_kill(self, hosts: tuple[Host, ...]) -> None:
+        self._running_kills += 1
         if not try_start_thread(partial(self._run_ssh_kill, hosts), "cluster-kill"):
             self._run_ssh_kill(hosts)
 
@@ -149,22 +166,33 @@ class AbortRace:
         finally:
             self._queue.put(_ClusterKillFinished())
 
+    def _start_inventory_check(self) -> None:
+        check = self.check_inventory
+        if check is not None:
+            self._is_inventory_pending = True
+            if not try_start_thread(lambda: self._queue.put(check()), "inventory"):
+                self._queue.put(check())
+
     def _wait_for_hosts(self, hosts: tuple[Host, ...]) -> Iterator[AbortEvent]:
         names = {host.name for host in hosts}
         end_s = self.budget_s + BUDGET_SLACK_S
-        while not names <= self._finished_hosts:
+        while self._is_inventory_pending or (self._running_kills and not names <= self._finished_hosts):
             item = self._next_item(end_s)
-            if item is None or isinstance(item, _ClusterKillFinished):
+            if item is None:
                 return
             yield from self._record_event(item)
+            if isinstance(item, InventoryCheck) and item.missing_hosts:
+                added = tuple(filter(has_route, item.missing_hosts))
+                names.update(host.name for host in added)
+                self._start_ssh_kill(added)
             self._finished_hosts |= {name for name in names if self._is_proven_by_guard_only(name)}
 
     def _is_proven_by_guard_only(self, host: str) -> bool:
         """Return whether the guard proved the host clean and a direct attempt got no response."""
         direct, relayed = self.direct_proofs.get(host), self.relayed_proofs.get(host)
-        if direct is None or relayed is None:
+        if direct is None or relayed is None or not self.trust_relayed:
             return False
-        return _is_unanswered(direct) and relayed.state in PROVEN and not self._find_survivors(host)
+        return is_unanswered(direct) and relayed.state in PROVEN and not self._find_survivors(host)
 
     def _next_item(self, end_s: float) -> _QueueItem | None:
         try:
@@ -177,7 +205,10 @@ class AbortRace:
             case AbortInterrupted():
                 raise item
             case _ClusterKillFinished():
+                self._running_kills -= 1
                 return
+            case InventoryCheck():
+                self.inventory, self._is_inventory_pending = item, False
             case KillProgress():
                 self.direct_proofs[item.proof.host] = item.proof
                 self._record_scan(item.proof, item.started_s, item.at_s)
@@ -202,25 +233,27 @@ class AbortRace:
 
         Survivors count even without `trust_relayed`.
         """
-        if self.trust_relayed:
-            self.relayed_proofs[proof.host] = proof
+        self.relayed_proofs[proof.host] = proof
         if self.trust_relayed or has_survivors(proof):
             now_s = self.now_s()
             self._record_scan(proof, min(0.0, now_s - (proof.took_s or 0.0)), now_s)
 
 
-def merge_proofs(direct: HostProof | None, relayed: HostProof | None) -> HostProof | None:
+def merge_proofs(direct: HostProof | None, relayed: HostProof | None, trust_relayed: bool = True) -> HostProof | None:
     """Prefer the direct proof, with the guard's higher kill count. Use the relayed one if the host did not respond."""
     if relayed is None:
         return direct
-    if direct is None or _is_unanswered(direct):
-        return replace(relayed, detail=RELAYED_DETAIL)
+    if direct is None or is_unanswered(direct):
+        if trust_relayed or relayed.state not in PROVEN:
+            return replace(relayed, detail=RELAYED_DETAIL)
+        # A guard scans only for its own run, so it cannot prove that the host has no other load (I12).
+        return None if direct is None else replace(direct, detail=f"{RELAYED_RUN_DETAIL}; {direct.detail}")
     if direct.state in PROVEN and relayed.stopped > direct.stopped:
         return replace(direct, state=HostState.STOPPED, stopped=relayed.stopped)
     return direct
 
 
-def _is_unanswered(proof: HostProof) -> bool:
+def is_unanswered(proof: HostProof) -> bool:
     """Return whether the host sent nothing. A changed host key is excluded, because it must be reported."""
     return proof.took_s is None and proof.state is not HostState.KEY_CHANGED
 

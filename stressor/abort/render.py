@@ -13,23 +13,32 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from stressor import wire
-from stressor.abort.console import AbortConsole
+from stressor.abort.console import WIDTH, AbortConsole
 from stressor.abort.control_client import ControlClosed, KillAcknowledged, RelayedProof, RequestAccepted
 from stressor.abort.kill import KillProgress
-from stressor.abort.race import AbortEvent, SshKillStarted
+from stressor.abort.race import AbortEvent, SshKillStarted, is_unanswered
+from stressor.abort.scope import AbortScope, InventoryCheck, describe_scope
 from stressor.errors import ExitCode
 from stressor.model import PROVEN, HostProof, HostState, StopReason, Survivor
 from stressor.state.lifeline import Lifeline, RunEntry
 
 _MAX_LISTED = 4
+NEXT = "NEXT     "
 INDENT = " " * 20
 
 
 @dataclass(slots=True)
 class ProgressPrinter:
-    """Prints abort progress. A host's state is printed when it changes or becomes final."""
+    """Prints abort progress. A host's state is printed when it changes or becomes final.
+
+    `run_hosts` are the hosts of the known runs, and `other_hosts` the rest of the cluster.
+    """
 
     console: AbortConsole
+    run_hosts: frozenset[str] = frozenset()
+    other_hosts: frozenset[str] = frozenset()
+    _proven_hosts: set[str] = field(default_factory=set, init=False)
+    _has_reported_run_hosts: bool = field(default=False, init=False)
     last_states: dict[str, tuple[HostState, str]] = field(default_factory=dict, init=False)
 
     def print_event(self, event: AbortEvent) -> None:
@@ -37,6 +46,9 @@ class ProgressPrinter:
         match event:
             case KillProgress():
                 self._print_progress(event)
+                self._print_interim_result(event.proof)
+            case InventoryCheck():
+                self._add_inventory_hosts(event)
             case RequestAccepted():
                 print_line(f"{timestamp} run process: abort request received")
             case ControlClosed():
@@ -65,11 +77,41 @@ class ProgressPrinter:
         self.console.print_wrapped(head, _describe_proof(proof))
         for survivor in proof.survivors[:_MAX_LISTED]:
             self.console.print_line(INDENT + format_survivor(survivor))
+        if proof.host in self.other_hosts and is_unreachable(proof):
+            self.console.print_line(f"{INDENT}no known run loaded this host")
         if not progress.last:
             self.console.print_line(f"{INDENT}retrying until the budget expires")
 
+    def _add_inventory_hosts(self, inventory: InventoryCheck) -> None:
+        names = [host.name for host in inventory.missing_hosts]
+        if names:
+            self.other_hosts = self.other_hosts.union(names)
+            self.console.fit_host_names(names)
+            self.console.print_line(
+                f"{self.console.now_s():5.1f}s adding {len(names)} hosts that only the inventory lists"
+            )
+
+    def _print_interim_result(self, proof: HostProof) -> None:
+        """Say once that only hosts outside the known runs remain, so that a broken worker does not hide the result."""
+        if proof.state in PROVEN:
+            self._proven_hosts.add(proof.host)
+        if self._has_reported_run_hosts or not self.run_hosts <= self._proven_hosts:
+            return
+        remaining = self.other_hosts - self._proven_hosts
+        if not remaining or not remaining <= self.last_states.keys():
+            return
+        self._has_reported_run_hosts = True
+        self.console.print_line(f"SO FAR   {len(self._proven_hosts)} hosts verified, {len(remaining)} not")
+        self.console.print_wrapped("         no known run loaded: ", ", ".join(sorted(remaining)))
+        self.console.print_line("         Ctrl-C ends the retries and prints the verdict")
+
     def _format_host(self, proof: HostProof) -> str:
         return f"{proof.host:<{self.console.column}.{self.console.column}}"
+
+
+def is_unreachable(proof: HostProof) -> bool:
+    """Return whether the host sent no scan result. A login that hangs is UNVERIFIED, and counts too."""
+    return proof.state in (HostState.UNREACHABLE, HostState.UNVERIFIED) and is_unanswered(proof)
 
 
 def _describe_proof(proof: HostProof) -> str:
@@ -113,7 +155,7 @@ class AbortSummary:
 
     `late_unix_s`: per host, until when late-starting load is killed (in the past if it is not). `fences`: fence
     commands to print. `unknown_run`: the requested run, if neither this machine nor any host knows it; a clean scan
-    then means nothing.
+    then means nothing. `other_hosts`: the hosts of the cluster that are in no known run.
     """
 
     proofs: Mapping[str, HostProof]
@@ -124,6 +166,8 @@ class AbortSummary:
     retry_command: str
     fences: tuple[str, ...] = ()
     unknown_run: str | None = None
+    scope: AbortScope = field(default_factory=AbortScope)
+    other_hosts: frozenset[str] = frozenset()
 
     @property
     def unproven(self) -> tuple[HostProof, ...]:
@@ -141,7 +185,7 @@ class AbortSummary:
 
     @property
     def code(self) -> ExitCode:
-        if self.unproven:
+        if self.unproven or self.scope.is_uncertain:
             return ExitCode.UNVERIFIED_HOSTS
         return ExitCode.PASS if self.unknown_run is None else ExitCode.USAGE
 
@@ -191,26 +235,60 @@ def format_summary(summary: AbortSummary, column: int) -> Iterator[tuple[str, st
     if summary.unproven:
         clean = len(summary.proofs) - len(summary.unproven)
         yield f"PARTIAL  {clean} hosts proven clean, {len(summary.unproven)} not:", ""
-        for proof in summary.unproven:
-            yield f"  {proof.host:<{column}.{column}} {proof.state}: ", _format_detail(proof)
-            yield from (("    " + line, "") for line in explain_host_state(proof, summary))
+        yield from _format_unproven_hosts(summary, column)
+        yield from _format_scope(summary)
         yield from _format_earlier_kills(summary)
         yield from _format_late_killers(summary)
         yield from ((line, "") for line in summary.fences)
-        yield f"NEXT     {summary.retry_command}        (safe to repeat)", ""
+        retry = f"{summary.retry_command}        (safe to repeat)"
+        yield NEXT, retry if len(NEXT + retry) <= WIDTH else summary.retry_command
         return
     if summary.unknown_run is not None:
         yield "UNKNOWN  no host ever had a guard or load for ", f"run {summary.unknown_run}"
         guarded_runs = ", ".join(list_guarded_runs(summary.proofs.values())[:_MAX_LISTED])
         yield "         runs with a guard on these hosts: ", guarded_runs or "none"
-        yield "NEXT     ", summary.retry_command
+        yield from _format_scope(summary)
+        yield NEXT, summary.retry_command
         return
     stopped = sum(proof.stopped for proof in summary.proofs.values())
+    if summary.scope.is_uncertain:
+        yield f"PARTIAL  {len(summary.proofs)} hosts proven clean, {stopped} processes killed;", ""
+        yield "         the hosts of the inventory were not checked", ""
+        yield from _format_scope(summary)
+        yield from _format_late_killers(summary)
+        yield NEXT, summary.retry_command
+        return
     verdict = f"STOPPED  {stopped} processes" if stopped else "CLEAN    nothing to stop"
     yield f"{verdict}; all {len(summary.proofs)} hosts proven clean", ""
+    yield from _format_scope(summary)
     yield from _format_earlier_kills(summary)
     yield from _format_late_killers(summary)
     yield f"NEXT     {summary.cleanup_command}", ""
+
+
+def _format_unproven_hosts(summary: AbortSummary, column: int) -> Iterator[tuple[str, str]]:
+    """List the hosts that are likely to have load, then the unreachable ones that no known run loaded."""
+    others = []
+    for proof in summary.unproven:
+        if proof.host in summary.other_hosts and is_unreachable(proof):
+            others.append(proof)
+        else:
+            yield from _format_unproven_host(proof, summary, column)
+    if others:
+        yield f"OTHER    {len(others)} unreachable hosts that no known run loaded:", ""
+    for proof in others:
+        yield from _format_unproven_host(proof, summary, column)
+
+
+def _format_unproven_host(proof: HostProof, summary: AbortSummary, column: int) -> Iterator[tuple[str, str]]:
+    yield f"  {proof.host:<{column}.{column}} {proof.state}: ", _format_detail(proof)
+    for line in explain_host_state(proof, summary):
+        yield "    " + line, ""
+
+
+def _format_scope(summary: AbortSummary) -> Iterator[tuple[str, str]]:
+    for text in describe_scope(summary.scope):
+        yield "scope    ", text
 
 
 def _format_earlier_kills(summary: AbortSummary) -> Iterator[tuple[str, str]]:
@@ -299,6 +377,8 @@ class AbortResult:
     jobs_suspended: bool | None
     next_command: str
     late_until_unix_s: float | None = None
+    scope: AbortScope = field(default_factory=AbortScope)
+    other_hosts: frozenset[str] = frozenset()
 
 
 _OPTIONS_WITHOUT_VALUE = ("--", "--sudo", "--fence", "--fence-quorum")
@@ -324,12 +404,12 @@ def format_command_without_run(run: str) -> str:
 def format_abort_json(result: AbortResult) -> str:
     """Format the result as JSON.
 
-    The verdict is `fail` with survivors, `unknown` with any other unproven host or an unknown run, else `pass`. `run`
-    is null for all runs.
+    The verdict is `fail` with survivors, `pass` with exit code 0, else `unknown`. `run` is the named run or the only
+    open one, else null. `scope` says what was checked.
     """
     document = {
         "schema_version": SCHEMA_VERSION,
-        "verdict": "unknown" if result.code is ExitCode.USAGE else _compute_verdict(result.proofs),
+        "verdict": _compute_verdict(result),
         "exit_code": int(result.code),
         "next_command": result.next_command,
         "cluster": result.cluster,
@@ -337,13 +417,22 @@ def format_abort_json(result: AbortResult) -> str:
         "took_s": round(result.took_s, 3),
         "jobs_suspended": result.jobs_suspended,
         "late_until_unix_s": result.late_until_unix_s,
+        "scope": {
+            "all_runs": result.scope.run is None,
+            "hosts": result.scope.hosts,
+            "hosts_without_known_run": sorted(result.other_hosts),
+            "unchecked_cluster": result.scope.inventory.other_cluster,
+            "inventory_error": result.scope.inventory.problem,
+        },
         "hosts": [{**wire.to_dict(p), "proven": p.state in PROVEN} for p in result.proofs.values()],
     }
     return json.dumps(document, indent=2) + "\n"
 
 
-def _compute_verdict(proofs: Mapping[str, HostProof]) -> str:
-    states = {proof.state for proof in proofs.values()}
+def _compute_verdict(result: AbortResult) -> str:
+    states = {proof.state for proof in result.proofs.values()}
     if HostState.SURVIVORS in states:
         return "fail"
+    if result.code is ExitCode.USAGE or result.scope.is_uncertain:
+        return "unknown"
     return "pass" if states and states <= PROVEN else "unknown"

@@ -2,18 +2,22 @@
 
 import os
 import queue
+import shlex
 import signal
 import sys
+import threading
 import time
-from collections.abc import Callable
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field, replace
 from functools import partial
 
 from stressor.abort import factory, fencing, render
 from stressor.abort.console import DRAIN_S, WIDTH, AbortConsole
 from stressor.abort.kill import SshKiller
 from stressor.abort.race import AbortRace, AfterKillTrigger
-from stressor.abort.target import AbortTarget, resolve_target_hosts
+from stressor.abort.scope import AbortScope, InventoryCheck, check_inventory, evaluate_scope
+from stressor.abort.target import AbortTarget, compute_remaining_s, resolve_target_hosts
+from stressor.guard.script import build_known_run_args
 from stressor.model import PROVEN, HostProof, HostState
 from stressor.ssh.dialer import try_start_thread
 from stressor.state.lifeline import get_state_dir
@@ -26,8 +30,8 @@ MAX_SUSPENDED_RUNS = 4
 crashes, and their Jobs have reached their deadline."""
 SUSPEND_AFTER_S = 3.0
 """Responsive hosts have received the kill by then, so Job suspension stops waiting for the others."""
-_MAX_HOST_WIDTH = 39
-"""The length of a full IPv6 address."""
+INVENTORY_AFTER_S = 1.0
+"""Reading the inventory competes with the logins for CPU, so it waits this long for the kills to be sent."""
 
 
 @dataclass(slots=True)
@@ -83,15 +87,35 @@ def _kill_load(
     `suspend_jobs` is called once, after the kill is sent.
     """
     hosts, default_proofs = resolve_target_hosts(target)
-    console.column = min(_MAX_HOST_WIDTH, max(console.column, *map(len, default_proofs)))
+    console.fit_host_names(default_proofs)
     left_s = target.remaining_s(time.time())
-    printer, names = render.ProgressPrinter(console), frozenset(host.name for host in hosts)
-    on_kills_sent = partial(printer.print_kills_sent, len(hosts))
+    names = frozenset(host.name for host in hosts)
+    run_hosts = frozenset(target.list_run_hosts()).intersection(default_proofs)
+    printer = render.ProgressPrinter(console, run_hosts, _list_other_hosts(target, default_proofs))
+    kills_sent = threading.Event()
+
+    def on_kills_sent(count: int) -> None:
+        # The count can include hosts that the inventory has added.
+        printer.print_kills_sent(max(len(hosts), count), count)
+        kills_sent.set()
+
+    def check_inventory_after_kills() -> InventoryCheck:
+        kills_sent.wait(min(INVENTORY_AFTER_S, target.budget_s / 10))
+        return check_inventory(target)
+
     killer, proof_queue = factory.create_cluster_killer(hosts, console.now_s, target.budget_s, on_kills_sent)
+    killer = replace(killer, extra_args=_build_run_args(target, time.time()))
     kill_hosts = partial(killer.run, run=target.run, reason=target.reason, left_s=left_s)
     requests = factory.build_abort_requests(target.list_runs(), target.reason, target.budget_s)
-    # Proofs relayed by several runs do not prove that all runs are stopped.
-    race = AbortRace(kill_hosts, requests, console.now_s, target.budget_s, trust_relayed=target.entry is not None)
+    race = AbortRace(
+        kill_hosts,
+        requests,
+        console.now_s,
+        target.budget_s,
+        trust_relayed=target.entry is not None,
+        guarded_hosts=run_hosts,
+        check_inventory=check_inventory_after_kills if target.needs_inventory_check else None,
+    )
     factory.preload_backends(hosts)
     _install_signal_handlers(race.interrupt)
     trigger = AfterKillTrigger(suspend_jobs, names, console.now_s, SUSPEND_AFTER_S)
@@ -100,6 +124,43 @@ def _kill_load(
         trigger.observe_event(event)
     trigger.fire_once()
     return race, proof_queue.list_killed_hosts(), killer.killer
+
+
+def _build_run_args(target: AbortTarget, now_unix_s: float) -> dict[str, tuple[str, ...]]:
+    """Return, by host, the arguments that give each known run its tombstone and deadline in a kill of all runs.
+
+    Only a run's own hosts get them, because `cleanup` removes its files from no other.
+    """
+    args_by_host: dict[str, tuple[str, ...]] = {}
+    if target.run == "all":
+        for entry in target.list_runs():
+            run_args = build_known_run_args({entry.run: compute_remaining_s(entry, now_unix_s)})
+            for name in entry.hosts:
+                args_by_host[name] = args_by_host.get(name, ()) + run_args
+    return args_by_host
+
+
+def _list_other_hosts(target: AbortTarget, names: Iterable[str]) -> frozenset[str]:
+    """Return the hosts that are in no known run, in an abort of the whole cluster."""
+    if target.cluster is None or target.run != "all":
+        return frozenset()
+    return frozenset(names).difference(target.list_run_hosts())
+
+
+def _list_fence_exclusions(target: AbortTarget, race: AbortRace) -> dict[str, str]:
+    """Return why hosts must not be fenced. Contacting a host in case it has load is no reason to cut its power."""
+    only_run = target.find_only_run(time.time())
+    exclusions = {}
+    for host in target.lifeline.hosts:
+        if target.inventory_path is not None:
+            exclusions[host.name] = "an inventory selected it, so its route may be untested"
+        elif race.inventory.has_name_conflict:
+            exclusions[host.name] = "the inventory describes another cluster of this name"
+        elif only_run is not None and host.name not in only_run.hosts:
+            exclusions[host.name] = f"it is not a host of run {only_run.run}"
+        elif host.name in race.relayed_proofs:
+            exclusions[host.name] = "its guard answered"
+    return exclusions
 
 
 def _install_signal_handlers(interrupt: Callable[[], None]) -> None:
@@ -116,10 +177,13 @@ def _report_and_exit(
     killer: SshKiller,
     suspender: JobSuspender,
 ) -> None:
-    hosts, default_proofs = resolve_target_hosts(target)
+    # Hosts that only the inventory lists need a proof, but take no part in fencing or its quorum count.
+    hosts = resolve_target_hosts(target)[0]
+    default_proofs = resolve_target_hosts(target, race.inventory.missing_hosts)[1]
     default_proofs |= {name: HostProof(name, HostState.UNVERIFIED, detail="kill sent, no proof yet") for name in killed}
     proofs = race.collect_proofs(default_proofs)
-    blockers = fencing.collect_fence_blockers(hosts, proofs, race, killer, console.print_line, excluded={})
+    excluded = _list_fence_exclusions(target, race)
+    blockers = fencing.collect_fence_blockers(hosts, proofs, race, killer, console.print_line, excluded)
     proofs = fencing.apply_fencing(target.fence, hosts, proofs, console.print_line, blockers)
     suspended = suspender.wait(console)
     stopped_runs = target.list_stopped_runs(proofs)
@@ -128,13 +192,25 @@ def _report_and_exit(
     console.print_log_error()
     summary = _build_summary(console, target, race, proofs, blockers)
     for head, text in render.format_summary(summary, console.column):
-        console.print_wrapped(head, text)
+        if head == render.NEXT:
+            console.print_command(head + text)
+        else:
+            console.print_wrapped(head, text)
     took_s = console.now_s()
     console.print_line(f"exit {int(summary.code)}   {took_s:.1f} s")
     if console.as_json:
         command = _choose_next_command(target, summary)
         result = render.AbortResult(
-            summary.code, target.cluster, target.run, proofs, took_s, suspended, command, summary.late_until_unix_s
+            summary.code,
+            target.cluster,
+            _get_reported_run(target),
+            proofs,
+            took_s,
+            suspended,
+            command,
+            summary.late_until_unix_s,
+            summary.scope,
+            summary.other_hosts,
         )
         console.print_json(render.format_abort_json(result))
     console.drain(max(DRAIN_S, target.budget_s - console.now_s()))
@@ -147,27 +223,43 @@ def _build_summary(
     now_unix_s = time.time()
     began_unix_s = now_unix_s - console.now_s()
     # Heartbeats stop once the run accepts the request or one of its guards finds the tombstone.
-    reached = race.accepted or any(proof.state in PROVEN for proof in race.direct_proofs.values())
+    proven_hosts = {name for name, proof in race.direct_proofs.items() if proof.state in PROVEN}
+    reached = race.accepted or not proven_hosts.isdisjoint(target.list_run_hosts())
     silent_unix_s = began_unix_s if reached else None
     backstops = {name: render.compute_backstops(target.lifeline, target.entry, name, silent_unix_s) for name in proofs}
     late_unix_s = {name: began_unix_s + until_s for name, until_s in race.late_until_s.items()}
-    hint = "   where the run started" if target.cluster is None else ""
+    hint = "   where the run started" if not target.lifeline.runs else ""
     is_unknown = target.entry is None and target.run != "all" and render.is_unknown_run(proofs.values())
-    retry = (
-        _suggest_other_run(target, render.list_guarded_runs(proofs.values()))
-        if is_unknown
-        else _format_retry_command(target)
-    )
+    scope = evaluate_scope(target, race.inventory, now_unix_s)
+    if is_unknown:
+        retry = _suggest_other_run(target, render.list_guarded_runs(proofs.values()))
+    else:
+        retry = _suggest_inventory_command(scope) or _format_retry_command(target)
     commands = (_format_cleanup_command(target) + hint, retry)
     fences = _format_fence_commands(target, proofs, blockers)
     name = target.run if is_unknown else None
-    return render.AbortSummary(proofs, backstops, late_unix_s, now_unix_s, *commands, fences, name)
+    other_hosts = _list_other_hosts(target, proofs)
+    return render.AbortSummary(proofs, backstops, late_unix_s, now_unix_s, *commands, fences, name, scope, other_hosts)
+
+
+def _get_reported_run(target: AbortTarget) -> str:
+    """Return the named run, else the only open one, else "all". Scripts pass it on to `cleanup` and `report`."""
+    only_run = target.find_only_run(time.time())
+    return target.run if only_run is None else only_run.run
+
+
+def _suggest_inventory_command(scope: AbortScope) -> str | None:
+    """Return the command for the configured cluster, if the lifeline file describes another one."""
+    inventory = scope.inventory
+    if inventory.path is not None and scope.run is None and (scope.is_uncertain or inventory.has_name_conflict):
+        return f"stressor abort --inventory {shlex.quote(inventory.path)}"
+    return None
 
 
 def _choose_next_command(target: AbortTarget, summary: render.AbortSummary) -> str:
     """Return a runnable command for the JSON result."""
-    if summary.unproven:
-        return render.format_current_command()
+    if summary.unproven or summary.scope.is_uncertain:
+        return _suggest_inventory_command(summary.scope) or render.format_current_command()
     if summary.unknown_run is None:
         return _format_cleanup_command(target)
     return summary.retry_command if target.cluster is not None else render.format_command_without_run(target.run)
@@ -178,6 +270,8 @@ def _suggest_other_run(target: AbortTarget, guarded_runs: tuple[str, ...]) -> st
     if target.cluster is None:
         return "repeat without the run to stop all runs"
     run_option = f" --run {guarded_runs[0]}" if len(guarded_runs) == 1 else ""
+    if target.inventory_path is not None:
+        return f"stressor abort --inventory {shlex.quote(target.inventory_path)}{run_option}"
     return f"stressor abort --cluster {target.cluster}{run_option}"
 
 
@@ -195,10 +289,16 @@ def _format_retry_command(target: AbortTarget) -> str:
     if target.cluster is None:
         return "run the same command again"
     command = render.format_current_command()
-    return command if len(command) <= WIDTH - 32 else "stressor abort"
+    if len(command) <= WIDTH - 32:
+        return command
+    # Without the options that select the target, the command would have another scope.
+    has_selection = target.run != "all" or target.is_cluster_named or target.inventory_path is not None
+    return "run the same command again" if has_selection else "stressor abort"
 
 
 def _format_cleanup_command(target: AbortTarget) -> str:
     runs = target.lifeline.runs
-    run = target.run if target.run != "all" else (runs[-1].run if runs else "RUN")
+    run = _get_reported_run(target)
+    if run == "all":
+        run = runs[-1].run if runs else "RUN"
     return f"stressor cleanup --run {run}"

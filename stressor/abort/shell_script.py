@@ -5,6 +5,7 @@ kill script and each route's ssh_config and host keys. All data is quoted with `
 """
 
 import shlex
+from collections import Counter
 from collections.abc import Iterator
 from importlib.resources import files
 from pathlib import Path
@@ -12,7 +13,7 @@ from pathlib import Path
 from stressor.abort.manual_commands import list_manual_abort_commands, sanitize_ascii
 from stressor.common.fs import write_atomically
 from stressor.errors import ConfigError
-from stressor.guard.script import build_kill_command
+from stressor.guard.script import KILL_LIMIT_S, build_kill_command
 from stressor.model import Host, Route, Transport
 from stressor.ssh.base import SshError, UnreachableReason, list_hops, require_usable_addresses
 from stressor.ssh.command import wrap_with_sudo
@@ -101,6 +102,7 @@ def _generate_body(lifeline: Lifeline) -> Iterator[str]:
     yield f"kill_root={shlex.quote(shlex.join(kill[:-3]))}"
     sudo = wrap_with_sudo(Host("", (), become=True), kill[:-3])
     yield f"kill_sudo={shlex.quote(shlex.join(sudo))}"
+    yield f"scan_limit_s={KILL_LIMIT_S:.0f}"
     count = len(lifeline.hosts)
     yield f"echo {shlex.quote(sanitize_ascii(f'ABORT  cluster {lifeline.cluster}, {count} hosts'))}"
     names = _list_display_names(lifeline.hosts)
@@ -113,7 +115,8 @@ def _generate_body(lifeline: Lifeline) -> Iterator[str]:
 def _list_display_names(hosts: tuple[Host, ...]) -> tuple[str, ...]:
     """Return display names, numbered where two would look alike."""
     names = [sanitize_ascii(host.name) for host in hosts]
-    return tuple(f"{name}#{number}" if names.count(name) > 1 else name for number, name in enumerate(names, 1))
+    counts = Counter(names)
+    return tuple(f"{name}#{number}" if counts[name] > 1 else name for number, name in enumerate(names, 1))
 
 
 def _generate_host_job(number: int, host: Host, name: str) -> Iterator[str]:

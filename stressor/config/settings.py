@@ -16,6 +16,7 @@ from pathlib import Path
 from types import MappingProxyType
 
 from stressor.common import userfile
+from stressor.common.config_files import CONFIG_VARIABLE, SYSTEM_FILE, find_project_file, get_home_dir, locate_user_file
 from stressor.common.fs import path_exists
 from stressor.common.log import LogLevel
 from stressor.common.units import format_number, parse_duration
@@ -24,16 +25,12 @@ from stressor.config.yaml_loader import FileError, YamlDocument, did_you_mean, p
 from stressor.errors import ConfigError
 from stressor.state.lifeline import get_state_dir
 
-PROJECT_FILE = "stressor.yaml"
-SYSTEM_FILE = Path("/etc/stressor/config.yaml")
-CONFIG_VARIABLE = "STRESSOR_CONFIG"
-"""Names the project file explicitly. That file's permissions are not checked."""
 ELECTION_TIMEOUT_S = 1.0
 """etcd's default, as kubeadm leaves it."""
 _PASSWORD = re.compile(r"://[^:/]*:[^@]*@|://.*[?&](ssl)?password=", re.DOTALL)
 """Matches a password in a SQLAlchemy URL (any characters) or in a libpq parameter."""
 STATE_KEY_ERROR = (
-    "`state` cannot be set in a file, because `stressor abort` reads no config files: export STRESSOR_STATE=FOLDER"
+    "`state` cannot be set in a file, because `stressor abort` needs no config files: export STRESSOR_STATE=FOLDER"
 )
 
 SettingValue = str | float
@@ -151,28 +148,12 @@ class ConfigFile:
 
 def locate_config_files(env: Mapping[str, str], cwd: Path | None, system: Path = SYSTEM_FILE) -> tuple[ConfigFile, ...]:
     """Return the project, user and system files. Raises ConfigError if a path is inaccessible."""
-    user = _locate_user_file(env)
+    user = locate_user_file(env)
     return (
         _locate_project_file(env.get(CONFIG_VARIABLE), cwd),
         ConfigFile(ConfigLayer.USER, user, _file_exists(user)),
         ConfigFile(ConfigLayer.SYSTEM, system, _file_exists(system)),
     )
-
-
-def find_project_file(cwd: Path) -> Path | None:
-    """Find the nearest `stressor.yaml` in `cwd` or above, stopping at a directory that holds `.git`.
-
-    Inaccessible directories are skipped.
-    """
-    for folder in (cwd, *cwd.parents):
-        try:
-            if (folder / PROJECT_FILE).is_file():
-                return folder / PROJECT_FILE
-            if (folder / ".git").exists():
-                return None
-        except OSError:
-            continue
-    return None
 
 
 def _locate_project_file(explicit_path: str | None, cwd: Path | None) -> ConfigFile:
@@ -181,17 +162,6 @@ def _locate_project_file(explicit_path: str | None, cwd: Path | None) -> ConfigF
         return ConfigFile(ConfigLayer.PROJECT, path, exists=True, trusted=True)
     project_file = None if cwd is None else find_project_file(cwd)
     return ConfigFile(ConfigLayer.PROJECT, project_file, project_file is not None)
-
-
-def _locate_user_file(env: Mapping[str, str]) -> Path:
-    """Ignore a relative XDG_CONFIG_HOME, as the XDG Base Directory Specification requires."""
-    base = env.get("XDG_CONFIG_HOME", "")
-    folder = Path(base) if base.startswith("/") else get_home_dir(env) / ".config"
-    return folder / "stressor" / "config.yaml"
-
-
-def get_home_dir(env: Mapping[str, str]) -> Path:
-    return Path(env["HOME"]) if env.get("HOME") else Path("~").expanduser()
 
 
 def _file_exists(path: Path) -> bool:

@@ -11,9 +11,10 @@ from pathlib import Path
 
 import yaml
 
+from stressor.common.config_files import PROJECT_FILE
 from stressor.common.framing import format_host_port
 from stressor.common.metrics_url import DEFAULT_URL
-from stressor.config.settings import ELECTION_TIMEOUT_S, PROJECT_FILE
+from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.config.yaml_loader import parse_yaml
 from stressor.etcd.model import Distro
 from stressor.init.distros import API_PORT, ETCD_DEFAULTS

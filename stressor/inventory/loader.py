@@ -309,7 +309,16 @@ def open_inventory(path: Path, options: ResolveOptions = DEFAULT_RESOLVE_OPTIONS
 
     The last discovery fills in missing etcd settings. Raises ConfigError.
     """
+    resolved = _read_and_resolve(path, lambda note: print_stderr(f"NOTE  {note}"), options)
+    return apply_discovered(resolved, read_members(get_state_dir(os.environ), resolved.cluster))
+
+
+def open_inventory_without_dns(path: Path, notify: Callable[[str], None]) -> Inventory:
+    """Load the inventory for an emergency command, which may have no state directory. Raises ConfigError."""
+    return _read_and_resolve(path, notify, ResolveOptions(uses_dns=False))
+
+
+def _read_and_resolve(path: Path, notify: Callable[[str], None], options: ResolveOptions) -> Inventory:
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
     inventory, settings = _read_inventory(path, None if ansible is None else ansible.run_program, None)
-    resolved = resolve_inventory(inventory, settings, os.environ, lambda note: print_stderr(f"NOTE  {note}"), options)
-    return apply_discovered(resolved, read_members(get_state_dir(os.environ), resolved.cluster))
+    return resolve_inventory(inventory, settings, os.environ, notify, options)

@@ -32,11 +32,13 @@ Notify = Callable[[str], None]
 class ResolveOptions:
     """`ssh_config` is the value of `--ssh-config`.
 
-    `probes_logins` allows connections that show whether the agent and the bastion are needed.
+    `probes_logins` allows connections that show whether the agent and the bastion are needed. Without `uses_dns`,
+    a host that cannot be resolved gets no route, and does not keep an emergency command from reaching the others.
     """
 
     ssh_config: str | None = None
     probes_logins: bool = False
+    uses_dns: bool = True
 
 
 DEFAULT_RESOLVE_OPTIONS = ResolveOptions()
@@ -65,16 +67,19 @@ def resolve_inventory(
     is_literal = config_path is None and all(_is_literal(r) for routes in settings.routes.values() for r in routes)
     pins = {} if is_name_taken or (is_literal and not settings.bastions) else _read_pins(state, inventory.cluster)
     host_settings, bastions = settings.routes, settings.bastions
-    if bastions and (
-        not is_literal or is_bastion_needed(host_settings, bastions, pins, may_probe=options.probes_logins)
-    ):
+    # Without pinned routes, an emergency command has no other way to learn that it needs the bastion.
+    may_probe = options.probes_logins or not (options.uses_dns or pins)
+    if bastions and (not is_literal or is_bastion_needed(host_settings, bastions, pins, may_probe=may_probe)):
         host_settings = route_through_bastion(host_settings, bastions)
     hosts = [host for host in inventory.hosts if host.name in host_settings]
     pinned_routes = [route for routes in pins.values() for route in routes]
     hops = (hop for route in pinned_routes for hop in list_hops(route))
-    resolver = RouteResolver(config_path, env, {hop.name: hop.address for hop in hops if hop.name})
+    pinned_addresses = {hop.name: hop.address for hop in hops if hop.name}
+    resolver = RouteResolver(config_path, env, pinned_addresses, uses_dns=options.uses_dns)
 
     def resolve(host: Host) -> _ResolvedHost:
+        if not options.uses_dns:
+            return _resolve_host_without_dns(host, host_settings[host.name], resolver)
         return _resolve_host(host, host_settings[host.name], resolver, pins.get(host.name, ()))
 
     if is_literal:
@@ -127,14 +132,23 @@ def _is_name_taken(state: Path, inventory: Inventory) -> bool:
         return False
     try:
         return read_stored_uid(state, inventory) not in (None, inventory.cluster_uid)
-    except ConfigError:
+    except (ConfigError, OSError):
         return False  # The commands that need the lifeline file report the damage.
+
+
+def _resolve_host_without_dns(host: Host, settings: Sequence[RouteSettings], resolver: RouteResolver) -> _ResolvedHost:
+    """Keep only the usable routes. Those pinned for the host's name may lead to another cluster, and are not used."""
+    result = _resolve_host(host, settings, resolver, ())
+    usable = tuple(route for route in result.host.routes if not list_unresolved_names((route,)))
+    if result.is_fatal or not usable:
+        return _ResolvedHost(replace(host, routes=()), result.problem)
+    return _ResolvedHost(replace(host, routes=usable))
 
 
 def _read_pins(state: Path, cluster: str) -> dict[str, tuple[Route, ...]]:
     try:
         return {host.name: host.routes for host in read_or_create_lifeline(state, cluster).hosts}
-    except ConfigError:
+    except (ConfigError, OSError):
         return {}  # The commands that need the lifeline file report the damage.
 
 
@@ -164,7 +178,7 @@ def _list_notes(results: Sequence[_ResolvedHost]) -> Iterator[str]:
 def _find_duplicate_destinations(hosts: Sequence[Host]) -> Iterator[str]:
     """Two names of one machine would get two guards, and leave another node without any."""
     seen: dict[object, str] = {}
-    for host in (host for host in hosts if host.transport is not Transport.LOCAL):
+    for host in (host for host in hosts if host.routes and host.transport is not Transport.LOCAL):
         path = tuple((hop.address, hop.port, hop.proxy_command) for hop in list_hops(host.routes[0]))
         if (first := seen.setdefault(path, host.name)) != host.name:
             yield f"hosts `{first}` and `{host.name}` resolve to the same address, {host.routes[0].address}"

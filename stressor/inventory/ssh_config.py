@@ -47,12 +47,19 @@ class RouteResolver:
 
     `config_path` is a path, `default` or `none`, and applies to all destinations. If it is None, the user's ssh_config
     applies to names only. `pinned_addresses` maps names to the addresses that they had before. A name that DNS does not
-    resolve keeps that address, or else stays in the route; `dns_errors` has the reasons by name.
+    resolve keeps that address, or else stays in the route; `dns_errors` has the reasons by name. Without
+    `uses_dns`, that applies to every name.
     """
 
     def __init__(
-        self, config_path: str | None, env: Mapping[str, str], pinned_addresses: Mapping[str, str] | None = None
+        self,
+        config_path: str | None,
+        env: Mapping[str, str],
+        pinned_addresses: Mapping[str, str] | None = None,
+        *,
+        uses_dns: bool = True,
     ) -> None:
+        self._uses_dns = uses_dns
         self.dns_errors: dict[str, str] = {}
         self._config_path, self._env, self._home = config_path, env, ssh_client.get_home(env)
         self._pinned_addresses = pinned_addresses or {}
@@ -217,10 +224,13 @@ class RouteResolver:
         return replace(hop, name=name, address=pinned if pinned and pinned in preferred else preferred[0])
 
     def _look_up_addresses(self, name: str) -> tuple[str, ...]:
+        if not self._uses_dns:
+            raise ResolutionError(f"`{name}` needs DNS, which emergency commands do not use")
         return ssh_client.look_up_addresses(name, self._limit_timeout_s(ssh_client.DNS_TIMEOUT_S))
 
     def _query_options(self, settings: RouteSettings, config_path: str) -> SshOptions:
-        query = RouteSettings(settings.destination, settings.port, settings.user, options=settings.options)
+        options = settings.options if self._uses_dns else ("CanonicalizeHostname=no", *settings.options)
+        query = RouteSettings(settings.destination, settings.port, settings.user, options=options)
         return self._call_once(self._run_query, query, config_path)
 
     def _run_query(self, query: RouteSettings, config_path: str) -> SshOptions:

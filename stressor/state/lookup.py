@@ -34,6 +34,10 @@ class LifelineSelection:
     damaged: tuple[str, ...] = ()
 
 
+class SeveralClustersMatch(ConfigError):
+    """More than one cluster has the named run, or a run that may be active."""
+
+
 def read_all_lifelines(state: Path) -> tuple[tuple[LifelineSelection, ...], tuple[str, ...]]:
     """Return all readable lifeline files and the names of the clusters with damaged ones. Never raises."""
     readable, damaged = list[LifelineSelection](), list[str]()
@@ -49,7 +53,7 @@ def read_all_lifelines(state: Path) -> tuple[tuple[LifelineSelection, ...], tupl
 def select_lifeline(
     state: Path, cluster: str | None, run: str | None, now_unix_s: float, command: str = "abort"
 ) -> LifelineSelection:
-    """Select the file of `cluster`, else the one with `run`, else the only one with an active run, else the only one.
+    """Select the file of `cluster`, else the one with `run`, else the only one with a current run, else the only one.
 
     If that is ambiguous, raise ConfigError with one `stressor COMMAND` line per candidate.
     """
@@ -70,7 +74,13 @@ def select_lifeline(
     ]
     lines += [line for name in damaged for line in _suggest_abort_command(state, name, run)]
     unknown = f"run {run} is not in any lifeline file. " if run is not None and not candidates else ""
-    raise ConfigError((f"{unknown}Choose a cluster:", *lines))
+    error_type = SeveralClustersMatch if candidates else ConfigError
+    raise error_type((f"{unknown}Choose a cluster:", *lines))
+
+
+def is_run_current(run: RunEntry, now_unix_s: float) -> bool:
+    """Return whether the run's deadline is ahead, or less than CLOCK_SLACK_S ago."""
+    return now_unix_s < run.deadline_unix_s + CLOCK_SLACK_S
 
 
 def list_possibly_active_runs(runs: Iterable[RunEntry], now_unix_s: float) -> tuple[RunEntry, ...]:
@@ -80,7 +90,7 @@ def list_possibly_active_runs(runs: Iterable[RunEntry], now_unix_s: float) -> tu
     have jumped.
     """
     runs = tuple(runs)
-    active = {run for run in runs if now_unix_s < run.deadline_unix_s + CLOCK_SLACK_S}
+    active = {run for run in runs if is_run_current(run, now_unix_s)}
     last_s = max((run.started_unix_s for run in active), default=-math.inf)
     return tuple(run for run in runs if run in active or run.started_unix_s > last_s)
 
@@ -90,7 +100,10 @@ def _find_candidates(
 ) -> tuple[LifelineSelection, ...]:
     if run is not None:
         return _filter_by_run(readable, lambda entry: entry.run == run)
-    open_runs = (entry for selection in readable for entry in selection.lifeline.open_runs)
+    open_runs = [entry for selection in readable for entry in selection.lifeline.open_runs]
+    if not any(is_run_current(entry, now_unix_s) for entry in open_runs):
+        # A run that crashed long ago says nothing about which cluster has load now.
+        return ()
     active = frozenset(list_possibly_active_runs(open_runs, now_unix_s))
     return _filter_by_run(readable, active.__contains__)
 
@@ -106,7 +119,7 @@ def _read_cluster_lifeline(state: Path, cluster: str, run: str | None) -> Lifeli
     try:
         return LifelineSelection(path, read_lifeline(path))
     except ConfigError as error:
-        if not path.exists():
+        if not os.path.exists(path):
             raise
         raise ConfigError((*error.problems, *_suggest_abort_command(state, cluster, run))) from error
 
@@ -114,7 +127,7 @@ def _read_cluster_lifeline(state: Path, cluster: str, run: str | None) -> Lifeli
 def _suggest_abort_command(state: Path, cluster: str, run: str | None) -> tuple[str, ...]:
     """Suggest a command for a cluster with a damaged lifeline file. Its abort script lists the same hosts."""
     script = state / "lifeline" / f"abort-{cluster}.sh"
-    if not script.exists():
+    if not os.path.exists(script):
         return (f"  stressor abort --host IP      ({cluster}: its lifeline file is damaged)",)
     args = ("sh", str(script), *((run,) if run is not None else ()))
     return (f"  {shlex.join(args)}",)

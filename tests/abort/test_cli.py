@@ -247,7 +247,7 @@ def test_dead_control_socket_causes_no_delay(state: Path) -> None:
 def test_relayed_proof_is_used_when_ssh_login_fails(state: Path) -> None:
     proof = HostProof("node1", HostState.STOPPED, 5, (), 0.0)
     with serve_control_socket(state) as control:
-        args = (*ABORT, "--budget", "60", "--reason", "paged at 3")
+        args = (*ABORT, RUN, "--budget", "60", "--reason", "paged at 3")
         with subprocess.Popen(args, env=make_env(state), stdout=subprocess.PIPE, text=True) as process:
             order = control.events.get(timeout=LONG_S)
             watch = control.observe_event
@@ -281,6 +281,8 @@ def test_print_commands_prints_ssh_commands_without_running(tmp_path: Path) -> N
     assert lines[2:] == [
         "# node1",
         "#   127.0.0.1: unknown host key for 127.0.0.1: set stressor_host_key or stressor_known_hosts",
+        f"# scope: only run {RUN}, on its hosts",
+        "# scope: to stop all runs, abort without a run ID",
     ]
     assert not (tmp_path / "aborts").exists()
 
@@ -340,7 +342,7 @@ def test_kill_completes_with_blocked_output(tmp_path: Path, sshd: Sshd, kind: st
 def test_guard_kill_count_is_added_to_direct_proof(tmp_path: Path, sshd: Sshd) -> None:
     proof = HostProof("node1", HostState.STOPPED, 5, (), 0.0)
     with serve_control_socket(tmp_path) as control:
-        args = (*ABORT, "--budget", "30")
+        args = (*ABORT, RUN, "--budget", "30")
         with subprocess.Popen(args, env=make_env(tmp_path), stdout=subprocess.PIPE, text=True) as process:
             control.events.get(timeout=LONG_S)
             watch = control.observe_event
@@ -358,7 +360,7 @@ def test_printed_command_reaches_host(tmp_path: Path, sshd: Sshd) -> None:
     write_lifeline_with(tmp_path, Host("loop", (sshd.route(), jumped)))
     run_name = f"t{os.urandom(4).hex()}"
     args = (*ABORT, "--print-commands", "--run", run_name, "--cluster", "lab")
-    comment, *lines = run_isolated(*args, state=tmp_path).stdout.splitlines()
+    comment, *lines = run_isolated(*args, state=tmp_path).stdout.partition("# scope")[0].splitlines()
     assert (comment, len(lines)) == ("# loop", 2)
     for line in lines:
         done = run_isolated("sh", "-c", line, state=tmp_path)

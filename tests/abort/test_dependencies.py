@@ -130,6 +130,6 @@ def test_abort_completes_with_hung_local_disk(transport: Transport) -> None:
         freeze()
         hang = 'mount --bind "$1" "$2" && mount --rbind "$0" /tmp && shift 2 && unset TMPDIR'
         mounts = ("sh", "-c", f'{hang} && exec "$@"', *map(str, (state.parent, ROOT, checkout)))
-        argv = (*mounts, sys.executable, "-m", "stressor", "abort")
+        argv = (*mounts, sys.executable, "-m", "stressor", "abort", entry.run)
         done = run_isolated("unshare", "--mount", *argv, state=state)
     assert done.returncode == 0, done.stdout + done.stderr

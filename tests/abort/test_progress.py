@@ -7,6 +7,7 @@ from stressor.abort.control_client import ControlClosed, KillAcknowledged, Relay
 from stressor.abort.kill import KillProgress
 from stressor.abort.race import AbortEvent, AfterKillTrigger, SshKillStarted
 from stressor.abort.render import AbortSummary, Backstops, ProgressPrinter, format_summary
+from stressor.abort.scope import AbortScope
 from stressor.model import HostProof, HostState, Survivor
 from tests.support.paths import ROOT
 
@@ -43,6 +44,7 @@ SUMMARY = AbortSummary(
     NOW,
     "stressor cleanup --run r7f3a2b",
     "stressor abort",
+    scope=AbortScope(cluster="staging"),
 )
 
 

@@ -55,12 +55,16 @@ def run_with_fake_ssh(
     folder: Path, ssh_body: str, *, using: list[str], hosts: tuple[Host, ...] = (PLAIN,)
 ) -> tuple[int, list[str]]:
     """Run the script with a fake `ssh` whose body is `ssh_body`."""
+    return run_script(build_script(*hosts), folder, using=using, env=install_fake_ssh(folder, ssh_body))
+
+
+def install_fake_ssh(folder: Path, ssh_body: str) -> dict[str, str]:
+    """Return an environment in which `ssh` runs `ssh_body`."""
     program = folder / "bin" / "ssh"
     program.parent.mkdir()
     program.write_text(f"#!/bin/sh\n{ssh_body}\n")
     program.chmod(0o755)
-    env = {**os.environ, "PATH": f"{program.parent}:{os.environ['PATH']}"}
-    return run_script(build_script(*hosts), folder, using=using, env=env)
+    return {**os.environ, "PATH": f"{program.parent}:{os.environ['PATH']}"}
 
 
 @pytest.mark.slow
@@ -380,3 +384,29 @@ def test_reached_host_without_proof_is_retried_once(
     ssh_body = f"if [ ! -e '{mark}' ]; then : >'{mark}'; {first}; else {second}; fi"
     _, lines = run_with_fake_ssh(tmp_path, ssh_body, using=shell)
     assert " ".join(lines[1].split()).startswith(f"node1 {line}"), lines
+
+
+CLEAN_PROOF = "echo '! proof 0 state=CLEAN stopped=0 scans=2 took_ms=400'"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("progress", "code"), [("! scanning", 0), ("welcome", 4)])
+def test_only_a_scanning_host_gets_more_time(tmp_path: Path, progress: str, code: int) -> None:
+    env = install_fake_ssh(tmp_path, f"echo '{progress}'; sleep 3; {CLEAN_PROOF}")
+    script = build_script(PLAIN).replace("limit_s=20", "limit_s=1")
+    assert run_script(script, tmp_path, using=["sh"], env=env)[0] == code
+
+
+@pytest.mark.parametrize("status", [124, 137])
+def test_both_exit_codes_of_timeout_are_reported_as_one(tmp_path: Path, status: int) -> None:
+    code, lines = run_with_fake_ssh(tmp_path, f"exit {status}", using=["sh"])
+    assert code == 4
+    assert lines[1].endswith("no proof; killed or timed out")
+
+
+@pytest.mark.parametrize(("args", "runs"), [((), "all runs"), (("r1",), "only run r1")])
+def test_i12_script_names_its_scope(tmp_path: Path, args: tuple[str, ...], runs: str) -> None:
+    env = install_fake_ssh(tmp_path, CLEAN_PROOF)
+    code, lines = run_script(build_script(PLAIN), tmp_path, *args, using=["sh"], env=env)
+    assert code == 0
+    assert f"scope    {runs}, on the 1 hosts in this script" in lines

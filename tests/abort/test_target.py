@@ -1,4 +1,4 @@
-"""Target selection: one run if that is unambiguous, else all runs."""
+"""Target selection: the named run, else all runs."""
 
 import subprocess
 import time
@@ -24,10 +24,10 @@ def make_target(*runs: RunEntry, run: str | None = None) -> AbortTarget:
     return select_abort_target(Lifeline("lab", 1.0, HOSTS, runs), run, "test", 60.0, FenceMode.NO)
 
 
-def test_expired_open_run_does_not_widen_target() -> None:
+def test_only_open_run_does_not_narrow_target() -> None:
     target = make_target(STALE, CURRENT)
-    assert (target.run, target.entry) == ("r9", CURRENT)
-    assert target.remaining_s(NOW) == 600.0
+    assert (target.run, target.find_only_run(NOW)) == ("all", CURRENT)
+    assert target.remaining_s(NOW) is None
 
 
 def test_several_active_runs_are_all_targeted() -> None:
@@ -74,4 +74,4 @@ def test_jobs_of_latest_runs_are_suspended(monkeypatch: pytest.MonkeyPatch) -> N
 )
 def test_late_kill_duration_is_bounded_with_wrong_clock(now_unix_s: float, left_s: float | None) -> None:
     """A stopped clock restarts at 1970, and the kill script rejects durations above eight digits."""
-    assert make_target(CURRENT).remaining_s(now_unix_s) == left_s
+    assert make_target(CURRENT, run="r9").remaining_s(now_unix_s) == left_s

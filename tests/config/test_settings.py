@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from stressor.common.config_files import find_project_file
 from stressor.common.log import LogLevel
 from stressor.config.settings import (
     SETTING_KEYS,
@@ -12,7 +13,6 @@ from stressor.config.settings import (
     ResolvedSettings,
     Settings,
     check_file_permissions,
-    find_project_file,
     load_settings,
     resolve_settings,
 )

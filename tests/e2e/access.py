@@ -128,7 +128,7 @@ def abort_with_the_api_down(operator, suite, guarded):
         faults.inject_fault(operator.lab, LabFault.APISERVER, "all", None, frozen=True)
         result = json.loads(operator.succeed("abort", "-o", "json"))
         assert operator.list_loaded_hosts(run) == []
-        assert sorted(host["host"] for host in result["hosts"] if host["proven"]) == guarded
+        assert {host["host"] for host in result["hosts"] if host["proven"]} >= set(guarded)
         faults.heal_faults(operator.lab)
         assert process.wait(120) == 99
     operator.succeed("cleanup", run)

@@ -143,8 +143,8 @@ def start_sleepers(bed: LabHarness, host: str) -> str:
     return bed.ssh(host, "systemctl", "show", "-p", "MainPID", "--value", "tenant-plain.service").strip()
 
 
-def test_abort_without_a_lifeline_file_exits_2(tmp_path: Path, lab: LabHarness) -> None:
+def test_abort_without_a_lifeline_file_uses_the_inventory(tmp_path: Path, lab: LabHarness) -> None:
     env = lab.make_env(STRESSOR_STATE=str(tmp_path))
     empty = lab.stressor("abort", env=env)
-    assert empty.returncode == 2
-    assert "no lifeline file" in empty.stderr
+    assert empty.returncode == 0, empty.stdout + empty.stderr
+    assert "hosts  from " in empty.stdout

@@ -1,6 +1,7 @@
 """Selection of the cluster that an abort targets."""
 
 import sys
+import time
 from dataclasses import replace
 from pathlib import Path
 
@@ -95,6 +96,12 @@ def test_expired_open_run_is_ignored(tmp_path: Path) -> None:
     assert list_possibly_active_runs((STALE, OPEN), NOW) == (OPEN,)
 
 
+def test_i12_stale_run_does_not_select_a_cluster(tmp_path: Path) -> None:
+    write_cluster(tmp_path, "a", STALE)
+    write_cluster(tmp_path, "b")
+    assert capture_errors(tmp_path)[1:] == ("  stressor abort --cluster a", "  stressor abort --cluster b")
+
+
 def test_clock_jump_only_widens_the_candidates(tmp_path: Path) -> None:
     """With the clock a day ahead, the current run looks expired and an earlier, longer one does not."""
     longer = replace(STALE, deadline_unix_s=NOW + 9e5)
@@ -118,10 +125,10 @@ def test_run_lookup_ignores_other_damaged_files(tmp_path: Path, monkeypatch: pyt
 
 def test_abort_warns_about_damaged_cluster(tmp_path: Path) -> None:
     damage_cluster(tmp_path, "a")
-    write_cluster(tmp_path, "b", OPEN)
+    write_cluster(tmp_path, "b", replace(OPEN, deadline_unix_s=time.time() + 600))
     done = run_isolated(sys.executable, "-m", "stressor", "abort", "--budget", "1", state=tmp_path)
     assert done.returncode == 4, done.stderr
     lines = done.stdout.splitlines()
-    assert lines[0] == "ABORT  run ra  cluster b"
+    assert lines[0] == "ABORT  all runs  cluster b"
     assert "WARNING  cluster skipped, lifeline file damaged: a" in lines
     assert "         to try it: stressor abort --cluster a" in lines

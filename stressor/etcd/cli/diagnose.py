@@ -13,6 +13,7 @@ from stressor.common.parameters import ssh_login_options
 from stressor.errors import ConfigError
 from stressor.etcd.cli.target import (
     cluster_option,
+    get_named_inventory,
     resolve_diagnosis_target,
     transport_options,
 )
@@ -75,7 +76,8 @@ def diagnose(
             return
         cluster, facts = None, collect_playbook_facts(inventory, answers)
     else:
-        cluster, hosts = resolve_diagnosis_target(cluster, ssh_options, data_dir)
+        inventory = get_named_inventory(inventory)
+        cluster, hosts = resolve_diagnosis_target(cluster, ssh_options, data_dir, inventory)
         scope = f"{len(hosts)} host{'s' if len(hosts) > 1 else ''} over SSH"
         print_progress(f"DIAGNOSE  {cluster or '(--host)'}  {scope}"[:WIDTH])
         print_progress(f"          read-only, up to {60 if prove else 20} s, API not used")
@@ -84,7 +86,9 @@ def diagnose(
         facts = create_diagnoser(prove).collect_facts(hosts)
     diagnosis = diagnose_cluster(facts, now_unix_s=time.time())
     if output == "json":
-        click.echo(render.render_diagnosis_json(diagnosis, facts, cluster, time.monotonic() - start_s), nl=False)
+        click.echo(
+            render.render_diagnosis_json(diagnosis, facts, cluster, time.monotonic() - start_s, inventory), nl=False
+        )
     else:
-        click.echo(render.render_diagnosis_text(diagnosis, facts, cluster), nl=False)
+        click.echo(render.render_diagnosis_text(diagnosis, facts, cluster, inventory), nl=False)
     exit_with(render.get_diagnosis_exit_code(diagnosis))

@@ -13,13 +13,16 @@ from stressor.common.parameters import combine_options
 from stressor.etcd.cli.target import (
     cluster_option,
     confirm_option,
+    get_named_inventory,
     host_options,
+    inventory_option,
     resolve_etcd_target,
 )
 from stressor.etcd.output import exit_with
+from stressor.etcd.recover.target import EtcdTarget
 from stressor.ssh.options import SshOptions
 
-_target_options = combine_options(cluster_option, host_options, output_option)
+_target_options = combine_options(cluster_option, inventory_option, host_options, output_option)
 
 
 @click.group()
@@ -43,7 +46,7 @@ def status(cluster: str | None, output: str, **login: Any) -> None:
     # Imported late to keep --help fast.
     from stressor.etcd.maintenance import service
 
-    target = resolve_etcd_target(cluster, SshOptions(**login, command="etcd status"))
+    target = _resolve_target("status", cluster, **login)
     exit_with(service.show_status(target, output == "json"))
 
 
@@ -64,7 +67,7 @@ def snapshot(out: Path | None, cluster: str | None, output: str, **login: Any) -
     """
     from stressor.etcd.maintenance import service
 
-    target = resolve_etcd_target(cluster, SshOptions(**login, command="etcd snapshot"))
+    target = _resolve_target("snapshot", cluster, **login)
     exit_with(service.save_snapshot(target, out, output == "json"))
 
 
@@ -98,8 +101,13 @@ def _run_operation(
     from stressor.etcd.maintenance import service
     from stressor.etcd.maintenance.planner import MaintenanceOperation
 
-    target = resolve_etcd_target(cluster, SshOptions(**login, command=f"etcd {subcommand}"))
+    target = _resolve_target(subcommand, cluster, **login)
     if confirm is not None:
         target.authorize_change(confirm)
     handler = service.show_maintenance_plans if confirm is None else service.run_maintenance
     exit_with(handler(target, MaintenanceOperation(subcommand), output == "json"))
+
+
+def _resolve_target(subcommand: str, cluster: str | None, inventory: str | None, **login: Any) -> EtcdTarget:
+    ssh_options = SshOptions(**login, command=f"etcd {subcommand}")
+    return resolve_etcd_target(cluster, ssh_options, get_named_inventory(inventory))

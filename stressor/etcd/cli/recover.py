@@ -16,6 +16,7 @@ from stressor.errors import ConfigError
 from stressor.etcd.cli.target import (
     cluster_option,
     confirm_option,
+    get_named_inventory,
     host_options,
     resolve_etcd_target,
     transport_options,
@@ -103,7 +104,7 @@ def recover(
         service.print_script()
         return
     ssh_options = SshOptions(**login, command="recover")
-    target = resolve_etcd_target(cluster, ssh_options)
+    target = resolve_etcd_target(cluster, ssh_options, get_named_inventory(inventory) if via == "ssh" else None)
     if confirm is not None and write_plan is not None:
         raise ConfigError(("--write-plan saves the plan and --confirm applies it. Use only one of them.",))
     if confirm is not None or write_plan is not None:

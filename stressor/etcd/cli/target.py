@@ -1,11 +1,15 @@
-"""Select the etcd hosts from the lifeline file or from `--host`, without the API server, DNS or a prompt (I6)."""
+"""Select the etcd hosts from the lifeline file, the inventory or `--host`, without the API, DNS or a prompt (I6)."""
 
 import os
+import shlex
 import time
 from dataclasses import replace
 
 import click
+from click.core import ParameterSource
 
+from stressor.abort.cluster_selection import ClusterSelection, is_other_cluster, select_cluster
+from stressor.abort.inventory_client import read_inventory_hosts
 from stressor.common.parameters import combine_options, ssh_login_options
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import ConfigError
@@ -13,18 +17,23 @@ from stressor.etcd.output import print_progress
 from stressor.etcd.recover.target import EtcdTarget
 from stressor.model import Host, Role
 from stressor.ssh.options import SshOptions, build_hosts_from_options, list_proxy_args, require_usable_keys
-from stressor.state.lifeline import Lifeline, check_file_permissions, get_state_dir
-from stressor.state.lookup import list_possibly_active_runs, select_lifeline
+from stressor.state.lifeline import Lifeline, check_file_permissions, read_lifeline
+from stressor.state.lookup import list_possibly_active_runs
 
 UNNAMED_CLUSTER = "by-hand"
 """The cluster name used for hosts that were given with `--host`."""
+INVENTORY_CHECK_S = 5.0
+"""How long the comparison with the configured inventory may delay a command that has a lifeline file."""
 cluster_option = click.option("--cluster", help="Cluster name. Required only if several clusters are known.")
 confirm_option = click.option(
     "--confirm", metavar="CLUSTER", help="Apply the plan to this cluster. Without it, the plan is only shown."
 )
+inventory_option = click.option(
+    "--inventory", envvar="STRESSOR_INVENTORY", help="Use the hosts of this inventory. Needs no lifeline file."
+)
 transport_options = combine_options(
     click.option("--via", type=click.Choice(["ssh", "ansible"]), default="ssh", help="How to connect to the hosts."),
-    click.option("--inventory", envvar="STRESSOR_INVENTORY", help="Inventory file (with --via ansible)."),
+    inventory_option,
 )
 host_options = combine_options(
     click.option(
@@ -39,21 +48,34 @@ host_options = combine_options(
 """The parameters of these options are fields of `SshOptions`."""
 
 
-def resolve_etcd_target(cluster: str | None, ssh_options: SshOptions) -> EtcdTarget:
-    """Return the members given with `--host`, or else those in the lifeline file. Raises ConfigError."""
+def get_named_inventory(inventory: str | None) -> str | None:
+    """Return `--inventory` if it was typed. $STRESSOR_INVENTORY is only a default, which a lifeline file precedes."""
+    source = click.get_current_context().get_parameter_source("inventory")
+    return inventory if source is ParameterSource.COMMANDLINE else None
+
+
+def resolve_etcd_target(cluster: str | None, ssh_options: SshOptions, inventory: str | None = None) -> EtcdTarget:
+    """Return the members given with `--host`, or else those of the selected cluster. Raises ConfigError."""
     if ssh_options.hosts:
         if cluster is not None:
             raise ConfigError(("--cluster and --host both select the hosts. Use only one of them.",))
         return EtcdTarget(UNNAMED_CLUSTER, _build_hosts(ssh_options), _format_host_args(ssh_options))
     if _has_login_options(ssh_options):
         raise ConfigError(("--user, --port, --key, --host-key, --sudo, --jump and --proxy-command need --host",))
-    lifeline = _load_lifeline(cluster, ssh_options.command)
+    selection = _select_etcd_cluster(cluster, inventory, ssh_options.command)
+    lifeline = selection.lifeline
     may_have_load = bool(list_possibly_active_runs(lifeline.open_runs, time.time()))
-    return EtcdTarget(lifeline.cluster, require_etcd_hosts(lifeline), ("--cluster", lifeline.cluster), may_have_load)
+    if selection.path is None and ssh_options.command == "recover":
+        # This machine knows no runs, which does not mean that there are none (I4). The recovery aborts first.
+        may_have_load = True
+    cli_args = ("--cluster", lifeline.cluster)
+    inventory_args = () if inventory is None else ("--inventory", inventory)
+    hosts = require_etcd_hosts(lifeline)
+    return EtcdTarget(lifeline.cluster, hosts, (*cli_args, *inventory_args), may_have_load, inventory_args)
 
 
 def resolve_diagnosis_target(
-    cluster: str | None, ssh_options: SshOptions, data_dir: str | None
+    cluster: str | None, ssh_options: SshOptions, data_dir: str | None, inventory: str | None = None
 ) -> tuple[str | None, tuple[Host, ...]]:
     """Return the cluster's name and the hosts to diagnose. Raises ConfigError.
 
@@ -67,18 +89,19 @@ def resolve_diagnosis_target(
             raise ConfigError((f"{options} need --host, without --cluster",))
         return None, tuple(replace(host, etcd_data_dir=data_dir) for host in _build_hosts(ssh_options))
     try:
-        lifeline = _load_lifeline(cluster, ssh_options.command)
+        selection = _select_etcd_cluster(cluster, inventory, ssh_options.command)
     except ConfigError:
         if not names or cluster is not None:
             raise
         return None, _build_hosts(ssh_options)
+    lifeline = selection.lifeline
     if not names:
         return lifeline.cluster, require_etcd_hosts(lifeline)
     hosts = tuple(host for host in lifeline.hosts if names & _list_names(host))
     missing = names.difference(*map(_list_names, hosts))
     if not missing:
         return lifeline.cluster, hosts
-    if hosts or cluster is not None:
+    if (hosts and selection.inventory is None) or cluster is not None:
         raise ConfigError((f"cluster {lifeline.cluster} has no host {', '.join(sorted(missing))}",))
     return None, _build_hosts(ssh_options)
 
@@ -100,11 +123,40 @@ def require_etcd_hosts(lifeline: Lifeline) -> tuple[Host, ...]:
     return members
 
 
-def _load_lifeline(cluster: str | None, command: str) -> Lifeline:
-    chosen = select_lifeline(get_state_dir(os.environ), cluster, None, time.time(), command)
-    if (warning := check_file_permissions(chosen.path)) is not None:
+def _select_etcd_cluster(cluster: str | None, inventory: str | None, command: str) -> ClusterSelection:
+    selection = select_cluster(cluster, None, inventory, command)
+    if selection.path is None:
+        assert selection.inventory is not None
+        for note in (f"hosts from {selection.inventory.path}", *selection.inventory.notes):
+            print_progress(f"NOTE      {note}")
+        return selection
+    if (warning := check_file_permissions(selection.path)) is not None:
         print_progress(f"WARNING   lifeline file {warning}")
-    return chosen.lifeline
+    if selection.inventory is not None:
+        # Only the stored hosts: a member with a stored and a new address must not count twice towards the quorum.
+        return replace(selection, lifeline=read_lifeline(selection.path))
+    if cluster is None:
+        _compare_with_inventory(selection.lifeline, command)
+    return selection
+
+
+def _compare_with_inventory(stored: Lifeline, command: str) -> None:
+    """Raise ConfigError if the configured inventory is another cluster of the same name. No output would show that."""
+    try:
+        inventory = read_inventory_hosts(None, INVENTORY_CHECK_S)
+    except ConfigError as error:
+        print_progress(f"WARNING   using only the lifeline file: {error.problems[0]}")
+        return
+    if inventory is None:
+        return
+    option = f"--inventory {shlex.quote(inventory.path)}"
+    if inventory.lifeline.cluster != stored.cluster:
+        print_progress(f"WARNING   this is cluster {stored.cluster}. For {inventory.lifeline.cluster}, add {option}")
+    elif is_other_cluster(stored, inventory.lifeline):
+        problem = f"the lifeline file and the inventory describe two clusters named {stored.cluster}. Choose one:"
+        raise ConfigError(
+            (problem, f"  stressor {command} --cluster {stored.cluster}", f"  stressor {command} {option}")
+        )
 
 
 def _list_names(host: Host) -> set[str]:

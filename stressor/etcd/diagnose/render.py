@@ -1,6 +1,7 @@
 """Render a diagnosis as 80-column text or as JSON. Standard library only (I6)."""
 
 import re
+import shlex
 from collections.abc import Iterator, Sequence
 from typing import Any
 
@@ -40,19 +41,22 @@ def get_diagnosis_exit_code(diagnosis: Diagnosis) -> ExitCode:
     return ExitCode.FAILED if unhealthy_states or has_fault else ExitCode.INCONCLUSIVE
 
 
-def format_diagnosis_next_step(diagnosis: Diagnosis, cluster: str | None) -> str:
-    """Return the next step, with `--cluster` added to its commands."""
-    return _add_cluster_option(diagnosis.next_command, cluster)
+def format_diagnosis_next_step(diagnosis: Diagnosis, cluster: str | None, inventory: str | None = None) -> str:
+    """Return the next step, with `--cluster` or `--inventory` added to its commands."""
+    return _add_cluster_option(diagnosis.next_command, cluster, inventory)
 
 
-def _add_cluster_option(text: str, cluster: str | None) -> str:
+def _add_cluster_option(text: str, cluster: str | None, inventory: str | None = None) -> str:
     if cluster is None:
         return text
+    option = f"--cluster {cluster}" if inventory is None else f"--inventory {shlex.quote(inventory)}"
     # preflight takes its cluster from the inventory.
-    return re.sub(r"\bstressor (?!preflight)(\w+)", rf"stressor \1 --cluster {cluster}", text)
+    return re.sub(r"\bstressor (?!preflight)(\w+)", lambda match: f"{match[0]} {option}", text)
 
 
-def render_diagnosis_text(diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
+def render_diagnosis_text(
+    diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None, inventory: str | None = None
+) -> str:
     """Render each member with its evidence, then the causes, the verdict and the next step."""
     lines: list[str] = []
     for finding, member in zip(diagnosis.members, facts, strict=True):
@@ -63,7 +67,7 @@ def render_diagnosis_text(diagnosis: Diagnosis, facts: Sequence[MemberFacts], cl
         lines += wrap_line("note    ", note)
     plural = "" if diagnosis.voters == 1 else "s"
     voters = "" if diagnosis.voters is None else f", {diagnosis.voters} voter{plural}"
-    return render_text(lines, f"{diagnosis.cluster}{voters}", format_diagnosis_next_step(diagnosis, cluster))
+    return render_text(lines, f"{diagnosis.cluster}{voters}", format_diagnosis_next_step(diagnosis, cluster, inventory))
 
 
 def _describe_pauses(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Iterator[str]:
@@ -96,14 +100,14 @@ def _render_member(finding: MemberFinding, member: MemberFacts) -> Iterator[str]
 
 
 def render_diagnosis_json(
-    diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None, took_s: float
+    diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None, took_s: float, inventory: str | None = None
 ) -> str:
     """Render the verdict, each member's finding and its facts as one JSON object."""
     code = get_diagnosis_exit_code(diagnosis)
     return render_json(
         _VERDICTS[code],
         code,
-        format_diagnosis_next_step(diagnosis, cluster),
+        format_diagnosis_next_step(diagnosis, cluster, inventory),
         cluster,
         state=diagnosis.cluster,
         voters=diagnosis.voters,
@@ -111,7 +115,7 @@ def render_diagnosis_json(
         cause_details=[
             {
                 **_prepare_json(wire.to_dict(cause)),
-                "next_step": _add_cluster_option(cause.next_step, cluster),
+                "next_step": _add_cluster_option(cause.next_step, cluster, inventory),
                 "is_fault": cause.is_fault,
             }
             for cause in diagnosis.cause_details
@@ -121,7 +125,7 @@ def render_diagnosis_json(
         members=[
             {
                 **wire.to_dict(finding),
-                "next_command": _add_cluster_option(finding.next_command, cluster),
+                "next_command": _add_cluster_option(finding.next_command, cluster, inventory),
                 "can_restart_help": diagnosis.can_restart_help(finding.host),
                 "may_pause": diagnosis.get_pause_check(finding.host).is_safe,
                 "facts": _prepare_json(wire.to_dict(member)),

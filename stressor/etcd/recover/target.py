@@ -18,16 +18,18 @@ class EtcdTarget:
     """All members of one etcd cluster.
 
     `cli_args` selects them on a command line. `may_have_load` is True if a run may be loading the cluster.
+    `abort_args` are the options that `stressor abort` needs besides the cluster's name.
     """
 
     cluster: str
     hosts: tuple[Host, ...]
     cli_args: tuple[str, ...]
     may_have_load: bool = False
+    abort_args: tuple[str, ...] = ()
 
     def create_options(self) -> RecoveryOptions:
         """Return default options for this cluster, with a new recovery id."""
-        abort = (*ABORT_COMMAND, self.cluster) if self.may_have_load else ()
+        abort = (*ABORT_COMMAND, self.cluster, *self.abort_args) if self.may_have_load else ()
         recovery_id = create_recovery_id(time.time(), os.urandom(3))
         return RecoveryOptions(self.cluster, recovery_id, target_args=self.cli_args, abort=abort)
 

@@ -118,7 +118,7 @@ def test_timer_starts_a_night_and_abort_stops_it(
     run_on_node(node, "systemctl", "stop", "nightly.timer")
     run = wait_for_load(stock_lab, cleanup, read_log)
     as_service = ("sudo", "-u", "stressor", "env", "STRESSOR_STATE=/var/lib/stressor", *STRESSOR)
-    assert f"ABORT  run {run}" in run_on_node(node, *as_service, "abort")
+    assert f"open   run {run}" in run_on_node(node, *as_service, "abort")
     assert stock_lab.list_marked_processes(LOAD_NODE, run) == ()
     wait_for(lambda: read_property("ExecMainStatus") == "99" or None, 90.0, read_log)
     assert "the run was stopped by the operator" in " ".join(read_log().split())
