@@ -244,7 +244,7 @@ class Gateway:
     "clock_offset_s uptime_ticks election_timeout_s heartbeat_s initial_corrupt_check restarts",
     "shim apiserver serves_api runtime_socket client_files kill_mode replacing",
     "has_db? lock_owner_name?",
-    "api_port?",
+    "api_port? peer_urls? client_urls? wal_dir? server_files?",
 )
 @dataclass(frozen=True, slots=True)
 class MemberFacts:
@@ -321,6 +321,13 @@ class MemberFacts:
     """The command name of `lock_owner`."""
     api_port: int | None = None
     """`https-listen-port` of k3s, if it is set."""
+    peer_urls: tuple[str, ...] = ()
+    """The advertised peer URLs. This and the following fields come from etcd's flags, so a stopped member has them."""
+    client_urls: tuple[str, ...] = ()
+    wal_dir: str | None = None
+    """`--wal-dir`, if the WAL is outside `member`."""
+    server_files: ClientFiles | None = None
+    """etcd's own certificate, which its gateway also uses as a client."""
 
     @property
     def process(self) -> ProcessInfo | None:

@@ -20,7 +20,6 @@ from stressor.etcd.model import (
     Alarm,
     Cause,
     CauseKind,
-    Distro,
     ListedMember,
     MemberFacts,
     MemberState,
@@ -38,12 +37,6 @@ _FATAL_LOG_CAUSES = (
     (log.DAMAGED_DATA, CauseKind.DAMAGED_DATA, "etcd cannot read its data"),
     (log.BAD_CONFIGURATION, CauseKind.BAD_CONFIGURATION, "etcd rejects its configuration"),
 )
-_RESET_COMMANDS = {
-    Distro.RKE2: "stop rke2-server and run `rke2 server --cluster-reset`",
-    Distro.K3S: "stop k3s and run `k3s server --cluster-reset`",
-    Distro.OPENSHIFT: "follow OpenShift's procedure for a lost quorum",
-    Distro.TALOS: "follow Talos's procedure for a lost quorum",
-}
 
 
 def find_causes(
@@ -105,11 +98,9 @@ def _describe_unstarted_voter(
     has_quorum = any(map(symptoms.has_linearizable_read, facts))
     if started_count < quorum and not has_quorum:
         survivor = max(facts, key=lambda member: (bool(member.status) and not member.is_learner, member.raft_index))
-        reset = "start etcd once with --force-new-cluster"
-        reset = _RESET_COMMANDS.get(survivor.distro, reset) if survivor.distro else reset
         step = (
-            f"no restart can help. Either {start}; or, on {survivor.host}, copy the data "
-            f"directory, then {reset}, which drops all other members"
+            f"no restart can help. Either {start}; or reset {survivor.host} to a cluster of one, "
+            "which drops all other members (`stressor docs etcd-recovery`)"
         )
         kind, message = CauseKind.MEMBER_ADD_TOOK_QUORUM, f"{message}, and took the quorum"
         return Cause(kind, message, hosts, entry.member_id, step)

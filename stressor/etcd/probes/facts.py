@@ -35,6 +35,7 @@ from stressor.etcd.probes.discovery import (
     find_gateway,
     get_service_name,
     identify_member,
+    list_client_certificates,
     list_member_listeners,
 )
 from stressor.etcd.probes.flags import EtcdFlags, parse_etcd_args
@@ -109,6 +110,7 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
     unit = installation.units.get(responses.unit or "")
     rescan = _find_same_process(responses.rescan, main)
     files = None if responses.client_files is None else replace(responses.client_files, root=identity.root)
+    certificates = list_client_certificates(identity.flags)
     return MemberFacts(
         host,
         problem="; ".join(dict.fromkeys((*responses.problems, *_describe_ambiguity(responses, identity)))),
@@ -163,7 +165,18 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
         replacing=None if directory is None else directory.replacing,
         has_db=None if directory is None else directory.has_db,
         lock_owner_name=responses.scan.lock_holders.get(identity.lock_owner or 0) if responses.scan else None,
+        peer_urls=tuple(url.geturl() for url in identity.flags.get_urls("initial-advertise-peer-urls")),
+        client_urls=tuple(url.geturl() for url in identity.flags.get_urls("advertise-client-urls")),
+        wal_dir=_get_separate_wal_dir(identity),
+        server_files=certificates[-1] if certificates else None,
     )
+
+
+def _get_separate_wal_dir(identity: DiscoveredMember) -> str | None:
+    wal_dir = identity.flags.get("wal-dir")
+    if not wal_dir or os.path.normpath(wal_dir) == os.path.normpath(f"{identity.data_dir}/member/wal"):
+        return None
+    return wal_dir
 
 
 def _should_serve_api(responses: HostResponses) -> bool | None:

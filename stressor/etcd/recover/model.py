@@ -190,6 +190,8 @@ class RecoveryOptions:
     confirmed_cluster: str = ""
     majority_gone: bool = False
     attempted: AttemptedLevels = frozenset()
+    control_plane_hosts: tuple[str, ...] = ()
+    """The hosts whose API servers a restore must stop; empty if they are not known."""
 
     def with_attempted(self, levels: AttemptedLevels) -> "RecoveryOptions":
         """Return a copy in which `levels` are attempted too."""

@@ -6,11 +6,13 @@ from dataclasses import replace
 
 from stressor.etcd.diagnose import symptoms
 from stressor.etcd.model import Cause, CauseKind, Distro, MemberState, NextStepCode, format_member_id
-from stressor.etcd.recover import cluster_view, replace_member, restore
+from stressor.etcd.recover import cluster_view, replace_member
 from stressor.etcd.recover.cluster_view import ClusterView
 from stressor.etcd.recover.distros import VENDOR_COMMANDS
 from stressor.etcd.recover.kill_target import is_kill_allowed, verify_kill_target
 from stressor.etcd.recover.model import ManualCommand, RecoveryRefusal
+from stressor.etcd.recover.restore import planner as restore
+from stressor.etcd.recover.restore.render import INSTRUCTIONS, format_restore_steps
 
 _RECOVER = "stressor recover"
 _RESTORE_REQUIRED = "restore-required"
@@ -93,7 +95,7 @@ def refuse_lost_majority(view: ClusterView, reasons: tuple[str, ...], code: str)
     `--majority-gone` and the cluster's name.
     """
     options, survivor = view.options, restore.choose_survivor(view)
-    steps = restore.build_restore_steps(view, survivor)
+    steps = format_restore_steps(restore.plan_restore(view, survivor))
     is_requested = options.majority_gone and options.confirmed_cluster == options.cluster
     viable = restore.list_viable_voters(view)
     if view.has_quorum:
@@ -103,7 +105,7 @@ def refuse_lost_majority(view: ClusterView, reasons: tuple[str, ...], code: str)
         reasons += (repair,) if is_requested else ()
     elif steps and is_requested:
         return RecoveryRefusal(
-            (*reasons, restore.describe_survivor(survivor)), manual_steps=steps, code=_RESTORE_REQUIRED
+            (*reasons, restore.describe_survivor(survivor), INSTRUCTIONS), manual_steps=steps, code=_RESTORE_REQUIRED
         )
     elif steps:
         flags = f"--majority-gone --confirm {options.cluster}"
@@ -134,13 +136,13 @@ def refuse_unstarted_voter(view: ClusterView, cause: Cause) -> RecoveryRefusal:
         "address was a mistake, assign it to a host temporarily, and remove the member once the "
         "quorum is back",
         f"option 2: reset {survivor.host if survivor else 'a surviving member'} to a cluster of "
-        "one. It keeps its data and drops all other members",
+        f"one. It keeps its data and drops all other members. For this option, {INSTRUCTIONS}",
     )
     start = _describe_first_start(view, cause)
-    reset = restore.build_restore_steps(view, survivor, snapshot_fallback=False) if survivor else ()
+    reset = format_restore_steps(restore.plan_restore(view, survivor, survivor_only=True)) if survivor else ()
     steps = (
         ManualCommand(f"option 1, {start.where}", start.command),
-        *(ManualCommand(f"option 2, {step.where}", step.command) for step in reset),
+        *(ManualCommand(f"option 2, step {step.where}", step.command) for step in reset),
     )
     return RecoveryRefusal(reasons, cause.next_step, steps, code="unstarted-voter")
 

@@ -5,7 +5,6 @@ Commands are never truncated, and use line continuations so that they can be pas
 
 import re
 import shlex
-import textwrap
 from collections.abc import Iterator, Sequence
 
 from stressor.errors import ExitCode
@@ -38,6 +37,8 @@ _BARRIER_TEXTS = {
     Barrier.QUORUM: "a linearizable read succeeds",
 }
 """Wording for the barriers whose stored value does not read well."""
+_SHELL_WORD = re.compile(r"""(?:'[^']*'|"[^"]*"|\S)+""")
+"""A word with its quotes. A line continuation inside quotes would become part of the value."""
 _LEGEND = (
     "A step succeeds only when its host confirms it. Any other result, or a timeout, ends the plan."
     " Stopped units are then restarted by the plan or by a fail-safe timer on their host."
@@ -124,18 +125,19 @@ def _render_manual_steps(steps: Sequence[ManualCommand]) -> Iterator[str]:
     for step in steps:
         # Every line is a comment: a shell must not run the prose when the block is pasted.
         yield from (f"    # {line[6:]}" for line in wrap_line("    # ", step.where))
-        # Wrap between words, with line continuations, so that the command can be pasted.
-        width = WIDTH - len("     \\")
-        parts = textwrap.wrap(step.command, width, break_on_hyphens=False, break_long_words=False)
-        yield from (f"    {part} \\" for part in parts[:-1])
-        yield f"    {parts[-1]}"
+        if step.command:
+            yield from _wrap_shell_words(_SHELL_WORD.findall(step.command), "    ")
 
 
 def wrap_command(argv: Sequence[str], indent: str = "       ") -> tuple[str, ...]:
     """Wrap a command at WIDTH with line continuations. A word longer than a line continues in column 0."""
+    return _wrap_shell_words([shlex.quote(arg) for arg in argv], indent)
+
+
+def _wrap_shell_words(quoted_args: Sequence[str], indent: str) -> tuple[str, ...]:
     lines, line = list[str](), indent
-    for arg in map(shlex.quote, argv):
-        if line.strip() and len(line) + len(arg) + 3 > WIDTH:
+    for arg in quoted_args:
+        if line.strip() and (arg == "&&" or len(line) + len(arg) + 3 > WIDTH):
             lines.append(f"{line}\\")
             line = indent
         while len(line) + len(arg) + 3 > WIDTH and "'" not in arg:

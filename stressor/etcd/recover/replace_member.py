@@ -35,7 +35,8 @@ from stressor.etcd.recover.model import (
     RecoveryStep,
     StepAction,
 )
-from stressor.etcd.recover.restore import format_join_setting
+from stressor.etcd.recover.restore.cluster_reset import format_join_setting
+from stressor.etcd.recover.restore.commands import build_move_contents
 from stressor.etcd.recover.steps import START_S, StepBuilder, build_gateway_args, build_serving_stage, plan_abort
 
 SNAPSHOT_S = 1800.0
@@ -368,15 +369,24 @@ def build_manual_replacement(view: ClusterView, member: MemberView) -> tuple[Man
         member_id = format_member_id(entry.member_id) if entry else "ID"
         steps.append(ManualCommand(where, shlex.join(("etcdctl", "member", "remove", member_id))))
     if facts.has_db is not False:
-        aside = f"{data}.stressor-{view.options.recovery_id}"
         where = f"{member.host}, once no etcd process runs there"
-        steps.append(ManualCommand(where, shlex.join(("mv", data, aside))))
+        steps.append(ManualCommand(where, _format_data_move(member, data, view.options.recovery_id)))
     steps += _build_join_steps(view, member, entry)
     steps.append(ManualCommand(member.host, shlex.join(("systemctl", "start", "--no-block", unit))))
     if not member.has_embedded_runtime:
         where = "a healthy member, with the ID that `member add` printed"
         steps.append(ManualCommand(where, "etcdctl member promote NEW_ID"))
     return tuple(steps)
+
+
+def _format_data_move(member: MemberView, data_dir: str, recovery_id: str) -> str:
+    """Return the command that moves a member's data aside. The directory itself stays: it may be a mount point."""
+    if not member.has_embedded_runtime:
+        return shlex.join(("mv", f"{data_dir}/member", f"{data_dir}/member.stressor-{recovery_id}"))
+    # RKE2 and k3s keep the member's name beside `member`, and a new member needs a new name.
+    backup_dir = f"{data_dir}.stressor-{recovery_id}"
+    commands = (("mkdir", "-m", "0700", backup_dir), build_move_contents(data_dir, backup_dir))
+    return " && ".join(map(shlex.join, commands))
 
 
 def _build_join_steps(view: ClusterView, member: MemberView, entry: ListedMember | None) -> list[ManualCommand]:

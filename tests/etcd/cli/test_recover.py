@@ -123,9 +123,9 @@ def test_manual_commands_are_not_truncated() -> None:
     assert isinstance(refusal, RecoveryRefusal)
     output = render_decisions((refusal,))
     assert max(map(len, output.splitlines())) <= WIDTH
-    lines = [line for line in output.replace("\\\n", "").splitlines() if "etcdutl" in line]
-    assert [shlex.split(line) for line in lines] == [shlex.split(refusal.manual_steps[-2].command)]
-    assert not any("(" in step.command for step in refusal.manual_steps)
+    lines = [line for line in output.replace("\\\n", "").splitlines() if "--mark-compacted" in line]
+    (command,) = (step.command for step in refusal.manual_steps if "--mark-compacted" in step.command)
+    assert [shlex.split(line) for line in lines] == [shlex.split(command)]
 
 
 def test_wrapped_command_parses_back_to_its_arguments() -> None:

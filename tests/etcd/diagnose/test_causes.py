@@ -129,17 +129,15 @@ def test_defrag_of_a_single_member_warns_of_the_outage():
     assert "the cluster is unavailable meanwhile" in plan.notes[-1]
 
 
-@pytest.mark.parametrize(
-    ("distro", "reset"), [(Distro.KUBEADM, "--force-new-cluster"), (Distro.RKE2, "rke2 server --cluster-reset")]
-)
+@pytest.mark.parametrize("distro", [Distro.KUBEADM, Distro.RKE2])
 @pytest.mark.parametrize("others", [(), (make_down("n2", has_db=False),)])
-def test_member_add_that_took_the_quorum_prints_both_ways_out(distro, reset, others):
+def test_member_add_that_took_the_quorum_prints_both_ways_out(distro, others):
     facts = (make_leaderless("n1", members=(MEMBER_LIST[0], UNSTARTED), distro=distro), *others)
     diagnosis, text = evaluate(*facts), render(*facts)
     assert CauseKind.MEMBER_ADD_TOOK_QUORUM in list_kinds(diagnosis)
     assert not any(diagnosis.can_restart_help(finding.host) for finding in diagnosis.members)
     assert "--initial-cluster-state=existing" in text
-    assert reset in text
+    assert "reset n1 to a cluster of one" in diagnosis.next_command
     assert UNSTARTED_HEX in text
     assert UNSTARTED.member_id not in text
     assert "stressor recover" not in diagnose_render.render_diagnosis_json(diagnosis, facts, None, 1.0)
@@ -398,7 +396,7 @@ def test_reset_after_a_member_add_is_not_suggested_on_a_learner():
     learner_status = (make_status("n4", leader=None, is_learner=True),)
     learner = make_leaderless("n4", members=listed, status=learner_status)
     diagnosis = evaluate(learner, make_leaderless("n1", members=listed))
-    assert "or, on n1, copy the data directory" in diagnosis.next_command
+    assert "reset n1 to a cluster of one" in diagnosis.next_command
 
 
 def test_learners_that_are_down_do_not_count_as_lost_voters():

@@ -200,7 +200,7 @@ def test_damaged_log_needs_yes_and_then_prints_manual_steps() -> None:
     assert [item.command for item in refusal.manual_steps][:3] == [
         "systemctl stop kubelet.service",
         "etcdctl member remove b",
-        "mv /var/lib/etcd /var/lib/etcd.stressor-r1",
+        "mv /var/lib/etcd/member /var/lib/etcd/member.stressor-r1",
     ]
 
 

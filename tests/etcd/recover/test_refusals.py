@@ -65,7 +65,8 @@ def test_removed_k3s_server_gets_join_steps_without_a_second_removal():
     db = "/var/lib/rancher/k3s/server/db/etcd"
     assert get_commands(refusal) == [
         "systemctl stop k3s.service",
-        f"mv {db} {db}.stressor-r1",
+        f"mkdir -m 0700 {db}.stressor-r1 && find {db}/ -mindepth 1 -maxdepth 1 -not -name lost+found "
+        f"-exec mv --backup=numbered -t {db}.stressor-r1 '{{}}' +",
         "server: https://10.0.0.1:6443",
         "systemctl start --no-block k3s.service",
     ]
@@ -84,7 +85,7 @@ def test_member_add_that_took_the_quorum_prints_two_options(distro, reset, with_
     assert any("no restart can help" in reason for reason in refusal.reasons)
     start, *others = get_commands(refusal)
     assert f"--initial-cluster=n1=https://10.0.0.1:2380,new-{BIG_HEX}=https://10.0.0.99:" in start
-    assert reset in others
+    assert any(reset in command for command in others)
     assert not any("SNAPSHOT" in command for command in others)
     assert "stressor recover" not in refusal.next_command
 
