@@ -1,6 +1,7 @@
 ---
 # Applies one recovery level that `stressor recover` planned. See `stressor docs etcd-recovery`.
 #
+#   stressor abort
 #   stressor recover --write-plan plan.json
 #   ansible-playbook -i INVENTORY playbooks/etcd-recover.yml -e stressor_plan=$PWD/plan.json
 #   ... the same with -e stressor_confirm=CLUSTER
@@ -99,5 +100,5 @@
       ansible.builtin.assert:
         that: stressor_sound
         fail_msg: A step did not complete, or etcd's health could not be checked. Run stressor diagnose.
-        success_msg: All steps completed. Run stressor recover again to verify.
+        success_msg: All steps completed. Load was not checked. Run stressor recover again to verify.
       when: stressor_acts

@@ -559,6 +559,18 @@ class Diagnosis:
         return next((check for check in self.pause_checks if check.host == host), missing)
 
 
+@wire.names("scope warnings")
+@dataclass(frozen=True, slots=True)
+class Coverage:
+    """What a verdict covers (I12).
+
+    `scope` says what was and was not checked. `warnings` are observed failures that do not change the verdict.
+    """
+
+    scope: tuple[str, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
 FULL_RATIO = 0.95
 """Fraction of the quota at which etcd's critical alert fires (contrib/mixin, etcdDatabaseQuotaLowSpace). At the quota,
 all writes are rejected."""

@@ -7,6 +7,8 @@ import textwrap
 from collections.abc import Iterable
 from typing import NoReturn
 
+from stressor.etcd.model import Coverage
+
 SCHEMA_VERSION = 1
 WIDTH = 80
 
@@ -24,9 +26,19 @@ def wrap_line(prefix: str, line: str, max_lines: int | None = None) -> list[str]
     return [(prefix if index == 0 else " " * len(prefix)) + part for index, part in enumerate(parts or [""])]
 
 
-def render_text(lines: Iterable[str], verdict: str, next_step: str, label_width: int = 8) -> str:
-    """Render `lines`, then the verdict and the next step, if there is one."""
-    footer = wrap_line("VERDICT".ljust(label_width), verdict)
+def render_text(
+    lines: Iterable[str], verdict: str, next_step: str, label_width: int = 8, coverage: Coverage | None = None
+) -> str:
+    """Render `lines`, then the verdict with its warnings and scope, and the next step, if there is one."""
+    coverage = coverage or Coverage()
+    footer = []
+    for warning in coverage.warnings:
+        footer += wrap_line("warning".ljust(label_width), warning)
+    for line in coverage.scope:
+        footer += wrap_line("scope".ljust(label_width), line)
+    if coverage.warnings:
+        verdict += "; see the warnings above"
+    footer += wrap_line("VERDICT".ljust(label_width), verdict)
     footer += wrap_line("next".ljust(label_width), next_step) if next_step else []
     return "\n".join((*lines, *footer)) + "\n"
 

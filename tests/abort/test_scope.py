@@ -297,7 +297,8 @@ def test_recovery_without_a_lifeline_file_aborts_first(tmp_path, machines):
     write_inventory(tmp_path, HOSTS, is_configured=False)
     target = resolve_etcd_target(None, SshOptions((), command="recover"), "inventory.yaml")
     assert [host.name for host in target.hosts] == ["n1"]
-    assert target.create_options().abort[-4:] == ("--cluster", CLUSTER, "--inventory", "inventory.yaml")
+    assert target.create_recovery_options().abort[-4:] == ("--cluster", CLUSTER, "--inventory", "inventory.yaml")
+    assert target.create_recovery_options().control_plane_hosts == ("n1",)
 
 
 def test_i12_recovery_refuses_a_lifeline_file_of_another_cluster_of_that_name(tmp_path, machines, store):

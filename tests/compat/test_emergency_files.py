@@ -125,7 +125,7 @@ def test_recover_starts_anew_after_a_finished_released_journal(workspace):
 
     assert old[-1]["kind"] == "event.RecoveryEnded"
     assert new[0]["run"] != old[0]["run"]
-    assert [record["kind"] for record in new if record["kind"] == "effect.PlanBegun"] == []
+    assert [record["data"]["plan"]["rung"] for record in new if record["kind"] == "effect.PlanBegun"] == ["R0"]
 
 
 @pytest.mark.slow

@@ -49,7 +49,7 @@ def test_a_quorum_of_dead_members_comes_back(prepared_lab: LabHarness) -> None:
     """The other fault is fixed by R2, which the post-run recovery tests cover."""
     measured = measure_recovery(prepared_lab, kill_all_members, recover_with_stressor, "kept")
     assert measured.quorum_s is not None
-    assert measured.rungs == ("R4",)
+    assert measured.rungs == ("R0", "R4")
 
 
 @pytest.fixture
@@ -103,7 +103,7 @@ def test_rke2_imitation_is_recovered_only_when_its_api_servers_answer(rke2_lab: 
     diagnosis = bed.stressor("diagnose", "--cluster", "lab")
     assert diagnosis.returncode == 0, diagnosis.stdout
 
-    assert measure_recovery(bed, kill_all_members, recover_with_stressor, "kept").rungs == ("R4",)
+    assert measure_recovery(bed, kill_all_members, recover_with_stressor, "kept").rungs == ("R0", "R4")
 
     # No process and no manifest: what RKE2 leaves behind when its start-up is stuck.
     run_lab(bed, "break", "apiserver", "all")

@@ -87,7 +87,7 @@ def recover(
     Exit codes:
       0    etcd is healthy, or a plan was shown
       3    refused; nothing was changed
-      4    the quorum is back, but not every member is verified healthy
+      4    the quorum is back, but a member, API server or abort is not verified
       5    another recovery is running on this machine
       7    no quorum, or it was lost again
       124  --budget was exceeded
@@ -109,6 +109,8 @@ def recover(
         raise ConfigError(("--write-plan saves the plan and --confirm applies it. Use only one of them.",))
     if confirm is not None or write_plan is not None:
         target.authorize_change(confirm)
+    # Before --via is added: the abort always uses stressor's own SSH client.
+    defaults = target.create_recovery_options()
     transport = None
     if via == "ansible":
         if prove or ssh_options.hosts:
@@ -119,7 +121,8 @@ def recover(
         # Suggested commands must reach the hosts by the same route.
         target = replace(target, cli_args=(*target.cli_args, "--via", "ansible", "--inventory", str(inventory)))
     options = replace(
-        target.create_options(),
+        defaults,
+        target_args=target.cli_args,
         # Playbooks cannot replace a member, because they cannot run the snapshot stage.
         snapshot=(*SNAPSHOT_COMMAND, *target.cli_args) if transport is None else (),
         no_snapshot=_parse_snapshot_waiver(accept, uses_playbooks=via == "ansible" or write_plan is not None),

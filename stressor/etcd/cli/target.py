@@ -65,13 +65,11 @@ def resolve_etcd_target(cluster: str | None, ssh_options: SshOptions, inventory:
     selection = _select_etcd_cluster(cluster, inventory, ssh_options.command)
     lifeline = selection.lifeline
     may_have_load = bool(list_possibly_active_runs(lifeline.open_runs, time.time()))
-    if selection.path is None and ssh_options.command == "recover":
-        # This machine knows no runs, which does not mean that there are none (I4). The recovery aborts first.
-        may_have_load = True
     cli_args = ("--cluster", lifeline.cluster)
     inventory_args = () if inventory is None else ("--inventory", inventory)
     hosts = require_etcd_hosts(lifeline)
-    return EtcdTarget(lifeline.cluster, hosts, (*cli_args, *inventory_args), may_have_load, inventory_args)
+    control_plane = tuple(host.name for host in lifeline.hosts if Role.CONTROL_PLANE in host.roles)
+    return EtcdTarget(lifeline.cluster, hosts, (*cli_args, *inventory_args), may_have_load, control_plane)
 
 
 def resolve_diagnosis_target(

@@ -8,6 +8,7 @@ from typing import Any
 from stressor import wire
 from stressor.errors import ExitCode
 from stressor.etcd.diagnose import symptoms
+from stressor.etcd.diagnose.coverage import evaluate_coverage, is_warning
 from stressor.etcd.model import (
     ClusterState,
     Diagnosis,
@@ -61,13 +62,16 @@ def render_diagnosis_text(
     lines: list[str] = []
     for finding, member in zip(diagnosis.members, facts, strict=True):
         lines += [*_render_member(finding, member), ""]
-    for cause in diagnosis.causes:
-        lines += wrap_line("cause   ", cause)
-    for note in (*_describe_pauses(diagnosis, facts), *_describe_hashes(facts)):
+    coverage = evaluate_coverage(diagnosis, facts)
+    for cause in diagnosis.cause_details:
+        if not is_warning(cause):
+            lines += wrap_line("cause   ", cause.message)
+    for note in _describe_pauses(diagnosis, facts):
         lines += wrap_line("note    ", note)
     plural = "" if diagnosis.voters == 1 else "s"
     voters = "" if diagnosis.voters is None else f", {diagnosis.voters} voter{plural}"
-    return render_text(lines, f"{diagnosis.cluster}{voters}", format_diagnosis_next_step(diagnosis, cluster, inventory))
+    next_step = format_diagnosis_next_step(diagnosis, cluster, inventory)
+    return render_text(lines, f"{diagnosis.cluster}{voters}", next_step, coverage=coverage)
 
 
 def _describe_pauses(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Iterator[str]:
@@ -79,13 +83,6 @@ def _describe_pauses(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Iter
             hosts_by_reason.setdefault(check.reason, []).append(member.host)
     for reason, hosts in hosts_by_reason.items():
         yield f"do not pause, restart or reboot {' or '.join(hosts)}: {reason}"
-
-
-def _describe_hashes(facts: Sequence[MemberFacts]) -> Iterator[str]:
-    hosts = symptoms.find_uncompared_hosts(facts)
-    if hosts and len(facts) > 1:
-        scope = "" if len(hosts) == len(facts) else f" for {', '.join(hosts)}"
-        yield f"hashes not compared{scope}: differing data would go unnoticed"
 
 
 def _render_member(finding: MemberFinding, member: MemberFacts) -> Iterator[str]:
@@ -121,6 +118,7 @@ def render_diagnosis_json(
             for cause in diagnosis.cause_details
         ],
         hashes_compared=not symptoms.find_uncompared_hosts(facts),
+        **wire.to_dict(evaluate_coverage(diagnosis, facts)),
         took_s=round(took_s, 3),
         members=[
             {

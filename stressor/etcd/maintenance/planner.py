@@ -7,6 +7,7 @@ while all others are healthy.
 from collections.abc import Sequence
 from enum import StrEnum
 
+from stressor.etcd.diagnose.coverage import list_unexamined_members
 from stressor.etcd.model import (
     ClientFiles,
     ClusterState,
@@ -84,6 +85,8 @@ def plan_maintenance(
         case MaintenanceOperation.DEFRAG if pending:
             return _plan_defragmentation(view, *pending[0])
         case MaintenanceOperation.DEFRAG:
+            if member_ids := list_unexamined_members(diagnosis):
+                return NoActionNeeded(f"every member except {', '.join(member_ids)} (host unknown) is defragmented")
             return NoActionNeeded("every member is defragmented")
 
 

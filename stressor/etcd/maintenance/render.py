@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from stressor import wire
+from stressor.etcd.diagnose.coverage import evaluate_coverage
 from stressor.etcd.diagnose.render import format_diagnosis_next_step, get_diagnosis_exit_code
 from stressor.etcd.model import DbUsage, Diagnosis, MemberFacts, format_db_usage
 from stressor.etcd.output import render_json, render_text, wrap_line
@@ -28,7 +29,12 @@ def render_status_text(diagnosis: Diagnosis, facts: Sequence[MemberFacts], clust
         lines += wrap_line("    ", _format_revision(member))
         if advice := format_db_advice(member.db_usage):
             lines += wrap_line("    ! ", advice)
-    return render_text([*lines, ""], diagnosis.cluster, format_diagnosis_next_step(diagnosis, cluster))
+    lines.append("")
+    for cause in diagnosis.cause_details:
+        if cause.is_fault:
+            lines += wrap_line("cause   ", cause.message)
+    next_step = format_diagnosis_next_step(diagnosis, cluster)
+    return render_text(lines, diagnosis.cluster, next_step, coverage=evaluate_coverage(diagnosis, facts))
 
 
 def render_status_json(diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
@@ -48,7 +54,10 @@ def render_status_json(diagnosis: Diagnosis, facts: Sequence[MemberFacts], clust
         for finding, member in zip(diagnosis.members, facts, strict=True)
     ]
     code, next_step = get_diagnosis_exit_code(diagnosis), format_diagnosis_next_step(diagnosis, cluster)
-    return render_json(diagnosis.cluster, code, next_step, cluster, members=members)
+    coverage = wire.to_dict(evaluate_coverage(diagnosis, facts))
+    return render_json(
+        diagnosis.cluster, code, next_step, cluster, members=members, causes=diagnosis.causes, **coverage
+    )
 
 
 def render_maintenance_plans(decisions: Sequence[RecoveryDecision]) -> Iterator[str]:

@@ -6,7 +6,7 @@ plan from its checkpoint. Hosts whose fail-safe timers have fired refuse, and a 
 
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from stressor import wire
 from stressor.etcd.diagnose.diagnosis import SERVING_STATES, diagnose_cluster
@@ -16,6 +16,7 @@ from stressor.etcd.recover.cluster_view import has_quorum
 from stressor.etcd.recover.model import (
     AttemptedLevels,
     Barrier,
+    NoActionNeeded,
     RecoveryDecision,
     RecoveryLevel,
     RecoveryOptions,
@@ -26,8 +27,9 @@ from stressor.etcd.recover.model import (
     StepAction,
     list_attempted_levels,
 )
-from stressor.etcd.recover.planner import plan_recovery
+from stressor.etcd.recover.planner import build_cluster_view, plan_recovery
 from stressor.etcd.recover.step_runner import StepResult, StepRunner, StepState
+from stressor.etcd.recover.steps import plan_abort
 
 POLL_INTERVAL_S = 0.5
 """Interval between checks that etcd serves again."""
@@ -64,6 +66,19 @@ class RecoveryResult:
     plan_results: tuple[PlanResult, ...]
     is_within_budget: bool = True
     quorum_after_s: float | None = None
+    is_abort_precaution: bool = False
+
+    @property
+    def last_abort(self) -> StepResult | None:
+        """The result of the last `stressor abort`; None if none ran."""
+        return _find_last_abort(self.plan_results)
+
+
+def _find_last_abort(plan_results: Sequence[PlanResult]) -> StepResult | None:
+    for plan_result in reversed(plan_results):
+        if plan_result.plan.level is RecoveryLevel.ABORT and plan_result.step_results:
+            return plan_result.step_results[-1]
+    return None
 
 
 def _ignore_stage(_stage: RecoveryStage, _results: Sequence[StepResult]) -> None:
@@ -97,21 +112,38 @@ class RecoveryExecutor:
         propagate."""
         self._start_s = self.now_s()
         if checkpoint is not None:
-            self.options = self.options.with_attempted(checkpoint.attempted)
+            # The earlier abort may have failed, and load may have started since.
+            self.options = self.options.with_attempted(checkpoint.attempted - {(RecoveryLevel.ABORT, "")})
             if checkpoint.plan is not None:
                 self._resume_plan(checkpoint.plan, checkpoint.done)
         while True:
             facts, diagnosis = self._diagnose_members()
             decision = self._plan_next(facts, diagnosis)
+            if isinstance(decision, RecoveryPlan) and self._is_precaution_due(decision):
+                abort_start_s = self.now_s()
+                self._execute_and_record(decision)
+                if self.now_s() - abort_start_s > DIAGNOSIS_INTERVAL_S:
+                    continue
+                # The facts are still recent, and another diagnosis would prolong every outage.
+                decision = self._plan_next(facts, diagnosis)
             if isinstance(decision, RecoveryRefusal) or _is_wait_plan(decision):
                 # A quick diagnosis is enough to act on, but not to conclude that nothing can be done.
                 facts, diagnosis = self._diagnose_members(thorough=True)
                 decision = self._plan_next(facts, diagnosis)
+            if isinstance(decision, NoActionNeeded):
+                self._repeat_unverified_abort(facts, diagnosis)
             if not isinstance(decision, RecoveryPlan) or self._get_remaining_s() <= 0.0:
                 in_time = not isinstance(decision, RecoveryPlan)
                 plan_results = tuple(self._plan_results)
                 return RecoveryResult(
-                    decision, diagnosis, self._before, facts, plan_results, in_time, self._quorum_after_s
+                    decision,
+                    diagnosis,
+                    self._before,
+                    facts,
+                    plan_results,
+                    in_time,
+                    self._quorum_after_s,
+                    self.options.is_abort_precaution,
                 )
             if _is_wait_plan(decision):
                 self.sleep(min(DIAGNOSIS_INTERVAL_S, self._get_remaining_s()))
@@ -149,6 +181,16 @@ class RecoveryExecutor:
             is_ok = is_ok and is_reached
         self.journal.record_plan_end(is_complete=is_ok)
         return PlanResult(plan, tuple(step_results), is_ok)
+
+    def _is_precaution_due(self, plan: RecoveryPlan) -> bool:
+        return plan.level is RecoveryLevel.ABORT and self.options.is_abort_precaution and self._get_remaining_s() > 0.0
+
+    def _repeat_unverified_abort(self, facts: Sequence[MemberFacts], diagnosis: Diagnosis) -> None:
+        """Abort again, with the full budget, if the first abort did not verify every host."""
+        abort = _find_last_abort(self._plan_results)
+        if abort is not None and abort.state is not StepState.DONE:
+            options = replace(self.options, is_abort_precaution=False)
+            self._execute_and_record(plan_abort(build_cluster_view(facts, diagnosis, options)))
 
     def _restart_stopped_units(self, plan: RecoveryPlan, touched: set[str]) -> None:
         """Start the stopped units now. After a second interrupt, the hosts' fail-safe timers do it."""
@@ -214,9 +256,9 @@ class RecoveryExecutor:
         """Resume an interrupted plan.
 
         If the quorum has returned meanwhile, the rest of R4 would break it again, so only its cleanup runs. A
-        replacement is planned again from the member list.
+        replacement is planned again from the member list, and an abort with the current options.
         """
-        if plan.level is RecoveryLevel.REPLACE:
+        if plan.level in (RecoveryLevel.REPLACE, RecoveryLevel.ABORT):
             return
         facts, _ = self._diagnose_members()
         if plan.level is RecoveryLevel.RESTART_ALL and has_quorum(facts):

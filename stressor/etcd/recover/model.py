@@ -192,6 +192,8 @@ class RecoveryOptions:
     attempted: AttemptedLevels = frozenset()
     control_plane_hosts: tuple[str, ...] = ()
     """The hosts whose API servers a restore must stop; empty if they are not known."""
+    is_abort_precaution: bool = False
+    """True if `abort` is set although no run is known. Another operator's run is not in this machine's files."""
 
     def with_attempted(self, levels: AttemptedLevels) -> "RecoveryOptions":
         """Return a copy in which `levels` are attempted too."""

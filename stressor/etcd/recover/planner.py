@@ -8,6 +8,7 @@ explains each gate.
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
+from stressor.etcd.diagnose.coverage import list_unexamined_members
 from stressor.etcd.diagnose.diagnosis import SERVING_STATES
 from stressor.etcd.model import (
     CauseKind,
@@ -130,7 +131,8 @@ def _check_healthy(view: ClusterView) -> RecoveryDecision | None:
     has_orphans = any(member.is_orphaned for member in view.list_included())
     if view.diagnosis.cluster is not ClusterState.HEALTHY or has_orphans:
         return None
-    return NoActionNeeded("; ".join(("every member is healthy", *view.diagnosis.causes)))
+    members = "examined member" if list_unexamined_members(view.diagnosis) else "member"
+    return NoActionNeeded("; ".join((f"every {members} is healthy", *view.diagnosis.causes)))
 
 
 def _plan_abort(view: ClusterView) -> RecoveryDecision | None:

@@ -39,7 +39,9 @@ from stressor.etcd.recover.render import (
 from stressor.etcd.recover.step_runner import SshStepRunner, StepResult, StepRunner, load_recovery_script
 from stressor.etcd.recover.steps import StepBuilder
 from stressor.etcd.recover.verdict import (
+    evaluate_preview_coverage,
     evaluate_recovery,
+    is_refused_unchanged,
     render_preview_json,
     render_preview_text,
     render_result_json,
@@ -48,6 +50,7 @@ from stressor.etcd.recover.verdict import (
 )
 from stressor.etcd.recover.verification import (
     MonitoringResult,
+    add_member_health,
     find_replacement_problems,
     monitor_quorum,
     verify_control_plane,
@@ -112,13 +115,18 @@ def show_recovery_plan(request: RecoveryRequest, is_json: bool) -> ExitCode:
     print_progress(f"RECOVER   {request.options.cluster}  {len(request.hosts)} hosts, read-only")
     facts = request.collect_facts(True)
     diagnosis = diagnose_cluster(facts, now_unix_s=time.time())
-    decisions = preview_recovery(facts, diagnosis, request.options)
+    options = request.options
+    if options.is_abort_precaution:
+        # The exit code and the plan file are about etcd. The scope says that an abort comes first.
+        options = options.with_attempted(frozenset({(RecoveryLevel.ABORT, "")}))
+    decisions = preview_recovery(facts, diagnosis, options)
+    coverage = evaluate_preview_coverage(decisions[0], diagnosis, facts)
     if request.plan_path is not None:
         _write_plan(Path(request.plan_path), decisions[0])
     if is_json:
-        sys.stdout.write(render_preview_json(decisions, request.options, diagnosis))
+        sys.stdout.write(render_preview_json(decisions, request.options, diagnosis, coverage))
     else:
-        sys.stdout.write(render_preview_text(decisions, request.options))
+        sys.stdout.write(render_preview_text(decisions, request.options, coverage))
     return get_preview_exit_code(decisions[0])
 
 
@@ -137,6 +145,7 @@ def _write_plan(path: Path, decision: RecoveryDecision) -> None:
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
     else:
         print_progress(f"plan file {path}, valid for {PLAN_VALID_S / 60:.0f} min")
+        print_progress("the playbook does not stop load: run `stressor abort` before it")
 
 
 def run_recovery(request: RecoveryRequest, is_json: bool) -> ExitCode:
@@ -243,7 +252,7 @@ def start_recovery_journal(folder: Path, options: RecoveryOptions, subcommand: s
 
 def _monitor_recovery(request: RecoveryRequest, result: RecoveryResult, runner: StepRunner) -> MonitoringResult | None:
     """Monitor the quorum, then check that the hosts' API servers are ready."""
-    if not result.plan_results or not has_quorum(result.facts):
+    if not result.plan_results or is_refused_unchanged(result) or not has_quorum(result.facts):
         return None
     before = result.before
     replaced = [plan_result for plan_result in result.plan_results if plan_result.plan.level is RecoveryLevel.REPLACE]
@@ -256,13 +265,16 @@ def _monitor_recovery(request: RecoveryRequest, result: RecoveryResult, runner: 
     after = "" if result.quorum_after_s is None else f" after {result.quorum_after_s:.1f} s"
     print_progress(f"the quorum is back{after}; monitoring it for {request.hold_s:.0f} s")
     history = [*result.before, *result.facts]
+    polls: list[tuple[MemberFacts, ...]] = []
 
     def poll_facts() -> tuple[MemberFacts, ...]:
         facts = request.collect_facts(True)
         history.extend(facts)
+        polls.append(facts)
         return facts
 
     monitoring = monitor_quorum(before, poll_facts, request.hold_s, print_line=print_progress)
+    monitoring = add_member_health(monitoring, polls, time.time())
     if monitoring.problems:
         return monitoring
     excluded_hosts = resolve_exclusions(result.facts, request.options.without).hosts

@@ -3,6 +3,7 @@
 Only the script's last output line confirms a step; exit code 0 alone proves nothing (I4).
 """
 
+import json
 import queue
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -13,6 +14,7 @@ from typing import Protocol, assert_never
 
 from stressor import wire
 from stressor.common.concurrency import now_s
+from stressor.errors import ExitCode
 from stressor.etcd.recover.model import RecoveryStep, StepAction
 from stressor.model import Host, Transport
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
@@ -192,8 +194,23 @@ def evaluate_step(step: RecoveryStep, outcome: CommandOutcome) -> StepResult:
             assert_never(outcome)
 
 
+def _parse_unverified_abort(outcome: Completed) -> tuple[StepState, str]:
+    """Return UNKNOWN if the abort could not check some hosts, and FAILED if it may have seen load survive."""
+    if outcome.returncode == ExitCode.USAGE:
+        return StepState.UNKNOWN, f"exit 2: {get_last_line(outcome.stderr)}"
+    try:
+        document = json.loads(outcome.stdout)
+        state = StepState.UNKNOWN if document["verdict"] == "unknown" else StepState.FAILED
+        hosts = [f"{host['host']} ({host['state']})" for host in document["hosts"] if not host["proven"]]
+    except (ValueError, KeyError, TypeError):
+        return StepState.FAILED, "exit 4"
+    return state, f"exit 4: {', '.join(hosts) or 'some hosts could not be checked'}"
+
+
 def _parse_step_output(step: RecoveryStep, outcome: Completed) -> tuple[StepState, str]:
     """Parse the script's last line, if it belongs to this step. Local steps are evaluated by exit code."""
+    if step.action is StepAction.ABORT and outcome.returncode in (ExitCode.UNVERIFIED_HOSTS, ExitCode.USAGE):
+        return _parse_unverified_abort(outcome)
     if step.action in (StepAction.ABORT, StepAction.SNAPSHOT):
         if outcome.returncode == 0:
             return StepState.DONE, "exit 0"

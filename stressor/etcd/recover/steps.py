@@ -51,6 +51,11 @@ _EVIDENCE_ARGS: Mapping[WedgeEvidence, str] = {
     WedgeEvidence.THREE_TIMEOUTS: "silence",
 }
 """The evidence that the host script checks again just before it kills etcd."""
+ABORT_LIMIT_S = 120.0
+"""Time limit for `stressor abort`: its start, its budget of 60 s, and a last scan of a crowded host."""
+PRECAUTION_BUDGET_S = 5.0
+"""Budget of the first abort if no run is known, so that a dead host does not prolong the outage by a minute. If it is
+not enough, the abort is repeated with its full budget once etcd is healthy."""
 
 
 class StepBuilder:
@@ -60,8 +65,11 @@ class StepBuilder:
         self._options, self._level = options, level
 
     def abort_load(self) -> RecoveryStep:
-        """Stop the load, from this machine (R0)."""
-        return RecoveryStep("", self._level, StepAction.ABORT, self._options.abort, "", 60.0)
+        """Kill and verify the load of all runs, from this machine (R0)."""
+        argv = (*self._options.abort, "--output", "json")
+        if self._options.is_abort_precaution:
+            argv += ("--budget", f"{PRECAUTION_BUDGET_S:.0f}")
+        return RecoveryStep("", self._level, StepAction.ABORT, argv, "", ABORT_LIMIT_S)
 
     def probe_storage(self, facts: MemberFacts) -> RecoveryStep:
         """Check that the data directory's storage responds."""

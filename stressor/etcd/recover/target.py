@@ -3,14 +3,14 @@
 import os
 import sys
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from stressor.errors import ConfigError
 from stressor.etcd.recover.model import RecoveryOptions
 from stressor.model import RECOVERY_KILL_REASON, Host
 from stressor.state.protection import refuse_protected
 
-ABORT_COMMAND = (sys.executable, "-m", "stressor", "abort", "--reason", RECOVERY_KILL_REASON, "--cluster")
+ABORT_COMMAND = (sys.executable, "-m", "stressor", "abort", "--reason", RECOVERY_KILL_REASON)
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,20 +18,29 @@ class EtcdTarget:
     """All members of one etcd cluster.
 
     `cli_args` selects them on a command line. `may_have_load` is True if a run may be loading the cluster.
-    `abort_args` are the options that `stressor abort` needs besides the cluster's name.
+    `control_plane_hosts` is empty if they are not known.
     """
 
     cluster: str
     hosts: tuple[Host, ...]
     cli_args: tuple[str, ...]
     may_have_load: bool = False
-    abort_args: tuple[str, ...] = ()
+    control_plane_hosts: tuple[str, ...] = ()
 
     def create_options(self) -> RecoveryOptions:
         """Return default options for this cluster, with a new recovery id."""
-        abort = (*ABORT_COMMAND, self.cluster, *self.abort_args) if self.may_have_load else ()
+        abort = (*ABORT_COMMAND, *self.cli_args) if self.may_have_load else ()
         recovery_id = create_recovery_id(time.time(), os.urandom(3))
         return RecoveryOptions(self.cluster, recovery_id, target_args=self.cli_args, abort=abort)
+
+    def create_recovery_options(self) -> RecoveryOptions:
+        """Return options whose R0 aborts all runs. That this machine knows no run does not mean that there is none."""
+        return replace(
+            self.create_options(),
+            abort=(*ABORT_COMMAND, *self.cli_args),
+            is_abort_precaution=not self.may_have_load,
+            control_plane_hosts=self.control_plane_hosts,
+        )
 
     def authorize_change(self, confirm: str | None) -> None:
         """Raise ConfigError if `confirm` names another cluster, and Refused if this one is protected."""

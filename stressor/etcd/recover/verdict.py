@@ -1,17 +1,20 @@
 """The verdict of `stressor recover`, from which its text, JSON and exit code all come."""
 
+import shlex
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from stressor import wire
 from stressor.errors import ExitCode
-from stressor.etcd.model import Diagnosis
+from stressor.etcd.diagnose.coverage import evaluate_coverage
+from stressor.etcd.model import Coverage, Diagnosis, MemberFacts
 from stressor.etcd.output import render_json, render_text, wrap_line
 from stressor.etcd.recover.cluster_view import evaluate_quorum
 from stressor.etcd.recover.executor import PlanResult, RecoveryResult
 from stressor.etcd.recover.model import (
     NoActionNeeded,
     RecoveryDecision,
+    RecoveryLevel,
     RecoveryOptions,
     RecoveryPlan,
     RecoveryRefusal,
@@ -32,6 +35,7 @@ _LABEL_WIDTH = 9
 
 
 _HEALTHY = "healthy, nothing was done"
+_NOT_ALL_HEALTHY = "the quorum is back, but not every member is healthy"
 
 
 _PROBLEMS = {StepAction.READY: "the API server is not ready", StepAction.START: "the unit is not active"}
@@ -56,14 +60,81 @@ def evaluate_recovery(result: RecoveryResult, monitoring: MonitoringResult | Non
         verdict = f"the quorum was back, but could not be verified for the last {monitoring.unobserved_s:.0f} s"
         return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, verdict)
     if isinstance(result.decision, NoActionNeeded):
-        return _evaluate_control_plane(monitoring) if has_acted else RecoveryVerdict(ExitCode.PASS, _HEALTHY)
-    if not has_acted:
+        return (
+            _evaluate_recovered_cluster(result, monitoring) if has_acted else RecoveryVerdict(ExitCode.PASS, _HEALTHY)
+        )
+    if not has_acted or is_refused_unchanged(result):
         return RecoveryVerdict(ExitCode.REFUSED, "refused, nothing was done")
     if quorum_state:
-        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, "the quorum is back, but not every member is healthy")
+        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, _NOT_ALL_HEALTHY)
     if quorum_state is None:
         return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, "the quorum state is unknown")
     return RecoveryVerdict(ExitCode.FAILED, "no quorum")
+
+
+def is_refused_unchanged(result: RecoveryResult) -> bool:
+    """Return whether the recovery was refused after nothing but a precautionary abort."""
+    has_only_aborted = all(applied.plan.level is RecoveryLevel.ABORT for applied in result.plan_results)
+    return isinstance(result.decision, RecoveryRefusal) and result.is_abort_precaution and has_only_aborted
+
+
+def _may_load_remain(result: RecoveryResult) -> bool:
+    """Return whether load was known or seen, and is not verified to be stopped.
+
+    Without any sign of load, a host that could not be checked is only a warning: many clusters have a dead worker.
+    """
+    if result.last_abort is None or result.last_abort.state is StepState.DONE:
+        return False
+    if not result.is_abort_precaution:
+        return True
+    # A later timeout does not disprove the survivors that an earlier abort saw (I11).
+    for applied in result.plan_results:
+        for step in applied.step_results:
+            if step.action is StepAction.ABORT and step.state is StepState.FAILED:
+                return True
+    return False
+
+
+def _evaluate_recovered_cluster(result: RecoveryResult, monitoring: MonitoringResult | None) -> RecoveryVerdict:
+    outcome = _evaluate_control_plane(monitoring)
+    if monitoring is not None and monitoring.unhealthy_hosts:
+        outcome = RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, _NOT_ALL_HEALTHY)
+    if _may_load_remain(result):
+        summary = "etcd is recovered" if outcome.code is ExitCode.PASS else outcome.verdict
+        return RecoveryVerdict(ExitCode.UNVERIFIED_HOSTS, f"{summary}; load may still be running")
+    return outcome
+
+
+def evaluate_preview_coverage(
+    decision: RecoveryDecision, diagnosis: Diagnosis, facts: Sequence[MemberFacts]
+) -> Coverage:
+    """Return what the verdict of a read-only `stressor recover` covers."""
+    if not isinstance(decision, NoActionNeeded):
+        return Coverage(("load was not checked. --confirm runs `stressor abort` for all runs before it changes etcd",))
+    coverage = evaluate_coverage(diagnosis, facts)
+    return replace(coverage, scope=(*coverage.scope, "load and API servers were not checked"))
+
+
+def _evaluate_result_coverage(
+    result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions
+) -> Coverage:
+    coverage = evaluate_coverage(result.diagnosis, result.facts)
+    if monitoring is not None and monitoring.coverage is not None:
+        coverage = monitoring.coverage
+    scope, warnings = list(coverage.scope), list(coverage.warnings)
+
+    servers = () if monitoring is None else monitoring.servers
+    api_hosts = [server.host for server in servers if server.action is StepAction.READY]
+    scope.append(f"API servers on {', '.join(api_hosts)}" if api_hosts else "API servers were not checked")
+
+    if result.last_abort is None:
+        scope.append("load was not checked")
+    elif result.last_abort.state is StepState.DONE:
+        hosts = "only the hosts given with --host" if "--host" in options.target_args else "all known hosts"
+        scope.append(f"`stressor abort` ran and verified {hosts}")
+    else:
+        warnings.append(f"`stressor abort` ran, but load is not verified to be stopped ({result.last_abort.detail})")
+    return Coverage(tuple(scope), tuple(warnings))
 
 
 def _evaluate_control_plane(monitoring: MonitoringResult | None) -> RecoveryVerdict:
@@ -81,13 +152,15 @@ def _evaluate_control_plane(monitoring: MonitoringResult | None) -> RecoveryVerd
     return RecoveryVerdict(ExitCode.PASS, "recovered")
 
 
-def render_preview_text(decisions: Sequence[RecoveryDecision], options: RecoveryOptions) -> str:
+def render_preview_text(decisions: Sequence[RecoveryDecision], options: RecoveryOptions, coverage: Coverage) -> str:
     """Render a plan that was not applied, then the verdict and the next command."""
     verdict, next_step = _format_preview_verdict(decisions[0]), format_recovery_next_step(decisions[0], options)
-    return render_text([render_decisions(decisions)], verdict, next_step, _LABEL_WIDTH)
+    return render_text([render_decisions(decisions)], verdict, next_step, _LABEL_WIDTH, coverage)
 
 
-def render_preview_json(decisions: Sequence[RecoveryDecision], options: RecoveryOptions, diagnosis: Diagnosis) -> str:
+def render_preview_json(
+    decisions: Sequence[RecoveryDecision], options: RecoveryOptions, diagnosis: Diagnosis, coverage: Coverage
+) -> str:
     """Render a plan that was not applied as JSON. `text` holds the text output."""
     first = decisions[0]
     return render_json(
@@ -97,7 +170,8 @@ def render_preview_json(decisions: Sequence[RecoveryDecision], options: Recovery
         options.cluster,
         **_summarize_diagnosis(diagnosis),
         decisions=list(map(serialize_decision, decisions)),
-        text=render_preview_text(decisions, options),
+        **wire.to_dict(coverage),
+        text=render_preview_text(decisions, options, coverage),
     )
 
 
@@ -134,15 +208,18 @@ def render_result_text(result: RecoveryResult, monitoring: MonitoringResult | No
     if not isinstance(result.decision, NoActionNeeded):
         lines += ["", render_decisions((result.decision,))]
     next_step = _choose_next_command(result, monitoring, options)
-    return render_text(lines, evaluate_recovery(result, monitoring).verdict, next_step, _LABEL_WIDTH)
+    coverage = _evaluate_result_coverage(result, monitoring, options)
+    return render_text(lines, evaluate_recovery(result, monitoring).verdict, next_step, _LABEL_WIDTH, coverage)
 
 
 def _choose_next_command(result: RecoveryResult, monitoring: MonitoringResult | None, options: RecoveryOptions) -> str:
     """Return the next command from the last decision, or else from the monitoring result."""
     next_step = format_recovery_next_step(result.decision, options)
+    if not next_step and _may_load_remain(result):
+        return shlex.join(options.abort)
     if next_step or monitoring is None:
         return next_step
-    if monitoring.problems or monitoring.unobserved_s:
+    if monitoring.problems or monitoring.unobserved_s or monitoring.unhealthy_hosts:
         return format_recovery_next_step(RecoveryRefusal((), "stressor diagnose", code="etcd-unverified"), options)
     if not monitoring.servers:
         return "kubectl get --raw /readyz"
@@ -164,6 +241,7 @@ def render_result_json(result: RecoveryResult, monitoring: MonitoringResult | No
         quorum_after_s=result.quorum_after_s and round(result.quorum_after_s, 1),
         watched=encode_value(monitoring),
         decision=serialize_decision(result.decision),
+        **wire.to_dict(_evaluate_result_coverage(result, monitoring, options)),
         text=render_result_text(result, monitoring, options),
     )
 

@@ -2,13 +2,17 @@
 
 import time
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from stressor import wire
 from stressor.etcd.diagnose import symptoms
+from stressor.etcd.diagnose.coverage import evaluate_coverage
+from stressor.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.etcd.model import (
+    Coverage,
     Distro,
     MemberFacts,
+    MemberState,
     format_member_id,
 )
 from stressor.etcd.recover.cluster_view import (
@@ -78,7 +82,7 @@ several minutes, most of which the monitoring covers."""
 PollFacts = Callable[[], Sequence[MemberFacts]]
 
 
-@wire.names("held_s complaints unseen_s servers")
+@wire.names("held_s complaints unseen_s servers unhealthy_hosts? coverage?")
 @dataclass(frozen=True, slots=True)
 class MonitoringResult:
     """The result of monitoring after a recovery. `problems` is empty if the cluster stayed healthy.
@@ -91,6 +95,10 @@ class MonitoringResult:
     problems: tuple[str, ...]
     unobserved_s: float = 0.0
     servers: tuple[StepResult, ...] = ()
+    unhealthy_hosts: tuple[str, ...] = ()
+    """Hosts whose member was neither healthy nor merely slow in the last poll."""
+    coverage: Coverage | None = None
+    """The scope of the last poll, and the failures that any poll saw."""
 
     @property
     def unready(self) -> tuple[StepResult, ...]:
@@ -127,6 +135,26 @@ def monitor_quorum(
         state = f"unknown for {unobserved_s:.0f} s" if unobserved_s else "holds, no new election"
         print_line(f"monitor   {held_s:.0f} of {hold_s:.0f} s: quorum {state}")
         sleep(min(MONITOR_INTERVAL_S, hold_s - held_s))
+
+
+def add_member_health(
+    monitoring: MonitoringResult, polls: Sequence[Sequence[MemberFacts]], now_unix_s: float
+) -> MonitoringResult:
+    """Add what `polls`, at least one, show about each member. The quorum can hold while a member fails again (I12)."""
+    warnings: list[str] = []
+    for facts in polls:
+        diagnosis = diagnose_cluster(facts, now_unix_s=now_unix_s)
+        warnings += [cause.message for cause in diagnosis.cause_details if cause.is_fault]
+        for finding in diagnosis.members:
+            if finding.state is not MemberState.HEALTHY:
+                warnings.append(f"{finding.host} during the monitoring: {finding.state}")
+    last_diagnosis = diagnose_cluster(polls[-1], now_unix_s=now_unix_s)
+    coverage = evaluate_coverage(last_diagnosis, polls[-1])
+    # A member that has just restarted is often slow for a while. That is a warning, not a failed recovery.
+    accepted = (MemberState.HEALTHY, MemberState.SLOW)
+    unhealthy_hosts = tuple(finding.host for finding in last_diagnosis.members if finding.state not in accepted)
+    unique_warnings = tuple(dict.fromkeys((*warnings, *coverage.warnings)))
+    return replace(monitoring, unhealthy_hosts=unhealthy_hosts, coverage=Coverage(coverage.scope, unique_warnings))
 
 
 def verify_control_plane(

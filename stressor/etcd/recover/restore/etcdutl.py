@@ -179,6 +179,8 @@ def _build_survivor_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     if survivor.facts.wal_dir:
         commands.append(("cp", "-RLT", survivor.facts.wal_dir, f"{work_dir}/copy/member/wal"))
     description = "copy the data with its WAL, which may hold writes that the database lacks"
+    if inputs.has_snapshot_fallback:
+        description += ". If it cannot be read, skip the next step and upload a snapshot"
     yield RestoreStep(RestoreAction.COPY_DATA, (survivor.host,), description, tuple(commands))
     yield _build_save_step(inputs, survivor)
     if inputs.has_snapshot_fallback:

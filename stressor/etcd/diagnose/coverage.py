@@ -1,0 +1,74 @@
+"""What a diagnosis did not check, and the failures that it saw on members that still count as healthy (I12)."""
+
+from collections.abc import Iterator, Sequence
+
+from stressor.etcd.diagnose import symptoms
+from stressor.etcd.model import Cause, CauseKind, Coverage, Diagnosis, MemberFacts, MemberState, format_member_id
+
+_MEMBERSHIP_KINDS = (CauseKind.LEARNER, CauseKind.VOTER_NOT_QUERIED)
+
+
+def evaluate_coverage(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Coverage:
+    """Return the scope and the warnings that belong to the verdict of `diagnosis`."""
+    # The hosts are always named: --host or Ansible's --limit may have left out some that no member list shows.
+    scope = [f"etcd on {', '.join(member.host for member in facts)}"]
+    if member_ids := list_unexamined_members(diagnosis):
+        scope.append(f"members that were not examined: {', '.join(member_ids)}")
+    uncompared = symptoms.find_uncompared_hosts(facts)
+    if uncompared and len(facts) > 1:
+        hosts = "" if len(uncompared) == len(facts) else f" for {', '.join(uncompared)}"
+        scope.append(f"hashes not compared{hosts}: differing data would go unnoticed")
+
+    warnings: list[str] = []
+    hosts_by_gap: dict[str, list[str]] = {}
+    for finding, member in zip(diagnosis.members, facts, strict=True):
+        if finding.state is not MemberState.HEALTHY:
+            continue
+        warnings += _describe_failed_checks(member)
+        if gap := ", ".join(_list_unread_checks(member)):
+            hosts_by_gap.setdefault(gap, []).append(member.host)
+    for gap, names in hosts_by_gap.items():
+        scope.append(f"not read on {', '.join(names)}: {gap}")
+    warnings += [cause.message for cause in diagnosis.cause_details if is_warning(cause)]
+    return Coverage(tuple(scope), tuple(warnings))
+
+
+def is_warning(cause: Cause) -> bool:
+    """Return whether `cause` is a failure that leaves the cluster healthy."""
+    return not cause.is_fault and cause.kind not in _MEMBERSHIP_KINDS
+
+
+def list_unexamined_members(diagnosis: Diagnosis) -> list[str]:
+    """Return the hexadecimal ids of the listed voters and learners that run on none of the examined hosts."""
+    member_ids = []
+    for cause in diagnosis.cause_details:
+        if cause.kind in _MEMBERSHIP_KINDS and not cause.hosts:
+            member_ids.append(format_member_id(cause.member_id or "unknown"))
+    return member_ids
+
+
+def _list_unread_checks(member: MemberFacts) -> list[str]:
+    """Return the missing inputs of rules that could have found a fault."""
+    is_read_by_name = {
+        "processes": member.threads is not None,
+        "fsync latency": len(member.counters) >= 2,
+        "log": member.log_tail is not None,
+        "clock": member.clock_offset_s is not None,
+        "certificates": bool(member.certificates) or member.server_files is None,
+    }
+    return [name for name, is_read in is_read_by_name.items() if not is_read]
+
+
+def _describe_failed_checks(member: MemberFacts) -> Iterator[str]:
+    if member.unit_state not in (None, "active"):
+        yield f"{member.host}: {member.unit} is {member.unit_state}, expected active"
+    checks = [("/livez", member.livez)]
+    # A learner refuses linearizable reads by design, and these endpoints make one.
+    if not member.is_learner:
+        checks += [("/health", member.health), ("/readyz", member.readyz)]
+        checks += [("a read", attempt) for attempt in (*member.serializable, *member.linearizable)]
+    for name, result in checks:
+        if result is None or result.ok:
+            continue
+        problem = f"timed out after {result.took_s:.0f} s" if result.ok is None else f"failed: {result.detail}"
+        yield f"{member.host}: {name} {problem}"
