@@ -9,7 +9,6 @@
 #
 # RUN      Stop only this run. Default: all runs.
 # SECONDS  Keep killing load that starts late for at least this long. Default: until the run's deadline.
-#          With the RUN "all", this also kills any new run during that time.
 # Exits 0 if every host is proven clean, else 4.
 # Globbing is off, because host output is split into words.
 set -uf
@@ -260,12 +259,8 @@ print_result() {
 
 # print_scope COUNT: what the verdict covers. The script does not know hosts that joined after it was written.
 print_scope() {
-    if [ "$run" != all ]; then
-        echo "scope    only run $run, on the $1 hosts in this script"
-        return 0
-    fi
-    echo "scope    all runs, on the $1 hosts in this script"
-    case $late in *[1-9]*) echo "         a run that starts within $late s is also killed" ;; esac
+    if [ "$run" = all ]; then ps_runs='all runs'; else ps_runs="only run $run"; fi
+    echo "scope    $ps_runs, on the $1 hosts in this script"
 }
 
 # print_verdict COUNT

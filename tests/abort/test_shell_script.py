@@ -150,7 +150,7 @@ SURVIVOR = "echo '! survivor 0 pid=7 comm=fio state=D wchan=- age_s=3'"
         (PROOF.format("UNVERIFIED", 0), 4, "UNVERIFIED load may be running; check host"),
         (PROOF.format("FINE", 2), 4, "UNVERIFIED no proof, exit 0"),
         ("exit 3", 4, "UNVERIFIED no proof, exit 3"),
-        ("kill -9 $$", 4, "UNVERIFIED no proof; killed or 20 s timeout"),
+        ("kill -9 $$", 4, "UNVERIFIED no proof; killed or timed out"),
         ("echo 'ssh: port 22: refused' >&2; exit 255", 4, "UNREACHABLE refused"),
         (f"echo '{CHANGED}' >&2; exit 255", 4, "KEY_CHANGED host key changed; no command sent"),
         ("printf 'evil: \\033[2Jgone\\n' >&2; exit 255", 4, "UNREACHABLE ?[2Jgone"),
@@ -241,7 +241,7 @@ def test_lookalike_host_names_are_numbered(tmp_path: Path) -> None:
 def test_output_for_many_hosts_fits_64_columns(tmp_path: Path) -> None:
     hosts = tuple(replace(NO_HOST_KEY, name=f"n{number}") for number in range(120))
     code, lines = run_with_fake_ssh(tmp_path, "exit 255", using=["sh"], hosts=hosts)
-    assert (code, len(lines)) == (4, 123)
+    assert (code, len(lines)) == (4, 124)
     assert all(len(line) <= 64 for line in lines)
 
 
