@@ -78,6 +78,7 @@ def test_confirmed_recovery_that_refuses_is_journaled(state: Path) -> None:
     code, out, _ = run_recover(state, "--confirm", "c")
     assert code == 3
     assert "VERDICT  refused, nothing was done" in out
+    assert "abort unknown: exit 4: cp1 (" in out
     (journal,) = (state / "recover" / "c").glob("*.jsonl")
     assert '"event.RecoveryEnded"' in journal.read_text()
 
