@@ -20,6 +20,8 @@ from stressor.model import PROVEN, HostProof, HostState, StopReason, Verdict
 
 PROVING_LIMIT_S = 10.0
 """A finished container is torn down well within this time. Anything still running then is killed."""
+SLOW_PROOF_LIMIT_S = 30.0
+"""The limit while no host reports survivors. A guard lets the scans of a crowded host take that long."""
 SCAN_PERIOD_S = 1.0
 """Scan interval while waiting for load to appear or disappear."""
 
@@ -110,7 +112,7 @@ def _get_proof_deadline_s(state: RunState) -> float:
         return min(limit_s, deadline_s)
     if state.stage_since_s > deadline_s + SCAN_PERIOD_S:
         return limit_s
-    return min(limit_s, deadline_s + PROOF_AFTER_S)
+    return min(state.stage_since_s + SLOW_PROOF_LIMIT_S, deadline_s + PROOF_AFTER_S)
 
 
 def _get_step_deadline_s(state: RunState) -> float:

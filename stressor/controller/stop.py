@@ -29,7 +29,8 @@ SSH_KILL_AFTER_S = 0.5
 """If a guard has not acknowledged the kill by then, also kill over a new SSH connection. Armed guards answered within
 0.1 s on 200 hosts."""
 PROOF_AFTER_S = 3.0
-"""The same for an acknowledged kill without proof. The guard's two scans take under a second."""
+"""The same for an acknowledged kill without proof. The guard's two scans take under a second, except on a
+crowded host."""
 SSH_KILL_RETRY_S = 8.0
 """Interval between attempts. One attempt takes up to 7 s."""
 MAX_PENDING_SSH_KILLS = 32

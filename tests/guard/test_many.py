@@ -1,4 +1,4 @@
-"""Hosts with so many processes that a scan exceeds the kill's time limit."""
+"""Load with many processes, and a kill that is cut off."""
 
 import subprocess
 from pathlib import Path
@@ -18,15 +18,14 @@ def count_processes(group: Path) -> int:
 
 
 @pytest.mark.parametrize("shell", [GuardShell.BASH, GuardShell.DASH], ids=str)
-def test_thousand_processes_die_although_scan_times_out(state: Path, shell: GuardShell) -> None:
-    """The kill starts with what it has found within its 2 s."""
+def test_thousand_processes_are_killed_and_proven_dead(state: Path, shell: GuardShell) -> None:
     run = new_run_id()
     with (
         temporary_cgroup(FREEZER) as group,
         start_process_tree(env_run=run, volume_run=run, cgroups=[group], script=MANY),
     ):
         assert eventually(lambda: count_processes(group) > 1000, within_s=30)
-        run_one_shot_kill(state, run, shell)
+        assert run_one_shot_kill(state, run, shell)[0] == 0
         assert count_processes(group) == 0
 
 
@@ -34,7 +33,7 @@ def test_a_kill_that_is_cut_off_leaves_nothing_frozen(state: Path) -> None:
     """A frozen process cannot exit, and neither can its pod."""
     run = new_run_id()
     argv = list(build_kill_command(run, "test", 0, shell=GuardShell.BASH, state_dir=str(state)))
-    # As on a host so busy that the two seconds end between freeze and SIGKILL.
+    # The kill hangs between freeze and SIGKILL.
     last = "case $0 in\nstressor-guard)"
     assert argv[5].count(last) == 1
     argv[5] = argv[5].replace(last, f'kill_pids() {{ [ -z "$FROZEN" ] || pause 30; }}\n{last}')

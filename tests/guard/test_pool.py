@@ -19,6 +19,7 @@ from stressor.ssh.base import Channel, CommandOutcome, Completed, Remote, TimedO
 from stressor.ssh.base import UnreachableReason as Why
 from stressor.ssh.dialer import ChannelOpener, Dialer, OpenChannel
 from stressor.ssh.routing import RouteCandidate
+from tests.guard.trees import eventually
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_ssh import FakeChannel, FakeFault, FakeHost, FakeRemote
 from tests.support.thread_limits import exhaust_threads
@@ -435,3 +436,24 @@ def test_late_kill_duration_is_recorded_on_quit(output: str, late_s: dict[str, f
         pool.quit()
         pool.wait_for_quit(10.0)
         assert pool.late_s == late_s
+
+
+@pytest.mark.parametrize(
+    ("host_count", "frozen_count", "expected"),
+    [(3, 0, ["2 kill test"]), (16, 0, ["2 kill test hold", "3 scan"]), (16, 1, ["2 kill test hold", "3 scan"])],
+)
+def test_large_pool_holds_its_scans_but_not_for_a_frozen_host(host_count, frozen_count, expected):
+    hosts = [replace(HOST, name=f"n{index}") for index in range(host_count)]
+    machines = {host.name: FakeHost(host, channels={("guard",): acknowledge_all}) for host in hosts}
+    events = queue.SimpleQueue()
+    pool = GuardPool("r1", ManualClock(), events, lambda h: FakeRemote(machines[h.name]), lambda _: None, ("guard",))
+    pool.start()
+    try:
+        pool.arm(hosts, left_s=60.0, heartbeat_timeout_s=5.0)
+        assert all(isinstance(events.get(timeout=10), ev.GuardArmed) for _ in hosts)
+        for host in hosts[:frozen_count]:
+            machines[host.name].fault = FakeFault.FROZEN
+        pool.send_kill("test")
+        assert eventually(lambda: all(machine.opened[0].sent[1:] == expected for machine in machines.values()))
+    finally:
+        pool.close()

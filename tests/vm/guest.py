@@ -90,10 +90,7 @@ class LineProcess:
         return self.wait_for(f"{line.split()[0]} ")
 
     def wait_for_cgroup(self) -> None:
-        """Make the guard scan until it knows the load's cgroup.
-
-        On two busy emulated cores, a scan may exceed the 2 s that the guard waits for it.
-        """
+        """Make the guard scan until it knows the load's cgroup."""
         for sequence in range(100, 110):
             self.send_command(f"{sequence} watch")
             if " cgroups=1 " in self.wait_for(f"! watch {sequence} "):

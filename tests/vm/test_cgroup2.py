@@ -156,6 +156,19 @@ def test_the_guard_has_a_real_time_priority_and_does_not_spin(guest: Guest, meas
     measurements["guard's share of an emulated core"] = round(sum(spent) / 500, 3)
 
 
+def test_worker_and_its_replacement_get_the_top_cpu_weight(guest: Guest) -> None:
+    run = new_run_id()
+    read_weight = 'cat "/sys/fs/cgroup$(cut -d: -f3 "/proc/$1/cgroup")/cpu.weight"'
+    with guest.start_guard() as guard:
+        arm_guard(guard, run)
+        worker = list_guard_pids(guest, run)[1]
+        assert guest.run(read_weight, worker).strip() == "10000"
+        guest.run('kill -9 "$1"', worker)
+        guard.wait_for("! proof 0 ")
+        replacement = list_guard_pids(guest, run)[-1]
+        assert guest.run(read_weight, replacement).strip() == "10000"
+
+
 def read_cpu_ticks(guest: Guest, pids: tuple[str, ...]) -> list[int]:
     """CPU time of each process and its reaped children, in hundredths of a second (proc(5))."""
     lines = guest.run(_TICKS, *pids).splitlines()

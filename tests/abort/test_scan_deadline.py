@@ -1,0 +1,40 @@
+"""The client waits for a host whose scan advances, and for no other. A script imitates the host's output."""
+
+import pytest
+
+from stressor.abort import kill, scan_deadline
+from stressor.abort.kill import SshKiller
+from stressor.abort.staging import ProofQueue
+from stressor.model import HostState, Transport
+from stressor.ssh.connect import connect
+from tests.support.sshd import running_sshd
+
+pytestmark = pytest.mark.ssh
+
+PROOF = "! proof 0 state=STOPPED stopped=4 scans=2 took_ms=6000 detail=grep"
+SLOW_HOST = 'echo "! kill-sent"; for i in $(seq 12); do echo "$1"; sleep 0.5; done; echo "$2"'
+
+
+@pytest.mark.parametrize(
+    ("transport", "is_staged"), [(Transport.PARAMIKO, False), (Transport.OPENSSH, False), (Transport.PARAMIKO, True)]
+)
+@pytest.mark.parametrize(
+    ("line", "limit_s", "state"),
+    [
+        ("! scanning", 45, HostState.STOPPED),
+        ("noise", 45, HostState.UNVERIFIED),
+        ("! scanning", 4, HostState.UNVERIFIED),
+    ],
+    ids=["advancing", "not advancing", "over the limit"],
+)
+def test_i6_only_progress_extends_the_wait_and_only_up_to_the_limit(
+    tmp_path, monkeypatch, transport, is_staged, line, limit_s, state
+):
+    monkeypatch.setattr(kill, "build_kill_command", lambda *_, **__: ("sh", "-c", SLOW_HOST, "sh", line, PROOF))
+    monkeypatch.setattr(kill, "KILL_DEADLINE_S", 3.0)
+    monkeypatch.setattr(scan_deadline, "KILL_LIMIT_S", limit_s)
+    with running_sshd(tmp_path) as sshd:
+        host = sshd.host(transport)
+        proof_queue = ProofQueue([host.name], lambda: 0.0, lambda _: None) if is_staged else None
+        killer = SshKiller(lambda target, route: connect(target, route=route), proof_queue=proof_queue)
+        assert killer.kill(host, "r1", "test", 0).state is state
