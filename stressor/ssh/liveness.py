@@ -8,7 +8,7 @@ import contextlib
 import socket
 import time
 from dataclasses import dataclass, replace
-from enum import Enum, auto
+from enum import Enum
 
 from stressor.errors import RemoteError
 from stressor.model import Host, Route
@@ -28,9 +28,9 @@ NetworkPath = tuple[tuple[str, int], ...]
 
 
 class Liveness(Enum):
-    ANSWERS = auto()
-    SILENT = auto()
-    UNKNOWN = auto()
+    ANSWERS = "answers"
+    SILENT = "silent"
+    UNKNOWN = "unknown"
 
 
 @dataclass(frozen=True, slots=True)
