@@ -44,8 +44,10 @@ def select_cluster(cluster: str | None, run: str | None, inventory_path: str | N
             raise
         except ConfigError as error:
             problems = error.problems
-    if not list_known_clusters(state):
-        problems += _suggest_commands(command, run, os.environ)
+        except OSError as error:
+            problems = (f"{state}: cannot be read: {error.strerror}",)
+        if not _has_lifeline_files(state):
+            problems += _suggest_commands(command, run, os.environ)
     try:
         inventory = read_inventory_hosts(inventory_path)
     except ConfigError as error:
@@ -56,6 +58,13 @@ def select_cluster(cluster: str | None, run: str | None, inventory_path: str | N
         mismatch = f"{inventory.path} describes cluster {inventory.lifeline.cluster}, not {cluster}"
         raise ConfigError((mismatch, *problems))
     return _combine_with_lifeline(state, inventory)
+
+
+def _has_lifeline_files(state: Path) -> bool:
+    try:
+        return bool(list_known_clusters(state))
+    except OSError:
+        return False
 
 
 def _combine_with_lifeline(state: Path, inventory: InventoryHosts) -> ClusterSelection:

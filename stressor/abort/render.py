@@ -18,6 +18,7 @@ from stressor.abort.control_client import ControlClosed, KillAcknowledged, Relay
 from stressor.abort.kill import KillProgress
 from stressor.abort.race import AbortEvent, SshKillStarted, is_unanswered
 from stressor.abort.scope import AbortScope, InventoryCheck, describe_scope
+from stressor.abort.target import has_route
 from stressor.errors import ExitCode
 from stressor.model import PROVEN, HostProof, HostState, StopReason, Survivor
 from stressor.state.lifeline import Lifeline, RunEntry
@@ -85,7 +86,7 @@ class ProgressPrinter:
     def _add_inventory_hosts(self, inventory: InventoryCheck) -> None:
         names = [host.name for host in inventory.missing_hosts]
         if names:
-            self.other_hosts = self.other_hosts.union(names)
+            self.other_hosts |= {host.name for host in inventory.missing_hosts if has_route(host)}
             self.console.fit_host_names(names)
             self.console.print_line(
                 f"{self.console.now_s():5.1f}s adding {len(names)} hosts that only the inventory lists"
@@ -101,7 +102,7 @@ class ProgressPrinter:
         if not remaining or not remaining <= self.last_states.keys():
             return
         self._has_reported_run_hosts = True
-        self.console.print_line(f"SO FAR   {len(self._proven_hosts)} hosts verified, {len(remaining)} not")
+        self.console.print_line(f"SO FAR   {len(self._proven_hosts)} hosts verified, {len(remaining)} tried without proof")
         self.console.print_wrapped("         no known run loaded: ", ", ".join(sorted(remaining)))
         self.console.print_line("         Ctrl-C ends the retries and prints the verdict")
 

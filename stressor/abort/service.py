@@ -91,7 +91,7 @@ def _kill_load(
     left_s = target.remaining_s(time.time())
     names = frozenset(host.name for host in hosts)
     run_hosts = frozenset(target.list_run_hosts()).intersection(default_proofs)
-    printer = render.ProgressPrinter(console, run_hosts, _list_other_hosts(target, default_proofs))
+    printer = render.ProgressPrinter(console, run_hosts, _list_other_hosts(target, names))
     kills_sent = threading.Event()
 
     def on_kills_sent(count: int) -> None:

@@ -18,6 +18,7 @@ from tests.support.child_process import run_isolated
 from tests.support.sshd import list_descendants, running_sshd
 
 pytestmark = [pytest.mark.ssh, pytest.mark.timeout(180)]
+OBEY_FILE_MODES = ("setpriv", "--bounding-set=-dac_override,-dac_read_search")
 INIT = "umount -l /sys/fs/cgroup; mount -t tmpfs -o mode=755 run /run && echo ready && sleep 600; exit"
 
 
@@ -53,8 +54,8 @@ def start_machine(tmp_path, monkeypatch):
         yield start
 
 
-def run_stressor(folder, *args):
-    done = run_isolated(sys.executable, "-m", "stressor", *args, state=folder / "state", limit_s=90, HOME=str(folder))
+def run_stressor(folder, *args, prefix=()):
+    done = run_isolated(*prefix, sys.executable, "-m", "stressor", *args, state=folder / "state", limit_s=90, HOME=str(folder))
     print(done.stdout, done.stderr)
     return done
 
@@ -69,14 +70,17 @@ def test_i12_stale_run_does_not_hide_another_operators_load(tmp_path, start_mach
     assert load.poll() is not None
 
 
-@pytest.mark.parametrize("state", [pytest.param("missing", marks=pytest.mark.ci), "unwritable"])
+@pytest.mark.parametrize("state", [pytest.param("missing", marks=pytest.mark.ci), "unwritable", "forbidden"])
 def test_colleague_without_a_state_directory_can_abort(tmp_path, start_machine, state):
     machines = [start_machine("n1"), start_machine("n2")]
     write_inventory(tmp_path, [machine.host for machine in machines])
     if state == "unwritable":
         (tmp_path / "state").touch()  # Not even root can create a directory below a file.
+    if state == "forbidden":
+        (tmp_path / "state").mkdir(mode=0)
     loads = [machine.start_load("tcolleague") for machine in machines]
-    assert run_stressor(tmp_path, "abort").returncode == 0
+    prefix = OBEY_FILE_MODES if state == "forbidden" else ()
+    assert run_stressor(tmp_path, "abort", prefix=prefix).returncode == 0
     assert all(load.poll() is not None for load in loads)
 
 
