@@ -102,7 +102,9 @@ class ProgressPrinter:
         if not remaining or not remaining <= self.last_states.keys():
             return
         self._has_reported_run_hosts = True
-        self.console.print_line(f"SO FAR   {len(self._proven_hosts)} hosts verified, {len(remaining)} tried without proof")
+        self.console.print_line(
+            f"SO FAR   {len(self._proven_hosts)} hosts verified, {len(remaining)} tried without proof"
+        )
         self.console.print_wrapped("         no known run loaded: ", ", ".join(sorted(remaining)))
         self.console.print_line("         Ctrl-C ends the retries and prints the verdict")
 

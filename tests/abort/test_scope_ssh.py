@@ -55,7 +55,9 @@ def start_machine(tmp_path, monkeypatch):
 
 
 def run_stressor(folder, *args, prefix=()):
-    done = run_isolated(*prefix, sys.executable, "-m", "stressor", *args, state=folder / "state", limit_s=90, HOME=str(folder))
+    done = run_isolated(
+        *prefix, sys.executable, "-m", "stressor", *args, state=folder / "state", limit_s=90, HOME=str(folder)
+    )
     print(done.stdout, done.stderr)
     return done
 
@@ -89,11 +91,11 @@ def test_colleague_without_a_state_directory_can_diagnose_and_recover(tmp_path, 
     """The host has no etcd, so the recovery ends after it has stopped the load."""
     machine = start_machine("n1")
     write_inventory(tmp_path, [machine.host], is_configured=not options)
-    (tmp_path / "state").touch()
-    diagnosis = json.loads(run_stressor(tmp_path, "diagnose", "-o", "json", *options).stdout)
+    (tmp_path / "state").mkdir(mode=0)
+    diagnosis = json.loads(run_stressor(tmp_path, "diagnose", "-o", "json", *options, prefix=OBEY_FILE_MODES).stdout)
     assert (diagnosis["cluster"], [member["host"] for member in diagnosis["members"]]) == (CLUSTER, ["n1"])
     load = machine.start_load("tcolleague")
-    run_stressor(tmp_path, "recover", "--confirm", CLUSTER, "--budget", "30", *options)
+    run_stressor(tmp_path, "recover", "--confirm", CLUSTER, "--budget", "30", *options, prefix=OBEY_FILE_MODES)
     assert load.poll() is not None
 
 

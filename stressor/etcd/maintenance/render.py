@@ -20,7 +20,9 @@ def format_db_advice(usage: DbUsage) -> str:
     return f"more than half of the db file is unused: {_DEFRAG}" if usage.is_fragmented else ""
 
 
-def render_status_text(diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
+def render_status_text(
+    diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None, inventory: str | None = None
+) -> str:
     """Render each member's database, then the verdict and the next step."""
     lines: list[str] = []
     for finding, member in zip(diagnosis.members, facts, strict=True):
@@ -33,11 +35,13 @@ def render_status_text(diagnosis: Diagnosis, facts: Sequence[MemberFacts], clust
     for cause in diagnosis.cause_details:
         if cause.is_fault:
             lines += wrap_line("cause   ", cause.message)
-    next_step = format_diagnosis_next_step(diagnosis, cluster)
+    next_step = format_diagnosis_next_step(diagnosis, cluster, inventory)
     return render_text(lines, diagnosis.cluster, next_step, coverage=evaluate_coverage(diagnosis, facts))
 
 
-def render_status_json(diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None) -> str:
+def render_status_json(
+    diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster: str | None, inventory: str | None = None
+) -> str:
     members = [
         {
             "host": finding.host,
@@ -53,7 +57,7 @@ def render_status_json(diagnosis: Diagnosis, facts: Sequence[MemberFacts], clust
         }
         for finding, member in zip(diagnosis.members, facts, strict=True)
     ]
-    code, next_step = get_diagnosis_exit_code(diagnosis), format_diagnosis_next_step(diagnosis, cluster)
+    code, next_step = get_diagnosis_exit_code(diagnosis), format_diagnosis_next_step(diagnosis, cluster, inventory)
     coverage = wire.to_dict(evaluate_coverage(diagnosis, facts))
     return render_json(
         diagnosis.cluster, code, next_step, cluster, members=members, causes=diagnosis.causes, **coverage

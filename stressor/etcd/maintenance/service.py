@@ -236,7 +236,7 @@ def show_status(target: EtcdTarget, as_json: bool) -> ExitCode:
     print_progress(f"ETCD      {target.cluster}  {len(target.hosts)} hosts over SSH, read-only")
     diagnosis, facts = create_diagnoser(False).diagnose(target.hosts)
     render = render_status_json if as_json else render_status_text
-    sys.stdout.write(render(diagnosis, facts, _get_cluster_name(target)))
+    sys.stdout.write(render(diagnosis, facts, _get_cluster_name(target), target.named_inventory))
     return get_diagnosis_exit_code(diagnosis)
 
 

@@ -158,13 +158,13 @@ def load_checkpoint(folder: Path, now_unix_s: float) -> RecoveryCheckpoint | Non
 
     After the hosts' timers have fired, only the recovery id is kept.
     """
-    paths = sorted(folder.glob("*.jsonl"))
-    if not paths:
-        return None
     try:
+        paths = sorted(folder.glob("*.jsonl"))
+        if not paths:
+            return None
         journal = read_journal(paths[-1])
         return parse_checkpoint(journal, now_unix_s)
-    except (JournalError, KeyError, TypeError, ValueError, OverflowError):
+    except (OSError, JournalError, KeyError, TypeError, ValueError, OverflowError):
         return None
 
 

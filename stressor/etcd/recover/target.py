@@ -27,6 +27,13 @@ class EtcdTarget:
     may_have_load: bool = False
     control_plane_hosts: tuple[str, ...] = ()
 
+    @property
+    def named_inventory(self) -> str | None:
+        """The value of `--inventory`, if that selected the cluster."""
+        if "--inventory" not in self.cli_args:
+            return None
+        return self.cli_args[self.cli_args.index("--inventory") + 1]
+
     def create_options(self) -> RecoveryOptions:
         """Return default options for this cluster, with a new recovery id."""
         abort = (*ABORT_COMMAND, *self.cli_args) if self.may_have_load else ()
