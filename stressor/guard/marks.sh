@@ -36,7 +36,7 @@ mount_mark() {
     is_target_run "${mm_id%%/*}"
 }
 
-# read_mount_view BASE -> VIEW: "POINT:ID" of the first mount that it sees. False if that is unreadable. Mount IDs are
+# read_mount_view BASE -> VIEW: "POINT:ID" of the first mount that it sees; empty and false if unreadable. Mount IDs are
 # unique on a host, so processes with the same view have the same namespace and root, and thus the same mount table.
 # The namespace alone is not enough, because a chroot hides mounts.
 read_mount_view() {
@@ -45,15 +45,15 @@ read_mount_view() {
     # shellcheck disable=SC3045
     [ "$READ_D" = no ] || read -r -n 32 mv_id lib_x lib_x lib_x mv_point mv_rest <"$1/mountinfo"
     [ -n "$mv_rest" ] || read -r mv_id lib_x lib_x lib_x mv_point mv_rest <"$1/mountinfo"
-    VIEW=$mv_point:$mv_id
-    [ -n "$mv_rest" ]
-} 2>/dev/null
+    VIEW=${mv_rest:+$mv_point:$mv_id}
+    [ -n "$VIEW" ]
+}
 
 # mountinfo_marked BASE: 0 marked, 1 not, 2 unreadable or empty. Reads the table of an unmarked view once, until the
 # caller clears UNMARKED_VIEWS. A mark is never taken from the view alone: the kernel reuses the mount IDs of load that
 # was just killed, and another container would die for it.
 mountinfo_marked() {
-    read_mount_view "$1" || return 2
+    read_mount_view "$1" 2>/dev/null || return 2
     set_has UNMARKED_VIEWS "$VIEW" && return 1
     # shellcheck disable=SC3013
     [ "$VIEW" = "${MOUNTED_VIEW:-}" ] && [ "$1/ns/mnt" -ef "$MOUNTED_BASE/ns/mnt" ] && return 0

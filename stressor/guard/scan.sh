@@ -15,7 +15,7 @@ SCAN_BATCH=250
 # stuck process can block, so all other marks on the host are handled first.
 scan() {
     begin_scan
-    scan_mounts || return 1
+    scan_mounts 2>/dev/null || return 1
     for sc_step in scan_cgroups scan_environs; do
         sc_batch=0
         while [ "$sc_batch" -lt "$BATCH_COUNT" ]; do
@@ -34,7 +34,7 @@ scan() {
 }
 
 begin_scan() {
-    set_clear MARKED MARKED_BASES UNCLEAR SEEN_VIEWS SUSPECT_VIEWS CONFIRMED_CGROUPS KILLED_CGROUPS
+    set_clear MARKED MARKED_BASES IN_SCOPE UNCLEAR SEEN_VIEWS SUSPECT_VIEWS CONFIRMED_CGROUPS KILLED_CGROUPS
     forget_namespaces
     read_pods
     BATCH_COUNT=0 HAS_SUSPECT_VIEW=no RUN_PATTERN=$RUN HOW=grep
@@ -46,53 +46,71 @@ begin_scan() {
 # begin_batch -> BATCH (all its processes), CANDIDATES (those on which a mark would count), FIRST_OF_VIEW ("BASE=VIEW"
 # for each view that is new to this scan), BY_VIEW (the other candidates, in groups that start with "=VIEW").
 begin_batch() {
-    BATCH='' CANDIDATES='' FIRST_OF_VIEW='' BY_VIEW='' LAST_VIEW='' BATCH_SIZE=0
+    BATCH='' CANDIDATES='' FIRST_OF_VIEW='' BY_VIEW='' BATCH_SIZE=0 NEIGHBOURS='' LAST_VIEW=''
 }
 
-# scan_mounts: divide the processes into batches, and look for the mount mark. A process whose main thread exited looks
-# like a zombie while its other threads keep writing, so those threads are included.
+# scan_mounts: divide the processes into batches, and look for the mount mark.
 scan_mounts() {
     set +f
     for sm_base in /proc/[0-9]*; do
         set -f
         [ -z "${IS_WANTED:-}" ] || "$IS_WANTED" "${sm_base#/proc/}" || continue
-        add_to_batch "$sm_base" || return 1
-        [ "$HAS_VIEW" = no ] || continue
-        set +f
-        for sm_task in "$sm_base"/task/[0-9]*; do
-            set -f
-            [ "${sm_task##*/}" != "${sm_base##*/}" ] && [ -e "$sm_task" ] || continue
-            add_to_batch "$sm_task" || return 1
-        done
+        # A container's processes have neighbouring PIDs, so most need no more than this.
+        if read_mount_view "$sm_base" && [ "$VIEW" = "$LAST_VIEW" ] && [ "$BATCH_SIZE" -lt "$SCAN_BATCH" ]; then
+            NEIGHBOURS="$NEIGHBOURS $sm_base" BATCH_SIZE=$((BATCH_SIZE + 1))
+            continue
+        fi
+        add_to_batch "$sm_base" "$VIEW" || return 1
+        [ -n "$LAST_VIEW" ] || [ "$IS_CANDIDATE" = no ] || add_threads "$sm_base" || return 1
     done
     end_batch
 }
 
-# add_to_batch BASE -> HAS_VIEW (no if its mounts are needed but unreadable). False if ON_BATCH ended the scan.
+# add_threads BASE: a process whose main thread exited looks like a zombie while its other threads keep writing.
+add_threads() {
+    set +f
+    for ad_task in "$1"/task/[0-9]*; do
+        set -f
+        [ "${ad_task##*/}" != "${1##*/}" ] && [ -e "$ad_task" ] || continue
+        read_mount_view "$ad_task"
+        add_to_batch "$ad_task" "$VIEW" || return 1
+    done
+}
+
+# add_to_batch BASE VIEW -> LAST_VIEW, IS_CANDIDATE. False if ON_BATCH ended the scan.
 add_to_batch() {
     if [ "$BATCH_SIZE" -ge "$SCAN_BATCH" ]; then
         end_batch
         "${ON_BATCH:-:}" || return 1
     fi
-    BATCH="$BATCH $1" BATCH_SIZE=$((BATCH_SIZE + 1)) HAS_VIEW=yes
+    add_neighbours
+    BATCH="$BATCH $1" BATCH_SIZE=$((BATCH_SIZE + 1)) LAST_VIEW=$2 IS_CANDIDATE=no
+    # PID 1 is never load, but may be in a namespace that is not the host's, so it says nothing about its neighbours.
+    [ "$1" != /proc/1 ] || LAST_VIEW=''
     [ "$1" != /proc/1 ] && has_own_ns "$1" || return 0
-    CANDIDATES="$CANDIDATES $1"
-    if ! read_mount_view "$1"; then
-        HAS_VIEW=no
+    CANDIDATES="$CANDIDATES $1" IS_CANDIDATE=yes
+    if [ -z "$2" ]; then
         add_unclear "$1"
-    elif [ "$VIEW" = "$LAST_VIEW" ]; then
-        BY_VIEW="$BY_VIEW $1"
-    elif set_add SEEN_VIEWS "$VIEW"; then
-        FIRST_OF_VIEW="$FIRST_OF_VIEW $1=$VIEW"
+    elif set_add SEEN_VIEWS "$2"; then
+        FIRST_OF_VIEW="$FIRST_OF_VIEW $1=$2" BY_VIEW="$BY_VIEW =$2"
     else
-        BY_VIEW="$BY_VIEW =$VIEW $1" LAST_VIEW=$VIEW
+        BY_VIEW="$BY_VIEW =$2 $1"
     fi
     return 0
+}
+
+# add_neighbours: treat NEIGHBOURS like the process before them, whose view they share. If that one has just exited,
+# host processes become candidates, so each match is checked with has_own_ns again.
+add_neighbours() {
+    [ -n "$NEIGHBOURS" ] || return 0
+    [ "$IS_CANDIDATE" = no ] || CANDIDATES=$CANDIDATES$NEIGHBOURS BY_VIEW=$BY_VIEW$NEIGHBOURS
+    BATCH=$BATCH$NEIGHBOURS NEIGHBOURS=''
 }
 
 # end_batch: look for the mount mark in this batch, and store the batch. One process answers for all that share its
 # view. If it is marked, or exited before its table was read, the view is suspect and each process answers for itself.
 end_batch() {
+    add_neighbours
     eb_bases=''
     for eb_entry in $FIRST_OF_VIEW; do eb_bases="$eb_bases ${eb_entry%%=*}"; done
     check_mount_tables "$eb_bases"
@@ -125,7 +143,7 @@ check_suspect_views() {
 check_mount_tables() {
     # shellcheck disable=SC2088
     if ! grep_processes "$1" mountinfo -H "~empty-dir/stressor-${RUN_PATTERN}[/ ]"; then
-        for ct_base in $1; do mountinfo_marked "$ct_base" && add_marked "$ct_base"; done
+        for ct_base in $1; do mountinfo_marked "$ct_base" && has_own_ns "$ct_base" && add_marked "$ct_base"; done
         return 0
     fi
     IFS=$NEWLINE
@@ -133,7 +151,8 @@ check_mount_tables() {
         IFS=$BLANKS
         # shellcheck disable=SC2086
         set -- $ct_hit
-        case $1 in /proc/*) mount_mark "$@" && add_marked "${1%/mountinfo:*}" ;; esac
+        ct_base=${1%/mountinfo:*}
+        mount_mark "$@" && has_own_ns "$ct_base" && add_marked "$ct_base"
     done
     IFS=$BLANKS
 }
@@ -147,7 +166,7 @@ scan_cgroups() {
         cgroup_marked "${sg_hit%/cgroup}"
         case $? in
         0) add_marked "${sg_hit%/cgroup}" ;;
-        3) CANDIDATES="$CANDIDATES ${sg_hit%/cgroup}" ;;
+        3) set_add IN_SCOPE "${sg_hit%/cgroup}" && CANDIDATES="$CANDIDATES ${sg_hit%/cgroup}" ;;
         esac
     done
 }
@@ -155,19 +174,24 @@ scan_cgroups() {
 # scan_environs: look for the environment mark in CANDIDATES.
 scan_environs() {
     if grep_processes "$CANDIDATES" environ -zlx "STRESSOR_RUN=$RUN_PATTERN"; then
-        for se_hit in $HITS; do add_marked "${se_hit%/environ}"; done
+        for se_hit in $HITS; do is_candidate "${se_hit%/environ}" && add_marked "${se_hit%/environ}"; done
         return 0
     fi
     for se_base in $CANDIDATES; do set_has MARKED_BASES "$se_base" || check_environ "$se_base"; done
+}
+
+# is_candidate BASE: true if the environment mark counts for it.
+is_candidate() {
+    has_own_ns "$1" || set_has IN_SCOPE "$1"
 }
 
 # check_environ BASE: classify it with builtins. False if its environ is unreadable or empty.
 check_environ() {
     environ_marked "$1"
     case $? in
-    0) add_marked "$1" ;;
+    0) is_candidate "$1" && add_marked "$1" ;;
     2) return 1 ;;
-    3) add_unclear "$1" ;;
+    3) is_candidate "$1" && add_unclear "$1" ;;
     esac
     return 0
 }
