@@ -131,9 +131,11 @@ def _print_header(console: AbortConsole, selection: ClusterSelection | None, tar
     warning = None if selection.path is None else check_file_permissions(selection.path)
     if warning is not None:
         console.print_line(f"WARNING  lifeline file {warning}")
-    for name in selection.damaged:
-        console.print_line(f"WARNING  cluster skipped, lifeline file damaged: {name}")
-        console.print_wrapped("         to try it: ", f"stressor abort --cluster {name}")
+    for name in target.unused_lifelines.damaged:
+        console.print_line(f"WARNING  lifeline file damaged: {name}")
+    for skipped in target.unused_lifelines.skipped:
+        console.print_wrapped("WARNING  ", f"cluster {skipped.name} is skipped, but {skipped.reason}")
+        console.print_command(f"         to abort it: {skipped.command}")
     if target.entry is None and target.run != "all":
         console.print_line("WARNING  this run was not started from this machine")
 

@@ -10,6 +10,8 @@ from pathlib import Path
 from stressor.abort.inventory_client import InventoryHosts, read_inventory_hosts
 from stressor.errors import ConfigError
 from stressor.model import Host, Route, Transport
+from stressor.state.cluster_comparison import ClusterMatch, compare_clusters
+from stressor.state.known_clusters import find_known_uid
 from stressor.state.lifeline import Lifeline, get_state_dir, list_known_clusters
 from stressor.state.lookup import SeveralClustersMatch, select_lifeline
 
@@ -19,13 +21,12 @@ class ClusterSelection:
     """The hosts and runs of the selected cluster.
 
     `path` is None if no lifeline file was used. `inventory` is set if it selected the cluster, and `lifeline` then
-    includes its hosts. `damaged` lists the other clusters with unreadable lifeline files.
+    includes its hosts.
     """
 
     lifeline: Lifeline
     path: Path | None
     inventory: InventoryHosts | None = None
-    damaged: tuple[str, ...] = ()
 
 
 def select_cluster(cluster: str | None, run: str | None, inventory_path: str | None, command: str) -> ClusterSelection:
@@ -38,7 +39,7 @@ def select_cluster(cluster: str | None, run: str | None, inventory_path: str | N
     if inventory_path is None:
         try:
             selected = select_lifeline(state, cluster, run, time.time(), command)
-            return ClusterSelection(selected.lifeline, selected.path, damaged=selected.damaged)
+            return ClusterSelection(_add_known_uid(state, selected.lifeline), selected.path)
         except SeveralClustersMatch:
             # A default must not choose between clusters that this machine may be loading.
             raise
@@ -60,6 +61,13 @@ def select_cluster(cluster: str | None, run: str | None, inventory_path: str | N
     return _combine_with_lifeline(state, inventory)
 
 
+def _add_known_uid(state: Path, lifeline: Lifeline) -> Lifeline:
+    """Older releases stored the UID only in CLUSTER.uid."""
+    if lifeline.cluster_uid is not None:
+        return lifeline
+    return replace(lifeline, cluster_uid=find_known_uid(state, lifeline.cluster))
+
+
 def _has_lifeline_files(state: Path) -> bool:
     try:
         return bool(list_known_clusters(state))
@@ -74,10 +82,11 @@ def _combine_with_lifeline(state: Path, inventory: InventoryHosts) -> ClusterSel
         stored = select_lifeline(state, inventory.lifeline.cluster, None, time.time())
     except ConfigError:
         return inventory_only
-    if is_other_cluster(stored.lifeline, inventory.lifeline):
+    lifeline = _add_known_uid(state, stored.lifeline)
+    if is_other_cluster(lifeline, inventory.lifeline):
         return inventory_only
-    hosts = (*stored.lifeline.hosts, *list_missing_hosts(stored.lifeline, inventory.lifeline))
-    return ClusterSelection(replace(stored.lifeline, hosts=hosts), stored.path, inventory)
+    hosts = (*lifeline.hosts, *list_missing_hosts(lifeline, inventory.lifeline))
+    return ClusterSelection(replace(lifeline, hosts=hosts), stored.path, inventory)
 
 
 def _suggest_commands(command: str, run: str | None, env: Mapping[str, str]) -> tuple[str, ...]:
@@ -102,11 +111,18 @@ def describe_sudo_state(env: Mapping[str, str]) -> str | None:
 
 
 def is_other_cluster(stored: Lifeline, configured: Lifeline) -> bool:
-    """Return whether two clusters of one name differ: by UID, or else by having no host in common."""
-    if stored.cluster_uid and configured.cluster_uid:
-        return stored.cluster_uid != configured.cluster_uid
-    has_routes = any(host.routes for host in configured.hosts)
-    return has_routes and len(list_missing_hosts(stored, configured)) == len(configured.hosts)
+    """Return whether two clusters of one name must be kept apart, because nothing shows that they are the same.
+
+    An inventory with DNS names matches its own lifeline file, which pins the addresses of those names.
+    """
+    return (
+        compare_clusters(stored, configured.cluster_uid, configured.hosts, _is_same_endpoint) is not ClusterMatch.SAME
+    )
+
+
+def _is_same_endpoint(first: Route, second: Route) -> bool:
+    """Unlike preflight, an emergency command tests no route, so it accepts no change of jump host or proxy."""
+    return _get_endpoint(first) == _get_endpoint(second)
 
 
 def list_missing_hosts(stored: Lifeline, configured: Lifeline) -> tuple[Host, ...]:

@@ -29,9 +29,17 @@ from stressor.ssh.openssh_config import (
 from stressor.ssh.options import SshOptions, format_command_line
 
 _KILL_ALL_SCRIPT = (
-    f'set -- {STATE_DIR}/*/kill.sh; [ -e "$1" ] && exec sh "$1" all; echo "not verified: no run is armed here"; exit 4'
+    f"newest=; for script in {STATE_DIR}/*/kill.sh; do "
+    '[ -s "$script" ] || continue; '
+    '[ "$newest" -nt "$script" ] || newest=$script; '
+    "done; "
+    '[ -n "$newest" ] && exec sh "$newest" all; '
+    'echo "not verified: no run is armed here"; exit 4'
 )
-"""Given `all`, the kill script of any run kills the load of every run."""
+"""Given `all`, the kill script of any run kills the load of every run.
+
+An older script may be a previous release's. An empty one, left by a full /run, would exit 0 without killing.
+"""
 _STRICT_OPTIONS = (
     "BatchMode=yes",
     "StrictHostKeyChecking=yes",

@@ -256,7 +256,7 @@ def format_summary(summary: AbortSummary, column: int) -> Iterator[tuple[str, st
     stopped = sum(proof.stopped for proof in summary.proofs.values())
     if summary.scope.is_uncertain:
         yield f"PARTIAL  {len(summary.proofs)} hosts proven clean, {stopped} processes killed;", ""
-        yield "         the hosts of the inventory were not checked", ""
+        yield "         other hosts may have load and were not checked", ""
         yield from _format_scope(summary)
         yield from _format_late_killers(summary)
         yield NEXT, summary.retry_command
@@ -425,6 +425,7 @@ def format_abort_json(result: AbortResult) -> str:
             "hosts": result.scope.hosts,
             "hosts_without_known_run": sorted(result.other_hosts),
             "unchecked_cluster": result.scope.inventory.other_cluster,
+            "skipped_clusters": [skipped.name for skipped in result.scope.skipped_clusters],
             "inventory_error": result.scope.inventory.problem,
         },
         "hosts": [{**wire.to_dict(p), "proven": p.state in PROVEN} for p in result.proofs.values()],

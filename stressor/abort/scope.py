@@ -10,6 +10,7 @@ from enum import StrEnum
 
 from stressor.abort.cluster_selection import is_other_cluster, list_missing_hosts
 from stressor.abort.inventory_client import read_inventory_hosts
+from stressor.abort.skipped_clusters import SkippedCluster
 from stressor.abort.target import AbortTarget
 from stressor.errors import ConfigError
 from stressor.model import Host
@@ -20,8 +21,8 @@ from stressor.state.lookup import is_run_current
 class InventoryCheck:
     """How the configured inventory differs from the lifeline file.
 
-    `problem` says why it was not read. `other_cluster` is its cluster's name, if that differs. `has_name_conflict`
-    means that the name is the same, but the cluster is not.
+    `problem` says why it was not read. `other_cluster` names its cluster, if that is not contacted.
+    `has_name_conflict` means that the name is the same, but the cluster is not.
     """
 
     path: str | None = None
@@ -44,8 +45,11 @@ def check_inventory(target: AbortTarget) -> InventoryCheck:
     configured = inventory.lifeline
     if configured.cluster != target.cluster:
         return InventoryCheck(inventory.path, other_cluster=configured.cluster)
-    missing_hosts = list_missing_hosts(target.lifeline, configured)
     has_name_conflict = is_other_cluster(target.lifeline, configured)
+    if has_name_conflict and target.is_cluster_named:
+        # --cluster chooses the lifeline file. The load on the inventory's cluster may be someone else's test.
+        return InventoryCheck(inventory.path, other_cluster=configured.cluster, has_name_conflict=True)
+    missing_hosts = list_missing_hosts(target.lifeline, configured)
     return InventoryCheck(inventory.path, missing_hosts, has_name_conflict=has_name_conflict)
 
 
@@ -69,23 +73,28 @@ class AbortScope:
     cluster: str | None = None
     inventory: InventoryCheck = field(default_factory=InventoryCheck)
     is_uncertain: bool = False
+    skipped_clusters: tuple[SkippedCluster, ...] = ()
 
 
 def evaluate_scope(target: AbortTarget, inventory: InventoryCheck, now_unix_s: float) -> AbortScope:
     run = None if target.run == "all" else target.run
     if target.cluster is None:
         return AbortScope(run, HostScope.GIVEN)
+    skipped = target.unused_lifelines.skipped
     if target.entry is not None:
-        return AbortScope(run, HostScope.RUN, target.cluster)
+        return AbortScope(run, HostScope.RUN, target.cluster, skipped_clusters=skipped)
     if target.is_cluster_named or run is not None:
         is_uncertain = False
+    elif target.inventory_path is not None:
+        # The configured inventory is only a default. The operator may mean a cluster that this machine has loaded.
+        is_uncertain = bool(skipped)
     elif inventory.other_cluster is not None:
         # Only a current run shows that the operator means this cluster rather than the configured one.
         is_uncertain = not any(is_run_current(entry, now_unix_s) for entry in target.lifeline.open_runs)
     else:
         # An unreadable inventory must not give a better verdict than its contents could (I11).
         is_uncertain = inventory.problem is not None
-    return AbortScope(run, HostScope.CLUSTER, target.cluster, inventory, is_uncertain)
+    return AbortScope(run, HostScope.CLUSTER, target.cluster, inventory, is_uncertain, skipped)
 
 
 def describe_scope(scope: AbortScope) -> Iterator[str]:
@@ -106,5 +115,7 @@ def describe_scope(scope: AbortScope) -> Iterator[str]:
         yield "to stop all runs, abort without a run ID"
     if scope.inventory.other_cluster is not None:
         yield f"not checked: cluster {scope.inventory.other_cluster} of {scope.inventory.path}"
+    for skipped in scope.skipped_clusters:
+        yield f"not checked: cluster {skipped.name} ({skipped.reason})"
     if scope.inventory.has_name_conflict:
         yield f"the lifeline file and {scope.inventory.path} describe two clusters with one name"

@@ -234,7 +234,7 @@ def _build_summary(
     if is_unknown:
         retry = _suggest_other_run(target, render.list_guarded_runs(proofs.values()))
     else:
-        retry = _suggest_inventory_command(scope) or _format_retry_command(target)
+        retry = _suggest_other_cluster(scope) or _format_retry_command(target)
     commands = (_format_cleanup_command(target) + hint, retry)
     fences = _format_fence_commands(target, proofs, blockers)
     name = target.run if is_unknown else None
@@ -248,18 +248,22 @@ def _get_reported_run(target: AbortTarget) -> str:
     return target.run if only_run is None else only_run.run
 
 
-def _suggest_inventory_command(scope: AbortScope) -> str | None:
-    """Return the command for the configured cluster, if the lifeline file describes another one."""
+def _suggest_other_cluster(scope: AbortScope) -> str | None:
+    """Return the command for another cluster that the operator may mean."""
     inventory = scope.inventory
+    if inventory.other_cluster is not None and not scope.is_uncertain:
+        return None  # The operator chose this cluster, so a retry must stay on it.
     if inventory.path is not None and scope.run is None and (scope.is_uncertain or inventory.has_name_conflict):
         return f"stressor abort --inventory {shlex.quote(inventory.path)}"
+    if scope.is_uncertain and scope.skipped_clusters and inventory.problem is None:
+        return scope.skipped_clusters[0].command
     return None
 
 
 def _choose_next_command(target: AbortTarget, summary: render.AbortSummary) -> str:
     """Return a runnable command for the JSON result."""
     if summary.unproven or summary.scope.is_uncertain:
-        return _suggest_inventory_command(summary.scope) or render.format_current_command()
+        return _suggest_other_cluster(summary.scope) or render.format_current_command()
     if summary.unknown_run is None:
         return _format_cleanup_command(target)
     return summary.retry_command if target.cluster is not None else render.format_command_without_run(target.run)

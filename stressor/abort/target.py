@@ -4,14 +4,15 @@ import os
 import re
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from stressor.abort.cluster_selection import ClusterSelection, select_cluster
+from stressor.abort.skipped_clusters import UnusedLifelines, check_unused_lifelines
 from stressor.errors import ConfigError
 from stressor.model import PROVEN, RUN_ID_PATTERN, Host, HostProof, HostState, Transport
 from stressor.ssh.options import SshOptions, build_hosts_from_options, require_usable_keys
-from stressor.state.lifeline import Lifeline, RunEntry
+from stressor.state.lifeline import Lifeline, RunEntry, get_state_dir
 from stressor.state.lookup import is_run_current, list_possibly_active_runs
 
 
@@ -27,8 +28,8 @@ class FenceMode(StrEnum):
 class AbortTarget:
     """The `run` to stop ("all": every run), on the hosts of `entry` or else on all lifeline hosts.
 
-    `entry` is set only for a named run. `cluster` is None with --host. `is_cluster_named` is true with --cluster.
-    `inventory_path` is set if an inventory selected the cluster.
+    `entry` is set only for a named run. `cluster` is None with --host. `is_cluster_named` is true with --cluster or
+    --inventory. `inventory_path` is set if an inventory selected the cluster.
     """
 
     lifeline: Lifeline
@@ -40,6 +41,7 @@ class AbortTarget:
     fence: FenceMode = FenceMode.NO
     is_cluster_named: bool = False
     inventory_path: str | None = None
+    unused_lifelines: UnusedLifelines = field(default_factory=UnusedLifelines)
 
     @property
     def label(self) -> str:
@@ -107,7 +109,9 @@ def load_abort_target(
     selection = select_cluster(cluster, run, inventory, "abort")
     target = select_abort_target(selection.lifeline, run, reason, budget_s, fence)
     inventory_path = None if selection.inventory is None else selection.inventory.path
-    return selection, replace(target, is_cluster_named=cluster is not None, inventory_path=inventory_path)
+    is_named = cluster is not None or inventory is not None
+    unused = check_unused_lifelines(get_state_dir(os.environ), selection)
+    return selection, replace(target, is_cluster_named=is_named, inventory_path=inventory_path, unused_lifelines=unused)
 
 
 def select_abort_target(

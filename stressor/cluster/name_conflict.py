@@ -8,7 +8,8 @@ from dataclasses import dataclass
 
 from stressor.cluster.checks import NAME_CONFLICT_REMEDY, PIN_CHECK, check_cluster_uid, report_changed_uid
 from stressor.common.checks import Check, CheckFinding
-from stressor.model import Host, Inventory, Role, Route
+from stressor.model import Host, Inventory, Route
+from stressor.state.cluster_comparison import ClusterMatch, compare_clusters, list_member_routes
 from stressor.state.lifeline import Lifeline
 
 
@@ -37,17 +38,20 @@ def select_cluster_uid(inventory: Inventory, reported: ReportedCluster | None) -
 def find_name_conflict(stored: Lifeline, inventory: Inventory, reported: ReportedCluster | None) -> CheckFinding | None:
     """Return why the inventory's hosts must not be written to `stored`, or None if they may."""
     uid = inventory.cluster_uid or select_cluster_uid(inventory, reported)
-    if uid is not None and stored.cluster_uid is not None:
-        if uid == stored.cluster_uid:
-            return None
+    match = compare_clusters(stored, uid, inventory.hosts, _is_same_destination)
+    if match is ClusterMatch.SAME:
+        return None
+    if match is ClusterMatch.OTHER_UID:
+        assert uid is not None
+        assert stored.cluster_uid is not None
         if reported is not None and reported.uid != uid:
             return check_cluster_uid(reported.uid, uid)[0]
         return report_changed_uid(uid, stored.cluster_uid)
 
     # One of the UIDs is unknown, so only the hosts can show that the cluster is the same (I11).
     was_used = bool(stored.cluster_uid or stored.runs or stored.drills)
-    if not stored.hosts or not was_used or _has_common_host(stored.hosts, inventory.hosts):
-        return None
+    if not was_used or not list_member_routes(stored.hosts):
+        return None  # There is no tested route to lose.
     if reported is not None and reported.uid == uid and _has_node_address(stored.hosts, reported):
         return None
     text = f"the name {stored.cluster} may belong to another cluster: its lifeline file has no host of this inventory"
@@ -57,27 +61,8 @@ def find_name_conflict(stored: Lifeline, inventory: Inventory, reported: Reporte
     return Check(PIN_CHECK).fail(text, remedy, code="cluster-hosts-changed")
 
 
-def _list_member_routes(hosts: Iterable[Host]) -> list[Route]:
-    """Leave out bystanders: neighbouring clusters list each other's hosts."""
-    routes: list[Route] = []
-    for host in hosts:
-        if Role.BYSTANDER not in host.roles:
-            routes.extend(host.routes)
-    return routes
-
-
 def _has_node_address(hosts: Iterable[Host], reported: ReportedCluster) -> bool:
-    return any(route.address in reported.node_addresses for route in _list_member_routes(hosts))
-
-
-def _has_common_host(stored: Iterable[Host], wanted: Iterable[Host]) -> bool:
-    stored_routes, wanted_routes = _list_member_routes(stored), _list_member_routes(wanted)
-    if not stored_routes:
-        return True  # There is no route to lose.
-    for route in wanted_routes:
-        if any(_is_same_destination(route, stored_route) for stored_route in stored_routes):
-            return True
-    return False
+    return any(route.address in reported.node_addresses for route in list_member_routes(hosts))
 
 
 def _is_same_destination(first: Route, second: Route) -> bool:

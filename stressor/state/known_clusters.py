@@ -37,6 +37,14 @@ def read_known_uid(state: Path, cluster: str) -> str | None:
     return fields[0]
 
 
+def find_known_uid(state: Path, cluster: str) -> str | None:
+    """Return the stored UID, or None if it is missing or damaged. Neither may block an emergency command."""
+    try:
+        return read_known_uid(state, cluster)
+    except ConfigError:
+        return None
+
+
 def read_stored_uid(state: Path, inventory: Inventory) -> str | None:
     """Return the UID of the cluster that owns the inventory's name, or None if it is unknown. Raises ConfigError."""
     uid = read_or_create_lifeline(state, inventory.cluster).cluster_uid

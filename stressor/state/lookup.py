@@ -27,24 +27,26 @@ from stressor.state.lifeline import (
 
 @dataclass(frozen=True, slots=True)
 class LifelineSelection:
-    """The selected lifeline file. `damaged` lists the clusters with unreadable files, whose state is unknown."""
+    """A lifeline file and its contents."""
 
     path: Path
     lifeline: Lifeline
-    damaged: tuple[str, ...] = ()
 
 
 class SeveralClustersMatch(ConfigError):
     """More than one cluster has the named run, or a run that may be active."""
 
 
-def read_all_lifelines(state: Path) -> tuple[tuple[LifelineSelection, ...], tuple[str, ...]]:
+def read_all_lifelines(
+    state: Path, excluded: Path | None = None
+) -> tuple[tuple[LifelineSelection, ...], tuple[str, ...]]:
     """Return all readable lifeline files and the names of the clusters with damaged ones. Never raises."""
     readable, damaged = list[LifelineSelection](), list[str]()
     for cluster in list_known_clusters(state):
         try:
             path = get_lifeline_path(state, cluster)
-            readable.append(LifelineSelection(path, read_lifeline(path)))
+            if path != excluded:
+                readable.append(LifelineSelection(path, read_lifeline(path)))
         except ConfigError:
             damaged.append(cluster)
     return tuple(readable), tuple(damaged)
@@ -64,7 +66,7 @@ def select_lifeline(
         raise ConfigError((f"no lifeline file in {state / 'lifeline'}: no run was started from this machine",))
     candidates = _find_candidates(readable, run, now_unix_s)
     if len(candidates) == 1:
-        return LifelineSelection(candidates[0].path, candidates[0].lifeline, damaged)
+        return candidates[0]
     if len(readable) + len(damaged) == 1:
         return readable[0] if readable else _read_cluster_lifeline(state, damaged[0], run)
     run_option = f" --run {run}" if run is not None else ""

@@ -5,6 +5,7 @@ import os
 import random
 import signal
 import socket
+import subprocess
 import threading
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace
@@ -12,16 +13,20 @@ from types import SimpleNamespace
 import pytest
 
 from stressor.abort import cli, factory, inventory_client, kill, service
+from stressor.abort.cluster_selection import select_cluster
 from stressor.abort.control_client import ControlClosed, RelayedProof
 from stressor.errors import ChannelClosed, ConfigError
 from stressor.etcd.cli.target import resolve_etcd_target
+from stressor.guard.script import STATE_DIR
 from stressor.inventory.export import export_inventory
 from stressor.main import main
-from stressor.model import Host, HostProof, HostState, Role, Route
+from stressor.model import Host, HostProof, HostState, Role, Route, Transport
 from stressor.ssh.base import Unreachable, UnreachableReason
 from stressor.ssh.options import SshOptions
+from stressor.state.known_clusters import write_known_uid
 from stressor.state.lifeline import Lifeline, encode_set, write_lifeline
 from tests.support.abort_scenarios import (
+    AMBIGUOUS_STATES,
     CLUSTER,
     OTHER_UID,
     STALE_AGE_S,
@@ -149,6 +154,8 @@ def test_i12_plain_abort_never_exits_0_while_load_lives(seed, tmp_path, machines
         machines[host].is_down = rng.random() < 0.1
     result = abort()
     if any(machines[host].load or machines[host].is_down for host in HOSTS):
+        assert result.code in (2, 4), (scenario, result.text)
+    if scenario.state in AMBIGUOUS_STATES:
         assert result.code in (2, 4), (scenario, result.text)
     if scenario.is_unambiguous:
         assert not any(machines[host].load for host in HOSTS if not machines[host].is_down), (scenario, result.text)
@@ -287,7 +294,7 @@ def test_sudo_names_the_state_directory_of_the_invoking_user(abort, monkeypatch)
 def test_i12_printed_commands_have_the_scope_of_the_abort(tmp_path, store, abort):
     store(make_run("r1", HOSTS[:1]), hosts=HOSTS[:2])
     write_inventory(tmp_path, HOSTS)
-    assert abort("--print-commands").stdout.count('exec sh "$1" all') == 3
+    assert abort("--print-commands").stdout.count('exec sh "$newest" all') == 3
     narrow = abort("r1", "--print-commands").stdout
     assert narrow.count("kill.sh") == 1
     assert "# scope: only run r1" in narrow
@@ -309,3 +316,96 @@ def test_i12_recovery_refuses_a_lifeline_file_of_another_cluster_of_that_name(tm
     store(hosts=(member,), uid=OTHER_UID)
     with pytest.raises(ConfigError, match="two clusters named staging"):
         resolve_etcd_target(None, SshOptions((), command="recover"))
+
+
+def list_recovery_addresses(inventory=None):
+    target = resolve_etcd_target(None, SshOptions((), command="recover"), inventory)
+    return [route.address for host in target.hosts for route in host.routes]
+
+
+@pytest.mark.parametrize(
+    ("address", "uid", "is_same"),
+    [
+        ("other.invalid", OTHER_UID, False),
+        ("other.invalid", None, False),
+        ("n1.invalid", OTHER_UID, False),
+        ("n1.invalid", UID, True),
+        ("n1.invalid", None, True),
+    ],
+)
+def test_i12_dns_inventory_uses_only_its_own_lifeline_file(tmp_path, store, abort, address, uid, is_same):
+    route = replace(HOSTS[0].routes[0], name="n1.invalid")
+    store(hosts=(Host("n1", (route,), frozenset({Role.CONTROL_PLANE})),))
+    write_known_uid(tmp_path / "state", CLUSTER, UID)
+    write_inventory(tmp_path, (make_host("n1", address),), uid=uid)
+    if is_same:
+        assert list_recovery_addresses() == list_recovery_addresses("inventory.yaml") == [route.address]
+        assert abort().code == 0
+        return
+    with pytest.raises(ConfigError, match="two clusters"):
+        list_recovery_addresses()
+    assert select_cluster(None, None, "inventory.yaml", "recover").path is None
+
+
+def test_i12_shared_bystander_does_not_make_two_clusters_one(tmp_path, machines, store):
+    member = replace(FOREIGN_HOSTS[0], roles=frozenset({Role.CONTROL_PLANE}))
+    store(hosts=(member, replace(HOSTS[1], roles=frozenset({Role.BYSTANDER}))))
+    write_inventory(tmp_path, HOSTS)
+    assert list_recovery_addresses("inventory.yaml") == ["127.0.1.1"]
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_i12_skipped_cluster_that_may_have_load_is_named(tmp_path, store, abort, is_damaged):
+    store()
+    store(make_run("r1", FOREIGN_HOSTS, STALE_AGE_S), hosts=FOREIGN_HOSTS, cluster="lab")
+    write_inventory(tmp_path, HOSTS)
+    command = "stressor abort --cluster lab"
+    if is_damaged:
+        (tmp_path / "state/lifeline/lab.json").write_text("{")
+        script = tmp_path / "state/lifeline/abort-lab.sh"
+        script.touch()
+        command = f"sh {script}"
+    result = abort()
+    assert (result.code, result.json["next_command"]) == (4, command)
+    for options in (("--cluster", CLUSTER), ("--inventory", "inventory.yaml")):
+        result = abort(*options)
+        assert (result.code, result.json["scope"]["skipped_clusters"]) == (0, ["lab"])
+        assert command in result.text
+
+
+@pytest.mark.parametrize(("stored_uid", "code"), [(UID, 0), (OTHER_UID, 4)])
+def test_i12_inventory_replaces_only_its_own_damaged_file(tmp_path, abort, stored_uid, code):
+    write_known_uid(tmp_path / "state", CLUSTER, stored_uid)
+    (tmp_path / f"state/lifeline/{CLUSTER}.json").write_text("{")
+    write_inventory(tmp_path, HOSTS, uid=UID)
+    result = abort()
+    assert result.code == code
+    assert "WARNING  lifeline file damaged" in result.text
+
+
+def test_i12_named_cluster_spares_another_cluster_of_that_name(tmp_path, machines, store, abort):
+    store(hosts=FOREIGN_HOSTS, uid=OTHER_UID)
+    write_inventory(tmp_path, HOSTS, uid=UID)
+    assert abort("--cluster", CLUSTER).code == 0
+    assert {host for host, machine in machines.items() if machine.killed.is_set()} == set(FOREIGN_HOSTS)
+
+
+def test_i12_recovery_aborts_the_cluster_that_it_recovers(tmp_path, machines, store):
+    store(hosts=FOREIGN_HOSTS, uid=OTHER_UID)
+    store(hosts=FOREIGN_HOSTS, cluster="lab")
+    write_inventory(tmp_path, HOSTS, uid=UID)
+    target = resolve_etcd_target(None, SshOptions((), command="recover"))
+    assert target.create_recovery_options().abort[-2:] == ("--inventory", str(tmp_path / "inventory.yaml"))
+
+
+def test_printed_command_runs_the_newest_kill_script(tmp_path, store, abort):
+    store(hosts=(Host("n1", (), transport=Transport.LOCAL, become=False),))
+    command = abort("--print-commands").stdout.splitlines()[1].replace(STATE_DIR, str(tmp_path))
+    assert str(tmp_path) in command
+    assert subprocess.run(["sh", "-c", command], check=False).returncode == 4
+    for run, written_s, text in (("all", 1, "exit 11"), ("r1", 3, "exit 12"), ("r2", 2, "exit 13"), ("r3", 4, "")):
+        script = tmp_path / run / "kill.sh"
+        script.parent.mkdir()
+        script.write_text(text)
+        os.utime(script, (written_s, written_s))
+    assert subprocess.run(["sh", "-c", command], check=False).returncode == 12

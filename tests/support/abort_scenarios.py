@@ -11,7 +11,18 @@ CLUSTER = "staging"
 UID = "11111111-1111-4111-8111-111111111111"
 OTHER_UID = "22222222-2222-4222-8222-222222222222"
 STALE_AGE_S = 3 * 86400.0
-STATES = ("none", "stale", "several runs", "same name", "one run", "missing host", "other name", "two files", "damaged")
+AMBIGUOUS_STATES = ("other name", "other overdue", "other damaged")
+STATES = (
+    "none",
+    "stale",
+    "several runs",
+    "same name",
+    "one run",
+    "missing host",
+    "two files",
+    "damaged",
+    *AMBIGUOUS_STATES,
+)
 
 
 def make_run(run, hosts, age_s=10.0):
@@ -70,13 +81,17 @@ def write_scenario(seed, folder, hosts, foreign_hosts):
         "one run": (replace(stored, runs=(current,)),),
         "missing host": (replace(stored, hosts=hosts[:-1], runs=(pick_run("tcurrent", hosts[:-1]),)),),
         "other name": (foreign,),
-        "two files": (foreign, stored),
+        "two files": (replace(foreign, runs=()), stored),
+        "other overdue": (foreign, stored),
+        "other damaged": rng.choice(((foreign,), (foreign, stored))),
         "damaged": (stored,),
     }
     for lifeline in lifelines[kind]:
         write_lifeline(state, lifeline)
     if kind == "damaged":
         get_lifeline_path(state, CLUSTER).write_text("{")
+    if kind == "other damaged":
+        get_lifeline_path(state, foreign.cluster).write_text("{")
 
     # In these states, nothing but the inventory says which hosts the cluster has.
     has_inventory = kind in ("same name", "missing host", "other name") or rng.random() < 0.7
@@ -87,4 +102,4 @@ def write_scenario(seed, folder, hosts, foreign_hosts):
         (folder / "inventory.yaml").write_text("all: {vars: {stressor_cluster: 'not a name'}}\n")
     is_identified = has_inventory or kind in ("stale", "several runs", "one run")
     load = {host.name: rng.choice(("tcolleague", "tcolleague", "tcurrent")) for host in hosts if rng.random() < 0.7}
-    return Scenario(kind, load, is_identified and not is_broken and kind != "other name")
+    return Scenario(kind, load, is_identified and not is_broken and kind not in AMBIGUOUS_STATES)

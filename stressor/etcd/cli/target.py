@@ -66,6 +66,9 @@ def resolve_etcd_target(cluster: str | None, ssh_options: SshOptions, inventory:
     lifeline = selection.lifeline
     may_have_load = bool(list_possibly_active_runs(lifeline.open_runs, time.time()))
     cli_args = ("--cluster", lifeline.cluster)
+    if inventory is None and selection.inventory is not None and selection.path is None:
+        # --cluster alone would select a lifeline file of that name, which may be another cluster's.
+        inventory = selection.inventory.path
     inventory_args = () if inventory is None else ("--inventory", inventory)
     hosts = require_etcd_hosts(lifeline)
     control_plane = tuple(host.name for host in lifeline.hosts if Role.CONTROL_PLANE in host.roles)
@@ -151,7 +154,7 @@ def _compare_with_inventory(stored: Lifeline, command: str) -> None:
     if inventory.lifeline.cluster != stored.cluster:
         print_progress(f"WARNING   this is cluster {stored.cluster}. For {inventory.lifeline.cluster}, add {option}")
     elif is_other_cluster(stored, inventory.lifeline):
-        problem = f"the lifeline file and the inventory describe two clusters named {stored.cluster}. Choose one:"
+        problem = f"the lifeline file and the inventory may describe two clusters named {stored.cluster}. Choose one:"
         raise ConfigError(
             (problem, f"  stressor {command} --cluster {stored.cluster}", f"  stressor {command} {option}")
         )
