@@ -36,6 +36,12 @@ from stressor.state.lifeline import check_file_permissions, get_state_dir
 @click.option(
     "--budget", type=Duration(), default=60, show_default=True, help="How long to keep retrying, in seconds or like 2m."
 )
+@click.option(
+    "--other-hosts-budget",
+    type=Duration(),
+    hidden=True,
+    help="For `stressor recover`: how long to keep retrying unreachable hosts that are in no known run.",
+)
 @click.option("--reason", default="operator", help="One-word reason to record in the tombstones and the journal.")
 @click.option("--host", "hosts", multiple=True, metavar="IP", help="Use this host, not the lifeline file. Repeatable.")
 @ssh_login_options
@@ -47,6 +53,7 @@ def abort(
     cluster: str | None,
     inventory: str | None,
     budget: float,
+    other_hosts_budget: float | None,
     reason: str,
     fence: bool,
     fence_quorum: bool,
@@ -73,6 +80,7 @@ def abort(
     fence_mode = FenceMode.WITH_QUORUM if fence_quorum else FenceMode.YES if fence else FenceMode.NO
     options = SshOptions(**ssh_params)
     selection, target = load_abort_target(options, cluster, inventory or None, reason, budget, fence_mode)
+    target = replace(target, other_hosts_budget_s=other_hosts_budget)
     if print_commands:
         _print_commands(target)
         return

@@ -76,6 +76,8 @@ class AbortRace:
     trust_relayed: bool = True
     guarded_hosts: frozenset[str] | None = None
     check_inventory: Callable[[], InventoryCheck] | None = None
+    other_hosts_budget_s: float | None = None
+    """Replaces `budget_s` while only unreachable hosts outside `guarded_hosts` are left."""
     inventory: InventoryCheck = field(default_factory=InventoryCheck, init=False)
     direct_proofs: dict[str, HostProof] = field(default_factory=dict, init=False)
     relayed_proofs: dict[str, HostProof] = field(default_factory=dict, init=False)
@@ -175,9 +177,8 @@ class AbortRace:
 
     def _wait_for_hosts(self, hosts: tuple[Host, ...]) -> Iterator[AbortEvent]:
         names = {host.name for host in hosts}
-        end_s = self.budget_s + BUDGET_SLACK_S
         while self._is_inventory_pending or (self._running_kills and not names <= self._finished_hosts):
-            item = self._next_item(end_s)
+            item = self._next_item(self._choose_budget_s(names) + BUDGET_SLACK_S)
             if item is None:
                 return
             yield from self._record_event(item)
@@ -186,6 +187,17 @@ class AbortRace:
                 names.update(host.name for host in added)
                 self._start_ssh_kill(added)
             self._finished_hosts |= {name for name in names if self._is_proven_by_guard_only(name)}
+
+    def _choose_budget_s(self, names: set[str]) -> float:
+        if self.other_hosts_budget_s is None or self.guarded_hosts is None or self._is_inventory_pending:
+            return self.budget_s
+        for name in names - self._finished_hosts:
+            # A host without a result may be slow to log in or to scan, so its first attempt is never cut short.
+            proof = self.direct_proofs.get(name)
+            is_unreachable = proof is not None and proof.state is HostState.UNREACHABLE
+            if not is_unreachable or name in self.guarded_hosts or name in self._survivors:
+                return self.budget_s
+        return min(self.budget_s, self.other_hosts_budget_s)
 
     def _is_proven_by_guard_only(self, host: str) -> bool:
         """Return whether the guard proved the host clean and a direct attempt got no response."""

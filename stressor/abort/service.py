@@ -114,6 +114,7 @@ def _kill_load(
         target.budget_s,
         trust_relayed=target.entry is not None,
         guarded_hosts=run_hosts,
+        other_hosts_budget_s=target.other_hosts_budget_s,
         check_inventory=check_inventory_after_kills if target.needs_inventory_check else None,
     )
     factory.preload_backends(hosts)

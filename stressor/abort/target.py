@@ -42,6 +42,7 @@ class AbortTarget:
     is_cluster_named: bool = False
     inventory_path: str | None = None
     unused_lifelines: UnusedLifelines = field(default_factory=UnusedLifelines)
+    other_hosts_budget_s: float | None = None
 
     @property
     def label(self) -> str:

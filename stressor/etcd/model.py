@@ -244,7 +244,7 @@ class Gateway:
     "clock_offset_s uptime_ticks election_timeout_s heartbeat_s initial_corrupt_check restarts",
     "shim apiserver serves_api runtime_socket client_files kill_mode replacing",
     "has_db? lock_owner_name?",
-    "api_port? peer_urls? client_urls? wal_dir? server_files?",
+    "api_port? peer_urls? client_urls? wal_dir? server_files? has_login_error?",
 )
 @dataclass(frozen=True, slots=True)
 class MemberFacts:
@@ -328,6 +328,8 @@ class MemberFacts:
     """`--wal-dir`, if the WAL is outside `member`."""
     server_files: ClientFiles | None = None
     """etcd's own certificate, which its gateway also uses as a client."""
+    has_login_error: bool = False
+    """True if SSH failed for a reason that does not suggest a dead host, such as a rejected key or sudo."""
 
     @property
     def process(self) -> ProcessInfo | None:

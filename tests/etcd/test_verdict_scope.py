@@ -30,8 +30,9 @@ def make_cluster(members=MEMBER_LIST, **n2_changes):
     return n1, replace(n2, **n2_changes), n3
 
 
-def make_abort_outcome(verdict, state):
+def make_abort_outcome(verdict, state, other_hosts=()):
     document = {"verdict": verdict, "hosts": [{"host": "w1", "state": state, "proven": False}]}
+    document["scope"] = {"hosts_without_known_run": other_hosts}
     return Completed(4, json.dumps(document).encode(), b"", 1.0)
 
 
@@ -39,6 +40,7 @@ HEALTHY = make_cluster()
 CLEAN = Completed(0, b"", b"", 1.0)
 SURVIVORS = make_abort_outcome("fail", "SURVIVORS")
 UNREACHABLE = make_abort_outcome("unknown", "UNREACHABLE")
+DEAD_WORKER = make_abort_outcome("unknown", "UNREACHABLE", ["w1"])
 
 
 class AbortingTransport(FakeTransport):
@@ -157,6 +159,7 @@ def test_i12_recover_leaves_load_on_a_healthy_cluster_and_says_so(recover):
         ([SURVIVORS, TimedOut("", 120.0, b"")], False, 4, "timed out"),
         ([Completed(4, b"{", b"", 1.0)] * 2, False, 4, "exit 4"),
         ([UNREACHABLE, UNREACHABLE], True, 4, "w1 (UNREACHABLE)"),
+        ([SURVIVORS, DEAD_WORKER], True, 4, "w1 (UNREACHABLE)"),
         ([UNREACHABLE, UNREACHABLE], False, 0, "w1 (UNREACHABLE)"),
     ],
 )
@@ -177,7 +180,7 @@ def test_crowded_host_gets_a_second_abort_with_time_for_its_scan(recover):
 
 @pytest.mark.parametrize("handler", [service.run_recovery, service.show_recovery_plan])
 def test_precautionary_abort_keeps_the_exit_code_of_a_refusal(recover, handler):
-    transport = AbortingTransport([UNREACHABLE], tuple(map(etcd_clusters.unreachable, etcd_clusters.HOSTS)))
+    transport = AbortingTransport([UNREACHABLE] * 2, tuple(map(etcd_clusters.unreachable, etcd_clusters.HOSTS)))
     assert recover(transport, handler=handler)["exit_code"] == 3
 
 
@@ -185,3 +188,28 @@ def test_i12_member_that_fails_again_during_the_monitoring_is_not_recovered(reco
     relapse = (etcd_clusters.down("n1"), *HEALTHY[1:])
     output = recover(AbortingTransport([CLEAN], NO_QUORUM, HEALTHY, relapse, HEALTHY))
     assert (output["exit_code"], output["warnings"]) == (4, ["n1 during the monitoring: down"])
+
+
+def test_i12_dead_worker_outside_the_run_is_named_and_keeps_the_exit_code(recover):
+    transport = AbortingTransport([DEAD_WORKER] * 2, NO_QUORUM, HEALTHY)
+    output = recover(transport, replace(TARGET, may_have_load=True))
+    assert (output["exit_code"], len(transport.aborts)) == (0, 1)
+    assert "except w1" in output["scope"][-1]
+    assert "not checked on w1" in output["warnings"][-1]
+    options = parse_abort_options(transport.aborts[0])
+    assert (options["budget"], options["other_hosts_budget"]) == (60, 5)
+
+
+def test_first_abort_has_time_for_a_slow_login_and_a_crowded_host(recover):
+    transport = AbortingTransport([CLEAN], NO_QUORUM, HEALTHY)
+    recover(transport)
+    assert parse_abort_options(transport.aborts[0])["budget"] > 7 + 15
+
+
+@pytest.mark.parametrize("facts", [NO_QUORUM, tuple(map(etcd_clusters.unreachable, etcd_clusters.HOSTS))])
+def test_failed_or_refused_recovery_repeats_the_abort_once_in_full(recover, facts):
+    transport = AbortingTransport([DEAD_WORKER] * 2, facts)
+    assert recover(transport)["exit_code"] != 0
+    assert len(transport.aborts) == 2
+    options = parse_abort_options(transport.aborts[1])
+    assert (options["budget"], options["other_hosts_budget"]) == (60, None)

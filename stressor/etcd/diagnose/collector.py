@@ -52,7 +52,7 @@ from stressor.etcd.probes.scripts import (
 )
 from stressor.model import Host
 from stressor.net.http import TlsError, create_client_context
-from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable, UnreachableReason
 from stressor.ssh.connect import connect_with_fallback
 from stressor.ssh.dialer import STAGGER_S, HandshakeLimiter, RouteProgress, RouteRace
 from stressor.ssh.routing import RouteCandidate, list_direct_routes
@@ -143,6 +143,7 @@ class HostCollector:
         race.run(HandshakeLimiter(), STAGGER_S, LOGIN_S + 1.0)
         if not working_routes:
             self.store.append("problems", *_describe_login_failures(outcomes))
+            self.store.update(has_login_error=any(map(_is_login_error, outcomes)))
         return working_routes[0] if working_routes else None
 
     def _try_login(self, route: RouteCandidate, _lane: RouteProgress) -> CommandOutcome:
@@ -276,6 +277,18 @@ class HostCollector:
 
 def _log_in(remote: Remote) -> None:
     remote.run(("true",), deadline_s=SCAN_S)
+
+
+def _is_login_error(outcome: CommandOutcome) -> bool:
+    """Return whether the failure points to credentials or SSH configuration, rather than to a dead host."""
+    return isinstance(outcome, Unreachable) and outcome.reason in (
+        UnreachableReason.AUTH,
+        UnreachableReason.KEY_CHANGED,
+        UnreachableReason.KEY_UNKNOWN,
+        UnreachableReason.SUDO,
+        UnreachableReason.FORBIDDEN,
+        UnreachableReason.PROTOCOL,
+    )
 
 
 def _describe_login_failures(outcomes: Sequence[CommandOutcome]) -> list[str]:

@@ -75,6 +75,7 @@ class HostResponses:
     problems: tuple[str, ...] = ()
     addresses: tuple[str, ...] = ()
     metrics_port: int | None = None
+    has_login_error: bool = False
 
     @property
     def identity(self) -> DiscoveredMember:
@@ -113,6 +114,7 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
     certificates = list_client_certificates(identity.flags)
     return MemberFacts(
         host,
+        has_login_error=responses.has_login_error,
         problem="; ".join(dict.fromkeys((*responses.problems, *_describe_ambiguity(responses, identity)))),
         addresses=responses.addresses,
         member_name=identity.flags.get("name") or None,

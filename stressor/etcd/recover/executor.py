@@ -6,7 +6,7 @@ plan from its checkpoint. Hosts whose fail-safe timers have fired refuse, and a 
 
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 
 from stressor import wire
 from stressor.etcd.diagnose.diagnosis import SERVING_STATES, diagnose_cluster
@@ -16,7 +16,6 @@ from stressor.etcd.recover.cluster_view import has_quorum
 from stressor.etcd.recover.model import (
     AttemptedLevels,
     Barrier,
-    NoActionNeeded,
     RecoveryDecision,
     RecoveryLevel,
     RecoveryOptions,
@@ -101,6 +100,7 @@ class RecoveryExecutor:
     _plan_results: list[PlanResult] = field(default_factory=list)
     _before: tuple[MemberFacts, ...] = ()
     _start_s: float = 0.0
+    _has_repeated_abort: bool = False
     _quorum_after_s: float | None = None
     _wait_starts_s: dict[tuple[str, ...], float] = field(default_factory=dict)
 
@@ -130,8 +130,12 @@ class RecoveryExecutor:
                 # A quick diagnosis is enough to act on, but not to conclude that nothing can be done.
                 facts, diagnosis = self._diagnose_members(thorough=True)
                 decision = self._plan_next(facts, diagnosis)
-            if isinstance(decision, NoActionNeeded):
-                self._repeat_unverified_abort(facts, diagnosis)
+            if self._should_repeat_abort(decision):
+                self._has_repeated_abort = True
+                self._execute_and_record(plan_abort(build_cluster_view(facts, diagnosis, self.options)))
+                if isinstance(decision, RecoveryRefusal):
+                    # The load that was just stopped may have caused the refusal.
+                    continue
             if not isinstance(decision, RecoveryPlan) or self._get_remaining_s() <= 0.0:
                 in_time = not isinstance(decision, RecoveryPlan)
                 plan_results = tuple(self._plan_results)
@@ -185,12 +189,17 @@ class RecoveryExecutor:
     def _is_precaution_due(self, plan: RecoveryPlan) -> bool:
         return plan.level is RecoveryLevel.ABORT and self.options.is_abort_precaution and self._get_remaining_s() > 0.0
 
-    def _repeat_unverified_abort(self, facts: Sequence[MemberFacts], diagnosis: Diagnosis) -> None:
-        """Abort again, with the full budget, if the first abort did not verify every host."""
+    def _should_repeat_abort(self, decision: RecoveryDecision) -> bool:
+        """Return whether to abort again, with the full budget, before the recovery ends with `decision`."""
+        if isinstance(decision, RecoveryPlan) or self._has_repeated_abort or self._get_remaining_s() <= 0.0:
+            return False
         abort = _find_last_abort(self._plan_results)
-        if abort is not None and abort.state is not StepState.DONE:
-            options = replace(self.options, is_abort_precaution=False)
-            self._execute_and_record(plan_abort(build_cluster_view(facts, diagnosis, options)))
+        if abort is None or abort.state is StepState.DONE:
+            return False
+        if isinstance(decision, RecoveryRefusal) or self.options.is_abort_precaution:
+            # No known run explains the outage, so any unverified host may have the load that does.
+            return True
+        return not abort.unreachable_other_hosts
 
     def _restart_stopped_units(self, plan: RecoveryPlan, touched: set[str]) -> None:
         """Start the stopped units now. After a second interrupt, the hosts' fail-safe timers do it."""

@@ -242,13 +242,24 @@ def _refuse_unreachable(view: ClusterView) -> RecoveryDecision | None:
         return None
     reasons = tuple(f"{member.host} is unreachable: {member.facts.problem or 'no response'}" for member in unreachable)
     remaining = view.voter_count - view.excluded_voter_count - len(unreachable)
-    if remaining < view.quorum_size:
+    is_majority_unreachable = remaining < view.quorum_size
+    code = "majority-unreachable" if is_majority_unreachable else "member-unreachable"
+    login_hosts = [member.host for member in unreachable if member.facts.has_login_error]
+    # These members may be serving, so neither an exclusion nor a restore is suggested. --majority-gone still
+    # counts, because a reinstalled host also rejects the login.
+    if login_hosts and not (is_majority_unreachable and view.options.majority_gone):
+        advice = (
+            f"the SSH login to {', '.join(login_hosts)} failed, so etcd may still be running there."
+            " Fix the login: check your SSH agent, key, host keys, sudo and any proxy or bastion"
+        )
+        return RecoveryRefusal((*reasons, advice), "stressor diagnose", code=code)
+    if is_majority_unreachable:
         summary = (
             f"without them {remaining} of {view.voter_count} members remain, and a quorum needs {view.quorum_size}"
         )
-        return refusals.refuse_lost_majority(view, (*reasons, summary), "majority-unreachable")
+        return refusals.refuse_lost_majority(view, (*reasons, summary), code)
     names = " ".join(f"--without {member.host}" for member in unreachable)
-    return RecoveryRefusal(reasons, f"stressor recover {names}", code="member-unreachable")
+    return RecoveryRefusal(reasons, f"stressor recover {names}", code=code)
 
 
 def _refuse_unattainable_quorum(view: ClusterView) -> RecoveryDecision | None:

@@ -16,7 +16,7 @@ from stressor import wire
 from stressor.common.concurrency import now_s
 from stressor.errors import ExitCode
 from stressor.etcd.recover.model import RecoveryStep, StepAction
-from stressor.model import Host, Transport
+from stressor.model import Host, HostState, Transport
 from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
 from stressor.ssh.command import get_last_line
 from stressor.ssh.dialer import try_start_thread
@@ -41,7 +41,7 @@ class StepState(StrEnum):
     UNKNOWN = "unknown"
 
 
-@wire.names("host action state detail took_s")
+@wire.names("host action state detail took_s unreachable_other_hosts?")
 @dataclass(frozen=True, slots=True)
 class StepResult:
     """The result of one step. `detail` is the host's message, if it sent one."""
@@ -51,6 +51,8 @@ class StepResult:
     state: StepState
     detail: str
     took_s: float = 0.0
+    unreachable_other_hosts: tuple[str, ...] = ()
+    """An abort's unreachable hosts that are in no known run. Set only if it verified all the rest."""
 
 
 @cache
@@ -183,7 +185,9 @@ def evaluate_step(step: RecoveryStep, outcome: CommandOutcome) -> StepResult:
     match outcome:
         case Completed():
             state, detail = _parse_step_output(step, outcome)
-            return StepResult(step.host, step.action, state, detail, outcome.took_s)
+            is_unverified_abort = step.action is StepAction.ABORT and state is StepState.UNKNOWN
+            other_hosts = _parse_unreachable_other_hosts(outcome) if is_unverified_abort else ()
+            return StepResult(step.host, step.action, state, detail, outcome.took_s, other_hosts)
         case TimedOut():
             message = f"timed out after {outcome.after_s:.0f} s"
             return StepResult(step.host, step.action, StepState.UNKNOWN, message, outcome.after_s)
@@ -205,6 +209,23 @@ def _parse_unverified_abort(outcome: Completed) -> tuple[StepState, str]:
     except (ValueError, KeyError, TypeError):
         return StepState.FAILED, "exit 4"
     return state, f"exit 4: {', '.join(hosts) or 'some hosts could not be checked'}"
+
+
+def _parse_unreachable_other_hosts(outcome: Completed) -> tuple[str, ...]:
+    """Return an abort's unproven hosts, if each of them is unreachable and in no known run."""
+    names = []
+    try:
+        document = json.loads(outcome.stdout)
+        other_hosts = document["scope"]["hosts_without_known_run"]
+        for host in document["hosts"]:
+            if host["proven"]:
+                continue
+            if host["state"] != HostState.UNREACHABLE or host["host"] not in other_hosts:
+                return ()
+            names.append(host["host"])
+    except (ValueError, KeyError, TypeError):
+        return ()
+    return tuple(names)
 
 
 def _parse_step_output(step: RecoveryStep, outcome: Completed) -> tuple[StepState, str]:

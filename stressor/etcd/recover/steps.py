@@ -53,9 +53,11 @@ _EVIDENCE_ARGS: Mapping[WedgeEvidence, str] = {
 """The evidence that the host script checks again just before it kills etcd."""
 ABORT_LIMIT_S = 120.0
 """Time limit for `stressor abort`: its start, its budget of 60 s, and a last scan of a crowded host."""
-PRECAUTION_BUDGET_S = 5.0
-"""Budget of the first abort if no run is known, so that a dead host does not prolong the outage by a minute. If it is
-not enough, the abort is repeated with its full budget once etcd is healthy."""
+PRECAUTION_BUDGET_S = 30.0
+"""Budget of the first abort if no run is known. It covers a slow login (7 s) and a crowded host's proof (15 s)."""
+OTHER_HOSTS_BUDGET_S = 5.0
+"""How long the first abort retries an unreachable host that is in no known run. A dead worker must not prolong the
+outage by a minute."""
 
 
 class StepBuilder:
@@ -67,7 +69,10 @@ class StepBuilder:
     def abort_load(self) -> RecoveryStep:
         """Kill and verify the load of all runs, from this machine (R0)."""
         argv = (*self._options.abort, "--output", "json")
-        if self._options.is_abort_precaution:
+        is_first_abort = (RecoveryLevel.ABORT, "") not in self._options.attempted
+        if is_first_abort:
+            argv += ("--other-hosts-budget", f"{OTHER_HOSTS_BUDGET_S:.0f}")
+        if is_first_abort and self._options.is_abort_precaution:
             argv += ("--budget", f"{PRECAUTION_BUDGET_S:.0f}")
         return RecoveryStep("", self._level, StepAction.ABORT, argv, "", ABORT_LIMIT_S)
 

@@ -85,7 +85,7 @@ def _may_load_remain(result: RecoveryResult) -> bool:
     """
     if result.last_abort is None or result.last_abort.state is StepState.DONE:
         return False
-    if not result.is_abort_precaution:
+    if not result.is_abort_precaution and not result.last_abort.unreachable_other_hosts:
         return True
     # A later timeout does not disprove the survivors that an earlier abort saw (I11).
     for applied in result.plan_results:
@@ -132,6 +132,12 @@ def _evaluate_result_coverage(
     elif result.last_abort.state is StepState.DONE:
         hosts = "only the hosts given with --host" if "--host" in options.target_args else "all known hosts"
         scope.append(f"`stressor abort` ran and verified {hosts}")
+    elif result.last_abort.unreachable_other_hosts and not _may_load_remain(result):
+        hosts = ", ".join(result.last_abort.unreachable_other_hosts)
+        scope.append(f"`stressor abort` ran and verified all known hosts except {hosts}")
+        warnings.append(
+            f"load was not checked on {hosts}: unreachable, and in no known run. Run `stressor abort` once SSH works"
+        )
     else:
         warnings.append(f"`stressor abort` ran, but load is not verified to be stopped ({result.last_abort.detail})")
     return Coverage(tuple(scope), tuple(warnings))

@@ -75,7 +75,8 @@ def test_unreachable_cluster_is_refused_with_code_and_reason(state: Path) -> Non
 
 @pytest.mark.slow
 def test_confirmed_recovery_that_refuses_is_journaled(state: Path) -> None:
-    code, out, _ = run_recover(state, "--confirm", "c")
+    # The budget leaves no time to repeat the abort.
+    code, out, _ = run_recover(state, "--confirm", "c", "--budget", "5")
     assert code == 3
     assert "VERDICT  refused, nothing was done" in out
     assert "abort unknown: exit 4: cp1 (" in out

@@ -448,4 +448,4 @@ def test_abort_step_runs_on_the_local_machine(cluster: FakeCluster) -> None:
     here = FakeHost(Host("", ()), {("true",): Completed(0, b"", b"", 0.0)})
     cluster.machines[""] = here
     executor.run()
-    assert here.calls == [("true", "--output", "json")]
+    assert here.calls == [("true", "--output", "json", "--other-hosts-budget", "5")]
