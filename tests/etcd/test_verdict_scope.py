@@ -212,4 +212,12 @@ def test_failed_or_refused_recovery_repeats_the_abort_once_in_full(recover, fact
     assert recover(transport)["exit_code"] != 0
     assert len(transport.aborts) == 2
     options = parse_abort_options(transport.aborts[1])
-    assert (options["budget"], options["other_hosts_budget"]) == (60, None)
+    assert options["budget"] > KILL_LIMIT_S
+    assert options["other_hosts_budget"] is None
+
+
+def test_repeated_abort_stays_within_the_budget_of_the_recovery(tmp_path):
+    transport = AbortingTransport([DEAD_WORKER] * 2, NO_QUORUM, HEALTHY)
+    request = replace(make_request(tmp_path, transport), options=TARGET.create_recovery_options(), budget_s=20.0)
+    service.run_recovery(request, True)
+    assert parse_abort_options(transport.aborts[1])["budget"] <= 20

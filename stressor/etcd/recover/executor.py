@@ -34,6 +34,8 @@ POLL_INTERVAL_S = 0.5
 """Interval between checks that etcd serves again."""
 DIAGNOSIS_INTERVAL_S = 5.0
 """Interval between diagnoses while waiting for etcd to recover by itself."""
+REPEATED_ABORT_BUDGET_S = 60.0
+"""The default budget of `stressor abort`."""
 
 CollectFacts = Callable[[bool], Sequence[MemberFacts]]
 """Collects facts from all members: thoroughly for True, or with a short time limit for False."""
@@ -132,7 +134,8 @@ class RecoveryExecutor:
                 decision = self._plan_next(facts, diagnosis)
             if self._should_repeat_abort(decision):
                 self._has_repeated_abort = True
-                self._execute_and_record(plan_abort(build_cluster_view(facts, diagnosis, self.options)))
+                budget_s = min(REPEATED_ABORT_BUDGET_S, self._get_remaining_s())
+                self._execute_and_record(plan_abort(build_cluster_view(facts, diagnosis, self.options), budget_s))
                 if isinstance(decision, RecoveryRefusal):
                     # The load that was just stopped may have caused the refusal.
                     continue

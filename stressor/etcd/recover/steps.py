@@ -66,14 +66,16 @@ class StepBuilder:
     def __init__(self, options: RecoveryOptions, level: RecoveryLevel) -> None:
         self._options, self._level = options, level
 
-    def abort_load(self) -> RecoveryStep:
+    def abort_load(self, budget_s: float | None = None) -> RecoveryStep:
         """Kill and verify the load of all runs, from this machine (R0)."""
         argv = (*self._options.abort, "--output", "json")
         is_first_abort = (RecoveryLevel.ABORT, "") not in self._options.attempted
         if is_first_abort:
             argv += ("--other-hosts-budget", f"{OTHER_HOSTS_BUDGET_S:.0f}")
         if is_first_abort and self._options.is_abort_precaution:
-            argv += ("--budget", f"{PRECAUTION_BUDGET_S:.0f}")
+            budget_s = PRECAUTION_BUDGET_S
+        if budget_s is not None:
+            argv += ("--budget", f"{max(budget_s, 1.0):.0f}")
         return RecoveryStep("", self._level, StepAction.ABORT, argv, "", ABORT_LIMIT_S)
 
     def probe_storage(self, facts: MemberFacts) -> RecoveryStep:
@@ -210,9 +212,9 @@ KUBELET_HANG_S = 34.0
 """An API server that runs without its etcd delays the kubelet's start of etcd by this long."""
 
 
-def plan_abort(view: ClusterView) -> RecoveryPlan:
+def plan_abort(view: ClusterView, budget_s: float | None = None) -> RecoveryPlan:
     """Plan R0: stop the load before any recovery."""
-    step = StepBuilder(view.options, RecoveryLevel.ABORT).abort_load()
+    step = StepBuilder(view.options, RecoveryLevel.ABORT).abort_load(budget_s)
     stage = RecoveryStage("stop the load", (step,))
     return RecoveryPlan(view.options.cluster, RecoveryLevel.ABORT, (), ("load may be running",), (stage,))
 
