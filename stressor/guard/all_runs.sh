@@ -72,7 +72,6 @@ ensure_late_loop_per_run() {
         for el_entry in $NAMED_RUNS; do
             [ "${el_entry%:*}" != "$RUN" ] || LATE_MIN=${el_entry#*:}
         done
-        store_kill_script
         ensure_late_loop
         [ "$LATE_S" != none ] || continue
         if [ "$el_longest" = none ] || [ "$LATE_S" -gt "$el_longest" ]; then el_longest=$LATE_S; fi

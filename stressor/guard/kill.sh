@@ -31,57 +31,11 @@ report_unverified() {
     echo "! proof 0 state=UNVERIFIED stopped=0 scans=0 took_ms=$(((NOW - ORDERED) * 10)) detail=$1"
 }
 
-# wait_for_scan PID: wait for a scanning child as long as it advances. False if it is overdue.
-wait_for_scan() {
-    now
-    begin_observing "$NOW"
-    ws_observed_at=$NOW
-    while is_child_alive "$1"; do
-        pause 0.05
-        now
-        [ $((NOW - ws_observed_at)) -ge 25 ] || continue
-        ws_observed_at=$NOW
-        observe_scan "$1"
-        is_scan_overdue && return 1
-    done
-    return 0
-}
-
-# announce_own_progress: between the batches of a scan that runs in this shell. Descriptor 6 is the client.
-announce_own_progress() {
-    now
-    announce_progress >&6
-    return 0
-}
-
-# attempt_kill: kill and verify in a child, which may hang. Without a result file, the kill still runs but proves
-# nothing.
+# attempt_kill: kill and verify. Without a result file, the kill still runs but proves nothing.
 attempt_kill() {
     at_out=$ANSWER at_why=answer-cut PROOF=''
     put "$ANSWER" '' || at_out=/dev/null at_why=no-folder
-    if can_fork; then
-        (
-            trap unfreeze EXIT
-            identify_self
-            TALLY=$ANSWER.killed FROZEN_FILE=$ANSWER.frozen
-            read_known_cgroups
-            job kill "$ORDERED" >"$at_out"
-        ) </dev/null >/dev/null 2>&1 &
-        at_child=$!
-        # Without a result file, nothing records a frozen cgroup, so let the child finish the kill.
-        if ! wait_for_scan "$at_child" && [ "$at_out" != /dev/null ]; then
-            at_why=$OVERDUE_WHY
-            end_scan "$at_child"
-        fi
-        thaw_recorded "$ANSWER.frozen"
-        read_killed_pids "$ANSWER.killed"
-    else
-        now
-        begin_observing "$NOW"
-        ON_BATCH=announce_own_progress
-        { job kill "$ORDERED" 6>&1 >"$at_out"; } 2>/dev/null
-        ON_BATCH=''
-    fi
+    supervise_job kill "$ORDERED" "$at_out" || at_why=$OVERDUE_WHY
     has_child_finished && print_kill_result
     [ -n "$PROOF" ] || report_unverified "$at_why"
 }
@@ -117,7 +71,7 @@ claim_late() {
 late_loop() {
     trap '' HUP PIPE
     now
-    ll_until=$((NOW + $1)) ll_wait=5
+    ll_until=$((NOW + $1)) ll_wait=5 ANSWER=$DIR/late
     claim_late "$ll_until" || exit 0
     while [ "$NOW" -lt "$ll_until" ] && [ -d "$DIR" ]; do
         can_wait || exit 4
@@ -125,7 +79,8 @@ late_loop() {
         now
         ll_from=$NOW
         set_clear KILLED
-        job late "$NOW" >/dev/null 2>&1
+        save_killed_pids "$ANSWER.killed"
+        supervise_job late "$NOW" /dev/null >/dev/null 2>&1
         set_count KILLED
         [ "$SET_SIZE" -eq 0 ] || store_proof LATE
         now
@@ -170,6 +125,11 @@ ensure_late_loop() {
 # start_late_loop SECONDS: start it in a new session with no inherited descriptors, so that ssh can return.
 start_late_loop() {
     [ -n "$LIMIT" ] || detect_timeout
+    # The stored script may be that of an older release. Rename, because the host timer may be reading it.
+    if [ "$0" = stressor-kill ]; then
+        { printf '%s\n' "$STRESSOR_TEXT" >"$DIR/kill.$ME" && chmod 700 "$DIR/kill.$ME" &&
+            mv -f "$DIR/kill.$ME" "$DIR/kill.sh"; } 2>/dev/null
+    fi
     # shellcheck disable=SC2086
     if command -v systemd-run >/dev/null 2>&1 && $LIMIT systemd-run --collect \
         --unit="stressor-late-$RUN" /bin/sh "$DIR/kill.sh" --late "$RUN" "$1" \
@@ -231,10 +191,6 @@ prepare_kill_dir() {
     ANSWER=$DIR/cold.$ME
     read_arming_time
     read_known_cgroups
-    store_kill_script
-}
-
-store_kill_script() {
     [ -z "$STRESSOR_TEXT" ] || [ -e "$DIR/kill.sh" ] ||
         { printf '%s\n' "$STRESSOR_TEXT" >"$DIR/kill.sh"; } 2>/dev/null
 }
@@ -267,9 +223,7 @@ kill_before_proof() {
         read -r -t 5 lib_x
         kp_status=$?
         prepare_waits
-        wait_for_scan "$kp_child" || end_scan "$kp_child"
-        thaw_recorded "$ANSWER.frozen"
-        read_killed_pids "$ANSWER.killed"
+        finish_child_job "$kp_child"
         # Only bash reports a timeout. Other shells wait once.
         [ "$kp_status" -gt 128 ] || break
     done

@@ -53,3 +53,63 @@ end_scan() {
     # shellcheck disable=SC2086
     { kill -9 "$1" $CHILDREN; } 2>/dev/null
 }
+
+# wait_for_scan PID: wait for a scanning child as long as it advances. False if it is overdue.
+wait_for_scan() {
+    now
+    begin_observing "$NOW"
+    ws_observed_at=$NOW
+    while is_child_alive "$1"; do
+        pause 0.05
+        now
+        [ $((NOW - ws_observed_at)) -ge 25 ] || continue
+        ws_observed_at=$NOW
+        observe_scan "$1"
+        is_scan_overdue && return 1
+    done
+    return 0
+}
+
+# announce_own_progress: between the batches of a scan that runs in this shell. Descriptor 6 is the client.
+announce_own_progress() {
+    now
+    announce_progress >&6
+    return 0
+}
+
+# supervise_job WHAT ORDERED OUTPUT: run a job in a child, because it may hang, or in this shell if it cannot fork. False
+# if the child was overdue. The child keeps its state in files whose names start with $ANSWER.
+supervise_job() {
+    if ! can_fork; then
+        now
+        begin_observing "$NOW"
+        ON_BATCH=announce_own_progress
+        { job "$1" "$2" 6>&1 >"$3"; } 2>/dev/null
+        ON_BATCH=''
+        return 0
+    fi
+    (
+        trap unfreeze EXIT
+        identify_self
+        TALLY=$ANSWER.killed FROZEN_FILE=$ANSWER.frozen ON_BATCH=''
+        read_known_cgroups
+        job "$1" "$2" >"$3"
+    ) </dev/null >/dev/null 2>&1 &
+    finish_child_job "$!"
+}
+
+# finish_child_job PID: wait for it, and add what it killed to KILLED. False if it was overdue.
+finish_child_job() {
+    fc_status=0
+    if wait_for_scan "$1"; then
+        # The child has exited, so this only frees the shell's job entry.
+        wait "$1"
+    elif put "$ANSWER" ''; then
+        end_scan "$1"
+        fc_status=1
+    fi
+    # If no file can be written, nothing records a frozen cgroup, so an overdue child was left to finish its kill.
+    thaw_recorded "$ANSWER.frozen"
+    read_killed_pids "$ANSWER.killed"
+    return $fc_status
+}

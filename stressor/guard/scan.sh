@@ -17,13 +17,13 @@ scan() {
     begin_scan
     scan_mounts 2>/dev/null || return 1
     for sc_step in scan_cgroups scan_environs; do
-        sc_batch=0
-        while [ "$sc_batch" -lt "$BATCH_COUNT" ]; do
-            [ "$sc_batch" -eq 0 ] || "${ON_BATCH:-:}" || return 1
-            sc_batch=$((sc_batch + 1))
-            eval "BATCH=\$BATCH_$sc_batch CANDIDATES=\$CANDIDATES_$sc_batch"
+        BATCH_NUMBER=0
+        while [ "$BATCH_NUMBER" -lt "$BATCH_COUNT" ]; do
+            [ "$BATCH_NUMBER" -eq 0 ] || "${ON_BATCH:-:}" || return 1
+            BATCH_NUMBER=$((BATCH_NUMBER + 1))
+            eval "BATCH=\$BATCH_$BATCH_NUMBER CANDIDATES=\$CANDIDATES_$BATCH_NUMBER"
             "$sc_step"
-            eval "CANDIDATES_$sc_batch=\$CANDIDATES"
+            eval "CANDIDATES_$BATCH_NUMBER=\$CANDIDATES"
         done
     done
     recheck_unclear
@@ -34,19 +34,19 @@ scan() {
 }
 
 begin_scan() {
-    set_clear MARKED MARKED_BASES IN_SCOPE UNCLEAR SEEN_VIEWS SUSPECT_VIEWS CONFIRMED_CGROUPS KILLED_CGROUPS
+    set_clear MARKED MARKED_BASES MARKED_VIEWS MARKED_BATCHES IN_SCOPE UNCLEAR CONFIRMED_CGROUPS KILLED_CGROUPS
     forget_namespaces
     read_pods
-    BATCH_COUNT=0 HAS_SUSPECT_VIEW=no RUN_PATTERN=$RUN HOW=grep
+    BATCH_COUNT=0 RUN_PATTERN=$RUN HOW=grep
     [ "$RUN" != all ] || RUN_PATTERN='[a-z0-9][a-z0-9-]*'
     can_fork || HOW=builtin
     begin_batch
 }
 
-# begin_batch -> BATCH (all its processes), CANDIDATES (those on which a mark would count), FIRST_OF_VIEW ("BASE=VIEW"
-# for each view that is new to this scan), BY_VIEW (the other candidates, in groups that start with "=VIEW").
+# begin_batch -> BATCH (all its processes), CANDIDATES (those on which a mark would count), BY_VIEW (the candidates whose
+# mount table is still to be checked, as lines of "VIEW BASE...").
 begin_batch() {
-    BATCH='' CANDIDATES='' FIRST_OF_VIEW='' BY_VIEW='' BATCH_SIZE=0 NEIGHBOURS='' LAST_VIEW=''
+    BATCH='' CANDIDATES='' BY_VIEW='' BATCH_SIZE=0 NEIGHBOURS='' LAST_VIEW='' BATCH_NUMBER=$((BATCH_COUNT + 1))
 }
 
 # scan_mounts: divide the processes into batches, and look for the mount mark.
@@ -89,13 +89,7 @@ add_to_batch() {
     [ "$1" != /proc/1 ] || LAST_VIEW=''
     [ "$1" != /proc/1 ] && has_own_ns "$1" || return 0
     CANDIDATES="$CANDIDATES $1" IS_CANDIDATE=yes
-    if [ -z "$2" ]; then
-        add_unclear "$1"
-    elif set_add SEEN_VIEWS "$2"; then
-        FIRST_OF_VIEW="$FIRST_OF_VIEW $1=$2" BY_VIEW="$BY_VIEW =$2"
-    else
-        BY_VIEW="$BY_VIEW =$2 $1"
-    fi
+    if [ -n "$2" ]; then BY_VIEW="$BY_VIEW$NEWLINE$2 $1"; else add_unclear "$1"; fi
     return 0
 }
 
@@ -107,36 +101,55 @@ add_neighbours() {
     BATCH=$BATCH$NEIGHBOURS NEIGHBOURS=''
 }
 
-# end_batch: look for the mount mark in this batch, and store the batch. One process answers for all that share its
-# view. If it is marked, or exited before its table was read, the view is suspect and each process answers for itself.
+# end_batch: look for the mount mark in this batch, and store the batch.
 end_batch() {
     add_neighbours
-    eb_bases=''
-    for eb_entry in $FIRST_OF_VIEW; do eb_bases="$eb_bases ${eb_entry%%=*}"; done
-    check_mount_tables "$eb_bases"
-    for eb_entry in $FIRST_OF_VIEW; do
-        eb_base=${eb_entry%%=*} eb_view=${eb_entry#*=}
-        if set_has MARKED_BASES "$eb_base" || ! read_mount_view "$eb_base" || [ "$VIEW" != "$eb_view" ]; then
-            HAS_SUSPECT_VIEW=yes
-            set_add SUSPECT_VIEWS "$eb_view"
-        fi
+    while [ -n "$BY_VIEW" ]; do
+        select_mount_tables
+        check_mount_tables "$SELECTED"
+        classify_views
     done
-    [ "$HAS_SUSPECT_VIEW" = no ] || check_suspect_views
-    BATCH_COUNT=$((BATCH_COUNT + 1))
-    eval "BATCH_$BATCH_COUNT=\$BATCH CANDIDATES_$BATCH_COUNT=\$CANDIDATES"
+    BATCH_COUNT=$BATCH_NUMBER
+    eval "BATCH_$BATCH_NUMBER=\$BATCH CANDIDATES_$BATCH_NUMBER=\$CANDIDATES"
     begin_batch
 }
 
-# check_suspect_views: read the mount table of every candidate in this batch whose view is suspect.
-check_suspect_views() {
-    cs_bases='' cs_is_suspect=no
-    for cs_word in $BY_VIEW; do
-        case $cs_word in
-        =*) if set_has SUSPECT_VIEWS "${cs_word#=}"; then cs_is_suspect=yes; else cs_is_suspect=no; fi ;;
-        *) [ "$cs_is_suspect" = no ] || cs_bases="$cs_bases $cs_word" ;;
-        esac
+# select_mount_tables -> SELECTED, taken from BY_VIEW: every process of a marked view, none of an unmarked one, and one
+# of each new view. Those last ones are also the SAMPLES ("BASE=VIEW" each).
+select_mount_tables() {
+    SELECTED='' SAMPLES='' sv_groups=$BY_VIEW BY_VIEW=''
+    set_clear SAMPLED_VIEWS
+    IFS=$NEWLINE
+    for sv_group in $sv_groups; do
+        IFS=$BLANKS
+        # shellcheck disable=SC2086
+        set -- $sv_group
+        sv_view=$1
+        shift
+        set_has UNMARKED_VIEWS "$sv_view" && continue
+        if set_has MARKED_VIEWS "$sv_view"; then
+            SELECTED="$SELECTED $*"
+            continue
+        fi
+        if set_add SAMPLED_VIEWS "$sv_view"; then
+            SELECTED="$SELECTED $1" SAMPLES="$SAMPLES $1=$sv_view"
+            shift
+        fi
+        [ "$#" -eq 0 ] || BY_VIEW="$BY_VIEW$NEWLINE$sv_view $*"
     done
-    check_mount_tables "$cs_bases"
+    IFS=$BLANKS
+}
+
+# classify_views: a sample that has exited meanwhile proves nothing, because its table may not have been read.
+classify_views() {
+    for cv_entry in $SAMPLES; do
+        cv_base=${cv_entry%%=*} cv_view=${cv_entry#*=}
+        if set_has MARKED_BASES "$cv_base"; then
+            set_add MARKED_VIEWS "$cv_view"
+        elif read_mount_view "$cv_base" && [ "$VIEW" = "$cv_view" ]; then
+            set_add UNMARKED_VIEWS "$cv_view"
+        fi
+    done
 }
 
 # check_mount_tables BASES: add those with the mount mark to MARKED.
@@ -173,11 +186,16 @@ scan_cgroups() {
 
 # scan_environs: look for the environment mark in CANDIDATES.
 scan_environs() {
+    # Load that is stuck on a disk is the most likely to block, and is already known by another mark.
+    if set_has MARKED_BATCHES "$BATCH_NUMBER"; then
+        se_bases=$CANDIDATES CANDIDATES=''
+        for se_base in $se_bases; do set_has MARKED_BASES "$se_base" || CANDIDATES="$CANDIDATES $se_base"; done
+    fi
     if grep_processes "$CANDIDATES" environ -zlx "STRESSOR_RUN=$RUN_PATTERN"; then
         for se_hit in $HITS; do is_candidate "${se_hit%/environ}" && add_marked "${se_hit%/environ}"; done
         return 0
     fi
-    for se_base in $CANDIDATES; do set_has MARKED_BASES "$se_base" || check_environ "$se_base"; done
+    for se_base in $CANDIDATES; do check_environ "$se_base"; done
 }
 
 # is_candidate BASE: true if the environment mark counts for it.
@@ -213,6 +231,7 @@ add_marked() {
     set_add MARKED_BASES "$1" && is_alive "$1" || return 0
     am_entry=$1:$P_START
     set_add MARKED "$am_entry"
+    set_add MARKED_BATCHES "$BATCH_NUMBER"
     add_rep "$1"
     "${ON_MARKED:-:}" "$am_entry"
     return 0

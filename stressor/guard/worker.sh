@@ -127,9 +127,9 @@ worker_watch() {
     # Keep killing until a scan has started at or after the deadline. If main resumes, it finds the tombstone.
     if [ "$NOW" -ge "$wo_next" ]; then
         set_clear KILLED
-        ON_BATCH='' wo_scanned=$NOW
+        ANSWER=$DIR/worker wo_scanned=$NOW
         # Backdate the command, because no caller waits for an early report.
-        job kill $((NOW - 25)) >/dev/null 2>&1
+        supervise_job kill $((NOW - 25)) /dev/null >/dev/null 2>&1
         now
         wo_next=$((NOW + 500))
         [ "$wo_scanned" -ge "$DEADLINE" ] || [ "$wo_next" -le "$DEADLINE" ] || wo_next=$DEADLINE

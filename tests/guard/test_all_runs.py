@@ -29,6 +29,8 @@ def test_i12_load_that_only_its_scope_marks_is_killed(state, shell):
 
 
 def test_i3_named_run_gets_a_tombstone_and_the_only_late_loop(state, shell):
+    (state / "r1").mkdir(parents=True)
+    (state / "r1" / "kill.sh").write_text("exit  # The loop must not run the script of another release.\n")
     with start_sandbox_host(CgroupView.V2) as host:
         proof = kill_all_runs(host, state, shell, *build_known_run_args({"r1": 40.0, "r2": None}))
         assert proof.state is HostState.CLEAN

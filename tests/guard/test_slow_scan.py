@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from stressor.guard.protocol import parse_kill_output
-from stressor.guard.script import SCAN_LIMIT_S, GuardShell, build_guard_command, build_kill_command
+from stressor.guard.script import SCAN_LIMIT_S, GuardShell, build_guard_command, build_guard_script, build_kill_command
 from stressor.model import HostState
 from tests.guard.client import TIME_LIMIT, start_guard
 from tests.guard.sandbox import SandboxGuard, watch_load
@@ -90,6 +90,20 @@ def test_hung_watch_records_what_it_found_and_leaves_no_child(state):
         assert "processes=-" in client.wait_for("! watch 2 ")
         assert str(group) in (state / run / "known").read_text()
         assert eventually(lambda: not is_alive(int((state / run / "hung.pid").read_text())))
+
+
+def test_i3_late_loop_keeps_killing_after_a_scan_hangs(state):
+    run = new_run_id()
+    script = state / run / "kill.sh"
+    script.parent.mkdir(parents=True)
+    script.write_text(build_guard_script(str(state)).replace(MAIN, ENVIRON_HANGS + MAIN))
+    loop = SandboxGuard(state, [*TIME_LIMIT, "sh", str(script), "--late", run, "40"])
+    try:
+        assert eventually((state / run / "hung.pid").exists, within_s=20)
+        with start_process_tree(volume_run=run, count=1) as late:
+            assert eventually(late.was_killed, within_s=30)
+    finally:
+        loop.terminate()
 
 
 @pytest.mark.parametrize(
