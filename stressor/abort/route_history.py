@@ -4,11 +4,15 @@ A host's proof describes only the best route of its last attempt. Fencing must c
 """
 
 import threading
+import time
 from dataclasses import dataclass
 
 from stressor.ssh.base import CommandOutcome
 from stressor.ssh.dialer import RouteProgress
 from stressor.ssh.routing import RouteCandidate
+
+RECENT_PROGRESS_S = 2.0
+"""A host whose scan advances reports that once a second."""
 
 
 @dataclass(slots=True)
@@ -37,3 +41,12 @@ class RouteHistory:
     def list_attempts(self, host: str) -> tuple[RouteAttempt, ...]:
         with self._lock:
             return tuple(self._attempts.get(host, ()))
+
+    def is_scanning(self, host: str) -> bool:
+        """Return whether an unfinished kill on `host` has just reported progress."""
+        since_s = time.monotonic() - RECENT_PROGRESS_S
+        for attempt in self.list_attempts(host):
+            advanced_s = attempt.progress.advanced_s
+            if attempt.outcome is None and advanced_s is not None and advanced_s >= since_s:
+                return True
+        return False

@@ -16,7 +16,7 @@ from stressor.controller.pod_coverage import describe_unseen_load, find_unseen_l
 from stressor.controller.proof_order import has_survivors
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import PROOF_AFTER_S, Decision, stop_run
-from stressor.model import PROVEN, HostProof, HostState, StopReason, Verdict
+from stressor.model import PROVEN, HostProof, StopReason, Verdict
 
 PROVING_LIMIT_S = 10.0
 """A finished container is torn down well within this time. Anything still running then is killed."""
@@ -107,12 +107,14 @@ def _get_proof_deadline_s(state: RunState) -> float:
     Survivors are killed at the deadline; a silent host gets time for one answer. Hosts first asked after the deadline
     were scanned every second until then.
     """
-    limit_s, deadline_s = state.stage_since_s + PROVING_LIMIT_S, _get_step_deadline_s(state)
-    if any(proof.state is HostState.SURVIVORS for proof in state.proofs.values()):
-        return min(limit_s, deadline_s)
+    deadline_s = _get_step_deadline_s(state)
+    # Only a clean proof clears these. A later answer such as "still scanning" does not (I11).
+    if any(state.survivor_scans.values()):
+        return min(state.stage_since_s + PROVING_LIMIT_S, deadline_s)
+    limit_s = state.stage_since_s + SLOW_PROOF_LIMIT_S
     if state.stage_since_s > deadline_s + SCAN_PERIOD_S:
         return limit_s
-    return min(state.stage_since_s + SLOW_PROOF_LIMIT_S, deadline_s + PROOF_AFTER_S)
+    return min(limit_s, deadline_s + PROOF_AFTER_S)
 
 
 def _get_step_deadline_s(state: RunState) -> float:

@@ -32,7 +32,7 @@ PROOF_AFTER_S = 3.0
 """The same for an acknowledged kill without proof. The guard's two scans take under a second, except on a
 crowded host."""
 SSH_KILL_RETRY_S = 8.0
-"""Interval between attempts. One attempt takes up to 7 s."""
+"""Interval between attempts. One attempt takes up to 7 s. The executor skips a retry while a longer one advances."""
 MAX_PENDING_SSH_KILLS = 32
 """The limit on concurrent SSH handshakes. Beyond it, retries only lengthen the queue (733 kills for 200 hosts)."""
 MAX_UNHURRIED_SSH_KILLS = 4

@@ -113,7 +113,11 @@ class EffectExecutor:
         self.guards.send_kill(effect.reason)
 
     def _start_ssh_kill(self, effect: fx.KillOverSsh) -> None:
-        """Always produce a HostProven, because the controller counts pending kills."""
+        """A HostProven always follows, because the controller counts pending kills."""
+        has_new_arguments = bool(effect.pod_uids) or effect.unverified_s > 0
+        if not has_new_arguments and self.killer.history.is_scanning(effect.host):
+            # A second scan would only slow the first, which will report.
+            return
         if not try_start_thread(partial(self._kill_over_ssh, effect), "cold-kill"):
             proof = HostProof(effect.host, HostState.UNREACHABLE, detail=NO_THREAD)
             self.events.put(ev.HostProven(self.clock.now_s(), proof, over_new_connection=True))

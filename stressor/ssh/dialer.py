@@ -145,6 +145,7 @@ class RouteProgress:
         self._handshakes, self._is_needed = handshakes, is_needed
         self.waiting = self.logged_in = False
         self.since_s = time.monotonic()
+        self.advanced_s: float | None = None
         self._reserved_slot: ExitStack | None = None
 
     @contextmanager
@@ -178,6 +179,7 @@ class RouteProgress:
     def record_progress(self) -> None:
         """The host is working on the command, so this route is neither stalled nor overdue."""
         self._set_state(logged_in=True)
+        self.advanced_s = self.since_s
 
     def _acquire_slot(self, route: Route, wait_s: float) -> ExitStack:
         self._set_state(waiting=True)

@@ -17,6 +17,6 @@ def test_proof_that_takes_20_s_completes_the_step():
 
 @pytest.mark.parametrize(("state", "limit_s"), [(HostState.SURVIVORS, 10), (HostState.UNVERIFIED, 30)])
 def test_i5_unproven_host_stops_the_run(state, limit_s):
-    scenario = finish_step().report_proofs("n2", state=state)
+    scenario = finish_step().report_proofs("n2", state=state).report_proofs("n2", state=HostState.UNVERIFIED)
     assert scenario.run_healthy(limit_s - 1).is_at(Stage.PROVING)
     assert scenario.run_healthy(2).is_at(Stage.ABORTING)

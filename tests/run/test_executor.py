@@ -3,6 +3,8 @@
 import queue
 from typing import Any, cast
 
+import pytest
+
 from stressor.abort.kill import SshKiller
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
@@ -11,6 +13,8 @@ from stressor.lab.simulation.scenarios import make_plan
 from stressor.model import Host, HostState, Route
 from stressor.run.executor import EffectExecutor
 from stressor.ssh.base import CommandOutcome, Completed
+from stressor.ssh.dialer import RouteProgress
+from stressor.ssh.routing import list_direct_routes
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_ssh import FakeHost, FakeRemote
 from tests.support.thread_limits import exhaust_threads
@@ -52,3 +56,21 @@ def test_ssh_kill_without_a_thread_reports_unreachable() -> None:
     assert isinstance(event, ev.HostProven)
     assert (event.over_new_connection, event.proof.state) == (True, HostState.UNREACHABLE)
     assert executor.events.empty()
+
+
+@pytest.mark.parametrize(
+    ("silent_s", "pod_uids", "is_repeated"),
+    [(0, (), False), (3, (), True), (0, ("uid",), True)],
+    ids=["advancing", "frozen", "new pod"],
+)
+def test_ssh_kill_is_not_repeated_beside_a_scan_that_advances(silent_s, pod_uids, is_repeated):
+    killer = SshKiller(lambda _host, _route: FakeRemote(FakeHost(HOST)))
+    progress = RouteProgress(killer.dialer.handshakes, lambda: True)
+    killer.history.add_attempt(list_direct_routes(HOST, None)[0], progress)
+    progress.record_progress()
+    progress.advanced_s -= silent_s
+    executor = build_executor(ManualClock(), killer, queue.SimpleQueue())
+    # Without threads, an attempt reports its failure before the call returns.
+    with exhaust_threads():
+        executor.execute_effect(fx.KillOverSsh("n1", pod_uids=pod_uids))
+    assert executor.events.qsize() == int(is_repeated)
