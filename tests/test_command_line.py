@@ -19,7 +19,7 @@ from tests.support.child_process import run_isolated
 NUMBERS_WITHOUT_TIME = {
     "cores",
     *("--blocks", "--churned", "--containers", "--last", "--loops", "--max-p", "--metrics", "--nodes"),
-    *("--pods", "--port", "--rate", "--repeats", "--seed", "--verbose"),
+    *("--mounts", "--pods", "--port", "--processes", "--rate", "--repeats", "--seed", "--verbose"),
 }
 SECONDS_PER_BARE_NUMBER = {"--ms": 0.001, "--period": 0.001, "--missing-after": 3600}
 HEAVY_LIBRARIES = {
