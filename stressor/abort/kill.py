@@ -8,6 +8,7 @@ import queue
 import random
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import assert_never
@@ -217,9 +218,11 @@ def _run_in_stages(
     argv: tuple[str, ...], proofs: ProofQueue, remote: Remote, progress: RouteProgress
 ) -> CommandOutcome:
     name = remote.host.name
-    outcome = run_staged_kill(
-        remote, argv, KILL_DEADLINE_S, lambda: progress.wait_in_queue(proofs.hold_turn(name)), progress.record_progress
-    )
+
+    def hold_turn(has_killed: bool) -> AbstractContextManager[None]:
+        return progress.wait_in_queue(proofs.hold_turn(name, has_killed))
+
+    outcome = run_staged_kill(remote, argv, KILL_DEADLINE_S, hold_turn, progress.record_progress)
     proofs.stop_waiting_for(name)
     return outcome
 

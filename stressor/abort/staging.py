@@ -21,7 +21,7 @@ KILL_SENT_LINE = "! kill-sent"
 PROOF_WAIT_S = 20.0
 """Must match `kill_before_proof` in guard/kill.sh."""
 KILL_WAIT_S = 2.0
-"""A host that needs longer for its first scan is asked for its proof at once. It finishes that scan first."""
+"""A host that needs longer for its first scan joins the queue for proofs anyway. It finishes that scan first."""
 MIN_QUIET_S = 0.1
 MIN_PROOFS = 8
 """The concurrent proofs at the start. Two cores finish this many within a second or two."""
@@ -61,12 +61,13 @@ class ProofQueue:
             self._changed.notify()
 
     @contextlib.contextmanager
-    def hold_turn(self, host: str) -> Iterator[None]:
-        """Record the host's kill, and wait at most PROOF_WAIT_S for its turn."""
+    def hold_turn(self, host: str, has_killed: bool = True) -> Iterator[None]:
+        """Record the host's kill, if it has reported one, and wait at most PROOF_WAIT_S for its turn."""
         token = object()
         with self._changed:
             self._pending.discard(host)
-            self._killed.add(host)
+            if has_killed:
+                self._killed.add(host)
             self._last_progress_s = time.monotonic()
             self._wait_for_turn(self._last_progress_s + PROOF_WAIT_S)
             self._started_s[token] = time.monotonic()
@@ -98,7 +99,7 @@ def run_staged_kill(
     remote: Remote,
     argv: Sequence[str],
     deadline_s: float,
-    hold_turn: Callable[[], AbstractContextManager[object]],
+    hold_turn: Callable[[bool], AbstractContextManager[object]],
     on_progress: Callable[[], None] = lambda: None,
 ) -> CommandOutcome:
     """Run a staged kill command. Waiting in `hold_turn`, or for a scan that advances, extends `deadline_s`."""
@@ -110,7 +111,8 @@ def run_staged_kill(
         reader = _OutputReader(channel)
         has_killed = reader.read_until(Deadline.after(min(KILL_WAIT_S, deadline.remaining_s())), KILL_SENT_LINE)
         remaining_s = deadline.remaining_s()
-        with hold_turn() if has_killed else contextlib.nullcontext():
+        # A slow host may share its CPUs with others that have yet to kill, so its proof waits too.
+        with hold_turn(has_killed) if has_killed or reader.close_reason is None else contextlib.nullcontext():
             # A host that could not wait has closed the channel. Its proof is still there to be read.
             with contextlib.suppress(ChannelClosed):
                 channel.send("prove")
