@@ -13,6 +13,11 @@ say() {
     echo "$1" 2>/dev/null
 }
 
+# is_main_alive: for main's children, which get another parent when it exits. This reads a tenth of what pstat would.
+is_main_alive() {
+    read_parent self && [ "$P_PPID" = "$MAIN" ]
+}
+
 reader() {
     trap - EXIT TERM
     exec >/dev/null
@@ -37,7 +42,7 @@ ticker() {
     ti_wait='sleep'
     [ "$READ_T" = no ] || ti_wait=pause
     "$ti_wait" "$1"
-    while is_same_process "/proc/$MAIN" "$MAIN_START"; do
+    while is_main_alive; do
         echo t >&"$2"
         "$ti_wait" 1 || break
     done
@@ -61,6 +66,7 @@ execute_kill() {
     # The scan never waits if the recorded cgroups had no load, or if the worker is still looking for some.
     if [ "${3:-}" = hold ] && [ -s "$DIR/killed" ] && [ -z "$QUEUE" ]; then
         IS_SCAN_HELD=yes REPORT_AT=$((ex_from + 50)) REPORT_SEQ=$1 REPORT_ORDERED=$ex_from
+        say '! kill-sent'
     else
         queue_job kill "$1" "$ex_from"
     fi

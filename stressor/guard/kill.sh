@@ -222,7 +222,7 @@ kill_before_proof() {
         # shellcheck disable=SC3045
         read -r -t 5 lib_x
         kp_status=$?
-        prepare_waits
+        is_child_alive "$kp_child" && prepare_waits
         finish_child_job "$kp_child"
         # Only bash reports a timeout. Other shells wait once.
         [ "$kp_status" -gt 128 ] || break

@@ -119,12 +119,12 @@ pstat() {
     P_STATE=$1 P_PPID=$2 P_START=${20} P_CPU=${12},${13},${14},${15}
 }
 
-# read_parent PID -> P_STATE P_PPID. Reads only the first 40 bytes if possible: some shells make two system calls per
+# read_parent PID -> P_STATE P_PPID. Reads only the first 32 bytes if possible: some shells make two system calls per
 # byte, and main checks its five children often.
 read_parent() {
     ki_head=''
     # shellcheck disable=SC3045
-    [ "$READ_D" = no ] || { read -r -n 40 ki_head <"/proc/$1/stat"; } 2>/dev/null
+    [ "$READ_D" = no ] || { read -r -n 32 ki_head <"/proc/$1/stat"; } 2>/dev/null
     # shellcheck disable=SC2086
     set -- "$1" ${ki_head##*\) }
     # A following field shows that both values are complete.

@@ -245,7 +245,7 @@ etcd_reader() {
     er_wait='sleep'
     [ "$READ_T" = no ] || er_wait=pause
     parse_limit "$1"
-    while is_same_process "/proc/$MAIN" "$MAIN_START" && [ ! -e "$DIR/tombstone" ]; do
+    while is_main_alive && [ ! -e "$DIR/tombstone" ]; do
         er_before=$ETCD_SLOW
         if can_fork && count_slow_fsyncs; then
             # A lower count means that etcd restarted.

@@ -142,7 +142,7 @@ MIN_GUARDS_TO_HOLD = 16
 """With this many guards, scans wait for the kills. Hosts may share CPUs, as virtual machines do, and the scans of the
 first hosts then delay the kill on the last ones."""
 HOLD_QUIET_S = 0.1
-"""If no guard sends anything for this long, those that have not acknowledged the kill are presumed frozen."""
+"""If no guard sends anything for this long, each has reported its kill or is presumed frozen."""
 
 
 @dataclass(slots=True)
@@ -266,14 +266,6 @@ class GuardPool:
         self._is_holding_scans = True
         self._wakeup.wake()
 
-    def _release_scans_if_due(self, *, is_quiet: bool) -> None:
-        """Start the scans once every guard has acknowledged the kill, or the rest are silent."""
-        if not self._is_holding_scans:
-            return
-        if is_quiet or not self._is_pending("kill"):
-            self._is_holding_scans = False
-            self.send_command("scan")
-
     def send_heartbeat(self) -> None:
         """Send `beat` and `sample` to each guard in turn, so that they usually share a packet."""
         self._send_commands(("beat", "sample"), self.connections)
@@ -306,13 +298,12 @@ class GuardPool:
     def wait_for_quit(self, deadline_s: float) -> None:
         """Wait up to `deadline_s` for every `quit` to be acknowledged."""
         with self._answered:
-            self._answered.wait_for(lambda: not self._is_pending("quit"), timeout=deadline_s)
+            self._answered.wait_for(self._have_all_quit, timeout=deadline_s)
 
-    def _is_pending(self, command: str) -> bool:
-        """Return whether any guard has yet to acknowledge `command`."""
+    def _have_all_quit(self) -> bool:
         # Copy first: the reader thread removes guards as their channels close.
         connections = tuple(self.connections.values())
-        return command in (name for guard in connections for name, _ in tuple(guard.pending.values()))
+        return "quit" not in (name for guard in connections for name, _ in tuple(guard.pending.values()))
 
     def close(self) -> None:
         """Close every channel without blocking. Guards that did not receive `quit` kill the load."""
@@ -368,13 +359,16 @@ class GuardPool:
     def _read_until_closed(self) -> None:
         while not self._closing:
             self._register_new_connections()
-            ready = self._selector.select(HOLD_QUIET_S if self._is_holding_scans else SELECT_S)
+            is_holding = self._is_holding_scans
+            ready = self._selector.select(HOLD_QUIET_S if is_holding else SELECT_S)
+            if is_holding and not ready:
+                self._is_holding_scans = False
+                self.send_command("scan")
             for key, _ in ready:
                 if isinstance(key.data, GuardConnection):
                     self._receive_lines(key.data)
                 else:
                     self._wakeup.drain()
-            self._release_scans_if_due(is_quiet=not ready)
 
     def _register_new_connections(self) -> None:
         while self._joining:

@@ -227,7 +227,7 @@ compute_report_due() {
 
 # job WHAT ORDERED [ID]: print the result, ending with the line "end" or "end ID". A job that was ended early has none.
 job() {
-    jo_end="end${3:+ $3}" ON_MARKED='' IS_WANTED=''
+    jo_end="end${3:+ $3}" ON_MARKED='' ONLY_BASES=''
     case $1 in
     watch) watch_report || return 0 ;;
     prove)

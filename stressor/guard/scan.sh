@@ -7,7 +7,7 @@
 # The caller may set:
 #   ON_MARKED   a function that gets each marked process ("BASE:START") as soon as it is found, with P_COMM set
 #   ON_BATCH    a function that runs between batches, and ends the scan if it is false
-#   IS_WANTED   a function that selects PIDs, for a scan that is no proof
+#   ONLY_BASES  the processes to read, for a scan that is no proof
 
 SCAN_BATCH=250
 
@@ -52,9 +52,8 @@ begin_batch() {
 # scan_mounts: divide the processes into batches, and look for the mount mark.
 scan_mounts() {
     set +f
-    for sm_base in /proc/[0-9]*; do
+    for sm_base in ${ONLY_BASES:-/proc/[0-9]*}; do
         set -f
-        [ -z "${IS_WANTED:-}" ] || "$IS_WANTED" "${sm_base#/proc/}" || continue
         # A container's processes have neighbouring PIDs, so most need no more than this.
         if read_mount_view "$sm_base" && [ "$VIEW" = "$LAST_VIEW" ] && [ "$BATCH_SIZE" -lt "$SCAN_BATCH" ]; then
             NEIGHBOURS="$NEIGHBOURS $sm_base" BATCH_SIZE=$((BATCH_SIZE + 1))

@@ -4,7 +4,7 @@
 # The `watch` job: report the running load, and record its cgroups so that a kill needs no scan.
 #
 # A full scan of 2,000 processes every 10 s would cost several percent of a core (I10). New load consists of new
-# processes, so while load runs, a watch reads only the load that it knows and the PIDs that were assigned recently.
+# processes, so while load runs, a watch reads only the recorded cgroups and the PIDs that were assigned recently.
 # Kills and proofs always scan everything.
 
 # read_pid_counters -> LAST_PID (assigned most recently), FORKS (since boot). False if either is unreadable.
@@ -23,7 +23,7 @@ note_fork_count() {
 # begin_pid_window: at arming, before any load of the run exists.
 begin_pid_window() {
     read_pid_counters
-    RECENT_FROM=$LAST_PID NEXT_RECENT_FROM=$LAST_PID WINDOW_MOVED_AT=$NOW HAS_LOAD=no
+    RECENT_FROM=$LAST_PID NEXT_RECENT_FROM=$LAST_PID WINDOW_MOVED_AT=$NOW
 }
 
 # move_pid_window -> RECENT_FROM: the PIDs above it were assigned in the last 30 s or more. A container's first process
@@ -39,17 +39,53 @@ move_pid_window() {
     fi
 }
 
-# is_recent_or_load PID. The range test spares most PIDs the slower lookup.
-is_recent_or_load() {
-    [ "$1" -gt "$RECENT_FROM" ] && [ "$1" -le "$LAST_PID" ] && return 0
-    [ "$1" -ge "$LOWEST_LOAD_PID" ] && [ "$1" -le "$HIGHEST_LOAD_PID" ] && set_has LOAD_PIDS "$1"
+# count_process PID NAME -> the set LOAD_PIDS, COMMS
+count_process() {
+    set_add LOAD_PIDS "$1"
+    token "$2"
+    case ,$COMMS, in *,"$TOKEN",*) ;; *) [ "${#COMMS}" -gt 200 ] || COMMS=${COMMS:+$COMMS,}$TOKEN ;; esac
+}
+
+# count_recorded_load: count the processes that the last watch found and that are still in a recorded cgroup.
+count_recorded_load() {
+    set_list KNOWN_DIRS
+    for cr_dir in $WORDS; do
+        list_cgroup_pids "$cr_dir"
+        cr_has_load=no
+        for cr_pid in $LISTED; do
+            set_has EARLIER_PIDS "$cr_pid" && line "/proc/$cr_pid/comm" || continue
+            count_process "$cr_pid" "$LINE"
+            cr_has_load=yes
+        done
+        [ "$cr_has_load" = no ] || set_add LOAD_CGROUPS "$cr_dir"
+    done
+}
+
+# select_uncounted -> ONLY_BASES: the rest of the last watch's load, and the processes with recent PIDs.
+select_uncounted() {
+    # The digits that both ends of the range share select few enough PIDs to compare them one by one.
+    su_prefix=$RECENT_FROM
+    [ "${#RECENT_FROM}" -eq "${#LAST_PID}" ] || su_prefix=''
+    while [ -n "$su_prefix" ] && [ "${LAST_PID#"$su_prefix"}" = "$LAST_PID" ]; do su_prefix=${su_prefix%?}; done
+    set_clear UNCOUNTED
+    set +f
+    # shellcheck disable=SC2231
+    for su_base in /proc/${su_prefix:-[0-9]}*; do
+        su_pid=${su_base#/proc/}
+        [ "$su_pid" -gt "$RECENT_FROM" ] && [ "$su_pid" -le "$LAST_PID" ] || continue
+        set_has LOAD_PIDS "$su_pid" || set_add UNCOUNTED "$su_base"
+    done
+    set -f
+    set_list EARLIER_PIDS
+    for su_pid in $WORDS; do set_has LOAD_PIDS "$su_pid" || set_add UNCOUNTED "/proc/$su_pid"; done
+    set_list UNCOUNTED
+    ONLY_BASES=$WORDS
 }
 
 # note_load ENTRY: count a marked process, and record its cgroup at once, because the rest of the scan may hang.
 note_load() {
-    token "$P_COMM"
-    case ,$COMMS, in *,"$TOKEN",*) ;; *) [ "${#COMMS}" -gt 200 ] || COMMS=${COMMS:+$COMMS,}$TOKEN ;; esac
     pid_of "${1%:*}"
+    count_process "$PID" "$P_COMM"
     set_has LOCATED_PIDS "$PID" && return 0
     cgroup_of "${1%:*}" && set_add LOAD_CGROUPS "$CG" || return 0
     list_cgroup_pids "$CG"
@@ -65,35 +101,26 @@ record_if_load_only() {
     is_load_only "$CG" && record_cgroup "$1"
 }
 
-# remember_load_pids -> the set LOAD_PIDS and its range, HAS_LOAD
-remember_load_pids() {
-    set_clear LOAD_PIDS
-    HAS_LOAD=no
-    for rl_entry in $MARKED; do
-        pid_of "${rl_entry%:*}"
-        set_add LOAD_PIDS "$PID"
-        [ "$HAS_LOAD" = yes ] || HAS_LOAD=yes LOWEST_LOAD_PID=$PID HIGHEST_LOAD_PID=$PID
-        [ "$PID" -ge "$LOWEST_LOAD_PID" ] || LOWEST_LOAD_PID=$PID
-        [ "$PID" -le "$HIGHEST_LOAD_PID" ] || HIGHEST_LOAD_PID=$PID
-    done
-}
-
 # watch_report: false if the scan was ended early.
 watch_report() {
-    set_clear LOCATED_PIDS LOAD_CGROUPS MIXED_CGROUPS
-    ON_MARKED=note_load COMMS='' MARKED=''
+    set_clear LOAD_PIDS LOCATED_PIDS LOAD_CGROUPS MIXED_CGROUPS
+    ON_MARKED=note_load COMMS=''
     move_pid_window
-    if [ "$HAS_LOAD" = yes ] && [ "$RECENT_FROM" -gt 0 ]; then
-        IS_WANTED=is_recent_or_load HAS_LOAD=no
-        scan || return 1
-        IS_WANTED=''
+    set_count EARLIER_PIDS
+    if [ "$SET_SIZE" -gt 0 ] && [ "$RECENT_FROM" -gt 0 ]; then
+        count_recorded_load
+        select_uncounted
+        [ -z "$ONLY_BASES" ] || scan || return 1
+        ONLY_BASES=''
     fi
+    set_clear EARLIER_PIDS
     # Only a full scan may report that there is no load.
-    [ -n "$MARKED" ] || scan || return 1
+    [ -n "$COMMS" ] || scan || return 1
     # The other processes of such a cgroup may have turned out to be load too.
     set_list MIXED_CGROUPS
     for wa_entry in $WORDS; do record_if_load_only "$wa_entry"; done
-    remember_load_pids
+    set_list LOAD_PIDS
+    for wa_pid in $WORDS; do set_add EARLIER_PIDS "$wa_pid"; done
     set_count LOAD_PIDS
     wa_processes=$SET_SIZE
     set_count LOAD_CGROUPS

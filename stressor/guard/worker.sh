@@ -119,7 +119,7 @@ worker_watch() {
     now
     if [ "$wo_alone" = no ]; then
         pulse
-        is_same_process "/proc/$MAIN" "$MAIN_START" && [ $((NOW - LINE)) -lt 500 ] && return 0
+        is_main_alive && [ $((NOW - LINE)) -lt 500 ] && return 0
         wo_alone=yes wo_next=0
         put "$DIR/proof" ''
         tombstone watcher
@@ -134,7 +134,7 @@ worker_watch() {
         wo_next=$((NOW + 500))
         [ "$wo_scanned" -ge "$DEADLINE" ] || [ "$wo_next" -le "$DEADLINE" ] || wo_next=$DEADLINE
     fi
-    is_same_process "/proc/$MAIN" "$MAIN_START" || [ "$wo_scanned" -lt "$DEADLINE" ] || exit 0
-    is_same_process "/proc/$MAIN" "$MAIN_START" && pulse && [ $((NOW - LINE)) -lt 200 ] && wo_alone=no
+    is_main_alive || [ "$wo_scanned" -lt "$DEADLINE" ] || exit 0
+    is_main_alive && pulse && [ $((NOW - LINE)) -lt 200 ] && wo_alone=no
     return 0
 }
