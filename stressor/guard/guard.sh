@@ -65,7 +65,7 @@ execute_kill() {
     save_killed_pids "$DIR/killed"
     # The scan never waits if the recorded cgroups had no load, or if the worker is still looking for some.
     if [ "${3:-}" = hold ] && [ -s "$DIR/killed" ] && [ -z "$QUEUE" ]; then
-        IS_SCAN_HELD=yes REPORT_AT=$((ex_from + 50)) REPORT_SEQ=$1 REPORT_ORDERED=$ex_from
+        IS_SCAN_HELD=yes REPORT_AT=$((ex_from + 100)) REPORT_SEQ=$1 REPORT_ORDERED=$ex_from
         say '! kill-sent'
     else
         queue_job kill "$1" "$ex_from"
@@ -73,7 +73,7 @@ execute_kill() {
     schedule_late_scan
 }
 
-# release_scan: start the scan of a held kill. Without the client's request, check_watchers does so within a second.
+# release_scan: start the scan of a held kill. Without the client's request, check_watchers does so within 1.5 s.
 release_scan() {
     [ "$IS_SCAN_HELD" = no ] || continue_kill
 }

@@ -257,7 +257,7 @@ class GuardPool:
     def send_kill(self, reason: str) -> None:
         """Send `kill` to all guards, without blocking. Each kills its recorded cgroups at once.
 
-        A guard that holds back its scan starts it unasked within a second, so this process cannot prevent a scan.
+        A guard that holds back its scan starts it unasked within 1.5 s, so this process cannot prevent a scan.
         """
         if len(self.connections) < MIN_GUARDS_TO_HOLD:
             self.send_command(f"kill {reason}")

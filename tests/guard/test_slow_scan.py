@@ -167,4 +167,4 @@ def test_held_scan_still_kills_unrecorded_load(state, is_released):
                 assert client.request("3 scan") == "3 ok scan"
             proof = client.wait_for_verdict(2)
             assert (proof.state, recorded.pids, unrecorded.pids) == (HostState.STOPPED, [], [])
-            assert is_released or proof.took_s >= 0.75
+            assert is_released or proof.took_s >= 1.25
