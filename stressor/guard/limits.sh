@@ -73,29 +73,22 @@ psi_total() {
     case $TOTAL in '' | *[!0-9]*) return 1 ;; esac
 }
 
-# psi_over -> OVER: the stalled percentage of the last L_WINDOW, if it reached L_ABOVE. SEEN holds earlier
-# "NAME/NOW/TOTAL" samples, oldest first, about eleven per window and limit.
+# psi_over -> OVER: the stalled percentage of the last L_WINDOW, if it reached L_ABOVE. SEEN_<limit> holds earlier
+# "NOW/TOTAL" samples, oldest first, about eleven per window. parse_limit has checked the name.
 psi_over() {
     psi_total "$L_NAME" || return 1
-    po_others='' po_mine='' po_last=''
-    for po_entry in $SEEN; do
-        case $po_entry in "$L_NAME"/*) ;; *)
-            po_others="$po_others $po_entry"
-            continue
-            ;;
-        esac
-        po_at=${po_entry#*/}
-        po_at=${po_at%/*} po_last=${po_at%/*}
-        # The newest sample that is at least a window old starts the window.
-        if [ $((NOW - po_at)) -ge "$L_WINDOW" ]; then po_mine=$po_entry; else po_mine="$po_mine $po_entry"; fi
-    done
-    if [ -z "$po_last" ] || [ $((NOW - po_last)) -ge $((L_WINDOW / 10)) ]; then
-        SEEN="$po_others $po_mine $L_NAME/$NOW/$TOTAL"
+    eval "po_samples=\$SEEN_$L_NAME"
+    # shellcheck disable=SC2086
+    set -- $po_samples
+    # The newest sample that is at least a window old starts the window.
+    while [ "$#" -ge 2 ] && [ $((NOW - ${2%/*})) -ge "$L_WINDOW" ]; do shift; done
+    po_last=''
+    for po_last in "$@"; do :; done
+    if [ -z "$po_last" ] || [ $((NOW - ${po_last%/*})) -ge $((L_WINDOW / 10)) ]; then
+        eval "SEEN_$L_NAME=\"\$* \$NOW/\$TOTAL\""
     fi
-    po_first=${po_mine%% *}
-    [ -n "$po_first" ] || return 0
-    po_at=${po_first#*/} po_us=${po_first##*/}
-    po_at=$((NOW - ${po_at%/*})) po_us=$((TOTAL - po_us))
+    [ "$#" -gt 0 ] || return 0
+    po_at=$((NOW - ${1%/*})) po_us=$((TOTAL - ${1#*/}))
     [ "$po_at" -ge "$L_WINDOW" ] && [ "$po_us" -ge $((L_ABOVE * 100 * po_at)) ] || return 0
     OVER=$((po_us / (100 * po_at)))
 }
@@ -271,7 +264,7 @@ is_etcd_overdue() {
 
 # enable_limits ARG... -> LIMITS, LIMIT_FACTS: enable each limit that is readable now, and take first readings. Forks.
 enable_limits() {
-    LIMITS='' LIMIT_FACTS='' SEEN='' FLUSHES='' FLUSH_AT=$NOW NEXT_LIMITS=0 FAILED_READS=0 ETCD_LIMIT=''
+    LIMITS='' LIMIT_FACTS='' FLUSHES='' FLUSH_AT=$NOW NEXT_LIMITS=0 FAILED_READS=0 ETCD_LIMIT=''
     for pr_word in "$@"; do
         parse_limit "$pr_word"
         pr_why=''
