@@ -43,10 +43,17 @@ begin_scan() {
     begin_batch
 }
 
-# begin_batch -> BATCH (all its processes), CANDIDATES (those on which a mark would count), BY_VIEW (the candidates whose
-# mount table is still to be checked, as lines of "VIEW BASE...").
+# begin_batch -> BATCH (its processes), CANDIDATES (those on which a mark would count), BATCH_VIEWS (their mount views).
+# Further processes with one of those views are only listed in FOLLOWERS, until the batch ends.
 begin_batch() {
-    BATCH='' CANDIDATES='' BY_VIEW='' BATCH_SIZE=0 NEIGHBOURS='' LAST_VIEW='' BATCH_NUMBER=$((BATCH_COUNT + 1))
+    BATCH='' CANDIDATES='' FOLLOWERS='' BATCH_VIEWS=' ' BATCH_SIZE=0 BATCH_NUMBER=$((BATCH_COUNT + 1))
+    begin_selection
+}
+
+# next_batch: false if ON_BATCH ended the scan.
+next_batch() {
+    end_batch
+    "${ON_BATCH:-:}"
 }
 
 # scan_mounts: divide the processes into batches, and look for the mount mark.
@@ -54,13 +61,12 @@ scan_mounts() {
     set +f
     for sm_base in ${ONLY_BASES:-/proc/[0-9]*}; do
         set -f
-        # A container's processes have neighbouring PIDs, so most need no more than this.
-        if read_mount_view "$sm_base" && [ "$VIEW" = "$LAST_VIEW" ] && [ "$BATCH_SIZE" -lt "$SCAN_BATCH" ]; then
-            NEIGHBOURS="$NEIGHBOURS $sm_base" BATCH_SIZE=$((BATCH_SIZE + 1))
-            continue
-        fi
-        add_to_batch "$sm_base" "$VIEW" || return 1
-        [ -n "$LAST_VIEW" ] || [ "$IS_CANDIDATE" = no ] || add_threads "$sm_base" || return 1
+        [ $((BATCH_SIZE += 1)) -le "$SCAN_BATCH" ] || next_batch || return 1
+        read_mount_view "$sm_base"
+        case $BATCH_VIEWS in
+        *" $VIEW "*) FOLLOWERS="$FOLLOWERS $sm_base" ;;
+        *) add_to_batch "$sm_base" || add_threads "$sm_base" || return 1 ;;
+        esac
     done
     end_batch
 }
@@ -71,72 +77,61 @@ add_threads() {
     for ad_task in "$1"/task/[0-9]*; do
         set -f
         [ "${ad_task##*/}" != "${1##*/}" ] && [ -e "$ad_task" ] || continue
+        [ $((BATCH_SIZE += 1)) -le "$SCAN_BATCH" ] || next_batch || return 1
         read_mount_view "$ad_task"
-        add_to_batch "$ad_task" "$VIEW" || return 1
+        add_to_batch "$ad_task"
     done
-}
-
-# add_to_batch BASE VIEW -> LAST_VIEW, IS_CANDIDATE. False if ON_BATCH ended the scan.
-add_to_batch() {
-    if [ "$BATCH_SIZE" -ge "$SCAN_BATCH" ]; then
-        end_batch
-        "${ON_BATCH:-:}" || return 1
-    fi
-    add_neighbours
-    BATCH="$BATCH $1" BATCH_SIZE=$((BATCH_SIZE + 1)) LAST_VIEW=$2 IS_CANDIDATE=no
-    # PID 1 is never load, but may be in a namespace that is not the host's, so it says nothing about its neighbours.
-    [ "$1" != /proc/1 ] || LAST_VIEW=''
-    [ "$1" != /proc/1 ] && has_own_ns "$1" || return 0
-    CANDIDATES="$CANDIDATES $1" IS_CANDIDATE=yes
-    if [ -n "$2" ]; then BY_VIEW="$BY_VIEW$NEWLINE$2 $1"; else add_unclear "$1"; fi
     return 0
 }
 
-# add_neighbours: treat NEIGHBOURS like the process before them, whose view they share. If that one has just exited,
-# host processes become candidates, so each match is checked with has_own_ns again.
-add_neighbours() {
-    [ -n "$NEIGHBOURS" ] || return 0
-    [ "$IS_CANDIDATE" = no ] || CANDIDATES=$CANDIDATES$NEIGHBOURS BY_VIEW=$BY_VIEW$NEIGHBOURS
-    BATCH=$BATCH$NEIGHBOURS NEIGHBOURS=''
+# add_to_batch BASE, with its VIEW: false if it is a candidate whose mounts are unreadable. A host process that has just
+# exited passes for a candidate, and so do its followers. Each match is therefore checked with has_own_ns again.
+add_to_batch() {
+    BATCH="$BATCH $1"
+    [ "$1" != /proc/1 ] && has_own_ns "$1" || return 0
+    CANDIDATES="$CANDIDATES $1"
+    select_mount_table "$1"
+    [ -n "$VIEW" ] && BATCH_VIEWS="$BATCH_VIEWS$VIEW "
+}
+
+begin_selection() {
+    SELECTED='' SAMPLES='' DEFERRED='' ARE_VIEWS_UNMARKED=yes
+    set_clear SAMPLED_VIEWS
+}
+
+# select_mount_table BASE, with its VIEW -> SELECTED: every process of a marked view, none of an unmarked one, and one
+# of each new view. Those last ones are also the SAMPLES ("BASE=VIEW" each), and the rest of their views are DEFERRED.
+select_mount_table() {
+    if [ -z "$VIEW" ]; then
+        add_unclear "$1"
+    elif set_has UNMARKED_VIEWS "$VIEW"; then
+        return 0
+    elif set_has MARKED_VIEWS "$VIEW"; then
+        SELECTED="$SELECTED $1" ARE_VIEWS_UNMARKED=no
+    elif set_add SAMPLED_VIEWS "$VIEW"; then
+        SELECTED="$SELECTED $1" SAMPLES="$SAMPLES $1=$VIEW"
+    else
+        DEFERRED="$DEFERRED $1"
+    fi
 }
 
 # end_batch: look for the mount mark in this batch, and store the batch.
 end_batch() {
-    add_neighbours
-    while [ -n "$BY_VIEW" ]; do
-        select_mount_tables
+    BATCH=$BATCH$FOLLOWERS CANDIDATES=$CANDIDATES$FOLLOWERS DEFERRED=$DEFERRED$FOLLOWERS
+    while :; do
         check_mount_tables "$SELECTED"
         classify_views
+        [ "$ARE_VIEWS_UNMARKED" = no ] && [ -n "$DEFERRED" ] || break
+        eb_bases=$DEFERRED
+        begin_selection
+        for eb_base in $eb_bases; do
+            read_mount_view "$eb_base"
+            select_mount_table "$eb_base"
+        done
     done
     BATCH_COUNT=$BATCH_NUMBER
     eval "BATCH_$BATCH_NUMBER=\$BATCH CANDIDATES_$BATCH_NUMBER=\$CANDIDATES"
     begin_batch
-}
-
-# select_mount_tables -> SELECTED, taken from BY_VIEW: every process of a marked view, none of an unmarked one, and one
-# of each new view. Those last ones are also the SAMPLES ("BASE=VIEW" each).
-select_mount_tables() {
-    SELECTED='' SAMPLES='' sv_groups=$BY_VIEW BY_VIEW=''
-    set_clear SAMPLED_VIEWS
-    IFS=$NEWLINE
-    for sv_group in $sv_groups; do
-        IFS=$BLANKS
-        # shellcheck disable=SC2086
-        set -- $sv_group
-        sv_view=$1
-        shift
-        set_has UNMARKED_VIEWS "$sv_view" && continue
-        if set_has MARKED_VIEWS "$sv_view"; then
-            SELECTED="$SELECTED $*"
-            continue
-        fi
-        if set_add SAMPLED_VIEWS "$sv_view"; then
-            SELECTED="$SELECTED $1" SAMPLES="$SAMPLES $1=$sv_view"
-            shift
-        fi
-        [ "$#" -eq 0 ] || BY_VIEW="$BY_VIEW$NEWLINE$sv_view $*"
-    done
-    IFS=$BLANKS
 }
 
 # classify_views: a sample that has exited meanwhile proves nothing, because its table may not have been read.
@@ -147,7 +142,9 @@ classify_views() {
             set_add MARKED_VIEWS "$cv_view"
         elif read_mount_view "$cv_base" && [ "$VIEW" = "$cv_view" ]; then
             set_add UNMARKED_VIEWS "$cv_view"
+            continue
         fi
+        ARE_VIEWS_UNMARKED=no
     done
 }
 
