@@ -3,11 +3,12 @@
 import json
 import shutil
 from pathlib import Path
+from statistics import median
 
 import pytest
 
 from bench.abort import results
-from bench.abort.judge import compute_typical_ms
+from bench.abort.judge import compute_worst_ms
 from bench.abort.table import render
 from bench.section import read_section, replace_section
 
@@ -22,12 +23,19 @@ def test_the_page_shows_the_recorded_results(document):
     assert section == render(document), "regenerate it: python -m bench.abort table"
 
 
+def read_seconds_at_200_hosts(document, row):
+    (comparison,) = [entry for entry in document["speed"][row]["comparisons"] if entry["case"] == "200 hosts"]
+    return median(comparison["measured_ms"]) / 1000, median(comparison["baseline_ms"]) / 1000
+
+
 def test_the_readme_quotes_the_recorded_results(document):
     readme = " ".join((results.ROOT / "README.md").read_text().split())
-    median_ms = {name: compute_typical_ms(client["trials"]) for name, client in document["sizes"]["64"].items()}
-    assert f"acknowledge a kill in {median_ms['stressor, armed, paramiko']:.0f} ms" in readme
-    assert f"{median_ms['asyncssh'] / 1000:.1f} s with asyncssh" in readme
-    assert f"{median_ms['ansible raw'] / 1000:.1f} s with Ansible" in readme
+    no_fork = document["scenarios"]["cannot_fork"]["clients"]["stressor, armed, paramiko"]
+    assert f"{compute_worst_ms(no_fork, 'emptied'):.0f} ms (p99) on hosts that cannot fork" in readme
+    armed_s, warm_ssh_s = read_seconds_at_200_hosts(document, "armed")
+    assert f"{armed_s:.1f} s** with guards, and {warm_ssh_s:.1f} s with ssh over open connections" in readme
+    cold_s, cold_ssh_s = read_seconds_at_200_hosts(document, "cold")
+    assert f"Over new connections, stressor takes {cold_s:.1f} s and ssh {cold_ssh_s:.1f} s" in readme
     (cold,) = document["sizes"]["200"]["stressor abort, cold"]["trials"]
     assert f"{cold['proven']['max_ms'] / 1000:.0f} s to kill and verify load on 200 hosts" in readme
 
@@ -43,8 +51,9 @@ def test_each_result_records_its_commit_and_date(document):
 def test_a_partial_rerun_adds_its_commit_and_date(document):
     original = document["cost"]["made"]
     document["scenarios"]["cannot_fork"]["made"] = {"revision": "fffffff", "at": "2099-01-02T03:04Z"}
-    expected = f"| {original['revision']}, fffffff | {original['at'][:10]}, 2099-01-02 |"
-    assert expected in render(document)
+    _, _, commits, dates, *_ = render(document).splitlines()[2].split("|")
+    assert {original["revision"], "fffffff"} <= set(commits.strip().split(", "))
+    assert {original["at"][:10], "2099-01-02"} <= set(dates.strip().split(", "))
 
 
 def test_a_client_that_missed_hosts_is_not_shown_as_verified(document):
