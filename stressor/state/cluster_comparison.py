@@ -1,7 +1,7 @@
 """Decides whether hosts belong to the cluster of a lifeline file. Pure, and light enough for an abort (I6)."""
 
 from collections.abc import Callable, Iterable
-from enum import Enum, auto
+from enum import Enum
 
 from stressor.model import Host, Role, Route, Transport
 from stressor.state.lifeline import Lifeline
@@ -10,9 +10,9 @@ from stressor.state.lifeline import Lifeline
 class ClusterMatch(Enum):
     """`UNKNOWN` means that a UID is missing and that the clusters have no member in common."""
 
-    SAME = auto()
-    OTHER_UID = auto()
-    UNKNOWN = auto()
+    SAME = "same"
+    OTHER_UID = "other_uid"
+    UNKNOWN = "unknown"
 
 
 def compare_clusters(
