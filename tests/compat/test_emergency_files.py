@@ -125,7 +125,8 @@ def test_recover_starts_anew_after_a_finished_released_journal(workspace):
 
     assert old[-1]["kind"] == "event.RecoveryEnded"
     assert new[0]["run"] != old[0]["run"]
-    assert [record["data"]["plan"]["rung"] for record in new if record["kind"] == "effect.PlanBegun"] == ["R0"]
+    # No host answers the first abort, so it is repeated before the refusal.
+    assert [record["data"]["plan"]["rung"] for record in new if record["kind"] == "effect.PlanBegun"] == ["R0", "R0"]
 
 
 @pytest.mark.slow

@@ -100,7 +100,8 @@ def test_i11_guard_with_a_wrong_or_unknown_boot_id_is_not_armed(fact, nodes, exp
 @pytest.mark.parametrize("is_node", [True, False])
 def test_i1_real_guard_arms_only_on_its_node(tmp_path, is_node):
     events = queue.SimpleQueue()
-    pool = GuardPool("rbootid", BootClock.start(), events, connect, lambda _: None, build_guard_command())
+    command = build_guard_command(state_dir=str(tmp_path / "run"))
+    pool = GuardPool("rbootid", BootClock.start(), events, connect, lambda _: None, command)
     pool.node_boot_ids = {"n1": LOCAL_BOOT_ID if is_node else "another"}
     with running_sshd(tmp_path) as sshd:
         pool.start()

@@ -41,14 +41,14 @@ def build_completed_run(step_verdict, code):
     return [*journals.build_passed_run()[:-1], result, journals.build_effect_item(68.0, fx.Finish(code, "steps ended"))]
 
 
-def build_stopped_run(reason, code):
+def build_stopped_run(reason, code, by_operator=False):
     """Stopped after node1 had failed, which must not change the verdict of the stop."""
     return [
         *journals.build_loading_run(),
         journals.build_event_item(ev.LoadFinished(12.0, 0, LoadResult("node1", Verdict.FAIL))),
         journals.build_effect_item(12.1, fx.StopLoad(reason, "requested")),
         *(journals.build_proof_item(12.5, host, HostState.STOPPED) for host in journals.HOSTS),
-        journals.build_effect_item(15.0, fx.Finish(code, "stopped")),
+        journals.build_effect_item(15.0, fx.Finish(code, "stopped", by_operator)),
     ]
 
 
@@ -58,8 +58,8 @@ OUTCOMES = {
     "failed and inconclusive": (build_completed_run(Verdict.FAIL, 6), "fail", 7),
     "breach": (journals.build_aborted_run(), "fail", 99),
     "survivors": (journals.build_unproven_run(), "unknown", 98),
-    "abort": (build_stopped_run(StopReason.ABORTED_ELSEWHERE, 99), "fail", 99),
-    "SIGINT": (build_stopped_run(StopReason.OPERATOR, 130), "unknown", 130),
+    "abort": (build_stopped_run(StopReason.ABORTED_ELSEWHERE, 99, by_operator=True), "fail", 99),
+    "SIGINT": (build_stopped_run(StopReason.OPERATOR, 130, by_operator=True), "unknown", 130),
     "SIGTERM": (build_stopped_run(StopReason.TERMINATED, 143), "unknown", 143),
     "refused": ([*journals.build_armed_run(), journals.build_effect_item(1.0, fx.Finish(3, "no"))], "unknown", 3),
 }
@@ -101,8 +101,8 @@ def get_exported_code(path):
     return get_value(scrape_families(families), "stressor_run_exit_code")
 
 
-def check_readers(path, verdict, code):
-    label, number = verdict.upper(), "none" if code is None else code
+def check_readers(path, verdict, code, label=None):
+    label, number = label or verdict.upper(), "none" if code is None else code
     assert f"VERDICT   {label}  exit code {number}\n" in invoke(report_command)
     assert f"<b>{label}</b> exit code {number}<" in invoke(report_command, "-o", "html")
     exit_text = "no exit code" if code is None else f"exit code {code}"
@@ -117,14 +117,14 @@ def check_readers(path, verdict, code):
     assert get_exported_code(path) == code
 
 
-def check_run_and_readers(path, monkeypatch, verdict, code):
+def check_run_and_readers(path, monkeypatch, verdict, code, label=None):
     result, screen = finish_run(path, monkeypatch)
     document = json.loads(result.stdout)
     assert (document["verdict"], document["exit_code"], result.exit_code) == (verdict, code, code)
-    line = f"VERDICT   {verdict.upper()}  exit code {code}\n"
+    line = f"VERDICT   {label or verdict.upper()}  exit code {code}\n"
     assert line in screen
     assert "WARNING" not in screen
-    check_readers(path, verdict, code)
+    check_readers(path, verdict, code, label)
     monkeypatch.setattr("os.nice", int)
     monkeypatch.setattr("signal.signal", lambda *_: None)
     assert line in invoke(watch, "--plain")
@@ -136,7 +136,8 @@ def check_run_and_readers(path, monkeypatch, verdict, code):
 def test_readers_agree_with_the_run(outcome, path, monkeypatch):
     items, verdict, code = OUTCOMES[outcome]
     path.write_bytes(journals.encode_journal([RULES, *items]))
-    check_run_and_readers(path, monkeypatch, verdict, code)
+    label = "STOPPED by the operator" if outcome in ("abort", "SIGINT") else None
+    check_run_and_readers(path, monkeypatch, verdict, code, label)
 
 
 @pytest.mark.slow

@@ -13,7 +13,11 @@ MUTANTS: Mapping[str, tuple[str, str, str]] = {
     "load starts before gates have values": ("machine", "monitor.last_good_s is not None for", "True for"),
     "a silent guard is tolerated": ("machine", "SILENCE_LIMIT_S = 3.0", "SILENCE_LIMIT_S = 30.0"),
     "a late tick is tolerated": ("machine", "LATENESS_LIMIT_S = 1.0", "LATENESS_LIMIT_S = 10.0"),
-    "a tripped guard is ignored": ("machine", 'detail = f"the guard of', 'return state, (); detail = f"the guard of'),
+    "a tripped guard is ignored": (
+        "machine",
+        "case ev.GuardLost():",
+        "case ev.GuardTripped(): return state, ()\n        case ev.GuardLost():",
+    ),
     "a step has no deadline": ("machine", "> state.step.deadline_s", "> 1e9"),
     "unseen load passes": ("proving", "if node in state.seen or", "if True or"),
     "one proof is enough between steps": ("proving", "if state.list_unproven(state.plan.guarded):", "if 0:"),
