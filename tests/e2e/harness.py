@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -111,9 +112,11 @@ class LabHarness:
 
     def wait_until_ready(self) -> None:
         """Wait until controllers and kubelets work again, after the API was away."""
-        self._await_controllers()
-        for host in self.load_hosts:
-            self._await_pod(host)
+        with ThreadPoolExecutor() as pool:
+            pod_starts = [pool.submit(self._await_pod, host) for host in self.load_hosts]
+            self._await_controllers()
+            for pod_start in pod_starts:
+                pod_start.result()
 
     def kubectl(self, *argv: str, stdin: str | None = None) -> str:
         """The lab's kubectl, as its administrator."""
