@@ -310,13 +310,14 @@ class ProbeVerb(StrEnum):
     WRITE = "write"
 
 
-@wire.names("server verb from_s to_s counts timeouts errors")
+@wire.names("server verb from_s to_s counts timeouts errors skipped? first_error?")
 @dataclass(frozen=True, slots=True)
 class ProbeWindow:
     """A histogram of the probe's requests of one type to one API server that were due from `from_s` to `to_s`.
 
-    `counts` holds (bucket, count) for the successful requests; `stats.latency` defines the buckets. `timeouts` includes
-    requests that were skipped because too many were in flight. `errors` were refused or answered with an error.
+    `counts` holds (bucket, count) for the successful requests; `stats.latency` defines the buckets. `timeouts` got no
+    answer in time. `errors` were refused or answered with an error. The probe itself could not send or time `skipped`
+    requests, so their result is unknown; journals before version 3 count them as timeouts.
     """
 
     server: str
@@ -326,6 +327,20 @@ class ProbeWindow:
     counts: tuple[tuple[int, int], ...]
     timeouts: int = 0
     errors: int = 0
+    skipped: int = 0
+    first_error: str = ""
+
+
+@wire.names("within_s share")
+@dataclass(frozen=True, slots=True)
+class Objective:
+    """On each API server, `share` of the probe's writes must succeed within `within_s`."""
+
+    within_s: float = 1.0
+    share: float = 0.99
+
+
+DEFAULT_OBJECTIVE = Objective()
 
 
 @wire.names("value params")
@@ -584,6 +599,7 @@ class Step:
     "levels workers_only? omitted_gates?",
     "election_timeout_s? member_timeouts_s?",
     "probe_rate_per_s? ramps? extensions? probe_write_phases? probe_note?",
+    "objectives? soak_for_s?",
     tag="Plan",
 )
 @dataclass(frozen=True, slots=True)
@@ -608,6 +624,8 @@ class Plan:
     `probe_rate_per_s`: the latency probe's requests per API server (0: no probe).
     `probe_write_phases`: in all other phases it only reads. `probe_note`: why it is off or never writes.
     `ramps`, `extensions`: by phase. Such a phase's `steps` are the most that it may run, each at its highest load.
+    `objectives`: by phase, for those that set one.
+    `soak_for_s`: the loaded time that `--for` asked of each soak phase, over this run and those that it resumes.
     """
 
     run: str
@@ -640,6 +658,11 @@ class Plan:
     extensions: Mapping[str, Extension] = field(default_factory=dict)
     probe_write_phases: tuple[str, ...] = ()
     probe_note: str = ""
+    objectives: Mapping[str, Objective] = field(default_factory=dict)
+    soak_for_s: float | None = None
+
+    def get_objective(self, phase: str) -> Objective:
+        return self.objectives.get(phase, DEFAULT_OBJECTIVE)
 
     @property
     def is_adaptive(self) -> bool:

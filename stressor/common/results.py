@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 
 from stressor import wire
+from stressor.common.request_results import RequestSummary
+from stressor.common.soak_results import SoakSummary, TimelineEvent
 from stressor.model import Verdict
 
 MIN_READINGS_RATIO = 0.5
@@ -73,14 +75,17 @@ class CurvePoint:
     high_s: float | None = None
 
 
-@wire.names("phase kind verdict measured limit binds confidence figures reasons findings capacity? curve?")
+@wire.names(
+    "phase kind verdict measured limit binds confidence figures reasons findings capacity? curve?",
+    "requests? events? soak?",
+)
 @dataclass(frozen=True, slots=True)
 class PhaseResult:
     """The evaluation of a phase. PASS: measured and within its limit, if any. FAIL: measured and over the limit.
     UNKNOWN: no valid measurement; see `reasons`.
 
     `measured`, `limit`, `bottleneck` and `confidence` are short scorecard cells, and may be empty. `curve` is latency
-    against load, in the unit of `capacity`.
+    against load, in the unit of `capacity`. `requests` is None without the latency probe.
     """
 
     phase: str
@@ -95,3 +100,6 @@ class PhaseResult:
     findings: tuple[Finding, ...] = ()
     capacity: Capacity | None = None
     curve: tuple[CurvePoint, ...] = ()
+    requests: RequestSummary | None = None
+    events: tuple[TimelineEvent, ...] = ()
+    soak: SoakSummary | None = None

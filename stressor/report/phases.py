@@ -11,13 +11,14 @@ from stressor.controller.dependencies import CPU, CPU_SHARE, MEMORY, SustainedLo
 from stressor.controller.parts import is_part_source
 from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord
-from stressor.model import LoadResult, Ramp, RampStop, Verdict
+from stressor.model import DEFAULT_OBJECTIVE, LoadResult, Objective, Ramp, RampStop, Verdict
 from stressor.prometheus.query import TimeSpan
 from stressor.report import records
 from stressor.report.model import RunReport, StepFact
 from stressor.report.phase_progress import list_phase_results
 from stressor.report.probe_windows import add_probe_evidence
 from stressor.report.ramp_records import parse_ramp_stop, parse_ramps
+from stressor.report.verdict import OBJECTIVE_RULES, RULES_KIND
 from stressor.workloads.base import analysis
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.workloads.cpu import analysis as cpu_analysis
@@ -28,7 +29,7 @@ from stressor.workloads.soak.levels import derive_capacity_share
 
 def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
     """Return the evidence of each phase that started, in order."""
-    builder = _EvidenceBuilder()
+    builder = _EvidenceBuilder(anchor_unix_s=journal.header.anchor_unix_s if journal.header else 0.0)
     for record in journal.digest.records:
         if record.kind in _EVIDENCE_HANDLERS:
             _EVIDENCE_HANDLERS[record.kind](builder, record)
@@ -71,6 +72,12 @@ class _EvidenceBuilder:
     ramps: dict[str, Ramp] = field(default_factory=dict)
     ramp_stops: dict[str, RampStop] = field(default_factory=dict)
     baseline_from_s: dict[str, float] = field(default_factory=dict)
+    objectives: Mapping[str, Objective] = field(default_factory=dict)
+    rules_version: int = 1
+    anchor_unix_s: float = 0.0
+
+    def on_rules(self, record: JournalRecord) -> None:
+        self.rules_version = records.get_int(record.data, "version") or 1
 
     def on_plan(self, record: JournalRecord) -> None:
         periods_s = records.get_mapping(record.data, "periods_s")
@@ -80,6 +87,7 @@ class _EvidenceBuilder:
         self.storage_isolation = {host: records.get_text(isolation, host) for host in isolation}
         self.workers_only = record.data.get("workers_only") is True
         self.ramps = parse_ramps(record.data)
+        self.objectives = records.parse_objectives(record.data)
 
     def on_decision(self, record: JournalRecord) -> None:
         if (stop := parse_ramp_stop(record.data)) is not None:
@@ -190,6 +198,7 @@ class _EvidenceBuilder:
 
 _EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], None]] = {
     "note.Plan": _EvidenceBuilder.on_plan,
+    RULES_KIND: _EvidenceBuilder.on_rules,
     "note.Fact": _EvidenceBuilder.on_fact,
     "event.GuardArmed": _EvidenceBuilder.on_armed,
     "event.LeaderMoved": _EvidenceBuilder.on_leader_moved,
@@ -220,7 +229,14 @@ def _build_phase_evidence(
     if before is not None:
         before = replace(before, from_s=max(before.from_s, builder.baseline_from_s.get(name, 0.0)))
     evidence = PhaseEvidence(name, kind, steps, series, before, after, builder.storage_isolation, builder.workers_only)
-    return replace(evidence, ramp=builder.ramps.get(name), ramp_stop=builder.ramp_stops.get(name))
+    return replace(
+        evidence,
+        ramp=builder.ramps.get(name),
+        ramp_stop=builder.ramp_stops.get(name),
+        objective=builder.objectives.get(name, DEFAULT_OBJECTIVE),
+        has_objective_rules=builder.rules_version >= OBJECTIVE_RULES,
+        anchor_unix_s=builder.anchor_unix_s,
+    )
 
 
 def _drop_open_window(step: StepEvidence) -> StepEvidence:

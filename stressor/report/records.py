@@ -6,8 +6,11 @@ A missing or mistyped field is unknown, never an error: every readable journal m
 import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from typing import TypeVar
 
+from stressor.common.request_results import RequestSummary
 from stressor.common.results import Capacity, CurvePoint, Finding, Measurement, PhaseResult
+from stressor.common.soak_results import SoakSummary, TimelineEvent
 from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
 from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S
@@ -17,6 +20,7 @@ from stressor.model import (
     Gate,
     GateAction,
     HostState,
+    Objective,
     OperatorStop,
     Plan,
     Step,
@@ -36,6 +40,9 @@ from stressor.report.model import (
     RecoveryFact,
     ResultFact,
 )
+from stressor.workloads.base.analysis import decode_record
+
+T = TypeVar("T")
 
 
 def get_number(data: RecordData, key: str) -> float | None:
@@ -162,6 +169,7 @@ def parse_recovery_end(begun: RecoveryFact, data: RecordData) -> RecoveryFact:
 
 def parse_phase_result(data: RecordData) -> PhaseResult:
     """Parse a phase result from a journal or a JSON report."""
+    events = [_try_decode(TimelineEvent, event) for event in get_mappings(data, "events")]
     return PhaseResult(
         phase=get_text(data, "phase"),
         kind=get_text(data, "kind"),
@@ -175,7 +183,18 @@ def parse_phase_result(data: RecordData) -> PhaseResult:
         findings=tuple(_parse_finding(item) for item in get_mappings(data, "findings")),
         capacity=_parse_capacity(get_mapping(data, "capacity")),
         curve=tuple(_parse_curve(get_mappings(data, "curve"))),
+        requests=_try_decode(RequestSummary, get_mapping(data, "requests")),
+        events=tuple(event for event in events if event is not None),
+        soak=_try_decode(SoakSummary, get_mapping(data, "soak")),
     )
+
+
+def _try_decode(cls: type[T], data: RecordData) -> T | None:
+    """Return None for a missing or malformed record."""
+    try:
+        return decode_record(cls, data) if data else None
+    except ValueError:
+        return None
 
 
 def _parse_capacity(data: RecordData) -> Capacity | None:
@@ -316,7 +335,20 @@ def parse_plan(data: RecordData) -> Plan:
         deferred=tuple(map(parse_deferred_phase, get_mappings(data, "later"))),
         election_timeout_s=_get_duration(data, "election_timeout_s") or DEFAULT_TIMEOUT_S,
         member_timeouts_s={name: _get_duration(timeouts_s, name) for name in timeouts_s},
+        objectives=parse_objectives(data),
+        soak_for_s=get_number(data, "soak_for_s"),
     )
+
+
+def parse_objectives(plan: RecordData) -> dict[str, Objective]:
+    """Return the objective of each phase that sets a valid one."""
+    objectives, stored = {}, get_mapping(plan, "objectives")
+    for phase in stored:
+        within_s = get_number(get_mapping(stored, phase), "within_s") or 0.0
+        share = get_number(get_mapping(stored, phase), "share") or 0.0
+        if within_s > 0 and 0 < share <= 1:
+            objectives[phase] = Objective(within_s, share)
+    return objectives
 
 
 def parse_step(data: RecordData) -> Step:

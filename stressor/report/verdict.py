@@ -18,9 +18,12 @@ from stressor.report import records
 from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
 
 VERDICT_KIND = "note.Verdict"
-RULES_KIND, RULES_VERSION = "note.VerdictRules", 2
-"""A journal without this record follows version 1, in which a failed phase did not raise the
-controller's exit code 6 to 7."""
+RULES_KIND, RULES_VERSION = "note.VerdictRules", 3
+"""A journal is evaluated by the rules that it names. Without this record, it follows version 1."""
+PHASE_FAILURE_RULES = 2
+"""From this version on, a failed phase raises the controller's exit code 6 to 7."""
+OBJECTIVE_RULES = 3
+"""From this version on, failed and slow requests count against the objective."""
 
 
 @wire.names("exit_code summary")
@@ -54,7 +57,7 @@ def evaluate_run(
     if finish.exit_code not in COMPLETED_CODES:
         return finish
     result = finish
-    if finish.exit_code == ExitCode.PASS or rules_version >= RULES_VERSION:
+    if finish.exit_code == ExitCode.PASS or rules_version >= PHASE_FAILURE_RULES:
         result = _worsen(result, (phase.verdict for phase in phases), _describe_phases(phases))
         result = _worsen(result, evidence, "a step has no passing result or a host is unverified")
     if continued is not None:

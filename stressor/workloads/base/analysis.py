@@ -12,7 +12,7 @@ from statistics import median
 from typing import Any, TypeVar, cast
 
 from stressor.common.results import MIN_READINGS_RATIO, Finding, PhaseResult
-from stressor.model import LoadResult, ProbeWindow, Ramp, RampStop, StepPart, Verdict
+from stressor.model import DEFAULT_OBJECTIVE, LoadResult, Objective, ProbeWindow, Ramp, RampStop, StepPart, Verdict
 
 READYZ_LATENCY_SIGNAL = "apiserver_readyz_s"
 """API latency as a client sees it, polled once a second."""
@@ -107,7 +107,8 @@ class PhaseEvidence:
     run, by signal and source. `isolation_proofs` says, by etcd host, why no load shares its storage. With
     `workers_only`, any etcd series is a bystander's, and the cluster's API is seen only through its endpoint.
     `probe` covers the whole run in time order, and is empty without a latency probe. `ramp` is set if the run chose the
-    phase's levels, and `ramp_stop` once that search has ended."""
+    phase's levels, and `ramp_stop` once that search has ended. `has_objective_rules`: the run was made under verdict
+    rules 3 or later. In an older run, failed requests are reported, but change no verdict."""
 
     phase: str
     kind: str
@@ -120,6 +121,9 @@ class PhaseEvidence:
     probe: Sequence[ProbeWindow] = ()
     ramp: Ramp | None = None
     ramp_stop: RampStop | None = None
+    objective: Objective = DEFAULT_OBJECTIVE
+    has_objective_rules: bool = True
+    anchor_unix_s: float = 0.0
 
     def get_series(self, signal: str) -> tuple[SignalSeries, ...]:
         """Return the series of a signal at all sources."""
