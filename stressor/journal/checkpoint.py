@@ -7,7 +7,7 @@ from typing import Any, BinaryIO, NamedTuple
 
 from stressor.errors import JournalError
 from stressor.journal.digest import DigestBuilder, SignalTotals
-from stressor.journal.reader import PACKED_SCHEMA, Journal, open_journal, parse_journal, parse_line
+from stressor.journal.reader import JOURNAL_SCHEMA, Journal, open_journal, parse_journal, parse_line
 from stressor.journal.records import ACK_KIND, CHECKPOINT_KIND, PACKED_KIND, PACKED_KINDS, JournalRecord
 from stressor.journal.unpacking import DAMAGE_ERRORS
 
@@ -30,7 +30,7 @@ def read_since_checkpoint(path: Path) -> RecentJournal | None:
     try:
         with open_journal(path) as file:
             header = parse_journal(file.readline(), str(path)).header
-            if header is None or header.schema < PACKED_SCHEMA:
+            if header is None or header.schema == JOURNAL_SCHEMA:
                 return None
             for line in _skip_summarised_lines(file):
                 if is_truncated := not line.endswith(b"\n"):

@@ -160,6 +160,8 @@ class PackingJournal:
         row = self._start_row(layout, t)
         row += (round(at_s * 1000) - self._base_ms for at_s in (window.from_s, window.to_s))
         row += (window.timeouts, window.errors, *(number for pair in window.counts for number in pair))
+        if window.skipped or window.first_error:
+            row.append([window.skipped, self._number_text(window.first_error)])
 
     def _add_acknowledgement(self, t: float, host: str, verb: str, round_trip_s: float) -> None:
         if (layout := self._ids.get((ACK_KIND, host, verb))) is None:

@@ -17,8 +17,8 @@ from stressor.journal.digest import DigestBuilder, JournalDigest, digest_records
 from stressor.journal.records import CHECKPOINT_KIND, FREQUENT_KINDS, PACKED_KINDS, JournalRecord
 from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder
 
-JOURNAL_SCHEMA, PACKED_SCHEMA = 1, 2
-"""A journal has the second version if it may contain packed rows, as a run's does."""
+JOURNAL_SCHEMA, PACKED_SCHEMA = 1, 3
+"""A run's journal has PACKED_SCHEMA. Version 2 added packed rows, and 3 the probe's skipped requests and errors."""
 MAX_IN_MEMORY_BYTES = 2**19
 """Larger journals are read from disk on demand, because unpacked records take a hundred times the file's size."""
 

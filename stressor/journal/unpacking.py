@@ -42,7 +42,7 @@ class RowDecoder:
             for sample in self._unpack_samples(layout, row, base_ms):
                 yield JournalRecord(t, kind, {"at_s": t, "sample": sample})
         elif kind == PROBE_KIND:
-            yield JournalRecord(t, kind, {"at_s": t, "windows": [_unpack_window(layout, row, base_ms)]})
+            yield JournalRecord(t, kind, {"at_s": t, "windows": [self._unpack_window(layout, row, base_ms)]})
         else:
             arrival = {"at_s": t} if kind.startswith("event.") else {}
             numbers = dict(zip(layout["fields"], row[2:], strict=True))
@@ -59,18 +59,30 @@ class RowDecoder:
                 "source": layout["source"],
                 "value": None if value is None else float(value),
                 "n": count,
-                "detail": self.definitions[detail] if isinstance(detail, int) else detail or "",
+                "detail": self._get_text(detail),
             }
 
+    def _unpack_window(self, layout: Mapping[str, Any], row: Row, base_ms: int) -> dict[str, object]:
+        _, _, from_ms, to_ms, timeouts, errors, *numbers = row
+        skipped, error = 0, None
+        if numbers and isinstance(numbers[-1], list):
+            skipped, error = numbers.pop()
+        window = {
+            "server": layout["server"],
+            "verb": layout["verb"],
+            "from_s": (base_ms + from_ms) / 1000,
+            "to_s": (base_ms + to_ms) / 1000,
+            "counts": [list(pair) for pair in zip(numbers[::2], numbers[1::2], strict=True)],
+            "timeouts": timeouts,
+            "errors": errors,
+        }
+        if skipped:
+            window["skipped"] = skipped
+        if first_error := self._get_text(error):
+            window["first_error"] = first_error
+        return window
 
-def _unpack_window(layout: Mapping[str, Any], row: Row, base_ms: int) -> dict[str, object]:
-    _, _, from_ms, to_ms, timeouts, errors, *numbers = row
-    return {
-        "server": layout["server"],
-        "verb": layout["verb"],
-        "from_s": (base_ms + from_ms) / 1000,
-        "to_s": (base_ms + to_ms) / 1000,
-        "counts": [list(pair) for pair in zip(numbers[::2], numbers[1::2], strict=True)],
-        "timeouts": timeouts,
-        "errors": errors,
-    }
+    def _get_text(self, text_or_number: object) -> object:
+        if isinstance(text_or_number, int):
+            return self.definitions[text_or_number]
+        return text_or_number or ""

@@ -1,5 +1,6 @@
 """Read the latency probe's histograms from a journal."""
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import lru_cache
@@ -17,6 +18,11 @@ _MIN_IDLE_S = 0.5
 """In a suite without a baseline, the probe switches as the second phase starts."""
 _MAX_BUCKET, _MAX_COUNT = 1000, 10_000
 """Far above what the probe can write. Larger values are damage, and would overflow or exhaust memory."""
+_FIRST_ERROR_SCHEMA = 3
+_OLD_ERROR_NOTE = re.compile(r"first failed request to (?P<server>.+?): (?P<error>.+)", re.DOTALL)
+"""Journals before _FIRST_ERROR_SCHEMA have a server's first error only in this note."""
+_OLD_ERROR_MARGIN_S = 2.0
+"""A window that starts this long after the note may have failed for another reason."""
 
 
 def add_probe_evidence(journal: Journal, phases: Iterable[PhaseEvidence]) -> tuple[PhaseEvidence, ...]:
@@ -39,12 +45,25 @@ def _trim_idle_windows(phase: PhaseEvidence, switches_s: Iterable[float]) -> Pha
 
 def read_probe_windows(journal: Journal) -> tuple[ProbeWindow, ...]:
     """Return the windows in time order. A damaged one is left out whole: a part of it could look fast."""
-    return tuple(
-        window
-        for record in journal.filter_records(("event.ProbeMeasured",))
-        for data in records.get_mappings(record.data, "windows")
-        for window in _parse_window(data)
-    )
+    windows: list[ProbeWindow] = []
+    for record in journal.filter_records(("event.ProbeMeasured",)):
+        for data in records.get_mappings(record.data, "windows"):
+            windows += _parse_window(data)
+    if journal.header is not None and journal.header.schema < _FIRST_ERROR_SCHEMA:
+        _add_errors_from_notes(journal, windows)
+    return tuple(windows)
+
+
+def _add_errors_from_notes(journal: Journal, windows: list[ProbeWindow]) -> None:
+    """Give each server's first error to its windows that had failed by then. The note names no request type."""
+    for note in journal.filter_records(("note.Text",)):
+        match = _OLD_ERROR_NOTE.search(records.get_text(note.data, "text"))
+        if match is None:
+            continue
+        for index, window in enumerate(windows):
+            lacks_error = (window.errors or window.timeouts) and not window.first_error
+            if lacks_error and window.server == match["server"] and window.from_s <= note.t + _OLD_ERROR_MARGIN_S:
+                windows[index] = replace(window, first_error=match["error"])
 
 
 def _parse_window(data: RecordData) -> Iterator[ProbeWindow]:
@@ -53,8 +72,11 @@ def _parse_window(data: RecordData) -> Iterator[ProbeWindow]:
     verb, counts = _VERBS.get(records.get_text(data, "verb")), _parse_counts(data.get("counts"))
     if from_s is None or to_s is None or timeouts is None or errors is None or verb is None or counts is None:
         return
-    if 0 <= timeouts <= _MAX_COUNT and 0 <= errors <= _MAX_COUNT:
-        yield ProbeWindow(records.get_text(data, "server"), verb, from_s, to_s, counts, timeouts, errors)
+    skipped = records.get_int(data, "skipped") if "skipped" in data else 0
+    if skipped is None or min(timeouts, errors, skipped) < 0 or max(timeouts, errors, skipped) > _MAX_COUNT:
+        return
+    server, first_error = records.get_text(data, "server"), records.get_text(data, "first_error")
+    yield ProbeWindow(server, verb, from_s, to_s, counts, timeouts, errors, skipped, first_error)
 
 
 def _parse_counts(entries: Any) -> tuple[tuple[int, int], ...] | None:
