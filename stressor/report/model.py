@@ -316,10 +316,14 @@ class Fix:
     action: str
 
 
-@wire.names("outcome title sentences capacities bottleneck fixes operator_stop?")
+@wire.names("outcome title sentences capacities bottleneck fixes operator_stop? objective? misses? soak? is_soak?")
 @dataclass(frozen=True, slots=True)
 class Headline:
-    """The answer that a report starts with. `sentences` say how a run ended that did not complete."""
+    """The answer that a report starts with. `sentences` say how a run ended that did not complete.
+
+    `objective` says what the probe's requests were judged by. `misses` are a few sentences on the failed and slow
+    requests of all phases. `soak` has each soak's windows, parts and events. `is_soak`: every phase is a soak.
+    """
 
     outcome: Outcome
     title: str
@@ -328,3 +332,14 @@ class Headline:
     bottleneck: str = ""
     fixes: tuple[Fix, ...] = ()
     operator_stop: OperatorStop | None = None
+    objective: str = ""
+    misses: tuple[str, ...] = ()
+    soak: tuple[str, ...] = ()
+    is_soak: bool = False
+
+    @property
+    def heading(self) -> str:
+        """The title as reports show it. A soak measures no capacity."""
+        if self.outcome is Outcome.COMPLETED and not self.is_soak:
+            return f"Capacity: {self.title.lower()}"
+        return self.title

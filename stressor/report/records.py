@@ -227,6 +227,10 @@ def parse_headline(data: RecordData) -> Headline | None:
             for fix in get_mappings(data, "fixes")
         ),
         operator_stop=parse_operator_stop(get_text(data, "operator_stop")),
+        objective=get_text(data, "objective"),
+        misses=get_texts(data, "misses"),
+        soak=get_texts(data, "soak"),
+        is_soak=data.get("is_soak") is True,
     )
 
 
