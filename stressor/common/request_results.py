@@ -75,7 +75,19 @@ class ObjectiveWindow:
     servers: tuple[ServerRequests, ...]
 
 
-@wire.names("objective judged servers periods windows")
+@wire.names("server from_unix_s to_unix_s p50_s p99_s")
+@dataclass(frozen=True, slots=True)
+class LatencyPoint:
+    """A point of a soak's timeline. The percentiles are as in `ServerRequests`."""
+
+    server: str
+    from_unix_s: float
+    to_unix_s: float
+    p50_s: float | None
+    p99_s: float | None
+
+
+@wire.names("objective judged servers periods windows latency?")
 @dataclass(frozen=True, slots=True)
 class RequestSummary:
     """`servers` and `windows` count the requests of the `judged` type under load. Only a soak has windows.
@@ -88,3 +100,4 @@ class RequestSummary:
     servers: tuple[ServerRequests, ...]
     periods: tuple[MissPeriod, ...]
     windows: tuple[ObjectiveWindow, ...]
+    latency: tuple[LatencyPoint, ...] = ()

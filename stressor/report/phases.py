@@ -73,6 +73,7 @@ class _EvidenceBuilder:
     ramp_stops: dict[str, RampStop] = field(default_factory=dict)
     baseline_from_s: dict[str, float] = field(default_factory=dict)
     objectives: Mapping[str, Objective] = field(default_factory=dict)
+    is_probe_planned: bool = False
     rules_version: int = 1
     anchor_unix_s: float = 0.0
 
@@ -88,6 +89,7 @@ class _EvidenceBuilder:
         self.workers_only = record.data.get("workers_only") is True
         self.ramps = parse_ramps(record.data)
         self.objectives = records.parse_objectives(record.data)
+        self.is_probe_planned = bool(records.get_number(record.data, "probe_rate_per_s"))
 
     def on_decision(self, record: JournalRecord) -> None:
         if (stop := parse_ramp_stop(record.data)) is not None:
@@ -236,6 +238,7 @@ def _build_phase_evidence(
         objective=builder.objectives.get(name, DEFAULT_OBJECTIVE),
         has_objective_rules=builder.rules_version >= OBJECTIVE_RULES,
         anchor_unix_s=builder.anchor_unix_s,
+        is_probe_planned=builder.is_probe_planned,
     )
 
 

@@ -8,6 +8,7 @@ from stressor.model import Inventory, Plan, Step
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.workloads.base.api_latency import add_api_recovery
 from stressor.workloads.base.ramp_stop import add_ramp_stop
+from stressor.workloads.base.requests import add_requests, summarize_requests
 from stressor.workloads.base.workload import Workload
 
 _PACKAGES = (
@@ -61,4 +62,6 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     only checked for having run its load."""
     workload = WORKLOADS_BY_KIND.get(phase.kind)
     result = add_ramp_stop(phase, workload.evaluate(phase) if workload else evaluate_load_only_phase(phase))
+    if result.requests is None:
+        result = add_requests(phase, result, summarize_requests(phase))
     return result if workload and workload.evaluates_api_recovery(phase) else add_api_recovery(phase, result)

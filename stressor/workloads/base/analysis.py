@@ -124,6 +124,7 @@ class PhaseEvidence:
     objective: Objective = DEFAULT_OBJECTIVE
     has_objective_rules: bool = True
     anchor_unix_s: float = 0.0
+    is_probe_planned: bool = False
 
     def get_series(self, signal: str) -> tuple[SignalSeries, ...]:
         """Return the series of a signal at all sources."""

@@ -1,17 +1,18 @@
 """Evaluate whether the cluster stayed stable under a long, steady load.
 
-A soak is evaluated by change over time, never by absolute latency. So an etcd leader change is a finding here, and does
-not invalidate the step.
+A soak is evaluated by its objective and by change over time. So an etcd leader change is a finding here, and does not
+invalidate the step.
 """
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.common.units import format_duration, format_number
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
+from stressor.objective.render import format_length
 from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.base import api_latency
 from stressor.workloads.base.analysis import (
@@ -34,9 +35,11 @@ from stressor.workloads.base.readiness import (
     find_restarted_servers,
     select_flaps_started_in,
 )
+from stressor.workloads.base.requests import add_requests, summarize_requests
 from stressor.workloads.memory import analysis as memory_analysis
 from stressor.workloads.memory import parse as memory_parse
 from stressor.workloads.soak import part_results, probe_drift, trends
+from stressor.workloads.soak.objective import evaluate_objective
 from stressor.workloads.soak.trends import LatencyDrift, get_outer_thirds, measure_drift
 
 DRIFT_SIGNALS: Mapping[str, str] = {
@@ -76,8 +79,8 @@ class _ResourceTrends:
 
 
 def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
-    """PASS if everything is known and stable. FAIL on drift, a leak, a flap, a restart, a leader change or memory
-    exhaustion, even in a stopped step. Otherwise UNKNOWN.
+    """PASS if everything is known and stable. FAIL on a missed objective, an outage, drift, a leak, a flap, a restart,
+    a leader change or memory exhaustion, even in a stopped step. Otherwise UNKNOWN.
 
     If leaks and pressure could not be evaluated, a finding says so and the verdict covers the rest.
     """
@@ -90,35 +93,37 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     recoveries = api_latency.evaluate_recoveries(phase)
     usage = [_evaluate_resource_trends(phase, step, step.held) for step in phase.steps if step.held is not None]
     trend_findings = dict.fromkeys(finding for entry in usage for finding in entry.findings)
+    requests = summarize_requests(phase, is_soak=True)
+    objective = evaluate_objective(phase, requests)
+    # Once the objective has answered, a doubt about relative slowdown is only a note.
+    doubt_notes, doubt_reasons = _report_latency_doubts(drifts, probed, recoveries, as_notes=objective.is_decided)
     findings = (
+        *objective.findings,
         *probe_drift.report_probe_drifts(probed),
         *_report_instability(phase, drifts),
         *dict.fromkeys(finding for step in phase.steps for finding in part_results.report_parts(step)),
         *ready.findings,
         *_collect_notes(phase, drifts),
         *trend_findings,
+        *doubt_notes,
         *probe_drift.report_smallest_visible_drift(probed),
     )
     drifted = (
         *(entry.subject for entry in probed if entry.is_above_limit),
         *(entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL),
     )
-    reasons = (
-        *_collect_reasons(phase, signals, drifts),
-        *probe_drift.explain_undecided_drifts(probed),
-        *ready.reasons,
-        *api_latency.describe_unrecovered_servers(recoveries),
-    )
+    reasons = (*_collect_reasons(phase, signals), *objective.reasons, *doubt_reasons, *ready.reasons)
     has_failure = any(entry.severity is Verdict.FAIL for entry in findings)
     verdict = merge_verdicts(
         (Verdict.FAIL if has_failure else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS)
     )
-    return PhaseResult(
+    limit = _describe_limit(phase, is_long=any(entry.is_conclusive for entry in usage))
+    result = PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
         verdict=verdict,
-        measured=_summarize_stability(phase, verdict),
-        limit=_describe_limit(phase, is_long=any(entry.is_conclusive for entry in usage)),
+        measured="",
+        limit=f"{objective.limit}, {limit}" if objective.limit else limit,
         bottleneck="; ".join((*drifted, *(bottleneck for entry in usage for bottleneck in entry.bottlenecks))),
         confidence=_format_confidence(drifts, probed),
         measurements=(
@@ -131,6 +136,32 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         findings=sort_findings((*findings, *api_latency.report_unconfirmed_recovery(recoveries))),
         curve=tuple(probe_drift.build_drift_curve(probed)),
     )
+    result = add_requests(phase, result, requests)
+    measured = _summarize_stability(phase, result.verdict)
+    return replace(result, measured=f"{measured}, {objective.scope}" if objective.scope and holds else measured)
+
+
+def _report_latency_doubts(
+    drifts: Sequence[_SignalDrift],
+    probed: Sequence[probe_drift.ProbeDrift],
+    recoveries: Mapping[str, api_latency.LatencyRecovery],
+    *,
+    as_notes: bool,
+) -> tuple[list[Finding], list[str]]:
+    """Return the undecided drifts and the servers that stayed slow after the load, as notes and as reasons."""
+    undecided = [*_explain_unknown_drifts(drifts), *probe_drift.explain_undecided_drifts(probed)]
+    if not as_notes:
+        return [], [*undecided, *api_latency.describe_unrecovered_servers(recoveries)]
+    notes = [Finding(Verdict.PASS, text, code="latency-drift-undecided") for text in undecided]
+    reasons = []
+    for server, recovery in recoveries.items():
+        for text in api_latency.describe_unrecovered_servers({server: recovery}):
+            # The windows end with the load, so they do not cover requests that fail after it.
+            if recovery.ratio == math.inf:
+                reasons.append(text)
+            else:
+                notes.append(Finding(Verdict.PASS, text, code="api-slower-after-load"))
+    return notes, reasons
 
 
 def _describe_limit(phase: PhaseEvidence, *, is_long: bool) -> str:
@@ -156,7 +187,7 @@ def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: Ti
     # The measured window is a few seconds shorter than `hold`, because it ends with the first node.
     if held.length_s < 0.95 * trends.MIN_LEAK_HOLD_S:
         invisible = trends.describe_invisible_leaks(memory_trends, held, is_long=False)
-        text = f"{_format_hold_time(held.length_s)} is too short to detect {invisible} or rising pressure"
+        text = f"{format_length(held.length_s)} is too short to detect {invisible} or rising pressure"
         advice = f"set `hold` to at least {trends.MIN_LEAK_HOLD_S / 60:g}m"
         too_short = Finding(Verdict.PASS, text, advice, code="soak-too-short")
         leaks = [
@@ -191,7 +222,7 @@ def _find_soak_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tupl
     return (*reasons, *part_results.find_part_problems(step))
 
 
-def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str], drifts: Sequence[_SignalDrift]) -> Iterator[str]:
+def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str]) -> Iterator[str]:
     # Memory facts are not collected for a stopped step.
     invalid = {
         step.index: _find_soak_invalid_reasons(phase, step) or tuple(memory_analysis.find_oom_uncertainties(step))
@@ -202,6 +233,11 @@ def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str], drifts: Seque
         is_expected = not (phase.workers_only and signal == FSYNC_MEAN_SIGNAL)
         if is_expected and not phase.get_series(signal):
             yield f"no readings for {DRIFT_SIGNALS[signal].partition(' on ')[0]}"
+    if not phase.workers_only and find_restarted_servers(phase) is None and _has_readiness_gaps(phase):
+        yield "API servers were briefly unavailable, and it is unknown whether one restarted"
+
+
+def _explain_unknown_drifts(drifts: Sequence[_SignalDrift]) -> Iterator[str]:
     unknown: dict[tuple[str, str], list[str]] = {}
     for signal_drift in drifts:
         if signal_drift.drift.verdict is Verdict.UNKNOWN:
@@ -209,8 +245,6 @@ def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str], drifts: Seque
             unknown.setdefault((signal_drift.signal, reason), []).append(signal_drift.drift.source)
     for (signal, reason), sources in unknown.items():
         yield f"{DRIFT_SIGNALS[signal].format(', '.join(sources))}: {reason}"
-    if not phase.workers_only and find_restarted_servers(phase) is None and _has_readiness_gaps(phase):
-        yield "API servers were briefly unavailable, and it is unknown whether one restarted"
 
 
 def _explain_unknown_drift(result: LatencyDrift) -> str:
@@ -280,13 +314,7 @@ def _summarize_stability(phase: PhaseEvidence, verdict: Verdict) -> str:
     if not held_s:
         return "no load was held"
     parts = ", ".join(dict.fromkeys(title for step in phase.steps for title in part_results.list_completed_parts(step)))
-    return f"{_STABILITY_BY_VERDICT[verdict]} over {_format_hold_time(held_s)}{parts and f', with {parts}'}"
-
-
-def _format_hold_time(time_s: float) -> str:
-    if time_s < 600:
-        return f"{time_s:.0f} s"
-    return f"{time_s / 60:.0f} min" if time_s < 7200 else f"{time_s / 3600:.1f} h"
+    return f"{_STABILITY_BY_VERDICT[verdict]} over {format_length(held_s)}{parts and f', with {parts}'}"
 
 
 def _format_confidence(drifts: Sequence[_SignalDrift], probed: Sequence[probe_drift.ProbeDrift]) -> str:

@@ -1,0 +1,149 @@
+"""A phase's failed and slow requests, and the rule that no phase passes over an outage."""
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from stressor.common.request_results import LatencyPoint, MissPeriod, ObjectiveWindow, RequestSummary, RequestType
+from stressor.common.results import Finding, PhaseResult
+from stressor.common.verdict import merge_verdicts
+from stressor.model import ProbeVerb, ProbeWindow, Verdict
+from stressor.objective.misses import OUTAGE_S, find_miss_periods, select_outages
+from stressor.objective.render import format_length, format_time, list_servers
+from stressor.objective.windows import Span, count_requests, evaluate_server, select_started_in, split_hold
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, sort_findings
+
+MIN_POINT_S = 10.0
+POINTS_PER_HOLD = 120
+"""The resolution of a soak's latency line, unless it has more windows than this."""
+_WRITE_SWITCH_S = 2.0
+"""After a phase with writes, the first seconds of a read-only phase may still have some."""
+
+
+def summarize_requests(phase: PhaseEvidence, *, is_soak: bool = False) -> RequestSummary | None:
+    """Return None if the run has no probe data."""
+    if not phase.probe or not phase.steps:
+        return None
+    in_phase = select_started_in(phase.probe, (_get_start_s(phase), _get_step_end_s(phase, phase.steps[-1])))
+    # A server on which the probe has fallen silent is listed too, so that it cannot pass unseen (I4).
+    by_server: dict[str, list[ProbeWindow]] = {name: [] for name in sorted({window.server for window in phase.probe})}
+    for window in in_phase:
+        by_server[window.server].append(window)
+    holds = [(step.held.from_s, step.held.to_s) for step in phase.steps if step.held is not None]
+    judged = _choose_judged_type(in_phase, holds)
+    totals = [count_requests(name, windows, holds, judged, phase.objective) for name, windows in by_server.items()]
+    periods = find_miss_periods(in_phase, phase.objective, phase.anchor_unix_s)
+    summary = RequestSummary(phase.objective, judged, tuple(totals), periods, ())
+    return _add_soak_windows(summary, by_server, holds, phase.anchor_unix_s) if is_soak else summary
+
+
+def _choose_judged_type(windows: Sequence[ProbeWindow], holds: Sequence[Span]) -> RequestType:
+    under_load = select_started_in(windows, (holds[0][0], holds[-1][1])) if holds else ()
+    after_switch = [window for window in under_load if window.to_s > holds[0][0] + _WRITE_SWITCH_S]
+    has_writes = any(window.verb is ProbeVerb.WRITE for window in after_switch or windows)
+    return RequestType.WRITES if has_writes else RequestType.READS
+
+
+def _add_soak_windows(
+    summary: RequestSummary, by_server: dict[str, list[ProbeWindow]], holds: Sequence[Span], anchor_unix_s: float
+) -> RequestSummary:
+    def to_unix(span: Span) -> Span:
+        return round(anchor_unix_s + span[0], 3), round(anchor_unix_s + span[1], 3)
+
+    judged, objective = summary.judged, summary.objective
+    results, points = [], []
+    for from_s, to_s in holds:
+        point_s = max(MIN_POINT_S, (to_s - from_s) / POINTS_PER_HOLD)
+        for span in split_hold(from_s, to_s):
+            servers = []
+            for name, windows in by_server.items():
+                servers.append(count_requests(name, windows, [span], judged, objective))
+                for part in _split_into_points(span, point_s, windows):
+                    counted = servers[-1] if part == span else count_requests(name, windows, [part], judged, objective)
+                    points.append(LatencyPoint(name, *to_unix(part), counted.p50_s, counted.p99_s))
+            verdict = merge_verdicts(evaluate_server(server, objective) for server in servers)
+            results.append(ObjectiveWindow(*to_unix(span), verdict, tuple(servers)))
+    return replace(summary, windows=tuple(results), latency=tuple(points))
+
+
+def _split_into_points(span: Span, point_s: float, windows: Sequence[ProbeWindow]) -> Iterator[Span]:
+    """Probe windows that a journal's summary has merged cannot be split again."""
+    from_s, to_s = span
+    is_merged = any(window.to_s - window.from_s > MIN_POINT_S / 2 for window in select_started_in(windows, span))
+    count = round((to_s - from_s) / point_s)
+    if is_merged or count <= 1:
+        yield span
+        return
+    length_s = (to_s - from_s) / count
+    for index in range(count):
+        yield from_s + index * length_s, from_s + (index + 1) * length_s
+
+
+def _get_start_s(phase: PhaseEvidence) -> float:
+    first = phase.steps[0]
+    if first.index == 0:
+        return -math.inf
+    return first.ordered_s if phase.before is None else phase.before.from_s
+
+
+def _get_step_end_s(phase: PhaseEvidence, step: StepEvidence) -> float:
+    """Return the end of the step's cool-down. A step without one is the last of a run that ended early."""
+    for later in phase.steps:
+        if later.index > step.index:
+            return later.ordered_s
+    return math.inf if phase.after is None else phase.after.to_s
+
+
+def _find_outages(phase: PhaseEvidence, span: Span) -> list[MissPeriod]:
+    windows = select_started_in(phase.probe, span)
+    return select_outages(find_miss_periods(windows, phase.objective, phase.anchor_unix_s))
+
+
+def _find_step_outages(phase: PhaseEvidence, step: StepEvidence) -> list[MissPeriod]:
+    """Return the outages that reach into the step's load or cool-down."""
+    end_s = _get_step_end_s(phase, step)
+    if step.stopped:
+        # What follows the measured hold may be the operator's own lost connection. A stopped step never passes.
+        end_s = step.ordered_s if step.held is None else step.held.to_s
+    return _find_outages(phase, (step.ordered_s - (OUTAGE_S - 1), end_s))
+
+
+def describe_outage(phase: PhaseEvidence, step: StepEvidence) -> str:
+    """Describe the step's longest outage; "" if it had none, or if the run's rules do not count it."""
+    outages = _find_step_outages(phase, step) if phase.has_objective_rules else []
+    return _describe_longest(outages) if outages else ""
+
+
+def _describe_longest(outages: Sequence[MissPeriod]) -> str:
+    longest = max(outages, key=lambda period: period.outage_s)
+    together = []
+    for period in outages:
+        overlaps = period.from_unix_s < longest.to_unix_s and longest.from_unix_s < period.to_unix_s
+        if overlaps and period.request_type is longest.request_type:
+            together.append(period)
+    return (
+        f"all {longest.request_type} to {list_servers(together)} failed or were too slow for "
+        f"{format_length(longest.outage_s)} (limit {OUTAGE_S:g} s), from {format_time(longest.from_unix_s)}"
+    )
+
+
+def build_log_advice(at_unix_s: float) -> str:
+    return f"check admission webhooks, and the logs of the API servers and etcd, from {format_time(at_unix_s)}"
+
+
+def add_requests(phase: PhaseEvidence, result: PhaseResult, summary: RequestSummary | None) -> PhaseResult:
+    """Add the summary to the result. An outage fails a phase at fixed levels; a ramp counts that level as bad."""
+    result = replace(result, requests=summary)
+    if summary is None or not phase.has_objective_rules or not select_outages(summary.periods):
+        return result
+    outages = [outage for step in phase.steps for outage in _find_step_outages(phase, step)]
+    if outages and phase.ramp is None:
+        advice = build_log_advice(outages[0].from_unix_s)
+        finding = Finding(Verdict.FAIL, _describe_longest(outages), advice, code="api-outage")
+        return replace(result, verdict=Verdict.FAIL, findings=sort_findings((finding, *result.findings)))
+    if idle_outages := _find_outages(phase, (_get_start_s(phase), phase.steps[0].ordered_s)):
+        # This load did not cause it, but a cluster that is unwell while idle cannot pass.
+        reason = f"before the load, {_describe_longest(idle_outages)}"
+        verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
+        return replace(result, verdict=verdict, reasons=(reason, *result.reasons))
+    return result

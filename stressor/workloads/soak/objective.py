@@ -1,0 +1,79 @@
+"""Judge a soak by what its clients experienced: every five-minute window must meet the objective."""
+
+from dataclasses import dataclass
+
+from stressor.common.request_results import ObjectiveWindow, RequestSummary, RequestType
+from stressor.common.results import Finding
+from stressor.common.text import format_name_list
+from stressor.model import Verdict
+from stressor.objective.render import describe_objective, format_time
+from stressor.objective.windows import evaluate_server
+from stressor.workloads.base.analysis import PhaseEvidence
+from stressor.workloads.base.requests import build_log_advice
+
+
+@dataclass(frozen=True, slots=True)
+class ObjectiveResult:
+    """`is_decided`: the objective was met or missed. `scope` is what the verdict must say that it left out (I12)."""
+
+    is_decided: bool = False
+    findings: tuple[Finding, ...] = ()
+    reasons: tuple[str, ...] = ()
+    limit: str = ""
+    scope: str = ""
+
+
+def evaluate_objective(phase: PhaseEvidence, requests: RequestSummary | None) -> ObjectiveResult:
+    if not phase.has_objective_rules:
+        return ObjectiveResult()
+    if requests is None:
+        return _evaluate_without_probe(phase)
+    missed = [window for window in requests.windows if window.verdict is Verdict.FAIL]
+    unknown = [window for window in requests.windows if window.verdict is Verdict.UNKNOWN]
+    return ObjectiveResult(
+        is_decided=bool(missed) or (bool(requests.windows) and not unknown),
+        findings=(_report_missed_window(requests, missed[0]),) if missed else (),
+        reasons=(_explain_unknown_window(requests, unknown[0]),) if unknown else (),
+        limit=describe_objective(requests),
+        scope="judged on reads only" if requests.judged is RequestType.READS else "",
+    )
+
+
+def _evaluate_without_probe(phase: PhaseEvidence) -> ObjectiveResult:
+    if phase.is_probe_planned:
+        # The probe creates ConfigMaps first, so failing writes are a likely reason why it has no data (I11).
+        reason = "the latency probe measured nothing, so it is unknown whether requests failed"
+        return ObjectiveResult(reasons=(reason,))
+    text = "the latency probe was off, so only health checks were judged; failed reads and writes would not show"
+    advice = "run `stressor preflight` to see why it is off"
+    note = Finding(Verdict.PASS, text, advice, code="objective-not-judged")
+    return ObjectiveResult(findings=(note,), scope="judged on health checks only")
+
+
+def _report_missed_window(requests: RequestSummary, window: ObjectiveWindow) -> Finding:
+    objective = requests.objective
+    servers = [server for server in window.servers if evaluate_server(server, objective) is Verdict.FAIL]
+    names = [server.server for server in servers]
+    share = sum(server.missed for server in servers) / sum(server.sent for server in servers)
+    text = (
+        f"in the window from {format_time(window.from_unix_s)}, {share:.2%} of {requests.judged} to "
+        f"{format_name_list(names)} failed or were too slow (limit {(1 - objective.share) * 100:g}%)"
+    )
+    first_miss_unix_s = window.from_unix_s
+    for period in requests.periods:
+        if period.server in names and period.to_unix_s > window.from_unix_s:
+            first_miss_unix_s = period.from_unix_s
+            break
+    return Finding(Verdict.FAIL, text, build_log_advice(first_miss_unix_s), code="objective-missed")
+
+
+def _explain_unknown_window(requests: RequestSummary, window: ObjectiveWindow) -> str:
+    server = next(server for server in window.servers if evaluate_server(server, requests.objective) is Verdict.UNKNOWN)
+    if server.sent:
+        problem = f"could not send {server.unknown:,} of {server.sent + server.unknown:,} {requests.judged}"
+    else:
+        problem = f"sent no {requests.judged}"
+    return (
+        f"in the window from {format_time(window.from_unix_s)}, the probe {problem} to {server.server}, which could "
+        "hide a miss; check the load on this machine, and apply the role from `stressor manifests rbac --profile run`"
+    )
