@@ -2,8 +2,12 @@
 
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import pairwise
 
 from stressor import wire
+
+MAX_START_SPREAD_S = 45.0
+"""The controller waits this long for the load to appear on every node."""
 
 
 class EventKind(StrEnum):
@@ -37,6 +41,10 @@ class SoakSegment:
     to_unix_s: float
     end_text: str
 
+    @property
+    def length_s(self) -> float:
+        return self.to_unix_s - self.from_unix_s
+
 
 @wire.names("required_s parts")
 @dataclass(frozen=True, slots=True)
@@ -45,3 +53,23 @@ class SoakSummary:
 
     required_s: float
     segments: tuple[SoakSegment, ...]
+
+    @property
+    def loaded_s(self) -> float:
+        return sum(segment.length_s for segment in self.segments)
+
+    @property
+    def longest_s(self) -> float:
+        return max((segment.length_s for segment in self.segments), default=0.0)
+
+    @property
+    def gaps_s(self) -> tuple[float, ...]:
+        """The lengths of the gaps. A segment that held no load does not divide a gap."""
+        loaded = [segment for segment in self.segments if segment.length_s]
+        return tuple(max(0.0, later.from_unix_s - earlier.to_unix_s) for earlier, later in pairwise(loaded))
+
+    @property
+    def has_required_time(self) -> bool:
+        """A measured hold is shorter than `hold`: it starts with the last node's load and ends with the first's."""
+        allowance_s = min(MAX_START_SPREAD_S, self.required_s / 4)
+        return self.loaded_s >= self.required_s - allowance_s
