@@ -438,7 +438,7 @@ class DeferredPhase:
 
 @wire.names(
     "name kind nodes hold_s deadline_s warm_up_s cool_down_s gates needs params steps turns",
-    "stands_on levels tolerations? control_plane_nodes? ramp? extension? ramp_range?",
+    "stands_on levels tolerations? control_plane_nodes? ramp? extension? ramp_range? objective? pinned_params?",
 )
 @dataclass(frozen=True, slots=True)
 class Phase:
@@ -452,6 +452,8 @@ class Phase:
     load from its start, whatever else fails (I2).
 
     `tolerations` apply to every Job. The Jobs on `control_plane_nodes` also tolerate the control-plane taints.
+
+    `objective` is None unless the phase sets one. `pinned_params` were given with --set, so no level replaces them.
     """
 
     name: str
@@ -473,6 +475,8 @@ class Phase:
     ramp: Ramp | None = None
     extension: Extension | None = None
     ramp_range: RampRange | None = None
+    objective: Objective | None = None
+    pinned_params: tuple[str, ...] = ()
 
 
 class ApiVerb(StrEnum):
@@ -528,14 +532,14 @@ class GuardRules:
     limits: tuple[TripLimit, ...] = TRIP_LIMITS
 
 
-@wire.names("name baseline_s phases source_path guard recover_s probe_rate_per_s? follow_up?")
+@wire.names("name baseline_s phases source_path guard recover_s probe_rate_per_s? follow_up? soak_for_s?")
 @dataclass(frozen=True, slots=True)
 class Suite:
     """A phase file.
 
     `baseline_s` is the observation time without load before each phase. `recover_s` is the time allowed for automatic
     etcd recovery after a breach (None: only print the steps). `probe_rate_per_s` is 0 without a latency probe. With
-    `follow_up`, deferred phases start automatically.
+    `follow_up`, deferred phases start automatically. `soak_for_s` is the value of --for, which the soaks already hold.
     """
 
     name: str
@@ -546,6 +550,7 @@ class Suite:
     recover_s: float | None = None
     probe_rate_per_s: float = 0.0
     follow_up: bool = False
+    soak_for_s: float | None = None
 
 
 @wire.names("kind nodes params duration_s omission_reason?")

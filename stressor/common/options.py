@@ -34,6 +34,16 @@ pull_secret_option = click.option(
     metavar="SOURCE",
     help="Registry login: a Secret as NAMESPACE/NAME, or a docker config file. Default: stressor_pull_secret.",
 )
+soak_for_option = click.option(
+    "--for", "soak_for", metavar="DURATION", help="Hold the load of each soak for this long, like 8h."
+)
+overrides_option = click.option(
+    "--set",
+    "overrides",
+    multiple=True,
+    metavar="PHASE.KEY=VALUE",
+    help="Change a key of a phase, like soak.params.load=50%. Repeatable.",
+)
 
 
 # The `-o` option. Commands print text or JSON; YAML and JSON lines are converted from the JSON here.

@@ -138,6 +138,17 @@ def format_number(value: float | None, digits: int = 6) -> str:
     return f"{value:.0f}" if abs(value) >= 1 else f"{Decimal(text):f}"
 
 
+def format_duration_literal(seconds: float) -> str:
+    """Format a duration, to the microsecond, so that `parse_duration` reads it: `8h`, `23h58m30s`, `0.5s`."""
+    minutes, remainder_s = divmod(round(seconds, 6), 60)
+    hours, minutes = divmod(minutes, 60)
+    text = ""
+    for amount, unit in ((hours, "h"), (minutes, "m"), (remainder_s, "s")):
+        if amount:
+            text += f"{amount:.6f}".rstrip("0").rstrip(".") + unit
+    return text or "0s"
+
+
 def format_duration(seconds: float) -> str:
     """Show three significant digits, in ms below one second: `0.42 ms`, `38 ms`, `2.05 s`."""
     if abs(seconds) < 0.9995:

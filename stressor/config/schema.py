@@ -10,9 +10,9 @@ from typing import Annotated, Any
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, StringConstraints
 from pydantic_core import ErrorDetails
 
-from stressor.common.units import parse_duration, parse_percent
+from stressor.common.units import format_duration, parse_duration, parse_percent
 from stressor.config.yaml_loader import YamlPath, did_you_mean
-from stressor.model import TRIP_LIMITS, GateAction, GuardRules, ParamValue, Trip, TripLimit
+from stressor.model import DEFAULT_OBJECTIVE, TRIP_LIMITS, GateAction, GuardRules, ParamValue, Trip, TripLimit
 
 # The `guard` section.
 
@@ -138,6 +138,30 @@ def describe_recover_not_allowed(cluster: str) -> str:
     )
 
 
+# A phase's `objective`.
+
+WITHIN_MIN_S, WITHIN_MAX_S = 0.01, 5.0
+"""The probe gives up on a request after 5 s, so it could not check a longer limit."""
+SHARE_MIN = 0.5
+"""A lower share is a mistake, such as 1% for the allowed misses or 0.99% for 99%, and would pass almost any soak."""
+
+
+def parse_objective_within(value: object) -> float:
+    """Parse the time in which a request must succeed into seconds. Raises ValueError."""
+    seconds = round(parse_duration(value), 6)
+    if not WITHIN_MIN_S <= seconds <= WITHIN_MAX_S:
+        raise ValueError(f"{value} is not between {format_duration(WITHIN_MIN_S)} and {format_duration(WITHIN_MAX_S)}")
+    return seconds
+
+
+def parse_objective_share(value: object) -> float:
+    """Parse the share of requests that must succeed in time. Raises ValueError."""
+    share = round(parse_percent(value), 9)
+    if not SHARE_MIN <= share <= 1.0:
+        raise ValueError(f"{value} is not between {SHARE_MIN:.0%} and 100%: give the share that must succeed, like 99%")
+    return share
+
+
 DEADLINE_LIMIT_S = 24 * 3600.0
 """Longest step deadline, so that a forgotten run ends within a day."""
 
@@ -212,6 +236,19 @@ class ExtendEntry(StrictModel):
     cool_down: Duration = 0.0
 
 
+class ObjectiveEntry(StrictModel):
+    """On each API server, `share` of the probe's requests must succeed `within` this time."""
+
+    within: Annotated[float, BeforeValidator(parse_objective_within)] = DEFAULT_OBJECTIVE.within_s
+    share: Annotated[float, BeforeValidator(parse_objective_share)] = DEFAULT_OBJECTIVE.share
+
+
+def _require_objective_mapping(value: object) -> object:
+    if not isinstance(value, dict):
+        raise ValueError("must be a mapping, like {within: 1s, share: 99%}")
+    return value
+
+
 def _parse_ramp_switch(value: object) -> object:
     """`true` selects the defaults, and `off` removes an included phase's ramp."""
     if value is None:
@@ -242,6 +279,7 @@ class PhaseEntry(StrictModel):
     steps: list[Params] = Field(default=[{}], min_length=1)
     ramp: Annotated[RampEntry | None, BeforeValidator(_parse_ramp_switch)] = None
     extend: Annotated[ExtendEntry | None, BeforeValidator(_parse_extend_switch)] = None
+    objective: Annotated[ObjectiveEntry | None, BeforeValidator(_require_objective_mapping)] = None
     gates: list[GateEntry] = Field(default_factory=list)
     needs: list[str] = Field(default_factory=list)
     stands_on: list[str] = Field(default_factory=list)
@@ -274,6 +312,7 @@ _MODELS_BY_LOCATION: Mapping[tuple[str, ...], type[BaseModel]] = {
     ("phases", "tolerations"): TolerationEntry,
     ("phases", "ramp"): RampEntry,
     ("phases", "extend"): ExtendEntry,
+    ("phases", "objective"): ObjectiveEntry,
     ("phases", "gates"): GateEntry,
     ("guard",): GuardEntry,
 }

@@ -44,20 +44,30 @@ class IncludeOrigin:
 
 @dataclass(frozen=True, slots=True)
 class YamlDocument:
-    """Parsed YAML data with line numbers. `origins` holds the locations included from other files."""
+    """Parsed YAML data with line numbers. `origins` holds the locations included from other files.
+
+    `options` holds the command-line option that set the value at a location.
+    """
 
     path: str
     data: object
     lines: Mapping[YamlPath, int]
     errors: tuple[FileError, ...] = ()
     origins: Mapping[YamlPath, IncludeOrigin] = field(default_factory=dict)
+    options: Mapping[YamlPath, str] = field(default_factory=dict)
 
     def find_line(self, location: YamlPath) -> int:
         """Return the line of `location`, or of its nearest ancestor."""
         return self.lines.get(self._find_nearest_location(location), 1)
 
     def make_error(self, location: YamlPath, message: str) -> FileError:
-        """Build an error at `location`, naming the including file if there is one."""
+        """Build an error at `location`, naming the option or the including file if there is one."""
+        if option := find_option(self.options, location):
+            return FileError(0, message, option)
+        # An option can also invalidate another key of the same list item, such as a phase.
+        related = [option for changed, option in self.options.items() if changed[:2] == location[:2]]
+        if related:
+            message += f"; with {' '.join(dict.fromkeys(related))}"
         origin = self.origins.get(self._find_nearest_location(location))
         if origin is None:
             return FileError(self.find_line(location), message)
@@ -75,6 +85,13 @@ class YamlDocument:
 
     def find_tagged_values(self) -> Iterator[tuple[YamlPath, TaggedValue]]:
         yield from _walk_tagged_values(self.data, ())
+
+
+def find_option(options: Mapping[YamlPath, str], location: YamlPath) -> str | None:
+    """Return the option that set `location` or its nearest ancestor."""
+    while location and location not in options:
+        location = location[:-1]
+    return options.get(location)
 
 
 def raise_if_errors(path: str, errors: Iterable[FileError]) -> None:

@@ -76,7 +76,9 @@ def override_levels(phase: Phase, levels: tuple[SoakLevel, ...]) -> Phase:
 
 def _derive_level(phase: Phase, kind: str, loads: Sequence[SustainedLoad]) -> SoakLevel:
     """Use the lowest sustained load. If any source gives no level, keep the configured one, unless it is a CPU load
-    above what another source sustained."""
+    above what another source sustained. A level that was given with --set always stays."""
+    if any(name in phase.pinned_params for name in _list_level_params(kind)):
+        return SoakLevel({}, f"{kind} level from --set, not from earlier results")
     problems = "; ".join(_list_level_problems(phase, kind, loads))
     lowest = min((source for source in loads if source.amount), key=lambda load: load.amount or 0.0, default=None)
     if lowest is None or (problems and not _exceeds_sustained_cpu(phase, lowest)):
@@ -108,8 +110,12 @@ def _exceeds_sustained_cpu(phase: Phase, sustained: SustainedLoad) -> bool:
     return sustained.kind == CPU and is_comparable and int(workers) * load > (sustained.amount or 0.0)
 
 
+def _list_level_params(kind: str) -> tuple[str, ...]:
+    return _PARAMS.get(kind) or (_PART_PARAMS[kind],)
+
+
 def _has_step_levels(phase: Phase, kind: str) -> bool:
-    names = _PARAMS.get(kind) or (_PART_PARAMS[kind],)
+    names = _list_level_params(kind)
     return any(name in step for step in phase.steps for name in names)
 
 

@@ -93,6 +93,8 @@ def build_plan(
         omitted_gates=omitted,
         ramps=ramps,
         extensions=extensions,
+        objectives={phase.name: phase.objective for phase in suite.phases if phase.objective},
+        soak_for_s=suite.soak_for_s,
     )
 
 

@@ -22,6 +22,7 @@ from stressor.history.store import open_store
 from stressor.nightly.options import RERUN_OPTION
 from stressor.nightly.result import NightlyResult, RerunCheck
 from stressor.plan.includes import expand_includes
+from stressor.plan.overrides import NO_OVERRIDES, SuiteOverrides, apply_overrides, parse_overrides
 from stressor.plan.plan_file import is_plan_file
 from stressor.plan.suites import format_phase_file_argument
 from stressor.regression.detect import classify_rerun, find_suspects, get_rerun_suite_name
@@ -38,12 +39,12 @@ class _NoAliasDumper(yaml.SafeDumper):
         return True
 
 
-def build_rerun_phase_file(path: Path, phase_names: Collection[str]) -> str:
+def build_rerun_phase_file(path: Path, phase_names: Collection[str], overrides: SuiteOverrides = NO_OVERRIDES) -> str:
     """Return the phase file with only `phase_names`, under the rerun suite's name.
 
     Dependencies are dropped: the first run met them. Raises ConfigError if none of the phases exists.
     """
-    data = expand_includes(read_yaml(path)).data
+    data = apply_overrides(expand_includes(read_yaml(path)), overrides).data
     items = data.get("phases") if isinstance(data, dict) else None
     phases = [
         {key: value for key, value in item.items() if key not in ("needs", "stands_on")}
@@ -57,8 +58,10 @@ def build_rerun_phase_file(path: Path, phase_names: Collection[str]) -> str:
     return yaml.dump(document, Dumper=_NoAliasDumper, sort_keys=False, allow_unicode=True)
 
 
-_NOT_INHERITED = frozenset({"phasefile", "phases", "max_duration", "resume", "reason", "output"})
-"""Parameters of `run` that the rerun does not inherit."""
+_NOT_INHERITED = frozenset(
+    {"phasefile", "phases", "max_duration", "resume", "reason", "output", "soak_for", "overrides"}
+)
+"""Parameters of `run` that the rerun does not inherit. The values of --for and --set are in its phase file."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,6 +71,7 @@ class RerunOptions:
     phasefile: Path
     run_args: tuple[str, ...]
     within: str
+    overrides: SuiteOverrides = NO_OVERRIDES
 
 
 def parse_rerun_options(run_args: Sequence[str], within: str) -> RerunOptions | None:
@@ -85,7 +89,8 @@ def parse_rerun_options(run_args: Sequence[str], within: str) -> RerunOptions | 
         return None
     if is_plan_file(path):
         raise ConfigError((f"{path}: {RERUN_OPTION} needs a phase file: a plan is run as a whole",))
-    return RerunOptions(path, tuple(_list_inherited_args(context)), within)
+    overrides = parse_overrides(context.params.get("soak_for"), context.params.get("overrides") or ())
+    return RerunOptions(path, tuple(_list_inherited_args(context)), within, overrides)
 
 
 def parse_run_args(run_args: Sequence[str]) -> click.Context:
@@ -100,7 +105,10 @@ def list_plan_args(run_args: Sequence[str]) -> tuple[str, ...]:
     """Return the arguments with which `plan` and `preflight` see the same phases and cluster as the run."""
     params = parse_run_args(run_args).params
     path = params.get("phasefile")
-    options = ((f"--{name}", params[name]) for name in ("inventory", "image", "phases") if params.get(name))
+    options = [(f"--{name}", params[name]) for name in ("inventory", "image", "phases") if params.get(name)]
+    if params.get("soak_for"):
+        options.append(("--for", params["soak_for"]))
+    options += [("--set", text) for text in params.get("overrides") or ()]
     return (*([format_phase_file_argument(path)] if isinstance(path, Path) else ()), *chain.from_iterable(options))
 
 
@@ -137,7 +145,7 @@ def rerun_suspects(
     path = get_journal_path(get_state_dir(env), nightly.run_id).with_name("again.yaml")
     try:
         phases = {name.partition("/")[0] for name in suspected}
-        text = build_rerun_phase_file(options.phasefile, phases)
+        text = build_rerun_phase_file(options.phasefile, phases, options.overrides)
         with open(path, "w", encoding="utf-8", opener=open_private) as file:
             file.write(text)
     except (StressorError, OSError) as error:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import click
 
-from stressor.common.options import output_option
+from stressor.common.options import output_option, overrides_option, soak_for_option
 from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
 from stressor.config.settings import ELECTION_TIMEOUT_S
@@ -24,6 +24,8 @@ from stressor.plan.suites import PHASE_FILE
     type=Duration(),
     help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
+@soak_for_option
+@overrides_option
 @click.option("--phases", metavar="NAME,NAME", help="Plan only these phases, in file order.")
 @click.option("--max-duration", metavar="DURATION", help="Refuse a plan whose worst case is longer than this, like 2h.")
 @click.option("--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN.")
@@ -37,6 +39,8 @@ def plan(
     inventory: str | None,
     image: str | None,
     election_timeout: float | None,
+    soak_for: str | None,
+    overrides: tuple[str, ...],
     phases: str | None,
     max_duration: str | None,
     levels_from: tuple[str, ...],
@@ -61,7 +65,9 @@ def plan(
         from stressor.plan.render import render_plan_json, render_plan_summary, render_plan_text
         from stressor.plan.service import PlanOptions, load_plan_source
 
-    options = PlanOptions(inventory, image, election_timeout, phases, max_duration, levels_from)
+    options = PlanOptions(
+        inventory, image, election_timeout, phases, max_duration, levels_from, soak_for=soak_for, overrides=overrides
+    )
     source = load_plan_source(phasefile, options, os.environ)
     preview = preview_plan(source, options, use_api=dry_run is not None, out=out, force=force)
     render_text = render_plan_text if verbose else render_plan_summary

@@ -41,6 +41,7 @@ from stressor.model import (
     Gate,
     GuardRules,
     Inventory,
+    Objective,
     ParamValue,
     Phase,
     RampRange,
@@ -51,6 +52,7 @@ from stressor.model import (
 )
 from stressor.plan.includes import expand_includes
 from stressor.plan.levels import validate_level_params
+from stressor.plan.overrides import NO_OVERRIDES, SuiteOverrides, apply_overrides
 from stressor.plan.placement import (
     LOAD_ROLES,
     PLACEMENT_ROLES,
@@ -74,6 +76,7 @@ def load_suite(
     *,
     inventory: Inventory | None,
     selected: Collection[str] = (),
+    overrides: SuiteOverrides = NO_OVERRIDES,
     signals: Iterable[SignalSpec] = SIGNALS,
     workloads: Iterable[Workload] = WORKLOADS,
 ) -> Suite:
@@ -83,7 +86,7 @@ def load_suite(
     `selected` names the phases that will run (empty: all). The others are loaded without the inventory, and the caller
     must drop them before planning.
     """
-    document = expand_includes(read_yaml(path))
+    document = apply_overrides(expand_includes(read_yaml(path)), overrides)
     validator = _SuiteValidator(
         document,
         inventory,
@@ -106,7 +109,9 @@ def load_suite(
     raise_if_errors(document.path, errors)
     if entry is None:
         raise ConfigError((f"{document.path}:1: cannot be read",))
-    return _build_suite(entry, inventory, selected, document.path)
+    suite = _build_suite(entry, inventory, selected, document.path)
+    phases = tuple(replace(phase, pinned_params=overrides.list_param_names(phase.name)) for phase in suite.phases)
+    return replace(suite, phases=phases, soak_for_s=overrides.soak_for_s)
 
 
 def _is_selected(phase_name: object, selected: Collection[str]) -> bool:
@@ -144,6 +149,7 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         control_plane_nodes=tuple(n for n in select_control_plane_nodes(entry.placement, inventory) if n in nodes),
         extension=None if extend is None else Extension(extend.baseline, extend.hold, extend.cool_down),
         ramp_range=None if ramp is None else _build_ramp_range(ramp),
+        objective=None if entry.objective is None else Objective(entry.objective.within, entry.objective.share),
     )
 
 

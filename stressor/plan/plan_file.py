@@ -27,6 +27,9 @@ from stressor.config.schema import (
     PROBE_MIN_PER_S,
     RECOVER_MAX_S,
     RECOVER_MIN_S,
+    SHARE_MIN,
+    WITHIN_MAX_S,
+    WITHIN_MIN_S,
     describe_recover_not_allowed,
 )
 from stressor.controller.quorum import can_recover_unattended
@@ -41,10 +44,10 @@ from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
-SCHEMAS = (1, 2, 3, 4, 5)
+SCHEMAS = (1, 2, 3, 4, 5, 6)
 """Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
 `ceph_secondary_pools`; version 4 adds workers-only mode and a host's etcd certificates and election timeout;
-version 5 adds the latency probe, ramps, extensions and relative levels.
+version 5 adds the latency probe, ramps, extensions and relative levels; version 6 adds objectives, --for and --set.
 A plan is written with the lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
@@ -52,13 +55,14 @@ _PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
 _REMEDY = "create a new plan with stressor plan PHASEFILE --out FILE"
 
 
-@wire.names("written_unix_s phasefile inventory_path phases max_duration_s footing levels_from")
+@wire.names("written_unix_s phasefile inventory_path phases max_duration_s footing levels_from overrides?")
 @dataclass(frozen=True, slots=True)
 class PlanFile:
     """A saved plan. `inputs` holds its suite, steps and everything they depend on.
 
     Paths are absolute. `phases` (empty: all), `max_duration_s` and `levels_from` record the command-line options.
-    `written_unix_s` uses the planning machine's clock.
+    `written_unix_s` uses the planning machine's clock. `overrides` are the arguments of --set, which the suite already
+    contains.
     """
 
     written_unix_s: float
@@ -68,6 +72,7 @@ class PlanFile:
     max_duration_s: float | None
     inputs: PlanInputs
     levels_from: tuple[str, ...] = ()
+    overrides: tuple[str, ...] = ()
 
 
 def is_plan_file(path: Path) -> bool:
@@ -122,6 +127,9 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
 
 
 def _choose_schema(plan: PlanFile) -> int:
+    has_objective = any(phase.objective for phase in plan.inputs.suite.phases)
+    if has_objective or plan.overrides or plan.inputs.suite.soak_for_s is not None:
+        return 6
     if plan.inputs.suite.probe_rate_per_s:
         return 5
     if any(phase.ramp_range or phase.extension or has_planned_levels(phase) for phase in plan.inputs.suite.phases):
@@ -168,6 +176,7 @@ def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
     for phase in inputs.suite.phases:
         errors = (
             *_validate_durations(phase),
+            *_validate_objective(phase),
             *_validate_workload(phase),
             *_validate_nodes(phase, hosts),
             *(text for toleration in phase.tolerations for _, text in validate_toleration(toleration)),
@@ -195,6 +204,15 @@ def _validate_durations(phase: Phase) -> Iterator[str]:
         yield "a duration is below 0, or `hold` is 0"
     if not phase.warm_up_s + phase.hold_s <= phase.deadline_s <= DEADLINE_LIMIT_S:
         yield "`deadline` is shorter than warm_up + hold, or above 24h"
+
+
+def _validate_objective(phase: Phase) -> Iterator[str]:
+    if phase.objective is None:
+        return
+    if not WITHIN_MIN_S <= phase.objective.within_s <= WITHIN_MAX_S:
+        yield f"the objective's `within` is not between {WITHIN_MIN_S:g}s and {WITHIN_MAX_S:g}s"
+    if not SHARE_MIN <= phase.objective.share <= 1.0:
+        yield f"the objective's `share` is not between {SHARE_MIN:.0%} and 100%"
 
 
 def _validate_workload(phase: Phase) -> Iterator[str]:

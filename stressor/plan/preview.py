@@ -114,6 +114,7 @@ def build_plan_file(source: PlanSource, cluster: PlannedCluster | None) -> PlanF
         max_duration_s=source.max_duration_s,
         inputs=replace(source.inputs, cluster=cluster),
         levels_from=source.levels_from,
+        overrides=source.overrides,
     )
 
 

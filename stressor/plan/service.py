@@ -12,7 +12,7 @@ from pathlib import Path
 from stressor import __version__
 from stressor.common.discovered import strip_discovered_hosts
 from stressor.common.text import escape_to_ascii
-from stressor.common.units import format_number, parse_duration
+from stressor.common.units import format_duration_literal, format_number, parse_duration
 from stressor.config.load_image import select_load_image
 from stressor.config.schema import PROBE_DEFAULT_PER_S
 from stressor.config.settings import ELECTION_TIMEOUT_S, Settings, load_settings
@@ -45,6 +45,7 @@ from stressor.plan.drift import (
     detect_suite_drift,
 )
 from stressor.plan.levels import NO_NODES, UsableByHost, resolve_levels
+from stressor.plan.overrides import SuiteOverrides, parse_overrides
 from stressor.plan.phase_file import load_suite
 from stressor.plan.placement import LOAD_ROLES
 from stressor.plan.plan_file import PlanFile, is_plan_file, read_plan
@@ -285,6 +286,8 @@ class PlanOptions:
     max_duration: str | None = None
     levels_from: tuple[str, ...] = ()
     resolve: ResolveOptions = DEFAULT_RESOLVE_OPTIONS
+    soak_for: str | None = None
+    overrides: tuple[str, ...] = ()
 
     def to_args(self) -> tuple[str, ...]:
         """Return the options that affect the plan as command-line arguments."""
@@ -293,11 +296,13 @@ class PlanOptions:
             "--election-timeout": self.election_timeout_s,
             "--phases": self.phases,
             "--max-duration": self.max_duration,
+            "--for": self.soak_for,
         }
         runs = (("--levels-from", run) for run in self.levels_from)
+        overrides = (("--set", text) for text in self.overrides)
         return tuple(
             arg
-            for name, value in (*given.items(), *runs)
+            for name, value in (*given.items(), *overrides, *runs)
             if value is not None
             for arg in (name, value if isinstance(value, str) else format_number(value, 15))
         )
@@ -309,7 +314,7 @@ class PlanSource:
 
     `path` is the file given, and `phasefile` the phase file behind it. `plan` uses a placeholder ID; a run plans again
     under its real one. `planned_cluster` is the cluster state in a plan file, if recorded. `notes` are printed before
-    anything starts. `phases`, `max_duration_s` and `levels_from` record the options.
+    anything starts. `phases`, `max_duration_s`, `levels_from` and `overrides` (--set) record the options.
     """
 
     path: str
@@ -327,6 +332,12 @@ class PlanSource:
     notes: tuple[str, ...] = ()
     is_saved_plan: bool = False
     levels_from: tuple[str, ...] = ()
+    overrides: tuple[str, ...] = ()
+
+    @property
+    def soak_for_s(self) -> float | None:
+        """The value of --for."""
+        return self.suite.soak_for_s
 
     @property
     def planned_phases(self) -> tuple[Phase, ...]:
@@ -359,11 +370,23 @@ def load_plan_source(
     inventory = open_inventory(config.inventory_path, options.resolve)
     on_inventory(inventory)
     phase_names = parse_phase_names(options.phases)
-    suite = select_phases(load_suite(path, inventory=inventory, selected=phase_names), phase_names)
+    overrides = parse_overrides(options.soak_for, options.overrides)
+    suite = select_phases(load_suite(path, inventory=inventory, selected=phase_names, overrides=overrides), phase_names)
     suite = apply_levels_from_runs(options.levels_from, suite, inventory.cluster)
     limit, timeout_s = parse_max_duration(options.max_duration), config.election_timeout_s
     source = _drop_probe_to_fit(_build_source(path, suite, inventory, config.image, timeout_s, limit, phase_names))
-    return replace(source, notes=(*config.notes, *source.notes), levels_from=options.levels_from)
+    notes = (*config.notes, *_describe_unused_overrides(overrides, suite), *source.notes)
+    return replace(source, notes=notes, levels_from=options.levels_from, overrides=options.overrides)
+
+
+def _describe_unused_overrides(overrides: SuiteOverrides, suite: Suite) -> Iterator[str]:
+    """Yield notes, not errors: a command that continues a suite repeats the options of the earlier phases."""
+    if overrides.soak_for_s is not None and not has_soak_phase(suite):
+        yield "--for has no effect: --phases selects no soak"
+    selected = {phase.name for phase in suite.phases}
+    for override in overrides.values:
+        if override.phase not in selected:
+            yield f"--set {escape_to_ascii(override.text)} has no effect: --phases leaves out {override.phase}"
 
 
 def _drop_probe_to_fit(source: PlanSource) -> PlanSource:
@@ -491,7 +514,7 @@ def _load_saved_plan(
         path, planned.suite, inventory, planned.image, planned.election_timeout_s, lowest_s, plan.phases, planned.usable
     )
     source = replace(source, phasefile=plan.phasefile, planned_cluster=planned.cluster)
-    source = replace(source, is_saved_plan=True, levels_from=plan.levels_from)
+    source = replace(source, is_saved_plan=True, levels_from=plan.levels_from, overrides=plan.overrides)
     # The version alone is not drift. This version has just derived the steps and gates again, so any change that it
     # makes to them is still refused.
     comparable = replace(planned, cluster=None, stressor_version=__version__)
@@ -513,6 +536,8 @@ def _reject_fixed_options(path: Path, options: PlanOptions) -> None:
         "--election-timeout": options.election_timeout_s,
         "--phases": options.phases,
         "--levels-from": options.levels_from or None,
+        "--for": options.soak_for,
+        "--set": options.overrides or None,
     }
     errors = tuple(f"{path}: {name} {FIXED_OPTION_MESSAGE}" for name, value in given.items() if value is not None)
     if errors:
@@ -525,7 +550,9 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
     if not path.exists():
         return
     try:
-        suite = select_phases(load_suite(path, inventory=inventory, selected=plan.phases), plan.phases)
+        overrides = replace(parse_overrides(None, plan.overrides), soak_for_s=plan.inputs.suite.soak_for_s)
+        suite = load_suite(path, inventory=inventory, selected=plan.phases, overrides=overrides)
+        suite = select_phases(suite, plan.phases)
     except ConfigError as error:
         yield f"{path} is no longer valid ({error.problems[0]}); using the saved steps"
         return
@@ -570,5 +597,7 @@ def build_plan_args(source: PlanSource) -> tuple[str, ...]:
         phases=",".join(source.phases) or None,
         max_duration=limit,
         levels_from=source.levels_from,
+        soak_for=None if source.soak_for_s is None else format_duration_literal(source.soak_for_s),
+        overrides=source.overrides,
     )
     return ("--inventory", source.inventory_path, *options.to_args())

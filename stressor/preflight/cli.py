@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stressor.common.options import output_option_with, pull_secret_option
+from stressor.common.options import output_option_with, overrides_option, pull_secret_option, soak_for_option
 from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
 from stressor.common.text import format_row
@@ -52,6 +52,8 @@ _print_note = partial(click.echo, err=True)
 )
 @click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
 @pull_secret_option
+@soak_for_option
+@overrides_option
 @click.option("--phases", metavar="NAME,NAME", help="Check only these phases of PHASEFILE.")
 @click.option("--only", multiple=True, metavar="NAME", help="Run only this check. Can be repeated.")
 @click.option(
@@ -71,6 +73,8 @@ def preflight(
     ssh_config: str | None,
     image: str | None,
     pull_secret: str | None,
+    soak_for: str | None,
+    overrides: tuple[str, ...],
     phases: str | None,
     only: tuple[str, ...],
     election_timeout: float | None,
@@ -106,6 +110,8 @@ def preflight(
         raise click.UsageError("--prepare needs every check: leave out --only, --script and --answers")
     if replace_cluster and (phasefile is not None or script or answers is not None):
         raise click.UsageError("--replace-cluster acts on the inventory: leave out PHASEFILE, --script and --answers")
+    if phasefile is None and (soak_for is not None or overrides):
+        raise click.UsageError("--for and --set need a phase file: add PHASEFILE, such as soak, to the command")
     if script:
         click.echo(json.dumps(build_audit_commands(audit.EXTRA_CHECKS), indent=1))
         return
@@ -114,7 +120,9 @@ def preflight(
         click.echo(render.render_audit_text(audited), nl=False)
         sys.exit(int(audited.exit_code))
     resolve = ResolveOptions(ssh_config, probes_logins=True)
-    options = PlanOptions(inventory, image, election_timeout_s=election_timeout, phases=phases, resolve=resolve)
+    options = PlanOptions(
+        inventory, image, election_timeout, phases, resolve=resolve, soak_for=soak_for, overrides=overrides
+    )
     argument = None if phasefile is None else format_phase_file_argument(phasefile)
     secret_args = ("--pull-secret", pull_secret) if pull_secret else ()
     invocation = Invocation(argument, (*options.to_args(), *secret_args), inventory, only)

@@ -5,7 +5,7 @@ from typing import Any
 
 import click
 
-from stressor.common.options import output_option, pull_secret_option
+from stressor.common.options import output_option, overrides_option, pull_secret_option, soak_for_option
 from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
 from stressor.config.settings import ELECTION_TIMEOUT_S
@@ -33,6 +33,8 @@ from stressor.plan.suites import PHASE_FILE
     type=Duration(),
     help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
+@soak_for_option
+@overrides_option
 @click.option("--phases", metavar="NAME,NAME", help="Run only these phases, in file order.")
 @click.option(
     "--max-duration", metavar="DURATION", help="Refuse to start if the worst case is longer than this, like 2h."
@@ -57,6 +59,7 @@ def run(detach: bool, **params: Any) -> None:
     \b
     Example:
       stressor run cpu --reason "kernel upgrade"
+      stressor run soak --for 8h
     """
     with announce_startup():
         from stressor.run.detach import run_detached

@@ -98,6 +98,8 @@ class RunOptions:
     output: str
     debug_hang_after: float | None
     pull_secret: str | None = None
+    soak_for: str | None = None
+    overrides: tuple[str, ...] = ()
     follows: str | None = None
     """The run that reserved this one as its follow-up."""
 
@@ -253,7 +255,14 @@ def _prepare_request(
     """Load, check and plan, without starting anything. Raises ConfigError, Refused or LockHeld."""
     reasons = parse_accept_options(options.accept)
     limits = (options.election_timeout, options.phases, options.max_duration)
-    plan_options = PlanOptions(options.inventory, options.image, *limits, options.levels_from)
+    plan_options = PlanOptions(
+        options.inventory,
+        options.image,
+        *limits,
+        options.levels_from,
+        soak_for=options.soak_for,
+        overrides=options.overrides,
+    )
     state_dir = get_state_dir(os.environ)
     source = load_plan_source(
         options.phasefile,
@@ -371,7 +380,13 @@ def _select_remaining_phases(options: RunOptions, source: PlanSource) -> tuple[P
 
 def _build_invocation(options: RunOptions) -> Invocation:
     """Collect the arguments that the next command must repeat if preflight refuses the run."""
-    shared = PlanOptions(image=options.image, election_timeout_s=options.election_timeout, phases=options.phases)
+    shared = PlanOptions(
+        image=options.image,
+        election_timeout_s=options.election_timeout,
+        phases=options.phases,
+        soak_for=options.soak_for,
+        overrides=options.overrides,
+    )
     given = {
         "--reason": options.reason,
         "--accept-unknown-storage": options.accept_unknown_storage,
