@@ -52,14 +52,19 @@ def sites(tmp_path: Path) -> Iterator[list[SimulatedHost]]:
             site.stop_all()
 
 
+def observe_stale_member(site: SimulatedHost, stale: ProcessInfo) -> MemberFacts:
+    server = int((site.folder / "apiserver.pid").read_text())
+    api_server = read_process_info(server) if is_alive(server) else None
+    socket = RuntimeSocket(str(site.folder / "c.sock"), served=False)
+    return site.build_facts(stale.pid, apiserver=api_server, client_files=CLIENT_FILES, runtime_socket=socket)
+
+
 def observe_host(site: SimulatedHost, stale: ProcessInfo) -> MemberFacts:
     """Build the facts that a diagnosis would collect: the stale etcd is stopped, and any new one is healthy."""
-    if is_alive(stale.pid):
-        server = int((site.folder / "apiserver.pid").read_text())
-        api_server = read_process_info(server) if is_alive(server) else None
-        socket = RuntimeSocket(str(site.folder / "c.sock"), served=False)
-        changes = {"apiserver": api_server, "client_files": CLIENT_FILES, "runtime_socket": socket}
-        return site.build_facts(stale.pid, **changes)
+    # A killed recovery's steps still finish on the other hosts, so a process can end while it is being read.
+    while is_alive(stale.pid):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            return observe_stale_member(site, stale)
     now = site.folder / "etcd.pid"
     # A kubelet may be about to write it.
     pid = now.read_text().strip() if now.exists() else ""
