@@ -44,10 +44,7 @@ def _evaluate_without_probe(phase: PhaseEvidence) -> ObjectiveResult:
         # The probe creates ConfigMaps first, so failing writes are a likely reason why it has no data (I11).
         reason = "the latency probe measured nothing, so it is unknown whether requests failed"
         return ObjectiveResult(reasons=(reason,))
-    text = "the latency probe was off, so only health checks were judged; failed reads and writes would not show"
-    advice = "run `stressor preflight` to see why it is off"
-    note = Finding(Verdict.PASS, text, advice, code="objective-not-judged")
-    return ObjectiveResult(findings=(note,), scope="judged on health checks only")
+    return ObjectiveResult(scope="judged on health checks only")
 
 
 def _report_missed_window(requests: RequestSummary, window: ObjectiveWindow) -> Finding:

@@ -160,7 +160,10 @@ def evaluate(step, changed=None):
 
 
 def test_result_names_the_parts_that_ran_and_those_left_out():
-    assert evaluate(plan_step()).measured == "stable over 180 s, with idle pods, network traffic, API load"
+    assert (
+        evaluate(plan_step()).measured
+        == "stable over 180 s, with idle pods, network traffic, API load, judged on health checks only"
+    )
     alone = evaluate(plan_step(nodes=NODES[:1]))
     assert (alone.verdict, "network" in alone.measured) == (Verdict.PASS, False)
     assert "soak-part-left-out" in [finding.code for finding in alone.findings]

@@ -28,7 +28,7 @@ def build_probed_soak(growth, verb=ProbeVerb.WRITE, *changed):
     [
         (1.0, Verdict.PASS, None),
         (1.4, Verdict.PASS, "latency-drift-minor"),
-        (1.84, Verdict.UNKNOWN, None),
+        (1.84, Verdict.PASS, "latency-drift-undecided"),
         (4.0, Verdict.FAIL, "latency-drift"),
     ],
 )
@@ -38,6 +38,10 @@ def test_verdict_follows_the_interval_of_the_drift(growth, verdict, code):
     assert (result.verdict, drift_codes) == (verdict, [code] if code else [])
     _, ratio = (entry for entry in result.measurements if entry.name == "probe_write_drift_ratio")
     assert ratio.low < growth ** (2 / 3) < ratio.high
+
+
+def test_undecided_drift_of_a_stored_run_stays_inconclusive():
+    assert evaluate_phase(replace(build_probed_soak(1.84), has_objective_rules=False)).verdict is Verdict.UNKNOWN
 
 
 def test_reads_are_used_where_the_probe_does_not_write():
@@ -56,7 +60,8 @@ def test_i4_probe_that_fell_silent_is_inconclusive():
     kept = [window for window in evidence.probe if window.server == "n1" or window.to_s < HELD.to_s - 50]
     result = evaluate_phase(replace(evidence, probe=kept))
     assert result.verdict is Verdict.UNKNOWN
-    assert result.reasons[0].startswith("writes through n2: the probe has too few answers")
+    assert "the probe could not send 312 of 1,100 writes to n2" in result.reasons[0]
+    assert result.reasons[1].startswith("writes through n2: the probe has too few answers")
 
 
 def test_curve_has_the_latency_by_seconds_into_the_soak():

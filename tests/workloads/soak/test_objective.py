@@ -1,0 +1,82 @@
+"""The verdict of a soak, and of other phases, on planted request failures."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.model import Objective, ProbeVerb, Verdict
+from stressor.objective.render import describe_windows
+from stressor.workloads.base.analysis import TimeWindow
+from stressor.workloads.registry import evaluate_phase
+from tests.objective.requests import ERROR, SILENT, SKIPPED, TIMEOUT, plant, record_requests
+from tests.workloads.soak.test_analysis import END_S, HELD, build_soak
+
+
+def evaluate(get_result, verbs=(ProbeVerb.WRITE,), **changes):
+    return evaluate_phase(replace(build_soak(), probe=record_requests(get_result, END_S, verbs=verbs), **changes))
+
+
+def list_failures(result):
+    return [finding.code for finding in result.findings if finding.severity is Verdict.FAIL]
+
+
+def fail_every_twentieth(server, at_s):
+    return ERROR if server == "n2" and int(6 * at_s) % 20 == 0 else None
+
+
+@pytest.mark.parametrize(
+    ("get_result", "verdict", "codes"),
+    [
+        (lambda *_: None, Verdict.PASS, []),
+        (lambda *_: 0.4, Verdict.PASS, []),
+        (plant(ERROR, 100, 1), Verdict.PASS, []),
+        (plant(ERROR, 100, 2), Verdict.FAIL, ["objective-missed"]),
+        (fail_every_twentieth, Verdict.FAIL, ["objective-missed"]),
+        (plant(TIMEOUT, 100, 40), Verdict.FAIL, ["api-outage", "objective-missed"]),
+        (plant(TIMEOUT, HELD.to_s, 11), Verdict.FAIL, ["api-outage"]),
+        (plant(TIMEOUT, 1, 11), Verdict.UNKNOWN, []),
+        (plant(SKIPPED, 100, 12), Verdict.UNKNOWN, []),
+        (plant(SILENT, 100, 12), Verdict.UNKNOWN, []),
+        (plant(SILENT, 5, END_S), Verdict.UNKNOWN, []),
+    ],
+)
+def test_i12_soak_is_judged_by_its_requests(get_result, verdict, codes):
+    result = evaluate(get_result)
+    assert (result.verdict, list_failures(result)) == (verdict, codes)
+
+
+def test_one_bad_window_fails_a_soak_that_meets_the_objective_on_average():
+    soak = build_soak()
+    step = replace(soak.steps[0], held=TimeWindow(30, 1230))
+    result = evaluate_phase(replace(soak, steps=(step,), after=None, probe=record_requests(plant(ERROR, 700, 4), 1230)))
+    assert list_failures(result) == ["objective-missed"]
+    assert [window.verdict for window in result.requests.windows] == ["pass", "pass", "fail", "pass"]
+    assert describe_windows(result.requests) == "3 of 4 windows met the objective"
+
+
+def test_objective_is_configurable():
+    assert evaluate(fail_every_twentieth, objective=Objective(share=0.9)).verdict is Verdict.PASS
+    assert evaluate(lambda *_: 0.4, objective=Objective(within_s=0.3)).verdict is Verdict.FAIL
+
+
+@pytest.mark.parametrize(("length_s", "verdict"), [(0, Verdict.PASS), (5, Verdict.FAIL)])
+def test_i12_read_only_probe_judges_reads_and_says_so(length_s, verdict):
+    result = evaluate(plant(ERROR, 100, length_s), (ProbeVerb.GET, ProbeVerb.LIST))
+    assert result.verdict is verdict
+    assert "judged on reads only" in result.measured
+
+
+def test_i11_planned_probe_without_data_prevents_a_pass():
+    assert evaluate_phase(replace(build_soak(), is_probe_planned=True)).verdict is Verdict.UNKNOWN
+
+
+def test_stored_run_shows_its_outage_and_keeps_its_verdict():
+    result = evaluate(plant(TIMEOUT, 100, 40), has_objective_rules=False)
+    assert result.verdict is Verdict.PASS
+    assert [(period.server, period.outage_s) for period in result.requests.periods] == [("n2", 40)]
+
+
+@pytest.mark.parametrize(("length_s", "verdict"), [(8, Verdict.PASS), (10, Verdict.FAIL)])
+def test_i12_outage_fails_a_phase_of_any_kind(length_s, verdict):
+    result = evaluate(plant(ERROR, 100.4, length_s), kind="other")
+    assert (result.verdict, result.requests.periods[0].failed) == (verdict, 6 * length_s)
