@@ -75,9 +75,19 @@ class CurvePoint:
     high_s: float | None = None
 
 
+@wire.names("series load missed")
+@dataclass(frozen=True, slots=True)
+class CurveGap:
+    """A load that no line of a curve may cross: `missed` requests failed or were slow, or the latency is unknown."""
+
+    series: str
+    load: float
+    missed: int = 0
+
+
 @wire.names(
     "phase kind verdict measured limit binds confidence figures reasons findings capacity? curve?",
-    "requests? events? soak?",
+    "requests? events? soak? curve_gaps?",
 )
 @dataclass(frozen=True, slots=True)
 class PhaseResult:
@@ -103,3 +113,4 @@ class PhaseResult:
     requests: RequestSummary | None = None
     events: tuple[TimelineEvent, ...] = ()
     soak: SoakSummary | None = None
+    curve_gaps: tuple[CurveGap, ...] = ()

@@ -9,7 +9,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from stressor.common.request_results import RequestSummary
-from stressor.common.results import Capacity, CurvePoint, Finding, Measurement, PhaseResult
+from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, Measurement, PhaseResult
 from stressor.common.soak_results import SoakSummary, TimelineEvent
 from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
@@ -170,6 +170,7 @@ def parse_recovery_end(begun: RecoveryFact, data: RecordData) -> RecoveryFact:
 def parse_phase_result(data: RecordData) -> PhaseResult:
     """Parse a phase result from a journal or a JSON report."""
     events = [_try_decode(TimelineEvent, event) for event in get_mappings(data, "events")]
+    gaps = [_try_decode(CurveGap, gap) for gap in get_mappings(data, "curve_gaps")]
     return PhaseResult(
         phase=get_text(data, "phase"),
         kind=get_text(data, "kind"),
@@ -186,6 +187,7 @@ def parse_phase_result(data: RecordData) -> PhaseResult:
         requests=_try_decode(RequestSummary, get_mapping(data, "requests")),
         events=tuple(event for event in events if event is not None),
         soak=_try_decode(SoakSummary, get_mapping(data, "soak")),
+        curve_gaps=tuple(gap for gap in gaps if gap is not None),
     )
 
 

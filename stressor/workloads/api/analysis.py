@@ -122,6 +122,7 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
         ),
         capacity=bounds.build_capacity("API requests", "requests/s", scope) if not reasons else None,
         curve=capacity.build_curve(phase, bounds) if len(bounds.results) > 1 else (),
+        curve_gaps=capacity.find_curve_gaps(phase, bounds) if len(bounds.results) > 1 else (),
     )
 
 

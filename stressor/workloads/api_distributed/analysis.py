@@ -106,6 +106,7 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
         findings=sort_findings((*findings, *ready.findings)),
         capacity=bounds.build_capacity("API reads", "requests/s", "on all API servers together"),
         curve=capacity.build_curve(phase, bounds) if len(bounds.results) > 1 else (),
+        curve_gaps=capacity.find_curve_gaps(phase, bounds) if len(bounds.results) > 1 else (),
     )
 
 

@@ -5,8 +5,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate, takewhile
 
-from stressor.common.results import Capacity, CurvePoint, Finding
+from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding
 from stressor.model import RampStopReason, Verdict
+from stressor.objective.misses import count_misses
 from stressor.stats.knee import SLO_RATIO, LoadFormatter, interpolate_crossing
 from stressor.stats.sequential import LatencyComparison, LatencyDecision, estimate_median
 from stressor.workloads.base.analysis import READYZ_LATENCY_SIGNAL, PhaseEvidence, TimeWindow
@@ -186,13 +187,30 @@ def _find_crossing(bounds: CapacityRange, server: ProbedServer, positions: Itera
 
 def build_curve(phase: PhaseEvidence, bounds: CapacityRange) -> tuple[CurvePoint, ...]:
     """Return each server's median latency without load and at each level, except where most requests failed."""
-    levels = [(0.0, (phase.before,)), *((result.level.load, result.level.spans) for result in bounds.results)]
     return tuple(
         point
         for server in bounds.servers
-        for load, spans in levels
+        for load, spans in _list_curve_levels(phase, bounds)
         for point in build_curve_point(server.name, load, server, spans)
     )
+
+
+def find_curve_gaps(phase: PhaseEvidence, bounds: CapacityRange) -> tuple[CurveGap, ...]:
+    """Return the levels at which a server missed requests or has no point on the curve."""
+    gaps = []
+    for server in bounds.servers:
+        for load, spans in _list_curve_levels(phase, bounds):
+            counts = [count_misses(window, phase.objective) for window in server.get_windows(*spans)]
+            missed = sum(count.failed + count.slow for count in counts)
+            has_point = any(build_curve_point(server.name, load, server, spans))
+            # A suite may have no baseline, so a curve without an idle point has no gap there.
+            if missed or (load > 0 and not has_point):
+                gaps.append(CurveGap(server.name, load, missed))
+    return tuple(gaps)
+
+
+def _list_curve_levels(phase: PhaseEvidence, bounds: CapacityRange) -> list[tuple[float, Sequence[TimeWindow | None]]]:
+    return [(0.0, (phase.before,)), *((result.level.load, result.level.spans) for result in bounds.results)]
 
 
 def build_curve_point(

@@ -227,6 +227,12 @@ def get_ramp_latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]
     return tuple(sorted((float(matched[1]), value) for matched, value in matches if matched and value is not None))
 
 
+def list_unmeasured_cores(result: PhaseResult) -> list[float]:
+    """Return the busy cores of a ramp's levels whose client latency is unknown."""
+    unknown = [measurement.name for measurement in result.measurements if measurement.value is None]
+    return [float(matched[1]) for matched in map(_LATENCY_AT.fullmatch, unknown) if matched]
+
+
 def is_ramp_result(result: PhaseResult) -> bool:
     """Return whether a CPU phase was evaluated as a ramp, whatever the outcome."""
     return result.measured.startswith(("knee", "no knee ")) or any(

@@ -54,6 +54,7 @@ def evaluate_probed_ramp(phase: PhaseEvidence, servers: Sequence[ProbedServer]) 
         ),
         capacity=None if doubts else _build_capacity(phase, bounds),
         curve=capacity.build_curve(phase, bounds),
+        curve_gaps=capacity.find_curve_gaps(phase, bounds),
     )
 
 

@@ -25,6 +25,7 @@ from stressor.workloads.density.levels import (
     build_curve,
     evaluate_levels,
     find_capacity,
+    find_curve_gaps,
     get_ramp_limit_s,
 )
 from stressor.workloads.density.timeline import WATCH_STATUS_TOPIC
@@ -62,6 +63,7 @@ def evaluate_density_phase(phase: PhaseEvidence) -> PhaseResult:
         findings=sort_findings((*result.findings, *notes)),
         capacity=capacity,
         curve=tuple(build_curve(levels)),
+        curve_gaps=tuple(find_curve_gaps(levels)),
     )
 
 

@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from stressor.common.results import Capacity, CurvePoint, Finding, PhaseResult
+from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, PhaseResult
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
@@ -188,6 +188,15 @@ def find_capacity(levels: Sequence[DensityLevel]) -> Capacity | None:
         available=min((float(pods) for pods, _ in room), default=None),
         limited_by="" if exceeded is None else exceeded.limited_by,
     )
+
+
+def find_curve_gaps(levels: Sequence[DensityLevel]) -> Iterator[CurveGap]:
+    """Yield the levels that a line of the curve has no point for."""
+    drawn = {(point.series, point.load) for point in build_curve(levels)}
+    for series in sorted({series for series, _ in drawn}):
+        for level in levels:
+            if (series, level.pods) not in drawn:
+                yield CurveGap(series, float(level.pods))
 
 
 def build_curve(levels: Sequence[DensityLevel]) -> Iterator[CurvePoint]:

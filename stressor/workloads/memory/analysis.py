@@ -58,6 +58,7 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
         findings=sort_findings((*_collect_findings(phase, exhaustions, result.slowdowns), *result.findings, *notes)),
         capacity=None if result.reasons else bounds.build_capacity("memory", "bytes", scope, available),
         curve=capacity.build_curve(phase, bounds) if len(bounds.results) > 1 else (),
+        curve_gaps=capacity.find_curve_gaps(phase, bounds) if len(bounds.results) > 1 else (),
     )
 
 
