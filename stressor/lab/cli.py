@@ -189,7 +189,7 @@ def show_status(output: str) -> None:
 @click.option(
     "--ms",
     type=Duration(click.FloatRange(0, 60_000), "ms"),
-    help="Flush latency for `spindle`, in milliseconds or like 1s.",
+    help="Time for `spindle`, `delay` or `outage`, in milliseconds or like 1s.",
 )
 @click.option("--frozen", is_flag=True, help="Suspend the component (SIGSTOP) instead of killing it.")
 @click.option("--processes", type=click.IntRange(0, 50_000), help="Sleeping processes for `crowd` (default: 2000).")
@@ -219,6 +219,10 @@ def break_lab(
     lock NODE        restart the member while another process locks its db
     podstart NODE    each pod's network setup takes 1 s longer
     crowd NODE       add sleeping processes and mounts, as on a full node
+    webhook NODE     writes through this API server hang in a webhook
+    errors NODE      5% of its writes fail with HTTP 500
+    delay NODE       each of its writes takes 2 s longer, or --ms N
+    outage NODE      all its writes fail for 15 s, or --ms N
     quorum-loss      shared-disk load causes a lasting quorum loss (takes 5 s)
     incident-003     the same as quorum-loss
     """

@@ -27,3 +27,7 @@ class LabFault(StrEnum):
     LOCK = "lock"
     PODSTART = "podstart"
     CROWD = "crowd"
+    WEBHOOK = "webhook"
+    ERRORS = "errors"
+    DELAY = "delay"
+    OUTAGE = "outage"

@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from stressor import wire
 from stressor.common.polling import poll_while
-from stressor.lab import cgroups, components, crowd, network, slow_disk
+from stressor.lab import cgroups, components, crowd, network, slow_disk, write_faults
 from stressor.lab import host as lab_host
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError, LabRefused
@@ -374,6 +374,8 @@ def _revert_fault(lab: RunningLab, entry: ActiveFault) -> None:
         components.resume_processes(entry.processes)
     elif entry.fault in _COMPONENT_FAULTS:
         _get_node(lab, entry).start_component(Component(entry.fault))
+    elif entry.fault in write_faults.WRITE_FAULTS:
+        write_faults.remove_webhook(lab.state, lab.paths, entry.fault)
     elif entry.fault is LabFault.CROWD:
         crowd.remove_crowd(_get_node(lab, entry))
     else:
@@ -398,6 +400,16 @@ def _crowd_hosts(lab: RunningLab, hosts: tuple[LabHost, ...], size: crowd.CrowdS
         crowd.add_crowd(_get_node(lab, entry), size)
 
 
+def _disturb_writes(lab: RunningLab, fault: LabFault, name: str | None, time_ms: float | None) -> None:
+    rule = write_faults.build_rule(fault, select_fault_targets(lab, fault, name), time_ms)
+    active = load_active_faults(lab.paths.faults_file)
+    others = tuple(entry for entry in active if entry.fault is not fault)
+    _save_active_faults(lab.paths.faults_file, (*others, ActiveFault(fault, name or "")))
+    if others != active:
+        write_faults.remove_webhook(lab.state, lab.paths, fault)
+    write_faults.add_webhook(lab.state, lab.paths, fault, rule)
+
+
 def inject_fault(
     lab: RunningLab,
     fault: LabFault,
@@ -409,13 +421,16 @@ def inject_fault(
 ) -> None:
     """Inject `fault` on the hosts selected by `name`, skipping those that already have it.
 
-    `frozen` suspends a component instead of killing it. A crowd replaces an earlier one. Raises LabRefused for bad
-    arguments, or LabError.
+    `frozen` suspends a component instead of killing it. A crowd or a write fault replaces an earlier one. Raises
+    LabRefused for bad arguments, or LabError.
     """
     if frozen and fault not in _COMPONENT_FAULTS:
         raise LabRefused(f"--frozen applies to {', '.join(sorted(_COMPONENT_FAULTS))}, not to {fault}")
     if fault is LabFault.CROWD:
         _crowd_hosts(lab, select_fault_targets(lab, fault, name), crowd_size or crowd.CrowdSize())
+        return
+    if fault in write_faults.WRITE_FAULTS:
+        _disturb_writes(lab, fault, name, delay_ms)
         return
     path = lab.paths.faults_file
     active = load_active_faults(path)
@@ -444,6 +459,8 @@ def _get_heal_priority(entry: ActiveFault) -> int:
         *(LabFault.FSFREEZE, LabFault.FREEZE, LabFault.CUT, LabFault.SPINDLE, LabFault.DISKHANG),
         *(LabFault.PARTITION, LabFault.TWIN, LabFault.LOCK, LabFault.LOGPIPE),
     )
+    if entry.fault in write_faults.WRITE_FAULTS:
+        return len(order) + 1  # Removing a webhook needs the API.
     return order.index(entry.fault) if entry.fault in order else len(order)
 
 

@@ -1,0 +1,81 @@
+"""An admission webhook that delays or rejects writes. `lab.write_faults` runs it as a process."""
+
+import itertools
+import json
+import ssl
+import sys
+import time
+from contextlib import suppress
+from http import HTTPStatus
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from typing import NamedTuple
+
+
+class WriteRule(NamedTuple):
+    """What happens to writes through the API servers at `addresses`.
+
+    Each takes `delay_s` longer, and every `reject_every`th fails (0: none). It ends `for_s` after the first write.
+    """
+
+    addresses: list[str]
+    delay_s: float = 0.0
+    reject_every: int = 0
+    for_s: float | None = None
+
+
+class WebhookServer(ThreadingHTTPServer):
+    request_queue_size = 256
+
+    def __init__(self, address: tuple[str, int], key_pair: Path, rule: WriteRule) -> None:
+        super().__init__(address, _ReviewHandler)
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(key_pair)
+        # Each connection's thread makes the handshake, so that none waits for another.
+        self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
+        self._rule = rule
+        self._counters = {source: itertools.count(1) for source in rule.addresses}
+        self._first_write_s: float | None = None
+
+    def review_write(self, source: str) -> bool:
+        """Apply the rule's delay, and return whether the write is allowed."""
+        rule, now_s = self._rule, time.monotonic()
+        if source not in rule.addresses:
+            return True
+        if self._first_write_s is None:
+            self._first_write_s = now_s
+        if rule.for_s is not None and now_s - self._first_write_s >= rule.for_s:
+            return True
+        time.sleep(rule.delay_s)
+        return not rule.reject_every or next(self._counters[source]) % rule.reject_every != 0
+
+
+class _ReviewHandler(BaseHTTPRequestHandler):
+    server: WebhookServer
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def handle(self) -> None:
+        # An API server closes the connection when its own client gives up.
+        with suppress(OSError):
+            super().handle()
+
+    def do_POST(self) -> None:
+        review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+        is_allowed = self.server.review_write(self.client_address[0])
+        review["response"] = {"uid": review.pop("request")["uid"], "allowed": is_allowed}
+        if not is_allowed:
+            review["response"]["status"] = {"code": HTTPStatus.INTERNAL_SERVER_ERROR, "message": "lab fault"}
+        body = json.dumps(review).encode()
+        self.send_response_only(HTTPStatus.OK)
+        self.send_header("Content-Type", "application/json")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+if __name__ == "__main__":
+    listen_address, key_pair_file, port_file, rule_json = sys.argv[1:]
+    webhook = WebhookServer((listen_address, 0), Path(key_pair_file), WriteRule(*json.loads(rule_json)))
+    Path(port_file).write_text(str(webhook.server_address[1]))
+    webhook.serve_forever()

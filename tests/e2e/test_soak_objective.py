@@ -1,0 +1,108 @@
+"""A soak's objective on the stock lab, against write faults whose server, start and length are known."""
+
+import json
+import time
+from contextlib import contextmanager
+
+import pytest
+
+from tests.e2e.access import start_stock_lab
+
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(400, func_only=True)]
+
+SERVERS, WORKERS = ["cp-a", "cp-b", "cp-c"], ("worker-a", "worker-b")
+TOLERANCE_S = 3.0
+WARM_UP_S = 5.0
+
+
+@pytest.fixture(scope="module")
+def stock():
+    return start_stock_lab()
+
+
+@contextmanager
+def run_soak(lab, folder, hold_s):
+    """Yield the built-in soak once its hold has begun."""
+    options = ("--for", f"{hold_s}s", "--set", "soak.cool_down=3s")
+    run = lab.start("soak", *options, log=folder / "soak.log", nodes=WORKERS)
+    try:
+        run.wait_loading(90.0)
+        time.sleep(WARM_UP_S)
+        yield run
+    finally:
+        lab.heal()
+        run.clean_up()
+
+
+def change_lab(lab, *argv):
+    """Return the time of the change, which is the command's last act."""
+    done = lab.stressor("lab", *argv)
+    assert done.returncode == 0, done.stderr
+    return time.time()
+
+
+def read_phase(lab, run, exit_code):
+    assert run.wait_for_exit(180.0) == exit_code, run.read_output()
+    text = lab.stressor("report", run.name).stdout
+    print(text)
+    assert len(text.splitlines()) <= 40
+    (phase,) = json.loads(lab.stressor("report", run.name, "-o", "json").stdout)["phases"]
+    return phase
+
+
+def check_misses(phase, servers, from_unix_s, to_unix_s, tolerance_s=TOLERANCE_S):
+    """Check that exactly these servers missed the objective, at this time. Return their periods."""
+    assert "objective-missed" in [finding["code"] for finding in phase["findings"]]
+    totals = phase["requests"]["servers"]
+    assert [total["server"] for total in totals if total["failed"] + total["slow"] > total["sent"] / 100] == servers
+    periods = [period for period in phase["requests"]["periods"] if period["type"] == "writes"]
+    periods = [period for period in periods if period["server"] in servers]
+    for server in servers:
+        start_error_s = min(period["from_unix_s"] for period in periods if period["server"] == server) - from_unix_s
+        end_error_s = max(period["to_unix_s"] for period in periods if period["server"] == server) - to_unix_s
+        print(f"{server}: start off by {start_error_s:.1f} s, end by {end_error_s:.1f} s")
+        assert max(abs(start_error_s), abs(end_error_s)) <= tolerance_s, periods
+    return periods
+
+
+@pytest.mark.ci
+def test_i12_outage_near_the_end_fails_the_soak(stock, tmp_path):
+    with run_soak(stock, tmp_path, 25) as run:
+        from_unix_s = change_lab(stock, "break", "outage", "cp-c")
+        phase = read_phase(stock, run, 7)
+    (period,) = check_misses(phase, ["cp-c"], from_unix_s, from_unix_s + 15)
+    assert "500" in period["first_error"]
+    assert "api-outage" in [finding["code"] for finding in phase["findings"]]
+
+
+@pytest.mark.parametrize(("fault", "target", "servers"), [("webhook", "all", SERVERS), ("delay", "cp-b", ["cp-b"])])
+def test_slow_writes_fail_the_soak(stock, tmp_path, fault, target, servers):
+    with run_soak(stock, tmp_path, 40) as run:
+        from_unix_s = change_lab(stock, "break", fault, target)
+        time.sleep(20)
+        to_unix_s = change_lab(stock, "heal")
+        phase = read_phase(stock, run, 7)
+    for period in check_misses(phase, servers, from_unix_s, to_unix_s):
+        assert period["slow"] > 0.75 * period["sent"]
+
+
+def test_errors_on_five_percent_of_writes_fail_the_soak(stock, tmp_path):
+    with run_soak(stock, tmp_path, 50) as run:
+        from_unix_s = change_lab(stock, "break", "errors", "all")
+        time.sleep(40)
+        to_unix_s = change_lab(stock, "heal")
+        phase = read_phase(stock, run, 7)
+    # One write in twenty fails, and the first or last such write may be another client's.
+    between_errors_s = 20 / 6
+    periods = check_misses(phase, SERVERS, from_unix_s, to_unix_s, TOLERANCE_S + 2 * between_errors_s)
+    share = sum(period["failed"] for period in periods) / sum(period["sent"] for period in periods)
+    assert share == pytest.approx(0.05, abs=0.015)
+
+
+def test_constant_delay_within_the_objective_passes(stock, tmp_path):
+    change_lab(stock, "break", "delay", "all", "--ms", "400")
+    with run_soak(stock, tmp_path, 60) as run:
+        phase = read_phase(stock, run, 0)
+    for total in phase["requests"]["servers"]:
+        assert 0.4 < total["p50_s"] < 0.6
+        assert total["unknown"] == 0
