@@ -13,6 +13,7 @@ from itertools import groupby
 from stressor.common.text import format_signal_value
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.thresholds import STALE_PERIODS
+from stressor.journal.digest import JournalDigest
 from stressor.journal.records import JournalRecord
 from stressor.model import Comparison, Gate, Plan
 from stressor.report.model import BreachFact, StopFact
@@ -72,7 +73,7 @@ class StepBand:
 
 @dataclass(frozen=True, slots=True)
 class Bucket:
-    """`after_gap` means that the signal was stale before a reading, so no line leads here (I4)."""
+    """`after_gap` means that the reading before failed or was stale, so no line leads here (I4)."""
 
     low: float
     high: float
@@ -102,6 +103,15 @@ class Timeline:
             if not record.kind.startswith("note."):
                 self.end_s = max(self.end_s, record.t)
             self._apply_record(record)
+
+    def apply_digest(self, digest: JournalDigest) -> None:
+        """Take a whole run from its digest, so that the journal's rows are not read again."""
+        self.apply_records(digest.records)
+        self.end_s = max(self.end_s, digest.end_s)
+        for (signal, source), readings in digest.series.items():
+            for at_s, value in zip(readings.at_s, readings[:], strict=True):
+                self._add_reading(signal, source, at_s, value)
+        self.marks.sort(key=lambda mark: mark.at_s)
 
     @property
     def phases(self) -> tuple[StepBand, ...]:
@@ -144,12 +154,17 @@ class Timeline:
             self.bands[-1] = StepBand(self.bands[-1].phase, self.bands[-1].from_s, at_s)
 
     def _add_sample(self, record: JournalRecord) -> None:
-        sample, at_s = get_mapping(record.data, "sample"), max(0.0, record.t)
-        signal, source = get_text(sample, "signal"), get_text(sample, "source")
+        sample = get_mapping(record.data, "sample")
+        self._add_reading(get_text(sample, "signal"), get_text(sample, "source"), record.t, get_number(sample, "value"))
+
+    def _add_reading(self, signal: str, source: str, at_s: float, value: float | None) -> None:
+        at_s = max(0.0, at_s)
         while at_s >= self.bucket_s * MAX_BUCKETS:
             self._double_bucket_size()
         buckets = self.series.setdefault(signal, {}).setdefault(source, {})
-        if (value := get_number(sample, "value")) is None:
+        if value is None:
+            # The next value then counts as late, so no line crosses the failed reading (I4).
+            self._last_value_s[signal, source] = -math.inf
             return
         since_s = at_s - self._last_value_s.get((signal, source), at_s)
         gap = since_s > STALE_PERIODS * self.plan.periods_s.get(signal, DEFAULT_PERIOD_S)
@@ -160,7 +175,7 @@ class Timeline:
 
     def _mark_leader_change(self, at_s: float, source: str) -> None:
         earlier = (mark.at_s for mark in self.marks if mark.kind is MarkKind.LEADER)
-        if all(at_s - earlier_s > SAME_LEADER_CHANGE_S for earlier_s in earlier):
+        if all(abs(at_s - earlier_s) > SAME_LEADER_CHANGE_S for earlier_s in earlier):
             self.marks.append(TimelineMark(at_s, MarkKind.LEADER, f"etcd on {source} reports a new leader"))
 
     def _double_bucket_size(self) -> None:

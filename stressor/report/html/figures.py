@@ -3,14 +3,17 @@
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
+from itertools import pairwise
 
-from stressor.common.results import Capacity, CurvePoint, Measurement, PhaseResult
-from stressor.common.text import format_compact, format_elapsed, format_signal_value
+from stressor.common.results import Capacity, CurveGap, CurvePoint, Measurement, PhaseResult
+from stressor.common.text import format_compact, format_elapsed, format_name_list, format_signal_value
 from stressor.common.units import format_duration, format_number
 from stressor.report.capacity import describe_capacity, format_amount
+from stressor.report.html.misses import build_miss_marks, has_miss_between, select_judged_periods
 from stressor.report.html.plots import Axis, Bar, BarChart, LineChart, Marker, Point, build_axis, build_time_axis
 from stressor.stats.knee import SLO_RATIO
-from stressor.workloads.cpu.analysis import KNEE_CORES, get_ramp_latencies_s
+from stressor.workloads.cpu.analysis import KNEE_CORES, get_ramp_latencies_s, list_unmeasured_cores
 from stressor.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
 
 _CONTRAST = re.compile(r"(without_load_)?(\w+)_against_(\w+)_ratio")
@@ -28,6 +31,8 @@ _FSYNC = re.compile(r"fsync_(p50|p95|p99|max)_s")
 _PATHS = {"host": "node network (underlay)", "pod": "pod network (overlay)"}
 _PRECISION_NOTE = "Thin lines are the timing's precision."
 _INTERVAL_NOTE = "Thin lines are 95 % intervals."
+_MAX_SPACING_RATIO = 1.5
+"""Points of a drift curve that are further apart than usual by this factor have a missing point between them."""
 
 
 def format_measurement(measurement: Measurement, value: float | None) -> str:
@@ -45,17 +50,21 @@ def build_phase_charts(phase: PhaseResult) -> list[LineChart | BarChart]:
 
 
 def _build_curve_chart(phase: PhaseResult) -> LineChart | None:
-    curve, capacity = (phase.curve, phase.capacity) if phase.curve else _read_readyz_ramp(phase)
-    if len({point.load for point in curve}) < 2:
-        return None
     if phase.kind.startswith("soak"):
-        x, y = build_time_axis(max(point.load for point in curve)), _get_highest_s(curve, None)
-        lines = _group_lines(curve, format_elapsed)
-        caption = "A line that keeps rising is drift."
-        return LineChart("Latency over the soak", caption, "time under load", x, build_axis(y, format_duration), lines)
+        return _build_drift_chart(phase)
+    if not phase.curve:
+        phase = _read_readyz_ramp(phase)
+    curve, capacity, gaps = phase.curve, phase.capacity, phase.curve_gaps
+    loads = {point.load for point in curve} | {gap.load for gap in gaps}
+    if not curve or len(loads) < 2:
+        return None
+
+    def has_gap(previous: CurvePoint, point: CurvePoint) -> bool:
+        return any(gap.series == point.series and previous.load <= gap.load <= point.load for gap in gaps)
+
     unit = capacity.unit if capacity else ""
     limit, band = _find_latency_limit(phase, curve), _build_knee_band(capacity)
-    right = max(band.value if band else 0.0, *(point.load for point in curve))
+    right = max(band.value if band else 0.0, *loads)
     scale = 1024.0 ** (max(0, int(right).bit_length() - 1) // 10) if unit == "bytes" else 1.0
     x = build_axis(right, (lambda load: format_amount(load, unit)) if unit == "bytes" else format_compact, scale)
     is_startup = phase.kind == "density"
@@ -66,27 +75,86 @@ def _build_curve_chart(phase: PhaseResult) -> LineChart | None:
         x_label=f"{'memory' if unit == 'bytes' else unit} {capacity.scope}" if capacity else "load",
         x=x,
         y=build_axis(_get_highest_s(curve, limit), format_duration),
-        lines=_group_lines(curve, lambda load: format_amount(load, unit)),
+        lines=_group_lines(curve, lambda load: format_amount(load, unit), has_gap),
         limit=limit,
         band=band,
+        crosses=_build_crosses(gaps, unit),
     )
 
 
-def _read_readyz_ramp(phase: PhaseResult) -> tuple[tuple[CurvePoint, ...], Capacity]:
+def _build_crosses(gaps: Sequence[CurveGap], unit: str) -> tuple[Marker, ...]:
+    """Return one mark for each load with a gap."""
+    crosses = []
+    for load in sorted({gap.load for gap in gaps}):
+        missed = [gap for gap in gaps if gap.load == load and gap.missed]
+        unknown = {gap.series for gap in gaps if gap.load == load and not gap.missed}
+        problems = []
+        if missed:
+            servers = format_name_list(sorted({gap.series for gap in missed}))
+            problems.append(f"{sum(gap.missed for gap in missed):,} failed or slow on {servers}")
+        if unknown:
+            problems.append(f"no result for {format_name_list(sorted(unknown))}")
+        crosses.append(Marker(load, f"at {format_amount(load, unit)}: {'; '.join(problems)}"))
+    return tuple(crosses)
+
+
+def _build_drift_chart(phase: PhaseResult) -> LineChart | None:
+    """The curve of a resumed soak covers its last run, and counts seconds from that run's first hold."""
+    times_s = sorted({point.load for point in phase.curve})
+    if len(times_s) < 2:
+        return None
+    # Each point is in the middle of an equal span, so the first is at half the usual spacing or later.
+    spacing_s = min(later - earlier for earlier, later in pairwise(times_s))
+    if times_s[0] > 0:
+        spacing_s = min(spacing_s, 2 * times_s[0])
+    segments = phase.soak.segments if phase.soak else ()
+    holds = [segment for segment in segments if segment.run == segments[-1].run and segment.length_s]
+    requests = phase.requests if holds else None
+    from_unix_s = holds[0].from_unix_s if holds else 0.0
+
+    def has_gap(previous: CurvePoint, point: CurvePoint) -> bool:
+        if point.load - previous.load > _MAX_SPACING_RATIO * spacing_s:
+            return True
+        periods = select_judged_periods(requests, point.series)
+        return has_miss_between(periods, from_unix_s + previous.load, from_unix_s + point.load)
+
+    # The axis runs to the end of the hold: an outage in the last minute leaves no point there.
+    x = build_time_axis(max(times_s[-1], holds[-1].to_unix_s - from_unix_s if holds else 0.0))
+    is_resumed = len({segment.run for segment in segments}) > 1
+    return LineChart(
+        title="Latency over the soak",
+        caption="Median by API server. A line that keeps rising is drift.",
+        x_label=f"time under load in run {segments[-1].run}" if is_resumed else "time under load",
+        x=x,
+        y=build_axis(_get_highest_s(phase.curve, None), format_duration),
+        lines=_group_lines(phase.curve, format_elapsed, has_gap),
+        misses=build_miss_marks(requests.periods if requests else (), from_unix_s, x.end),
+    )
+
+
+def _read_readyz_ramp(phase: PhaseResult) -> PhaseResult:
     """Without the latency probe, a CPU ramp has its curve and its knee only as measurements."""
-    curve = tuple(CurvePoint("slowest API server, /readyz", *point) for point in get_ramp_latencies_s(phase))
+    series = "slowest API server, /readyz"
     knee = next((item for item in phase.measurements if item.name == KNEE_CORES and item.value), None)
     bounds = (knee.low, knee.value) if knee else (None, None)
-    return curve, phase.capacity or Capacity("CPU", "cores", "per node", *bounds)
+    return replace(
+        phase,
+        curve=tuple(CurvePoint(series, *point) for point in get_ramp_latencies_s(phase)),
+        curve_gaps=tuple(CurveGap(series, cores) for cores in list_unmeasured_cores(phase)),
+        capacity=phase.capacity or Capacity("CPU", "cores", "per node", *bounds),
+    )
 
 
 def _group_lines(
-    curve: Sequence[CurvePoint], format_load: Callable[[float], str]
+    curve: Sequence[CurvePoint], format_load: Callable[[float], str], has_gap: Callable[[CurvePoint, CurvePoint], bool]
 ) -> tuple[tuple[str, tuple[Point, ...]], ...]:
     lines: dict[str, list[Point]] = defaultdict(list)
+    previous: dict[str, CurvePoint] = {}
     for point in sorted(curve, key=lambda point: (point.series, point.load)):
         text = f"{point.series} at {format_load(point.load)}: {format_duration(point.value_s)}"
-        lines[point.series].append(Point(point.load, point.value_s, text, point.low_s, point.high_s))
+        after_gap = point.series in previous and has_gap(previous[point.series], point)
+        lines[point.series].append(Point(point.load, point.value_s, text, point.low_s, point.high_s, after_gap))
+        previous[point.series] = point
     return tuple((series, tuple(points)) for series, points in lines.items())
 
 

@@ -80,7 +80,7 @@ addEventListener("pointermove", (event) => {
   tip.hidden = !plot;
   if (!plot) return;
   const seconds = toSeconds(getPointerRatio(plot, event));
-  const lines = selectAll("path", plot).map((path) => describeReading(plot.closest("figure"), path, seconds));
+  const lines = selectAll(".lines path", plot).map((path) => describeReading(plot.closest("figure"), path, seconds));
   tip.textContent = [formatClock(seconds) + formatUtc(seconds), ...lines].join("\n");
   tip.style.left = `${Math.min(event.clientX + 14, innerWidth - tip.offsetWidth - 20)}px`;
   tip.style.top = `${Math.min(event.clientY + 14, innerHeight - tip.offsetHeight)}px`;

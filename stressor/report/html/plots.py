@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from stressor.common.text import format_elapsed
+from stressor.report.html.misses import MissMarks
 
 Formatter = Callable[[float], str]
 _CLOCK_STEPS_S = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200)
@@ -30,13 +31,14 @@ class Axis:
 
 @dataclass(frozen=True, slots=True)
 class Point:
-    """A value with its interval, if known. `text` is its tooltip."""
+    """A value with its interval, if known. `text` is its tooltip. No line leads to a point `after_gap`."""
 
     x: float
     y: float
     text: str
     low: float | None = None
     high: float | None = None
+    after_gap: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +52,10 @@ class Marker:
 
 @dataclass(frozen=True, slots=True)
 class LineChart:
-    """Named lines. `limit` is on the y axis and `band` on the x axis."""
+    """Named lines. `limit` is on the y axis and `band` on the x axis.
+
+    Failed and slow requests are `misses` on an axis of time, and `crosses` on an axis of load.
+    """
 
     title: str
     caption: str
@@ -60,6 +65,8 @@ class LineChart:
     lines: tuple[tuple[str, tuple[Point, ...]], ...]
     limit: Marker | None = None
     band: Marker | None = None
+    misses: tuple[MissMarks, ...] = ()
+    crosses: tuple[Marker, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,10 +101,15 @@ def build_axis(highest: float, format_tick: Formatter, unit: float = 1.0) -> Axi
     return Axis(values[-1], tuple((value, format_tick(value) if value else "0") for value in values))
 
 
+def choose_time_step(length_s: float) -> int:
+    """Return a round number of seconds between the ticks of a time axis."""
+    days_s = 86400 * math.ceil(length_s / 86400 / _MAX_INTERVALS)
+    return next((step_s for step_s in _CLOCK_STEPS_S if step_s * _MAX_INTERVALS >= length_s), days_s)
+
+
 def build_time_axis(end_s: float) -> Axis:
     """Build an axis that ends at `end_s` and has ticks at round times."""
     end_s = max(1.0, end_s)
-    days_s = 86400 * math.ceil(end_s / 86400 / _MAX_INTERVALS)
-    step_s = next((step_s for step_s in _CLOCK_STEPS_S if step_s * _MAX_INTERVALS >= end_s), days_s)
+    step_s = choose_time_step(end_s)
     times_s = (float(index * step_s) for index in range(int(end_s / step_s) + 1))
     return Axis(end_s, tuple((at_s, format_elapsed(at_s)) for at_s in times_s))

@@ -9,12 +9,14 @@ style, by hash.
 import base64
 import hashlib
 import json
+from collections.abc import Iterable
 from functools import cache
 from importlib.resources import files
 
 import jinja2
 
 from stressor import __version__
+from stressor.common.request_results import MissPeriod
 from stressor.common.text import (
     format_compact,
     format_elapsed,
@@ -22,18 +24,21 @@ from stressor.common.text import (
     format_signal_value,
     format_timestamp,
 )
+from stressor.common.units import format_duration
 from stressor.common.verdict import format_verdict, get_verdict_tone
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.journal.reader import Journal
+from stressor.objective.render import describe_misses, describe_objective, describe_windows
 from stressor.report import scorecard
 from stressor.report.builder import build_report
 from stressor.report.capacity import STOP_FINDING
 from stressor.report.headline import build_headline, get_headline_tone
-from stressor.report.html import charts, figures, plots
+from stressor.report.html import charts, figures, misses, plots, soak
 from stressor.report.html.charts import Timeline
 from stressor.report.json import render_json_report
 from stressor.report.live import LiveRunStatus
 from stressor.report.model import RunReport
+from stressor.report.soak_text import format_loaded_time
 from stressor.report.status import UNFINISHED_NOTE
 from stressor.report.tui.render import Viewport, render_frame
 from stressor.report.tui.state import DashboardState
@@ -42,21 +47,29 @@ from stressor.report.tui.state import DashboardState
 def render_html_report(journal: Journal) -> str:
     """Render the report of a run, as far as its journal goes."""
     report, timeline = build_report(journal), Timeline()
-    timeline.apply_records(journal.records)
+    timeline.apply_digest(journal.digest)
     data = json.loads(render_json_report(report))
     headline = build_headline(report)
     context = {"headline": headline, "tone": get_headline_tone(headline, report.exit_code), "data": data}
-    return _render_page(report, timeline, live="", phases=scorecard.list_all_phases(report), **context)
+    phases = scorecard.list_all_phases(report)
+    periods: list[MissPeriod] = []
+    soak_timelines = {}
+    for phase in phases:
+        if phase.requests is not None:
+            periods += phase.requests.periods
+        if (soak_timeline := soak.build_soak_timeline(phase)) is not None:
+            soak_timelines[phase.phase] = soak_timeline
+    return _render_page(report, timeline, periods, live="", phases=phases, soak_timelines=soak_timelines, **context)
 
 
 def render_live_page(status: LiveRunStatus, timeline: Timeline, dashboard: DashboardState, now_s: float) -> str:
     """Render a self-refreshing page for a run in progress, with the live screen in place of the scorecard."""
     screen = render_frame(status.header, dashboard, now_s, Viewport(100, 30, blocks=True))
     live = "silent" if dashboard.is_silent(now_s) else "aborting" if status.report.stop else "running"
-    return _render_page(status.report, timeline, live=live, phases=(), screen=screen)
+    return _render_page(status.report, timeline, (), live=live, phases=(), screen=screen)
 
 
-def _render_page(report: RunReport, timeline: Timeline, **context: object) -> str:
+def _render_page(report: RunReport, timeline: Timeline, periods: Iterable[MissPeriod], **context: object) -> str:
     breaches = (*report.warnings, report.stop.breach if report.stop else None)
     fired = frozenset(breach.signal for breach in breaches if breach is not None)
     style, script = read_asset("page.css"), read_asset("page.js")
@@ -68,6 +81,7 @@ def _render_page(report: RunReport, timeline: Timeline, **context: object) -> st
         .render(
             report=report,
             timeline=timeline,
+            misses=misses.build_miss_marks(periods, report.started_unix_s or 0.0, timeline.end_s),
             breach_chart=breach_chart,
             charts=[chart for chart in charts.build_signal_charts(timeline, fired) if chart.signal != shown],
             style=style,
@@ -90,7 +104,12 @@ def load_environment() -> jinja2.Environment:
         keep_trailing_newline=True,
         finalize=_escape_unprintable,
     )
+    environment.policies["json.dumps_kwargs"] = {"sort_keys": True, "separators": (",", ":")}
     environment.filters |= {
+        "duration": format_duration,
+        "loaded_time": format_loaded_time,
+        "thousands": "{:,}".format,
+        "utc": soak.format_utc,
         "number": format_compact,
         "moment": format_timestamp,
         "clock": format_elapsed,
@@ -103,6 +122,12 @@ def load_environment() -> jinja2.Environment:
         "rank_findings": scorecard.rank_findings,
         "build_phase_charts": figures.build_phase_charts,
         "build_time_axis": plots.build_time_axis,
+        "describe_misses": describe_misses,
+        "describe_objective": describe_objective,
+        "describe_windows": describe_windows,
+        "MISS_COLUMNS": misses.COLUMNS,
+        "GRID_WIDTH": soak.GRID_WIDTH,
+        "GRID_HEIGHT": soak.GRID_HEIGHT,
         "MARK_LABELS": charts.MARK_LABELS,
         "format_verdict": format_verdict,
         "get_verdict_tone": get_verdict_tone,
