@@ -11,10 +11,12 @@ from typing import Any
 ARMED = ("stressor, armed, paramiko", "stressor, armed, OpenSSH")
 FLOOR, ANSIBLE = "floor", "ansible command"
 COLD_ABORT, PLAIN_SSH = "stressor abort, cold", "ssh"
-VERIFIED_MS = 30_000.0
+COLD_SMALL_RATIO, COLD_LARGE_RATIO, VERIFIED_MS = 1.5, 1.1, 30_000.0
 FASTER_THAN_COLD, FASTER_THAN_ANSIBLE = 20.0, 100.0
 ACK_MS, EMPTY_MS, FIO_MS, FLOORS = 100.0, 250.0, 100.0, 3.0
 SMALL, ANSIBLE_AT, LARGEST = 16, 64, 200
+SPEED_TABLE_SIZES = (3, LARGEST)
+"""At these sizes, the speed table compares the cold abort with plain ssh."""
 CORE_SHARE, GUARD_CORE_SHARE, GUARD_MIB = 0.05, 0.01, 4.0
 CLIENT_MIB = {"paramiko": 150.0, "openssh": 300.0}
 
@@ -64,15 +66,31 @@ def find_best_cold_client(size: Document) -> tuple[str, float] | None:
 def evaluate_targets(document: Document) -> tuple[TargetResult, ...]:
     """Evaluate every target against the results."""
     sizes = {int(count): size for count, size in document["sizes"].items()}
+    results = [result for count, size in sorted(sizes.items()) for result in _evaluate_cold_abort(count, size)]
     cold_trials = sizes.get(LARGEST, {}).get(COLD_ABORT, {}).get("trials", [])
     verified_ms = compute_worst_ms(cold_trials, "proven")
-    results = [_check_below(f"{COLD_ABORT}, {LARGEST} hosts: verified", verified_ms, VERIFIED_MS)]
+    results.append(_check_below(f"{COLD_ABORT}, {LARGEST} hosts: verified", verified_ms, VERIFIED_MS))
     for name in ARMED:
         for count, size in sorted(sizes.items()):
             results += _evaluate_size(name, count, size)
         results.append(_check_frozen_hosts(name, document))
         results.append(_check_throttled_fio(name, document))
     return (*results, *_check_costs(document.get("cost") or {}))
+
+
+def _evaluate_cold_abort(count: int, size: Document) -> Iterable[TargetResult]:
+    """Compare the time until the last host's load is gone, as the median of the trials."""
+    if COLD_ABORT not in size or count in SPEED_TABLE_SIZES:
+        return
+    label, limit = f"{COLD_ABORT}, {count} hosts", COLD_SMALL_RATIO if count <= SMALL else COLD_LARGE_RATIO
+    trials, ssh_trials = size[COLD_ABORT]["trials"], size.get(PLAIN_SSH, {}).get("trials", [])
+    goal = f"within {limit:g} times plain ssh"
+    if None in (compute_worst_ms(trials, "emptied"), compute_worst_ms(ssh_trials, "emptied")):
+        yield TargetResult(f"{label}: load gone", goal, "not measured", None)
+    else:
+        abort_ms, ssh_ms = (median(list_clock_values(group, "emptied", "p99_ms")) for group in (trials, ssh_trials))
+        summary = f"{abort_ms / ssh_ms:.1f} times ({abort_ms:.0f} ms against {ssh_ms:.0f} ms)"
+        yield TargetResult(f"{label}: load gone", goal, summary, abort_ms <= limit * ssh_ms)
 
 
 def _evaluate_size(name: str, count: int, size: Document) -> list[TargetResult]:

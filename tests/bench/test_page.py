@@ -36,6 +36,8 @@ def test_the_readme_quotes_the_recorded_results(document):
     assert f"{armed_s:.1f} s** with guards, and {warm_ssh_s:.1f} s with ssh over open connections" in readme
     cold_s, cold_ssh_s = read_seconds_at_200_hosts(document, "cold")
     assert f"Over new connections, stressor takes {cold_s:.1f} s and ssh {cold_ssh_s:.1f} s" in readme
+    asyncssh_ms = compute_worst_ms(document["sizes"]["200"]["asyncssh"]["trials"], "emptied")
+    assert f"asyncssh took {asyncssh_ms / 1000:.1f} s" in readme
     (cold,) = document["sizes"]["200"]["stressor abort, cold"]["trials"]
     assert f"{cold['proven']['max_ms'] / 1000:.0f} s to kill and verify load on 200 hosts" in readme
 
@@ -49,11 +51,10 @@ def test_each_result_records_its_commit_and_date(document):
 
 
 def test_a_partial_rerun_adds_its_commit_and_date(document):
-    original = document["cost"]["made"]
-    document["scenarios"]["cannot_fork"]["made"] = {"revision": "fffffff", "at": "2099-01-02T03:04Z"}
     _, _, commits, dates, *_ = render(document).splitlines()[2].split("|")
-    assert {original["revision"], "fffffff"} <= set(commits.strip().split(", "))
-    assert {original["at"][:10], "2099-01-02"} <= set(dates.strip().split(", "))
+    assert document["cost"]["made"]["revision"] in commits
+    document["scenarios"]["cannot_fork"]["made"] = {"revision": "fffffff", "at": "2099-01-02T03:04Z"}
+    assert f"| {commits.strip()}, fffffff | {dates.strip()}, 2099-01-02 |" in render(document)
 
 
 def test_a_client_that_missed_hosts_is_not_shown_as_verified(document):

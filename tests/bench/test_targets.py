@@ -84,6 +84,14 @@ def test_above_16_hosts_target_is_relative_to_the_floor() -> None:
     assert list_outcomes(make_results("16", paramiko=armed, floor=near), "16 hosts: load gone") == [False, None]
 
 
+def test_cold_abort_is_compared_with_plain_ssh():
+    ssh = make_client("cold", make_trial(make_spread(1, 1), make_spread(90, 100)))
+    abort = {"stressor abort, cold": make_client("cold", make_trial(make_spread(1, 1), make_spread(90, 140)))}
+    assert list_outcomes(make_results("16", ssh=ssh, **abort), "plain ssh") == [True]
+    assert list_outcomes(make_results("64", ssh=ssh, **abort), "plain ssh") == [False]
+    assert list_outcomes(make_results("64", **abort), "plain ssh") == [None]
+
+
 def test_cold_abort_must_verify_200_hosts_within_30_s():
     for proven, is_met in ((make_spread(1, 29_000), True), (make_spread(1, 31_000), False), (None, None)):
         abort = {"stressor abort, cold": make_client("cold", {**QUICK, "proven": proven})}
