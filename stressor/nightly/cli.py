@@ -8,7 +8,8 @@ import click
 from stressor.common.options import output_option
 from stressor.common.startup import announce_startup
 from stressor.history.options import store_option
-from stressor.nightly.options import RERUN_OPTION, metrics_options, notify_option, profile_options
+from stressor.nightly.options import RERUN_OPTION, metrics_options, profile_options
+from stressor.notify.options import notify_option
 from stressor.regression.options import ack_option, html_option, rule_options
 
 
@@ -81,7 +82,7 @@ def nightly_command(
         from stressor.exporter.textfile import validate_textfile_path
         from stressor.history.service import resolve_store_location
         from stressor.nightly import metrics, profiles, rerun
-        from stressor.nightly.notify.sender import Notifier
+        from stressor.nightly.notifier import Notifier
         from stressor.nightly.service import NightlyRequest, run_nightly
         from stressor.regression.overrides import RuleOverrides, load_acks
 

@@ -48,6 +48,3 @@ profile_options = combine_options(
         "--profile-node", multiple=True, metavar="HOST", help="Profile only this host. Repeatable.  [default: all]"
     ),
 )
-notify_option = click.option(
-    "--notify", metavar="FILE", help="Webhooks, silences and annotations, in YAML (`stressor docs monitoring`)."
-)

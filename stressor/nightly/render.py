@@ -1,6 +1,5 @@
 """Render a nightly result as JUnit or Markdown. A metric that was not measured never passes."""
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from xml.etree import ElementTree
 
@@ -17,6 +16,7 @@ from stressor.nightly.result import (
     format_run_headline,
     suggest_next_command,
 )
+from stressor.notify.messages import SAFE_URL
 from stressor.regression.render import (
     describe_causes,
     format_ack_terms,
@@ -122,8 +122,6 @@ MAX_SUMMARY_BYTES = 900_000
 _SUMMARY_COLUMNS = ("Metric", "Before", "After", "Delta", "p", "Since", "")
 _RUN_COLUMNS = ("ID", "UUID", "timestamp", "build_url", "value", "is_changepoint", "delta")
 """Orion's columns."""
-SAFE_URL = re.compile(r"https?://[!-;=?-\[\]-{}~]{1,2000}")
-"""Printable ASCII without `<`, `>`, `|` and backslash."""
 _TRUNCATION_NOTE = "Truncated. Run `stressor changepoints` for the rest."
 
 

@@ -21,7 +21,7 @@ from stressor.history.service import load_run_from_journal
 from stressor.history.store import open_store
 from stressor.nightly import render
 from stressor.nightly.metrics import NightlyMetricsOptions, query_run_metrics
-from stressor.nightly.notify.sender import Notifier
+from stressor.nightly.notifier import Notifier
 from stressor.nightly.profiles import NightlyProfileOptions, add_profile_diffs, record_profiles
 from stressor.nightly.rerun import (
     RerunOptions,

@@ -20,7 +20,7 @@ from stressor.etcd.probes import api as probes_api
 from stressor.journal.writer import encode_value
 from stressor.kubelet import parse as kubelet_parse
 from stressor.net import http
-from stressor.nightly.notify import silence_rules
+from stressor.notify import silence_rules
 from stressor.preflight.checks import ssh
 from stressor.preflight.checks.capacity import MemoryCheck
 from stressor.preflight.checks.registry import HOST_CHECKS

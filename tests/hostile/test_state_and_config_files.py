@@ -14,7 +14,7 @@ from stressor.errors import ConfigError
 from stressor.etcd.maintenance import snapshot
 from stressor.inventory.schema import load_inventory
 from stressor.kube import kubeconfig_parse
-from stressor.nightly.notify.config import load_notify_config
+from stressor.notify.config import load_notify_config
 from stressor.plan import plan_file
 from stressor.prometheus.profile import load_metrics_profile
 from stressor.regression.acks import parse_acks

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from stressor.errors import ExitCode
 from stressor.main import COMMANDS
 from stressor.manifests.cli import manifests
-from stressor.nightly.notify.messages import ANNOTATION_TAG
+from stressor.notify.annotations import ANNOTATION_TAG
 from stressor.report.prometheus import HELP, MEASUREMENT_PREFIX, SIGNAL_PREFIX, is_load_unproven
 
 _LABELS = {"cluster", "suite", "phase", "metric", "standing", "state", "stage", "verdict"}

@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from stressor.nightly.notify.messages import build_notifications, render_json_notification, render_slack_messages
+from stressor.nightly.notifications import build_notifications, build_source
 from stressor.nightly.rerun import list_plan_args
 from stressor.nightly.result import NightlyResult, format_rerun_headline, render_nightly_text
+from stressor.notify.messages import render_json_notification, render_slack_messages
 from stressor.report.builder import build_report
 from stressor.report.json import render_json_report
 from tests.support import journals
@@ -21,7 +22,7 @@ def build_document(items: list[journals.Item]) -> dict[str, Any]:
 
 def render_notification(nightly: NightlyResult) -> dict[str, Any]:
     (notification,) = build_notifications(nightly, "phases.yaml", "")
-    message: dict[str, Any] = json.loads(render_json_notification(nightly, notification))
+    message: dict[str, Any] = json.loads(render_json_notification(build_source(nightly), notification))
     return message
 
 
@@ -30,7 +31,7 @@ def test_notification_describes_the_stop_the_proof_and_the_recovery() -> None:
     nightly = NightlyResult(99, 60.0, "r1", report=document)
     message = render_notification(nightly)
     assert (message["event"], message["title"]) == ("not_measured", "Nightly run was stopped")
-    (chat,) = render_slack_messages(nightly, build_notifications(nightly, "phases.yaml", ""))
+    (chat,) = render_slack_messages(build_source(nightly), build_notifications(nightly, "phases.yaml", ""))
     for text in (message["text"], json.loads(chat)["text"]):
         assert f"stopped: {document['stop']['detail']}" in text
         assert "load proven dead over SSH on all 3 hosts, 0.7 s after the stop" in text

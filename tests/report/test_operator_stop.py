@@ -17,7 +17,7 @@ from stressor.history.render import render_run_list
 from stressor.history.store import open_store
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan
 from stressor.model import StopReason, Verdict
-from stressor.nightly.notify.messages import build_notifications
+from stressor.nightly.notifications import build_notifications
 from stressor.nightly.render import render_nightly_junit, render_nightly_markdown
 from stressor.nightly.result import NightlyResult, format_nightly_verdict, render_nightly_text
 from stressor.report.builder import build_report

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from stressor.net.client import WebClient, parse_server_url
-from stressor.nightly.notify import alertmanager
-from stressor.nightly.notify.alertmanager import AlertmanagerClient, is_live_child, read_started_run, silence_alerts
-from stressor.nightly.notify.silence_rules import AlertMatcher
+from stressor.notify import alertmanager
+from stressor.notify.alertmanager import AlertmanagerClient, is_live_child, read_started_run, silence_alerts
+from stressor.notify.silence_rules import AlertMatcher
 from tests.support.fake_alertmanager import FakeAlertmanager
 from tests.support.http_recorder import HttpRecorder, RecordedRequest, build_response, serve_recorder
 from tests.support.journals import HEADER, PLAN, build_passed_run, encode_journal

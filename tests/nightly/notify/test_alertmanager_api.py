@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from stressor.nightly.notify.silence_rules import (
+from stressor.notify.silence_rules import (
     AlertMatcher,
     build_silence_body,
     parse_silence_id,

@@ -3,7 +3,7 @@
 import json
 
 from stressor.journal.reader import Journal
-from stressor.nightly.notify.messages import AnnotationRegion, build_annotation_regions, render_annotation
+from stressor.notify.annotations import AnnotationRegion, build_annotation_regions, render_annotation
 from tests.support.journals import HEADER, build_aborted_run, build_armed_run, build_journal, build_passed_run
 
 AT_S = HEADER.anchor_unix_s

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from stressor.errors import ConfigError
-from stressor.nightly.notify.config import NotifyConfig, WebhookFormat, load_notify_config
+from stressor.notify.config import NotifyConfig, WebhookFormat, load_notify_config
 from tests.contract.kube.test_readyz import GOOD as CERTIFICATE
 
 SECRET = "T0000/B0000/s3cret"

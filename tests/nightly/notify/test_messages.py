@@ -5,15 +5,14 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.nightly.notify.messages import (
-    MAX_METRIC_NOTIFICATIONS,
+from stressor.nightly.notifications import MAX_METRIC_NOTIFICATIONS, build_notifications, build_source
+from stressor.nightly.result import NightlyResult
+from stressor.notify.messages import (
     Notification,
     NotificationEvent,
-    build_notifications,
     render_json_notification,
     render_slack_messages,
 )
-from stressor.nightly.result import NightlyResult
 from stressor.regression.detect import Ack
 from stressor.regression.render import RegressionContext
 from tests.nightly.test_render import build_nightly_result
@@ -28,7 +27,7 @@ def list_events(nightly: NightlyResult) -> list[NotificationEvent]:
 
 
 def render_slack_texts(nightly, *notifications):
-    return [json.loads(body)["text"] for body in render_slack_messages(nightly, notifications)]
+    return [json.loads(body)["text"] for body in render_slack_messages(build_source(nightly), notifications)]
 
 
 def test_unchanged_status_sends_no_notification() -> None:
@@ -138,7 +137,7 @@ def test_json_notification_has_values_and_unescaped_text() -> None:
     notification = next(
         item for item in build_notifications(nightly, COMMAND_LINE, BUILD) if item.change["metric"] == READY
     )
-    document = json.loads(render_json_notification(nightly, notification))
+    document = json.loads(render_json_notification(build_source(nightly), notification))
     assert {key: document[key] for key in ("schema_version", "event", "cluster", "suite", "run")} == {
         "schema_version": 1,
         "event": "regression_confirmed",
@@ -151,6 +150,8 @@ def test_json_notification_has_values_and_unescaped_text() -> None:
     assert (change["before"], change["after"], change["ratio"]) == (2.0, 3.0, 1.5)
     assert (change["first_run"], change["resolved_by_run"]) == (f"r{SLOWER}", None)
     assert (
-        json.loads(render_json_notification(nightly, Notification(NotificationEvent.MORE, (HOSTILE,))))["text"]
+        json.loads(render_json_notification(build_source(nightly), Notification(NotificationEvent.MORE, (HOSTILE,))))[
+            "text"
+        ]
         == HOSTILE
     )

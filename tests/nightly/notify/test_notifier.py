@@ -16,10 +16,10 @@ from click.testing import CliRunner, Result
 
 from stressor.history.service import load_run_from_journal
 from stressor.nightly.cli import nightly_command
-from stressor.nightly.notify import sender
-from stressor.nightly.notify.sender import Notifier
+from stressor.nightly.notifier import Notifier
 from stressor.nightly.render import render_nightly_junit, render_nightly_markdown
 from stressor.nightly.result import NightlyResult, render_nightly_json, render_nightly_text
+from stressor.notify import sender
 from stressor.regression.detect import evaluate_regressions
 from stressor.report.phases import evaluate_phases
 from stressor.state.lifeline import get_journal_path

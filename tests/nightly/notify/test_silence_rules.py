@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from stressor.nightly.notify.silence_rules import (
+from stressor.notify.silence_rules import (
     PROTECTED_ALERTS,
     AlertMatcher,
     build_silence_matchers,

@@ -1,22 +1,23 @@
-"""Silence alerts in Alertmanager while a child run is in progress.
+"""Silence alerts in Alertmanager while a run is in progress.
 
-The run is a separate process and never waits for Alertmanager or fails because of it. The silence ends at the deadline
-in the run's journal, so it expires even if both processes die.
+A thread sends the requests, so the run never waits for Alertmanager or fails because of it. The silence ends at the
+run's deadline, so it expires even if this process dies.
 """
 
 import os
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from stressor.common.text import escape_to_ascii, format_timestamp
 from stressor.errors import JournalError, RemoteError
 from stressor.journal.reader import JournalHeader, read_journal
 from stressor.net.client import WebClient
-from stressor.nightly.notify import silence_rules
-from stressor.nightly.notify.silence_rules import AlertMatcher
+from stressor.notify import silence_rules
+from stressor.notify.silence_rules import AlertMatcher
 from stressor.report import records
 
 POLL_INTERVAL_S = 0.5
@@ -60,12 +61,24 @@ class AlertmanagerClient:
             raise ValueError(silence_rules.describe_status(response.status))
 
 
-@contextmanager
-def silence_alerts(client: AlertmanagerClient, runs: Path, warn: Callable[[str], None]) -> Iterator[None]:
+def silence_alerts(client: AlertmanagerClient, runs: Path, warn: Callable[[str], None]) -> AbstractContextManager[None]:
     """Silence alerts for the child run that appears in `runs` during the block. Failures are only warnings."""
-    watcher = _SilenceWatcher(client, runs, warn)
+    watcher = _SilenceWatcher(client, warn)
+    return _run_watcher(watcher, partial(watcher.silence_child_run, runs, set(_list_directory(runs))), warn)
+
+
+def silence_local_run(
+    client: AlertmanagerClient, run: SilencedRun, warn: Callable[[str], None]
+) -> AbstractContextManager[None]:
+    """Silence alerts during the block for the run of this process. Failures are only warnings."""
+    watcher = _SilenceWatcher(client, warn)
+    return _run_watcher(watcher, partial(watcher.silence_run, run, lambda: True), warn)
+
+
+@contextmanager
+def _run_watcher(watcher: "_SilenceWatcher", work: Callable[[], None], warn: Callable[[str], None]) -> Iterator[None]:
     try:
-        threading.Thread(target=watcher.run, name="silences", daemon=True).start()
+        threading.Thread(target=watcher.run, args=(work,), name="silences", daemon=True).start()
     except RuntimeError:
         watcher.done.set()
         warn("alerts are not silenced: cannot start a thread")
@@ -84,37 +97,36 @@ def silence_alerts(client: AlertmanagerClient, runs: Path, warn: Callable[[str],
 class _SilenceWatcher:
     """Thread body for one run. It ends with the run or soon after `stop` is set, and then sets `done`."""
 
-    def __init__(self, client: AlertmanagerClient, runs: Path, warn: Callable[[str], None]) -> None:
+    def __init__(self, client: AlertmanagerClient, warn: Callable[[str], None]) -> None:
         self.stop, self.done = threading.Event(), threading.Event()
-        self._client, self._runs, self._warn = client, runs, warn
-        self._seen = set(_list_directory(runs))
+        self._client, self._warn = client, warn
 
-    def run(self) -> None:
+    def run(self, work: Callable[[], None]) -> None:
         try:
-            self._wait_for_run()
+            work()
         finally:
             self.done.set()
 
-    def _wait_for_run(self) -> None:
+    def silence_child_run(self, runs: Path, seen: set[str]) -> None:
         while not self.stop.wait(POLL_INTERVAL_S):
-            run = self._find_started_run()
+            run = self._find_started_run(runs, seen)
             if run is not None:
-                self._silence_run(run)
+                self.silence_run(run, partial(is_live_child, run.header.pid))
                 return
-        if set(_list_directory(self._runs)) - self._seen:
+        if set(_list_directory(runs)) - seen:
             self._warn("alerts were not silenced: the run's deadline was not known")
 
-    def _find_started_run(self) -> SilencedRun | None:
+    def _find_started_run(self, runs: Path, seen: set[str]) -> SilencedRun | None:
         """Return a child run whose journal has a plan."""
-        for name in set(_list_directory(self._runs)) - self._seen:
-            run = read_started_run(self._runs / name / "journal.jsonl")
+        for name in set(_list_directory(runs)) - seen:
+            run = read_started_run(runs / name / "journal.jsonl")
             if run is not None:
-                self._seen.add(name)
+                seen.add(name)
                 if is_live_child(run.header.pid):
                     return run
         return None
 
-    def _silence_run(self, run: SilencedRun) -> None:
+    def silence_run(self, run: SilencedRun, is_running: Callable[[], bool]) -> None:
         end = format_timestamp(run.end_unix_s)
         try:
             silence_id = self._client.create_silence(run)
@@ -124,7 +136,7 @@ class _SilenceWatcher:
             self._warn(f"could not silence alerts (any silence that was created ends at {end}): {reason}")
             return
         self._warn(f"alerts are silenced until {end} at the latest: silence {silence_id}")
-        while is_live_child(run.header.pid) and not self.stop.wait(POLL_INTERVAL_S):
+        while is_running() and not self.stop.wait(POLL_INTERVAL_S):
             pass
         try:
             self._client.expire_silence(silence_id)

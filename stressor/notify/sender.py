@@ -1,17 +1,14 @@
-"""Send nightly notifications concurrently, within one time budget (docs/monitoring.md).
+"""Send notifications concurrently, within one time budget (docs/monitoring.md).
 
 Nothing here can stop, delay or fail a run: errors become warnings.
 """
 
 import itertools
-import os
 import re
-import shlex
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import AbstractContextManager, nullcontext
-from dataclasses import dataclass, field
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from datetime import UTC
 from email.utils import parsedate_to_datetime
 from functools import partial
@@ -21,24 +18,20 @@ from typing import NoReturn
 
 from tenacity import RetryCallState, Retrying, retry_if_result
 
-from stressor.common.ci import detect_ci_job
 from stressor.common.concurrency import Deadline
-from stressor.common.process import print_stderr
 from stressor.errors import RemoteError, StressorError
-from stressor.history.model import StoredRun
 from stressor.journal.reader import read_journal
-from stressor.net.client import WebClient
+from stressor.net.client import UntrustedServerError, WebClient
 from stressor.net.http import HttpResponse
-from stressor.nightly.notify import messages
-from stressor.nightly.notify.alertmanager import AlertmanagerClient, silence_alerts
-from stressor.nightly.notify.config import NotifyConfig, WebhookFormat, load_notify_config
-from stressor.nightly.result import NightlyResult, is_load_possibly_alive
-from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
+from stressor.notify import messages
+from stressor.notify.annotations import RunVerdicts, build_annotation_regions, render_annotation
+from stressor.notify.config import Webhook, WebhookFormat
 
 POST_TIMEOUT_S = 5.0
 MIN_POST_INTERVAL_S = 1.0
 """The shortest wait before a retry, and between two chat messages: Slack accepts one message a
 second (docs.slack.dev, "Rate limits")."""
+MAX_RECONNECT_WAIT_S = 15.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,22 +39,41 @@ class PostBatch:
     """Bodies to post to one server in order, `interval_s` apart.
 
     `build_bodies` may read a journal, so it also runs within the budget. It raises StressorError if there is nothing to
-    send.
+    send. With `reconnects`, a server that cannot be reached is tried until the budget ends.
     """
 
     web: WebClient
     path: str
     build_bodies: Callable[[], Sequence[bytes]]
     interval_s: float = 0.0
+    reconnects: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class PostFailure:
+    """A batch that may not have arrived. `is_unreachable`: the last attempt got no response."""
+
+    batch: PostBatch
+    text: str
+    is_unreachable: bool
 
 
 def post_batches(batches: Sequence[PostBatch], budget_s: float) -> tuple[str, ...]:
     """Post the batches and describe what may not have arrived. Always returns within `budget_s`."""
+    return tuple(failure.text for failure in deliver_batches(batches, budget_s))
+
+
+def deliver_batches(batches: Sequence[PostBatch], budget_s: float) -> list[PostFailure]:
+    """Like `post_batches`, for a caller that acts on the failures."""
     deadline = Deadline.after(budget_s)
     senders = [_BatchSender(batch, deadline) for batch in batches]
     for sender in senders:
         sender.start()
-    return tuple(problem for sender in senders if (problem := sender.wait_for_problem()))
+    failures = []
+    for batch, sender in zip(batches, senders, strict=True):
+        if problem := sender.wait_for_problem():
+            failures.append(PostFailure(batch, problem, not sender.has_response))
+    return failures
 
 
 class _BatchSender:
@@ -71,6 +83,7 @@ class _BatchSender:
         self._batch, self._deadline = batch, deadline
         self._remaining: int | None = None
         self._problem = ""
+        self.has_response = False
         self._thread = threading.Thread(target=self._send_all, name="posting", daemon=True)
 
     def start(self) -> None:
@@ -123,9 +136,28 @@ class _BatchSender:
             retry_error_callback=self._raise_over_budget,
         )
         try:
-            return _describe_status(retrying(self._post_body, body).status)
+            return _describe_status(retrying(self._post_until_reachable, body).status)
         except RemoteError as error:
             return str(error).removeprefix(self._batch.web.name).lstrip(": ")
+
+    def _post_until_reachable(self, body: bytes) -> HttpResponse:
+        self.has_response = False
+        wait_s = MIN_POST_INTERVAL_S
+        while True:
+            try:
+                response = self._post_body(body)
+            except UntrustedServerError:
+                # The server is reachable, and waiting does not mend its certificate.
+                self.has_response = True
+                raise
+            except RemoteError:
+                if not self._batch.reconnects or wait_s >= self._deadline.remaining_s():
+                    raise
+                time.sleep(wait_s)
+                wait_s = min(2 * wait_s, MAX_RECONNECT_WAIT_S)
+            else:
+                self.has_response = True
+                return response
 
     def _post_body(self, body: bytes) -> HttpResponse:
         if (left_s := self._deadline.remaining_s()) <= 0:
@@ -168,71 +200,34 @@ def _describe_status(status: int) -> str:
 
 
 SEND_BUDGET_S = 10.0
-"""For all messages of a nightly run together."""
+"""For all messages that are sent together."""
 URGENT_SEND_BUDGET_S = 2.0
 """Used if load may be alive, because the caller is waiting for the exit code."""
 
 
-@dataclass(frozen=True, slots=True)
-class Notifier:
-    """Sends nightly results to the configured webhooks and to Grafana; to none by default."""
-
-    config: NotifyConfig = field(default_factory=NotifyConfig)
-
-    @classmethod
-    def from_file(cls, path: str | None) -> "Notifier":
-        """Raises ConfigError with every error in the file."""
-        return cls() if path is None else cls(load_notify_config(Path(path), os.environ))
-
-    def silence_alerts(self) -> AbstractContextManager[None]:
-        """Return a context in which child runs have the configured silence."""
-        silence = self.config.silence
-        if silence is None:
-            return nullcontext()
-        return silence_alerts(
-            AlertmanagerClient(silence.web, silence.matchers),
-            get_runs_dir(get_state_dir(os.environ)),
-            print_notify_message,
-        )
-
-    def send(self, nightly: NightlyResult, run_args: Sequence[str]) -> None:
-        """Send the notifications within SEND_BUDGET_S. No failure here changes the exit code."""
-        try:
-            self._send_all(nightly, run_args)
-        except Exception as error:  # noqa: BLE001  the exception's text could contain a secret
-            print_notify_message(f"some notifications were not sent: {type(error).__name__}")
-
-    def _send_all(self, nightly: NightlyResult, run_args: Sequence[str]) -> None:
-        alive = any(is_load_possibly_alive(run) for run in (nightly, nightly.rerun) if run is not None)
-        batches = [*self._build_webhook_batches(nightly, shlex.join(run_args))]
-        # Do not wait for the disk if load may be alive.
-        if self.config.grafana is not None and nightly.run_id and not alive:
-            path = get_journal_path(get_state_dir(os.environ), nightly.run_id)
-            build_bodies = partial(_build_annotations, path, nightly.run)
-            batches.append(PostBatch(self.config.grafana, "/api/annotations", build_bodies))
-        for problem in post_batches(batches, URGENT_SEND_BUDGET_S if alive else SEND_BUDGET_S):
-            print_notify_message(problem)
-
-    def _build_webhook_batches(self, nightly: NightlyResult, command_line: str) -> Iterator[PostBatch]:
-        hooks = self.config.webhooks
-        notifications = (
-            messages.build_notifications(nightly, command_line, detect_ci_job(os.environ).build_url) if hooks else ()
-        )
-        for hook in hooks if notifications else ():
-            if hook.format is WebhookFormat.SLACK:
-                bodies = messages.render_slack_messages(nightly, notifications)
-                yield PostBatch(hook.web, "", partial(tuple, bodies), MIN_POST_INTERVAL_S)
-            else:
-                bodies = [messages.render_json_notification(nightly, notification) for notification in notifications]
-                yield PostBatch(hook.web, "", partial(tuple, bodies))
+def build_webhook_batches(
+    webhooks: Sequence[Webhook], source: messages.NotificationSource, notifications: Sequence[messages.Notification]
+) -> list[PostBatch]:
+    """Return one batch for each webhook, in its format."""
+    if not notifications:
+        return []
+    batches = []
+    for webhook in webhooks:
+        if webhook.format is WebhookFormat.SLACK:
+            bodies = messages.render_slack_messages(source, notifications)
+            batches.append(PostBatch(webhook.web, "", partial(tuple, bodies), MIN_POST_INTERVAL_S))
+        else:
+            bodies = [messages.render_json_notification(source, notification) for notification in notifications]
+            batches.append(PostBatch(webhook.web, "", partial(tuple, bodies)))
+    return batches
 
 
-def _build_annotations(path: Path, run: StoredRun | None) -> Sequence[bytes]:
+def build_annotation_batch(grafana: WebClient, journal: Path, verdicts: RunVerdicts | None = None) -> PostBatch:
+    return PostBatch(grafana, "/api/annotations", partial(_build_annotations, journal, verdicts))
+
+
+def _build_annotations(path: Path, verdicts: RunVerdicts | None) -> Sequence[bytes]:
     """Return the Grafana annotation bodies for a journal. Raises JournalError."""
     journal = read_journal(path)
     cluster = journal.header.cluster if journal.header else ""
-    return [messages.render_annotation(region, cluster) for region in messages.build_annotation_regions(journal, run)]
-
-
-def print_notify_message(text: str) -> None:
-    print_stderr(f"NOTIFY  {text}")
+    return [render_annotation(region, cluster) for region in build_annotation_regions(journal, verdicts)]

@@ -1,4 +1,4 @@
-"""Load the notification file of `nightly` (docs/monitoring.md), reporting every error with its line.
+"""Load the notification file of `run` and `nightly` (docs/monitoring.md), reporting every error with its line.
 
 Secrets come from separate files or environment variables, and never appear in a message. A webhook URL is a secret:
 anyone who has it can post.
@@ -17,7 +17,7 @@ from stressor.config.schema import Name, StrictModel, describe_validation_error
 from stressor.config.yaml_loader import YamlPath, raise_if_errors, read_yaml
 from stressor.net.client import ServerUrl, WebClient, create_trust_context, parse_server_url, read_secret
 from stressor.net.http import is_visible_ascii
-from stressor.nightly.notify.silence_rules import (
+from stressor.notify.silence_rules import (
     PROTECTED_ALERTS,
     AlertMatcher,
     build_silence_matchers,

@@ -1,0 +1,109 @@
+"""Choose and word the notifications of a nightly run."""
+
+from collections.abc import Iterator
+
+from stressor.common.text import format_timestamp
+from stressor.errors import ExitCode
+from stressor.nightly.result import (
+    NightlyResult,
+    describe_run_details,
+    describe_run_problem,
+    format_run_headline,
+    is_load_possibly_alive,
+    suggest_next_command,
+)
+from stressor.nightly.run_details import get_operator_stop
+from stressor.notify.messages import Notification, NotificationEvent, NotificationSource
+from stressor.regression.detect import RegressionUpdate
+from stressor.regression.model import HistoryRun
+from stressor.regression.render import describe_causes, format_change_delta, format_change_levels, format_p_value
+from stressor.stats.changepoint import ChangeStatus
+
+MAX_METRIC_NOTIFICATIONS = 10
+"""Per nightly run; one more notification counts the rest."""
+_EVENTS = {
+    ChangeStatus.CONFIRMED: NotificationEvent.CONFIRMED,
+    ChangeStatus.SUSPECT: NotificationEvent.SUSPECTED,
+    ChangeStatus.RESOLVED: NotificationEvent.RESOLVED,
+}
+
+
+def build_source(nightly: NightlyResult) -> NotificationSource:
+    cluster, suite = nightly.context.cluster, nightly.context.suite
+    if nightly.run is not None:
+        cluster, suite = cluster or nightly.run.cluster, suite or nightly.run.suite
+    return NotificationSource("nightly", cluster, suite, nightly.run_id, nightly.run_exit_code, nightly.exit_code)
+
+
+def build_notifications(nightly: NightlyResult, command_line: str, build_url: str) -> list[Notification]:
+    """Return the notifications of a nightly run; usually none.
+
+    `command_line` is the only thing that identifies a refused run. `build_url` is this run's CI job.
+    """
+    notifications = []
+    if describe_run_problem(nightly):
+        notifications.append(_build_run_notification(nightly, command_line, build_url))
+    if nightly.rerun is not None and nightly.combined_run_code != nightly.run_exit_code:
+        notifications.append(_build_run_notification(nightly.rerun, command_line, build_url))
+    shown, omitted = nightly.updates[:MAX_METRIC_NOTIFICATIONS], nightly.updates[MAX_METRIC_NOTIFICATIONS:]
+    notifications += (_build_metric_notification(nightly, update) for update in shown)
+    if omitted:
+        summary = f"{len(omitted)} more: run stressor changepoints"
+        notifications.append(Notification(NotificationEvent.MORE, (summary,), build_url))
+    return notifications
+
+
+def _build_run_notification(nightly: NightlyResult, command_line: str, build_url: str) -> Notification:
+    """The next command comes before the details, because a chat message is cut at its end."""
+    event = NotificationEvent.LOAD_MAY_BE_ALIVE if is_load_possibly_alive(nightly) else NotificationEvent.UNMEASURED
+    command = suggest_next_command(nightly)
+    head = (format_run_headline(nightly), f"next: {command}" if command else "")
+    lines = (*head, *describe_run_details(nightly), f"arguments: {command_line}")
+    title = "Nightly run was stopped" if nightly.run_exit_code == ExitCode.BREACH else ""
+    if get_operator_stop(nightly.report) is not None and not is_load_possibly_alive(nightly):
+        title = "Nightly run was stopped by the operator"
+    return Notification(event, tuple(filter(None, lines)), build_url, custom_title=title)
+
+
+def _build_metric_notification(nightly: NightlyResult, update: RegressionUpdate) -> Notification:
+    change, runs = update.change, nightly.history.runs
+    first = runs[change.first_after]
+    resolving_run = None if change.resolved_by is None else runs[change.resolved_by]
+    event = NotificationEvent.EXPIRED if update.expired else _EVENTS[change.status]
+    lines = (
+        f"{update.metric} {format_change_delta(change)}: {format_change_levels(change)}",
+        f"since run {_format_run(first)}, p {format_p_value(change.p)}",
+        *_describe_update(nightly, update, resolving_run),
+    )
+    return Notification(event, lines, (resolving_run or first).build_url, _update_to_dict(update, first, resolving_run))
+
+
+def _describe_update(
+    nightly: NightlyResult, update: RegressionUpdate, resolving_run: HistoryRun | None
+) -> Iterator[str]:
+    if resolving_run is not None:
+        yield f"resolved by run {_format_run(resolving_run)}"
+        return
+    yield from describe_causes(nightly.context, update.metric, update.change)
+    if update.expired:
+        yield f"it was acknowledged with the reason: {update.expired.reason}"
+    if update.change.status is ChangeStatus.SUSPECT:
+        yield "seen in one run; the next run will confirm or clear it"
+
+
+def _format_run(run: HistoryRun) -> str:
+    return f"{run.name or '?'}, {format_timestamp(run.at_s)}"
+
+
+def _update_to_dict(update: RegressionUpdate, first: HistoryRun, resolving_run: HistoryRun | None) -> dict[str, object]:
+    change = update.change
+    return {
+        "metric": update.metric,
+        "before": change.before,
+        "after": change.after,
+        "ratio": change.ratio,
+        "p": change.p,
+        "first_run": first.name or None,
+        "first_run_at": format_timestamp(first.at_s),
+        "resolved_by_run": resolving_run.name or None if resolving_run else None,
+    }
