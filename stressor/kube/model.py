@@ -50,7 +50,10 @@ def resolve_felix_config(node: str, configs: Sequence[FelixFacts]) -> FelixFacts
 
 @dataclass(frozen=True, slots=True)
 class EventFacts:
-    """An Event about a node or pod. `count` is the number of occurrences."""
+    """An Event about a node or pod. `count` is the number of occurrences, and `last_unix_s` the time of the latest.
+
+    `node` is the node that it is about or whose kubelet reported it, or empty.
+    """
 
     uid: str
     reason: str
@@ -59,6 +62,8 @@ class EventFacts:
     name: str
     message: str
     count: int = 1
+    node: str = ""
+    last_unix_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)

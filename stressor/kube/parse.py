@@ -252,6 +252,7 @@ def parse_access_review(query: AccessQuery, review: ApiObject) -> AccessResult:
 def parse_event(api_object: ApiObject) -> EventFacts:
     """Parse a v1 Event. Repeats are counted in the event or in its series."""
     involved, series = api_object.get("involvedObject") or {}, api_object.get("series") or {}
+    last_time = series.get("lastObservedTime") or api_object.get("lastTimestamp") or api_object.get("eventTime")
     return EventFacts(
         uid=get_metadata(api_object).get("uid", ""),
         reason=api_object.get("reason") or "",
@@ -260,7 +261,15 @@ def parse_event(api_object: ApiObject) -> EventFacts:
         name=involved.get("name", ""),
         message=api_object.get("message") or "",
         count=series.get("count") or api_object.get("count") or 1,
+        node=involved.get("name", "") if involved.get("kind") == "Node" else _get_reporting_node(api_object),
+        last_unix_s=_parse_unix_s(last_time),
     )
+
+
+def _get_reporting_node(event: ApiObject) -> str:
+    if host := (event.get("source") or {}).get("host"):
+        return str(host)
+    return str(event.get("reportingInstance") or "") if event.get("reportingComponent") == "kubelet" else ""
 
 
 def parse_node_images(node: ApiObject) -> NodeImages:

@@ -25,6 +25,8 @@ _OBJECT: Mapping[str, Shape] = {
     **_make_string_fields("kind reason message provisioner volumeBindingMode reclaimPolicy"),
     "count": int,
     "series": {"count": int},
+    "source": {"host": str},
+    "reportingInstance": str,
     "involvedObject": _make_string_fields("kind namespace name"),
     "parameters": _LABELS,
     "metadata": {

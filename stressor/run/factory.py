@@ -63,7 +63,8 @@ from stressor.workloads.control_plane.gateway_driver import EtcdGateway, Gateway
 from stressor.workloads.density.collector import ImagePullCollector
 from stressor.workloads.memory.collector import MemoryCollector
 from stressor.workloads.network.collector import NetworkCollector
-from stressor.workloads.registry import get_workload
+from stressor.workloads.registry import SOAK_KINDS, get_workload
+from stressor.workloads.soak.events_collector import SoakEventCollector
 
 JOURNAL_CLOSE_S = 5.0
 CONTROL_CLOSE_S = 0.5
@@ -337,6 +338,7 @@ def _run_event_loop(
         EventLogger(request.log).observe_event,
         control.observe_event,
         request.observer.observe_event,
+        _build_soak_observer(request, clock, record_fact),
         verdict.observe_event,
         probe.observe_event,
         _add_node_collectors(request, record_fact, launcher, lambda *_: None),
@@ -367,6 +369,14 @@ def _run_event_loop(
         job_watcher.stop()
         guards.close()
         packer.flush()
+
+
+def _build_soak_observer(request: RunRequest, clock: BootClock, record_fact: FactRecorder) -> RunObserver:
+    hosts = {host.name: host for host in request.inventory.hosts}
+    collector = SoakEventCollector(
+        hosts, request.hostnames, request.api.kube, connect_with_fallback, clock, record_fact, SOAK_KINDS
+    )
+    return collector.observe_event
 
 
 def _add_node_collectors(

@@ -1,6 +1,7 @@
 """The soak with all its parts on the stock lab: an abort, and its verdicts on real faults."""
 
 import json
+import re
 import time
 from contextlib import closing
 
@@ -128,4 +129,4 @@ def test_evidence_soak_faults(stock, tmp_path, record):
     assert (faulty["exit_code"] in (7, 99), faulty["verdict"]) == (True, "fail"), faulty
     assert ["cp-a" in text for text in list_failures(faulty, "memory-leak")] == [True], faulty
     assert any(text.startswith("writes through cp-b") for text in list_failures(faulty, "latency-drift")), faulty
-    assert list_failures(faulty, "apiserver-restarted") == ["API servers were restarted: cp-c"], faulty
+    assert [re.findall(r"cp-\w", text) for text in list_failures(faulty, "apiserver-restarted")] == [["cp-c"]], faulty

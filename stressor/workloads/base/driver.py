@@ -65,7 +65,7 @@ class RequestGrants:
 
 PROCESS_QUERY_TIMEOUT_S = 8.0
 """Includes the SSH login."""
-_SCRIPT = """\
+API_PROCESS_SCRIPT = """\
 for comm in $(grep -lsx kube-apiserver /proc/[0-9]*/comm); do
     pid=${comm%/comm}
     echo "apiserver=${pid#/proc/} $(cut -d' ' -f22 "$pid/stat" 2>/dev/null)"
@@ -87,7 +87,7 @@ def identify_api_servers(hosts: Sequence[Host], connect: Callable[[Host], Remote
 
 def _query_api_server_process(remote: Remote) -> str | None:
     with closing(remote):
-        outcome = remote.run(build_script_argv("apiserver", _SCRIPT), deadline_s=PROCESS_QUERY_TIMEOUT_S)
+        outcome = remote.run(build_script_argv("apiserver", API_PROCESS_SCRIPT), deadline_s=PROCESS_QUERY_TIMEOUT_S)
     if not isinstance(outcome, Completed):
         return None
     facts = parse_facts("apiserver", outcome.stdout.decode("utf-8", "replace"))

@@ -1,8 +1,7 @@
-"""Collect memory facts from the nodes before, during and after a step. For a soak, also identify the API servers.
+"""Collect memory facts from the nodes before, during and after a step.
 
 The facts go to the journal for later analysis; the run never waits for them. Each query has a thread and a deadline,
-and a failure is recorded as such. A stopped step is not queried further, except that a soak stopped by a gate
-identifies the API servers again once the kill is over: a restart usually fires the readiness gate.
+and a failure is recorded as such. A stopped step is not queried further.
 """
 
 from collections.abc import Callable, Mapping
@@ -20,10 +19,10 @@ from stressor.kube.model import EventFacts, Kube
 from stressor.kubelet import audit
 from stressor.kubelet import parse as kubelet_parse
 from stressor.kubelet.audit import SettingSeverity
-from stressor.model import Host, Step, StopReason
+from stressor.model import Host, Step
 from stressor.ssh.base import Completed, Remote
 from stressor.workloads.base.collector_threads import start_collector
-from stressor.workloads.base.driver import FactRecorder, RunObserver, identify_api_servers
+from stressor.workloads.base.driver import FactRecorder, RunObserver
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.memory import parse, spec
 from stressor.workloads.memory.parse import EVENTS_TOPIC, LOAD_TOPIC, NODE_TOPIC, SETUP_TOPIC, CollectionPoint
@@ -55,24 +54,14 @@ class MemoryCollector:
             if when is not None and (state.step.index, when) not in self._done:
                 self._done.add((state.step.index, when))
                 self._start_queries(state.step, when)
-            if self._is_soak_stopped_by_gate(state) and (state.step.index, CollectionPoint.AFTER) not in self._done:
-                self._done.add((state.step.index, CollectionPoint.AFTER))
-                start_collector(partial(self.collect_api_processes, state.step, CollectionPoint.AFTER), "api-servers")
             watch(state, event, effects)
 
         return observe_event
 
-    def _is_soak_stopped_by_gate(self, state: RunState) -> bool:
-        """Only in the cleaning stage, so that these logins never compete with a kill."""
-        if state.stage is not Stage.CLEANING or state.stop is None or state.list_unproven(state.plan.guarded):
-            return False
-        is_gate = state.stop.reason in (StopReason.THRESHOLD, StopReason.STALE)
-        return is_gate and self.get_workload(state.step.kind).is_soak
-
     def get_due_point(self, state: RunState, at_s: float) -> CollectionPoint | None:
         """Return the collection point that is due, if any."""
-        # Other kinds do not fill memory, and their measurements should not be disturbed.
-        if state.step.kind != spec.KIND and not self.get_workload(state.step.kind).is_soak:
+        # A soak has its own polls. Other kinds do not fill memory, and their measurements should not be disturbed.
+        if state.step.kind != spec.KIND:
             return None
         if state.stage is Stage.STARTING:
             return CollectionPoint.BEFORE
@@ -87,8 +76,6 @@ class MemoryCollector:
         start_collector(partial(self.collect_from_api, step, when), f"memory-{when}")
         for name in step.nodes:
             start_collector(partial(self.collect_from_host, step, when, self.hosts[name]), f"memory-{name}")
-        if self.get_workload(step.kind).is_soak and when is not CollectionPoint.HELD:
-            start_collector(partial(self.collect_api_processes, step, when), "memory-api-servers")
 
     def collect_from_api(self, step: Step, when: CollectionPoint) -> None:
         """Record every node's conditions, and new events."""
@@ -115,12 +102,6 @@ class MemoryCollector:
             before = self._events[step.index]
             new = [_encode_event(event) for event in events if event.count > before.get(event.uid, 0)]
             self.record_fact(step.index, EVENTS_TOPIC, {"when": when, "found": new[:MAX_EVENTS]})
-
-    def collect_api_processes(self, step: Step, when: CollectionPoint) -> None:
-        """Record the identity of each API server process."""
-        hosts = [host for host in self.hosts.values() if host.apiserver_url is not None]
-        servers = identify_api_servers(hosts, self.connect)
-        self.record_fact(step.index, f"apiserver_starts_{when}", servers)
 
     def collect_from_host(self, step: Step, when: CollectionPoint, host: Host) -> None:
         """Record the kernel's memory state and, before the load, the kubelet's configuration."""

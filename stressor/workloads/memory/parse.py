@@ -20,7 +20,7 @@ $limit dmesg 2>/dev/null </dev/null | grep 'oom-kill:constraint=' | tail -n 50 |
 # [123.4] oom-kill:constraint=CONSTRAINT_MEMCG,…,oom_memcg=/a/b,task_memcg=/a/b/c,task=x,pid=7,uid=0
 # [123.4] oom-kill:constraint=CONSTRAINT_NONE,…,global_oom,task_memcg=/a/b/c,task=x,pid=7,uid=0
 _OOM_KILL_LINE = re.compile(r"oom-kill:constraint=.*,task=(.+),pid=(\d+),")
-_CGROUP_LIMIT = re.compile(r",oom_memcg=[^,]*(pod[0-9a-f]{8}|\.service|\.scope)")
+CGROUP_LIMIT = re.compile(r",oom_memcg=[^,]*(pod[0-9a-f]{8}|\.service|\.scope)")
 
 
 @wire.names("total_bytes available_bytes oom_kills killed")
@@ -60,7 +60,7 @@ def _parse_oom_kills(lines: Iterable[str]) -> Iterator[str]:
     """A kill at the kubelet's limit for all pods together counts as the node running out."""
     for line in lines:
         if match := _OOM_KILL_LINE.search(line):
-            scope = "own" if _CGROUP_LIMIT.search(line) else "node"
+            scope = "own" if CGROUP_LIMIT.search(line) else "node"
             yield f"{scope} {match[1]}[{match[2]}]"
 
 

@@ -39,6 +39,10 @@ from stressor.workloads.base.requests import add_requests, summarize_requests
 from stressor.workloads.memory import analysis as memory_analysis
 from stressor.workloads.memory import parse as memory_parse
 from stressor.workloads.soak import part_results, probe_drift, trends
+from stressor.workloads.soak.events import SoakEvents, evaluate_events, has_polls, is_unloaded_worker
+from stressor.workloads.soak.events_model import EVENT_TTL_S
+from stressor.workloads.soak.events_signals import describe_election_times
+from stressor.workloads.soak.light_load import evaluate_load_size
 from stressor.workloads.soak.objective import evaluate_objective
 from stressor.workloads.soak.trends import LatencyDrift, get_outer_thirds, measure_drift
 
@@ -51,8 +55,6 @@ SOAK_LIMIT_TEXT = f"no latency up by {SLO_RATIO:g}x, no flap, no restart, one le
 LONG_SOAK_LIMIT_TEXT = f"{SOAK_LIMIT_TEXT}, no leak, no rising pressure"
 WORKERS_ONLY_LIMIT_TEXT = f"no latency up by {SLO_RATIO:g}x, no flap"
 """The provider's etcd leader, restarts and memory cannot be seen, so the verdict does not cover them."""
-EVENT_TTL_S = 3600.0
-"""The default --event-ttl of the API server."""
 _STABILITY_BY_VERDICT = {Verdict.PASS: "stable", Verdict.FAIL: "not stable", Verdict.UNKNOWN: "inconclusive"}
 
 
@@ -95,12 +97,15 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     trend_findings = dict.fromkeys(finding for entry in usage for finding in entry.findings)
     requests = summarize_requests(phase, is_soak=True)
     objective = evaluate_objective(phase, requests)
+    events, load_note = evaluate_events(phase), evaluate_load_size(phase)
     # Once the objective has answered, a doubt about relative slowdown is only a note.
     doubt_notes, doubt_reasons = _report_latency_doubts(drifts, probed, recoveries, as_notes=objective.is_decided)
     findings = (
         *objective.findings,
         *probe_drift.report_probe_drifts(probed),
         *_report_instability(phase, drifts),
+        *load_note.findings,
+        *events.findings,
         *dict.fromkeys(finding for step in phase.steps for finding in part_results.report_parts(step)),
         *ready.findings,
         *_collect_notes(phase, drifts),
@@ -112,7 +117,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         *(entry.subject for entry in probed if entry.is_above_limit),
         *(entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL),
     )
-    reasons = (*_collect_reasons(phase, signals), *objective.reasons, *doubt_reasons, *ready.reasons)
+    reasons = (*_collect_reasons(phase, signals, events), *objective.reasons, *doubt_reasons, *ready.reasons)
     has_failure = any(entry.severity is Verdict.FAIL for entry in findings)
     verdict = merge_verdicts(
         (Verdict.FAIL if has_failure else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS)
@@ -135,9 +140,10 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         reasons=reasons,
         findings=sort_findings((*findings, *api_latency.report_unconfirmed_recovery(recoveries))),
         curve=tuple(probe_drift.build_drift_curve(probed)),
+        events=events.timeline,
     )
     result = add_requests(phase, result, requests)
-    measured = _summarize_stability(phase, result.verdict)
+    measured = _summarize_stability(phase, result.verdict, load_note.label)
     return replace(result, measured=f"{measured}, {objective.scope}" if objective.scope and holds else measured)
 
 
@@ -182,7 +188,8 @@ def _iter_drifts(phase: PhaseEvidence, signals: Sequence[str]) -> Iterator[_Sign
 
 
 def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -> _ResourceTrends:
-    memory_trends, pressure_rises = trends.measure_memory_trends(step, held), trends.find_pressure_rises(phase, held)
+    memory_trends = trends.measure_memory_trends(step, held)
+    pressure_rises, context_notes = _split_pressure_rises(phase, step, held)
     measurements = tuple(trends.measure_memory_growth(memory_trends))
     # The measured window is a few seconds shorter than `hold`, because it ends with the first node.
     if held.length_s < 0.95 * trends.MIN_LEAK_HOLD_S:
@@ -193,13 +200,14 @@ def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: Ti
         leaks = [
             entry for entry in memory_trends if entry.is_fast_leak and held.length_s >= trends.MIN_FAST_LEAK_HOLD_S
         ]
-        notes = (*trends.report_pressure_rises(pressure_rises, long_enough=False), too_short)
+        notes = (*trends.report_pressure_rises(pressure_rises, long_enough=False), *context_notes, too_short)
         bottlenecks = tuple(f"memory of {entry.subject}" for entry in leaks)
         return _ResourceTrends(False, bottlenecks, measurements, (*map(trends.report_leak, leaks), *notes))
     leaking = (f"memory of {entry.subject}" for entry in memory_trends if entry.is_leak)
     findings: tuple[Finding, ...] = (
         *trends.report_memory_trends(memory_trends, needs_all_programs=not phase.workers_only),
         *trends.report_pressure_rises(pressure_rises, long_enough=True),
+        *context_notes,
         *trends.report_unknown_pressure(phase, step.nodes, held),
     )
     is_complete = all(entry.severity is not Verdict.UNKNOWN for entry in findings)
@@ -215,6 +223,20 @@ def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: Ti
     )
 
 
+def _split_pressure_rises(
+    phase: PhaseEvidence, step: StepEvidence, held: TimeWindow
+) -> tuple[list[trends.PressureRise], list[Finding]]:
+    """Return the rises that count, and notes on those of workers that only other steps load."""
+    rises, notes = [], []
+    for rise in trends.find_pressure_rises(phase, held):
+        if is_unloaded_worker(phase, step, rise.host):
+            text = f"{rise}; that worker was not loaded, so this does not count"
+            notes.append(Finding(Verdict.PASS, text, code="pressure-rise-context"))
+        else:
+            rises.append(rise)
+    return rises, notes
+
+
 def _find_soak_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
     """Return why a step is invalid, ignoring leader changes."""
     leader_change = "" if step.held is None else describe_leader_change(phase, step.held)
@@ -222,18 +244,21 @@ def _find_soak_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tupl
     return (*reasons, *part_results.find_part_problems(step))
 
 
-def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str]) -> Iterator[str]:
-    # Memory facts are not collected for a stopped step.
-    invalid = {
-        step.index: _find_soak_invalid_reasons(phase, step) or tuple(memory_analysis.find_oom_uncertainties(step))
-        for step in phase.steps
-    }
+def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str], events: SoakEvents) -> Iterator[str]:
+    invalid = {}
+    for step in phase.steps:
+        invalid[step.index] = _find_soak_invalid_reasons(phase, step)
+        # A run without polls collected no memory facts for a stopped step.
+        if not invalid[step.index] and not has_polls(phase, step):
+            invalid[step.index] = tuple(memory_analysis.find_oom_uncertainties(step))
     yield from format_step_reasons(invalid)
+    yield from events.reasons
     for signal in signals:
         is_expected = not (phase.workers_only and signal == FSYNC_MEAN_SIGNAL)
         if is_expected and not phase.get_series(signal):
             yield f"no readings for {DRIFT_SIGNALS[signal].partition(' on ')[0]}"
-    if not phase.workers_only and find_restarted_servers(phase) is None and _has_readiness_gaps(phase):
+    has_restart_evidence = events.has_restart_evidence or find_restarted_servers(phase) is not None
+    if not phase.workers_only and not has_restart_evidence and _has_readiness_gaps(phase):
         yield "API servers were briefly unavailable, and it is unknown whether one restarted"
 
 
@@ -272,6 +297,8 @@ def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) ->
     for step in phase.steps:
         if step.held is not None and (leader_change := describe_leader_change(phase, step.held)):
             text = f"step {step.index}: {leader_change} under load"
+            if phase.has_objective_rules:
+                text += describe_election_times(phase, step)
             advice = "unless it was moved on purpose, members missed its heartbeats: check disk and CPU"
             yield Finding(Verdict.FAIL, text, advice, code="etcd-leader-changed")
         for reason in memory_parse.describe_memory_exhaustion(step):
@@ -302,19 +329,24 @@ def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iter
     for entry in drifts:
         if entry.drift.has_increased and entry.drift.verdict is Verdict.PASS:
             yield Finding(Verdict.PASS, _describe_drift(entry), trends.LONGER_HOLD_ADVICE, code="latency-drift-minor")
-    if any(entry.held and entry.held.length_s > EVENT_TTL_S for entry in phase.steps):
+    if any(entry.held and entry.held.length_s > EVENT_TTL_S and not has_polls(phase, entry) for entry in phase.steps):
         text = "evictions are known only for the last hour, because older events expire"
         yield Finding(
             Verdict.UNKNOWN, text, "look for evicted pods with kubectl get pods -A", code="eviction-events-expired"
         )
 
 
-def _summarize_stability(phase: PhaseEvidence, verdict: Verdict) -> str:
+def _summarize_stability(phase: PhaseEvidence, verdict: Verdict, load_label: str) -> str:
     held_s = sum(step.held.length_s for step in phase.steps if step.held is not None)
     if not held_s:
         return "no load was held"
     parts = ", ".join(dict.fromkeys(title for step in phase.steps for title in part_results.list_completed_parts(step)))
-    return f"{_STABILITY_BY_VERDICT[verdict]} over {format_length(held_s)}{parts and f', with {parts}'}"
+    clauses = [f"{_STABILITY_BY_VERDICT[verdict]} over {format_length(held_s)}"]
+    if load_label:
+        clauses.append(load_label)
+    if parts:
+        clauses.append(f"with {parts}")
+    return ", ".join(clauses)
 
 
 def _format_confidence(drifts: Sequence[_SignalDrift], probed: Sequence[probe_drift.ProbeDrift]) -> str:

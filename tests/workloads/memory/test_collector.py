@@ -6,7 +6,6 @@ import threading
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from unittest.mock import patch
 
 import pytest
 
@@ -14,10 +13,9 @@ from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.journal.writer import encode_value
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
-from stressor.model import Host, StopReason, Verdict
+from stressor.model import Host, Verdict
 from stressor.ssh.base import Completed, Remote
 from stressor.workloads.base.analysis import StepFact
-from stressor.workloads.base.readiness import STARTS_AFTER_TOPIC, STARTS_BEFORE_TOPIC
 from stressor.workloads.memory.collector import MemoryCollector
 from stressor.workloads.memory.parse import CollectionPoint
 from stressor.workloads.registry import evaluate_phase, get_workload
@@ -146,25 +144,6 @@ def test_api_query_records_all_nodes_and_new_events(harness: Harness) -> None:
     assert sorted(record["reason"] for record in new_events) == ["Evicted", "SystemOOM"]
 
 
-def test_api_server_processes_are_recorded_before_and_after(harness: Harness) -> None:
-    """The facts use the topics that the readiness analysis reads."""
-    answer = b"stressor-facts apiserver\napiserver=7 100\nend apiserver\n"
-    harness.machine.commands = {("sh",): Completed(0, answer, b"", 0.1)}
-    collector = harness.build_collector()
-    collector.hosts = {"n1": replace(harness.machine.host, apiserver_url="https://n1:6443")}
-    for when in (CollectionPoint.BEFORE, CollectionPoint.AFTER):
-        collector.collect_api_processes(STEP, when)
-    assert [harness.facts[topic] for topic in (STARTS_BEFORE_TOPIC, STARTS_AFTER_TOPIC)] == [[{"n1": "7 100"}]] * 2
-
-
-@pytest.mark.parametrize("kind", ["soak", "soak_disk"])
-def test_memory_facts_are_collected_for_soaks(kind: str) -> None:
-    assert (
-        get_due_point(ControllerScenario(make_plan(make_step(kind=kind))).advance_to_starting().state, 3.0)
-        is CollectionPoint.BEFORE
-    )
-
-
 def test_forbidden_event_list_is_unknown(harness: Harness) -> None:
     harness.kube.api.denied.add(("list", "events"))
     collector = harness.build_collector()
@@ -219,14 +198,3 @@ def test_collected_facts_feed_the_phase_analysis(harness: Harness) -> None:
     (setup,) = result.findings
     assert setup.code == "node-eviction-config"
     assert setup.text.startswith("n1: no memory.available")
-
-
-def test_soak_stopped_by_a_gate_identifies_the_api_servers_after_the_kill(harness: Harness) -> None:
-    story = ControllerScenario(make_plan(make_step(kind="soak"))).advance_to_loading()
-    observe = harness.build_collector().wrap_observer(lambda *_: None)
-    story.request_stop(StopReason.STALE)
-    with patch("stressor.workloads.memory.collector.start_collector", lambda work, _: work()):
-        observe(story.state, ev.Tick(story.at_s, 0.0), ())
-        assert STARTS_AFTER_TOPIC not in harness.facts
-        observe(story.report_proofs().tick().state, ev.Tick(story.at_s, 0.0), ())
-    assert len(harness.facts[STARTS_AFTER_TOPIC]) == 1

@@ -201,7 +201,7 @@ def test_leader_change_fails_without_invalidating_step() -> None:
     leads = build_series("etcd_is_leader", "n1", {at: float(at < 100) for at in map(float, range(END_S))})
     result = evaluate_phase(build_soak(leads))
     assert (result.verdict, result.reasons) == (Verdict.FAIL, ())
-    assert list_failure_texts(result) == ["step 0: etcd's leader moved under load"]
+    assert list_failure_texts(result) == ["step 0: etcd's leader moved under load, at 00:01:40 UTC"]
 
 
 def test_node_oom_kill_fails_and_unidentified_kill_is_unknown() -> None:

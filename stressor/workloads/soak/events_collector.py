@@ -1,0 +1,146 @@
+"""Poll for a soak's events at its start, every five minutes and at its end.
+
+Each poll runs in a thread and writes one journal record, so a stopped or killed run keeps what it has collected.
+"""
+
+import threading
+import time
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from stressor import wire
+from stressor.common.clock import Clock
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
+from stressor.kube.model import Kube, NodeFacts
+from stressor.model import Host, Role, Step, StopReason
+from stressor.ssh.base import Remote
+from stressor.workloads.base.collector_threads import start_collector
+from stressor.workloads.base.driver import FactRecorder
+from stressor.workloads.soak import events_model as model
+from stressor.workloads.soak.events_api import ApiPoller
+from stressor.workloads.soak.events_hosts import HostPoller
+from stressor.workloads.soak.light_load import sum_node_sizes
+
+MAX_EVENTS_PER_CAUSE = 50
+"""Per step, cause and scope, so that a flood of harmless events never displaces one that counts."""
+FINAL_ATTEMPTS, RETRY_DELAY_S = 3, 2.0
+"""No later poll covers the last one, so it is retried."""
+_LOAD_STAGES = frozenset({Stage.STARTING, Stage.APPEARING, Stage.LOADING})
+
+
+@dataclass(slots=True)
+class _PollRunner:
+    """Runs the polls of one source, one at a time, and records them."""
+
+    poll: Callable[[Callable[[], bool]], model.Poll]
+    record: Callable[[Mapping[str, object]], None]
+    lock: threading.Lock = field(default_factory=threading.Lock, init=False)
+    _counts: Counter[tuple[model.Cause, model.HostScope]] = field(default_factory=Counter, init=False)
+
+    def start_poll(self, is_cancelled: Callable[[], bool], attempts: int = 1) -> None:
+        start_collector(partial(self._run_poll, is_cancelled, attempts), "soak-events")
+
+    def _run_poll(self, is_cancelled: Callable[[], bool], attempts: int) -> None:
+        with self.lock:
+            for attempt in range(attempts):
+                if attempt:
+                    time.sleep(RETRY_DELAY_S)
+                if is_cancelled():
+                    return
+                poll = self.poll(is_cancelled)
+                self.record(wire.to_dict(self._limit_events(poll)))
+                if not poll.pending:
+                    return
+
+    def _limit_events(self, poll: model.Poll) -> model.Poll:
+        events = []
+        for event in sorted(poll.events, key=lambda event: event.at_s):
+            self._counts[event.cause, event.scope] += 1
+            if self._counts[event.cause, event.scope] <= MAX_EVENTS_PER_CAUSE:
+                events.append(event)
+        return replace(poll, events=tuple(events), omitted=len(poll.events) - len(events))
+
+
+@dataclass(slots=True)
+class _StepPolls:
+    api: _PollRunner
+    hosts: _PollRunner
+    due_s: float
+
+
+@dataclass(slots=True)
+class SoakEventCollector:
+    """An observer of the controller that never blocks. `hostnames` maps inventory names to hostname labels."""
+
+    hosts: Mapping[str, Host]
+    hostnames: Mapping[str, str]
+    kube: Kube
+    connect: Callable[[Host], Remote]
+    clock: Clock
+    record_fact: FactRecorder
+    soak_kinds: frozenset[str]
+    _polls: _StepPolls | None = field(default=None, init=False)
+    _stopped: threading.Event = field(default_factory=threading.Event, init=False)
+
+    def observe_event(self, state: RunState, event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
+        if state.stop is not None:
+            # From here on, polls start no login or request that could compete with the kill.
+            self._stopped.set()
+            self._poll_after_stop(state, state.stop.reason)
+        elif state.stage in _LOAD_STAGES and state.step.kind in self.soak_kinds:
+            self._polls = self._polls or self._prepare_polls(state.step, state.plan.guarded, event.at_s)
+            self._poll_if_due(self._polls, event.at_s)
+        elif self._polls is not None:
+            for runner in (self._polls.api, self._polls.hosts):
+                runner.start_poll(self._stopped.is_set, FINAL_ATTEMPTS)
+            self._polls = None
+
+    def _poll_if_due(self, polls: _StepPolls, at_s: float) -> None:
+        if at_s < polls.due_s:
+            return
+        polls.due_s = at_s + model.POLL_PERIOD_S
+        for runner in (polls.api, polls.hosts):
+            if not runner.lock.locked():
+                runner.start_poll(self._stopped.is_set)
+
+    def _poll_after_stop(self, state: RunState, reason: StopReason) -> None:
+        """Poll once more when the load is proven dead. The run does not wait for the answer."""
+        if self._polls is None or state.stage is not Stage.CLEANING or state.list_unproven(state.plan.guarded):
+            return
+        if reason in (StopReason.THRESHOLD, StopReason.STALE):
+            # A restart or an OOM kill may have fired the gate. The API is left alone, because etcd may be struggling.
+            self._polls.hosts.start_poll(lambda: False)
+        elif reason is StopReason.OPERATOR:
+            # The hosts are left alone, because `stressor abort` may still be logging in to them.
+            self._polls.api.start_poll(lambda: False)
+        self._polls = None
+
+    def _prepare_polls(self, step: Step, guarded: tuple[str, ...], at_s: float) -> _StepPolls:
+        record = partial(self.record_fact, step.index)
+
+        def record_sizes(nodes: Mapping[str, NodeFacts]) -> None:
+            record(model.SIZES_TOPIC, sum_node_sizes(nodes, step.nodes))
+
+        tested = self._list_tested_hosts(step)
+        record(model.HOSTS_TOPIC, {"unloaded": sorted(set(guarded) - tested)})
+        hosts_by_label = {label: name for name, label in self.hostnames.items()}
+        api = ApiPoller(self.kube, self.clock, at_s, tested, hosts_by_label, record_sizes)
+        hosts = HostPoller([self.hosts[name] for name in guarded if name in tested], self.connect, self.clock, at_s)
+        return _StepPolls(
+            api=_PollRunner(api.poll, partial(record, model.API_POLL_TOPIC)),
+            hosts=_PollRunner(hosts.poll, partial(record, model.HOST_POLL_TOPIC)),
+            due_s=at_s,
+        )
+
+    def _list_tested_hosts(self, step: Step) -> frozenset[str]:
+        names = set(step.nodes)
+        for part in step.parts:
+            names.update(part.nodes)
+        for host in self.hosts.values():
+            if host.roles & {Role.CONTROL_PLANE, Role.ETCD} or host.etcd_metrics_url is not None:
+                names.add(host.name)
+        return frozenset(names)

@@ -1,0 +1,197 @@
+"""Poll the tested hosts over SSH for OOM kills and API server restarts, with one login per host and poll."""
+
+import re
+import threading
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from functools import partial
+
+from stressor.common.clock import Clock
+from stressor.common.framing import build_script_argv, parse_facts, parse_unsigned_int
+from stressor.model import Host
+from stressor.ssh.base import Completed, Remote
+from stressor.ssh.dialer import try_start_thread
+from stressor.workloads.base.driver import API_PROCESS_SCRIPT, PROCESS_QUERY_TIMEOUT_S
+from stressor.workloads.memory.parse import CGROUP_LIMIT
+from stressor.workloads.soak.events_model import Cause, CoverageGap, HostScope, Poll, PolledEvent, clamp_time
+
+MAX_LOGINS = 16
+"""At the same time. Key exchanges share a core with the controller."""
+SUBJECT = "OOM kills and restarts"
+SCRIPT_NAME = "soak"
+# The counter is read before the log, so that the log has every kill that was counted.
+_SCRIPT = """\
+limit=''
+command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
+sed 's/[. ].*//; s/^/uptime=/' /proc/uptime </dev/null
+sed -n 's/^oom_kill /kills=/p' /proc/vmstat </dev/null
+$limit dmesg 2>/dev/null </dev/null | grep -E 'oom-kill:constraint=|Killed process ' | tail -n 200 | sed 's/^/log=/'
+"""
+# [123.4] Memory cgroup out of memory: Killed process 7 (java) total-vm:…
+_VICTIM = re.compile(r"Killed process (\d+) \((.*?)\),? ")
+_LOG_TIME = re.compile(r"\[ *(\d+\.\d+)\]")
+_CONTROL_PLANE_PROGRAMS = frozenset({"etcd", "kube-apiserver", "kube-controller", "kube-scheduler", "k3s-server"})
+"""The kernel cuts a name to 15 characters."""
+_TICKS_PER_S = 100
+"""USER_HZ, the unit of a process's start time."""
+
+
+@dataclass(frozen=True, slots=True)
+class _OomKill:
+    uptime_s: float | None
+    cause: Cause
+    victim: str
+
+
+@dataclass(frozen=True, slots=True)
+class _HostReading:
+    """`kill_count` counts from `boot_s`. Each of the `api_servers` is a pid and a start time."""
+
+    at_s: float
+    boot_s: float
+    kill_count: int
+    kills: tuple[_OomKill, ...]
+    api_servers: tuple[str, ...]
+
+    def get_kill_time(self, kill: _OomKill) -> float | None:
+        return None if kill.uptime_s is None else self.boot_s + kill.uptime_s
+
+
+@dataclass(slots=True)
+class HostPoller:
+    """Compares each host with its last reading. Counters and start times persist, so a poll covers failed ones."""
+
+    hosts: Sequence[Host]
+    connect: Callable[[Host], Remote]
+    clock: Clock
+    started_s: float
+    _readings: dict[str, _HostReading] = field(default_factory=dict, init=False)
+    _explained_counts: dict[str, int] = field(default_factory=dict, init=False)
+    _has_polled: bool = field(default=False, init=False)
+
+    def poll(self, is_cancelled: Callable[[], bool]) -> Poll:
+        at_s = self.clock.now_s()
+        answers = self._read_hosts(is_cancelled)
+        events: list[PolledEvent] = []
+        lost, pending = [], []
+        for host in self.hosts:
+            name = host.name
+            previous, reading = self._readings.get(name), answers.get(name, "the host was not queried")
+            since_s = self.started_s if previous is None else previous.at_s
+            if isinstance(reading, str):
+                pending.append(CoverageGap(SUBJECT, name, since_s, at_s, reading))
+                continue
+            if problem := self._explain_lost_kills(previous, reading):
+                lost.append(CoverageGap(SUBJECT, name, since_s, reading.at_s, problem))
+            for event_s, cause, text in (*self._find_kills(name, reading), *self._find_restart(previous, reading)):
+                events.append(
+                    PolledEvent(clamp_time(event_s, since_s, reading.at_s), cause, HostScope.TESTED, name, text)
+                )
+            self._readings[name] = reading
+        self._has_polled = True
+        server_count = sum(bool(reading.api_servers) for reading in self._readings.values())
+        return Poll(at_s, tuple(events), lost=tuple(lost), pending=tuple(pending), api_server_count=server_count)
+
+    def _read_hosts(self, is_cancelled: Callable[[], bool]) -> dict[str, _HostReading | str]:
+        """Daemon threads do the logins, because a thread pool would delay the exit after a stop."""
+        answers: dict[str, _HostReading | str] = {}
+        finished = threading.Semaphore(0)
+
+        def read_group(hosts: Sequence[Host]) -> None:
+            try:
+                for host in hosts:
+                    if not is_cancelled():
+                        answers[host.name] = self._read_host(host)
+            finally:
+                finished.release()
+
+        thread_count = 0
+        for first in range(min(MAX_LOGINS, len(self.hosts))):
+            thread_count += try_start_thread(partial(read_group, self.hosts[first::MAX_LOGINS]), "soak-host")
+        for _ in range(thread_count):
+            finished.acquire()
+        return answers
+
+    def _read_host(self, host: Host) -> _HostReading | str:
+        """Return the reading, or why there is none."""
+        script = _SCRIPT if host.apiserver_url is None else _SCRIPT + API_PROCESS_SCRIPT
+        with closing(self.connect(host)) as remote:
+            outcome = remote.run(build_script_argv(SCRIPT_NAME, script), deadline_s=PROCESS_QUERY_TIMEOUT_S)
+        output = outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else ""
+        facts = parse_facts(SCRIPT_NAME, output)
+        if facts is None:
+            return "the host did not respond"
+        uptime_s = parse_unsigned_int(facts.get_last("uptime") or "")
+        kill_count = parse_unsigned_int(facts.get_last("kills") or "")
+        if uptime_s is None or kill_count is None:
+            return "the kernel reports no uptime or no oom_kill counter"
+        now_s, kills = self.clock.now_s(), tuple(_parse_kills(facts.get_all("log")))
+        return _HostReading(now_s, now_s - uptime_s, kill_count, kills, tuple(facts.get_all("apiserver")))
+
+    def _explain_lost_kills(self, previous: _HostReading | None, reading: _HostReading) -> str:
+        if previous is not None:
+            has_rebooted = reading.boot_s > previous.at_s or reading.kill_count < previous.kill_count
+            return "the host rebooted" if has_rebooted else ""
+        if not self._has_polled:
+            return ""
+        # Without a counter from before the load, the log must have every kill since then.
+        times_s = [at_s for at_s in map(reading.get_kill_time, reading.kills) if at_s is not None]
+        if len(times_s) >= reading.kill_count or any(at_s < self.started_s for at_s in times_s):
+            return ""
+        return "the first poll failed, and the kernel log is incomplete"
+
+    def _find_kills(self, host: str, reading: _HostReading) -> Iterator[tuple[float | None, Cause, str]]:
+        previous = self._readings.get(host)
+        if previous is None:
+            kills = [kill for kill in reading.kills if self._is_since_start(reading.get_kill_time(kill), reading)]
+            explained_count = reading.kill_count
+        else:
+            earlier = {(kill.uptime_s, kill.victim) for kill in previous.kills}
+            kills = [kill for kill in reading.kills if (kill.uptime_s, kill.victim) not in earlier]
+            if previous.kill_count and not previous.kills:
+                # The last poll may have failed to read the log, so only their times can show that these kills are new.
+                kills = [kill for kill in kills if (reading.get_kill_time(kill) or 0.0) >= previous.at_s]
+            # A running total, because a kill during a poll is in that poll's log, but in the next poll's counter.
+            explained_count = self._explained_counts[host] + len(kills)
+        for kill in kills:
+            reason = "because the node was out of memory" if kill.cause is Cause.NODE_OOM_KILL else "at a memory limit"
+            yield reading.get_kill_time(kill), kill.cause, f"{kill.victim} was OOM-killed {reason}"
+        if reading.kill_count > explained_count:
+            text = f"the kernel log lacks {reading.kill_count - explained_count} of the OOM kills since the last poll"
+            yield None, Cause.UNIDENTIFIED_OOM_KILL, text
+        self._explained_counts[host] = max(explained_count, reading.kill_count)
+
+    def _is_since_start(self, at_s: float | None, reading: _HostReading) -> bool:
+        # The uptime is in whole seconds.
+        return at_s is not None and self.started_s <= at_s <= reading.at_s + 1
+
+    def _find_restart(
+        self, previous: _HostReading | None, reading: _HostReading
+    ) -> Iterator[tuple[float | None, Cause, str]]:
+        earlier = set(previous.api_servers if previous else ())
+        start_s = None
+        for process in sorted(set(reading.api_servers) - earlier):
+            ticks = parse_unsigned_int(process.partition(" ")[2])
+            if ticks is not None:
+                start_s = reading.boot_s + ticks / _TICKS_PER_S
+        has_exited = not earlier.issubset(reading.api_servers)
+        if has_exited or (previous is None and self._is_since_start(start_s, reading)):
+            text = "the API server had exited" if start_s is None else "the API server restarted"
+            yield start_s, Cause.API_SERVER_RESTART, text
+
+
+def _parse_kills(lines: Iterable[str]) -> Iterator[_OomKill]:
+    """A summary line names the limit. Several victims may follow it, because cgroup v2 kills a whole container."""
+    limit_cause = Cause.UNIDENTIFIED_OOM_KILL
+    for line in lines:
+        if "oom-kill:constraint=" in line:
+            limit_cause = Cause.LIMIT_OOM_KILL if CGROUP_LIMIT.search(line) else Cause.NODE_OOM_KILL
+        elif victim := _VICTIM.search(line):
+            pid, program = victim.groups()
+            # The kernel rate-limits summary lines, so the last one may belong to another kill.
+            cause = Cause.NODE_OOM_KILL if "Out of memory" in line else limit_cause
+            if cause is not Cause.NODE_OOM_KILL and program in _CONTROL_PLANE_PROGRAMS:
+                cause = Cause.CONTROL_PLANE_OOM_KILL
+            log_time = _LOG_TIME.match(line)
+            yield _OomKill(float(log_time[1]) if log_time else None, cause, f"{program}[{pid}]")

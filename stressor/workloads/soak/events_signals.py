@@ -1,0 +1,70 @@
+"""Find a soak's leader changes and readiness flaps in the signals that the gates read."""
+
+from collections.abc import Iterator
+
+from stressor.common.soak_results import EventKind, TimelineEvent
+from stressor.objective.render import format_time
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
+from stressor.workloads.base.readiness import OUTAGE_POLL_COUNT, find_flaps, select_flaps_started_in
+
+SAME_ELECTION_S = 5.0
+"""Members are scraped at different times, so they report one election up to this far apart."""
+
+
+def list_leader_changes(phase: PhaseEvidence, step: StepEvidence) -> list[TimelineEvent]:
+    """Return one event per election, on the new leader if that is known."""
+    if step.held is None:
+        return []
+    changes, hints = [], []
+    for at_s, host, is_leader in _iter_role_changes(phase, step.held):
+        if is_leader:
+            changes.append((at_s, host, "its etcd became the leader"))
+        else:
+            hints.append((at_s, host, "its etcd lost the leadership"))
+    for series in phase.get_series("etcd_leader_changes_count"):
+        if any(series.get_samples(step.held)):
+            readings = series.get_readings(step.held)
+            hints += [(at_s, series.source, "its etcd saw a leader change") for at_s, count in readings if count]
+    for at_s, host, text in sorted(hints):
+        if all(abs(at_s - listed_s) > SAME_ELECTION_S for listed_s, _, _ in changes):
+            changes.append((at_s, host, text))
+    return [
+        TimelineEvent(phase.anchor_unix_s + at_s, EventKind.LEADER_CHANGE, host, text, is_context=False)
+        for at_s, host, text in sorted(changes)
+    ]
+
+
+def _iter_role_changes(phase: PhaseEvidence, held: TimeWindow) -> Iterator[tuple[float, str, bool]]:
+    for series in phase.get_series("etcd_is_leader"):
+        if not set(series.get_samples(held)) >= {0.0, 1.0}:
+            continue
+        previous = None
+        for at_s, value in series.get_readings(held):
+            if value is None:
+                continue
+            if previous is not None and value != previous:
+                yield at_s, series.source, value == 1.0
+            previous = value
+
+
+def describe_election_times(phase: PhaseEvidence, step: StepEvidence) -> str:
+    """Return the end of a sentence about the step's leader changes."""
+    changes = list_leader_changes(phase, step)
+    if not changes:
+        return ""
+    first = format_time(changes[0].at_unix_s)
+    return f", at {first}" if len(changes) == 1 else f", {len(changes)} times from {first} on"
+
+
+def list_readiness_flaps(phase: PhaseEvidence) -> Iterator[TimelineEvent]:
+    """Yield the flaps that `evaluate_readiness` reports. Those that do not fail the phase are context."""
+    loaded = [TimeWindow(step.ordered_s, step.held.to_s) for step in phase.steps if step.held]
+    for series in phase.get_series("apiserver_ready"):
+        for flap in select_flaps_started_in(find_flaps(series), loaded):
+            if not flap.is_reported and flap.timeout_count < OUTAGE_POLL_COUNT:
+                continue
+            state = "was not ready" if flap.is_reported else "did not answer /readyz"
+            duration = "until the end" if flap.length_s is None else f"for {flap.length_s:.0f} s"
+            text = f"the API server {state} {duration}"
+            is_context = flap.unready_count < OUTAGE_POLL_COUNT
+            yield TimelineEvent(phase.anchor_unix_s + flap.from_s, EventKind.API_UNREADY, flap.server, text, is_context)
