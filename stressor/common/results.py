@@ -29,19 +29,22 @@ class Measurement:
     high: float | None = None
 
 
-@wire.names("severity text advice code?")
+@wire.names("severity text advice code? settings? command?")
 @dataclass(frozen=True, slots=True)
 class Finding:
     """An observation for the operator, with advice and a stable `code`. Lists are sorted most severe first.
 
     `severity` is FAIL if it must be fixed before production, UNKNOWN if it could not be determined, and PASS if it is
-    informational.
+    informational. `settings` are the values that the advice gives keys of the phase, as KEY=VALUE. `command` runs the
+    suite again as the advice says.
     """
 
     severity: Verdict
     text: str
     advice: str = ""
     code: str = ""
+    settings: tuple[str, ...] = ()
+    command: str = ""
 
 
 @wire.names("resource unit scope carried exceeded available limited_by")

@@ -109,17 +109,17 @@ def format_timestamp(unix_s: float | None) -> str:
         return "?"
 
 
-def wrap_command(line: str) -> list[str]:
+def wrap_command(line: str, indent: int = 2) -> list[str]:
     """Wrap a command line with backslashes so that it can be pasted. Invalid shell syntax is wrapped as text."""
     try:
         args = shlex.split(escape_to_ascii(line))
     except ValueError:
-        return format_item(line)
-    lines = ["  "]
+        return format_item(line, indent)
+    lines = [" " * indent]
     for arg in map(shlex.quote, args):
         if len(lines[-1]) + len(arg) > WIDTH - 2 and lines[-1].strip():
             lines[-1] += "\\"
-            lines.append("    ")
+            lines.append(" " * (indent + 2))
         lines[-1] += f"{arg} "
     return [part.rstrip(" ") for part in lines]
 

@@ -24,7 +24,8 @@ MAX_IN_MEMORY_BYTES = 2**19
 
 
 @wire.names(
-    "run cluster suite anchor_unix_s anchor_boot_s who host argv reason pid schema whence version", "revision build_url"
+    "run cluster suite anchor_unix_s anchor_boot_s who host argv reason pid schema whence version",
+    "revision build_url saved_plan_args?",
 )
 @dataclass(frozen=True, slots=True)
 class JournalHeader:
@@ -32,6 +33,7 @@ class JournalHeader:
 
     `anchor_unix_s` and `anchor_boot_s` are the same moment on the wall clock and on CLOCK_BOOTTIME of `host`; every `t`
     counts from it. `version` is stressor's. `revision` and `build_url` identify the CI job, if any.
+    `saved_plan_args`: the phase file and options that a saved plan was made from.
     """
 
     run: str
@@ -49,6 +51,7 @@ class JournalHeader:
     version: str = ""
     revision: str = ""
     build_url: str = ""
+    saved_plan_args: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -201,6 +204,7 @@ def _parse_header(value: dict[str, object], location: str) -> JournalHeader:
         if types[name] is not str:
             raise JournalError(f"{location}: damaged: the header is not complete: {name}")
         values[name] = ""
+    values["saved_plan_args"] = tuple(values.get("saved_plan_args", ()))
     try:
         return wire.from_dict(JournalHeader, {**values, "argv": tuple(values["argv"])})
     except (KeyError, TypeError) as error:

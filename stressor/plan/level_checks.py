@@ -24,12 +24,13 @@ def _list_phase_problems(phase: Phase, usable: UsableByHost, errors: Mapping[str
                 reason = errors.get(node, "its cgroup limits or its Node's status cannot be read")
                 yield (
                     f"phase {phase.name}: the usable `{scale.param}` of {node} is unknown ({reason}): "
-                    "fix that, or write `steps` with absolute levels"
+                    "fix that, or leave the phase out with --phases"
                 )
             elif amount < scale.minimum:
                 yield (
                     f"phase {phase.name}: {node} has {scale.format_amount(amount)} to spare (minimum "
-                    f"{scale.format_amount(scale.minimum)}): free some, or place the phase on other nodes"
+                    f"{scale.format_amount(scale.minimum)}): free some, or choose other nodes with "
+                    f"--set '{phase.name}.placement={{nodes: [NAME]}}'"
                 )
 
 

@@ -168,7 +168,7 @@ def _check_placement(host: Host, node: NodeFacts, steps: tuple[Step, ...]) -> It
     yield from scheduling_findings
     size_warnings = tuple(_check_node_size(node, steps))
     for text in size_warnings:
-        remedy = "lower the phase's params, or expect the load to be throttled"
+        remedy = "lower the load with --set PHASE.params.KEY=VALUE, or expect the load to be throttled"
         yield Check(SCHEDULING_CHECK).warn(text, remedy, host.name, code="node-smaller-than-load")
     if not scheduling_findings and not size_warnings:
         yield Check(SCHEDULING_CHECK).ok(f"node {node.name} can run the load", host.name)

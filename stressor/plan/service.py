@@ -112,7 +112,7 @@ def _validate_node_pairs(plan: Plan) -> Iterator[str]:
         if get_workload(step.kind).get_requirements(step.params).server and len(step.nodes) != 2:
             yield (
                 f"phase {step.phase}: {step.kind} load needs two nodes, but has {len(step.nodes)}: "
-                "change its `placement`, or leave the phase out with --phases"
+                f"use --set '{step.phase}.placement={{nodes: [A, B]}}', or leave the phase out with --phases"
             )
 
 

@@ -9,6 +9,7 @@ from itertools import pairwise
 
 from stressor.journal.reader import Journal
 from stressor.model import Plan
+from stressor.report.advice import add_advice_commands
 from stressor.report.model import (
     RunReport,
 )
@@ -40,4 +41,5 @@ def describe_leader_moves(plan: Plan) -> str:
 def build_report(journal: Journal) -> RunReport:
     """Build the report. Records of unknown kinds are listed and otherwise ignored."""
     report = summarize_run(journal, evaluate_phases(journal))
+    report = add_advice_commands(report, journal)
     return replace(report, stop=report.stop and add_stop_evidence(report.stop, journal))

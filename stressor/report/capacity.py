@@ -85,7 +85,11 @@ def find_first_bottleneck(phases: Sequence[PhaseResult]) -> str:
 
 
 def select_fixes(phases: Sequence[PhaseResult], first: Sequence[Fix] = ()) -> tuple[Fix, ...]:
-    """Return `first`, failures, advice for the cluster, then what left a phase inconclusive: at most MAX_FIXES.
+    return rank_fixes(phases, first)[:MAX_FIXES]
+
+
+def rank_fixes(phases: Sequence[PhaseResult], first: Sequence[Fix] = ()) -> tuple[Fix, ...]:
+    """Return `first`, failures, advice for the cluster, then what left a phase inconclusive.
 
     Within each group every phase gets a turn before any gets a second, and the same advice appears once.
     """
@@ -95,11 +99,12 @@ def select_fixes(phases: Sequence[PhaseResult], first: Sequence[Fix] = ()) -> tu
         for finding in phase.findings:
             if (rank := _rank_fix(phase, finding)) is not None:
                 turns[phase.phase, rank] += 1
-                ranked.append(((rank, turns[phase.phase, rank]), Fix(phase.phase, finding.text, finding.advice)))
+                fix = Fix(phase.phase, finding.text, finding.advice, finding.command)
+                ranked.append(((rank, turns[phase.phase, rank]), fix))
     distinct: dict[str, Fix] = {}
     for fix in (*first, *(fix for _, fix in sorted(ranked, key=lambda entry: entry[0]))):
-        distinct.setdefault(fix.action or fix.problem, fix)
-    return tuple(distinct.values())[:MAX_FIXES]
+        distinct.setdefault(fix.command or fix.action or fix.problem, fix)
+    return tuple(distinct.values())
 
 
 def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
@@ -109,6 +114,9 @@ def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
         return None
     if finding.code in _CLUSTER_NOTES:
         return 1
+    # A short soak passes without having looked for slow leaks, which its reader must know (I12).
+    if finding.code == "soak-too-short":
+        return 3
     return 2 if finding.severity is phase.verdict is Verdict.UNKNOWN else None
 
 

@@ -2,11 +2,10 @@
 was killed. `status` reads no config file, because it is used in emergencies."""
 
 import time
-from functools import partial
 
 import click
 
-from stressor.common.options import WIDE_HELP, output_option, output_option_with
+from stressor.common.options import output_option, output_option_with
 
 
 @click.command("report")
@@ -16,9 +15,12 @@ from stressor.common.options import WIDE_HELP, output_option, output_option_with
     "markdown",
     "html",
     "junit",
-    help_text=f"{WIDE_HELP} markdown: the scorecard. html: one file with charts. junit: a test case per phase.",
+    help_text="Output format. wide: like --verbose, with each table row on one line. markdown: the scorecard. "
+    "html: one file with charts. junit: a test case per phase.",
 )
-def report_command(run: str | None, output: str) -> None:
+@click.option("-v", "--verbose", is_flag=True, help="Show every step, measurement, missed request, event and host.")
+@click.pass_context
+def report_command(ctx: click.Context, run: str | None, output: str, verbose: bool) -> None:
     """Show the results of a run and what to do next.
 
     \b
@@ -31,6 +33,7 @@ def report_command(run: str | None, output: str) -> None:
     from stressor.report.json import render_json_report
     from stressor.report.junit import render_junit_report
     from stressor.report.markdown import render_markdown_report
+    from stressor.report.screen import render_screen_report
     from stressor.report.text import render_text_report
     from stressor.state.lookup import find_journal
 
@@ -42,8 +45,16 @@ def report_command(run: str | None, output: str) -> None:
         click.echo(render_html_report(journal).encode(), nl=False)
         return
     renderers = {"json": render_json_report, "markdown": render_markdown_report, "junit": render_junit_report}
-    render = renderers.get(output, partial(render_text_report, width=get_table_width(output)))
-    click.echo(render(build_report(journal)), nl=False)
+    report = build_report(journal)
+    # This command logs nothing, so `stressor -v report` can only be a request for the details.
+    has_details = verbose or output == "wide" or ctx.find_root().params.get("verbose")
+    if output in renderers:
+        text = renderers[output](report)
+    elif has_details:
+        text = render_text_report(report, get_table_width(output))
+    else:
+        text = render_screen_report(report)
+    click.echo(text, nl=False)
 
 
 @click.command("status")

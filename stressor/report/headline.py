@@ -1,6 +1,7 @@
 """The answer that every report format starts with: the cluster's capacity, or how the run was stopped."""
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from stressor.common.results import PhaseResult
 from stressor.common.text import format_name_list
@@ -10,11 +11,13 @@ from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.model import OperatorStop, StopReason, Verdict
 from stressor.report.capacity import STOP_FINDING, build_capacity_lines, find_first_bottleneck, select_fixes
+from stressor.report.headline_requests import describe_objectives, describe_phase_misses, describe_soaks, has_light_load
 from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems
 from stressor.report.phase_progress import list_inherited_phases
 from stressor.report.signal_text import describe_breach, describe_breached_component
 from stressor.report.stop_evidence import get_breach
+from stressor.workloads.registry import SOAK_KINDS
 
 _TITLES = {
     Outcome.STOPPED_SAFELY: "Stopped safely",
@@ -41,6 +44,20 @@ _LEADER_SENTENCES = {
 def build_headline(report: RunReport) -> Headline:
     """Build the headline of a run, including the phases of the runs that it resumes."""
     phases = (*list_inherited_phases(report.continued, report.phases), *report.phases)
+    return replace(
+        _build_answers(report, phases),
+        objective=describe_objectives(phases),
+        misses=describe_phase_misses(phases),
+        soak=describe_soaks(phases),
+        is_soak=_is_soak(phases),
+    )
+
+
+def _is_soak(phases: Sequence[PhaseResult]) -> bool:
+    return bool(phases) and all(phase.kind in SOAK_KINDS for phase in phases)
+
+
+def _build_answers(report: RunReport, phases: Sequence[PhaseResult]) -> Headline:
     outcome = _classify_run(report)
     if outcome is Outcome.COMPLETED:
         title = _describe_phases(phases, report.verdict)
@@ -69,11 +86,11 @@ def build_brief_headline(finish: Finish) -> Headline | None:
         caveat = "The phases were not evaluated here. The report shows whether one failed before the stop."
         return Headline(Outcome.ABORTED, _OPERATOR_TITLE, (caveat,), operator_stop=OperatorStop.STOPPED)
     if finish.exit_code in (ExitCode.INTERRUPTED, ExitCode.TERMINATED):
-        return Headline(Outcome.ABORTED, _TITLES[Outcome.ABORTED])
+        return Headline(Outcome.ABORTED, _TITLES[Outcome.ABORTED], ("The report shows whether requests failed.",))
     if finish.exit_code == ExitCode.BREACH:
         sentences = (
             "The load was proven dead on every guarded host.",
-            "The report shows whether etcd kept its leader.",
+            "The report shows whether etcd kept its leader, and whether requests failed.",
         )
         return Headline(Outcome.STOPPED_SAFELY, _TITLES[Outcome.STOPPED_SAFELY], sentences)
     return None
@@ -104,6 +121,9 @@ def _classify_run(report: RunReport) -> Outcome:
 
 def _describe_phases(phases: Sequence[PhaseResult], verdict: Verdict) -> str:
     state = {Verdict.PASS: "passed", Verdict.FAIL: "failed", Verdict.UNKNOWN: "gave no answer"}[verdict]
+    if _is_soak(phases):
+        load = " under light load" if any(map(has_light_load, phases)) else ""
+        return f"The soak {'was inconclusive' if verdict is Verdict.UNKNOWN else state}{load}"
     count = sum(phase.verdict is verdict for phase in phases)
     if not count or len(phases) == 1:
         return f"The test {state}"

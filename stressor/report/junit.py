@@ -9,6 +9,7 @@ from stressor.common.verdict import format_verdict
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.errors import ExitCode
 from stressor.model import Verdict
+from stressor.report.headline_requests import describe_objectives, describe_phase_misses, describe_soaks
 from stressor.report.model import RunReport
 from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.scorecard import list_all_phases
@@ -52,8 +53,13 @@ def _build_run_case(report: RunReport) -> ElementTree.Element:
 
 
 def _build_phase_case(phase: PhaseResult) -> ElementTree.Element:
-    details = (phase.measured, *phase.reasons, *(finding.text for finding in phase.findings))
-    return _build_case(f"phase {phase.phase}", phase.verdict, phase.measured, "; ".join(details))
+    """Many CI systems show only the message, so it has the misses too."""
+    message = "; ".join((phase.measured, *describe_phase_misses([phase])))
+    details = [message, *describe_soaks([phase])]
+    if objective := describe_objectives([phase]):
+        details.append(f"objective: {objective}")
+    details += [*phase.reasons, *(finding.text for finding in phase.findings)]
+    return _build_case(f"phase {phase.phase}", phase.verdict, message, "; ".join(details))
 
 
 def _build_case(name: str, verdict: Verdict, message: str, text: str) -> ElementTree.Element:

@@ -8,7 +8,7 @@ from stressor.common.text import escape_to_ascii, format_compact, format_sample_
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
 from stressor.report.headline import build_headline
-from stressor.report.model import Headline, Outcome, RunReport
+from stressor.report.model import Headline, RunReport
 from stressor.report.operator_stop import format_run_verdict
 from stressor.report.scorecard import (
     SCORECARD_COLUMNS,
@@ -68,21 +68,41 @@ def _render_markdown_lines(report: RunReport) -> Iterator[str]:
 
 
 def _render_headline(headline: Headline) -> Iterator[str]:
-    yield f"# Capacity: {headline.title.lower()}" if headline.outcome is Outcome.COMPLETED else f"# {headline.title}"
+    yield f"# {headline.heading}"
     if headline.sentences:
         yield from ("", " ".join(map(escape_markdown, headline.sentences)))
+    yield from _render_list("Failed and slow requests", headline.misses)
+    if headline.objective:
+        yield from ("", f"**Objective:** {escape_markdown(headline.objective)}")
     yield from ("",) if headline.capacities else ()
     for line in headline.capacities:
         failed = "**FAIL**, " if line.verdict is Verdict.FAIL else ""
         detail = f" ({escape_markdown(line.detail)})" if line.detail else ""
         yield f"- **{escape_markdown(line.resource.strip() or '?')}**: {failed}{escape_markdown(line.amount)}{detail}"
-    if headline.bottleneck:
+    yield from _render_list("Soak", headline.soak)
+    if headline.bottleneck and not headline.is_soak:
         yield from ("", f"**First bottleneck:** {escape_markdown(headline.bottleneck)}")
     yield from ("", "**What to fix:**", "") if headline.fixes else ()
     for number, fix in enumerate(headline.fixes, 1):
         yield f"{number}. {escape_markdown(fix.phase)}: {escape_markdown(fix.problem or fix.action)}"
         if fix.problem and fix.action:
             yield f"   - {escape_markdown(fix.action)}"
+        if fix.command:
+            yield f"   - {_format_command(fix.command)}"
+
+
+def _render_list(title: str, items: Sequence[str]) -> Iterator[str]:
+    if items:
+        yield from ("", f"**{title}:**", "")
+    for item in items:
+        yield f"- {escape_markdown(item)}"
+
+
+def _format_command(command: str) -> str:
+    """A path could name the operator, and a backtick would end the code span."""
+    if "/" in command or "`" in command:
+        return "`stressor report --verbose` prints the command"
+    return f"`{escape_to_ascii(command)}`"
 
 
 def _render_findings(phases: Sequence[PhaseResult]) -> Iterator[str]:
@@ -93,6 +113,8 @@ def _render_findings(phases: Sequence[PhaseResult]) -> Iterator[str]:
         yield f"- **{SEVERITY_LABELS[finding.severity]}** {escape_markdown(phase)}: {escape_markdown(finding.text)}"
         if finding.advice:
             yield f"  - {escape_markdown(finding.advice)}"
+        if finding.command:
+            yield f"  - {_format_command(finding.command)}"
 
 
 def _render_overrides(report: RunReport) -> Iterator[str]:

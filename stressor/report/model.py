@@ -306,14 +306,15 @@ class CapacityLine:
     detail: str
 
 
-@wire.names("phase problem action")
+@wire.names("phase problem action command?")
 @dataclass(frozen=True, slots=True)
 class Fix:
-    """Something to fix. Either `problem` or `action` may be empty."""
+    """Something to fix. Either `problem` or `action` may be empty. `command` carries out the action."""
 
     phase: str
     problem: str
     action: str
+    command: str = ""
 
 
 @wire.names("outcome title sentences capacities bottleneck fixes operator_stop? objective? misses? soak? is_soak?")

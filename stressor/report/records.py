@@ -225,7 +225,7 @@ def parse_headline(data: RecordData) -> Headline | None:
         capacities=tuple(map(_parse_capacity_line, get_mappings(data, "capacities"))),
         bottleneck=get_text(data, "bottleneck"),
         fixes=tuple(
-            Fix(get_text(fix, "phase"), get_text(fix, "problem"), get_text(fix, "action"))
+            Fix(get_text(fix, "phase"), get_text(fix, "problem"), get_text(fix, "action"), get_text(fix, "command"))
             for fix in get_mappings(data, "fixes")
         ),
         operator_stop=parse_operator_stop(get_text(data, "operator_stop")),
@@ -290,7 +290,15 @@ def _parse_measurement(data: RecordData) -> Measurement:
 
 def _parse_finding(data: RecordData) -> Finding:
     severity = _parse_verdict(get_text(data, "severity"))
-    return Finding(severity, get_text(data, "text"), get_text(data, "advice"), code=get_text(data, "code"))
+    text, advice = get_text(data, "text"), get_text(data, "advice")
+    return Finding(
+        severity,
+        text,
+        advice,
+        code=get_text(data, "code"),
+        settings=get_texts(data, "settings"),
+        command=get_text(data, "command"),
+    )
 
 
 def _parse_gate_summary(data: RecordData) -> GateFact:

@@ -1,11 +1,13 @@
 """The scorecard: one table of phases, the findings, and the rules that were broken or overridden."""
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.table import render_table
-from stressor.common.text import WIDTH, escape_to_ascii, format_item, format_row
+from stressor.common.text import WIDTH, escape_to_ascii, format_item, format_row, wrap_command
 from stressor.model import Verdict
 from stressor.report.model import RunReport
 from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
@@ -19,6 +21,7 @@ MAX_SUMMARY_FINDINGS = 3
 """More would push the verdict off a phone screen."""
 MAX_FINDING_LINES = 4
 """For a finding and for its advice. The phase's details have the full text."""
+_ACCEPTED_NOTE = re.compile(r"\S+: (?P<check>\S+): .*?; accepted: (?P<reason>.*)")
 
 
 def render_scorecard(report: RunReport, width: float = WIDTH) -> Iterator[str]:
@@ -86,6 +89,22 @@ def list_overrides(report: RunReport) -> list[str]:
     return [*storage, *(f"preflight failed: {note}" for note in report.plan.accepted)]
 
 
+def summarize_overrides(report: RunReport) -> list[str]:
+    """Like `list_overrides`, with one entry for a check that was accepted on several hosts."""
+    if report.plan is None:
+        return []
+    notes_by_override: dict[tuple[str, str], list[str]] = {}
+    for note in report.plan.accepted:
+        # Journals store only this text. A note in any other form is shown whole.
+        match = _ACCEPTED_NOTE.fullmatch(note)
+        override = (match["check"], match["reason"]) if match else (note, "")
+        notes_by_override.setdefault(override, []).append(note)
+    accepted = []
+    for (check, reason), notes in notes_by_override.items():
+        accepted.append(notes[0] if len(notes) == 1 else f"{check}, {len(notes)} times; accepted: {reason}")
+    return list_overrides(replace(report, plan=replace(report.plan, accepted=tuple(accepted))))
+
+
 def get_resume_hint(report: RunReport) -> tuple[tuple[str, ...], str]:
     """Return the phases that were not run and the command to resume; nothing while running or unproven."""
     has_ended = report.exit_code is not None and all(proof.proven for proof in report.proofs)
@@ -130,12 +149,14 @@ def _render_finding(phase: str, finding: Finding) -> Iterator[str]:
     yield from truncate_lines(format_row(SEVERITY_LABELS[finding.severity], f"{phase}: {finding.text}"))
     if finding.advice:
         yield from truncate_lines(format_item(f"-> {finding.advice}", 10))
+    if finding.command:
+        yield from wrap_command(finding.command, indent=13)
 
 
-def truncate_lines(lines: list[str]) -> list[str]:
-    """Keep MAX_FINDING_LINES lines, and end with an ellipsis if there were more."""
-    if len(lines) <= MAX_FINDING_LINES:
+def truncate_lines(lines: list[str], limit: int = MAX_FINDING_LINES) -> list[str]:
+    """Keep `limit` lines, and end with an ellipsis if there were more."""
+    if len(lines) <= limit:
         return lines
-    *first_lines, last = lines[:MAX_FINDING_LINES]
+    *first_lines, last = lines[:limit]
     shortened = last if len(last) <= WIDTH - 4 else last[: WIDTH - 3].rpartition(" ")[0]
     return [*first_lines, f"{shortened} ..."]

@@ -1,4 +1,4 @@
-"""Terminal output for a run: the full report and the final summary.
+"""Terminal output for a run: the full report of `--verbose`, and the final summary.
 
 Both start with the headline. The verdict and next command come last, so that they stay on screen.
 """
@@ -13,6 +13,7 @@ from stressor.common.text import (
     escape_to_ascii,
     format_compact,
     format_item,
+    format_name_list,
     format_next_step,
     format_row,
     format_sample_count,
@@ -40,7 +41,8 @@ from stressor.report.model import (
 from stressor.report.operator_stop import format_run_verdict
 from stressor.report.phase_progress import NOT_RUN
 from stressor.report.recovery import render_recovery_details, render_recovery_outcome
-from stressor.report.scorecard import render_phase_lines, render_scorecard, render_short_scorecard
+from stressor.report.request_details import render_request_details
+from stressor.report.scorecard import list_all_phases, render_phase_lines, render_scorecard, render_short_scorecard
 from stressor.report.status import UNFINISHED_NOTE
 
 
@@ -55,6 +57,8 @@ def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
     yield from _render_header(report)
     yield from _render_steps(report)
     yield from _render_phase_details(report)
+    for phase in list_all_phases(report):
+        yield from render_request_details(phase)
     yield from _render_stop(report.stop)
     yield from _render_hosts(report)
     yield from _render_signals(report)
@@ -233,13 +237,18 @@ def _render_manual_abort(report: RunReport) -> Iterator[str]:
         yield from wrap_command(line)
 
 
-def _render_report_end(report: RunReport) -> Iterator[str]:
+def render_journal_notes(report: RunReport) -> Iterator[str]:
+    """Say what the journal lacks, or has that could not be read."""
     if report.unknown_kinds:
-        yield from format_row("note", f"records of unknown kinds: {', '.join(report.unknown_kinds)}")
+        yield from format_row("note", f"records of unknown kinds: {format_name_list(report.unknown_kinds)}")
     if report.is_truncated:
         yield from format_row("note", "the journal's last line is incomplete and was ignored")
     if report.exit_code is None:
         yield from format_row("CUT OFF", f"{UNFINISHED_NOTE} (stage {report.stage})")
+
+
+def _render_report_end(report: RunReport) -> Iterator[str]:
+    yield from render_journal_notes(report)
     for proof in report.proofs:
         if not proof.proven:
             yield from format_row("UNPROVEN", f"{proof.host}: load may still be running ({proof.state})")
@@ -251,9 +260,17 @@ def _render_report_end(report: RunReport) -> Iterator[str]:
         yield from format_row("ETCD", ETCD_NOT_WATCHED)
     if report.recovery is not None:
         yield from render_recovery_outcome(report.recovery)
+    yield from render_verdict(report)
+    yield from render_next_step(report)
+
+
+def render_verdict(report: RunReport) -> list[str]:
     code = "none" if report.exit_code is None else str(report.exit_code)
-    yield from format_row("VERDICT", f"{format_run_verdict(report)}  exit code {code}")
-    yield from format_next_step(NextStep(_suggest_command_after_report(report)))
+    return format_row("VERDICT", f"{format_run_verdict(report)}  exit code {code}")
+
+
+def render_next_step(report: RunReport) -> list[str]:
+    return format_next_step(NextStep(_suggest_command_after_report(report)))
 
 
 def _suggest_command_after_report(report: RunReport) -> str:

@@ -111,6 +111,7 @@ class RunRequest:
     pull_secret: PullSecret | None = None
     reservation: Reservation | None = None
     """Of the run that may follow this one."""
+    saved_plan_args: tuple[str, ...] = ()
     events: EventQueue = field(default_factory=queue.SimpleQueue)
     observer: EtcdHealthObserver = field(default_factory=EtcdHealthObserver)
 
@@ -256,6 +257,7 @@ def _build_journal_header(request: RunRequest, clock: BootClock) -> JournalHeade
         version=__version__,
         revision=ci_job.revision,
         build_url=ci_job.build_url,
+        saved_plan_args=request.saved_plan_args,
     )
 
 

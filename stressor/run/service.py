@@ -40,6 +40,7 @@ from stressor.plan.resume import build_resume_command, resume_run
 from stressor.plan.service import (
     PlanOptions,
     PlanSource,
+    build_plan_args,
     enforce_max_duration,
     list_storage_kinds,
     load_plan_source,
@@ -352,6 +353,7 @@ def _prepare_request(
         boot_ids=map_node_boot_ids(inventory.hosts, nodes),
         pull_secret=load_pull_secret(inventory, plan.image, kube),
         reservation=follow_up.plan_reservation(plan.run, source),
+        saved_plan_args=(source.phasefile, *build_plan_args(source)) if source.is_saved_plan else (),
     )
     return request, source
 

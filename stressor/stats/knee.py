@@ -196,7 +196,7 @@ def find_knee(
         return _conclude_without_knee(levels, invalid, slo_ratio, format_load)
     knee_level, below = levels[slow], levels[slow - 1]
     if _compute_rise_z(levels, slow) < MIN_RISE_Z:
-        reason = f"{format_load(knee_level.load)}: the latency rise is within the noise; use longer steps"
+        reason = f"{format_load(knee_level.load)}: the latency rise is within the noise"
         return InconclusiveRamp((*invalid.values(), reason))
     baseline_s = median(levels[0].latencies_s)
     hinge = find_hinge([level.load for level in levels], [level.latencies_s for level in levels], seed=seed)

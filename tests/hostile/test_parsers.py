@@ -29,6 +29,7 @@ from stressor.report import json as as_json
 from stressor.report import markdown, text
 from stressor.report.builder import build_report
 from stressor.report.html.render import render_html_report
+from stressor.report.screen import render_screen_report
 from stressor.report.tui.render import Viewport, render_frame, render_progress_line
 from stressor.report.tui.state import DashboardState
 from stressor.signals import apiserver_metrics, etcd
@@ -210,6 +211,7 @@ def test_corrupted_journal_renders_in_every_format_or_is_refused() -> None:
         assert journal.header is not None
         rendered = [
             text.render_text_report(report),
+            render_screen_report(report),
             markdown.render_markdown_report(report),
             render_html_report(journal),
         ]

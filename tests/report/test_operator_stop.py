@@ -25,6 +25,7 @@ from stressor.report.html.render import render_html_report
 from stressor.report.json import render_json_report
 from stressor.report.junit import render_junit_report
 from stressor.report.markdown import render_markdown_report
+from stressor.report.screen import render_screen_report
 from stressor.report.status import render_status_text
 from stressor.report.text import render_run_summary, render_text_report
 from stressor.report.tui.render import Viewport, render_frame
@@ -68,6 +69,7 @@ def render_outputs(journal, finish):
     dashboard.apply_records(journal.records)
     outputs = {
         "last lines": " ".join(render_run_summary("r1", finish, headline=headline)),
+        "one screen": render_screen_report(report),
         "text": render_text_report(report),
         "markdown": render_markdown_report(report),
         "html": render_html_report(journal),

@@ -16,6 +16,7 @@ from stressor.journal.reader import Journal, parse_journal
 from stressor.model import HostProof, HostState, LoadResult, StopReason, Verdict
 from stressor.report import json, status, text
 from stressor.report.builder import build_report
+from stressor.report.screen import render_screen_report
 from tests.support.journals import (
     HOSTS,
     STEP,
@@ -103,6 +104,7 @@ def test_i8_a_journal_cut_at_every_byte_is_reported() -> None:
             report = build_report(parsed)
             assert report.exit_code is None
             assert report.verdict is not Verdict.PASS
+            assert "CUT OFF" in render_screen_report(report)
             assert "CUT OFF" in text.render_text_report(report)
             assert stdjson.loads(json.render_json_report(report))["exit_code"] is None
             assert "NEXT" in status.render_status_text(report, 99.0)
@@ -278,6 +280,7 @@ def test_damaged_fields_are_unknown_and_never_an_error() -> None:
     report = build_report(build_journal([(1.0, kind, data) for kind in sorted(kinds) for data in bad]))
     assert report.verdict is not Verdict.PASS
     assert text.render_text_report(report)
+    assert render_screen_report(report)
     assert json.render_json_report(report)
     assert status.render_status_text(report, 3.0)
 

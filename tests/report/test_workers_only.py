@@ -18,6 +18,7 @@ from stressor.report.json import render_json_report
 from stressor.report.junit import render_junit_report
 from stressor.report.markdown import render_markdown_report
 from stressor.report.phases import collect_evidence
+from stressor.report.screen import render_screen_report
 from stressor.report.text import render_run_summary, render_text_report
 from stressor.report.tui.render import Viewport, render_frame
 from stressor.report.tui.state import DashboardState
@@ -36,6 +37,7 @@ def render_screen(journal):
 
 
 VIEWS = {
+    "one screen": lambda journal: render_screen_report(build_report(journal)),
     "text": lambda journal: render_text_report(build_report(journal)),
     "markdown": lambda journal: render_markdown_report(build_report(journal)),
     "junit": lambda journal: render_junit_report(build_report(journal)),

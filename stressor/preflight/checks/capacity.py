@@ -68,6 +68,7 @@ class StepDemand:
     pod: PodDemand
     pods: int = 1
     may_wait: bool = False
+    phase: str = "PHASE"
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,7 +155,8 @@ def _report_violations(name: str, violations: Iterator[_Violation], describe_com
     for violation in violations:
         text = f"{name}: {violation.text}"
         if violation.is_certain:
-            yield _QUOTA.fail(text, f"raise it, or lower the params; see {describe_command}", code="quota-exceeded")
+            remedy = f"raise it, or lower the load with --set PHASE.params.KEY=VALUE; see {describe_command}"
+            yield _QUOTA.fail(text, remedy, code="quota-exceeded")
         else:
             yield _QUOTA.warn_unknown(text, describe_command, code="quota-usage-unknown")
 
@@ -320,7 +322,9 @@ def _check_pod_count(capacity: NodeCapacity, step: StepDemand) -> Iterator[Check
     if pod_capacity is not None and pod_capacity.pods < step.pods:
         text = f"node {capacity.node} fits {pod_capacity.pods} of the {step.pods} pods of step {step.index}"
         level = CheckLevel.WARN if step.may_wait else CheckLevel.FAIL
-        remedy = f"set pods: {pod_capacity.pods}, or beyond_ceiling: true"
+        remedy = f"add --set {step.phase}.params.beyond_ceiling=true to let pods wait"
+        if pod_capacity.pods:
+            remedy = f"add --set {step.phase}.params.pods={pod_capacity.pods}, or {remedy}"
         yield _QUOTA.report(
             level, f"{text}; bottleneck: {pod_capacity.bottleneck}", remedy, capacity.host, code="pods-do-not-fit"
         )
@@ -446,7 +450,7 @@ def list_step_demands(plan: Plan) -> tuple[StepDemand, ...]:
 
 def _build_step_demand(step: Step) -> StepDemand:
     needs = get_step_requirements(step)
-    return StepDemand(step.index, step.nodes, _build_pod_demand(needs), needs.pods, needs.may_wait)
+    return StepDemand(step.index, step.nodes, _build_pod_demand(needs), needs.pods, needs.may_wait, step.phase)
 
 
 def _build_pod_demand(needs: LoadRequirements) -> PodDemand:

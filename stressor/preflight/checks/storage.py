@@ -57,12 +57,14 @@ def _check_requested_class(name: str | None, classes: Sequence[StorageClassFacts
     if not matches:
         names = ", ".join(storage_class.name for storage_class in classes) or "none"
         text = "no StorageClass is the default" if name is None else f"no StorageClass {name}"
-        remedy = f"set params: {{storage_class: NAME}}; available: {names}"
+        remedy = f"add --set PHASE.params.storage_class=NAME; available: {names}"
         return (_STORAGE_CLASS.fail(text, remedy, code="storage-class-missing"),)
     if len(matches) > 1:
         names = ", ".join(storage_class.name for storage_class in matches)
         text = f"{names} are all marked as default: Kubernetes uses the newest"
-        return (_STORAGE_CLASS.warn(text, "set params: {storage_class: NAME}", code="multiple-default-classes"),)
+        return (
+            _STORAGE_CLASS.warn(text, "add --set PHASE.params.storage_class=NAME", code="multiple-default-classes"),
+        )
     (storage_class,) = matches
     text = f"{storage_class.name} ({storage_class.provisioner}) binds where its pod is scheduled"
     return tuple(_find_class_problems(storage_class)) or (_STORAGE_CLASS.ok(text),)

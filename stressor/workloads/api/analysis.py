@@ -199,7 +199,7 @@ def _report_limits(phase: PhaseEvidence, valid_steps: Sequence[ApiStep], bounds:
             f"stressor sent only {lowest.reached_rate_per_s} of {_format_rate(lowest.rate_per_s)}, although the servers"
             " kept up, so the capacity may be higher"
         )
-        advice = "increase `clients`, or run stressor on a faster machine"
+        advice = "use more clients, or run stressor on a faster machine"
         yield Finding(Verdict.PASS, text, advice, code="api-load-generator-limit")
     else:
         yield from capacity.report_capacity_notes(phase, bounds, _format_rate)

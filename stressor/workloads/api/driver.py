@@ -195,7 +195,7 @@ def _find_problems(step: Step, stats: ClientStats) -> Iterator[str]:
     if _compute_waiting_ratio(step, stats) >= MIN_WAITING_RATIO:
         yield f"the server was the limit: {made}; all {clients} clients were waiting for answers"
     elif stats.busy_s / (clients * step.hold_s) >= BUSY_RATIO:
-        yield f"the client was the limit: {made}; its {clients} clients were busy with watches: increase `clients`"
+        yield f"the client was the limit: {made}; its {clients} clients were busy with watches"
     else:
         yield f"the client was the limit: {made}; this machine was too slow"
 

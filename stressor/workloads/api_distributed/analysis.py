@@ -117,7 +117,7 @@ def _describe_short_overlap(step: StepEvidence) -> tuple[str, ...]:
     hold_s, overlap_s = totals.sum_metric(parse.MADE) / totals.offered_per_s, totals.overlap.length_s
     if overlap_s >= MIN_OVERLAP_RATIO * hold_s:
         return ()
-    return (f"the pods sent together for only {overlap_s:.0f} s of {hold_s:.0f} s: use a longer `hold`",)
+    return (f"the pods sent together for only {overlap_s:.0f} s of {hold_s:.0f} s",)
 
 
 def _list_levels(steps: Iterable[StepTotals]) -> Iterator[capacity.LoadLevel]:
@@ -155,11 +155,11 @@ def _report_step(totals: StepTotals) -> Iterator[Finding]:
         advice = "check the API servers' CPU, and the limits of the priority level workload-low"
         yield Finding(Verdict.FAIL, f"{level}, {errors}{first}", advice, code="api-distributed-errors")
     elif waiting := _describe_waiting(totals):
-        advice = "if the API servers have CPU left, increase `connections`"
+        advice = "if the API servers have CPU left, use more connections"
         yield Finding(Verdict.PASS, waiting, advice, code="api-distributed-saturated")
     elif totals.is_short:
         text = f"{level}, the pods sent only {totals.offered_per_s:.0f}, although the servers kept up"
-        yield Finding(Verdict.PASS, text, "use more `pods` or more nodes", code="api-load-generator-limit")
+        yield Finding(Verdict.PASS, text, "use more pods or more nodes", code="api-load-generator-limit")
 
 
 def _measure_step(totals: StepTotals) -> Iterator[Measurement]:

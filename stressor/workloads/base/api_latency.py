@@ -208,7 +208,7 @@ def report_unconfirmed_recovery(recoveries: Mapping[str, LatencyRecovery]) -> It
     )
     if reasons:
         text = f"could not confirm that API latency returned to baseline: {'; '.join(reasons)}"
-        advice = "use a longer `cool_down` and `baseline`: at least 15s and 10s, and more if latency varies widely"
+        advice = "measure for longer before and after the load"
         yield Finding(Verdict.PASS, text, advice, code="api-recovery-unconfirmed")
 
 

@@ -245,7 +245,7 @@ def describe_undecided_levels(results: Iterable[LevelResult], format_load: LoadF
         if comparison.ratio is not None and math.isfinite(comparison.high):
             interval = f"{comparison.low:.2f} to {comparison.high:.2f}"
             detail = f"the latency of {name} is {interval} times its baseline (limit {SLO_RATIO:g})"
-        yield f"{format_load(result.level.load)}: {detail}; use a longer `hold` and `baseline`"
+        yield f"{format_load(result.level.load)}: {detail}"
 
 
 def report_capacity_notes(phase: PhaseEvidence, bounds: CapacityRange, format_load: LoadFormatter) -> Iterator[Finding]:
@@ -263,7 +263,7 @@ def report_capacity_notes(phase: PhaseEvidence, bounds: CapacityRange, format_lo
     if bounds.exceeded is not None:
         return
     for text in describe_undecided_levels(bounds.results[position + 1 :], format_load):
-        yield Finding(Verdict.PASS, f"undecided at {text}", code="ramp-level-undecided")
+        yield Finding(Verdict.PASS, f"undecided at {text}", "measure for longer", code="ramp-level-undecided")
     if phase.ramp_stop is not None and phase.ramp_stop.reason is RampStopReason.CEILING:
         text = f"the ramp reached its ceiling at {format_load(bounds.results[-1].level.load)}: capacity may be higher"
         yield Finding(Verdict.PASS, text, code="ramp-ceiling-reached")

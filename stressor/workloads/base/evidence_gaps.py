@@ -42,15 +42,15 @@ def find_latency_gaps(planned: PlannedEvidence, *, readyz_parts: int = 1) -> Ite
     """
     baseline_s, hold_s = max(planned.baseline_s, planned.extension.baseline_s), planned.phase.hold_s
     if not planned.probe_per_s:
-        yield from describe_short_span("baseline", baseline_s, MIN_SAMPLES, "samples of /readyz")
-        yield from describe_short_span("hold", hold_s, readyz_parts * MIN_SAMPLES, "samples of /readyz")
+        yield from describe_short_span(planned, "baseline", baseline_s, MIN_SAMPLES, "samples of /readyz")
+        yield from describe_short_span(planned, "hold", hold_s, readyz_parts * MIN_SAMPLES, "samples of /readyz")
         return
     hold_s, rate_per_s = max(hold_s, planned.extension.hold_s), planned.probe_per_s
     # The one-second window at an edge of each span is lost.
     baseline, loaded = (max(0, math.floor((span_s - 1) * rate_per_s)) for span_s in (baseline_s, hold_s))
     if not _can_decide(baseline, loaded):
         for key, span_s in (("baseline", baseline_s), ("hold", hold_s)):
-            yield from describe_short_span(key, span_s, count_decidable_s(rate_per_s), "probe requests")
+            yield from describe_short_span(planned, key, span_s, count_decidable_s(rate_per_s), "probe requests")
 
 
 def count_decidable_s(rate_per_s: float) -> int:
@@ -68,7 +68,12 @@ def _can_decide(baseline_count: int, loaded_count: int) -> bool:
     return compare_latency(baseline, loaded).decision is LatencyDecision.WITHIN
 
 
-def describe_short_span(key: str, span_s: float, needed_s: float, samples: str) -> Iterator[str]:
+def describe_short_span(
+    planned: PlannedEvidence, key: str, span_s: float, needed_s: float, samples: str
+) -> Iterator[str]:
     """Yield a reason if the duration under `key` in the phase file is shorter than needed."""
     if span_s < needed_s:
-        yield f"a `{key}` of {format_number(span_s)}s has too few {samples}: use {format_number(needed_s)}s or more"
+        needed = f"{format_number(needed_s)}s"
+        # The suite's baseline is no key of a phase, but a phase can extend it.
+        option = f"--set {planned.phase.name}.{'extend.baseline' if key == 'baseline' else key}={needed}"
+        yield f"a `{key}` of {format_number(span_s)}s has too few {samples}: use {needed} or more ({option})"

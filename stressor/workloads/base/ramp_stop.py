@@ -16,7 +16,10 @@ _SUMMARY_AND_ADVICE = {
         "run `stressor diagnose` and check that host for other work, then run the phase again",
     ),
     RampStopReason.INVALID_STEP: ("stopped at an invalid step", "remove the cause, then run the phase again"),
-    RampStopReason.STEP_LIMIT: ("ran out of steps", "use a longer `hold`, so that fewer steps have to be repeated"),
+    RampStopReason.STEP_LIMIT: (
+        "ran out of steps",
+        "hold each level for longer, so that fewer steps have to be repeated",
+    ),
 }
 
 
@@ -30,5 +33,9 @@ def add_ramp_stop(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     text, capacity = f"the ramp {summary}: {stop.detail}", result.capacity
     if capacity is not None and capacity.exceeded is None:
         capacity = replace(capacity, limited_by=text)
-    note = Finding(Verdict.PASS, text, advice, code="ramp-stopped-early")
+    settings: tuple[str, ...] = ()
+    holds_s = [step.held.length_s for step in phase.steps if step.held is not None]
+    if stop.reason is RampStopReason.STEP_LIMIT and holds_s:
+        settings = (f"hold={max(60.0, 2 * max(holds_s)):.0f}s",)
+    note = Finding(Verdict.PASS, text, advice, code="ramp-stopped-early", settings=settings)
     return replace(result, capacity=capacity, findings=(*result.findings, note))

@@ -43,7 +43,7 @@ DELETE_TIMEOUT_S = 30
 """The same as etcdctl allows for deleting the keys of `check perf`."""
 ETCDCTL_ENVIRONMENT = ("env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "ETCDCTL_API=3")
 """A clean environment: etcdctl fails if ETCDCTL_ENDPOINTS is set beside the flag."""
-_GATEWAY_HINT = ", or give the phase `params: {client: gateway}`"
+_GATEWAY_HINT = ", or add --set PHASE.params.client=gateway"
 
 _SAME_PROCESS_FUNCTION = """\
 same() { [ "$(sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | cut -d ' ' -f 20)" = "$2" ]; }

@@ -174,8 +174,8 @@ def _pool_windows(entry: _Round, turns: Sequence[_Turn], servers: Sequence[Probe
 
 def _explain_missing_interval(rounds: int, nodes: int) -> str:
     if rounds >= MIN_ROUNDS:
-        return "too few of the probe's requests were answered: use a longer `hold`"
-    advice = "increase `turns`, and include the etcd leader's node"
+        return "too few of the probe's requests were answered"
+    advice = "add turns with --set PHASE.placement.turns=N, and include the etcd leader's node"
     if nodes < MIN_NODES:
         advice = f"select at least {MIN_NODES} etcd hosts"
     return f"{rounds} rounds could be compared (minimum {MIN_ROUNDS}): {advice}"

@@ -17,7 +17,7 @@ def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[str]:
         if phase.turns.blocks < needed:
             yield f"`turns` is {phase.turns.blocks}, too few blocks to show a difference: use {needed} or more"
         if not planned.probe_per_s:
-            yield from describe_short_span("hold", phase.hold_s, placement.MIN_READINGS, "samples of /readyz")
+            yield from describe_short_span(planned, "hold", phase.hold_s, placement.MIN_READINGS, "samples of /readyz")
         return
     loads = {(params.get("cpu"), spec.build_cpu_options(params)) for params in planned.list_step_params()}
     if phase.ramp is not None or len(loads) > 1:

@@ -133,13 +133,17 @@ def _report_probe_impact(per_s: float | None, etcd_mean_s: Mapping[str, float]) 
     impact = None if per_s is None else estimate_probe_share(per_s, etcd_mean_s)
     if impact is None:
         text = "the probe's impact on etcd's disk is unknown: too few baseline fsync readings"
-        yield Finding(Verdict.PASS, text, "set `baseline: 10s`", code="fsync-probe-impact-unknown")
+        advice = "check that etcd's metrics can be read, with at least 10s of idle time before the phase"
+        yield Finding(Verdict.PASS, text, advice, code="fsync-probe-impact-unknown")
     elif impact[1] >= MAX_PROBE_SHARE:
         host, used = impact
         safe_rate = max(1, compute_safe_probe_rate(etcd_mean_s[host]))
         text = f"the probe used {used:.0%} of the fsync capacity of etcd's disk on {host}"
-        advice = f"set `rate_iops: {safe_rate}`"
-        yield Finding(Verdict.PASS, f"{text}, if they share a disk", advice, code="fsync-probe-intrusive")
+        advice = f"lower the rate to {safe_rate} IOPS"
+        settings = (f"params.rate_iops={safe_rate}",)
+        yield Finding(
+            Verdict.PASS, f"{text}, if they share a disk", advice, code="fsync-probe-intrusive", settings=settings
+        )
 
 
 def _explain_too_few_fsyncs(node: str, count: float) -> str:

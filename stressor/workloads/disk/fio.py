@@ -24,14 +24,14 @@ _ERRNO_CAUSES: Mapping[object, str] = {
     13: "fio may not access its files: check the directory's owner and mode",
     19: "the device is gone: check that the volume is still attached",
     22: "the storage rejected the request: check that it supports direct I/O at this block size",
-    27: "the file is larger than the file system or a limit allows: lower `size`",
-    28: "the storage is full: free space or lower `size`",
+    27: "the file is larger than the file system or a limit allows: use --set PHASE.params.size=SIZE",
+    28: "the storage is full: free space or use --set PHASE.params.size=SIZE",
     30: "the file system is read-only: check the node's kernel log for I/O errors",
     61: _IO_ERRORS,
     110: "the storage timed out: check the node's kernel log and the volume",
     116: "a file handle is stale: check the NFS server",
     121: _IO_ERRORS,
-    122: "the disk quota is used up: raise it or lower `size`",
+    122: "the disk quota is used up: raise it or use --set PHASE.params.size=SIZE",
 }
 """By Linux errno, whatever system reads the log."""
 _IO_ERROR_LINE = re.compile(r"^fio: io_u error.*", re.MULTILINE)

@@ -15,4 +15,4 @@ def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[str]:
         if params.get("profile") == spec.DiskProfile.FSYNC:
             rate_per_s = parse_int_param(params.get("rate_iops", spec.MAX_PROBE_PER_S))
             needed_s = math.ceil(spec.MIN_FSYNC_COUNT / rate_per_s) - phase.warm_up_s
-            yield from describe_short_span("hold", phase.hold_s, needed_s, "fsyncs")
+            yield from describe_short_span(planned, "hold", phase.hold_s, needed_s, "fsyncs")

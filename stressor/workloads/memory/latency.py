@@ -167,8 +167,7 @@ def _check_recovery(phase: PhaseEvidence, series: SignalSeries, last: StepEviden
         still = f"requests take {format_number(recovery.ratio, 2)} times as long {end_s:.0f} s after the load"
         yield f"{still}: it has not recovered, or other work is slowing it"
     elif recovery.state is LatencyRecoveryState.UNKNOWN:
-        reason = f"could not confirm that latency returned to baseline: {recovery.reason}"
-        yield f"{reason}; try a longer cool_down"
+        yield f"could not confirm that latency returned to baseline: {recovery.reason}"
 
 
 def _build_load_step(load: float, series: SignalSeries, window: TimeWindow) -> RampStep:

@@ -195,7 +195,7 @@ def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: Ti
     if held.length_s < 0.95 * trends.MIN_LEAK_HOLD_S:
         invisible = trends.describe_invisible_leaks(memory_trends, held, is_long=False)
         text = f"{format_length(held.length_s)} is too short to detect {invisible} or rising pressure"
-        advice = f"set `hold` to at least {trends.MIN_LEAK_HOLD_S / 60:g}m"
+        advice = f"soak for at least {trends.MIN_LEAK_HOLD_S / 60:g}m"
         too_short = Finding(Verdict.PASS, text, advice, code="soak-too-short")
         leaks = [
             entry for entry in memory_trends if entry.is_fast_leak and held.length_s >= trends.MIN_FAST_LEAK_HOLD_S
@@ -213,7 +213,7 @@ def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: Ti
     is_complete = all(entry.severity is not Verdict.UNKNOWN for entry in findings)
     if is_complete and phase.probe and not phase.workers_only:
         text = f"this soak could not have seen {trends.describe_invisible_leaks(memory_trends, held, is_long=True)}"
-        advice = "use a longer `hold` to see slower leaks"
+        advice = "soak for longer to see slower leaks"
         findings += (Finding(Verdict.PASS, text, advice, code="soak-leak-resolution"),)
     return _ResourceTrends(
         is_complete,
@@ -276,10 +276,7 @@ def _explain_unknown_drift(result: LatencyDrift) -> str:
     if result.ratio is None:
         return result.reason
     low, high = result.ratio.low, result.ratio.high
-    return (
-        f"{format_number(low, 2)} to {format_number(high, 2)} times"
-        " as long at the end, which is inconclusive; use a longer `hold`"
-    )
+    return f"{format_number(low, 2)} to {format_number(high, 2)} times as long at the end, which is inconclusive"
 
 
 def _has_readiness_gaps(phase: PhaseEvidence) -> bool:

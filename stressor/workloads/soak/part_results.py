@@ -66,7 +66,7 @@ def _report_failed_requests(server: str, result: LoadResult) -> Iterator[Finding
             f"{failed:.0f} of {sent:.0f} requests to {server} failed, timed out or were throttled "
             f"(limit {MAX_FAILED_REQUEST_RATIO:.0%})"
         )
-        advice = "read that API server's log, or lower `requests_per_s`"
+        advice = "read that API server's log, or send fewer requests"
         yield Finding(Verdict.FAIL, text, advice, code="soak-requests-failed")
 
 
@@ -74,5 +74,5 @@ def _report_low_throughput(part: StepPart, result: LoadResult) -> Iterator[Findi
     planned_mbps, received_bps = get_number(part.params, "rate_mbps"), result.metrics.get("received_bps")
     if planned_mbps and received_bps is not None and received_bps < MIN_DELIVERED_RATIO * planned_mbps * 1e6:
         text = f"the pod network carried {format_number(received_bps / 1e6, 3)} of {planned_mbps:g} Mbit/s"
-        advice = "run the `network` suite to find the limit, or lower `network_mbps`"
+        advice = "run the `network` suite to find the limit, or send less traffic"
         yield Finding(Verdict.FAIL, text, advice, code="soak-throughput-low")

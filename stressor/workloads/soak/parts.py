@@ -41,7 +41,11 @@ def _iter_parts(step: Step, inventory: Inventory) -> Iterator[StepPart]:
         yield StepPart(density_spec.KIND, step.nodes, params, duration_s + IDLE_POD_LEAD_S)
     if NETWORK_MBPS in step.params:
         pair = step.nodes[:2] if len(step.nodes) >= 2 else ()
-        reason = "" if pair else "it needs two nodes, and the phase has one: add a node to its `placement`"
+        reason = (
+            ""
+            if pair
+            else "it needs two nodes, and the phase has one: add a worker, or use --set PHASE.placement.role=any"
+        )
         yield StepPart(network_spec.KIND, pair, {"rate_mbps": step.params[NETWORK_MBPS]}, duration_s, reason)
     if REQUESTS_PER_S in step.params:
         servers = _select_api_nodes(step, inventory)

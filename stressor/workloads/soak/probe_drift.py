@@ -69,7 +69,7 @@ def explain_undecided_drifts(drifts: Sequence[ProbeDrift]) -> Iterator[str]:
         elif not drift.is_decided and math.isinf(drift.comparison.ratio):
             yield _describe_drift(drift)
         elif not drift.is_decided:
-            yield f"{_describe_drift(drift)}, which may be above the limit of {SLO_RATIO:g} times; use a longer `hold`"
+            yield f"{_describe_drift(drift)}, which may be above the limit of {SLO_RATIO:g} times"
 
 
 def _describe_drift(drift: ProbeDrift) -> str:
@@ -94,7 +94,7 @@ def report_smallest_visible_drift(drifts: Sequence[ProbeDrift]) -> Iterator[Find
             f"this soak could not have seen latency rise by less than {rise:.0%} in {apart_s:.0f} s, "
             f"which is {rise * 3600 / apart_s:.0%} an hour"
         )
-        yield Finding(Verdict.PASS, text, "use a longer `hold` to see slower drift", code="soak-drift-resolution")
+        yield Finding(Verdict.PASS, text, "soak for longer to see slower drift", code="soak-drift-resolution")
 
 
 def list_drift_measurements(drifts: Sequence[ProbeDrift]) -> Iterator[Measurement]:

@@ -32,7 +32,7 @@ from stressor.workloads.base.analysis import (
     get_number,
 )
 
-LONGER_HOLD_ADVICE = "use a longer `hold` to see if it continues"
+LONGER_HOLD_ADVICE = "soak for longer to see if it continues"
 DRIFT_ADVICE = "reduce the load, or find what is being exhausted: disk burst credit, a cache, a database"
 MAX_PAIRS = 12
 """The most that the sign-flip test handles."""

@@ -1,0 +1,132 @@
+"""Give advice that changes a phase the command that carries it out, because a built-in suite cannot be edited.
+
+A finding's code selects the change, and the recorded plan has the values to start from.
+"""
+
+import math
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from stressor.common.results import Finding, PhaseResult
+from stressor.common.units import format_duration_literal
+from stressor.journal.reader import Journal
+from stressor.model import Step, Verdict
+from stressor.report import records
+from stressor.report.model import RunReport
+from stressor.report.rerun_command import PhaseChange, build_rerun_command, get_run_args
+from stressor.workloads.api import spec as api_spec
+from stressor.workloads.api_distributed import spec as distributed_spec
+from stressor.workloads.base.spec import Params
+from stressor.workloads.registry import SOAK_KINDS, get_workload
+
+_MEASURE_LONGER = Finding(
+    Verdict.UNKNOWN,
+    "the load ran, but its measurements gave no answer",
+    "if they were too few or too noisy, measure for longer",
+    code="measurement-inconclusive",
+)
+_KINDS_THAT_GAIN_FROM_TIME = ("cpu", "memory", "api", "api_distributed", *SOAK_KINDS)
+"""These compare latencies, whose intervals narrow with more samples."""
+_LONGER_HOLD_CODES = frozenset(
+    {
+        _MEASURE_LONGER.code,
+        "latency-drift-minor",
+        "latency-drift-undecided",
+        "memory-growth-minor",
+        "pressure-rise-unconfirmed",
+        "ramp-level-undecided",
+        "soak-drift-resolution",
+        "soak-leak-resolution",
+        "soak-too-short",
+    }
+)
+_SOAK_LENGTHS_S = (3600.0, 8 * 3600.0, 23 * 3600.0)
+"""The last leaves time to start and end the load within the 24h deadline."""
+_HOLD_LENGTHS_S = (60.0, 120.0, 300.0)
+_PARAM_FACTORS = {
+    ("api", "api-load-generator-limit"): ("clients", 1.5),
+    ("api_distributed", "api-load-generator-limit"): ("pods", 2.0),
+    ("api_distributed", "api-distributed-saturated"): ("connections", 2.0),
+    **{(kind, "soak-requests-failed"): ("requests_per_s", 0.5) for kind in SOAK_KINDS},
+    **{(kind, "soak-throughput-low"): ("network_mbps", 0.5) for kind in SOAK_KINDS},
+}
+"""By kind and finding code: a parameter, and the factor to change it by."""
+_DEFAULT_PARAMS: Mapping[str, Params] = {"api": api_spec.DEFAULTS, "api_distributed": distributed_spec.DEFAULTS}
+
+
+def add_advice_commands(report: RunReport, journal: Journal) -> RunReport:
+    """Return the report with a command on each finding that advises a change to its phase."""
+    # More load is never suggested while this run's may be alive, or before the cause of a stop is known.
+    has_completed = report.exit_code is not None and report.stop is None
+    if journal.header is None or not has_completed or not all(proof.proven for proof in report.proofs):
+        return report
+    run_args = get_run_args(journal.header)
+    steps: list[Step] = []
+    for record in journal.filter_records({"note.Plan"}):
+        steps = [records.parse_step(step) for step in records.get_mappings(record.data, "steps")]
+    phases = []
+    for phase in report.phases:
+        own_steps = [step for step in steps if step.phase == phase.phase]
+        findings = [_MEASURE_LONGER, *phase.findings] if _needs_more_time(phase, report) else list(phase.findings)
+        for index, finding in enumerate(findings):
+            if run_args and (change := choose_change(finding, phase, own_steps)):
+                findings[index] = replace(finding, command=build_rerun_command(run_args, change))
+        phases.append(replace(phase, findings=tuple(findings)))
+    return replace(report, phases=tuple(phases))
+
+
+def _needs_more_time(phase: PhaseResult, report: RunReport) -> bool:
+    """More time does not help a phase whose load did not run as planned."""
+    step_verdicts = {step.verdict for step in report.steps if step.phase == phase.phase}
+    is_inconclusive = phase.verdict is Verdict.UNKNOWN and step_verdicts == {Verdict.PASS}
+    return is_inconclusive and phase.kind in _KINDS_THAT_GAIN_FROM_TIME
+
+
+def choose_change(finding: Finding, phase: PhaseResult, steps: Sequence[Step]) -> PhaseChange | None:
+    """Return the change that a finding advises; None if it advises none, or if the value is at its limit."""
+    if not steps:
+        return None
+    if finding.settings:
+        return PhaseChange(phase.phase, finding.settings)
+    if finding.code in _LONGER_HOLD_CODES:
+        return _lengthen_soak(phase, steps) if phase.kind in SOAK_KINDS else _lengthen_hold(steps[-1])
+    if finding.code == "api-recovery-unconfirmed":
+        return PhaseChange(phase.phase, _lengthen_idle_times(steps[-1]))
+    if (phase.kind, finding.code) in _PARAM_FACTORS:
+        return _scale_param(steps[-1], *_PARAM_FACTORS[phase.kind, finding.code])
+    return None
+
+
+def _choose_longer(current_s: float, lengths_s: Sequence[float]) -> float | None:
+    return next((length_s for length_s in lengths_s if length_s >= 1.5 * current_s), None)
+
+
+def _lengthen_soak(phase: PhaseResult, steps: Sequence[Step]) -> PhaseChange | None:
+    # The plan of a resumed soak has only the remaining time.
+    current_s = phase.soak.required_s if phase.soak else sum(step.hold_s for step in steps)
+    length_s = _choose_longer(current_s, _SOAK_LENGTHS_S)
+    return None if length_s is None else PhaseChange(phase.phase, soak_for_s=length_s)
+
+
+def _lengthen_hold(step: Step) -> PhaseChange | None:
+    hold_s = _choose_longer(step.hold_s, _HOLD_LENGTHS_S)
+    if hold_s is None:
+        return None
+    return PhaseChange(step.phase, (f"hold={format_duration_literal(hold_s)}", *_lengthen_idle_times(step)))
+
+
+def _lengthen_idle_times(step: Step) -> tuple[str, ...]:
+    """An extension is used only while the comparison with the baseline is undecided."""
+    length_s = _choose_longer(max(step.hold_s, step.cool_down_s), _HOLD_LENGTHS_S) or _HOLD_LENGTHS_S[-1]
+    length = format_duration_literal(length_s)
+    return (f"extend.baseline={length}", f"extend.cool_down={length}")
+
+
+def _scale_param(step: Step, name: str, factor: float) -> PhaseChange | None:
+    current = records.get_number({**_DEFAULT_PARAMS.get(step.kind, {}), **step.params}, name)
+    if current is None or not math.isfinite(current * factor):
+        return None
+    value = math.ceil(current * factor)
+    if value == current or get_workload(step.kind).validate_params({**step.params, name: value}):
+        return None
+    return PhaseChange(step.phase, (f"params.{name}={value}",))

@@ -1,0 +1,199 @@
+"""The default text report, which fits one screen: verdict, answers, what went wrong and when, safety, next step.
+
+Lists are shortened until the report fits, and say how much they leave out. Unproven hosts, overrides and a narrowed
+scope are never shortened (I12), so only they can make the report longer.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+
+from stressor.common.results import PhaseResult
+from stressor.common.text import format_name_list, format_row, format_timestamp, wrap_command, wrap_hanging
+from stressor.common.workers_only import describe_unwatched_etcd
+from stressor.model import Verdict
+from stressor.objective.render import format_time
+from stressor.report.capacity import rank_fixes
+from stressor.report.headline import build_headline
+from stressor.report.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
+from stressor.report.headline_text import format_capacity, render_fix, render_rows
+from stressor.report.model import CapacityLine, Headline, RunReport
+from stressor.report.recovery import render_recovery_outcome
+from stressor.report.scorecard import (
+    SEVERITY_LABELS,
+    get_resume_hint,
+    list_all_phases,
+    summarize_overrides,
+    truncate_lines,
+)
+from stressor.report.signal_text import describe_breach
+from stressor.report.text import render_journal_notes, render_next_step, render_verdict
+
+MAX_LINES = 40
+_FEW_HOSTS = 10
+_FEW_PHASES = 4
+
+
+@dataclass(slots=True)
+class _Section:
+    """A list that can be shortened. `render` returns the lines of that many entries, and counts the others."""
+
+    render: Callable[[int], list[str]]
+    shown: int
+
+
+def render_screen_report(report: RunReport) -> str:
+    headline, phases = build_headline(report), list_all_phases(report)
+    warning_texts = _describe_warnings(report)
+    misses = _Section(partial(_render_misses, phases), MAX_MISS_SENTENCES)
+    answers = _Section(partial(_render_answers, headline, phases), len(headline.capacities))
+    soak = _Section(partial(_render_first, "SOAK", headline.soak), len(headline.soak))
+    warnings = _Section(partial(_render_first, "WARNING", warning_texts), min(3, len(warning_texts)))
+    fixes = _Section(partial(_render_fixes, headline, phases), len(headline.fixes))
+    layout: list[_Section | list[str]] = [
+        list(_render_top(report, headline)),
+        misses,
+        render_rows("OBJECTIVE", [headline.objective], max_lines=MAX_LINES),
+        answers,
+        soak,
+        warnings,
+        fixes,
+        [*_render_scope(report, phases), *_render_safety(report), *_render_end(report)],
+    ]
+    # Each entry says how far a list may be shortened before the next one is.
+    cuts = [(warnings, 1), (fixes, 1), (misses, 2), (soak, 2), (answers, 4), (warnings, 0), (soak, 1), (answers, 1)]
+    cuts += [(fixes, 0), (answers, 0), (soak, 0), (misses, 0)]
+    lines = _render_layout(layout)
+    for section, minimum in cuts:
+        while len(lines) > MAX_LINES and section.shown > minimum:
+            section.shown -= 1
+            lines = _render_layout(layout)
+    return "\n".join(lines) + "\n"
+
+
+def _render_layout(layout: Sequence[_Section | list[str]]) -> list[str]:
+    lines = []
+    for block in layout:
+        lines.extend(block.render(block.shown) if isinstance(block, _Section) else block)
+    return lines
+
+
+def _render_top(report: RunReport, headline: Headline) -> Iterator[str]:
+    yield from render_verdict(report)
+    sentences = [f"{headline.heading}."]
+    for sentence in headline.sentences:
+        sentences.extend(truncate_lines(wrap_hanging(sentence, 0), 2))
+    yield from wrap_hanging(" ".join(sentences), 0)
+    names = f"{report.run or '?'}  cluster {report.cluster or '?'}  suite {report.suite or '?'}"
+    details = [names, f"started {format_timestamp(report.started_unix_s)}"]
+    if report.stop is not None:
+        details.append(f"stopped {_format_run_time(report, report.stop.ordered_s)}")
+    if report.continued is not None:
+        details.append(f"resumes run {report.continued.run}")
+    yield from render_rows("RUN", ["  ".join(details)], max_lines=2)
+
+
+def _format_run_time(report: RunReport, at_s: float | None) -> str:
+    if report.started_unix_s is None or at_s is None:
+        return "at an unknown time"
+    return f"at {format_time(report.started_unix_s + at_s)}"
+
+
+def _render_misses(phases: Sequence[PhaseResult], count: int) -> list[str]:
+    return render_rows("MISSED", describe_phase_misses(phases, count))
+
+
+def _render_first(label: str, texts: Sequence[str], count: int) -> list[str]:
+    rest = [f"{len(texts) - count} more not shown"] if count < len(texts) else []
+    return render_rows(label, [*texts[:count], *rest], max_lines=3)
+
+
+def _render_answers(headline: Headline, phases: Sequence[PhaseResult], count: int) -> list[str]:
+    """Keep the order of the run. Passed phases are the first to be left out, and failed ones the last."""
+    worst_first = list(SEVERITY_LABELS)
+    ranked = sorted(headline.capacities, key=lambda line: worst_first.index(line.verdict))
+    shown_names = {line.phase for line in ranked[:count]}
+    texts = [_format_answer(line, phases) for line in headline.capacities if line.phase in shown_names]
+    hidden = Counter(phase.verdict for phase in phases if phase.phase not in shown_names)
+    if hidden:
+        totals = [f"{hidden[verdict]} {verdict.upper()}" for verdict in worst_first if hidden[verdict]]
+        texts.append(f"phases not shown: {', '.join(totals)}")
+    if not headline.capacities and len(phases) <= _FEW_PHASES:
+        texts = [", ".join(f"{phase.phase}: {phase.verdict.upper()}" for phase in phases)]
+    lines = render_rows("ANSWER", texts, max_lines=3)
+    if headline.bottleneck and count and not headline.is_soak:
+        lines += render_rows("LIMIT", [f"first bottleneck: {headline.bottleneck}"], max_lines=2)
+    return lines
+
+
+def _format_answer(line: CapacityLine, phases: Sequence[PhaseResult]) -> str:
+    """In a long suite, a passed phase goes without its limit. A capacity keeps its detail, which is its scope."""
+    has_capacity = any(phase.phase == line.phase and phase.capacity for phase in phases)
+    if len(phases) > _FEW_PHASES and line.verdict is Verdict.PASS and not has_capacity:
+        line = replace(line, detail="")
+    return format_capacity(line)
+
+
+def _describe_warnings(report: RunReport) -> list[str]:
+    return [f"{_format_run_time(report, gate.at_s)}: {describe_breach(gate, None)}" for gate in report.warnings]
+
+
+def _render_fixes(headline: Headline, phases: Sequence[PhaseResult], count: int) -> list[str]:
+    lines: list[str] = []
+    for number, fix in enumerate(headline.fixes[:count], 1):
+        lines.extend(render_fix(number, fix))
+    if hidden := len(rank_fixes(phases, headline.fixes)) - count:
+        lines += format_row("" if count else "FIX", f"{hidden} more to fix not shown")
+    return lines
+
+
+def _render_scope(report: RunReport, phases: Sequence[PhaseResult]) -> Iterator[str]:
+    # The title or the answer of a single phase already says it.
+    light_names = [phase.phase for phase in phases if has_light_load(phase)]
+    if light_names and (len(phases) > 1 or report.stop is not None):
+        yield from format_row("SCOPE", f"light load in {', '.join(light_names)}")
+    if report.plan is not None and report.plan.workers_only:
+        yield from format_row("ETCD", describe_unwatched_etcd(report.plan.omitted_gates))
+    if report.plan is not None and report.plan.probe_note:
+        yield from format_row("PROBE", report.plan.probe_note)
+    for override in summarize_overrides(report):
+        yield from format_row("ACCEPTED", override)
+
+
+def _render_safety(report: RunReport) -> Iterator[str]:
+    proven = [proof.host for proof in report.proofs if proof.proven]
+    unproven = [proof.host for proof in report.proofs if not proof.proven]
+    clauses = []
+    if report.proofs:
+        clauses.append(f"this run's load is proven dead on {len(proven)} of {len(report.proofs)} guarded hosts")
+    if report.cleanup is not None and not report.cleanup.ok:
+        clauses.append("cleanup NOT DONE")
+    yield from render_rows("SAFETY", ["; ".join(clauses)])
+    if unproven:
+        states = Counter(proof.state for proof in report.proofs if not proof.proven)
+        totals = ", ".join(f"{count} {state}" for state, count in states.items())
+        yield from format_row("UNPROVEN", f"load may still be running ({totals}) on {_name_hosts(unproven, proven)}")
+    if report.recovery is not None:
+        levels = (format_name_list(report.recovery.levels, 2),)
+        yield from truncate_lines(list(render_recovery_outcome(replace(report.recovery, levels=levels))))
+    yield from render_journal_notes(report)
+
+
+def _name_hosts(hosts: Sequence[str], others: Sequence[str]) -> str:
+    """Identify every one of `hosts`, by naming the other guarded hosts if that is much shorter."""
+    if len(hosts) <= len(others) + _FEW_HOSTS:
+        return ", ".join(hosts)
+    return f"every guarded host except {', '.join(others)}" if others else "every guarded host"
+
+
+def _render_end(report: RunReport) -> Iterator[str]:
+    # Only the summary says that a step had no result, or where an interrupted run left etcd's leader.
+    yield from render_rows("summary", [report.summary], max_lines=3)
+    _, resume_command = get_resume_hint(report)
+    if resume_command and resume_command != report.next_command:
+        yield from format_row("RESUME", "to run what is left:")
+        yield from wrap_command(resume_command, indent=10)
+    if report.run:
+        yield from format_row("DETAILS", f"stressor report {report.run} --verbose")
+    yield from render_next_step(report)

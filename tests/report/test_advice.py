@@ -1,0 +1,83 @@
+"""Advice to change a phase comes with a command, and that command plans."""
+
+import shlex
+from dataclasses import replace
+
+import pytest
+from click.testing import CliRunner
+
+from stressor.common.results import Finding, PhaseResult
+from stressor.journal.reader import read_journal
+from stressor.main import stressor
+from stressor.model import Verdict
+from stressor.plan.service import PlanOptions, load_plan_source
+from stressor.plan.suites import resolve_phase_file
+from stressor.report.advice import add_advice_commands, choose_change
+from stressor.report.builder import build_report
+from stressor.report.rerun_command import PhaseChange, build_rerun_command, get_run_args
+from stressor.report.screen import render_screen_report
+from tests.support import journals
+from tests.support.paths import ROOT
+
+INVENTORY = str(ROOT / "inventories/example.yaml")
+
+
+@pytest.mark.parametrize(
+    ("suite", "code", "expected"),
+    [
+        ("soak", "soak-too-short", "--for 1h"),
+        ("soak", "api-recovery-unconfirmed", "soak.extend.cool_down=5m"),
+        ("soak-full", "soak-requests-failed", "soak.params.requests_per_s=3"),
+        ("soak-full", "soak-throughput-low", "soak.params.network_mbps=10"),
+        ("cpu", "ramp-level-undecided", "cpu-ramp.hold=1m"),
+        ("cpu-placement", "measurement-inconclusive", "cpu-placement.hold=1m"),
+        ("memory", "measurement-inconclusive", "memory.hold=1m"),
+        ("api", "measurement-inconclusive", "api-ramp.hold=1m"),
+        ("api", "api-load-generator-limit", "api-ramp.params.clients=45"),
+        ("api-distributed", "measurement-inconclusive", "api-reads.hold=1m"),
+        ("api-distributed", "api-load-generator-limit", "api-reads.params.pods=4"),
+        ("api-distributed", "api-distributed-saturated", "api-reads.params.connections=40"),
+        ("disk", "fsync-probe-intrusive", "fsync.params.rate_iops=2"),
+        ("network", "api-recovery-unconfirmed", "network.extend.baseline=1m"),
+    ],
+)
+def test_advised_command_plans(suite, code, expected):
+    options = PlanOptions(inventory=INVENTORY, image="load:1")
+    step = load_plan_source(resolve_phase_file(suite), options, {}).plan.steps[0]
+    finding = Finding(Verdict.PASS, "", code=code, settings=("params.rate_iops=2",) if suite == "disk" else ())
+    change = choose_change(finding, PhaseResult(step.phase, step.kind, Verdict.PASS, ""), [step])
+    command = build_rerun_command(("run", suite, "--inventory", INVENTORY, "--image", "load:1"), change)
+    assert expected in command
+    result = CliRunner().invoke(stressor, ["plan", *shlex.split(command)[2:]])
+    assert result.exit_code == 0, result.exception
+
+
+def test_command_keeps_the_cluster_and_drops_the_options_that_it_replaces():
+    args = shlex.split("-c a.yaml run soak -i 'my hosts' --for=5m --resume r1 --set soak.hold=1m --set soak.warm_up=1s")
+    command = build_rerun_command(args, PhaseChange("soak", soak_for_s=3600))
+    assert command == "stressor -c a.yaml run soak -i 'my hosts' --set soak.warm_up=1s --for 1h"
+
+
+def test_run_of_a_saved_plan_is_repeated_from_its_phase_file(monkeypatch, tmp_path):
+    header = replace(journals.HEADER, argv=("stressor", "run", "plan.json"))
+    assert get_run_args(header) == ()
+    monkeypatch.setattr(journals, "HEADER", replace(header, saved_plan_args=("soak", "--inventory", "a.yaml")))
+    path = tmp_path / "journal.jsonl"
+    path.write_bytes(journals.encode_journal([]))
+    assert get_run_args(read_journal(path).header) == ("run", "soak", "--inventory", "a.yaml")
+
+
+def test_value_at_its_limit_gets_no_command():
+    step = replace(journals.STEP, kind="api", params={"clients": 50}, hold_s=23 * 3600)
+    for kind, code in (("api", "api-load-generator-limit"), ("soak", "soak-leak-resolution")):
+        phase = PhaseResult(step.phase, kind, Verdict.PASS, "")
+        assert choose_change(Finding(Verdict.PASS, "", code=code), phase, [step]) is None
+
+
+@pytest.mark.parametrize("build", [journals.build_passed_run, journals.build_aborted_run, journals.build_unproven_run])
+def test_only_a_completed_run_is_advised_to_run_for_longer(build):
+    journal = journals.build_journal(build())
+    too_short = Finding(Verdict.PASS, "too short", "soak for longer", code="soak-too-short")
+    soak = PhaseResult(journals.STEP.phase, "soak", Verdict.PASS, "stable", findings=(too_short,))
+    report = add_advice_commands(replace(build_report(journal), phases=(soak,)), journal)
+    assert ("--for 1h" in render_screen_report(report)) == (build is journals.build_passed_run)

@@ -1,0 +1,146 @@
+"""The default report fits one screen, and every format shows missed requests near its top."""
+
+import json
+from dataclasses import replace
+
+import pytest
+from click.testing import CliRunner
+
+from stressor.common.request_results import MissPeriod, ObjectiveWindow, RequestSummary, RequestType
+from stressor.common.results import Finding, PhaseResult
+from stressor.common.soak_results import EventKind, SoakSegment, SoakSummary, TimelineEvent
+from stressor.controller.effects import Finish
+from stressor.main import stressor
+from stressor.model import HostState, Objective, Verdict
+from stressor.report.builder import build_report
+from stressor.report.json import render_json_report
+from stressor.report.junit import render_junit_report
+from stressor.report.markdown import render_markdown_report
+from stressor.report.model import BreachFact, ProofFact
+from stressor.report.records import parse_headline
+from stressor.report.screen import render_screen_report
+from stressor.report.text import render_run_summary, render_text_report
+from tests.support import journals
+
+RUNS = {
+    "passed": journals.build_journal(journals.build_passed_run()),
+    "stopped": journals.build_journal(journals.build_aborted_run()),
+    "unproven": journals.build_journal(journals.build_unproven_run()),
+    "recovered": journals.build_journal(journals.build_recovered_run()),
+    "recovering": journals.build_journal(journals.build_recovered_run(ended=False)),
+    "unfinished": journals.build_journal(journals.build_loading_run()),
+    "cut": journals.build_truncated_journal(),
+}
+OUTAGE = MissPeriod("cp-b", RequestType.WRITES, 3600, 3675, 450, 450, 0, "HTTP 500", 75)
+OUTAGE_TEXT = "01:00:00 UTC for 75 s on cp-b: 450 of 450 writes failed; first error: HTTP 500"
+WINDOWS = (ObjectiveWindow(3300, 3600, Verdict.PASS, ()), ObjectiveWindow(3600, 3900, Verdict.FAIL, ()))
+REQUESTS = RequestSummary(Objective(), RequestType.WRITES, (), (OUTAGE,), WINDOWS)
+SOAK = PhaseResult(
+    "soak",
+    "soak",
+    Verdict.FAIL,
+    "missed the objective",
+    findings=(Finding(Verdict.PASS, "2% of the CPU", code="soak-light-load"),),
+    requests=REQUESTS,
+    events=(TimelineEvent(3700, EventKind.EVICTION, "worker-c", "pod web was evicted", True),),
+    soak=SoakSummary(900, (SoakSegment("r1", 0, 300, "lost contact"), SoakSegment("r2", 3300, 3900, "completed"))),
+)
+
+
+def flatten(text):
+    return " ".join(text.split())
+
+
+def build_large_report(name, unproven_count):
+    """200 hosts, and 20 phases with 300 miss periods each."""
+    report, long_text = build_report(RUNS[name]), "a long explanation " * 40
+    blips = [replace(OUTAGE, from_unix_s=at_s, to_unix_s=at_s + 1, failed=1) for at_s in range(4000, 10000, 20)]
+    phases = []
+    for index in range(20):
+        finding = Finding(Verdict.FAIL, long_text, f"{index} {long_text}")
+        requests = replace(REQUESTS, periods=(OUTAGE, *blips), judged=RequestType.READS)
+        phases.append(replace(SOAK, phase=f"phase-{index}", measured=long_text, findings=(finding,), requests=requests))
+    proofs = []
+    for index in range(200):
+        state = HostState.UNREACHABLE if index < unproven_count else HostState.CLEAN
+        proofs.append(ProofFact(f"worker-{index:03}", state, 1.0, 0, (), "", False))
+    accepted = tuple(f"{proof.host}: clock: {proof.host} is 3 s off; accepted: no NTP here" for proof in proofs)
+    warning = BreachFact(9.0, "psi_cpu_some_ratio", "worker-001", 0.9, "above", 0.6, 1.0, False, "warn")
+    plan = replace(report.plan, accepted=accepted, workers_only=True, probe_note="the probe only reads")
+    return replace(report, phases=tuple(phases), proofs=tuple(proofs), plan=plan, warnings=(warning,) * 200)
+
+
+@pytest.mark.parametrize("name", RUNS)
+def test_screen_matches_snapshot(name, snapshot):
+    assert render_screen_report(build_report(RUNS[name])) == snapshot
+
+
+@pytest.mark.parametrize("name", RUNS)
+@pytest.mark.parametrize("unproven_count", [0, 30, 199])
+def test_i12_large_run_fits_and_keeps_unproven_hosts_overrides_and_scope(name, unproven_count):
+    output = render_screen_report(build_large_report(name, unproven_count))
+    lines, text = output.splitlines(), flatten(output)
+    assert len(lines) <= 40
+    assert max(map(len, lines)) <= 80
+    assert lines[0].startswith("VERDICT")
+    assert lines[-1].startswith("NEXT")
+    for kept in ("clock, 200 times; accepted: no NTP here", "etcd is not watched", "only reads", "99% of reads"):
+        assert kept in text
+    assert f"phases not shown: {20 - text.count(': FAIL, ')} FAIL" in text
+    assert "failed or were slow in phase-" in text
+    if unproven_count == 199:
+        assert "every guarded host except worker-199" in text
+    else:
+        assert ", ".join(f"worker-{index:03}" for index in range(unproven_count)) in text
+
+
+def test_i12_unproven_hosts_outrank_the_length_limit():
+    report = build_large_report("unproven", 100)
+    proofs = tuple(replace(proof, host=f"{proof.host}.eu-central-1.compute.internal") for proof in report.proofs)
+    output = render_screen_report(replace(report, proofs=proofs))
+    assert all(proof.host in output for proof in proofs[:100])
+
+
+def test_failed_phase_is_the_last_to_be_left_out():
+    phases = [PhaseResult(f"cpu-{index}", "cpu", Verdict.PASS, "fine") for index in range(60)]
+    report = replace(build_report(RUNS["passed"]), phases=(*phases, SOAK))
+    text = flatten(render_screen_report(report))
+    assert "soak: FAIL" in text
+    assert OUTAGE_TEXT in text
+
+
+@pytest.mark.parametrize("name", ["passed", "stopped"])
+def test_every_format_has_the_outage_and_the_course_of_the_soak(name):
+    report = replace(build_report(RUNS[name]), phases=(SOAK,))
+    headline = parse_headline(json.loads(render_json_report(report))["headline"])
+    run_summary = "\n".join(render_run_summary("r1", Finish(report.exit_code, ""), headline=headline))
+    renderers = (render_screen_report, render_text_report, render_markdown_report, render_junit_report)
+    for output in (run_summary, *(render(report) for render in renderers)):
+        assert OUTAGE_TEXT in flatten(" ".join(output.splitlines()[:10]))
+        for expected in ("1 of 2 windows met the objective", "light load", "1 gap", "99% of writes", "was evicted"):
+            assert expected in flatten(output)
+        assert "Capacity" not in output
+
+
+def test_healthy_soak_reports_no_misses():
+    soak = replace(SOAK, verdict=Verdict.PASS, requests=replace(REQUESTS, periods=(), windows=WINDOWS[:1]))
+    output = render_screen_report(replace(build_report(RUNS["passed"]), phases=(soak,)))
+    assert "The soak passed under light load." in output
+    assert "MISSED" not in output
+
+
+def test_verbose_report_lists_every_period_window_part_and_event():
+    report = build_large_report("passed", 0)
+    details = render_text_report(replace(report, phases=report.phases[:1])).partition("\nMISSES")[2]
+    assert details.count("on cp-b:") == 301
+    for expected in ("01:05:00 UTC FAIL", "00:05:00 UTC: lost contact", "was evicted (not in the verdict)"):
+        assert expected in details
+
+
+@pytest.mark.parametrize("args", ["report", "report --verbose", "-v report", "report -o wide"])
+def test_details_need_an_option(args, tmp_path):
+    path = tmp_path / "journal.jsonl"
+    path.write_bytes(journals.encode_journal(journals.build_passed_run()))
+    result = CliRunner().invoke(stressor, [*args.split(), str(path)])
+    assert result.exit_code == 0
+    assert ("SCORECARD" in result.output) == (args != "report")
