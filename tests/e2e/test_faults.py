@@ -242,7 +242,7 @@ def test_no_secret_is_written_or_shown(lab_setup: LabSetup, monkeypatch: pytest.
         outputs = [*_read_command_lines(), lab_setup.kubectl("get", "jobs,pods,leases", "-A", "-o", "json")]
         outputs.append(lab_setup.bed.stressor("abort", "--run", run.name).stdout)
         assert run.wait_for_exit() == 99
-    outputs += [lab_setup.bed.stressor("report", "-o", form).stdout for form in ("text", "html")]
+    outputs += [lab_setup.bed.stressor("report", "-o", form).stdout for form in ("text", "wide", "html")]
     state = lab_setup.folder / "state"
     files = [log, *(p for name in ("runs", "lifeline", "aborts") for p in (state / name).rglob("*"))]
     outputs += [run.read_output(), *(path.read_text() for path in files if path.is_file())]

@@ -45,7 +45,7 @@ def test_rise_within_noise_is_inconclusive() -> None:
     wide = (0.05, 0.1, 0.1, 0.4, 0.4)
     result = find_knee([RampStep(0, wide), *(RampStep(i, wide[::-1][:3] + wide[2:4]) for i in (1, 2))], seed=1)
     assert isinstance(result, InconclusiveRamp)
-    assert result.reasons == ("load 1: the latency rise is within the noise; use longer steps",)
+    assert result.reasons == ("load 1: the latency rise is within the noise",)
 
 
 @pytest.mark.slow

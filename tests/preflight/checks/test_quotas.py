@@ -255,7 +255,9 @@ def test_too_many_pods_fails_with_the_count_that_fits() -> None:
     (finding,) = check_node_capacity(MANY, [FREE_PODS])
     assert finding.level is CheckLevel.FAIL
     assert finding.text == "node node-a fits 40 of the 50 pods of step 0; bottleneck: the kubelet's pod limit"
-    assert finding.remedy == "set pods: 40, or beyond_ceiling: true"
+    assert finding.remedy == (
+        "add --set PHASE.params.pods=40, or add --set PHASE.params.beyond_ceiling=true to let pods wait"
+    )
     enough = replace(FREE_PODS, free=FreeResources(3.0, 7.0 * GIB, 50))
     assert check_node_capacity(MANY, [enough])[0].level is CheckLevel.PASS
 

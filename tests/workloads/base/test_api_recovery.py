@@ -55,7 +55,7 @@ def test_unrecovered_api_adds_finding(kind: str) -> None:
 def test_short_cool_down_adds_informational_finding(watched_s: float, detail: str) -> None:
     (finding,) = get_added_findings(build_ended_phase("disk", 0.3, watched_s))
     assert (finding.severity, detail in finding.text) == (Verdict.PASS, True)
-    assert "cool_down" in finding.advice
+    assert "longer before and after the load" in finding.advice
 
 
 def test_stopped_phase_gets_no_recovery_finding() -> None:

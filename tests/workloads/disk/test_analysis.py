@@ -54,7 +54,7 @@ def test_slow_disk_and_slow_etcd_mean_storage_bound_control_plane() -> None:
     assert "23 sequential writes/s (minimum 50, 500 for a busy cluster)" in worst.text
     assert worst.text.endswith("41 ms on n1")
     assert (probe.code, "44%" in probe.text) == ("fsync-probe-intrusive", True)
-    assert "rate_iops: 2" in probe.advice
+    assert probe.settings == ("params.rate_iops=2",)
 
 
 def test_slow_disk_with_fast_etcd_does_not_blame_control_plane() -> None:

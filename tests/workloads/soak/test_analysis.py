@@ -163,7 +163,7 @@ def test_very_noisy_latency_is_unknown() -> None:
     assert result.verdict is Verdict.UNKNOWN
     (reason,) = result.reasons
     assert reason.startswith("answers of the API on n1: ")
-    assert reason.endswith("use a longer `hold`")
+    assert reason.endswith("which is inconclusive")
 
 
 def test_short_soak_gives_one_reason_per_signal() -> None:
