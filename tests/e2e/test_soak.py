@@ -123,7 +123,7 @@ def test_evidence_soak_faults(stock, tmp_path, record):
     restart_leaking_server(stock)
     record({"control": control, "faults": faulty})
     assert (control["exit_code"], control["verdict"]) == (0, "pass"), control
-    assert control["measured"].endswith("with idle pods, network traffic, API load")
+    assert "with idle pods, network traffic, API load" in control["measured"]
     assert {"soak-drift-resolution", "soak-too-short"} <= {finding["code"] for finding in control["findings"]}
     # 99 if the restart took long enough to fire the readiness gate.
     assert (faulty["exit_code"] in (7, 99), faulty["verdict"]) == (True, "fail"), faulty

@@ -23,14 +23,14 @@ LIMIT_WITHOUT_LATENCY = "no OOM kill or eviction"
 LIMIT_WITH_LATENCY = f"no OOM kill or eviction, API below {SLO_RATIO:g}x"
 _SETUP_KEYS = ("severity", "reason", "fix")
 _MIB = 2**20
+_OUT_OF_MEMORY = "node-out-of-memory"
 
 
 def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
     """FAIL if memory ran out, or if the API slowed down at a written step; in a search, a slowdown only bounds the
     capacity. UNKNOWN if the load was incomplete, or kills and evictions could not be determined."""
-    exhaustions = [
-        f"step {step.index}: {reason}" for step in phase.steps for reason in parse.describe_memory_exhaustion(step)
-    ]
+    failures = list(_report_node_failures(phase))
+    is_exhausted = any(finding.code == _OUT_OF_MEMORY for finding in failures)
     invalid = {
         step.index: find_invalid_reasons(phase, step) or tuple(_find_incomplete_reasons(step)) for step in phase.steps
     }
@@ -46,16 +46,16 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
-        verdict=Verdict.FAIL if exhaustions or (result.slowdowns and not is_search) else verdict,
+        verdict=Verdict.FAIL if failures or (result.slowdowns and not is_search) else verdict,
         measured=capacity.format_capacity_range(bounds, format_size)
         if is_search and is_known
         else _summarize_load(valid_steps, len(phase.steps)),
         limit=LIMIT_WITH_LATENCY if is_latency_compared(phase) else LIMIT_WITHOUT_LATENCY,
-        bottleneck="memory" if exhaustions or (is_search and result.slowdowns) else "",
+        bottleneck="memory" if is_exhausted or (is_search and result.slowdowns) else "",
         confidence=result.confidence,
         measurements=tuple(_collect_measurements(phase, valid_steps, result)),
         reasons=(*format_step_reasons(invalid), *result.reasons),
-        findings=sort_findings((*_collect_findings(phase, exhaustions, result.slowdowns), *result.findings, *notes)),
+        findings=sort_findings((*failures, *_collect_findings(phase, result.slowdowns), *result.findings, *notes)),
         capacity=None if result.reasons else bounds.build_capacity("memory", "bytes", scope, available),
         curve=capacity.build_curve(phase, bounds) if len(bounds.results) > 1 else (),
         curve_gaps=capacity.find_curve_gaps(phase, bounds) if len(bounds.results) > 1 else (),
@@ -140,10 +140,18 @@ def _measure_step(label: str, step: StepEvidence) -> Iterator[Measurement]:
         yield Measurement(name, min(free, default=None), "/proc/meminfo", len(free), nodes)
 
 
-def _collect_findings(phase: PhaseEvidence, exhaustions: Iterable[str], slow: Iterable[str]) -> Iterator[Finding]:
-    for text in exhaustions:
-        advice = "schedule less on this node, or give it more memory"
-        yield Finding(Verdict.FAIL, text, advice, code="node-out-of-memory")
+def _report_node_failures(phase: PhaseEvidence) -> Iterator[Finding]:
+    for step in phase.steps:
+        unready = set(parse.describe_unready_nodes(step)) if phase.has_objective_rules else set()
+        for reason in parse.describe_memory_exhaustion(step):
+            if reason in unready:
+                advice, code = "read the kubelet's log to find the cause", "node-not-ready"
+            else:
+                advice, code = "schedule less on this node, or give it more memory", _OUT_OF_MEMORY
+            yield Finding(Verdict.FAIL, f"step {step.index}: {reason}", advice, code=code)
+
+
+def _collect_findings(phase: PhaseEvidence, slow: Iterable[str]) -> Iterator[Finding]:
     for text in slow:
         advice = "keep workloads that use this much memory off control-plane nodes"
         yield Finding(Verdict.PASS if phase.ramp else Verdict.FAIL, text, advice, code="memory-load-slows-api")

@@ -153,11 +153,22 @@ def _check_node_states(step: StepEvidence) -> Iterator[str]:
         under_pressure = any(state.get("memory_pressure") is True for state in later)
         if under_pressure and before.get("memory_pressure") is not True:
             yield f"{name} came under MemoryPressure"
-        if any(state.get("ready") is False for state in later) and before.get("ready") is True:
-            yield f"{name} is no longer ready"
+        yield from _check_readiness(name, before, later)
         for victim in list_oom_victims(step, name):
             if victim.startswith("node "):
                 yield f"{name}: out of memory: the kernel killed {victim.removeprefix('node ')}"
+
+
+def describe_unready_nodes(step: StepEvidence) -> Iterator[str]:
+    """Yield the part of `describe_memory_exhaustion` that may have another cause than memory."""
+    for name in dict.fromkeys(str(data.get("node")) for data in step.get_facts(NODE_TOPIC)):
+        before, *later = (get_node_state(step, name, when) for when in CollectionPoint)
+        yield from _check_readiness(name, before, later)
+
+
+def _check_readiness(name: str, before: Mapping[str, object], later: Iterable[Mapping[str, object]]) -> Iterator[str]:
+    if any(state.get("ready") is False for state in later) and before.get("ready") is True:
+        yield f"{name} is no longer ready"
 
 
 def _iter_oom_events(step: StepEvidence) -> Iterator[tuple[str, str]]:

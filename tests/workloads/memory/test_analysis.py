@@ -80,7 +80,6 @@ def test_held_memory_without_kill_or_eviction_passes() -> None:
     ("after", "message"),
     [
         ({"memory_pressure": True}, "n1 came under MemoryPressure"),
-        ({"ready": False}, "n1 is no longer ready"),
         ({"oom_kills": 4, "killed": ["node etcd[9]"]}, "n1: out of memory: the kernel killed etcd[9]"),
     ],
 )
@@ -89,6 +88,16 @@ def test_a_node_that_ran_out_fails_the_phase(after: Data, message: str) -> None:
     assert (result.verdict, result.bottleneck) == (Verdict.FAIL, "memory")
     assert [entry.text for entry in result.findings] == [f"step 0: {message}"]
     assert result.findings[0].code == "node-out-of-memory"
+
+
+@pytest.mark.parametrize(
+    ("is_new", "bottleneck", "code"), [(True, "", "node-not-ready"), (False, "memory", "node-out-of-memory")]
+)
+def test_not_ready_node_fails_but_only_old_runs_call_it_memory_exhaustion(is_new, bottleneck, code):
+    phase = build_memory_phase((*FACTS, *build_node_facts("n1", {"ready": False})))
+    result = evaluate_phase(replace(phase, has_objective_rules=is_new))
+    assert (result.verdict, result.bottleneck) == (Verdict.FAIL, bottleneck)
+    assert [(entry.code, entry.text) for entry in result.findings] == [(code, "step 0: n1 is no longer ready")]
 
 
 def test_conditions_present_before_load_are_ignored() -> None:
