@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Mapping, Sequence, Set
 
+from stressor.common.results import PhaseResult
 from stressor.history.model import StoredMeasurement, StoredPhase, StoredRun
 from stressor.regression.detect import AcknowledgedRegression
 from stressor.report.prometheus import (
@@ -13,6 +14,7 @@ from stressor.report.prometheus import (
     add_verdict,
     is_load_unproven,
 )
+from stressor.report.request_metrics import add_phase_request_metrics
 from stressor.stats import changepoint
 from stressor.stats.changepoint import ChangeStatus, MetricEvaluation
 
@@ -27,9 +29,10 @@ def build_finished_run_metrics(
     is_open: bool | None,
     evaluations: Mapping[str, MetricEvaluation],
     acknowledged: Sequence[AcknowledgedRegression] = (),
+    phases: Sequence[PhaseResult] = (),
 ) -> MetricFamilies:
     """`is_open` is as in `is_load_unproven`. `evaluations` and `acknowledged` describe the history that ends with this
-    run, and are empty without a history."""
+    run, and are empty without a history. `phases` come from its report, because the history stores no requests."""
     families, run_labels = MetricFamilies(), {"cluster": run.cluster, "suite": run.suite}
     add_run_info(families, run_labels, run.run, run.version, run.started_unix_s)
     families.add("stressor_run_end_timestamp_seconds", ended_unix_s, **run_labels)
@@ -43,6 +46,7 @@ def build_finished_run_metrics(
     for state in ("valid", "void", "left_out") if run.phases else ():
         families.add("stressor_run_figures", states[state], state=state, **run_labels)
     _add_regression_states(families, run_labels, evaluations, {regression.metric for regression in acknowledged})
+    add_phase_request_metrics(families, run_labels, phases)
     return families
 
 

@@ -17,6 +17,7 @@ from stressor.journal.reader import Journal, read_journal
 from stressor.regression import sources
 from stressor.regression.detect import Ack, RegressionStatus, evaluate_regressions
 from stressor.regression.overrides import RuleOverrides
+from stressor.report.builder import build_report
 from stressor.report.prometheus import MetricFamilies
 from stressor.report.status import JOURNAL_SILENCE_S
 from stressor.state.lookup import find_journal
@@ -44,13 +45,16 @@ def write_textfile(path: Path, families: MetricFamilies) -> None:
 def export_run(run: str | None, path: Path, rules: RuleOverrides, acks: tuple[Ack, ...], store: str | None) -> None:
     """Write the file for `run`, by default the latest. Raises ConfigError if it was refused or is still running."""
     journal = read_journal(find_journal(run))
-    stored_run = build_stored_run(journal)
+    report = build_report(journal)
+    stored_run = build_stored_run(journal, report)
     if stored_run.exit_code in NOT_STARTED_CODES:
         raise ConfigError((f"run {stored_run.run} was refused before any load started. Choose another run.",))
     ended_unix_s = _get_end_time(journal, stored_run)
     status = _evaluate_against_history(stored_run, resolve_store_location(store), rules, acks)
     is_open = is_run_open(stored_run.run, stored_run.cluster)
-    families = build_finished_run_metrics(stored_run, ended_unix_s, is_open, status.evaluations, status.acknowledged)
+    families = build_finished_run_metrics(
+        stored_run, ended_unix_s, is_open, status.evaluations, status.acknowledged, report.phases
+    )
     try:
         write_textfile(path, families)
     except OSError as error:

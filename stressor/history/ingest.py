@@ -34,13 +34,13 @@ RUN_SPECIFIC_KEYS = ("run", "namespace", "storage_notes", "storage_apart", "acce
 _LOAD_KEYS = ("kind", "params", "warm_up_s", "hold_s")
 
 
-def build_stored_run(journal: Journal) -> StoredRun:
-    """Evaluate a journal with this version of stressor. Raises JournalError if it has no run ID."""
+def build_stored_run(journal: Journal, report: RunReport | None = None) -> StoredRun:
+    """Evaluate a journal unless its `report` is given. Raises JournalError if it has no run ID."""
     header = {} if journal.header is None else wire.to_shallow_dict(journal.header)
     run, started_unix_s = records.get_text(header, "run"), records.get_number(header, "anchor_unix_s")
     if not run or started_unix_s is None:
         raise JournalError("the journal header is missing or damaged; the run may have died at startup")
-    report = build_report(journal)
+    report = report or build_report(journal)
     plan = _get_first_record_data(journal, "note.Plan")
     mask_hosts = _build_host_masker(plan)
     snapshot = deserialize_snapshot(_get_first_record_data(journal, "note.Setup"))

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 
 from stressor.errors import ExitCode
 from stressor.manifests.rbac import Manifest
+from stressor.model import DEFAULT_OBJECTIVE
 
 HOURS_PER_DAY = 24
 MISSING_AFTER_H = 26
@@ -76,7 +77,18 @@ def _generate_alerts(missing_after_hours: int) -> Iterator[Manifest]:
         "More than one nightly run shows the regression, and none has resolved it. "
         "Fix the reported change, or acknowledge it in the --ack file.",
     )
-
+    by_server = "sum by (cluster, suite, server, type)"
+    missed = f'{by_server} (rate(stressor_probe_requests_total{{result=~"failed|slow"}}[5m]))'
+    sent = f'{by_server} (rate(stressor_probe_requests_total{{result!="unknown"}}[5m]))'
+    yield _build_alert(
+        "StressorRequestsFailing",
+        f"{missed} / {sent} > {1 - DEFAULT_OBJECTIVE.share:g}",
+        "1m",
+        "warning",
+        "{{ $value | humanizePercentage }} of {{ $labels.type }} to {{ $labels.server }} on {{ $labels.cluster }} "
+        "failed or were slow in five minutes: see `stressor status`",
+        "That is more than the default objective allows. Such requests do not stop the load; `stressor abort` does.",
+    )
     yield _build_alert(
         "StressorRunNotShown",
         "max(stressor_unreadable_journals) > 0",
@@ -131,7 +143,7 @@ _ANNOTATIONS = {
     "iconColor": _NEUTRAL_COLOR,
     "target": {"type": "tags", "tags": ["stressor"], "matchAny": False, "limit": 1000},
 }
-"""The query for the region annotations that `nightly --notify` writes."""
+"""The query for the region annotations that `--notify` writes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,6 +278,16 @@ PANELS: Sequence[GrafanaPanel] = (
         _SIGNAL_LEGEND,
         width=12,
     ),
+    GrafanaPanel(
+        "Failed, slow and unknown requests",
+        "timeseries",
+        f'rate(stressor_probe_requests_total{{{_SUITE_MATCHERS}, result!="ok"}}[5m])',
+        "{{cluster}} {{server}} {{type}}: {{result}}",
+        width=8,
+        unit="reqps",
+    ),
+    GrafanaPanel("Requests of the last run", "table", f"stressor_phase_requests{{{_PHASE_MATCHERS}}} > 0", "", width=8),
+    GrafanaPanel("Soak windows", "table", f"stressor_soak_windows{{{_PHASE_MATCHERS}}}", "", width=8),
 )
 
 

@@ -6,17 +6,19 @@ from stressor.common.text import format_timestamp
 from stressor.errors import ExitCode
 from stressor.nightly.result import (
     NightlyResult,
+    describe_missed_requests,
     describe_run_details,
     describe_run_problem,
     format_run_headline,
     is_load_possibly_alive,
     suggest_next_command,
 )
-from stressor.nightly.run_details import get_operator_stop
+from stressor.nightly.run_details import get_operator_stop, parse_phases
 from stressor.notify.messages import Notification, NotificationEvent, NotificationSource
 from stressor.regression.detect import RegressionUpdate
 from stressor.regression.model import HistoryRun
 from stressor.regression.render import describe_causes, format_change_delta, format_change_levels, format_p_value
+from stressor.report.request_lines import has_failed_with_misses
 from stressor.stats.changepoint import ChangeStatus
 
 MAX_METRIC_NOTIFICATIONS = 10
@@ -41,7 +43,7 @@ def build_notifications(nightly: NightlyResult, command_line: str, build_url: st
     `command_line` is the only thing that identifies a refused run. `build_url` is this run's CI job.
     """
     notifications = []
-    if describe_run_problem(nightly):
+    if describe_run_problem(nightly) or has_failed_with_misses(parse_phases(nightly.report)):
         notifications.append(_build_run_notification(nightly, command_line, build_url))
     if nightly.rerun is not None and nightly.combined_run_code != nightly.run_exit_code:
         notifications.append(_build_run_notification(nightly.rerun, command_line, build_url))
@@ -56,9 +58,11 @@ def build_notifications(nightly: NightlyResult, command_line: str, build_url: st
 def _build_run_notification(nightly: NightlyResult, command_line: str, build_url: str) -> Notification:
     """The next command comes before the details, because a chat message is cut at its end."""
     event = NotificationEvent.LOAD_MAY_BE_ALIVE if is_load_possibly_alive(nightly) else NotificationEvent.UNMEASURED
+    if not describe_run_problem(nightly):
+        event = NotificationEvent.REQUESTS_MISSED
     command = suggest_next_command(nightly)
     head = (format_run_headline(nightly), f"next: {command}" if command else "")
-    lines = (*head, *describe_run_details(nightly), f"arguments: {command_line}")
+    lines = (*head, *describe_run_details(nightly), *describe_missed_requests(nightly), f"arguments: {command_line}")
     title = "Nightly run was stopped" if nightly.run_exit_code == ExitCode.BREACH else ""
     if get_operator_stop(nightly.report) is not None and not is_load_possibly_alive(nightly):
         title = "Nightly run was stopped by the operator"

@@ -8,6 +8,7 @@ from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.nightly.result import (
     NightlyResult,
+    describe_missed_requests,
     describe_missing_values,
     describe_rerun_checks,
     describe_run_problem,
@@ -52,6 +53,8 @@ def _build_run_case(nightly: NightlyResult) -> ElementTree.Element:
         _add_outcome(case, "failure", "a phase failed", format_run_headline(nightly))
     elif nightly.run_exit_code == ExitCode.INCONCLUSIVE:
         _add_outcome(case, "error", "a phase has no valid measurement", format_run_headline(nightly))
+    if missed := describe_missed_requests(nightly):
+        ElementTree.SubElement(case, "system-out").text = "\n".join(map(escape_to_ascii, missed))
     return case
 
 
@@ -149,6 +152,9 @@ def _render_markdown_lines(nightly: NightlyResult) -> Iterator[str]:
     if suggest_next_command(nightly):
         yield ""
         yield f"Next: {escape_markdown(suggest_next_command(nightly))}"
+    if missed := describe_missed_requests(nightly):
+        yield from ("", "Failed and slow requests:", "")
+        yield from (f"- {escape_markdown(description)}" for description in missed)
     yield from _render_rerun(nightly)
     yield from _render_summary_table(nightly)
     yield from _render_unevaluated(nightly)

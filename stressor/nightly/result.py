@@ -16,6 +16,7 @@ from stressor.regression import render as regression_render
 from stressor.regression.detect import RegressionUpdate, RerunOutcome
 from stressor.regression.model import RunHistory
 from stressor.regression.render import EMPTY_CONTEXT, RegressionContext
+from stressor.report.request_lines import describe_phase_misses
 from stressor.stats.changepoint import MIN_DATA_POINTS, MetricEvaluation
 
 _WORST_FIRST = (ExitCode.REGRESSION, ExitCode.FAILED, ExitCode.INCONCLUSIVE, ExitCode.PASS)
@@ -145,6 +146,14 @@ def describe_run_details(nightly: NightlyResult) -> Iterator[str]:
     return run_details.describe_stop(nightly.report)
 
 
+def describe_missed_requests(nightly: NightlyResult) -> list[str]:
+    """Describe the failed and slow requests of the run and of its rerun."""
+    lines = describe_phase_misses(run_details.parse_phases(nightly.report))
+    if nightly.rerun is not None:
+        lines += [f"rerun of {line}" for line in describe_missed_requests(nightly.rerun)]
+    return lines
+
+
 def describe_learning(nightly: NightlyResult) -> str:
     """Return how far the baseline is, or "" once there is one."""
     if not nightly.is_learning:
@@ -207,6 +216,8 @@ def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
     yield from format_row("NIGHTLY", format_run_headline(nightly))
     if nightly.problem and nightly.problem != describe_run_problem(nightly):
         yield from format_row("PROBLEM", nightly.problem)
+    for description in describe_missed_requests(nightly):
+        yield from format_row("MISSED", description)
     for description in describe_missing_values(nightly):
         yield from format_row("NO VALUE", description)
     if format_rerun_headline(nightly):
@@ -260,6 +271,8 @@ def render_nightly_json(nightly: NightlyResult) -> str:
         **({"no_value": dict(nightly.unmeasured)} if nightly.unmeasured else {}),
         **regression_render.changepoints_to_dict(nightly.history, nightly.evaluations, 0, nightly.context),
     }
+    if missed := describe_missed_requests(nightly):
+        payload["missed_requests"] = missed
     return render_json_document(exit_code_to_verdict(code), code, suggest_next_command(nightly) or None, payload)
 
 

@@ -1,8 +1,9 @@
-"""Describe a refused or stopped run from the JSON document that it printed. No disk is read: it may hang."""
+"""Describe a run from the JSON document that it printed. No disk is read: it may hang."""
 
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 
+from stressor.common.results import PhaseResult
 from stressor.common.text import format_name_list
 from stressor.controller.quorum import QuorumStatus
 from stressor.errors import ExitCode
@@ -42,6 +43,16 @@ def describe_stop(report: Mapping[str, object]) -> Iterator[str]:
         yield "Kubernetes API: the Jobs were not cleaned up; run `stressor cleanup` when it answers"
     if recovery := records.get_mapping(report, "recovery"):
         yield from _describe_recovery(recovery)
+
+
+def parse_phases(report: Mapping[str, object]) -> list[PhaseResult]:
+    """Return the latest result of each phase, including those of the run that this one follows."""
+    earlier = records.get_mappings(records.get_mapping(report, "continued"), "phases")
+    phases = {}
+    for data in (*earlier, *records.get_mappings(report, "phases")):
+        phase = records.parse_phase_result(data)
+        phases[phase.phase] = phase
+    return list(phases.values())
 
 
 def is_aborted(report: Mapping[str, object]) -> bool:

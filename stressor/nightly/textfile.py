@@ -12,6 +12,7 @@ from stressor.exporter.textfile import write_textfile
 from stressor.history.model import StoredRun
 from stressor.journal.reader import JournalHeader
 from stressor.nightly.result import NightlyResult
+from stressor.nightly.run_details import parse_phases
 from stressor.report.prometheus import MetricFamilies
 from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
@@ -48,7 +49,12 @@ def _build_nightly_metrics(
         version=header.version,
     )
     return build_finished_run_metrics(
-        run, ended_unix_s, is_run_open(run.run, run.cluster), nightly.evaluations, nightly.context.acknowledged
+        run,
+        ended_unix_s,
+        is_run_open(run.run, run.cluster),
+        nightly.evaluations,
+        nightly.context.acknowledged,
+        parse_phases(nightly.report),
     )
 
 

@@ -145,6 +145,11 @@ class MissTracker:
         periods = [*self._closed, *map(self._build_period, self._open)]
         return tuple(sorted(periods, key=lambda period: (period.from_unix_s, period.server, period.request_type)))
 
+    def take_closed_periods(self) -> list[MissPeriod]:
+        """Return the periods that can no longer grow, and forget them."""
+        closed, self._closed = self._closed, []
+        return closed
+
     def _add_batch(self, key: StreamKey, batch: RequestBatch) -> None:
         last_miss_s = self._open[key].total.to_s if key in self._open else math.inf
         if batch.from_s - last_miss_s > JOIN_GAP_S + ROUNDING_S:

@@ -53,13 +53,15 @@ def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSourc
     return restrict_to_phases(_apply_soak_levels(source, continued.sustained), remaining), continued
 
 
-def build_resume_command(run: str, source: PlanSource) -> str:
+def build_resume_command(run: str, source: PlanSource, notify: str | None = None) -> str:
     """Return the command that runs the phases deferred by `run`, or ""."""
     if not source.plan.deferred:
         return ""
     if not source.is_saved_plan:
         # --phases stays: the cluster may lack the hosts for the phases that it left out.
         args = build_plan_args(source)
+        if notify is not None:
+            args += ("--notify", notify)
         return shlex.join(("stressor", "run", source.path, *args, "--resume", run))
     deferred = tuple(phase.name for phase in source.plan.deferred)
     args = build_plan_args(replace(source, phases=deferred, levels_from=(run,)))

@@ -71,9 +71,9 @@ def status_command(run: str | None, output: str) -> None:
     from stressor.report.status_reader import read_status
     from stressor.state.lookup import find_journal
 
-    header, report = read_status(find_journal(run))
+    header, report, misses = read_status(find_journal(run))
     now_s = time.clock_gettime(time.CLOCK_BOOTTIME) - (header.anchor_boot_s if header else 0.0)
     if output == "json":
-        click.echo(render_status_json(report, now_s, has_anchor=header is not None), nl=False)
+        click.echo(render_status_json(report, now_s, has_anchor=header is not None, misses=misses), nl=False)
     else:
-        click.echo(render_status_text(report, now_s), nl=False)
+        click.echo(render_status_text(report, now_s, misses), nl=False)

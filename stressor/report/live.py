@@ -8,9 +8,11 @@ from stressor.errors import ExitCode
 from stressor.journal.reader import Journal, JournalHeader
 from stressor.journal.records import JournalRecord
 from stressor.report.builder import build_report
+from stressor.report.live_requests import LiveRequests
 from stressor.report.model import GuardFact, RecordData, RunReport
 from stressor.report.prometheus import SIGNAL_PREFIX, MetricFamilies, add_in_base_units, add_run_info, is_load_unproven
 from stressor.report.records import get_mapping, get_text
+from stressor.report.request_metrics import add_live_request_metrics
 from stressor.report.status import is_run_silent
 from stressor.report.verdict import RULES_KIND, VERDICT_KIND, prefer_recorded, read_verdict
 
@@ -51,6 +53,7 @@ class LiveRunStatus:
     report: RunReport
     exit_code: int | None
     is_final: bool
+    requests: LiveRequests
 
 
 class CompactedJournal:
@@ -59,10 +62,12 @@ class CompactedJournal:
     def __init__(self) -> None:
         self._records: dict[tuple[object, ...], JournalRecord] = {}
         self._count = 0
+        self._requests = LiveRequests()
 
     def apply_records(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             self._count += 1
+            self._requests.apply_record(record)
             key_paths = _COMPACTION_KEYS.get(record.kind)
             key = (self._count,) if key_paths is None else (record.kind, *_extract_key(record.data, key_paths))
             # Re-insert to keep the journal's order.
@@ -84,7 +89,8 @@ class CompactedJournal:
         code = None if end is None else end.exit_code
         provisional = [ExitCode.PASS, *([ExitCode.INCONCLUSIVE] if RULES_KIND in by_kind else [])]
         is_final = recorded is not None or code not in provisional
-        return LiveRunStatus(header, build_report(Journal(header, records, is_truncated=False)), code, is_final)
+        report = build_report(Journal(header, records, is_truncated=False))
+        return LiveRunStatus(header, report, code, is_final, self._requests)
 
 
 def _extract_key(data: RecordData, key_paths: tuple[tuple[str, ...], ...]) -> Iterable[str]:
@@ -114,6 +120,7 @@ def add_live_metrics(families: MetricFamilies, status: LiveRunStatus, now_s: flo
     families.add_state_set("stressor_run_stage", stage, STAGES, "stage", **run_labels)
     families.add("stressor_run_warnings_total", len(report.warnings), **run_labels)
     _add_plan_metrics(families, run_labels, header, report)
+    add_live_request_metrics(families, run_labels, status.requests, header.anchor_unix_s)
     if running:
         _add_current_metrics(families, run_labels, report, now_s)
 

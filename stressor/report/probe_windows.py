@@ -8,6 +8,7 @@ from itertools import starmap
 from typing import Any
 
 from stressor.journal.reader import Journal
+from stressor.journal.records import JournalRecord
 from stressor.model import ProbeVerb, ProbeWindow
 from stressor.report import records
 from stressor.report.model import RecordData
@@ -47,8 +48,7 @@ def read_probe_windows(journal: Journal) -> tuple[ProbeWindow, ...]:
     """Return the windows in time order. A damaged one is left out whole: a part of it could look fast."""
     windows: list[ProbeWindow] = []
     for record in journal.filter_records(("event.ProbeMeasured",)):
-        for data in records.get_mappings(record.data, "windows"):
-            windows += _parse_window(data)
+        windows += parse_probe_record(record)
     if journal.header is not None and journal.header.schema < _FIRST_ERROR_SCHEMA:
         _add_errors_from_notes(journal, windows)
     return tuple(windows)
@@ -92,3 +92,11 @@ def _parse_bucket(bucket: object, count: object) -> tuple[int, int]:
     if isinstance(bucket, int) and isinstance(count, int) and 0 <= bucket <= _MAX_BUCKET and 0 <= count <= _MAX_COUNT:
         return bucket, count
     raise ValueError("invalid histogram bucket")
+
+
+def parse_probe_record(record: JournalRecord) -> list[ProbeWindow]:
+    """Return the undamaged windows of one record."""
+    windows: list[ProbeWindow] = []
+    for data in records.get_mappings(record.data, "windows"):
+        windows += _parse_window(data)
+    return windows

@@ -51,6 +51,11 @@ HELP: Mapping[str, str] = MappingProxyType(
         "stressor_run_warnings_total": "Number of warning gates that fired.",
         "stressor_phase_running": "1 for the phase that is under load, or was last.",
         "stressor_guard_armed": "1 if the host's guard is armed, 0 if it refused, tripped or was lost.",
+        "stressor_probe_requests_total": "Requests of the latency probe by result: ok, failed, slow or unknown.",
+        "stressor_probe_worst_miss_timestamp_seconds": "Start of the run's period with most failed or slow requests.",
+        "stressor_probe_worst_miss_duration_seconds": "Length of the run's period with most failed or slow requests.",
+        "stressor_phase_requests": "Judged requests under load by result: ok, failed, slow or unknown.",
+        "stressor_soak_windows": "Five-minute windows by result: met, missed or unknown.",
         "stressor_unreadable_journals": "Number of damaged journals, whose runs are not exported.",
     }
 )

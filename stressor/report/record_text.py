@@ -8,6 +8,7 @@ from stressor.journal.records import JournalRecord
 from stressor.model import HostState
 from stressor.report.model import RecordData
 from stressor.report.records import get_mapping, get_text, parse_breach, parse_host_proof, parse_load_result, parse_step
+from stressor.report.request_lines import MISSES_TOPIC
 
 
 def describe_record(record: JournalRecord) -> str | None:
@@ -43,7 +44,12 @@ def _describe_proof(data: RecordData) -> str | None:
 
 
 def _describe_note(data: RecordData) -> str | None:
-    prefixes = {"results": "results cannot be read:", "waiting": "pod is not starting on", "probe": "latency probe:"}
+    prefixes = {
+        "results": "results cannot be read:",
+        "waiting": "pod is not starting on",
+        "probe": "latency probe:",
+        MISSES_TOPIC: "MISSED",
+    }
     prefix = prefixes.get(get_text(data, "topic"))
     return None if prefix is None else f"{prefix} {get_text(data, 'text')}"
 

@@ -1,7 +1,7 @@
 """Render `stressor status` as text or JSON. It is used in emergencies, so it has no tables and does not load rich."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from stressor.common.text import RULE, SCHEMA_VERSION, format_compact, format_item, format_row, format_seconds
 from stressor.journal.writer import encode_value
@@ -15,9 +15,9 @@ JOURNAL_SILENCE_S = 5.0
 kill the load."""
 
 
-def render_status_text(report: RunReport, now_s: float) -> str:
+def render_status_text(report: RunReport, now_s: float, misses: Sequence[str] = ()) -> str:
     """Render the status at `now_s`, in seconds since the run's anchor on CLOCK_BOOTTIME."""
-    return "\n".join(_render_status_lines(report, now_s)) + "\n"
+    return "\n".join(_render_status_lines(report, now_s, misses)) + "\n"
 
 
 def is_run_silent(report: RunReport, now_s: float) -> bool:
@@ -27,7 +27,7 @@ def is_run_silent(report: RunReport, now_s: float) -> bool:
     return report.last_s is None or abs(now_s - report.last_s) > JOURNAL_SILENCE_S
 
 
-def _render_status_lines(report: RunReport, now_s: float) -> Iterator[str]:
+def _render_status_lines(report: RunReport, now_s: float, misses: Sequence[str]) -> Iterator[str]:
     yield from format_row("RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}")
     elapsed_s = now_s if report.exit_code is None else report.last_s
     yield from format_row("stage", f"{report.stage}  elapsed {format_seconds(elapsed_s)}")
@@ -37,6 +37,8 @@ def _render_status_lines(report: RunReport, now_s: float) -> Iterator[str]:
         since = None if step.ordered_s is None else now_s - step.ordered_s
         number = step.index + 1 - (report.plan.dropped_before if report.plan else 0)
         yield from format_row("step", f"{number}{total} {step.phase}, ordered {format_seconds(since)} ago")
+    for text in misses:
+        yield from format_row("MISSED", text)
     for gate in report.plan.gates if report.plan else ():
         yield from _render_gate_status(gate, report.signals, now_s)
     for guard in report.guards:
@@ -79,7 +81,7 @@ def _render_status_end(report: RunReport, now_s: float) -> Iterator[str]:
         yield from format_row("NEXT", "stressor abort   (stops it; safe to repeat)")
 
 
-def render_status_json(report: RunReport, now_s: float, *, has_anchor: bool = True) -> str:
+def render_status_json(report: RunReport, now_s: float, *, has_anchor: bool = True, misses: Sequence[str] = ()) -> str:
     """Render the status at `now_s`, in seconds since the run's anchor.
 
     `state` is `running`, `silent` (the process is gone or stopped) or `ended`. `exit_code` is null until the run ends.
@@ -87,7 +89,7 @@ def render_status_json(report: RunReport, now_s: float, *, has_anchor: bool = Tr
     """
     state = _get_run_state(report, now_s)
     ago_s = None if report.last_s is None else now_s - report.last_s
-    document = {
+    document: dict[str, object] = {
         "schema_version": SCHEMA_VERSION,
         "verdict": report.verdict.value,
         "exit_code": report.exit_code,
@@ -104,6 +106,8 @@ def render_status_json(report: RunReport, now_s: float, *, has_anchor: bool = Tr
         "signals": [encode_value(signal) for signal in report.signals],
         "guards": [encode_value(guard) for guard in report.guards],
     }
+    if misses:
+        document["missed_requests"] = list(misses)
     return json.dumps(document, indent=2, allow_nan=False) + "\n"
 
 

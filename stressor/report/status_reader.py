@@ -4,25 +4,40 @@ from pathlib import Path
 
 from stressor.common.results import PhaseResult
 from stressor.journal.checkpoint import RecentJournal, read_since_checkpoint
-from stressor.journal.reader import JournalHeader, read_journal
+from stressor.journal.reader import Journal, JournalHeader, read_journal
 from stressor.model import Verdict
 from stressor.report.model import RunReport
 from stressor.report.phase_progress import list_phase_results
 from stressor.report.records import get_mapping, get_text
+from stressor.report.request_lines import MISSES_TOPIC, describe_phase_misses
 from stressor.report.summary import summarize_run
 from stressor.report.verdict import VERDICT_KIND
 
+MAX_MISS_NOTES = 3
 
-def read_status(path: Path) -> tuple[JournalHeader | None, RunReport]:
-    """Return a report whose phases and stop may lack their analysis. Raises JournalError."""
+
+def read_status(path: Path) -> tuple[JournalHeader | None, RunReport, list[str]]:
+    """Return a report whose phases and stop may lack their analysis, and lines about failed and slow requests.
+
+    Raises JournalError.
+    """
     recent = read_since_checkpoint(path)
     if recent is not None and (report := _summarize_without_analysis(recent)) is not None:
-        return recent.journal.header, report
+        return recent.journal.header, report, _list_miss_notes(recent.journal)
     # Not at the top: the workloads take half of the import time.
     from stressor.report.builder import build_report
 
     journal = read_journal(path)
-    return journal.header, build_report(journal)
+    report = build_report(journal)
+    misses = [] if report.exit_code is None else describe_phase_misses(report.phases)
+    return journal.header, report, misses or _list_miss_notes(journal)
+
+
+def _list_miss_notes(journal: Journal) -> list[str]:
+    """Return the run's last progress lines about misses. They include its totals, so no probe data is read."""
+    notes = [record.data for record in journal.filter_records(("note.Text",))]
+    texts = [get_text(note, "text") for note in notes if get_text(note, "topic") == MISSES_TOPIC]
+    return texts[-MAX_MISS_NOTES:]
 
 
 def _summarize_without_analysis(recent: RecentJournal) -> RunReport | None:

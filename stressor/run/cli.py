@@ -9,6 +9,7 @@ from stressor.common.options import output_option, overrides_option, pull_secret
 from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
 from stressor.config.settings import ELECTION_TIMEOUT_S
+from stressor.notify.options import notify_option
 from stressor.plan.suites import PHASE_FILE
 
 
@@ -43,6 +44,7 @@ from stressor.plan.suites import PHASE_FILE
     "--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN. Repeatable."
 )
 @click.option("--resume", metavar="RUN", help="Continue after the last phase that RUN started.")
+@notify_option
 @click.option("-d", "--detach", is_flag=True, help="Run in the background; return once the guards are armed.")
 @click.option("--plain", is_flag=True, help="Print progress lines instead of the live screen.")
 @output_option

@@ -38,6 +38,7 @@ from stressor.kube.model import Kube
 from stressor.kube.pull_secret import PullSecret
 from stressor.model import Inventory, Plan, StopReason, Taint
 from stressor.report.model import RecoveryFact
+from stressor.report.request_lines import MISSES_TOPIC
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
 from stressor.run.control_server import ControlServer
 from stressor.run.early_verdict import EarlyVerdict, open_early_verdict
@@ -48,7 +49,9 @@ from stressor.run.latency_probe import LatencyProbe, open_latency_probe
 from stressor.run.launcher import LoadLauncher
 from stressor.run.leader_transfer import EtcdLeaderMover
 from stressor.run.loop import EventLoop, install_signal_handlers
+from stressor.run.miss_progress import MissReporter
 from stressor.run.monitors import ServerStatsRecorder, start_monitors
+from stressor.run.notifier import RunNotifier
 from stressor.run.post_run import EtcdHealthObserver, PostRunRecovery, SpaceReclaimer
 from stressor.run.progress import ProgressPrinter, describe_late_load_killers
 from stressor.run.subcommand import SubcommandResult, run_subcommand
@@ -114,6 +117,7 @@ class RunRequest:
     saved_plan_args: tuple[str, ...] = ()
     events: EventQueue = field(default_factory=queue.SimpleQueue)
     observer: EtcdHealthObserver = field(default_factory=EtcdHealthObserver)
+    notifier: RunNotifier = field(default_factory=RunNotifier)
 
     def was_stop_requested(self) -> bool:
         """Return whether the finished run got a signal or an abort, even one too late to change its exit code."""
@@ -141,7 +145,10 @@ def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
         # This may log in to hosts, so it comes before the run's clock starts.
         servers.prepare(request.plan)
         with open_latency_probe(request.plan, request.inventory, servers) as probe:
-            return _execute_with_journal(request, probe, verdict)
+            try:
+                return _execute_with_journal(request, probe, verdict)
+            finally:
+                request.notifier.end_silence()
 
 
 def _execute_with_journal(
@@ -153,7 +160,8 @@ def _execute_with_journal(
     plan = request.plan
     path = get_journal_path(state_path, plan.run)
     path.parent.mkdir(parents=True, mode=0o700)
-    journal = JournalWriter(path, _build_journal_header(request, clock), clock=clock.now_s, use_subprocess=True)
+    header = _build_journal_header(request, clock)
+    journal = JournalWriter(path, header, clock=clock.now_s, use_subprocess=True)
 
     def record_note(topic: str, text: str) -> None:
         journal.append("note.Text", clock.now_s(), {"topic": topic, "text": text})
@@ -170,6 +178,7 @@ def _execute_with_journal(
             if listen_error is not None:
                 record_note("control", f"no control socket; abort will use new SSH connections: {listen_error}")
             record_run(state_path, plan.cluster, _build_run_entry(request, path, started_unix_s))
+            request.notifier.begin_run(header, plan.deadline_s)
             finish = _run_event_loop(request, clock, journal, record_note, control, probe, verdict)
             control.close(CONTROL_CLOSE_S)
             # Keep the lock, so that no other run loads an etcd that is being recovered.
@@ -341,6 +350,10 @@ def _run_event_loop(
         control.observe_event,
         request.observer.observe_event,
         _build_soak_observer(request, clock, record_fact),
+        MissReporter(
+            request.notifier.requests, printer.anchor_unix_s, partial(note_and_print, MISSES_TOPIC)
+        ).observe_event,
+        request.notifier.observe_event,
         verdict.observe_event,
         probe.observe_event,
         _add_node_collectors(request, record_fact, launcher, lambda *_: None),
@@ -410,6 +423,8 @@ def _wrap_note_with_output(
             print_line(f"api    cannot read results, retrying: {text}")
         elif topic == "waiting":
             print_line(f"api    pod is not starting on {text}")
+        elif topic == MISSES_TOPIC:
+            print_line(f"MISSED {text}")
         elif topic == "admission":
             print_line(f"api    {text}")
         elif topic == "probe":

@@ -27,6 +27,8 @@ from stressor.workloads.registry import is_podless_step
 STATUS_INTERVAL_S = 5.0
 LOG_STATUS_INTERVAL_S = 60.0
 """Status interval outside a terminal once a stage has lasted this long, so that a soak does not flood a CI log."""
+LONG_STAGE_S, LONG_STATUS_INTERVAL_S = 600.0, 300.0
+"""A stage of hours gets twelve lines an hour. Fewer could trip a CI job's timeout for missing output."""
 _FINAL_STAGES = frozenset({Stage.CLEANING, Stage.ENDED})
 INDENT = 27
 """Columns before a line's text: wall-clock time, run time and label."""
@@ -113,6 +115,8 @@ class ProgressPrinter:
         return was_printed
 
     def _is_status_due(self, state: RunState, at_s: float) -> bool:
+        if at_s - state.stage_since_s > LONG_STAGE_S:
+            return at_s - self._status_s > LONG_STATUS_INTERVAL_S
         is_log = not self.wrap_lines and at_s - state.stage_since_s > LOG_STATUS_INTERVAL_S
         return at_s - self._status_s > (LOG_STATUS_INTERVAL_S if is_log else STATUS_INTERVAL_S)
 

@@ -3,7 +3,7 @@
 import contextlib
 import os
 import sys
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import click
@@ -69,6 +69,7 @@ from stressor.report.scorecard import list_all_phases
 from stressor.report.text import render_run_summary
 from stressor.run import factory, follow_up
 from stressor.run.evaluation import evaluate_run, fetch_json_report, fetch_stop_headline, record_verdict
+from stressor.run.notifier import RunNotifier, open_notifier
 from stressor.run.probe_plan import adapt_probe
 from stressor.run.progress import NonBlockingStream
 from stressor.run.tui import open_live_screen
@@ -101,6 +102,9 @@ class RunOptions:
     pull_secret: str | None = None
     soak_for: str | None = None
     overrides: tuple[str, ...] = ()
+    notify: str | None = None
+    notifier: RunNotifier = field(default_factory=RunNotifier)
+    """Loaded from `notify`, and shared with the follow-up runs."""
     follows: str | None = None
     """The run that reserved this one as its follow-up."""
 
@@ -123,6 +127,11 @@ def run_suite(options: RunOptions) -> int:
     Raises ConfigError, Refused or LockHeld before anything is started.
     """
     screen = NonBlockingStream(sys.stderr)
+    with open_notifier(options.notify, screen) as notifier:
+        return _run_and_print_verdict(replace(options, notifier=notifier), screen)
+
+
+def _run_and_print_verdict(options: RunOptions, screen: NonBlockingStream) -> int:
     try:
         outcome = _run_once(replace(options, follows=os.environ.get(follow_up.FOLLOWS_VARIABLE)), screen)
     except follow_up.ChainComplete as complete:
@@ -130,6 +139,7 @@ def run_suite(options: RunOptions) -> int:
     outcome = _run_follow_ups(outcome, options, screen)
     request, finish = outcome.request, outcome.finish
     name, length_s = request.plan.run, request.plan.deadline_s
+    options.notifier.send_result(name, finish, outcome.phases, outcome.recovery)
     if options.output == "json":
         with contextlib.suppress(OSError):
             click.echo(fetch_json_report(name, finish, length_s=length_s), nl=False)
@@ -141,7 +151,7 @@ def run_suite(options: RunOptions) -> int:
                     finish,
                     outcome.recovery,
                     outcome.phases,
-                    build_resume_command(name, outcome.source),
+                    build_resume_command(name, outcome.source, options.notify),
                     workers_only=request.plan.workers_only,
                     headline=outcome.headline or fetch_stop_headline(name, finish),
                     colour=not options.plain and is_colour_terminal(sys.stderr, os.environ),
@@ -352,6 +362,7 @@ def _prepare_request(
         taints={node.hostname: node.taints for node in nodes},
         boot_ids=map_node_boot_ids(inventory.hosts, nodes),
         pull_secret=load_pull_secret(inventory, plan.image, kube),
+        notifier=options.notifier,
         reservation=follow_up.plan_reservation(plan.run, source),
         saved_plan_args=(source.phasefile, *build_plan_args(source)) if source.is_saved_plan else (),
     )
@@ -393,6 +404,7 @@ def _build_invocation(options: RunOptions) -> Invocation:
         "--reason": options.reason,
         "--accept-unknown-storage": options.accept_unknown_storage,
         "--resume": options.resume,
+        "--notify": options.notify,
     }
     pairs = (*given.items(), *(("--accept", text) for text in options.accept))
     run_options = (

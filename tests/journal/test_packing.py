@@ -96,7 +96,7 @@ def test_status_from_a_checkpoint_equals_that_of_the_whole_journal(tmp_path, end
     whole = build_report(read_journal(path))
     if verdict is not None or not ending:
         monkeypatch.setattr(status_reader, "read_journal", None)
-    _, recent = read_status(path)
+    _, recent, _ = read_status(path)
     # Only the whole journal can show that this version would give another verdict.
     whole = replace(whole, summary=whole.summary.partition("; evaluated again")[0])
     assert json.loads(render_status_json(recent, 101.0)) == json.loads(render_status_json(whole, 101.0))

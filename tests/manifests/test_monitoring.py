@@ -14,7 +14,7 @@ from stressor.manifests.cli import manifests
 from stressor.notify.annotations import ANNOTATION_TAG
 from stressor.report.prometheus import HELP, MEASUREMENT_PREFIX, SIGNAL_PREFIX, is_load_unproven
 
-_LABELS = {"cluster", "suite", "phase", "metric", "standing", "state", "stage", "verdict"}
+_LABELS = {"cluster", "suite", "phase", "metric", "standing", "state", "stage", "verdict", "server", "type"}
 
 
 def render_manifest(*args: str) -> str:

@@ -123,6 +123,8 @@ MIN_FULL_WIDTH = 74
 """Below this width, gate rows have no source, hold or sparkline."""
 MAX_WIDTH = 120
 MAX_NOTICE_LINES = 2
+RECENT_MISS_S = 20.0
+"""Longer than the probe takes to report a request that timed out."""
 MAX_ABORT_LINES = 3
 """For the reason of an abort; other events get one line."""
 
@@ -190,6 +192,8 @@ def render_progress_line(header: JournalHeader, dashboard: DashboardState, now_s
         value, limit = (format_signal_value(row.gate.signal, number) for number in (row.value, row.gate.limit))
         worst = f"worst={row.gate.signal}@{row.source}:{value}/{limit}".replace(" ", "")
         fields += [worst, f"state={row.state}"]
+    if dashboard.requests.totals:
+        fields.append(f"missed={dashboard.requests.missed}")
     if dashboard.plan.workers_only:
         fields.append("etcd=not-watched")
     return escape_to_ascii(" ".join(fields))
@@ -222,6 +226,7 @@ def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: floa
     yield _render_progress(header, dashboard, now_s, width)
     if dashboard.plan.workers_only:
         yield ScreenLine(ETCD_NOT_WATCHED, LineStyle.WARNING)
+    yield from _render_requests(header, dashboard, now_s, width)
     current = dashboard.step.phase if dashboard.step else None
     done = [f"{name} {format_elapsed(span_s)}" for name, span_s in dashboard.timings.took_s.items() if name != current]
     if done:
@@ -229,6 +234,21 @@ def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: floa
     upcoming = dict.fromkeys(step.phase for step in dashboard.upcoming if step.phase != current)
     if upcoming and dashboard.stage not in STOPPED_STAGES:
         yield ScreenLine(f"next  {', '.join(upcoming)}")
+
+
+def _render_requests(
+    header: JournalHeader, dashboard: DashboardState, now_s: float, width: int
+) -> Iterator[ScreenLine]:
+    """Show the totals, with the current misses or else the worst so far. Nothing is shown before the first miss."""
+    requests = dashboard.requests
+    if not requests.missed:
+        return
+    recent = requests.describe_worst_period(header.anchor_unix_s, now_s - RECENT_MISS_S)
+    style = LineStyle.ERROR if recent else LineStyle.WARNING
+    yield ScreenLine(f"MISSED {requests.describe_totals()}", style)
+    text = f"now    {recent}" if recent else f"worst  {requests.describe_worst_period(header.anchor_unix_s)}"
+    for line in textwrap.wrap(escape_to_ascii(text), width)[:MAX_NOTICE_LINES]:
+        yield ScreenLine(line, style)
 
 
 def _join_latest(items: Sequence[str], width: int) -> str:

@@ -20,6 +20,7 @@ from stressor.controller.thresholds import GateMonitor, apply_sample, build_moni
 from stressor.errors import ExitCode
 from stressor.journal.records import JournalRecord
 from stressor.model import Gate, Plan, Sample, Step
+from stressor.report.live_requests import LiveRequests
 from stressor.report.model import BreachFact, ProofFact
 from stressor.report.proofs import ProofTracker
 from stressor.report.record_text import describe_record
@@ -101,11 +102,13 @@ class DashboardState:
     timings: StepTimings = field(default_factory=StepTimings)
     events: deque[tuple[float, str]] = field(default_factory=lambda: deque(maxlen=MAX_EVENTS))
     event_count: int = 0
+    requests: LiveRequests = field(default_factory=LiveRequests)
     _leadership: leader_transfer.LeaderState = field(default_factory=leader_transfer.LeaderState)
 
     def apply_records(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             self.last_s = record.t
+            self.requests.apply_record(record)
             if handler := _HANDLERS.get(record.kind):
                 handler(self, record)
             if self.finish is None and (text := self._describe_event(record)) and self._is_new_event(text):

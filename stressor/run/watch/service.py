@@ -16,7 +16,7 @@ from stressor.errors import ExitCode
 from stressor.report.text import render_run_summary
 from stressor.report.tui.render import format_time_of_day, render_progress_line
 from stressor.run.evaluation import evaluate_run, fetch_stop_headline
-from stressor.run.progress import LOG_STATUS_INTERVAL_S
+from stressor.run.progress import LOG_STATUS_INTERVAL_S, LONG_STAGE_S, LONG_STATUS_INTERVAL_S
 from stressor.run.watch.follow_up import wait_for_follow_up
 from stressor.run.watch.terminal import (
     FRAME_S,
@@ -113,7 +113,7 @@ def _print_frame(follower: RunFollower, wide: bool) -> None:
 
 
 def _print_events(follower: RunFollower, *, as_json: bool) -> None:
-    """Print each event, and a status line for each new stage and each minute."""
+    """Print each event, and a status line for each new stage and each minute, or less often in a long stage."""
     count, last, dashboard = 0, None, follower.dashboard
     for _ in _poll_journal(follower):
         if (header := follower.header) is None:
@@ -123,7 +123,9 @@ def _print_events(follower: RunFollower, *, as_json: bool) -> None:
             new_events.insert(0, (new_events[0][0], f"{missed} earlier events are in the journal"))
         for at_s, text in new_events:
             _print_record("event", at_s, f"{format_time_of_day(header, at_s)} {text}", as_json)
-        status = (dashboard.stage, dashboard.is_silent(follower.now_s), follower.now_s // LOG_STATUS_INTERVAL_S)
+        is_long_stage = follower.now_s - dashboard.since_s > LONG_STAGE_S
+        interval_s = LONG_STATUS_INTERVAL_S if is_long_stage else LOG_STATUS_INTERVAL_S
+        status = (dashboard.stage, dashboard.is_silent(follower.now_s), follower.now_s // interval_s)
         if status != last and dashboard.finish is None:
             _print_record("heartbeat", follower.now_s, render_progress_line(header, dashboard, follower.now_s), as_json)
         count, last = dashboard.event_count, status

@@ -1,0 +1,182 @@
+"""`stressor run --notify`: webhooks, a silence and annotations for a run and its follow-ups.
+
+Every request is sent from a thread, and no message before the kill and its proof are over. The command waits for those
+threads only after it has printed its verdict. Failures are warnings, and nothing is written to the journal.
+"""
+
+import os
+import shlex
+import signal
+import sys
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from stressor.common.ci import detect_ci_job
+from stressor.common.concurrency import Deadline
+from stressor.common.log import TextStream
+from stressor.common.process import handle_signals
+from stressor.common.results import PhaseResult
+from stressor.common.text import escape_to_ascii
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
+from stressor.controller.stop import decide_outcome, is_stopped_by_operator
+from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
+from stressor.journal.reader import JournalHeader
+from stressor.notify import sender
+from stressor.notify.alertmanager import AlertmanagerClient, SilencedRun, silence_local_run
+from stressor.notify.config import NotifyConfig, load_notify_config
+from stressor.notify.messages import Notification, NotificationSource
+from stressor.notify.resend import RESEND_BUDGET_S, start_resender
+from stressor.report.live_requests import LiveRequests
+from stressor.report.model import RecoveryFact
+from stressor.run.notifications import build_end_notification, build_recovery_notification
+from stressor.run.progress import NonBlockingStream
+from stressor.ssh.dialer import try_start_thread
+from stressor.state.lifeline import get_journal_path, get_state_dir
+
+HANDOVER_S = 1.0
+"""Time beyond a message's budget for starting the process that resends it."""
+
+
+class RunNotifier:
+    """Without a file it sends nothing. `requests` are those of the current run. Raises ConfigError for a bad file."""
+
+    def __init__(self, path: str | None = None, screen: TextStream | None = None) -> None:
+        self._path = None if path is None else Path(path)
+        self._config = NotifyConfig() if self._path is None else load_notify_config(self._path, os.environ)
+        self._screen = screen
+        self.requests = LiveRequests()
+        self._headers: dict[str, JournalHeader] = {}
+        self._header: JournalHeader | None = None
+        self._sent_code: int | None = None
+        self._silence = ExitStack()
+        self._pending: list[tuple[threading.Event, Deadline]] = []
+
+    def begin_run(self, header: JournalHeader, deadline_s: float) -> None:
+        """Start the silence of a run that holds the cluster lock."""
+        self._header = self._headers[header.run] = header
+        self.requests = LiveRequests()
+        if (silence := self._config.silence) is not None:
+            client = AlertmanagerClient(silence.web, silence.matchers)
+            run = SilencedRun(header, header.anchor_unix_s + deadline_s)
+            self._silence.enter_context(silence_local_run(client, run, self._print))
+
+    def end_silence(self) -> None:
+        self._silence.close()
+
+    def observe_event(self, state: RunState, _event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+        """Send a stop as soon as the proofs are over: the API cleanup and a recovery can take minutes."""
+        finish = next((effect for effect in effects if isinstance(effect, fx.Finish)), None)
+        if finish is None and state.stage is Stage.CLEANING and state.stop is not None and self._sent_code is None:
+            finish = fx.Finish(*decide_outcome(state), is_stopped_by_operator(state))
+        if finish is not None and finish.exit_code not in COMPLETED_CODES:
+            self.send_end(finish)
+
+    def send_end(self, finish: fx.Finish, phases: Sequence[PhaseResult] = ()) -> None:
+        """Send how the run ended, unless it passed. A second message follows only if the exit code has changed."""
+        if finish.exit_code in (ExitCode.PASS, self._sent_code):
+            return
+        self._sent_code = finish.exit_code
+        header, details = self._header, []
+        if header is not None and self.requests.missed and not phases:
+            details.append(self.requests.describe_totals())
+            details.append(f"worst: {self.requests.describe_worst_period(header.anchor_unix_s)}")
+        details.append(f"arguments: {shlex.join(sys.argv[1:])}")
+        self._send(build_end_notification(header.run if header else "", finish, phases, details), finish.exit_code)
+
+    def send_result(
+        self, run: str, finish: fx.Finish, phases: Sequence[PhaseResult], recovery: RecoveryFact | None
+    ) -> None:
+        """Send what is known only after the evaluation. `run` is the last one that was not refused."""
+        self._header = self._headers.get(run)
+        self.send_end(finish, phases)
+        if finish.exit_code == ExitCode.NOT_PROVEN_DEAD:
+            # This exit code pages an operator. It must not wait for the disk or for lesser messages.
+            return
+        if recovery is not None:
+            self._send(build_recovery_notification(run, recovery), finish.exit_code)
+        if self._config.grafana is not None:
+            journals = [get_journal_path(get_state_dir(os.environ), name) for name in self._headers]
+            batches = [sender.build_annotation_batch(self._config.grafana, journal) for journal in journals]
+            self._start_thread(partial(self._deliver, batches, sender.SEND_BUDGET_S, ""), sender.SEND_BUDGET_S)
+
+    def wait_until_sent(self) -> None:
+        """Wait until each message's budget ends at most. A signal ends the wait, but changes no exit code."""
+        if not self._pending:
+            return
+        handlers = dict.fromkeys((signal.SIGINT, signal.SIGTERM), signal.default_int_handler)
+        # An earlier message's longer budget must not delay exit code 98.
+        awaited = self._pending[-1:] if self._sent_code == ExitCode.NOT_PROVEN_DEAD else self._pending
+        with suppress(KeyboardInterrupt), handle_signals(handlers):
+            for done, deadline in awaited:
+                done.wait(deadline.remaining_s())
+        if not all(done.is_set() for done, _ in self._pending):
+            self._print("the command ended while sending: a message may not have arrived")
+
+    def _send(self, notification: Notification, exit_code: int) -> None:
+        if not self._config.webhooks:
+            return
+        source = NotificationSource("run", "", "", "", exit_code, exit_code)
+        if (header := self._header) is not None:
+            source = replace(source, cluster=header.cluster, suite=header.suite, run=header.run)
+        notification = replace(notification, link=detect_ci_job(os.environ).build_url)
+        batches = sender.build_webhook_batches(self._config.webhooks, source, [notification])
+        batches = [replace(batch, reconnects=True) for batch in batches]
+        budget_s = sender.URGENT_SEND_BUDGET_S if exit_code == ExitCode.NOT_PROVEN_DEAD else sender.SEND_BUDGET_S
+        self._start_thread(partial(self._deliver, batches, budget_s, source.run), budget_s)
+
+    def _start_thread(self, deliver: Callable[[], None], budget_s: float) -> None:
+        done = threading.Event()
+
+        def deliver_and_signal() -> None:
+            deliver()
+            done.set()
+
+        if try_start_thread(deliver_and_signal, "notify"):
+            self._pending.append((done, Deadline.after(budget_s + HANDOVER_S)))
+        else:
+            self._print("nothing was sent: cannot start a thread")
+
+    def _deliver(self, batches: Sequence[sender.PostBatch], budget_s: float, run: str) -> None:
+        """Post the batches. With a `run`, unreachable webhooks are handed to a process that outlives this one."""
+        failures = sender.deliver_batches(batches, budget_s)
+        for failure in failures:
+            self._print(failure.text)
+        unreachable = [failure.batch for failure in failures if failure.is_unreachable]
+        if not unreachable or not run or self._path is None:
+            return
+        log = get_journal_path(get_state_dir(os.environ), run).with_name("notify.log")
+        try:
+            pid = start_resender(self._path, log, unreachable).pid
+        except OSError as error:
+            self._print(f"cannot retry in the background: {error.strerror}")
+            return
+        self._print(f"process {pid} retries for {RESEND_BUDGET_S / 60:.0f} min; see {log} for the result")
+
+    def _print(self, text: str) -> None:
+        if self._screen is not None:
+            self._screen.write(f"NOTIFY  {escape_to_ascii(text)}\n")
+
+
+@contextmanager
+def open_notifier(path: str | None, screen: NonBlockingStream) -> Iterator[RunNotifier]:
+    """Validate the file, and send the refusal or error that ends the block. Raises ConfigError."""
+    notifier = RunNotifier(path, screen)
+    try:
+        yield notifier
+    except StressorError as error:
+        notifier.send_end(fx.Finish(error.exit_code, str(error)))
+        raise
+    except Exception as error:
+        # Only the type is sent: the text of an unexpected error could contain a secret.
+        notifier.send_end(fx.Finish(ExitCode.INTERNAL, f"unexpected {type(error).__name__}"))
+        raise
+    finally:
+        if path is not None:
+            notifier.wait_until_sent()
+            screen.drain()
