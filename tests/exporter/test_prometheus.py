@@ -27,6 +27,7 @@ from stressor.run.child_process import ChildRunResult
 from stressor.state.lifeline import get_journal_path
 from tests.exporter.test_cli import serve_exporter
 from tests.manifests.test_monitoring import load_dashboard, load_rules, render_manifest
+from tests.report.test_live_requests import build_soak, build_window
 from tests.support.journals import (
     HEADER,
     PRESSURE,
@@ -98,7 +99,7 @@ def export_nightly_runs(state: Path, out: Path) -> None:
         run = f"r{day}"
         p99_s = 0.010 + 0.0001 * (day % 3) + (0.005 if day >= RUN_COUNT - 2 else 0.0)
         write_journal(state, run, now_s - (RUN_COUNT - day) * DAY_S, build_run_with_p99(p99_s), "nightly")
-        outcome = ChildRunResult(0, run, 68.0)
+        outcome = ChildRunResult(0, run, 68.0, report={"phases": [encode_value(build_soak())]})
         result = evaluate_nightly_run(
             outcome, str(state / "history.db"), RuleOverrides.from_options((), (), 0.0001), (), env
         )
@@ -116,10 +117,11 @@ def simulate_live_run(state: Path) -> Iterator[None]:
     def write() -> None:
         while not stop.wait(0.5):
             at_s = time.time() - began_s
+            events = [ev.ProbeMeasured(at_s, (build_window(at_s - 1, errors=1),))]
             for name, value in (("etcd_wal_fsync_p99_s", 0.004), (PRESSURE.signal, 0.2)):
-                item = build_event_item(ev.SampleTaken(at_s, Sample(at_s, name, "node1", value)))
-                with path.open("ab") as file:
-                    file.write(encode_journal([item]).partition(b"\n")[2])
+                events.append(ev.SampleTaken(at_s, Sample(at_s, name, "node1", value)))
+            with path.open("ab") as file:
+                file.write(encode_journal(map(build_event_item, events)).partition(b"\n")[2])
 
     writer = threading.Thread(target=write)
     writer.start()
@@ -230,6 +232,7 @@ def test_alerts_fire_for_unproven_load_and_regression(monitoring: MonitoringStac
         }
 
     expected = {("lab", "stressor abort --cluster lab"), ("lab", "stressor changepoints --cluster lab --suite nightly")}
+    expected.add(("lab", "stressor status"))
     poll_until_truthy(240.0, lambda: expected <= list_firing())
     assert expected <= list_firing()
     print(*sorted(list_firing()), sep="\n")

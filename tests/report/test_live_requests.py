@@ -9,7 +9,7 @@ from stressor.common.results import PhaseResult
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
 from stressor.controller.events import ProbeMeasured
-from stressor.controller.state import RunState
+from stressor.controller.state import RunState, Stage
 from stressor.journal.writer import encode_value
 from stressor.model import DEFAULT_OBJECTIVE, Objective, ProbeVerb, ProbeWindow, Verdict
 from stressor.nightly.notifications import build_notifications
@@ -64,7 +64,7 @@ def scrape_live(windows, plan=PLAN):
 
 
 def print_progress(windows):
-    lines, requests, state = [], LiveRequests(), RunState(PLAN)
+    lines, requests, state = [], LiveRequests(), RunState(PLAN, Stage.LOADING, 0.0)
     reporter = MissReporter(requests, HEADER.anchor_unix_s, lines.append)
     for window in windows:
         reporter.observe_event(state, ProbeMeasured(window.to_s, (window,)), ())
@@ -146,7 +146,9 @@ def test_nightly_summary_has_the_misses_of_the_run_before_a_follow_up(render):
 
 @pytest.mark.parametrize(("verdict", "count"), [(Verdict.FAIL, 1), (Verdict.PASS, 0)])
 def test_nightly_notifies_about_misses_only_in_a_failed_phase(verdict, count):
-    nightly = replace(build_nightly_result(SLOWER - 1), report={"phases": [encode_value(build_soak(verdict))]})
+    nightly = replace(
+        build_nightly_result(SLOWER + 1), updates=(), report={"phases": [encode_value(build_soak(verdict))]}
+    )
     sent = [(item.event, OUTAGE_TEXT in " ".join(item.lines)) for item in build_notifications(nightly, "", "")]
     assert sent == [("requests_missed", True)] * count
 
