@@ -112,6 +112,13 @@ def list_plan_args(run_args: Sequence[str]) -> tuple[str, ...]:
     return (*([format_phase_file_argument(path)] if isinstance(path, Path) else ()), *chain.from_iterable(options))
 
 
+def list_pinning_args(overrides: SuiteOverrides, phase_names: Collection[str]) -> Iterator[str]:
+    """Repeat each --set of a parameter. --levels-from would replace a value that is only in the rerun's phase file."""
+    for override in overrides.values:
+        if override.phase in phase_names and override.is_param:
+            yield from ("--set", override.text)
+
+
 def _list_inherited_args(context: click.Context) -> Iterator[str]:
     for parameter in context.command.params:
         name = str(parameter.name)
@@ -155,7 +162,7 @@ def rerun_suspects(
     rerun_args = ("--max-duration", options.within, "--reason", f"rerun of suspected phases of {nightly.run_id}")
     silence = ExitStack()
     silence.enter_context(silence_alerts())
-    argv = build_run_command((str(path), *options.run_args, *rerun_args))
+    argv = build_run_command((str(path), *options.run_args, *list_pinning_args(options.overrides, phases), *rerun_args))
     with supervise_run(argv, {**env, FOLLOWS_VARIABLE: nightly.run_id}) as outcome:
         stopped = replace(nightly, rerun=NightlyResult(outcome.exit_code, outcome.took_s)).combined_run_code
         with preserve_exit_code(stopped), silence:

@@ -27,6 +27,11 @@ class Override:
     keys: tuple[str, ...]
     value: object
 
+    @property
+    def is_param(self) -> bool:
+        """Whether it sets `params` or one of them."""
+        return self.keys[0] == "params" and self.value is not None
+
 
 @dataclass(frozen=True, slots=True)
 class SuiteOverrides:
@@ -39,7 +44,7 @@ class SuiteOverrides:
         """Return the parameters of `phase` that --set gives a value."""
         names: set[str] = set()
         for override in self.values:
-            if override.phase != phase or override.keys[0] != "params" or override.value is None:
+            if override.phase != phase or not override.is_param:
                 continue
             if len(override.keys) > 1:
                 names.add(override.keys[1])
@@ -94,10 +99,11 @@ def apply_overrides(document: YamlDocument, overrides: SuiteOverrides) -> YamlDo
     """
     if overrides == NO_OVERRIDES:
         return document
-    data = copy.deepcopy(document.data)
-    phases = data.get("phases") if isinstance(data, dict) else None
-    if not isinstance(phases, list):
+    data = document.data
+    if not isinstance(data, dict) or not isinstance(data.get("phases"), list):
         return document  # Reported by the schema.
+    # One copy each, because the phases of one include share its values.
+    phases = [copy.deepcopy(phase) for phase in data["phases"]]
     editors: dict[str, _PhaseEditor] = {}
     for index, phase in enumerate(phases):
         if isinstance(phase, dict):
@@ -119,7 +125,7 @@ def apply_overrides(document: YamlDocument, overrides: SuiteOverrides) -> YamlDo
         editor.move_deadline()
         for location, option in editor.options.items():
             options["phases", editor.index, *location] = escape_to_ascii(option)
-    return replace(document, data=data, options=options)
+    return replace(document, data={**data, "phases": phases}, options=options)
 
 
 def _set_soak_durations(editors: Sequence["_PhaseEditor"], soak_for_s: float) -> None:

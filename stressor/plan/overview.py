@@ -9,6 +9,7 @@ from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
 from stressor.controller.state import sum_planned_s
 from stressor.model import Inventory, Plan, Role, Step
+from stressor.plan.objective_rows import render_objectives
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
 from stressor.workloads.base.scaling import count_typical_steps
@@ -86,6 +87,7 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
         yield from format_row("CAUTION", risk)
     if plan.probe_rate_per_s or plan.probe_note:
         yield from format_row("PROBE", describe_probe(plan))
+    yield from render_objectives(plan, inventory)
     if plan.members:
         yield from format_row("LEADER", describe_leader_moves(plan))
 

@@ -32,6 +32,7 @@ from stressor.model import Comparison, Gate, Host, Inventory, Phase, Plan, Step,
 from stressor.plan.drift import PlannedCluster
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.levels import UsableByHost, has_relative_level
+from stressor.plan.objective_rows import render_objectives
 from stressor.plan.overview import describe_total, render_phase_table, render_risks
 from stressor.plan.part_rows import render_parts
 from stressor.plan.verdict_warnings import list_verdict_warnings
@@ -233,6 +234,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
         else:
             yield from format_row("STEP", f"{step.index} same as step {first.index}; ends by {_format_duration(end_s)}")
     yield from render_parts(plan, preview.inventory)
+    yield from render_objectives(plan, preview.inventory)
     yield from render_level_rows(preview.phases, preview.usable, verbose=True)
     for text in describe_soak_levels(plan):
         yield from format_row("LEVEL", text)

@@ -289,6 +289,10 @@ class PlanOptions:
     soak_for: str | None = None
     overrides: tuple[str, ...] = ()
 
+    @property
+    def has_overrides(self) -> bool:
+        return self.soak_for is not None or bool(self.overrides)
+
     def to_args(self) -> tuple[str, ...]:
         """Return the options that affect the plan as command-line arguments."""
         given = {
@@ -392,11 +396,13 @@ def _describe_unused_overrides(overrides: SuiteOverrides, suite: Suite) -> Itera
 def _drop_probe_to_fit(source: PlanSource) -> PlanSource:
     """Turn the default probe off if only its extra baselines exceed --max-duration.
 
-    A phase file and a limit from a release without the probe then still run. Ramps and extensions keep the probe.
+    A phase file and a limit from a release without the probe then still run. Ramps, extensions, objectives and
+    --for keep the probe.
     """
     suite = source.suite
     has_search = any(phase.ramp_range or phase.extension for phase in suite.phases)
-    if not source.duration_errors or has_search or suite.probe_rate_per_s != PROBE_DEFAULT_PER_S:
+    needs_probe = has_search or bool(source.plan.objectives) or suite.soak_for_s is not None
+    if not source.duration_errors or needs_probe or suite.probe_rate_per_s != PROBE_DEFAULT_PER_S:
         return source
     shorter = restrict_to_phases(replace(source, suite=replace(suite, probe_rate_per_s=0.0)), source.phases)
     if shorter.duration_errors:

@@ -1,9 +1,10 @@
-"""Warn of the phases of a plan that could never reach a verdict."""
+"""Warn of the phases of a plan that could never reach a verdict, or judge their objective."""
 
 from collections.abc import Iterator, Sequence
 
 from stressor.model import Phase, Plan, ProbeVerb
 from stressor.plan.levels import UsableByHost, resolve_levels
+from stressor.plan.objective_rows import list_objective_phases
 from stressor.probe import spec as probe_spec
 from stressor.workloads.base.evidence_gaps import PlannedEvidence
 from stressor.workloads.registry import get_workload
@@ -22,3 +23,9 @@ def list_verdict_warnings(phases: Sequence[Phase], usable: UsableByHost, plan: P
         for gap in dict.fromkeys(get_workload(phase.kind).find_evidence_gaps(planned)):
             yield f"{phase.name} cannot reach a verdict: {gap}"
         baseline_s = cool_down_s
+    if not plan.probe_rate_per_s:
+        for name in list_objective_phases(plan):
+            yield (
+                f"{name} cannot judge its objective: the latency probe is off, so failed requests go unseen; "
+                "to turn it on, see stressor docs capacity"
+            )

@@ -110,8 +110,6 @@ def preflight(
         raise click.UsageError("--prepare needs every check: leave out --only, --script and --answers")
     if replace_cluster and (phasefile is not None or script or answers is not None):
         raise click.UsageError("--replace-cluster acts on the inventory: leave out PHASEFILE, --script and --answers")
-    if phasefile is None and (soak_for is not None or overrides):
-        raise click.UsageError("--for and --set need a phase file: add PHASEFILE, such as soak, to the command")
     if script:
         click.echo(json.dumps(build_audit_commands(audit.EXTRA_CHECKS), indent=1))
         return
@@ -173,7 +171,7 @@ def _load_request_to_prepare(phasefile: Path | None, options: PlanOptions) -> se
     from stressor.preflight import service
     from stressor.preflight.next_step import DEFAULT_SUITE
 
-    if phasefile is not None or options.phases is not None:
+    if phasefile is not None or options.phases is not None or options.has_overrides:
         return service.load_request(phasefile, options, frozenset(), _print_note, will_prepare=True)
     try:
         return service.load_request(

@@ -204,6 +204,8 @@ def test_a_ramp_that_names_two_etcd_hosts_is_refused(plan_phase):
         ("from: network, steps: [{path: host}, {path: pod}]", "baseline: 5s", "too few pairs"),
         ("from: isolation, steps: [{arm: pulse}]", "baseline: 5s", "too few rounds"),
         (f"{ON_WORKERS}, kind: soak", "probe: off", "use 54s or more"),
+        ("from: soak", "probe: off", "soak cannot judge its objective"),
+        ("from: soak, hold: 4s", "baseline: 5s", None),
     ],
 )
 def test_plan_warns_of_a_phase_that_cannot_decide(plan_phase, entry, header, warning):

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 
-from stressor.common.units import format_number
+from stressor.common.units import format_duration_literal, format_number
 from stressor.model import Inventory, Plan, Role, Step, StepPart
 from stressor.workloads.api import spec as api_spec
 from stressor.workloads.base.spec import ParamValidator, parse_int_param, require_range
@@ -25,6 +25,8 @@ IDLE_POD_LEAD_S = 10.0
 """Idle pods start before the other parts, so they sleep this much longer."""
 STARTUP_ALLOWANCE_S = density_spec.STARTUP_ALLOWANCE_S + IDLE_POD_LEAD_S
 """The parts start one after another, the last up to 60 s after the first."""
+MAX_TRAFFIC_S = 86400
+"""iperf3 refuses a longer test. A soak can exceed it when its warm-up is lengthened to fill a large node."""
 _IDLE_POD_CPU_REQUEST = "10m"
 """Small, so that the pods fit beside the other load."""
 
@@ -61,14 +63,22 @@ def _select_api_nodes(step: Step, inventory: Inventory) -> tuple[str, ...]:
 
 
 def validate_part_deadlines(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    """Yield an error for each step whose deadline leaves too little time to start its parts."""
+    """Yield an error for each step whose deadline leaves too little time to start its parts, or is too long for one."""
     for step in plan.steps:
         needed_s = step.warm_up_s + step.hold_s + STARTUP_ALLOWANCE_S
         if any(part.nodes for part in step.parts) and step.deadline_s < needed_s:
             yield (
                 f"step {step.index} ({step.phase}): `deadline` is {format_number(step.deadline_s)} s, but its parts "
-                f"start one after another: set it to {format_number(needed_s)} s or more"
+                f"start one after another: set it to {format_number(needed_s)} s or more, "
+                f"as with --set {step.phase}.deadline={format_duration_literal(needed_s)}"
             )
+        for part in step.parts:
+            if part.kind == network_spec.KIND and part.nodes and part.duration_s > MAX_TRAFFIC_S:
+                longest = format_duration_literal(int(MAX_TRAFFIC_S - step.warm_up_s))
+                yield (
+                    f"step {step.index} ({step.phase}): with its warm-up of {format_number(step.warm_up_s)} s, the "
+                    f"network traffic exceeds iperf3's limit of 24h: use --for {longest} or less"
+                )
 
 
 def describe_part(part: StepPart) -> str:

@@ -1,0 +1,52 @@
+"""Describe a plan's objectives, and what the probe's writes cost etcd in a long run."""
+
+from collections.abc import Iterator
+
+from stressor.common.text import format_row
+from stressor.common.units import format_duration
+from stressor.model import Inventory, Plan
+from stressor.probe.planning import list_probe_hosts
+from stressor.probe.spec import WRITE_SHARE
+from stressor.workloads.registry import SOAK_KINDS
+
+_REVISION_BYTES = 1024
+"""An estimate for one revision of the probe's ConfigMap, with its managed fields and etcd's page overhead."""
+_NOTABLE_BYTES = 200 * 2**20
+"""About a tenth of etcd's default quota."""
+
+
+def list_objective_phases(plan: Plan) -> tuple[str, ...]:
+    """Return the soaks, and the other phases that set an objective."""
+    names = (step.phase for step in plan.steps if step.kind in SOAK_KINDS or step.phase in plan.objectives)
+    return tuple(dict.fromkeys(names))
+
+
+def render_objectives(plan: Plan, inventory: Inventory) -> Iterator[str]:
+    """Render nothing without the probe; `list_verdict_warnings` covers that."""
+    if not plan.probe_rate_per_s:
+        return
+    for phase in list_objective_phases(plan):
+        yield from format_row("OBJECTIVE", f"{phase}: {_describe_objective(plan, phase)}")
+    history_bytes = _estimate_history_bytes(plan, inventory)
+    if history_bytes >= _NOTABLE_BYTES:
+        yield from format_row(
+            "CAUTION",
+            f"if etcd is never compacted, the probe's writes use about {history_bytes / 2**30:.1f} GiB of its quota; "
+            "API servers compact it every 5 min by default",
+        )
+
+
+def _describe_objective(plan: Plan, phase: str) -> str:
+    objective = plan.get_objective(phase)
+    requests = "writes" if phase in plan.probe_write_phases else "reads"
+    within = format_duration(objective.within_s)
+    if not any(step.phase == phase and step.kind in SOAK_KINDS for step in plan.steps):
+        return f"{requests} count as slow after {within}; only a soak is judged by their share"
+    servers = "the API endpoint" if plan.workers_only else "each API server"
+    return f"{objective.share * 100:g}% of {requests} succeed within {within}, on {servers}"
+
+
+def _estimate_history_bytes(plan: Plan, inventory: Inventory) -> float:
+    writing_s = sum(step.warm_up_s + step.hold_s for step in plan.steps if step.phase in plan.probe_write_phases)
+    servers = max(1, len(list_probe_hosts(inventory)))
+    return writing_s * plan.probe_rate_per_s * WRITE_SHARE * servers * _REVISION_BYTES
