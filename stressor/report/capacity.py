@@ -114,8 +114,8 @@ def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
         return None
     if finding.code in _CLUSTER_NOTES:
         return 1
-    # A short soak passes without having looked for slow leaks, which its reader must know (I12).
-    if finding.code == "soak-too-short":
+    # A short or light soak proves less by passing, which its reader must know (I12). A failed one needs no more load.
+    if finding.code in ("soak-too-short", "soak-light-load") and phase.verdict is Verdict.PASS:
         return 3
     return 2 if finding.severity is phase.verdict is Verdict.UNKNOWN else None
 

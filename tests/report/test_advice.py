@@ -16,16 +16,19 @@ from stressor.report.advice import add_advice_commands, choose_change
 from stressor.report.builder import build_report
 from stressor.report.rerun_command import PhaseChange, build_rerun_command, get_run_args
 from stressor.report.screen import render_screen_report
+from stressor.workloads.soak.light_load import HEAVIER_LOAD
 from tests.support import journals
 from tests.support.paths import ROOT
 
 INVENTORY = str(ROOT / "inventories/example.yaml")
+SETTINGS = {"fsync-probe-intrusive": ("params.rate_iops=2",), "soak-light-load": HEAVIER_LOAD}
 
 
 @pytest.mark.parametrize(
     ("suite", "code", "expected"),
     [
         ("soak", "soak-too-short", "--for 1h"),
+        ("soak", "soak-light-load", "soak.params.cpu=50%"),
         ("soak", "api-recovery-unconfirmed", "soak.extend.cool_down=5m"),
         ("soak-full", "soak-requests-failed", "soak.params.requests_per_s=3"),
         ("soak-full", "soak-throughput-low", "soak.params.network_mbps=10"),
@@ -44,7 +47,7 @@ INVENTORY = str(ROOT / "inventories/example.yaml")
 def test_advised_command_plans(suite, code, expected):
     options = PlanOptions(inventory=INVENTORY, image="load:1")
     step = load_plan_source(resolve_phase_file(suite), options, {}).plan.steps[0]
-    finding = Finding(Verdict.PASS, "", code=code, settings=("params.rate_iops=2",) if suite == "disk" else ())
+    finding = Finding(Verdict.PASS, "", code=code, settings=SETTINGS.get(code, ()))
     change = choose_change(finding, PhaseResult(step.phase, step.kind, Verdict.PASS, ""), [step])
     command = build_rerun_command(("run", suite, "--inventory", INVENTORY, "--image", "load:1"), change)
     assert expected in command

@@ -16,6 +16,7 @@ from stressor.workloads.soak.events_model import SIZES_TOPIC
 
 LIGHT_SHARE = 0.15
 """Our own choice. The default load is a little over a tenth of a node with two cores."""
+HEAVIER_LOAD = ("params.cpu=50%", "params.bytes=50%")
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,4 +97,4 @@ def _report_light_load(phase: str, shares: _LoadShares) -> Finding:
     if shares.loaded_count / shares.node_count / 2 < LIGHT_SHARE:
         # Even half of each loaded node would be light.
         advice = f"add workers to the inventory and the placement, then {advice}"
-    return Finding(Verdict.PASS, text, advice, code="soak-light-load")
+    return Finding(Verdict.PASS, text, advice, code="soak-light-load", settings=HEAVIER_LOAD)
