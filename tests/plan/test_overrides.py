@@ -20,6 +20,7 @@ from stressor.plan.resume import build_resume_command
 from stressor.plan.service import PlanOptions, build_plan_args, load_plan_source
 from stressor.plan.suites import resolve_phase_file
 from stressor.preflight.cli import preflight
+from stressor.report import resume_command
 from stressor.run.cli import run
 from stressor.run.detach import rebuild_arguments
 from stressor.run.follow_up import list_follow_up_plans
@@ -196,9 +197,11 @@ def test_follow_up_and_resume_command_carry_both_options():
     assert shlex.join(ARGS) in build_resume_command("r1", source)
 
 
-def test_detached_run_carries_both_options():
+def test_detached_run_and_its_resume_command_carry_both_options():
     args = rebuild_arguments(run.make_context("run", ["soak", *ARGS]), without=())
-    assert {"--for=8h", f"--set={LOAD}"} <= set(args)
+    command = resume_command.build_resume_command("r1", "soak", ("stressor", "run", *args))
+    params = run.make_context("run", shlex.split(command)[2:]).params
+    assert (params["soak_for"], params["overrides"], params["resume"]) == ("8h", (LOAD,), "r1")
 
 
 @pytest.mark.parametrize("flags", [(), ("--prepare",)])
