@@ -603,7 +603,7 @@ class Step:
     "storage_notes accepted beat_timeout_s limits recover_s needs storage_apart members later",
     "levels workers_only? omitted_gates?",
     "election_timeout_s? member_timeouts_s?",
-    "probe_rate_per_s? ramps? extensions? probe_write_phases? probe_note?",
+    "probe_rate_per_s? ramps? extensions? probe_write_phases? probe_note? probe_has_one_object?",
     "objectives? soak_for_s?",
     tag="Plan",
 )
@@ -627,7 +627,8 @@ class Plan:
     `election_timeout_s`: the setting that the gates and `limits` are derived from.
     `member_timeouts_s`: the etcd members for which another election timeout is used.
     `probe_rate_per_s`: the latency probe's requests per API server (0: no probe).
-    `probe_write_phases`: in all other phases it only reads. `probe_note`: why it is off or never writes.
+    `probe_write_phases`: in all other phases it only reads. `probe_note`: why it is off or limited.
+    `probe_has_one_object`: the login may write only one ConfigMap per API server.
     `ramps`, `extensions`: by phase. Such a phase's `steps` are the most that it may run, each at its highest load.
     `objectives`: by phase, for those that set one.
     `soak_for_s`: the loaded time that `--for` asked of each soak phase, over this run and those that it resumes.
@@ -663,11 +664,17 @@ class Plan:
     extensions: Mapping[str, Extension] = field(default_factory=dict)
     probe_write_phases: tuple[str, ...] = ()
     probe_note: str = ""
+    probe_has_one_object: bool = False
     objectives: Mapping[str, Objective] = field(default_factory=dict)
     soak_for_s: float | None = None
 
     def get_objective(self, phase: str) -> Objective:
         return self.objectives.get(phase, DEFAULT_OBJECTIVE)
+
+    @property
+    def probe_limits_s(self) -> tuple[float, ...]:
+        """The latencies that the objectives allow, with the default. The largest is the probe's timeout."""
+        return tuple(objective.within_s for objective in (DEFAULT_OBJECTIVE, *self.objectives.values()))
 
     @property
     def is_adaptive(self) -> bool:

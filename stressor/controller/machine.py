@@ -25,7 +25,7 @@ from stressor.controller import (
     stop,
 )
 from stressor.controller.dependencies import skip_current_phase
-from stressor.controller.probe_grants import add_probe_baselines, add_probe_effects
+from stressor.controller.probe_grants import add_probe_baselines, add_probe_effects, is_waiting_for_probe
 from stressor.controller.schedule import validate_plan
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision, stop_run
@@ -204,7 +204,7 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
 
 def _advance_idle_stage(state: RunState, at_s: float) -> Decision:
     state, decisions, may_end = search.advance_idle_period(state, at_s)
-    if not may_end or not _has_all_gate_samples(state):
+    if not may_end or is_waiting_for_probe(state, at_s) or not _has_all_gate_samples(state):
         return state, decisions
     state, effects = (_begin_step if state.stage is Stage.BASELINE else _advance_to_next_step)(state, at_s)
     return state, (*decisions, *effects)

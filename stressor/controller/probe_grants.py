@@ -6,6 +6,7 @@ from itertools import pairwise
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.rate_limit import GRANT_LIFETIME_S
+from stressor.controller.search_state import compute_probe_wait_s
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision
 from stressor.model import Plan
@@ -34,11 +35,24 @@ def add_probe_effects(event: ev.Event, decision: Decision) -> Decision:
     if state.stage in STOPPED_STAGES:
         kills = tuple(effect for effect in effects if isinstance(effect, fx.StopLoad))
         return state, (*kills, fx.StopProbe(), *(effect for effect in effects if effect not in kills))
-    if isinstance(event, ev.ProbeMeasured) and not state.has_probe_data:
-        return _restart_baseline(replace(state, has_probe_data=True), event), effects
+    if isinstance(event, ev.ProbeMeasured) and event.windows:
+        if state.probe_until_s is None:
+            state = _restart_baseline(state, event)
+        return state.with_changes(probe_until_s=event.windows[-1].to_s), effects
     if isinstance(event, ev.Tick) and state.stage is not Stage.ARMING:
         return state, (fx.GrantProbe(event.at_s + GRANT_LIFETIME_S, _may_write(state, event.at_s)), *effects)
     return decision
+
+
+def is_waiting_for_probe(state: RunState, at_s: float) -> bool:
+    """Return whether the last cool-down must go on, because the probe has not yet reported the end of the load.
+
+    Timeouts are reported last, so stopping the probe now would lose exactly the misses. A stop never waits for this.
+    """
+    if state.stage is not Stage.COOLING or state.probe_until_s is None or state.upcoming_steps:
+        return False
+    is_reported = state.probe_until_s >= state.stage_since_s
+    return not is_reported and at_s - state.stage_since_s < compute_probe_wait_s(state.plan)
 
 
 def _restart_baseline(state: RunState, first: ev.ProbeMeasured) -> RunState:

@@ -74,7 +74,7 @@ def advance_idle_period(state: RunState, at_s: float) -> tuple[RunState, tuple[f
     is_fixed = all(step.phase not in state.plan.extensions for step in (state.step, *state.upcoming_steps))
     if is_fixed and not state.search.is_pending:
         return state, (), _has_planned_time_passed(state, at_s)
-    if at_s - state.search.checked_s < CHECK_PERIOD_S or is_probe_data_due(state.search, at_s):
+    if at_s - state.search.checked_s < CHECK_PERIOD_S or is_probe_data_due(state, at_s):
         return state, (), False
     state, recent = _check_recent_latency(state, at_s)
     effects: tuple[fx.Effect, ...] = ()

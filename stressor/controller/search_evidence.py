@@ -14,7 +14,7 @@ from stressor.controller.gate_margin import check_margins, record_idle_value
 from stressor.controller.latency_log import READYZ_SIGNAL, LatencyLog, measure_slowdown
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.ramp import Trial
-from stressor.controller.search_state import PROBE_WAIT_S, SearchState
+from stressor.controller.search_state import SearchState, compute_probe_wait_s
 from stressor.controller.state import RunState, Stage
 from stressor.model import LoadResult, Sample, Verdict
 
@@ -81,10 +81,11 @@ def _begin_hold(state: RunState, at_s: float) -> SearchState:
     return replace(search, hold=LatencyLog(at_s + step.warm_up_s, search.first_seen_s + step.warm_up_s + step.hold_s))
 
 
-def is_probe_data_due(search: SearchState, at_s: float) -> bool:
+def is_probe_data_due(state: RunState, at_s: float) -> bool:
     """Return whether windows of the hold may still arrive. The slowest windows arrive last."""
-    end_s = search.hold.to_s
-    return end_s <= at_s < end_s + PROBE_WAIT_S and any(until_s < end_s for until_s in search.probe_until_s.values())
+    end_s = state.search.hold.to_s
+    may_wait = end_s <= at_s < end_s + compute_probe_wait_s(state.plan)
+    return may_wait and any(until_s < end_s for until_s in state.search.probe_until_s.values())
 
 
 def evaluate_step(state: RunState, limits: Mapping[str, float]) -> Trial:

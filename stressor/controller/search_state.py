@@ -7,11 +7,17 @@ from stressor.controller.gate_margin import IdleValues, MarginMonitor
 from stressor.controller.latency_log import MAX_DELAY_S, LatencyLog
 from stressor.controller.persistent import MonitorSet, PersistentMap
 from stressor.controller.ramp import Trial
+from stressor.model import DEFAULT_OBJECTIVE, Plan
 
 PROBE_WAIT_S = MAX_DELAY_S + 2.0
 """How long after a hold the controller waits for its last probe window, which may end a second later."""
 RECOVERY_LIMIT_S = 30.0
 """How long a ramp waits between steps for latency to return to the baseline."""
+
+
+def compute_probe_wait_s(plan: Plan) -> float:
+    """Return PROBE_WAIT_S, plus the time by which an objective lengthens the probe's timeout."""
+    return PROBE_WAIT_S + max(plan.probe_limits_s) - DEFAULT_OBJECTIVE.within_s
 
 
 @dataclass(frozen=True, slots=True)

@@ -73,6 +73,7 @@ class RunState:
     `pod_checks`: what the API showed of those pods. `unseen_load`: hosts that stay unproven.
     `ssh_kill_sent_s`: when each host was last sent a kill over a new SSH connection.
     `cleaned`: the last API cleanup has ended.
+    `probe_until_s`: the end of the latency probe's last window. None before its first.
     `dropped_steps`: the number of spare steps that were not needed. Their verdict is PASS.
     """
 
@@ -105,7 +106,7 @@ class RunState:
     ssh_kill_sent_s: Mapping[str, float] = field(default_factory=dict)
     ssh_kills_pending: frozenset[str] = frozenset()
     cleaned: bool = False
-    has_probe_data: bool = False
+    probe_until_s: float | None = None
     stop: StopCause | None = None
     leader_state: LeaderState = field(default_factory=LeaderState)
     search: SearchState = field(default_factory=SearchState)

@@ -29,7 +29,17 @@ from stressor.report.verdict import RULES_KIND
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 _TOLERATION_KEYS = ("tolerations", "control_plane_nodes")
-RUN_SPECIFIC_KEYS = ("run", "namespace", "storage_notes", "storage_apart", "accepted", "later", "levels", "probe_note")
+RUN_SPECIFIC_KEYS = (
+    "run",
+    "namespace",
+    "storage_notes",
+    "storage_apart",
+    "accepted",
+    "later",
+    "levels",
+    "probe_note",
+    "probe_has_one_object",
+)
 """Plan keys that differ between runs of the same load."""
 _LOAD_KEYS = ("kind", "params", "warm_up_s", "hold_s")
 

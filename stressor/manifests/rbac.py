@@ -13,7 +13,7 @@ from stressor.preflight.checks.rbac import (
     list_profiling_permissions,
     list_run_permissions,
 )
-from stressor.probe.spec import list_probe_permissions
+from stressor.probe.spec import list_extra_object_permissions, list_probe_permissions
 
 Manifest = Mapping[str, object]
 
@@ -61,7 +61,8 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
         sccs=sccs,
         **optional,
     )
-    return (*permissions, *list_probe_permissions(""), *_list_pull_secret_permissions(extras.pull_secret))
+    for_probe = (*list_probe_permissions(""), *list_extra_object_permissions(""))
+    return (*permissions, *for_probe, *_list_pull_secret_permissions(extras.pull_secret))
 
 
 def _list_pull_secret_permissions(source: str | None) -> Iterator[AccessQuery]:

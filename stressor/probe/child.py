@@ -12,6 +12,7 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from itertools import groupby
 
 from stressor.kube.connection import ApiServerCredentials, ApiTarget
 from stressor.kube.dialers import Dialer, dial_directly, dial_through_proxy, dial_through_ssh
@@ -45,15 +46,10 @@ class _ForwardedCredential:
 
 def serve_run(config: ProbeConfig, channel: socket.socket) -> None:
     """Probe as the run grants it, until the channel closes."""
-    source, failed = _ForwardedCredential(config.credential, channel), set[str]()
+    source = _ForwardedCredential(config.credential, channel)
     credentials = ApiServerCredentials(
         source, config.authority, config.server_name, config.name_is_fixed, config.headers
     )
-
-    def report_first_failure(server: str, reason: str) -> None:
-        if server not in failed:
-            failed.add(server)
-            messages.send_message(channel, messages.RequestFailed(server, reason))
 
     with contextlib.ExitStack() as stack:
         remotes = {r.server: connect_with_fallback(r.tunnel_host) for r in config.routes if r.tunnel_host is not None}
@@ -61,10 +57,11 @@ def serve_run(config: ProbeConfig, channel: socket.socket) -> None:
             stack.callback(remote.close)
         targets = (ApiTarget(r.url, credentials, _select_dialer(r, remotes.get(r.server))) for r in config.routes)
         servers = [
-            ProbeServer(route.server, target, config.namespace, spec.get_object_name(index))
+            ProbeServer(route.server, target, config.namespace, spec.list_object_names(index))
             for index, (route, target) in enumerate(zip(config.routes, targets, strict=True))
         ]
-        engine = ProbeEngine(servers, ProbeSettings(config.rate_per_s), report_first_failure)
+        settings = ProbeSettings(config.rate_per_s, timeout_s=max(config.limits_s), limits_s=config.limits_s)
+        engine = ProbeEngine(servers, settings)
         stack.callback(engine.stop)
         work = partial(_run_engine, engine, tuple(remotes.values()), channel)
         threading.Thread(target=work, name="probe-schedule", daemon=True).start()
@@ -83,7 +80,9 @@ def _select_dialer(route: ProbeRoute, remote: Remote | None) -> Dialer:
 
 def _run_engine(engine: ProbeEngine, remotes: tuple[Remote, ...], channel: socket.socket) -> None:
     def report(windows: tuple[ProbeWindow, ...]) -> None:
-        messages.send_message(channel, list(windows))
+        # One message for each second: after a stall, all of them together could exceed a message's size.
+        for _, second in groupby(windows, key=lambda window: window.from_s):
+            messages.send_message(channel, list(second))
 
     try:
         with ThreadPoolExecutor(spec.MAX_SERVERS) as pool:

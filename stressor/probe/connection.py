@@ -12,13 +12,12 @@ from stressor.errors import KubeError, RemoteError
 from stressor.kube.connection import ApiTarget
 from stressor.kube.model import Credential
 from stressor.net.http import read_response
+from stressor.probe.error_text import describe_http_error
 from stressor.probe.spec import ProbeRequest
+from stressor.probe.windows import RequestResult
 from stressor.ssh.base import Stream
 
 REQUEST_ERRORS = (OSError, ValueError, RemoteError, KubeError)
-GIVE_UP_S = 5.0
-"""A connection waits this long, although its request already counts as a timeout: new handshakes would add load to a
-slow server."""
 MAX_IDLE_S = 25.0
 """An API server closes a new connection that sends no request for 32 s."""
 _MAX_BODY_BYTES = 2**20
@@ -37,13 +36,12 @@ class ProbeConnection:
     def is_open(self) -> bool:
         return self._stream is not None and self._now_s() - self._used_s <= MAX_IDLE_S
 
-    def connect(self) -> None:
-        """Open a new connection, unless this one is open and has the current client certificate."""
+    def connect(self, until_s: float) -> None:
+        """Open a new connection with the current client certificate, or give up at `until_s`."""
+        self.close()
         credential = self._target.credentials.source.get_credential(0.0)
-        if not self.is_open() or credential.client_pem != self._client_pem:
-            self.close()
-            self._stream = self._target.open_tls_stream(credential, Deadline.after(GIVE_UP_S))
-            self._client_pem, self._used_s = credential.client_pem, self._now_s()
+        self._stream = self._target.open_tls_stream(credential, Deadline.after(until_s - self._now_s()))
+        self._client_pem, self._used_s = credential.client_pem, self._now_s()
 
     def encode_request(self, request: ProbeRequest) -> bytes:
         """Encode a request with the current token."""
@@ -57,21 +55,25 @@ class ProbeConnection:
             raise ValueError("a request header contains a control character")
         return "\r\n".join((*lines, "", "")).encode() + request.body
 
-    def exchange(self, encoded: bytes) -> tuple[int, float]:
-        """Send a request. Return the HTTP status, and the time at which the response's last byte arrived."""
+    def exchange(self, encoded: bytes, until_s: float) -> RequestResult:
+        """Send a request, and wait until `until_s` at most. It ends when the response's last byte arrives."""
         stream = self._stream
         if stream is None:
             raise ValueError("the connection is closed")
-        stream.settimeout(GIVE_UP_S)
+        sent_s = self._now_s()
+        stream.settimeout(until_s - sent_s)
         stream.sendall(encoded)
         reader = _TimedReader(stream, self._now_s)
         response = read_response(io.BufferedReader(reader), limit_bytes=_MAX_BODY_BYTES)
         self._used_s = reader.received_s
-        if not response.reusable:
+        has_old_certificate = self._client_pem != self._credential.client_pem
+        if has_old_certificate or not response.reusable:
             self.close()
         if response.status == HTTPStatus.UNAUTHORIZED:
             self._target.credentials.source.replace_rejected(self._credential, 0.0)
-        return response.status, reader.received_s
+        if 200 <= response.status < 300:
+            return RequestResult(reader.received_s, sent_s)
+        return RequestResult(reader.received_s, error=describe_http_error(response.status, response.body))
 
     def close(self) -> None:
         """Close the connection. Another thread may call this to cut a pending request."""

@@ -4,9 +4,7 @@ The schedule never waits for a response. Each connection has a thread, which get
 and sleeps until then, so a latency includes only one wake-up. Nothing is sent without a current grant (I2).
 """
 
-import contextlib
 import math
-import queue
 import random
 import secrets
 import threading
@@ -14,47 +12,53 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import NamedTuple
 
 from stressor.kube.connection import ApiTarget
-from stressor.model import ProbeVerb, ProbeWindow
+from stressor.model import DEFAULT_OBJECTIVE, ProbeVerb, ProbeWindow
 from stressor.probe import spec
 from stressor.probe.connection import REQUEST_ERRORS, ProbeConnection
+from stressor.probe.error_text import shorten_error
 from stressor.probe.messages import Grant
-from stressor.probe.windows import WindowRecorder
+from stressor.probe.pool import ConnectionPool
+from stressor.probe.windows import RequestResult, TimedRequest, WindowRecorder
 
 LEAD_S = 0.005
 """How long before its time a request is passed to a connection."""
-WARM_CONNECTIONS = 4
-"""Per server. Further connections are opened when all of these are busy, and are kept while they are used."""
-RECONNECT_PERIOD_S = 1.0
-_REPORT_PERIOD_S = 0.1
+_POLL_PERIOD_S = 0.05
+_STALL_S = 0.02
+"""If the schedule wakes up this late, the process was not running."""
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeServer:
-    """An API server, and the existing ConfigMap that the probe reads and writes through it."""
+    """An API server, and the existing ConfigMaps that the probe writes through it. It reads the first."""
 
     name: str
     target: ApiTarget
     namespace: str
-    object_name: str
+    object_names: Sequence[str]
 
 
 @dataclass(frozen=True, slots=True)
 class ProbeSettings:
-    """`rate_per_s` and `max_in_flight` are per server. Requests follow `verbs`, shuffled anew for each round."""
+    """`rate_per_s` and `max_in_flight` are per server. Requests follow `verbs`, shuffled anew for each round.
+
+    `limits_s` are the latencies that the run's objectives allow.
+    """
 
     rate_per_s: float
     verbs: Sequence[ProbeVerb] = spec.VERB_MIX
-    timeout_s: float = spec.TIMEOUT_S
+    timeout_s: float = DEFAULT_OBJECTIVE.within_s
     max_in_flight: int = spec.MAX_IN_FLIGHT
+    limits_s: Sequence[float] = ()
 
     @property
-    def max_writes_in_flight(self) -> int:
-        """An API server repeats a patch in etcd if another changed the object first. Many overlapping writes would
-        multiply the load on an etcd that is already slow. The default rate gets four."""
-        return max(4, math.ceil(0.4 * self.rate_per_s))
+    def give_up_s(self) -> float:
+        """When a request's connection is closed, which makes the API server cancel it. A longer wait would fill the
+        cap during a hang, and hide its end. The server never has more open requests than the cap."""
+        return self.timeout_s + spec.MAX_PROBE_DELAY_S
 
 
 class _DueRequest(NamedTuple):
@@ -77,79 +81,64 @@ def generate_schedule(settings: ProbeSettings, start_s: float, rng: random.Rando
 
 
 class ProbeEngine:
-    """Probes several servers. Times are those of `read_boot_time_s`. Any thread may set `grant` or call `stop`.
+    """Probes several servers. Times are those of `read_boot_time_s`. Any thread may set `grant` or call `stop`."""
 
-    `on_failure` receives a server's name and the reason why a request failed.
-    """
-
-    def __init__(
-        self,
-        servers: Sequence[ProbeServer],
-        settings: ProbeSettings,
-        on_failure: Callable[[str, str], None] = lambda *_: None,
-    ) -> None:
+    def __init__(self, servers: Sequence[ProbeServer], settings: ProbeSettings) -> None:
         self.grant = Grant(-math.inf, may_write=False)
-        self.settings, self.on_failure = settings, on_failure
+        self.settings = settings
         self.stopped = threading.Event()
-        self._recorder, self._recorder_lock = WindowRecorder(settings.timeout_s), threading.Lock()
-        self._pools = tuple(_ConnectionPool(self, server) for server in servers)
+        self._recorder = WindowRecorder(settings.timeout_s, settings.limits_s)
+        self._clients = tuple(_ServerClient(self, server) for server in servers)
 
     def warm_up(self) -> None:
         """Open the first connections to each server, without sending a request. Failed ones are retried later."""
-        for worker in [worker for pool in self._pools for worker in pool.start_warm_workers()]:
-            worker.has_tried_to_connect.wait()
+        for client in self._clients:
+            client.pool.open_warm_connections()
+        for client in self._clients:
+            client.pool.wait_until_warm()
 
     def run(self, report: Callable[[tuple[ProbeWindow, ...]], None]) -> None:
         """Send the granted requests and `report` each finished second, until `stop` is called."""
-        rng, start_s = random.Random(), read_boot_time_s()
-        schedules = {pool: generate_schedule(self.settings, start_s, rng) for pool in self._pools}
-        upcoming = {pool: next(schedule) for pool, schedule in schedules.items()}
+        rng = random.Random()
+        now_s = wake_s = read_boot_time_s()
+        schedules = {client: generate_schedule(self.settings, now_s, rng) for client in self._clients}
+        upcoming = {client: next(schedule) for client, schedule in schedules.items()}
         while not self.stopped.is_set():
-            now_s = read_boot_time_s()
-            for pool, schedule in schedules.items():
-                while upcoming[pool].due_s - LEAD_S <= now_s:
-                    self._dispatch_request(pool, upcoming[pool], now_s)
-                    upcoming[pool] = next(schedule)
-            with self._recorder_lock:
-                windows = self._recorder.take_finished(now_s)
-            if windows:
+            previous_s, now_s = now_s, read_boot_time_s()
+            if now_s - wake_s > _STALL_S:
+                self._recorder.record_stall(previous_s, now_s)
+            for client, schedule in schedules.items():
+                client.pool.open_warm_connections()
+                while upcoming[client].due_s - LEAD_S <= now_s:
+                    self._dispatch_request(client, upcoming[client], now_s)
+                    upcoming[client] = next(schedule)
+            windows = self._recorder.take_finished(now_s)
+            # Requests that `stop` cut did not fail at the server.
+            if windows and not self.stopped.is_set():
                 report(windows)
-            wake_s = min(now_s + _REPORT_PERIOD_S, *(request.due_s - LEAD_S for request in upcoming.values()))
+            wake_s = min(now_s + _POLL_PERIOD_S, *(request.due_s - LEAD_S for request in upcoming.values()))
             _sleep_until(wake_s)
 
     def stop(self) -> None:
         """Send nothing more, and cut the pending requests. This is final (I3)."""
         self.stopped.set()
-        for pool in self._pools:
-            pool.close()
+        for client in self._clients:
+            client.pool.close()
 
     def is_granted(self, verb: ProbeVerb, at_s: float) -> bool:
         grant = self.grant
         return not self.stopped.is_set() and at_s < grant.until_s and (grant.may_write or verb is not ProbeVerb.WRITE)
 
-    def record_result(self, server: str, request: _DueRequest, ended_s: float, *, is_error: bool = False) -> None:
-        with self._recorder_lock:
-            self._recorder.record_result(
-                server, request.verb, request.due_s, ended_s - request.due_s, is_error=is_error
-            )
-
-    def cancel_request(self, server: str, request: _DueRequest) -> None:
-        with self._recorder_lock:
-            self._recorder.cancel_request(server, request.verb, request.due_s)
-
-    def _dispatch_request(self, pool: "_ConnectionPool", request: _DueRequest, now_s: float) -> None:
-        if request.verb is ProbeVerb.WRITE and not self.grant.may_write:
-            request = request._replace(verb=ProbeVerb.GET)
-        if not self.is_granted(request.verb, request.due_s):
+    def _dispatch_request(self, client: "_ServerClient", due: _DueRequest, now_s: float) -> None:
+        verb = ProbeVerb.GET if due.verb is ProbeVerb.WRITE and not self.grant.may_write else due.verb
+        if not self.is_granted(verb, due.due_s):
             return
-        with self._recorder_lock:
-            self._recorder.record_due(pool.server.name, request.verb, request.due_s)
+        request = TimedRequest(client.server.name, verb, due.due_s)
+        self._recorder.record_request(request)
         # After a stall of this process, the backlog is not sent as a burst.
-        worker = None if now_s - request.due_s > self.settings.timeout_s else pool.take_worker(request.verb)
-        if worker is None:
-            self.record_result(pool.server.name, request, math.inf)
-        else:
-            worker.requests.put(request)
+        is_late = now_s - due.due_s > spec.MAX_PROBE_DELAY_S
+        if is_late or not client.submit_request(request):
+            request.is_skipped = True
 
 
 def measure_latency(
@@ -159,7 +148,7 @@ def measure_latency(
     engine, windows = ProbeEngine(servers, settings), list[ProbeWindow]()
     engine.warm_up()
     engine.grant = Grant(read_boot_time_s() + duration_s, may_write=True)
-    timer = threading.Timer(duration_s + 1.0 + settings.timeout_s + 2 * _REPORT_PERIOD_S, engine.stop)
+    timer = threading.Timer(duration_s + 1.0 + settings.give_up_s + 4 * _POLL_PERIOD_S, engine.stop)
     timer.start()
     try:
         engine.run(windows.extend)
@@ -174,123 +163,65 @@ def _sleep_until(at_s: float) -> None:
         time.sleep(wait_s)
 
 
-class _ConnectionPool:
-    """The workers of one server. Warm ones take turns, so that none of their connections goes idle."""
+class _ServerClient:
+    """Sends the requests to one server, with at most one write in flight on each ConfigMap.
+
+    An API server repeats a patch, with its webhooks, if another changed the object first. Overlapping writes would
+    therefore slow each other down, and multiply the load on an etcd that is already slow.
+    """
 
     def __init__(self, engine: ProbeEngine, server: ProbeServer) -> None:
-        self.engine, self.server = engine, server
-        self._lock = threading.Lock()
-        self._workers = list[_Worker]()
-        self._idle_warm, self._idle_extra = deque[_Worker](), deque[_Worker]()
+        self._engine, self.server = engine, server
+        self.pool = ConnectionPool(server.target, engine.settings.max_in_flight, read_boot_time_s)
+        self._free_objects = deque[str]()
+        self._granted_objects = 0
 
-    def start_warm_workers(self) -> list["_Worker"]:
-        count = min(WARM_CONNECTIONS, self.engine.settings.max_in_flight)
-        return [self._start_worker(is_warm=True) for _ in range(count)]
+    def submit_request(self, request: TimedRequest) -> bool:
+        """Pass the request to a connection. Return False if the most requests allowed are in flight."""
+        name = self._take_free_object() if request.verb is ProbeVerb.WRITE else self.server.object_names[0]
+        if name is None:
+            return False
+        is_submitted = self.pool.submit_task(partial(self._run_request, request, name))
+        if not is_submitted:
+            self._release_object(request, name)
+        return is_submitted
 
-    def take_worker(self, verb: ProbeVerb) -> "_Worker | None":
-        """Return an idle worker, or None if the most requests allowed are in flight."""
-        is_write = verb is ProbeVerb.WRITE
-        if is_write and sum(worker.is_writing for worker in self._workers) >= self.engine.settings.max_writes_in_flight:
-            return None
-        if (worker := self._take_idle_or_start()) is not None:
-            worker.is_writing = is_write
-        return worker
+    def _take_free_object(self) -> str | None:
+        """Take the object that has been free the longest, which gives a cancelled write time to end."""
+        for name in self.server.object_names[self._granted_objects : self._engine.grant.object_count]:
+            self._free_objects.append(name)
+            self._granted_objects += 1
+        return self._free_objects.popleft() if self._free_objects else None
 
-    def _take_idle_or_start(self) -> "_Worker | None":
-        with self._lock:
-            if self._idle_warm:
-                return self._idle_warm.popleft()
-            if self._idle_extra:
-                return self._idle_extra.pop()
-        return self._start_worker(is_warm=False) if len(self._workers) < self.engine.settings.max_in_flight else None
+    def _release_object(self, request: TimedRequest, name: str) -> None:
+        if request.verb is ProbeVerb.WRITE:
+            self._free_objects.append(name)
 
-    def add_idle(self, worker: "_Worker") -> None:
-        with self._lock:
-            (self._idle_warm if worker.is_warm else self._idle_extra).append(worker)
-
-    def withdraw_warm(self, worker: "_Worker") -> bool:
-        """Keep requests from an idle warm worker. Return False if it was just given one."""
-        with self._lock:
-            is_idle = worker in self._idle_warm
-            if is_idle:
-                self._idle_warm.remove(worker)
-            return is_idle
-
-    def close(self) -> None:
-        for worker in tuple(self._workers):
-            worker.requests.put(None)
-            worker.connection.close()
-
-    def _start_worker(self, *, is_warm: bool) -> "_Worker":
-        worker = _Worker(self, is_warm=is_warm)
-        self._workers.append(worker)
-        threading.Thread(target=worker.run, name=f"probe-{self.server.name}", daemon=True).start()
-        return worker
-
-
-class _Worker:
-    """Sends one request at a time on one connection. It reconnects between requests, where that is not timed."""
-
-    def __init__(self, pool: _ConnectionPool, *, is_warm: bool) -> None:
-        self._pool, self._engine, self._server, self.is_warm = pool, pool.engine, pool.server, is_warm
-        self.connection = ProbeConnection(pool.server.target, read_boot_time_s)
-        self.requests = queue.SimpleQueue[_DueRequest | None]()
-        self.has_tried_to_connect = threading.Event()
-        self.is_writing = False
-
-    def run(self) -> None:
+    def _run_request(self, request: TimedRequest, name: str, connection: ProbeConnection) -> None:
         try:
-            if self.is_warm:
-                self._become_idle()
-            self.has_tried_to_connect.set()
-            while not self._engine.stopped.is_set():
-                self._serve_next()
-        finally:
-            self.has_tried_to_connect.set()
-            self.connection.close()
-
-    def _serve_next(self) -> None:
-        try:
-            request = self.requests.get(timeout=RECONNECT_PERIOD_S)
-        except queue.Empty:
-            if self.is_warm and not self.connection.is_open() and self._pool.withdraw_warm(self):
-                self._become_idle()
-            return
-        if request is not None:
-            is_reached = self._send_request(request)
-            self.is_writing = False
-            self._become_idle(may_connect=is_reached)
-
-    def _become_idle(self, *, may_connect: bool = True) -> None:
-        if may_connect and not self._engine.stopped.is_set():
-            # A lasting failure is reported by the next request.
-            with contextlib.suppress(*REQUEST_ERRORS):
-                self.connection.connect()
-        self._pool.add_idle(self)
-
-    def _send_request(self, request: _DueRequest) -> bool:
-        """Send the request once and record its result. Return False if no connection could be opened."""
-        server, is_reached = self._server, False
-        try:
-            if not self.connection.is_open():
-                self.connection.connect()
-            is_reached = True
-            content = spec.build_request(request.verb, server.namespace, server.object_name, secrets.token_hex(8))
-            encoded = self.connection.encode_request(content)
-            _sleep_until(request.due_s)
-            now_s = read_boot_time_s()
-            if now_s - request.due_s > self._engine.settings.timeout_s:
-                self._engine.record_result(server.name, request, math.inf)
-                return True
-            if not self._engine.is_granted(request.verb, now_s):
-                self._engine.cancel_request(server.name, request)
-                return True
-            status, ended_s = self.connection.exchange(encoded)
-            failure = "" if 200 <= status < 300 else f"{content.method} {content.path} returned HTTP {status}"
+            self._send_request(request, name, connection)
         except REQUEST_ERRORS as error:
-            ended_s, failure = read_boot_time_s(), str(error) or type(error).__name__
-            self.connection.close()
-        self._engine.record_result(server.name, request, ended_s, is_error=bool(failure))
-        if failure and not self._engine.stopped.is_set():
-            self._engine.on_failure(server.name, failure)
-        return is_reached
+            ended_s = read_boot_time_s()
+            # TLS, tunnels and proxies each report a passed deadline with another type of error.
+            is_overdue = ended_s - request.due_s >= self._engine.settings.give_up_s
+            if is_overdue or isinstance(error, TimeoutError):
+                request.result = RequestResult(ended_s)
+            else:
+                request.result = RequestResult(ended_s, error=shorten_error(str(error)) or type(error).__name__)
+            connection.close()
+        finally:
+            self._release_object(request, name)
+
+    def _send_request(self, request: TimedRequest, name: str, connection: ProbeConnection) -> None:
+        """Send the request once and store its result. Raises REQUEST_ERRORS."""
+        content = spec.build_request(request.verb, self.server.namespace, name, secrets.token_hex(8))
+        encoded = connection.encode_request(content)
+        _sleep_until(request.due_s)
+        request.started_s = read_boot_time_s()
+        until_s = request.due_s + self._engine.settings.give_up_s
+        if not connection.is_open():
+            connection.connect(until_s)
+        if self._engine.is_granted(request.verb, read_boot_time_s()):
+            request.result = connection.exchange(encoded, until_s)
+        else:
+            request.is_cancelled = True

@@ -6,11 +6,12 @@ line, environment or file on disk. Both ends are the same release, and nothing i
 
 import json
 import socket
-from dataclasses import dataclass, field
+from dataclasses import astuple, dataclass, field
 from typing import Any, NamedTuple
 
 from stressor.kube.model import Credential
-from stressor.model import Host, ProbeVerb, ProbeWindow
+from stressor.model import DEFAULT_OBJECTIVE, Host, ProbeVerb, ProbeWindow
+from stressor.probe.spec import OBJECTS_PER_SERVER
 from stressor.state.lifeline import encode_host, encode_set, parse_host
 
 _MAX_MESSAGE_BYTES = 2**17
@@ -29,7 +30,10 @@ class ProbeRoute:
 
 @dataclass(frozen=True, slots=True)
 class ProbeConfig:
-    """The process's input. The fields after `credential` are those of `ApiServerCredentials`."""
+    """The process's input. The fields from `authority` to `headers` are those of `ApiServerCredentials`.
+
+    `limits_s` are the latencies that the objectives allow. The largest is the timeout.
+    """
 
     routes: tuple[ProbeRoute, ...]
     namespace: str
@@ -39,6 +43,7 @@ class ProbeConfig:
     server_name: str
     name_is_fixed: bool
     headers: tuple[tuple[str, str], ...] = field(repr=False)
+    limits_s: tuple[float, ...] = (DEFAULT_OBJECTIVE.within_s,)
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,22 +56,15 @@ class CredentialRejected:
     """A server returned HTTP 401 for the current credential."""
 
 
-@dataclass(frozen=True, slots=True)
-class RequestFailed:
-    """The first failed request to a server."""
-
-    server: str
-    reason: str
-
-
 class Grant(NamedTuple):
-    """Permission to start requests before `until_s`."""
+    """Permission to start requests before `until_s`, on the first `object_count` ConfigMaps of each server."""
 
     until_s: float
     may_write: bool
+    object_count: int = OBJECTS_PER_SERVER
 
 
-Message = Grant | Credential | Ready | CredentialRejected | RequestFailed | list[ProbeWindow]
+Message = Grant | Credential | Ready | CredentialRejected | list[ProbeWindow]
 
 
 def encode_config(config: ProbeConfig) -> bytes:
@@ -76,11 +74,12 @@ def encode_config(config: ProbeConfig) -> bytes:
     ]
     authority = None if config.authority is None else config.authority.hex()
     login = (_encode_message(config.credential), authority, config.server_name, config.name_is_fixed, config.headers)
-    return json.dumps((routes, config.namespace, config.rate_per_s, *login), default=encode_set).encode()
+    fields = (routes, config.namespace, config.rate_per_s, *login, config.limits_s)
+    return json.dumps(fields, default=encode_set).encode()
 
 
 def decode_config(data: bytes) -> ProbeConfig:
-    routes, namespace, rate_per_s, encoded, authority, server_name, name_is_fixed, headers = json.loads(data)
+    routes, namespace, rate_per_s, encoded, authority, server_name, name_is_fixed, headers, limits_s = json.loads(data)
     credential = _decode_message(encoded)
     assert isinstance(credential, Credential)
     return ProbeConfig(
@@ -92,6 +91,7 @@ def decode_config(data: bytes) -> ProbeConfig:
         server_name,
         name_is_fixed,
         tuple(map(tuple, headers)),
+        tuple(limits_s),
     )
 
 
@@ -116,29 +116,28 @@ def receive_message(channel: socket.socket) -> Message | None:
 def _encode_message(message: Message) -> tuple[object, ...]:
     match message:
         case Grant():
-            return "grant", message.until_s, message.may_write
+            return "grant", message.until_s, message.may_write, message.object_count
         case Credential():
             return "credential", message.authorization, message.client_pem.hex()
-        case RequestFailed():
-            return "failed", message.server, message.reason
         case list():
-            return "windows", *((w.server, w.verb, w.from_s, w.to_s, w.counts, w.timeouts, w.errors) for w in message)
+            return "windows", *map(astuple, message)
         case _:
             return ("ready" if isinstance(message, Ready) else "rejected",)
 
 
 def _decode_message(fields: list[Any]) -> Message:
     match fields:
-        case "grant", until_s, may_write:
-            return Grant(until_s, may_write)
+        case "grant", until_s, may_write, object_count:
+            return Grant(until_s, may_write, object_count)
         case "credential", authorization, client_pem:
             return Credential(authorization, bytes.fromhex(client_pem))
-        case "failed", server, reason:
-            return RequestFailed(server, reason)
         case "windows", *windows:
-            return [
-                ProbeWindow(server, ProbeVerb(verb), from_s, to_s, tuple(map(tuple, counts)), timeouts, errors)
-                for server, verb, from_s, to_s, counts, timeouts, errors in windows
-            ]
+            return [_decode_window(window) for window in windows]
         case _:
             return Ready() if fields == ["ready"] else CredentialRejected()
+
+
+def _decode_window(fields: list[Any]) -> ProbeWindow:
+    server, verb, from_s, to_s, counts, timeouts, errors, skipped, first_error = fields
+    buckets = tuple(map(tuple, counts))
+    return ProbeWindow(server, ProbeVerb(verb), from_s, to_s, buckets, timeouts, errors, skipped, first_error)

@@ -24,6 +24,28 @@ def list_needed_permissions(namespace: str, inventory: Inventory) -> tuple[Acces
     return spec.list_probe_permissions(namespace, max(1, len(list_probe_hosts(inventory))))
 
 
+def list_extra_object_checks(namespace: str, inventory: Inventory) -> tuple[AccessQuery, ...]:
+    """List the permissions that show whether the role allows all the probe's ConfigMaps.
+
+    The last object of each server stands for the others: 200 access reviews would time out on a distant cluster.
+    """
+    server_count = min(max(1, len(list_probe_hosts(inventory))), spec.MAX_SERVERS)
+    names = [spec.list_object_names(server_index)[-1] for server_index in range(server_count)]
+    return tuple(AccessQuery("patch", "configmaps", namespace=namespace, name=name, is_optional=True) for name in names)
+
+
+def describe_object_limit(results: Sequence[AccessResult]) -> str:
+    """Return why the probe writes one ConfigMap per server, or "" if all are known to be allowed (I11)."""
+    if all(result.allowed for result in results):
+        return ""
+    is_denied = any(result.allowed is False for result in results)
+    cause = "the login may not patch the others" if is_denied else "the permission for the others is unknown"
+    return (
+        f"it uses 1 of {spec.OBJECTS_PER_SERVER} ConfigMaps per server, because {cause}; writes that would overlap"
+        " are skipped, and count as unknown"
+    )
+
+
 def find_read_only_reason(
     inventory: Inventory, *, accepts_unwatched_etcd: bool = False, lacks_etcd_space: bool = False
 ) -> str:
@@ -81,3 +103,17 @@ def _list_probe_facts(plan: Plan) -> Iterator[str]:
     yield f"{spec.WRITE_SHARE:.0%} write a ConfigMap"
     if others := dict.fromkeys(step.phase for step in plan.steps if step.phase not in plan.probe_write_phases):
         yield f"it only reads in {', '.join(others)}"
+    if note := plan.probe_note or _describe_write_cap(plan):
+        yield note
+
+
+def _describe_write_cap(plan: Plan) -> str:
+    """Warn if writes that still meet an objective can keep all ConfigMaps busy."""
+    busy_from_s = spec.OBJECTS_PER_SERVER / (spec.WRITE_SHARE * plan.probe_rate_per_s)
+    timeout_s = max(plan.probe_limits_s)
+    if busy_from_s > timeout_s:
+        return ""
+    return (
+        f"it skips some writes once they take about {busy_from_s:.2g} s (timeout {timeout_s:g} s):"
+        " lower probe.requests_per_s to measure them all"
+    )

@@ -11,9 +11,10 @@ from collections.abc import Callable, Sequence
 from stressor.common.fs import create_memory_file
 from stressor.kube.connection import ApiServerCredentials
 from stressor.kube.model import CredentialError
-from stressor.model import ProbeWindow
+from stressor.model import DEFAULT_OBJECTIVE, ProbeWindow
 from stressor.probe import messages
 from stressor.probe.messages import Grant, ProbeConfig, ProbeRoute
+from stressor.probe.spec import OBJECTS_PER_SERVER
 
 READY_LIMIT_S = 20.0
 """An SSH login and a TLS handshake. A slower process joins the run later."""
@@ -37,12 +38,15 @@ class ProbeProcess:
         rate_per_s: float,
         on_windows: Callable[[tuple[ProbeWindow, ...]], None],
         on_problem: Callable[[str], None],
+        *,
+        limits_s: tuple[float, ...] = (DEFAULT_OBJECTIVE.within_s,),
     ) -> None:
         self._source, self._on_windows, self._on_problem = credentials.source, on_windows, on_problem
         self._credential = self._source.get_credential(READY_LIMIT_S)
         self._ready, self._stopped = threading.Event(), threading.Event()
+        self._failed_servers = set[str]()
         trust = (credentials.authority, credentials.server_name, credentials.name_is_fixed, credentials.headers)
-        config = ProbeConfig(tuple(routes), namespace, rate_per_s, self._credential, *trust)
+        config = ProbeConfig(tuple(routes), namespace, rate_per_s, self._credential, *trust, limits_s)
         with contextlib.ExitStack() as on_failure:
             self._channel, child_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
             on_failure.callback(self._channel.close)
@@ -64,9 +68,9 @@ class ProbeProcess:
         """Wait until the connections are open, the process has ended or READY_LIMIT_S has passed."""
         self._ready.wait(READY_LIMIT_S)
 
-    def grant(self, until_s: float, *, may_write: bool) -> None:
+    def grant(self, until_s: float, *, may_write: bool, object_count: int = OBJECTS_PER_SERVER) -> None:
         if not self._stopped.is_set():
-            messages.send_message(self._channel, Grant(until_s, may_write))
+            messages.send_message(self._channel, Grant(until_s, may_write, object_count))
 
     def stop(self) -> None:
         """End the probe for good (I3). It sees the same end of the channel as when this process is killed."""
@@ -94,13 +98,12 @@ class ProbeProcess:
             match message:
                 case list():
                     self._on_windows(tuple(message))
+                    self._report_first_failures(message)
                 case messages.Ready():
                     self._ready.set()
                 case messages.CredentialRejected():
                     with contextlib.suppress(CredentialError):
                         self._source.replace_rejected(self._credential, 0.0)
-                case messages.RequestFailed():
-                    self._on_problem(f"first failed request to {message.server}: {message.reason}")
                 case _:
                     pass
         if not self._stopped.is_set():
@@ -113,13 +116,25 @@ class ProbeProcess:
         lines = os.pread(self._stderr_fd, _ERROR_TAIL_BYTES, offset).decode(errors="replace").splitlines()
         return ": ".join((f"exit code {self._child.returncode}", *lines[-1:]))
 
+    def _report_first_failures(self, windows: Sequence[ProbeWindow]) -> None:
+        for window in windows:
+            if window.first_error and window.server not in self._failed_servers:
+                self._failed_servers.add(window.server)
+                self._on_problem(f"first failed request to {window.server}: {window.first_error}")
+
     def _forward_credentials(self) -> None:
+        is_reported = False
         while not self._stopped.wait(CREDENTIAL_PERIOD_S):
-            # If the refresh fails, the servers reject the old credential and the requests count as errors.
-            with contextlib.suppress(CredentialError):
+            try:
                 credential = self._source.get_credential(0.0)
-                if credential != self._credential and messages.send_message(self._channel, credential):
-                    self._credential = credential
+            except CredentialError as error:
+                # The servers now reject the old credential. Without this note, that looks like their fault.
+                if not is_reported:
+                    self._on_problem(f"its credential expired, so its requests will fail: {error}; log in again")
+                is_reported = True
+                continue
+            if credential != self._credential and messages.send_message(self._channel, credential):
+                self._credential, is_reported = credential, False
 
 
 def _start_child(config: ProbeConfig, channel: socket.socket, stderr_fd: int) -> subprocess.Popen[bytes]:

@@ -11,12 +11,17 @@ from stressor.model import ProbeVerb
 VERB_MIX = (*(ProbeVerb.WRITE,) * 6, *(ProbeVerb.GET,) * 3, ProbeVerb.LIST)
 """Ten consecutive requests, in random order. Where writes are not allowed, a GET replaces each."""
 WRITE_SHARE = VERB_MIX.count(ProbeVerb.WRITE) / len(VERB_MIX)
-TIMEOUT_S = 1.0
-"""A slower request counts as a timeout. Kubernetes' objective for a single-object request is a p99 of 1 s."""
-MAX_IN_FLIGHT = 16
+MAX_PROBE_DELAY_S = 0.25
+"""A request that the probe itself delayed by more than this counts as skipped."""
+MAX_IN_FLIGHT = 24
 """Per server."""
+OBJECTS_PER_SERVER = 12
+"""Each has at most one write in flight. At the default rate and timeout, they suffice even if every write hangs."""
 MAX_SERVERS = 9
-"""The role of `manifests rbac` names this many objects. Further servers are not probed."""
+"""The role of `manifests rbac` names the objects of this many servers. Further servers are not probed."""
+EXTRA_OBJECT_LABEL = "stressor.dev/probe-extra"
+"""Marks all but the first ConfigMap of each server. API load leaves these out of its lists, which would otherwise be
+many times larger, and depend on the role."""
 
 
 class ProbeRequest(NamedTuple):
@@ -25,14 +30,23 @@ class ProbeRequest(NamedTuple):
     body: bytes = b""
 
 
-def get_object_name(server_index: int) -> str:
-    """Each server has its own ConfigMap. On a shared one, a slow server would keep losing etcd's compare-and-swap."""
-    return f"stressor-probe-{server_index}"
+def get_object_name(server_index: int, slot: int = 0) -> str:
+    """Each server has its own ConfigMaps. On shared ones, a slow server would keep losing etcd's compare-and-swap.
+
+    The first has the name that older roles allow.
+    """
+    return f"stressor-probe-{server_index}-{slot}" if slot else f"stressor-probe-{server_index}"
 
 
-def build_config_map(run: str, namespace: str, server_index: int) -> Mapping[str, object]:
+def list_object_names(server_index: int) -> tuple[str, ...]:
+    return tuple(get_object_name(server_index, slot) for slot in range(OBJECTS_PER_SERVER))
+
+
+def build_config_map(run: str, namespace: str, server_index: int, slot: int) -> Mapping[str, object]:
     labels = {"app.kubernetes.io/name": "stressor", RUN_LABEL: run}
-    metadata = {"name": get_object_name(server_index), "namespace": namespace, "labels": labels}
+    if slot:
+        labels[EXTRA_OBJECT_LABEL] = "true"
+    metadata = {"name": get_object_name(server_index, slot), "namespace": namespace, "labels": labels}
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"value": ""}}
 
 
@@ -66,3 +80,13 @@ def list_probe_permissions(namespace: str, server_count: int = MAX_SERVERS) -> t
         ),
         AccessQuery("list", "resourcequotas", namespace=namespace, is_optional=True),
     )
+
+
+def list_extra_object_permissions(namespace: str) -> tuple[AccessQuery, ...]:
+    """List the permissions for all but the first ConfigMap of each server. Without them, a run uses only the first."""
+    permissions = list[AccessQuery]()
+    for server_index in range(MAX_SERVERS):
+        for name in list_object_names(server_index)[1:]:
+            for verb in ("get", "patch"):
+                permissions.append(AccessQuery(verb, "configmaps", namespace=namespace, name=name, is_optional=True))
+    return tuple(permissions)

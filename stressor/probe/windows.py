@@ -1,67 +1,129 @@
-"""Collect the probe's results into histograms of one second, by the time at which each request was due."""
+"""Collect the probe's results into histograms of one second, by the time at which each request was due.
+
+A delay that the probe itself caused says nothing about the server. Where it could change a request's result, the
+request counts as skipped.
+"""
 
 import math
-from collections import defaultdict
-from dataclasses import dataclass, field
+from collections import defaultdict, deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import NamedTuple
 
 from stressor.model import ProbeVerb, ProbeWindow
+from stressor.probe.spec import MAX_PROBE_DELAY_S
 from stressor.stats.latency import count_by_bucket
+
+_CATCH_UP_S = 0.05
+"""After a stall, the threads need this long to read the responses that arrived during it."""
+_MAX_STALLS = 256
+"""More than fit into the time for which a second stays open."""
+
+
+class RequestResult(NamedTuple):
+    """`sent_s` is set for a success, and `error` for a failure. With neither, the probe stopped waiting."""
+
+    ended_s: float
+    sent_s: float | None = None
+    error: str = ""
 
 
 @dataclass(slots=True)
-class _Results:
-    due: int = 0
-    latencies_s: list[float] = field(default_factory=list)
-    errors: int = 0
-    timeouts: int = 0
+class TimedRequest:
+    """A request that was due. The thread that sends it sets the other fields, each in one assignment.
+
+    `started_s`: when it began to wait for the server. `is_cancelled`: its grant ended just before it was sent.
+    """
+
+    server: str
+    verb: ProbeVerb
+    due_s: float
+    started_s: float | None = None
+    result: RequestResult | None = None
+    is_skipped: bool = False
+    is_cancelled: bool = False
 
     @property
-    def is_complete(self) -> bool:
-        return self.due == len(self.latencies_s) + self.errors + self.timeouts
+    def is_pending(self) -> bool:
+        return self.result is None and not self.is_skipped and not self.is_cancelled
 
 
 class WindowRecorder:
-    """A request that was due counts as a timeout unless its result arrives within `timeout_s`.
+    """Reports a second once its requests have ended or timed out, so a hang shows while it lasts. Not thread-safe.
 
-    So a second is reported at most `timeout_s` after its end, and a hang shows as failures. Not thread-safe.
+    `limits_s` are the latencies, besides the timeout, above which a request counts as slow.
     """
 
-    def __init__(self, timeout_s: float) -> None:
+    def __init__(self, timeout_s: float, limits_s: Sequence[float] = ()) -> None:
         self._timeout_s = timeout_s
-        self._open: dict[int, dict[tuple[str, ProbeVerb], _Results]] = {}
+        self._limits_s = (timeout_s, *limits_s)
+        self._open = defaultdict[int, list[TimedRequest]](list)
+        self._stalls = deque[tuple[float, float]](maxlen=_MAX_STALLS)
 
-    def record_due(self, server: str, verb: ProbeVerb, due_s: float) -> None:
-        self._open.setdefault(math.floor(due_s), defaultdict(_Results))[server, verb].due += 1
+    def record_request(self, request: TimedRequest) -> None:
+        self._open[math.floor(request.due_s)].append(request)
 
-    def cancel_request(self, server: str, verb: ProbeVerb, due_s: float) -> None:
-        """Forget a request whose grant ended just before it was sent. It says nothing about the server."""
-        second = self._open.get(math.floor(due_s), {})
-        if results := second.get((server, verb)):
-            results.due -= 1
-            if not results.due:
-                del second[server, verb]
-
-    def record_result(self, server: str, verb: ProbeVerb, due_s: float, latency_s: float, *, is_error: bool) -> None:
-        """Record a request's result, unless its second was already reported. A skipped request's latency is inf."""
-        results = self._open.get(math.floor(due_s), {}).get((server, verb))
-        if results is None:
-            return
-        if latency_s > self._timeout_s:
-            results.timeouts += 1
-        elif is_error:
-            results.errors += 1
-        else:
-            results.latencies_s.append(latency_s)
+    def record_stall(self, from_s: float, to_s: float) -> None:
+        """Record a time in which the probe's process may not have run."""
+        self._stalls.append((from_s, to_s))
 
     def take_finished(self, now_s: float) -> tuple[ProbeWindow, ...]:
-        """Remove and return the finished seconds, in order. All requests due before `now_s` must be recorded."""
+        """Remove and return the finished seconds, in order. All requests and stalls before `now_s` must be recorded."""
         windows = list[ProbeWindow]()
         for second in sorted(self._open):
-            is_complete = all(results.is_complete for results in self._open[second].values())
-            if now_s < second + 1 + (0.0 if is_complete else self._timeout_s):
+            report_s = second + 1.0
+            if any(request.is_pending for request in self._open[second]):
+                report_s += self._timeout_s + MAX_PROBE_DELAY_S
+            if now_s < report_s:
                 break
-            for (server, verb), results in sorted(self._open.pop(second).items()):
-                timeouts = results.due - len(results.latencies_s) - results.errors
-                counts = count_by_bucket(results.latencies_s)
-                windows.append(ProbeWindow(server, verb, float(second), second + 1.0, counts, timeouts, results.errors))
+            groups = defaultdict[tuple[str, ProbeVerb], list[TimedRequest]](list)
+            for request in self._open.pop(second):
+                if not request.is_cancelled:
+                    groups[request.server, request.verb].append(request)
+            for key in sorted(groups):
+                windows.append(self._build_window(float(second), groups[key], now_s))
         return tuple(windows)
+
+    def _build_window(self, from_s: float, requests: Sequence[TimedRequest], now_s: float) -> ProbeWindow:
+        latencies_s = list[float]()
+        timeouts = errors = skipped = 0
+        first_error = ""
+        for request in requests:
+            result = request.result or RequestResult(now_s)
+            latency_s = self._measure_latency_s(request, result)
+            if result.error:
+                errors += 1
+                first_error = first_error or result.error
+            elif latency_s is None:
+                skipped += 1
+            elif latency_s > self._timeout_s:
+                timeouts += 1
+                first_error = first_error or f"timeout: no response within {self._timeout_s:g} s"
+            else:
+                latencies_s.append(latency_s)
+        server, verb, counts = requests[0].server, requests[0].verb, count_by_bucket(latencies_s)
+        return ProbeWindow(server, verb, from_s, from_s + 1.0, counts, timeouts, errors, skipped, first_error)
+
+    def _measure_latency_s(self, request: TimedRequest, result: RequestResult) -> float | None:
+        """Return the time since the request was due: infinite without a response, and None if it is unknown."""
+        if request.started_s is None:
+            return None
+        earliest_end_s = self._find_earliest_end_s(result.ended_s)
+        if result.sent_s is None:
+            has_timed_out = earliest_end_s - request.started_s > self._timeout_s
+            return math.inf if has_timed_out else None
+        longest_s = result.ended_s - request.due_s
+        shortest_s = max(0.0, earliest_end_s - result.sent_s)
+        if shortest_s > self._timeout_s:
+            return longest_s
+        is_undecided = any(shortest_s <= limit_s < longest_s for limit_s in self._limits_s)
+        if is_undecided or longest_s - shortest_s > MAX_PROBE_DELAY_S:
+            return None
+        return longest_s
+
+    def _find_earliest_end_s(self, ended_s: float) -> float:
+        """A response that was read right after a stall may have arrived at any time during it."""
+        for from_s, to_s in self._stalls:
+            if from_s < ended_s <= to_s + _CATCH_UP_S:
+                return from_s
+        return ended_s

@@ -16,12 +16,13 @@ from stressor.controller.state import RunState
 from stressor.errors import KubeError
 from stressor.model import Inventory, Plan, ProbeWindow
 from stressor.probe import spec
+from stressor.probe.objects import CREATE_LIMIT_S, CreatedObjects, create_objects
 from stressor.probe.process import ProbeProcess
 from stressor.probe.routes import select_probe_routes
 from stressor.run.launcher import API_DEADLINE_S, START_AGE_LIMIT_S, LoadLauncher
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 
-SETUP_LIMIT_S = START_AGE_LIMIT_S + 2 * API_DEADLINE_S
+SETUP_LIMIT_S = START_AGE_LIMIT_S + API_DEADLINE_S + CREATE_LIMIT_S
 DELETE_DEADLINE_S = 20.0
 
 
@@ -43,7 +44,8 @@ class LatencyProbe:
         self._early_problems = list[str]()
         self._last_grant: fx.GrantProbe | None = None
         self._setup_ended = threading.Event()
-        self._has_objects = self._may_have_namespace = self._has_run_cleanup = False
+        self._object_count = 0
+        self._may_have_namespace = self._has_run_cleanup = False
 
     def start_process(self, inventory: Inventory, servers: ApiServers) -> None:
         """Start the process and wait for its connections. It sends no request before the first grant."""
@@ -53,7 +55,13 @@ class LatencyProbe:
         try:
             routes, credentials = select_probe_routes(inventory, servers), servers.load_identity()[1]
             self._process = ProbeProcess(
-                routes, credentials, plan.namespace, plan.probe_rate_per_s, self._publish_windows, self._report_problem
+                routes,
+                credentials,
+                plan.namespace,
+                plan.probe_rate_per_s,
+                self._publish_windows,
+                self._report_problem,
+                limits_s=plan.probe_limits_s,
             )
         except (OSError, RuntimeError, KubeError) as error:
             self._report_problem(f"cannot start: {error}; API latency comes from /readyz")
@@ -78,8 +86,9 @@ class LatencyProbe:
         if is_first and not try_start_thread(self._create_objects, "probe-setup"):
             self._setup_ended.set()
             self._report_problem(f"cannot start: {NO_THREAD}")
-        if self._has_objects:
-            self._process.grant(self._run.clock.anchor_s + effect.until_s, may_write=effect.may_write)
+        if self._object_count:
+            until_s = self._run.clock.anchor_s + effect.until_s
+            self._process.grant(until_s, may_write=effect.may_write, object_count=self._object_count)
 
     def observe_event(self, _state: RunState, _event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
         self._has_run_cleanup |= any(isinstance(effect, fx.CleanUp) for effect in effects)
@@ -113,12 +122,12 @@ class LatencyProbe:
             elif not launcher.halted.is_set():
                 self._may_have_namespace = True
                 launcher.ensure_namespace()
-                objects = [spec.build_config_map(plan.run, plan.namespace, n) for n in range(self._server_count)]
-                if not launcher.halted.is_set():
-                    launcher.kube.apply_namespace(objects, deadline_s=API_DEADLINE_S)
-                    self._has_objects = True
-        except KubeError as error:
-            self._report_problem(f"cannot create its ConfigMaps: {error}; API latency comes from /readyz")
+                created = create_objects(launcher.kube, plan, self._server_count, launcher.halted)
+                self._object_count = created.per_server
+                if created.error:
+                    self._report_problem(_describe_missing_objects(created))
+        except (KubeError, RuntimeError) as error:
+            self._report_problem(_describe_missing_objects(CreatedObjects(0, str(error))))
         finally:
             self._setup_ended.set()
 
@@ -135,6 +144,15 @@ class LatencyProbe:
 
     def _report_problem(self, text: str) -> None:
         (self._early_problems.append if self._run is None else self._run.notify)(text)
+
+
+def _describe_missing_objects(created: CreatedObjects) -> str:
+    if not created.per_server:
+        return f"cannot create its ConfigMaps: {created.error}; API latency comes from /readyz"
+    return (
+        f"it has only {created.per_server} of {spec.OBJECTS_PER_SERVER} ConfigMaps per server, and skips writes while"
+        f" all are busy: {created.error}; check the quotas and admission webhooks for ConfigMaps"
+    )
 
 
 @contextmanager

@@ -84,7 +84,7 @@ def run_vegeta_alone(lab, folder):
     servers = [host.apiserver_url for host in lab.inventory.hosts if host.apiserver_url]
     targets = "".join(
         f"GET {server}/api/v1/namespaces/{NAMESPACE}/configmaps{suffix}\nAuthorization: Bearer {token}\n\n"
-        for suffix in ("/kube-root-ca.crt", "?limit=500")
+        for suffix in ("/kube-root-ca.crt", "?limit=500&labelSelector=%21stressor.dev%2Fprobe-extra")
         for server in servers
     )
     options = ("-rate=0", f"-max-workers={CONNECTIONS}", f"-duration={HOLD_S}s", "-http2=false", "-max-body=0")

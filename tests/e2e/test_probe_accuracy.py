@@ -47,7 +47,7 @@ def compare_with_vegeta(target, folder):
     pace = (f"-rate={RATE_PER_S}", f"-duration={DURATION_S}s", "-format=json", "-http2=false")
     with subprocess.Popen((find_vegeta(), "attack", *pace, *write_vegeta_options(target, folder))) as vegeta:
         # One schedule, as in a run. Several would overlap each other, which vegeta's constant intervals never do.
-        server = ProbeServer(SERVER, target, NAMESPACE, "probe")
+        server = ProbeServer(SERVER, target, NAMESPACE, ("probe",))
         windows = measure_latency([server], ProbeSettings(RATE_PER_S), DURATION_S)
     assert vegeta.returncode == 0
     encoded = subprocess.run((find_vegeta(), "encode", folder / "results"), capture_output=True, check=True).stdout

@@ -3,6 +3,7 @@
 import itertools
 import math
 import random
+import socket
 import threading
 import time
 from collections import Counter
@@ -11,8 +12,8 @@ import pytest
 
 from stressor.kube.connection import ApiTarget, load_credentials
 from stressor.model import ProbeVerb
+from stressor.probe import spec
 from stressor.probe.engine import (
-    WARM_CONNECTIONS,
     ProbeEngine,
     ProbeServer,
     ProbeSettings,
@@ -21,14 +22,15 @@ from stressor.probe.engine import (
     read_boot_time_s,
 )
 from stressor.probe.messages import Grant
+from stressor.probe.pool import WARM_CONNECTIONS
 from stressor.stats.latency import list_latencies_s
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.probe.api_server import RecordingServer, wait_until
 
 
-def build_server(url: str) -> ProbeServer:
+def build_server(url: str, objects: int = spec.OBJECTS_PER_SERVER) -> ProbeServer:
     credentials = load_credentials(login(GOOD, server=url, user={"token": "secret"}))
-    return ProbeServer("cp", ApiTarget(url, credentials), "ns", "object")
+    return ProbeServer("cp", ApiTarget(url, credentials), "ns", spec.list_object_names(0)[:objects])
 
 
 def test_i10_schedule_keeps_the_declared_rate_and_mix_at_random_intervals():
@@ -44,11 +46,11 @@ def test_requests_are_timed_on_kept_connections_and_each_write_changes_the_objec
     api = RecordingServer(lambda request: time.sleep(0.02 * (request.method == "PATCH")) or 200)
     with serve_tls(GOOD, tmp_path, api.serve) as url:
         settings = ProbeSettings(20.0, timeout_s=2.0)
-        windows = measure_latency([build_server(f"{url}/k8s/clusters/c")], settings, 1.2)
+        windows = measure_latency([build_server(f"{url}/k8s/clusters/c")], settings, 2.0)
     assert len(list_latencies_s(windows)) == len(api.requests) > len(api.connections)
     assert {(r.method, r.path.removeprefix("/k8s/clusters/c/api/v1/namespaces/ns/")) for r in api.requests} == {
-        ("PATCH", "configmaps/object"),
-        ("GET", "configmaps/object"),
+        *(("PATCH", f"configmaps/{name}") for name in spec.list_object_names(0)),
+        ("GET", "configmaps/stressor-probe-0"),
         ("GET", "resourcequotas"),
     }
     bodies = [request.body for request in api.requests if request.method == "PATCH"]
@@ -62,11 +64,11 @@ def test_i10_hung_server_gets_no_more_than_the_cap_and_every_request_is_a_timeou
     released = threading.Event()
     api = RecordingServer(lambda _: released.wait(30.0) and 200)
     with serve_tls(GOOD, tmp_path, api.serve) as url:
-        windows = measure_latency([build_server(url)], ProbeSettings(40.0, timeout_s=0.3, max_in_flight=3), 1.0)
+        windows = measure_latency([build_server(url)], ProbeSettings(40.0, max_in_flight=3), 1.0)
         released.set()
-    assert len(api.requests) == 3
+    assert len(api.requests) == sum(window.timeouts for window in windows) == 3
     assert not any(window.counts or window.errors for window in windows)
-    assert sum(window.timeouts for window in windows) > 25
+    assert sum(window.skipped for window in windows) > 22
 
 
 @pytest.mark.slow
@@ -74,10 +76,49 @@ def test_i10_hung_writes_are_capped_and_leave_connections_for_reads(tmp_path):
     released = threading.Event()
     api = RecordingServer(lambda request: (request.method == "GET" or released.wait(30.0)) and 200)
     with serve_tls(GOOD, tmp_path, api.serve) as url:
-        windows = measure_latency([build_server(url)], ProbeSettings(10.0), 1.5)
+        windows = measure_latency([build_server(url)], ProbeSettings(40.0), 1.0)
         released.set()
-    assert Counter(request.method for request in api.requests)["PATCH"] == 4
+    paths = [request.path for request in api.requests if request.method == "PATCH"]
+    assert len(paths) == len(set(paths)) == spec.OBJECTS_PER_SERVER
     assert {window.verb for window in windows if window.counts} == {ProbeVerb.GET, ProbeVerb.LIST}
+
+
+def measure_writes(tmp_path, objects, get_delay_s, duration_s):
+    api = RecordingServer(lambda request: time.sleep(get_delay_s(request) * (request.method == "PATCH")) or 200)
+    with serve_tls(GOOD, tmp_path, api.serve) as url:
+        windows = measure_latency([build_server(url, objects)], ProbeSettings(10.0), duration_s)
+    return [window for window in windows if window.verb is ProbeVerb.WRITE]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("objects", [1, 12])
+@pytest.mark.parametrize("delay_s", [0.4, 0.9, 2.0])
+def test_constant_delay_is_a_miss_only_above_the_timeout(tmp_path, objects, delay_s):
+    writes = measure_writes(tmp_path, objects, lambda _: delay_s, 3.0)
+    assert {math.isinf(latency_s) for latency_s in list_latencies_s(writes)} == {delay_s > 1.0}
+    assert any(window.skipped for window in writes) == (objects == 1)
+    assert not any(window.errors for window in writes)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("objects", [1, 12])
+def test_hang_shows_as_timeouts_from_its_start_to_its_end(tmp_path, objects):
+    start_s = math.ceil(read_boot_time_s()) + 1.0
+    end_s = start_s + 5.0
+    writes = measure_writes(tmp_path, objects, lambda request: 10.0 * (start_s <= request.at_s < end_s), 9.0)
+    missed = [window for window in writes if window.timeouts]
+    assert (missed[0].from_s, missed[-1].to_s) == pytest.approx((start_s, end_s), abs=1.0)
+    assert any(window.counts for window in writes if end_s <= window.from_s < end_s + 2.0)
+    assert missed[0].first_error == "timeout: no response within 1 s"
+
+
+@pytest.mark.slow
+def test_server_that_completes_no_handshake_gives_timeouts():
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        server = build_server(f"https://127.0.0.1:{listener.getsockname()[1]}")
+        windows = measure_latency([server], ProbeSettings(10.0), 4.0)
+    assert sum(window.timeouts for window in windows) > spec.MAX_IN_FLIGHT
+    assert not any(window.counts or window.errors for window in windows)
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from stressor.controller import probe_grants
 from stressor.controller.state import Stage
 from stressor.lab.simulation.cluster import InvariantViolation, SimCluster, SimFault
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
-from stressor.model import ProbeVerb, ProbeWindow
+from stressor.model import Objective, ProbeVerb, ProbeWindow
 
 CPU = make_step(phase="cpu", kind="cpu", cool_down_s=2.0)
 DISK = make_step(1, phase="disk", kind="disk", cool_down_s=2.0)
@@ -74,3 +74,16 @@ def test_simulator_detects_a_probe_that_outlives_its_controller_or_the_run(monke
     monkeypatch.setattr(probe_grants, name, value)
     with pytest.raises(InvariantViolation, match=rf"a probe request .*\({invariant}\)"):
         SimCluster(1, random.Random(1), faults={SimFault.OPERATOR_STOPS: 6.0}).run()
+
+
+@pytest.mark.parametrize("is_probe_alive", [True, False])
+def test_last_cool_down_waits_a_limited_time_for_the_last_seconds_of_the_hold(is_probe_alive):
+    def report_second(to_s):
+        run.send_events(ev.ProbeMeasured(run.at_s, (ProbeWindow("cp", ProbeVerb.GET, to_s - 1, to_s, (), 1),)))
+
+    run = ControllerScenario(make_plan(CPU, probe_rate_per_s=10.0, objectives={"cpu": Objective(5.0)}))
+    report_second(run.advance_to_loading().at_s - 5.0)
+    assert run.report_finished().report_proofs().run_healthy(7.0).is_at(Stage.COOLING)
+    if is_probe_alive:
+        report_second(run.at_s - 5.0)
+    assert run.run_healthy(0.5 if is_probe_alive else 3.5).is_at(Stage.CLEANING)

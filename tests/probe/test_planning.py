@@ -14,7 +14,7 @@ from stressor.journal.records import JournalRecord
 from stressor.journal.writer import encode_value
 from stressor.kube.transport import KubeRequest
 from stressor.manifests.rbac import ExtraPermissions, RbacProfile, build_rbac_manifests
-from stressor.model import Host, Inventory, Phase, Plan, ProbeVerb, Role, Route, Suite
+from stressor.model import Host, Inventory, Objective, Phase, Plan, ProbeVerb, Role, Route, Suite
 from stressor.plan.overview import render_risks
 from stressor.plan.phase_file import load_suite
 from stressor.plan.service import make_plan
@@ -111,5 +111,21 @@ def test_current_role_allows_the_probes_requests_and_no_other_config_map(verb):
             derive_access_attributes(KubeRequest(request.method, request.path))
         )
 
-    assert is_allowed(spec.get_object_name(spec.MAX_SERVERS - 1))
+    assert all(map(is_allowed, spec.list_object_names(spec.MAX_SERVERS - 1)))
     assert is_allowed("coredns") == (verb is ProbeVerb.LIST)
+
+
+@pytest.mark.parametrize("is_limited", [True, False])
+def test_role_with_one_config_map_per_server_keeps_the_probe_with_a_note(is_limited):
+    older_role = list(yaml.safe_load_all((Path(__file__).parents[1] / "compat/fcc26c1/rbac-run.yaml").read_text()))
+    kube = FakeKube(RbacApi(older_role if is_limited else CURRENT_ROLE, "stressor-run"))
+    findings = ClusterChecker(INVENTORY, build_plan(), lambda name: name == "rbac").check_cluster(kube)
+    assert ((CheckLevel.WARN, "probe-limited") in [(item.level, item.code) for item in findings]) == is_limited
+    plan = adapt_probe(build_plan(), INVENTORY, kube, {})
+    assert (plan.probe_write_phases, plan.probe_has_one_object) == (("cpu",), is_limited)
+    assert ("stressor manifests rbac" in render_probe_row(plan)) == is_limited
+
+
+def test_plan_warns_if_writes_within_the_objective_can_fill_the_cap():
+    assert "about 0.4 s (timeout 1 s)" in render_probe_row(build_plan(rate_per_s=50.0))
+    assert "about 2 s (timeout 5 s)" in render_probe_row(replace(build_plan(), objectives={"cpu": Objective(5.0)}))

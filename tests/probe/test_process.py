@@ -14,7 +14,7 @@ import pytest
 
 from stressor.kube.connection import ApiServerCredentials
 from stressor.kube.credentials import RefreshingSource
-from stressor.kube.model import Credential
+from stressor.kube.model import Credential, CredentialError
 from stressor.probe.engine import read_boot_time_s
 from stressor.probe.messages import ProbeRoute
 from stressor.probe.process import ProbeProcess
@@ -101,9 +101,44 @@ def test_i3_rejected_token_is_replaced_and_no_grant_revives_a_stopped_probe(tmp_
             probe.wait_until_ready()
             probe.grant(read_boot_time_s() + 60.0, may_write=True)
             wait_until(lambda: any(request.authorization == "Bearer new" for request in api.requests))
+            wait_until(lambda: problems)
             probe.stop()
             stopped_s = read_boot_time_s()
             probe.grant(stopped_s + 60.0, may_write=True)
             time.sleep(2 * ARRIVAL_S)
     assert api.requests[-1].at_s < stopped_s + ARRIVAL_S
-    assert [problem.endswith("returned HTTP 401") for problem in problems] == [True]
+    assert [problem.endswith("cp: HTTP 401") for problem in problems] == [True]
+
+
+def test_stalled_probe_reports_skipped_requests_and_no_miss(tmp_path):
+    api, windows, problems = RecordingServer(lambda _: time.sleep(0.4) or 200), [], []
+    source = RefreshingSource("plugin", lambda _: Credential("Bearer t"))
+    credentials = ApiServerCredentials(source, GOOD.certificate, "localhost")
+    with serve_tls(GOOD, tmp_path, api.serve) as url:
+        route = ProbeRoute("cp", url)
+        with closing(ProbeProcess([route], credentials, "ns", 10.0, windows.extend, problems.append)) as probe:
+            probe.wait_until_ready()
+            probe.grant(read_boot_time_s() + 60.0, may_write=True)
+            wait_until(lambda: len(api.requests) > 5)
+            os.kill(probe.pid, signal.SIGSTOP)
+            time.sleep(2.5)
+            os.kill(probe.pid, signal.SIGCONT)
+            resumed_s = read_boot_time_s()
+            wait_until(lambda: any(window.counts and window.from_s > resumed_s for window in windows))
+    assert sum(window.skipped for window in windows) >= 18
+    assert (sum(window.timeouts + window.errors for window in windows), problems) == (0, [])
+
+
+def test_credential_that_cannot_be_renewed_gives_a_note(tmp_path):
+    class ExpiringSource:
+        def get_credential(self, wait_s):
+            if not wait_s:
+                raise CredentialError("the plugin failed")
+            return Credential("Bearer t")
+
+    credentials, problems = ApiServerCredentials(ExpiringSource(), GOOD.certificate, "localhost"), []
+    with serve_tls(GOOD, tmp_path, RecordingServer().serve) as url:
+        route = ProbeRoute("cp", url)
+        with closing(ProbeProcess([route], credentials, "ns", 10.0, lambda _: None, problems.append)):
+            wait_until(lambda: problems)
+    assert problems == ["its credential expired, so its requests will fail: the plugin failed; log in again"]

@@ -1,6 +1,8 @@
 """The probe on each way to an API server."""
 
-from contextlib import closing
+import os
+import signal
+from contextlib import closing, suppress
 from types import SimpleNamespace
 
 import pytest
@@ -77,3 +79,22 @@ def test_probe_measures_through_an_ssh_tunnel(tmp_path, transport):
         wait_until(lambda: not any(thread.is_alive() for thread in api.connections))
     assert problems == []
     assert len(api.connections) < len(api.requests)
+
+
+@pytest.mark.ssh
+@pytest.mark.parametrize("transport", [Transport.PARAMIKO, Transport.OPENSSH])
+def test_probe_logs_in_again_after_its_tunnel_broke(tmp_path, transport):
+    api, windows = RecordingServer(), []
+    with serve_tls(GOOD, tmp_path, api.serve) as url, running_sshd(tmp_path) as sshd:
+        route = ProbeRoute("cp", url, None, sshd.host(transport), "127.0.0.1")
+        credentials = load_credentials(login(GOOD, server=url))
+        with closing(ProbeProcess([route], credentials, "ns", 10.0, windows.extend, print)) as probe:
+            probe.wait_until_ready()
+            probe.grant(read_boot_time_s() + 60.0, may_write=True)
+            wait_until(lambda: api.requests)
+            for session in sshd.list_sessions():
+                with suppress(ProcessLookupError):
+                    os.kill(session.pid, signal.SIGKILL)
+            broken_s = read_boot_time_s()
+            wait_until(lambda: any(window.counts and window.from_s > broken_s + 1.0 for window in windows))
+    assert any(window.first_error for window in windows)

@@ -1,6 +1,7 @@
 """How the probe accounts for results, and how they are read back from a journal."""
 
 import json
+from dataclasses import replace
 
 import pytest
 
@@ -9,7 +10,8 @@ from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord
 from stressor.journal.writer import encode_value
 from stressor.model import ProbeVerb, ProbeWindow
-from stressor.probe.windows import WindowRecorder
+from stressor.probe.error_text import describe_http_error
+from stressor.probe.windows import RequestResult, TimedRequest, WindowRecorder
 from stressor.report.probe_windows import add_probe_evidence, read_probe_windows
 from stressor.stats.latency import count_by_bucket
 from stressor.workloads.base.analysis import PhaseEvidence, TimeWindow
@@ -20,28 +22,63 @@ WINDOW = ProbeWindow("cp", WRITE, 5.0, 6.0, count_by_bucket([0.01]), 1, 1)
 
 
 def test_complete_second_is_reported_at_its_end():
-    recorder = WindowRecorder(1.0)
-    for latency_s, is_error in ((0.01, False), (0.001, True), (float("inf"), False)):
-        recorder.record_due("cp", WRITE, 5.5)
-        recorder.record_result("cp", WRITE, 5.5, latency_s, is_error=is_error)
+    recorder = WindowRecorder(0.3)
+    for result in (RequestResult(5.51, 5.5), RequestResult(5.51, error="HTTP 500"), RequestResult(5.9)):
+        recorder.record_request(TimedRequest("cp", WRITE, 5.5, 5.5, result))
+    recorder.record_request(TimedRequest("cp", WRITE, 5.5, is_skipped=True))
     assert recorder.take_finished(5.99) == ()
-    assert recorder.take_finished(6.0) == (WINDOW,)
+    assert recorder.take_finished(6.0) == (replace(WINDOW, skipped=1, first_error="HTTP 500"),)
 
 
 def test_i4_pending_request_becomes_a_timeout_and_its_late_result_is_not_counted_again():
-    recorder = WindowRecorder(1.0)
-    recorder.record_due("cp", WRITE, 5.9)
-    assert recorder.take_finished(6.99) == ()
-    assert recorder.take_finished(7.0) == (ProbeWindow("cp", WRITE, 5.0, 6.0, (), timeouts=1),)
-    recorder.record_result("cp", WRITE, 5.9, 1.5, is_error=False)
+    recorder, request = WindowRecorder(1.0), TimedRequest("cp", WRITE, 5.9, 5.9)
+    recorder.record_request(request)
+    assert recorder.take_finished(7.24) == ()
+    expected = ProbeWindow("cp", WRITE, 5.0, 6.0, (), timeouts=1, first_error="timeout: no response within 1 s")
+    assert recorder.take_finished(7.25) == (expected,)
+    request.result = RequestResult(7.4, 5.9)
     assert recorder.take_finished(99.0) == ()
 
 
 def test_request_that_loses_its_grant_is_no_timeout():
     recorder = WindowRecorder(1.0)
-    recorder.record_due("cp", WRITE, 5.9)
-    recorder.cancel_request("cp", WRITE, 5.9)
-    assert recorder.take_finished(7.0) == ()
+    recorder.record_request(TimedRequest("cp", WRITE, 5.9, is_cancelled=True))
+    assert recorder.take_finished(9.0) == ()
+
+
+@pytest.mark.parametrize(
+    ("result", "stall", "expected"),
+    [
+        pytest.param(RequestResult(6.1, 5.2), None, "skipped", id="slow only because it was sent late"),
+        pytest.param(RequestResult(5.15, 5.1), None, "skipped", id="the same for a lower objective"),
+        pytest.param(RequestResult(5.5, 5.1), None, "counts", id="a delay that changes nothing"),
+        pytest.param(RequestResult(6.2, 5.1), None, "timeouts", id="slow even without the delay"),
+        pytest.param(RequestResult(7.0, 5.0), (5.1, 7.0), "skipped", id="read after a stall"),
+        pytest.param(RequestResult(7.0), (5.1, 7.0), "skipped", id="given up after a stall"),
+        pytest.param(RequestResult(6.25), (5.1, 5.9), "timeouts", id="no response long after a stall"),
+        pytest.param(RequestResult(7.0, error="HTTP 500"), (5.1, 7.0), "errors", id="an error during a stall"),
+    ],
+)
+def test_delay_of_the_probe_neither_creates_a_miss_nor_hides_a_proven_one(result, stall, expected):
+    recorder = WindowRecorder(1.0, (0.1,))
+    recorder.record_request(TimedRequest("cp", WRITE, 5.0, 5.0, result))
+    if stall:
+        recorder.record_stall(*stall)
+    (window,) = recorder.take_finished(7.0)
+    assert [name for name in ("counts", "timeouts", "errors", "skipped") if getattr(window, name)] == [expected]
+
+
+@pytest.mark.parametrize(
+    ("body", "expected"),
+    [
+        (rb'{"message": "denied\n\u001b[2J\ud800 by x"}', "HTTP 500: denied [2J by x"),
+        (b"upstream closed\r\n", "HTTP 500: upstream closed"),
+        (b"{}", "HTTP 500"),
+        pytest.param(b"[" * 100_000, f"HTTP 500: {'[' * 147}...", id="long"),
+    ],
+)
+def test_error_is_one_short_printable_line(body, expected):
+    assert describe_http_error(500, body) == expected
 
 
 def build_journal(**changes: object) -> Journal:

@@ -29,6 +29,7 @@ GENERATOR_CORES = 2
 STARTUP_ALLOWANCE_S = 30.0
 
 # Constant: all values arrive as arguments. The token goes through a pipe, so that no command line shows it.
+# For the label selector, see `probe.spec.EXTRA_OBJECT_LABEL`.
 _SCRIPT = """\
 set -eu
 lists=$1 servers=$2 buckets=$3 cores=$4
@@ -39,7 +40,7 @@ path=/api/v1/namespaces/$(cat $account/namespace)/configmaps
 set -f
 for number in $(seq 100); do
     suffix=/kube-root-ca.crt
-    [ $((number * lists % 100)) -ge "$lists" ] || suffix='?limit=500'
+    [ $((number * lists % 100)) -ge "$lists" ] || suffix='?limit=500&labelSelector=%21stressor.dev%2Fprobe-extra'
     for server in $servers; do
         printf 'GET %s\\nAuthorization: Bearer %s\\nUser-Agent: stressor\\n\\n' "$server$path$suffix" "$token"
     done

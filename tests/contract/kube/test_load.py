@@ -60,7 +60,7 @@ def test_requests_share_a_connection_and_carry_credentials(tmp_path: Path) -> No
     (requests,) = connections
     path = b"/api/v1/namespaces/stressor-r1/configmaps"
     assert [item.splitlines()[0] for item in requests] == [
-        b"GET %b?limit=500 HTTP/1.1" % path,
+        b"GET %b?limit=500&labelSelector=%%21stressor.dev%%2Fprobe-extra HTTP/1.1" % path,
         b"GET %b?watch=1&resourceVersion=0&timeoutSeconds=1 HTTP/1.1" % path,
         b"POST %b HTTP/1.1" % path,
         b"DELETE %b/one HTTP/1.1" % path,
