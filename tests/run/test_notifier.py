@@ -2,6 +2,7 @@
 
 import io
 import json
+import shlex
 import time
 from types import SimpleNamespace
 
@@ -15,6 +16,7 @@ from stressor.lab.simulation.scenarios import ControllerScenario, make_plan
 from stressor.nightly.cli import nightly_command
 from stressor.notify import resend, sender
 from stressor.report.model import RecoveryFact
+from stressor.report.resume_command import build_resume_command
 from stressor.run import cli, service
 from stressor.run import notifier as run_notifier
 from stressor.run.detach import rebuild_arguments
@@ -96,6 +98,13 @@ def test_option_reaches_a_detached_run_but_not_the_child_of_nightly():
     context = cli.run.make_context("run", ["smoke", "-d", "--notify", "n.yaml"])
     assert "--notify=n.yaml" in rebuild_arguments(context, without=("detach",))
     assert nightly_command.make_context("nightly", ["smoke", "--notify", "n.yaml"]).params["run_args"] == ("smoke",)
+
+
+def test_resume_command_of_a_detached_run_is_valid_and_keeps_the_option():
+    context = cli.run.make_context("run", ["soak", "-d", "--notify", "n.yaml"])
+    argv = ("stressor", "run", *rebuild_arguments(context, without=("detach", "output")))
+    params = cli.run.make_context("run", shlex.split(build_resume_command("r1", "soak", argv))[2:]).params
+    assert (params["resume"], params["notify"]) == ("r1", "n.yaml")
 
 
 def test_broken_connection_is_retried(hook, monkeypatch):
