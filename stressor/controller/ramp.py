@@ -29,7 +29,7 @@ _SEARCH_ENDS = (RampStopReason.BRACKETED, RampStopReason.CEILING, RampStopReason
 class Trial:
     """One step at the level with index `level`.
 
-    `invalid`: why the step says nothing about its level. `overload`: how the load failed, or which of its metrics
+    `invalid`: why the step says nothing about its level. `overload`: how the load or the API failed, or which metric
     exceeded a limit. `near_gate`: the limit that it came near to. Each is empty if it does not apply. `slowdown`
     compares this step with the baseline, and `pooled` all valid steps at its level so far.
     """

@@ -55,9 +55,14 @@ def watch_load(state: RunState) -> RunState:
         return state
     step, old = state.step, state.search
     is_pending = step.phase in state.plan.ramps or step.is_spare or any(s.is_spare for s in state.upcoming_steps)
+    trials = old.trials if step.is_spare else ()
+    if trials and old.outages.outage:
+        # The analyses also count an outage late in the cool-down, after the step was evaluated.
+        trials = (*trials[:-1], replace(trials[-1], invalid="", overload=old.outages.outage))
     search = SearchState(
         baseline=old.baseline,
-        trials=old.trials if step.is_spare else (),
+        outages=old.outages.begin_step(state.stage_since_s),
+        trials=trials,
         level=old.level,
         is_pending=is_pending,
         idle_values=old.idle_values,
@@ -113,6 +118,9 @@ def _decide_next_step(state: RunState, recent: Slowdown | None, at_s: float) -> 
     ramp = state.plan.ramps.get(state.step.phase)
     may_wait = at_s - state.stage_since_s < RECOVERY_LIMIT_S
     still_high = recent.describe() if recent is not None and recent.is_high else ""
+    if not still_high and state.search.outages.is_failing(state.plan.get_objective(state.step.phase)):
+        # The next load must not start into an outage, for which its level would then be blamed.
+        still_high = "all writes or all reads to an API server still fail or are too slow"
     if ramp is not None and still_high and may_wait:
         extension = fx.ExtendIdle(state.step.phase, "cool-down", RECOVERY_LIMIT_S, still_high)
         return _announce_extension(state, extension) if _has_planned_time_passed(state, at_s) else (state, ())

@@ -28,7 +28,7 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
     search = state.search
     match event:
         case ev.ProbeMeasured():
-            search = _record_probe_windows(search, event)
+            search = _record_probe_windows(state, event)
         case ev.SampleTaken():
             search = _record_sample(state, event.sample)
         case ev.GuardArmed() if state.stage is Stage.BASELINE and math.isinf(search.idle.from_s):
@@ -42,12 +42,14 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
     return state if search is state.search else replace(state, search=search)
 
 
-def _record_probe_windows(search: SearchState, event: ev.ProbeMeasured) -> SearchState:
+def _record_probe_windows(state: RunState, event: ev.ProbeMeasured) -> SearchState:
+    search = state.search
     return replace(
         search,
         baseline=search.baseline.add_probe_windows(event.windows),
         hold=search.hold.add_probe_windows(event.windows),
         idle=search.idle.add_probe_windows(event.windows),
+        outages=search.outages.add_windows(event.windows, state.plan.get_objective(state.step.phase)),
         probe_until_s={**search.probe_until_s, **{window.server: window.to_s for window in event.windows}},
     )
 
@@ -93,6 +95,9 @@ def evaluate_step(state: RunState, limits: Mapping[str, float]) -> Trial:
     search = state.search
     latencies = search.hold.drop_sparse_probe_series()
     trial = Trial(search.level, latencies, near_gate=search.near_gate)
+    # An outage may itself change the leader or lose the load's result. It comes first, so it is never repeated.
+    if search.outages.outage:
+        return replace(trial, overload=search.outages.outage)
     # An invalid step is repeated, which a level that ran out of memory must never be.
     is_out_of_memory = any(map(_is_out_of_memory, state.finished))
     if search.has_leader_changed and not is_out_of_memory:

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from stressor.controller.gate_margin import IdleValues, MarginMonitor
 from stressor.controller.latency_log import MAX_DELAY_S, LatencyLog
+from stressor.controller.outage_log import OutageLog
 from stressor.controller.persistent import MonitorSet, PersistentMap
 from stressor.controller.ramp import Trial
 from stressor.model import DEFAULT_OBJECTIVE, Plan
@@ -35,6 +36,7 @@ class SearchState:
     baseline: LatencyLog = field(default_factory=LatencyLog)
     hold: LatencyLog = field(default_factory=LatencyLog)
     idle: LatencyLog = field(default_factory=LatencyLog)
+    outages: OutageLog = field(default_factory=OutageLog)
     trials: tuple[Trial, ...] = ()
     level: int = 0
     is_pending: bool = False

@@ -307,6 +307,10 @@ def _iter_sustained_loads(report: RunReport) -> Iterator[SustainedLoad]:
 
 
 def _iter_amounts(phase: PhaseResult, steps: Sequence[StepFact]) -> Iterator[_AmountAndReason]:
+    has_only_upper_bound = phase.capacity is not None and phase.capacity.carried is None
+    if phase.verdict is Verdict.PASS and phase.kind == MEMORY and has_only_upper_bound:
+        yield None, "it sustained none of its levels"
+        return
     if phase.verdict is Verdict.PASS:
         yield _get_sustained_cores(phase) if phase.kind == CPU else _get_sustained_bytes(steps)
         return

@@ -1,5 +1,6 @@
 """Evaluate an API load phase: failed requests, server-side latency, and API Priority and Fairness."""
 
+import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -38,6 +39,7 @@ from stressor.workloads.base.probe_latency import (
     report_long_round_trip,
 )
 from stressor.workloads.base.readiness import evaluate_readiness
+from stressor.workloads.base.requests import describe_outage
 
 WRITE_LIMIT_S = 1.0
 """The p99 limit for single-object writes: the Kubernetes API call latency SLO (sig-scalability). The SLO for lists is
@@ -90,7 +92,12 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
     ]
     valid_steps = [entry for entry in steps if not invalid[entry.step.index]]
     ready = evaluate_readiness(phase)
-    bounds = capacity.find_capacity_range(list_probed_servers(phase), _list_levels(phase, valid_steps))
+    # An outage makes a rate bad even if it also made the step invalid.
+    outage_steps = [entry for entry in steps if describe_outage(phase, entry.step)]
+    outage_rate_per_s = min((entry.rate_per_s for entry in outage_steps), default=math.inf)
+    below_outage = [entry for entry in valid_steps if entry.rate_per_s < outage_rate_per_s]
+    decided_steps = [entry for entry in steps if entry in valid_steps or entry in outage_steps]
+    bounds = capacity.find_capacity_range(list_probed_servers(phase), _list_levels(phase, decided_steps))
     failures = tuple(_report_failures(phase, steps, bounds))
     throttling = tuple(_report_throttling(valid_steps))
     per_server_steps = [entry for entry in valid_steps if not entry.via_endpoint]
@@ -104,7 +111,7 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
         verdict=merge_verdicts(verdicts),
         measured=f"{capacity.format_capacity_range(bounds, _format_rate)} {scope}"
         if phase.ramp and is_known
-        else _summarize_best_rate([entry for entry in valid_steps if not _describe_overload(phase, entry)]),
+        else _summarize_best_rate([entry for entry in below_outage if not _describe_overload(phase, entry)]),
         limit=f"no errors, write p99 under {WRITE_LIMIT_S:g} s, API ready",
         bottleneck="flow control" if throttling else "",
         confidence=f"{len(valid_steps)} of {len(phase.steps)} steps valid",
@@ -137,10 +144,12 @@ def _format_rate(rate_per_s: float) -> str:
     return f"{rate_per_s:.0f} requests/s"
 
 
-def _list_levels(phase: PhaseEvidence, valid_steps: Sequence[ApiStep]) -> Iterator[LoadLevel]:
+def _list_levels(phase: PhaseEvidence, steps: Sequence[ApiStep]) -> Iterator[LoadLevel]:
     groups = defaultdict[int, list[ApiStep]](list)
-    for entry in valid_steps:
-        groups[entry.reached_rate_per_s].append(entry)
+    for entry in steps:
+        # The rate that an invalid step reached is unknown.
+        is_valid = not find_invalid_reasons(phase, entry.step, guard_visible=False)
+        groups[entry.reached_rate_per_s if is_valid else entry.rate_per_s].append(entry)
     for rate_per_s, group in sorted(groups.items()):
         failure = next((text for entry in group for text in _describe_overload(phase, entry)), "")
         yield LoadLevel(rate_per_s, tuple(entry.step.held for entry in group if entry.step.held), failure)
@@ -149,7 +158,9 @@ def _list_levels(phase: PhaseEvidence, valid_steps: Sequence[ApiStep]) -> Iterat
 def _describe_overload(phase: PhaseEvidence, api_step: ApiStep) -> tuple[str, ...]:
     """Return why the step's rate was not carried. A search tolerates errors up to its limit."""
     max_error_ratio = phase.ramp.limits.get(rates.FAILED_RATIO_METRIC, 0.0) if phase.ramp else 0.0
-    return (*_describe_failures(api_step, max_error_ratio), *rates.describe_server_shortfalls(api_step.step))
+    reasons = (*_describe_failures(api_step, max_error_ratio), *rates.describe_server_shortfalls(api_step.step))
+    outage = describe_outage(phase, api_step.step)
+    return (outage, *reasons) if outage else reasons
 
 
 def _find_gaps(phase: PhaseEvidence, per_server_steps: Sequence[ApiStep], bounds: CapacityRange) -> Iterator[str]:

@@ -23,6 +23,7 @@ from stressor.workloads.base.analysis import (
 )
 from stressor.workloads.base.probe_latency import list_probed_servers
 from stressor.workloads.base.readiness import evaluate_readiness
+from stressor.workloads.base.requests import describe_outage
 from stressor.workloads.base.spec import Params
 
 MAX_FAILED_RATIO = 0.01
@@ -90,7 +91,7 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     invalid = {step.index: find_invalid_reasons(phase, step) or _describe_short_overlap(step) for step in phase.steps}
     steps = [StepTotals(step) for step in phase.steps if not invalid[step.index]]
     ready = evaluate_readiness(phase)
-    bounds = capacity.find_capacity_range(list_probed_servers(phase), _list_levels(steps))
+    bounds = capacity.find_capacity_range(list_probed_servers(phase), _list_levels(phase, steps))
     findings = tuple(finding for totals in steps for finding in _report_step(totals))
     validity = Verdict.PASS if steps and len(steps) == len(phase.steps) else Verdict.UNKNOWN
     return PhaseResult(
@@ -120,15 +121,22 @@ def _describe_short_overlap(step: StepEvidence) -> tuple[str, ...]:
     return (f"the pods sent together for only {overlap_s:.0f} s of {hold_s:.0f} s",)
 
 
-def _list_levels(steps: Iterable[StepTotals]) -> Iterator[capacity.LoadLevel]:
+def _list_levels(phase: PhaseEvidence, steps: Iterable[StepTotals]) -> Iterator[capacity.LoadLevel]:
     """Yield the levels by planned rate. One that fell short counts at the rate that it reached."""
     groups = defaultdict[int, list[StepTotals]](list)
     for totals in steps:
         groups[totals.planned_per_s].append(totals)
+    # An outage makes a rate bad even if it also made the step invalid.
+    outages: dict[int, str] = {}
+    for step in phase.steps:
+        if outage := describe_outage(phase, step):
+            outages.setdefault(StepTotals(step).planned_per_s, outage)
     highest_per_s = 0
-    for planned_per_s, group in sorted(groups.items()):
-        rate_per_s = min(round(totals.offered_per_s) if totals.is_short else planned_per_s for totals in group)
+    for planned_per_s in sorted({*groups, *outages}):
+        group = groups[planned_per_s]
+        rate_per_s = min((round(totals.offered_per_s) for totals in group if totals.is_short), default=planned_per_s)
         failure = next(filter(None, (_describe_errors(totals) or _describe_waiting(totals) for totals in group)), "")
+        failure = outages.get(planned_per_s, failure)
         if failure and rate_per_s <= highest_per_s:
             # The servers collapsed below an earlier level, so only the planned rate is known to be too high.
             rate_per_s = planned_per_s

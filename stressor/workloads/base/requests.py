@@ -114,6 +114,14 @@ def describe_outage(phase: PhaseEvidence, step: StepEvidence) -> str:
     return _describe_longest(outages) if outages else ""
 
 
+def describe_first_outage(phase: PhaseEvidence, steps: Sequence[StepEvidence]) -> str:
+    """Describe the outage of the first of the steps that had one, or return ""."""
+    for step in steps:
+        if outage := describe_outage(phase, step):
+            return outage
+    return ""
+
+
 def _describe_longest(outages: Sequence[MissPeriod]) -> str:
     longest = max(outages, key=lambda period: period.outage_s)
     together = []

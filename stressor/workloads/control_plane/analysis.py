@@ -18,6 +18,7 @@ from stressor.workloads.base.analysis import (
     sort_findings,
 )
 from stressor.workloads.base.readiness import ApiReadiness, evaluate_readiness
+from stressor.workloads.base.requests import describe_first_outage
 from stressor.workloads.control_plane.spec import (
     MAX_WRITE_LATENCY_S,
     MIN_THROUGHPUT_RATIO,
@@ -166,7 +167,7 @@ def evaluate_control_plane_phase(phase: PhaseEvidence) -> PhaseResult:
         measurements=(*_measure_writes(valid_steps), *measure_db_growth(phase), *ready.measurements),
         reasons=(*format_step_reasons(invalid), *ready.reasons),
         findings=sort_findings((*stalled, *_collect_findings(phase, valid_steps, ready.findings))),
-        capacity=_find_capacity(perfs),
+        capacity=None if describe_first_outage(phase, phase.steps) else _find_capacity(perfs),
     )
 
 

@@ -29,6 +29,7 @@ from stressor.workloads.base.analysis import (
 )
 from stressor.workloads.base.capacity import describe_node_scope
 from stressor.workloads.base.probe_latency import ProbedServer, list_probed_servers
+from stressor.workloads.base.requests import describe_first_outage
 from stressor.workloads.cpu import knee, leader_effect, placement
 from stressor.workloads.cpu.cores import BusyCores, find_ramp_invalid_reasons, format_cores, measure_busy_cores
 
@@ -103,6 +104,9 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
     server, outcome = _combine_outcomes(
         {name: _restate_in_achieved_cores(entry, achieved) for name, entry in outcomes.items()}
     )
+    if outage := describe_first_outage(phase, phase.steps):
+        # The probe has too little data for a comparison, but /readyz can stay fast while every write fails.
+        outcome = InconclusiveRamp((outage,), None)
     recoveries = api_latency.evaluate_recoveries(phase)
     unrecovered = tuple(api_latency.describe_unrecovered_servers(recoveries))
     invalid = (

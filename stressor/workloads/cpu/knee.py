@@ -17,6 +17,7 @@ from stressor.workloads.base.probe_latency import (
     measure_slowest_median,
     report_long_round_trip,
 )
+from stressor.workloads.base.requests import describe_first_outage
 from stressor.workloads.cpu.cores import find_ramp_invalid_reasons, format_cores, measure_busy_cores
 
 KNEE_CORES = "knee_cores"
@@ -27,7 +28,7 @@ def evaluate_probed_ramp(phase: PhaseEvidence, servers: Sequence[ProbedServer]) 
     """PASS if the capacity has a lower or an upper bound, and nothing but the load explains it."""
     invalid = {step.index: find_ramp_invalid_reasons(phase, step) for step in phase.steps}
     steps_by_cores = _group_valid_steps(phase, invalid)
-    bounds = capacity.find_capacity_range(servers, map(_build_level, steps_by_cores.values()))
+    bounds = capacity.find_capacity_range(servers, _list_levels(phase, steps_by_cores))
     recoveries = api_latency.evaluate_recoveries(phase)
     estimate = capacity.estimate_knee(bounds)
     doubts = (*_find_gaps(phase, bounds, estimate, invalid), *_find_other_cause(bounds, estimate, recoveries))
@@ -61,7 +62,7 @@ def evaluate_probed_ramp(phase: PhaseEvidence, servers: Sequence[ProbedServer]) 
 def find_single_load_capacity(phase: PhaseEvidence, servers: Sequence[ProbedServer]) -> Capacity | None:
     """Return one bound from a phase with a single load, if the probe decides it."""
     invalid = {step.index: find_ramp_invalid_reasons(phase, step) for step in phase.steps}
-    levels = map(_build_level, _group_valid_steps(phase, invalid).values())
+    levels = _list_levels(phase, _group_valid_steps(phase, invalid))
     return _build_capacity(phase, capacity.find_capacity_range(servers, levels)) if servers else None
 
 
@@ -79,9 +80,22 @@ def _group_valid_steps(phase: PhaseEvidence, invalid: Mapping[int, Sequence[str]
     return dict(sorted(groups.items()))
 
 
-def _build_level(steps: Sequence[StepEvidence]) -> LoadLevel:
+def _list_levels(phase: PhaseEvidence, valid_by_cores: Mapping[float, Sequence[StepEvidence]]) -> Iterator[LoadLevel]:
+    """Yield the levels in ascending order. An outage makes a level bad even if it also made the step invalid."""
+    all_by_cores = defaultdict[float, list[StepEvidence]](list)
+    for step in phase.steps:
+        all_by_cores[measure_busy_cores(step).requested].append(step)
+    for cores, steps in sorted(all_by_cores.items()):
+        outage = describe_first_outage(phase, steps)
+        if cores in valid_by_cores:
+            yield _build_level(valid_by_cores[cores], outage)
+        elif outage:
+            yield LoadLevel(cores, (), outage)
+
+
+def _build_level(steps: Sequence[StepEvidence], outage: str) -> LoadLevel:
     cores = [busy.requested if busy.achieved is None else busy.achieved for busy in map(measure_busy_cores, steps)]
-    return LoadLevel(fmean(cores), tuple(step.held for step in steps if step.held is not None))
+    return LoadLevel(fmean(cores), tuple(step.held for step in steps if step.held is not None), outage)
 
 
 def _find_gaps(
@@ -96,7 +110,7 @@ def _find_gaps(
     if not bounds.is_known:
         yield from capacity.describe_undecided_levels(bounds.results, format_cores)
         yield "no load level could be decided"
-    elif invalid[highest.index]:
+    elif invalid[highest.index] and bounds.exceeded is None:
         yield "no knee was seen, but the highest load has no valid step"
 
 
@@ -113,6 +127,8 @@ def _find_other_cause(
 
 
 def _summarize_ramp(bounds: CapacityRange, knee: KneeEstimate | None) -> str:
+    if knee is None and bounds.exceeded is not None:
+        return f"knee: none before an API outage; {capacity.format_capacity_range(bounds, format_cores)}"
     if knee is None:
         return f"no knee up to {format_cores(bounds.carried.level.load if bounds.carried else 0.0)}"
     summary = f"knee at {format_number(knee.load, 2)} cores"

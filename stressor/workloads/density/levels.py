@@ -12,6 +12,7 @@ from stressor.model import Verdict
 from stressor.stats.sequential import LatencyDecision
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, get_number
 from stressor.workloads.base.probe_latency import list_probed_servers
+from stressor.workloads.base.requests import describe_first_outage
 from stressor.workloads.density import spec
 from stressor.workloads.density.burst import (
     ADVICE,
@@ -74,7 +75,10 @@ def _evaluate_level(phase: PhaseEvidence, pods: int, candidates: Sequence[Burst]
     startup = _evaluate_startup(phase, bursts[0], watched, pull)
     is_carried: bool | None = None
     limited_by = _describe_missing_pods(steps, expected)
-    if bursts[0].invalid_reasons:
+    # An outage makes a level bad even if it also made the burst invalid.
+    if outage := describe_first_outage(phase, [burst.step for burst in candidates]):
+        is_carried, limited_by = False, outage
+    elif bursts[0].invalid_reasons:
         limited_by = ""
     elif limited_by:
         is_carried = False

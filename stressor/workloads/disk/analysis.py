@@ -20,6 +20,7 @@ from stressor.workloads.base.analysis import (
     format_step_reasons,
     sort_findings,
 )
+from stressor.workloads.base.requests import describe_first_outage
 from stressor.workloads.disk.spec import (
     BUSY_COMMITS_PER_S,
     ETCD_FSYNC_P99_LIMIT_S,
@@ -269,7 +270,9 @@ def evaluate_disk_phase(phase: PhaseEvidence) -> PhaseResult:
         measurements=tuple(measurement for part in parts for measurement in part.measurements),
         reasons=(*format_step_reasons(invalid), *(part.reason for part in parts if part.reason)),
         findings=sort_findings(findings),
-        capacity=None if verdict is Verdict.UNKNOWN else _find_capacity(tuple(_select_slowest(parts))),
+        capacity=None
+        if verdict is Verdict.UNKNOWN or describe_first_outage(phase, phase.steps)
+        else _find_capacity(tuple(_select_slowest(parts))),
     )
 
 

@@ -22,6 +22,7 @@ from stressor.workloads.base.analysis import (
 from stressor.workloads.base.api_latency import LatencyRecoveryState
 from stressor.workloads.base.capacity import CapacityRange, LoadLevel
 from stressor.workloads.base.probe_latency import ProbedServer, measure_slowest_median, report_long_round_trip
+from stressor.workloads.base.requests import describe_outage
 from stressor.workloads.memory import parse
 
 _SEED = 7
@@ -41,19 +42,18 @@ class MemoryLatency:
 
 
 def list_levels(phase: PhaseEvidence, valid_steps: Sequence[StepEvidence]) -> list[LoadLevel]:
-    """Group steps by size, in ascending order. A step in which memory ran out counts even if its load was killed."""
+    """Group steps by size, in ascending order. A step in which memory ran out, or the API had an outage, counts even if
+    it is invalid."""
     groups = defaultdict[float, list[StepEvidence]](list)
+    failures: dict[float, str] = {}
     for step in phase.steps:
-        if (size := parse.get_requested_bytes(step)) and (
-            step in valid_steps or parse.describe_memory_exhaustion(step)
-        ):
+        size = parse.get_requested_bytes(step)
+        failure = next(iter(parse.describe_memory_exhaustion(step)), "") or describe_outage(phase, step)
+        if size and (failure or step in valid_steps):
             groups[size].append(step)
+            failures[size] = failures.get(size) or failure
     return [
-        LoadLevel(
-            size,
-            tuple(step.held for step in steps if step.held is not None),
-            next((text for step in steps for text in parse.describe_memory_exhaustion(step)), ""),
-        )
+        LoadLevel(size, tuple(step.held for step in steps if step.held is not None), failures[size])
         for size, steps in sorted(groups.items())
     ]
 

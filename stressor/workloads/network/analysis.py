@@ -20,6 +20,7 @@ from stressor.workloads.base.analysis import (
     format_step_reasons,
     sort_findings,
 )
+from stressor.workloads.base.requests import describe_first_outage
 from stressor.workloads.network.overlay import (
     MIN_OVERLAY_RATIO,
     FabricResult,
@@ -149,7 +150,9 @@ def evaluate_network_phase(phase: PhaseEvidence) -> PhaseResult:
         measurements=tuple(_collect_measurements(results)),
         reasons=(*format_step_reasons(invalid), *(f"{c.variant.name}: {c.reason}" for c in undecided)),
         findings=sort_findings(_collect_findings(results, worst, fabric_result)),
-        capacity=None if verdict is Verdict.UNKNOWN else _find_capacity(variants),
+        capacity=None
+        if verdict is Verdict.UNKNOWN or describe_first_outage(phase, phase.steps)
+        else _find_capacity(variants),
     )
 
 
