@@ -1,19 +1,15 @@
 """Read a long journal without the packed rows that its last checkpoint summarises."""
 
 from collections.abc import Iterator
-from operator import itemgetter
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
 
 from stressor.errors import JournalError
 from stressor.journal.digest import DigestBuilder, SignalTotals
 from stressor.journal.reader import JOURNAL_SCHEMA, Journal, open_journal, parse_journal, parse_line
-from stressor.journal.records import ACK_KIND, CHECKPOINT_KIND, PACKED_KIND, PACKED_KINDS, JournalRecord
+from stressor.journal.records import CHECKPOINT_KIND, PACKED_KINDS, JournalRecord
+from stressor.journal.sections import CHECKPOINT_MARK, KIND_BYTES, PACKED_MARK
 from stressor.journal.unpacking import DAMAGE_ERRORS
-
-_KIND_BYTES = 48
-"""The writer puts a line's kind this near its start."""
-_PACKED, _CHECKPOINT = (f'"kind":"{kind}"'.encode() for kind in (PACKED_KIND, CHECKPOINT_KIND))
 
 
 class RecentJournal(NamedTuple):
@@ -48,8 +44,7 @@ def read_since_checkpoint(path: Path) -> RecentJournal | None:
 def _apply_checkpoint(builder: DigestBuilder, checkpoint: JournalRecord) -> list[SignalTotals]:
     """Add each guard's last acknowledgement, and return the totals."""
     data: Any = checkpoint.data
-    for host, at_s in sorted(dict(data["acks"]).items(), key=itemgetter(1)):
-        builder.add_record(JournalRecord(float(at_s), ACK_KIND, {"host": host}))
+    builder.add_last_acknowledgements(checkpoint)
     return [_parse_totals(*row) for row in data["signals"]]
 
 
@@ -64,10 +59,10 @@ def _skip_summarised_lines(file: BinaryIO) -> Iterator[bytes]:
     recent: list[bytes] = []
     has_checkpoint = False
     for line in file:
-        start = line[:_KIND_BYTES]
-        if _CHECKPOINT in start and line.endswith(b"\n"):
+        start = line[:KIND_BYTES]
+        if CHECKPOINT_MARK in start and line.endswith(b"\n"):
             recent, has_checkpoint = plain.copy(), True
-        elif _PACKED not in start:
+        elif PACKED_MARK not in start:
             plain.append(line)
         recent.append(line)
     return iter(recent if has_checkpoint else ())

@@ -6,12 +6,12 @@ from array import array
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import filterfalse
 from operator import itemgetter
 from typing import Any, NamedTuple
 
-from stressor.journal.records import ACK_KIND, PROBE_KIND, REPEATED_KINDS, SAMPLE_KIND, JournalRecord
-from stressor.journal.unpacking import FIRST_VALUE, Row, RowDecoder
+from stressor.journal.readings import Readings
+from stressor.journal.records import ACK_KIND, PROBE_KIND, REPEATED_KINDS, SAMPLE_KIND, SUBJECT_KEYS, JournalRecord
+from stressor.journal.unpacking import FIRST_VALUE, Row, RowDecoder, unpack_groups
 
 SeriesKey = tuple[str, str]
 """A signal and its source."""
@@ -31,24 +31,6 @@ class SignalTotals(NamedTuple):
     high: float | None
     last: float | None
     last_s: float
-
-
-class Readings(Sequence[float | None]):
-    """A series' values and arrival times, at 16 bytes each instead of 120. NaN encodes None."""
-
-    def __init__(self) -> None:
-        self.at_s, self.values = array("d"), array("d")
-
-    def __len__(self) -> int:
-        return len(self.values)
-
-    def __getitem__(self, index: int | slice) -> Any:
-        if not isinstance(index, slice):
-            return None if math.isnan(value := self.values[index]) else value
-        values = self.values[index]
-        if math.isnan(sum(values)):
-            return tuple(None if math.isnan(value) else value for value in values)
-        return tuple(values)
 
 
 @dataclass(slots=True)
@@ -72,20 +54,17 @@ class JournalDigest:
         """Summarise each series, together with the samples that `earlier` covers."""
         totals = {entry[:2]: entry for entry in earlier}
         for key, readings in self.series.items():
-            old, known = totals.get(key, SignalTotals(*key, 0, 0, None, None, None, 0.0)), readings.values
-            if math.isnan(sum(known)):
-                known = array("d", filterfalse(math.isnan, known))
-            ends = (old.low, old.high, min(known, default=None), max(known, default=None))
-            bounds = [value for value in ends if value is not None]
-            counts = old.samples + len(readings), old.unknown + len(readings) - len(known)
+            old = totals.get(key, SignalTotals(*key, 0, 0, None, None, None, 0.0))
+            bounds = [value for value in (old.low, old.high, *readings.list_extremes()) if value is not None]
+            counts = old.samples + len(readings), old.unknown + readings.count_unknown()
             low, high = min(bounds, default=None), max(bounds, default=None)
-            totals[key] = SignalTotals(*key, *counts, low, high, readings[-1], readings.at_s[-1])
+            totals[key] = SignalTotals(*key, *counts, low, high, readings.last, readings.at_s[-1])
         return list(totals.values())
 
 
 @dataclass(slots=True)
 class DigestBuilder:
-    """Takes a journal's lines in order. `add_rows` and `finish` raise DAMAGE_ERRORS."""
+    """Takes a journal's lines in order. All methods but `add_record` raise DAMAGE_ERRORS."""
 
     decoder: RowDecoder = field(default_factory=RowDecoder)
     _digest: JournalDigest = field(default_factory=JournalDigest)
@@ -119,6 +98,10 @@ class DigestBuilder:
         digest.end_s = record.t
 
     def add_rows(self, line: JournalRecord) -> None:
+        if line.data.get("first") == 0:
+            # The numbering starts again, so the waiting rows must be read by the old one.
+            self._convert_rows()
+            self._repeated_layouts.clear()
         rows, base_ms, pending = self.decoder.read_rows(line), round(line.t * 1000), self._rows
         for row in rows:
             row[1] += base_ms
@@ -132,6 +115,21 @@ class DigestBuilder:
         if self._row_count >= _BATCH_ROWS:
             self._convert_rows()
 
+    def add_summary(self, checkpoint: JournalRecord) -> None:
+        """Add a checkpoint's summary in place of the rows that it covers."""
+        self._convert_rows()
+        summary: Any = checkpoint.data["summary"]
+        for signal, source, last, rows in summary["series"]:
+            readings = self._digest.series[_to_text(signal), _to_text(source)]
+            readings.add_groups(unpack_groups(rows), None if last is None else float(last))
+        self._digest.has_probe_data |= bool(summary["probe"])
+        self.add_last_acknowledgements(checkpoint)
+
+    def add_last_acknowledgements(self, checkpoint: JournalRecord) -> None:
+        acks: Any = checkpoint.data["acks"]
+        for host, at_s in sorted(dict(acks).items(), key=itemgetter(1)):
+            self.add_record(JournalRecord(float(at_s), ACK_KIND, {"host": host}))
+
     def finish(self) -> JournalDigest:
         self._convert_rows()
         self._digest.records += self._last_acks.values()
@@ -142,7 +140,7 @@ class DigestBuilder:
         sample = record.data.get("sample")
         data = sample if isinstance(sample, dict) else {}
         readings = self._digest.series[_to_text(data.get("signal")), _to_text(data.get("source"))]
-        readings.at_s.append(record.t)
+        readings.times_s.append(record.t)
         readings.values.append(_to_value(data.get("value")))
 
     def _add_acknowledgement(self, record: JournalRecord) -> None:
@@ -152,7 +150,7 @@ class DigestBuilder:
         self._last_acks[host] = record
 
     def _add_repeated(self, record: JournalRecord) -> None:
-        subject = repr((record.kind, *map(record.data.get, ("host", "processes", "step"))))
+        subject = repr((record.kind, *map(record.data.get, SUBJECT_KEYS)))
         if subject not in self._repeats:
             self._repeats.add(subject)
             self._digest.records.append(record)
@@ -199,7 +197,7 @@ def _extend_readings(readings: Readings, parts: Sequence[tuple[Sequence[float], 
     if len(parts) > 1:
         pairs = sorted((pair for part in parts for pair in zip(*part, strict=True)), key=itemgetter(0))
         times_s, values = zip(*pairs, strict=True)
-    readings.at_s.extend(times_s)
+    readings.times_s.extend(times_s)
     is_plain = None not in values and math.isfinite(sum(values))
     readings.values.extend(array("d", values if is_plain else map(_to_value, values)))
 

@@ -2,7 +2,7 @@
 
 A line of kind PACKED_KIND has the rows of about half a second. A row is `[layout, time, ...]`, with times in whole
 milliseconds since the line's `t`. Layouts and repeated texts are numbered, and defined in the first line that uses
-them. docs/reference/cli.md describes the rows.
+them since the last checkpoint. docs/reference/cli.md describes the rows.
 """
 
 import math
@@ -20,7 +20,10 @@ from stressor.journal.records import (
     REPEATED_KINDS,
     SAMPLE_KIND,
     STEADY_AFTER_S,
+    SUBJECT_KEYS,
 )
+from stressor.journal.sections import add_summary_trailer
+from stressor.journal.summarizing import SoakHold, WindowSummary
 from stressor.journal.writer import JournalWriter, dump_line, encode_value
 from stressor.model import ProbeWindow, Sample
 
@@ -56,9 +59,16 @@ class _Totals:
 
 @dataclass(slots=True)
 class PackingJournal:
-    """Passes one thread's records to `writer`, in order. Call `flush_if_due` several times a second."""
+    """Passes one thread's records to `writer`, in order. Call `flush_if_due` several times a second.
+
+    With `hold`, each five-minute window of a soak ends in a checkpoint with its summary.
+    """
 
     writer: JournalWriter
+    hold: SoakHold | None = None
+    _summary: WindowSummary | None = field(default=None, init=False)
+    _section_lines: int = field(default=0, init=False)
+    _subjects: set[Hashable] = field(default_factory=set, init=False)
     _ids: dict[Hashable, int] = field(default_factory=dict, init=False)
     _definitions: list[object] = field(default_factory=list, init=False)
     _written_definitions: int = field(default=0, init=False)
@@ -86,43 +96,76 @@ class PackingJournal:
                 self._add_probe_window(t, window)
         elif kind == ACK_KIND and data.command != "kill":
             self._add_acknowledgement(t, data.host, data.command, data.round_trip_s)
-        elif kind in REPEATED_KINDS and t >= self._steady_from_s:
-            self._add_repeated(kind, t, wire.to_shallow_dict(data))
+        elif kind in REPEATED_KINDS:
+            self._add_recurring(kind, t, data)
         else:
-            if kind == "effect.StartLoad":
-                self._steady_from_s = t + STEADY_AFTER_S
-            if kind == ACK_KIND:
-                self._last_acks_s[data.host] = round(t, 6)
-            self.flush()
-            self.writer.append(kind, t, data)
+            self._add_plain(kind, t, data)
 
     def flush_if_due(self, now_s: float) -> None:
         self._end_scrape()
         # Ticks come every half of FLUSH_S, so this is the last one in time.
         if now_s - self._base_ms / 1000 >= FLUSH_S / 2:
             self.flush()
-        if now_s - self._checkpoint_s >= CHECKPOINT_S:
+        window_start_s = self.hold.find_window_start_s(now_s) if self.hold else None
+        if window_start_s is None:
+            self._summary = None
+        is_new_window = window_start_s is not None and self._checkpoint_s < window_start_s <= now_s
+        if is_new_window or now_s - self._checkpoint_s >= CHECKPOINT_S:
             self.flush()
-            self._checkpoint_s = now_s
-            self._write_checkpoint(_to_ms(now_s))
+            self._write_checkpoint(now_s)
+            self._start_section(now_s)
 
     def flush(self) -> None:
-        self._end_scrape()
-        if self._rows:
-            rows, self._rows = self._rows, []
-            self._write_line(PACKED_KIND, self._base_ms, {"rows": rows}, self._written_definitions)
-
-    def _write_checkpoint(self, at_ms: int) -> None:
-        signals = [[*key, *totals.to_row()] for key, totals in self._totals.items()]
-        data = {"signals": signals, "acks": self._last_acks_s}
-        self._write_line(CHECKPOINT_KIND, at_ms, data, first_definition=0)
-
-    def _write_line(self, kind: str, at_ms: int, data: Mapping[str, object], first_definition: int) -> None:
         """Definitions in a line that the writer drops are repeated in the next one."""
-        if first_definition < len(self._definitions):
-            data = {"first": first_definition, "define": self._definitions[first_definition:], **data}
-        if self.writer.append_line(dump_line({"t": at_ms / 1000, "kind": kind, "data": data})):
+        self._end_scrape()
+        if not self._rows:
+            return
+        data: dict[str, object] = {}
+        if new_definitions := self._definitions[self._written_definitions :]:
+            data = {"first": self._written_definitions, "define": new_definitions}
+        data["rows"], self._rows = self._rows, []
+        self._section_lines += 1
+        if self.writer.append_line(dump_line({"t": self._base_ms / 1000, "kind": PACKED_KIND, "data": data})):
             self._written_definitions = len(self._definitions)
+
+    def _write_checkpoint(self, now_s: float) -> None:
+        signals = [[*key, *totals.to_row()] for key, totals in self._totals.items()]
+        data: dict[str, object] = {"signals": signals, "acks": self._last_acks_s}
+        if self._summary is not None:
+            data["summary"] = self._summary.build_data()
+        line = dump_line({"t": _to_ms(now_s) / 1000, "kind": CHECKPOINT_KIND, "data": data})
+        if self._summary is not None:
+            line = add_summary_trailer(line, self._summary.step.index, self._section_lines)
+        self.writer.append_line(line)
+
+    def _start_section(self, now_s: float) -> None:
+        """Forget the definitions, so that a reader can start here, and so that they do not pile up in memory."""
+        self._ids, self._definitions = {}, []
+        self._written_definitions = self._section_lines = 0
+        self._checkpoint_s = now_s
+        self._summary = self.hold.start_summary(now_s) if self.hold else None
+
+    def _add_recurring(self, kind: str, t: float, data: object) -> None:
+        """Summaries leave these rows out, so a record that says something new is not packed."""
+        fields = wire.to_shallow_dict(data)
+        subject = (kind, *map(fields.get, SUBJECT_KEYS))
+        if t >= self._steady_from_s and subject in self._subjects:
+            self._add_repeated(kind, t, fields)
+        else:
+            self._subjects.add(subject)
+            self._add_plain(kind, t, data)
+
+    def _add_plain(self, kind: str, t: float, data: Any) -> None:
+        if kind == "effect.StartLoad":
+            self._steady_from_s = t + STEADY_AFTER_S
+            self._subjects.clear()
+            self._summary = None
+        if kind == ACK_KIND:
+            self._last_acks_s[data.host] = round(t, 6)
+        self.flush()
+        self.writer.append(kind, t, data)
+        if self.hold is not None:
+            self.hold.apply_record(kind, t, data)
 
     def _add_sample(self, t: float, sample: Sample) -> None:
         """The samples of one scrape share a row."""
@@ -147,6 +190,8 @@ class PackingJournal:
         row += (counts, details) if details else (counts,) if counts else ()
         for signal, value in zip(signals, values, strict=True):
             self._totals[signal, source].add(at_ms, value)
+        if self._summary is not None:
+            self._summary.add_scrape(at_ms, source, signals, values)
 
     def _number_text(self, text: str) -> int | str:
         if text in self._ids:
@@ -162,6 +207,8 @@ class PackingJournal:
         row += (window.timeouts, window.errors, *(number for pair in window.counts for number in pair))
         if window.skipped or window.first_error:
             row.append([window.skipped, self._number_text(window.first_error)])
+        if self._summary is not None:
+            self._summary.add_probe_window(window)
 
     def _add_acknowledgement(self, t: float, host: str, verb: str, round_trip_s: float) -> None:
         if (layout := self._ids.get((ACK_KIND, host, verb))) is None:

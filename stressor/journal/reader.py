@@ -7,18 +7,18 @@ import sys
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from itertools import islice
 from pathlib import Path
 from typing import Any, BinaryIO
 
 from stressor import wire
 from stressor.errors import JournalError
 from stressor.journal.digest import DigestBuilder, JournalDigest, digest_records
-from stressor.journal.records import CHECKPOINT_KIND, FREQUENT_KINDS, PACKED_KINDS, JournalRecord
-from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder
+from stressor.journal.records import FREQUENT_KINDS, PACKED_KINDS, JournalRecord
+from stressor.journal.sections import Section, find_sections, is_checkpoint, read_lines
+from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
 
 JOURNAL_SCHEMA, PACKED_SCHEMA = 1, 3
-"""A run's journal has PACKED_SCHEMA. Version 2 added packed rows, and 3 the probe's skipped requests and errors."""
+"""A run's journal has PACKED_SCHEMA. Version 2 added packed rows, and 3 summaries and the probe's errors."""
 MAX_IN_MEMORY_BYTES = 2**19
 """Larger journals are read from disk on demand, because unpacked records take a hundred times the file's size."""
 
@@ -89,48 +89,67 @@ class Journal:
             return (record for record in self.digest.records if record.kind in kinds)
         return self.records.read_records(kinds)
 
+    def read_summarized(self, kinds: Collection[str]) -> Iterator[JournalRecord]:
+        """Like `filter_records`, with a long soak's summaries in place of its packed rows.
 
-def read_journal(path: Path, max_in_memory_bytes: int = MAX_IN_MEMORY_BYTES) -> Journal:
-    """Read the journal as it is now. Drop an incomplete last line; raise JournalError for any other damage."""
+        The records of a summary (see `unpack_summary`) follow the infrequent records of the same five minutes.
+        """
+        if isinstance(self.records, _StoredRecords):
+            return self.records.read_records(kinds, use_summaries=self.records.may_use_summaries)
+        return self.filter_records(kinds)
+
+
+def read_journal(path: Path, max_in_memory_bytes: int = MAX_IN_MEMORY_BYTES, *, use_summaries: bool = True) -> Journal:
+    """Read the journal as it is now. Drop an incomplete last line; raise JournalError for a damaged record or row.
+
+    With `use_summaries`, the digest of a long soak comes from its summaries, and the rows under them are not parsed.
+    """
     with open_journal(path) as file:
         raw = file.read(max_in_memory_bytes + 1)
         if len(raw) <= max_in_memory_bytes:
             return parse_journal(raw, str(path))
         file.seek(0)
-        header = parse_journal(line := file.readline(), str(path)).header
+        header = parse_journal(file.readline(), str(path)).header
         if header is None:
             return Journal(None, (), is_truncated=True)
-        builder, number, last = DigestBuilder(), 1, b""
+        sections, is_truncated = find_sections(file)
+        builder, number, line = DigestBuilder(), 1, b""
         try:
-            while (line := file.readline()).endswith(b"\n"):
-                number += 1
+            for number, line in read_lines(file, sections, use_summaries=use_summaries):
                 record = parse_line(line, path, number)
-                (builder.add_rows if record.kind in PACKED_KINDS else builder.add_record)(record)
-                last = last if record.kind == CHECKPOINT_KIND else line
+                if is_checkpoint(line):
+                    builder.add_summary(record)
+                elif record.kind in PACKED_KINDS:
+                    builder.add_rows(record)
+                else:
+                    builder.add_record(record)
             digest = builder.finish()
-            last_records = _unpack(builder.decoder, parse_line(last, path, number), path, number) if last else ()
+            last_records = _unpack(builder.decoder, line, path, number) if line else ()
         except DAMAGE_ERRORS as error:
             raise JournalError(f"{path}:{number}: damaged: invalid packed rows in or before this line") from error
-    return Journal(header, _StoredRecords(path, number - 1, digest, last_records[-1:]), is_truncated=line != b"")
+    return Journal(header, _StoredRecords(path, sections, use_summaries, digest, last_records[-1:]), is_truncated)
 
 
 @dataclass(frozen=True, slots=True)
 class _StoredRecords(Sequence[JournalRecord]):
-    """The records in the `line_count` lines after the header, read from disk each time. Only the last is kept."""
+    """The records in the sections, read from disk each time. Only the last is kept."""
 
     path: Path
-    line_count: int
+    sections: Sequence[Section]
+    may_use_summaries: bool
     digest: JournalDigest
     last: Sequence[JournalRecord]
 
-    def read_records(self, kinds: Collection[str] | None = None) -> Iterator[JournalRecord]:
+    def read_records(
+        self, kinds: Collection[str] | None = None, *, use_summaries: bool = False
+    ) -> Iterator[JournalRecord]:
         # Most lines have none of the kinds, and searching is twenty times faster than parsing.
         wanted = re.compile("|".join(map(re.escape, (*kinds, *PACKED_KINDS))).encode() if kinds else b"")
         decoder = RowDecoder()
         with open_journal(self.path) as file:
-            for number, line in enumerate(islice(file, 1, self.line_count + 1), 2):
+            for number, line in read_lines(file, self.sections, use_summaries=use_summaries):
                 if wanted.search(line):
-                    yield from _unpack(decoder, parse_line(line, self.path, number), self.path, number, kinds)
+                    yield from _unpack(decoder, line, self.path, number, kinds)
 
     def __iter__(self) -> Iterator[JournalRecord]:
         return self.read_records()
@@ -165,17 +184,19 @@ def parse_journal(raw: bytes, name: str, decoder: RowDecoder | None = None) -> J
     header, decoder = _parse_header(_decode_line(lines[0], name, 1), f"{name}:1"), decoder or RowDecoder()
     records: list[JournalRecord] = []
     for number, line in enumerate(lines[1:], 2):
-        records += _unpack(decoder, parse_line(line, name, number), name, number)
+        if not is_checkpoint(line):
+            records += _unpack(decoder, line, name, number)
     return Journal(header, tuple(records), is_truncated=rest != b"")
 
 
 def _unpack(
-    decoder: RowDecoder, line: JournalRecord, name: object, number: int, kinds: Collection[str] | None = None
+    decoder: RowDecoder, line: bytes, name: object, number: int, kinds: Collection[str] | None = None
 ) -> Sequence[JournalRecord]:
-    if line.kind not in PACKED_KINDS:
-        return (line,) if kinds is None or line.kind in kinds else ()
+    record = parse_line(line, name, number)
+    if record.kind not in PACKED_KINDS:
+        return (record,) if kinds is None or record.kind in kinds else ()
     try:
-        return decoder.unpack_line(line, kinds)
+        return unpack_summary(record, kinds) if is_checkpoint(line) else decoder.unpack_line(record, kinds)
     except DAMAGE_ERRORS as error:
         raise JournalError(f"{name}:{number}: damaged: invalid packed rows") from error
 

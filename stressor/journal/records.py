@@ -6,6 +6,8 @@ from dataclasses import dataclass
 SAMPLE_KIND, PROBE_KIND, ACK_KIND = "event.SampleTaken", "event.ProbeMeasured", "event.GuardAcknowledged"
 REPEATED_KINDS = frozenset({"event.LoadSeen", "effect.WatchLoad", "effect.GrantRequests"})
 """These recur for as long as a step's load runs."""
+SUBJECT_KEYS = ("host", "processes", "step")
+"""A record of REPEATED_KINDS adds nothing to an earlier one with the same values for these keys."""
 STEADY_AFTER_S = 60.0
 """Until this long after a step's start, REPEATED_KINDS stay plain: their first records mark the start of its load."""
 FREQUENT_KINDS = REPEATED_KINDS | {SAMPLE_KIND, PROBE_KIND, ACK_KIND}

@@ -1,9 +1,10 @@
-"""Turn the rows that `journal.packing` wrote back into records."""
+"""Turn the rows and summaries that `journal.packing` wrote back into records."""
 
-from collections.abc import Container, Iterator, Mapping
+import math
+from collections.abc import Container, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import zip_longest
-from typing import Any
+from typing import Any, NamedTuple
 
 from stressor.journal.records import PROBE_KIND, SAMPLE_KIND, JournalRecord
 
@@ -11,8 +12,22 @@ DAMAGE_ERRORS = (ArithmeticError, LookupError, TypeError, ValueError)
 """What a packed line of the wrong shape raises."""
 FIRST_VALUE = 3
 """The position of the first value in a row of samples."""
+_SUMMARY_WINDOW_KEYS = ("server", "verb", "from_s", "to_s", "timeouts", "errors", "skipped", "first_error")
+_MAX_GROUP_SAMPLES = 100_000
+"""Far more than five minutes can have. A larger number is damage, and would exhaust memory."""
 
 Row = list[Any]
+
+
+class SampleGroup(NamedTuple):
+    """Adjacent samples of a series, with their median and extremes. These are NaN for samples without a value."""
+
+    from_s: float
+    to_s: float
+    samples: int
+    value: float
+    low: float
+    high: float
 
 
 @dataclass(slots=True)
@@ -86,3 +101,36 @@ class RowDecoder:
         if isinstance(text_or_number, int):
             return self.definitions[text_or_number]
         return text_or_number or ""
+
+
+def unpack_groups(rows: Iterable[Row]) -> Iterator[SampleGroup]:
+    """Unpack one series of a summary. Raises DAMAGE_ERRORS."""
+    for from_ms, length_ms, samples, stored, *extremes in rows:
+        if not 0 < samples <= _MAX_GROUP_SAMPLES:
+            raise ValueError("invalid number of samples")
+        value = math.nan if stored is None else float(stored)
+        low, high = extremes or (value, value)
+        yield SampleGroup(from_ms / 1000, (from_ms + length_ms) / 1000, samples, value, low, high)
+
+
+def unpack_summary(checkpoint: JournalRecord, kinds: Container[str] | None) -> list[JournalRecord]:
+    """Return a summary's samples and probe windows as records, or only those of `kinds`. Raises DAMAGE_ERRORS.
+
+    A group becomes one sample at its start.
+    """
+    summary: Any = checkpoint.data["summary"]
+    records = []
+    if kinds is None or SAMPLE_KIND in kinds:
+        for signal, source, _, rows in summary["series"]:
+            for group in unpack_groups(rows):
+                value = None if math.isnan(group.value) else group.value
+                sample = {"at_s": group.from_s, "signal": signal, "source": source, "value": value}
+                records.append(JournalRecord(group.from_s, SAMPLE_KIND, {"sample": sample}))
+    if kinds is None or PROBE_KIND in kinds:
+        windows = []
+        for *fields, numbers in summary["probe"]:
+            window = dict(zip(_SUMMARY_WINDOW_KEYS, fields, strict=True))
+            window["counts"] = list(zip(numbers[::2], numbers[1::2], strict=True))
+            windows.append(window)
+        records.append(JournalRecord(checkpoint.t, PROBE_KIND, {"windows": windows}))
+    return records

@@ -1,6 +1,7 @@
 """Read the latency probe's histograms from a journal."""
 
 import re
+import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import lru_cache
@@ -17,8 +18,8 @@ from stressor.workloads.base.analysis import PhaseEvidence
 _VERBS = {verb.value: verb for verb in ProbeVerb}
 _MIN_IDLE_S = 0.5
 """In a suite without a baseline, the probe switches as the second phase starts."""
-_MAX_BUCKET, _MAX_COUNT = 1000, 10_000
-"""Far above what the probe can write. Larger values are damage, and would overflow or exhaust memory."""
+_MAX_BUCKET, _MAX_COUNT = 1000, 100_000
+"""Far above what the probe sends in five minutes. Larger values are damage, and would overflow or exhaust memory."""
 _FIRST_ERROR_SCHEMA = 3
 _OLD_ERROR_NOTE = re.compile(r"first failed request to (?P<server>.+?): (?P<error>.+)", re.DOTALL)
 """Journals before _FIRST_ERROR_SCHEMA have a server's first error only in this note."""
@@ -47,7 +48,7 @@ def _trim_idle_windows(phase: PhaseEvidence, switches_s: Iterable[float]) -> Pha
 def read_probe_windows(journal: Journal) -> tuple[ProbeWindow, ...]:
     """Return the windows in time order. A damaged one is left out whole: a part of it could look fast."""
     windows: list[ProbeWindow] = []
-    for record in journal.filter_records(("event.ProbeMeasured",)):
+    for record in journal.read_summarized(("event.ProbeMeasured",)):
         windows += parse_probe_record(record)
     if journal.header is not None and journal.header.schema < _FIRST_ERROR_SCHEMA:
         _add_errors_from_notes(journal, windows)
@@ -76,7 +77,7 @@ def _parse_window(data: RecordData) -> Iterator[ProbeWindow]:
     if skipped is None or min(timeouts, errors, skipped) < 0 or max(timeouts, errors, skipped) > _MAX_COUNT:
         return
     server, first_error = records.get_text(data, "server"), records.get_text(data, "first_error")
-    yield ProbeWindow(server, verb, from_s, to_s, counts, timeouts, errors, skipped, first_error)
+    yield ProbeWindow(sys.intern(server), verb, from_s, to_s, counts, timeouts, errors, skipped, first_error)
 
 
 def _parse_counts(entries: Any) -> tuple[tuple[int, int], ...] | None:
@@ -86,7 +87,7 @@ def _parse_counts(entries: Any) -> tuple[tuple[int, int], ...] | None:
         return None
 
 
-@lru_cache(maxsize=8192, typed=True)
+@lru_cache(maxsize=32_768, typed=True)
 def _parse_bucket(bucket: object, count: object) -> tuple[int, int]:
     """Cached, because a day has two million of these pairs and few different ones."""
     if isinstance(bucket, int) and isinstance(count, int) and 0 <= bucket <= _MAX_BUCKET and 0 <= count <= _MAX_COUNT:

@@ -53,7 +53,7 @@ class _LastStep:
 def add_stop_evidence(stop: StopFact, journal: Journal) -> StopFact:
     """Return `stop` with its `leader` and `slow_fsync`."""
     step = _LastStep()
-    for record in journal.filter_records(("note.Plan", "effect.StartLoad", "effect.MoveLeader", "event.SampleTaken")):
+    for record in journal.read_summarized(("note.Plan", "effect.StartLoad", "effect.MoveLeader", "event.SampleTaken")):
         step.apply_record(record)
     return replace(stop, leader=_evaluate_leader(step, stop), slow_fsync=_find_slow_fsync(step, stop))
 

@@ -33,6 +33,7 @@ from stressor.guard.pool import GuardPool
 from stressor.guard.script import build_guard_command
 from stressor.journal.packing import PackingJournal
 from stressor.journal.reader import PACKED_SCHEMA, JournalHeader
+from stressor.journal.summarizing import SoakHold
 from stressor.journal.writer import JournalWriter
 from stressor.kube.model import Kube
 from stressor.kube.pull_secret import PullSecret
@@ -341,7 +342,10 @@ def _run_event_loop(
     executor = EffectExecutor(plan, hosts, clock, events, *components, leader_mover, probe)
     probe.attach(clock, launcher, partial(note_and_print, "probe"))
     verdict.sync_journal, verdict.print_line = journal.sync, print_line
-    recorder, packer = ServerStatsRecorder(clock.now_s, record_fact), PackingJournal(journal)
+    recorder, packer = (
+        ServerStatsRecorder(clock.now_s, record_fact),
+        PackingJournal(journal, SoakHold(plan, SOAK_KINDS)),
+    )
     observers = (
         lambda _, event, __: packer.flush_if_due(event.at_s) if isinstance(event, Tick) else None,
         recorder.observe_event,

@@ -6,15 +6,16 @@ valid for one look only. It allows for requests that are slow together for as lo
 
 import math
 from collections.abc import Sequence
-from statistics import median
 
 from stressor.model import ProbeWindow
 from stressor.stats.inference import compare_pairs, split_into_batches
-from stressor.stats.latency import GROWTH, list_latencies_s
+from stressor.stats.latency import GROWTH, RankedLatencies
 from stressor.stats.sequential import LatencyComparison, compare_latency, decide_interval
 
 BATCHES = 8
 """Six are the fewest for a 95 % interval. More would be shorter, and so less independent of each other."""
+_MAX_UNMERGED_S = 1.5
+"""The probe's own windows last a second."""
 
 
 def compare_fixed_periods(first: Sequence[ProbeWindow], last: Sequence[ProbeWindow]) -> LatencyComparison:
@@ -32,4 +33,18 @@ def compare_fixed_periods(first: Sequence[ProbeWindow], last: Sequence[ProbeWind
 
 
 def _list_batch_medians_s(windows: Sequence[ProbeWindow]) -> list[float]:
-    return [median(list_latencies_s(batch) or [math.inf]) for batch in split_into_batches(windows, BATCHES)]
+    return [RankedLatencies(batch).median_s for batch in _split_by_time(windows)]
+
+
+def _split_by_time(windows: Sequence[ProbeWindow]) -> Sequence[Sequence[ProbeWindow]]:
+    """Windows from a summary differ in length. Split by number, one minute with misses could fill most batches."""
+    lengths_s = [window.to_s - window.from_s for window in windows]
+    if max(lengths_s, default=0.0) <= _MAX_UNMERGED_S or min(lengths_s) <= 0:
+        return split_into_batches(windows, BATCHES)
+    batches: list[list[ProbeWindow]] = [[] for _ in range(BATCHES)]
+    batch_s, elapsed_s = sum(lengths_s) / BATCHES, 0.0
+    for window, length_s in zip(windows, lengths_s, strict=True):
+        middle_s = elapsed_s + length_s / 2
+        batches[min(int(middle_s / batch_s), BATCHES - 1)].append(window)
+        elapsed_s += length_s
+    return batches

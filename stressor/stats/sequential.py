@@ -13,12 +13,11 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from statistics import median
 
 from stressor.model import ProbeWindow
 from stressor.stats.inference import ALPHA
 from stressor.stats.knee import SLO_RATIO
-from stressor.stats.latency import GROWTH, list_latencies_s
+from stressor.stats.latency import GROWTH, RankedLatencies
 
 _PRIOR_COUNT = 4.0
 """Both parameters of the beta prior. This makes the interval tightest at 50 to 100 requests, the size of one step."""
@@ -90,7 +89,7 @@ def estimate_median(windows: Sequence[ProbeWindow]) -> MedianLatency | None:
     if sample is None:
         return None
     low_s, high_s = sample.get_bounds_s(sample.find_largest_offset(_MAX_LOG_EVIDENCE))
-    return MedianLatency(sample.median_s, low_s, high_s, len(sample.latencies_s))
+    return MedianLatency(sample.median_s, low_s, high_s, sample.latencies.count)
 
 
 def is_baseline_precise(windows: Sequence[ProbeWindow]) -> bool:
@@ -105,13 +104,13 @@ def is_baseline_precise(windows: Sequence[ProbeWindow]) -> bool:
 class _Sample:
     """Ascending latencies. An offset is a number of ranks away from the middle. `stretch` widens offsets."""
 
-    latencies_s: Sequence[float]
+    latencies: RankedLatencies
     median_s: float
     stretch: float
 
     def compute_log_evidence(self, offset: int) -> float:
         """Return the log of the martingale for a candidate median at this offset."""
-        count = len(self.latencies_s)
+        count = self.latencies.count
         faster = count // 2 - offset
         posterior = _compute_log_beta(_PRIOR_COUNT + faster, _PRIOR_COUNT + count - faster)
         return posterior - _compute_log_beta(_PRIOR_COUNT, _PRIOR_COUNT) + count * math.log(2)
@@ -119,37 +118,46 @@ class _Sample:
     def find_largest_offset(self, max_log_evidence: float) -> int:
         """Return the largest offset that is not rejected."""
         offset = 0
-        while offset < len(self.latencies_s) // 2 and self.compute_log_evidence(offset + 1) < max_log_evidence:
+        while offset < self.latencies.count // 2 and self.compute_log_evidence(offset + 1) < max_log_evidence:
             offset += 1
         return offset
 
     def get_bounds_s(self, offset: int) -> tuple[float, float]:
         """Return the lowest and highest median within the offset, allowing for the width of a histogram bucket."""
-        outside = len(self.latencies_s) // 2 - round(offset * self.stretch)
+        outside = self.latencies.count // 2 - round(offset * self.stretch)
         if outside < 1:
             return 0.0, math.inf
         half_bucket = math.sqrt(GROWTH)
-        return self.latencies_s[outside - 1] / half_bucket, self.latencies_s[-outside] * half_bucket
+        low_s = self.latencies.get_latency_s(outside - 1)
+        high_s = self.latencies.get_latency_s(self.latencies.count - outside)
+        return low_s / half_bucket, high_s * half_bucket
 
 
 def _build_sample(windows: Sequence[ProbeWindow]) -> _Sample | None:
-    by_window = [latencies_s for window in windows if (latencies_s := list_latencies_s((window,)))]
-    if not by_window:
+    latencies = RankedLatencies(windows)
+    if not latencies.count:
         return None
-    latencies_s = sorted(latency_s for entry in by_window for latency_s in entry)
-    median_s = median(latencies_s)
-    return _Sample(latencies_s, median_s, math.sqrt(_estimate_design_effect(by_window, median_s)))
+    last_fast_bucket = latencies.find_last_bucket_below(latencies.median_s)
+    return _Sample(latencies, latencies.median_s, math.sqrt(_estimate_design_effect(windows, last_fast_bucket)))
 
 
-def _estimate_design_effect(by_window: Sequence[Sequence[float]], median_s: float) -> float:
+def _estimate_design_effect(windows: Sequence[ProbeWindow], last_fast_bucket: int) -> float:
     """Return how many times more the windows' counts of fast requests vary than those of independent requests would.
 
     An estimate within two standard errors of 1, or below, counts as 1, so it never narrows an interval.
     """
-    fast = [sum(latency_s < median_s for latency_s in entry) for entry in by_window]
-    total = sum(map(len, by_window))
-    share = sum(fast) / total
-    squares = math.fsum((count - share * len(entry)) ** 2 for count, entry in zip(fast, by_window, strict=True))
+    by_window = []
+    for window in windows:
+        fast, sent = 0, window.timeouts + window.errors
+        for bucket, count in window.counts:
+            sent += count
+            if bucket <= last_fast_bucket:
+                fast += count
+        if sent:
+            by_window.append((fast, sent))
+    total = sum(sent for _, sent in by_window)
+    share = sum(fast for fast, _ in by_window) / total
+    squares = math.fsum((fast - share * sent) ** 2 for fast, sent in by_window)
     effect = squares / (total / 4)
     return effect if effect > 1 + 2 * math.sqrt(2 / len(by_window)) else 1.0
 

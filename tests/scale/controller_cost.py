@@ -4,6 +4,7 @@ No hosts exist; bench/abort measures the cost of SSH.
 """
 
 import pickle
+import random
 import time
 from collections import defaultdict
 from collections.abc import Iterator
@@ -17,6 +18,7 @@ from stressor.controller.state import Stage
 from stressor.journal.packing import PackingJournal
 from stressor.journal.reader import PACKED_SCHEMA
 from stressor.journal.records import PROBE_KIND
+from stressor.journal.summarizing import SoakHold
 from stressor.journal.writer import JournalWriter, get_record_kind
 from stressor.model import (
     Host,
@@ -32,7 +34,9 @@ from stressor.model import (
     Verdict,
 )
 from stressor.plan.service import make_plan
-from stressor.report.verdict import VERDICT_KIND, RunVerdict
+from stressor.report.verdict import OBJECTIVE_RULES, RULES_KIND, VERDICT_KIND, RunVerdict
+from stressor.stats.latency import count_by_bucket
+from stressor.workloads.registry import SOAK_KINDS
 from tests.support.journals import HEADER
 
 _FIXED_VALUES = {
@@ -87,25 +91,27 @@ def generate_events(plan: Plan, scrapes: dict[tuple[str, str, float], list[str]]
     yield from (ev.Tick(second + quarter / 4, 0.0) for quarter in range(1, 5))
 
 
-def build_probe_event(second: int) -> ev.ProbeMeasured:
-    """Return a second of the latency probe: ten requests to each of three servers."""
-    sizes = {ProbeVerb.WRITE: 6, ProbeVerb.GET: 3, ProbeVerb.LIST: 1}
-    windows = (
-        ProbeWindow(f"cp{n}", verb, second - 1, second, tuple((240 + 9 * k + second % 9, 1) for k in range(size)))
-        for n in range(3)
-        for verb, size in sizes.items()
-    )
+def build_probe_event(second: int, rng: random.Random, error_share: float = 0.0) -> ev.ProbeMeasured:
+    """Return a second of the latency probe: ten requests to each of three servers, of about 18 ms each."""
+    windows = []
+    for server in ("cp0", "cp1", "cp2"):
+        for verb, size in ((ProbeVerb.GET, 3), (ProbeVerb.LIST, 1), (ProbeVerb.WRITE, 6)):
+            errors = sum(rng.random() < error_share for _ in range(size))
+            counts = count_by_bucket(rng.lognormvariate(-4.0, 0.4) for _ in range(size - errors))
+            error = "HTTP 500" if errors else ""
+            windows.append(ProbeWindow(server, verb, second - 1, second, counts, errors=errors, first_error=error))
     return ev.ProbeMeasured(second, tuple(windows))
 
 
 def measure_cost(
-    count: int, length_s: int, path: Path, *, is_packed: bool = True, has_probe: bool = False
+    count: int, length_s: int, path: Path, *, is_packed: bool = True, has_probe: bool = False, error_share: float = 0.0
 ) -> ControllerCost:
     """Without `is_packed`, the journal has one line per record, as in release 0.1.0."""
-    plan, started_s = build_plan(count, length_s), time.process_time()
+    plan, started_s, rng = build_plan(count, length_s), time.process_time(), random.Random(1)
     writer = JournalWriter(path, replace(HEADER, schema=PACKED_SCHEMA), clock=float, queue_limit=10**6)
-    journal = PackingJournal(writer) if is_packed else writer
+    journal = PackingJournal(writer, SoakHold(plan, SOAK_KINDS)) if is_packed else writer
     journal.append("note.Plan", 0.0, plan)
+    journal.append(RULES_KIND, 0.0, {"version": OBJECTIVE_RULES})
     (state, _), scrapes = start_run(plan), list_scrapes(plan)
     for event in (event for at_s in range(length_s) for event in generate_events(plan, scrapes, at_s)):
         state, effects = handle_event(state, event)
@@ -115,7 +121,9 @@ def measure_cost(
             journal.append(get_record_kind("event", event), event.at_s, event)
         elif is_packed:
             if has_probe and event.at_s % 1 == 0:
-                journal.append(PROBE_KIND, event.at_s, build_probe_event(round(event.at_s)))
+                measured = build_probe_event(round(event.at_s), rng, error_share)
+                state, _ = handle_event(state, measured)
+                journal.append(PROBE_KIND, event.at_s, measured)
             journal.flush_if_due(event.at_s)
     for host in plan.guarded:
         finished = ev.LoadFinished(length_s, 0, LoadResult(host, Verdict.PASS))

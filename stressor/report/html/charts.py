@@ -15,6 +15,7 @@ from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.thresholds import STALE_PERIODS
 from stressor.journal.digest import JournalDigest
 from stressor.journal.records import JournalRecord
+from stressor.journal.unpacking import SampleGroup
 from stressor.model import Comparison, Gate, Plan
 from stressor.report.model import BreachFact, StopFact
 from stressor.report.record_text import describe_record
@@ -108,9 +109,12 @@ class Timeline:
         """Take a whole run from its digest, so that the journal's rows are not read again."""
         self.apply_records(digest.records)
         self.end_s = max(self.end_s, digest.end_s)
+        last_sample_s = max((readings.at_s[-1] for readings in digest.series.values()), default=0.0)
+        while last_sample_s >= self.bucket_s * MAX_BUCKETS:
+            self._double_bucket_size()
         for (signal, source), readings in digest.series.items():
-            for at_s, value in zip(readings.at_s, readings[:], strict=True):
-                self._add_reading(signal, source, at_s, value)
+            for group in readings.iter_groups():
+                self._add_group(signal, source, group)
         self.marks.sort(key=lambda mark: mark.at_s)
 
     @property
@@ -156,6 +160,18 @@ class Timeline:
     def _add_sample(self, record: JournalRecord) -> None:
         sample = get_mapping(record.data, "sample")
         self._add_reading(get_text(sample, "signal"), get_text(sample, "source"), record.t, get_number(sample, "value"))
+
+    def _add_group(self, signal: str, source: str, group: SampleGroup) -> None:
+        """A summary's group has no gap inside, and its extremes may lie anywhere in it."""
+        value = None if math.isnan(group.value) else group.value
+        self._add_reading(signal, source, group.from_s, value)
+        if value is None or group.samples == 1:
+            return
+        buckets, extremes = self.series[signal][source], Bucket(group.low, group.high, after_gap=False)
+        first, last = max(0, int(group.from_s / self.bucket_s)), int(group.to_s / self.bucket_s)
+        for number in range(first, min(last + 1, MAX_BUCKETS)):
+            buckets[number] = extremes.merge_with(buckets.get(number))
+        self._last_value_s[signal, source] = group.to_s
 
     def _add_reading(self, signal: str, source: str, at_s: float, value: float | None) -> None:
         at_s = max(0.0, at_s)

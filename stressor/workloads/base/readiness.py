@@ -50,14 +50,14 @@ def find_flaps(ready: SignalSeries) -> tuple[ReadinessFlap, ...]:
     values = ready.values[:]
     if values.count(1.0) == len(values):
         return ()
-    readings = zip(ready.at_s, values, strict=True)
-    spans = [(is_ready, list(group)) for is_ready, group in groupby(readings, lambda reading: reading[1] == 1.0)]
-    flaps = []
-    for number, (is_ready, span) in enumerate(spans):
+    flaps, end = [], 0
+    for is_ready, group in groupby(values, lambda value: value == 1.0):
+        polls = list(group)
+        first, end = end, end + len(polls)
         if not is_ready:
-            timeouts = sum(value is None for _, value in span)
-            until_s = spans[number + 1][1][0][0] if number + 1 < len(spans) else None
-            flaps.append(ReadinessFlap(ready.source, span[0][0], until_s, len(span) - timeouts, timeouts))
+            timeouts = polls.count(None)
+            until_s = ready.at_s[end] if end < len(values) else None
+            flaps.append(ReadinessFlap(ready.source, ready.at_s[first], until_s, len(polls) - timeouts, timeouts))
     return tuple(flaps)
 
 

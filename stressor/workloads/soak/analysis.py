@@ -91,6 +91,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     # The probe replaces /readyz.
     signals = (FSYNC_MEAN_SIGNAL,) if probed else tuple(DRIFT_SIGNALS)
     drifts = tuple(_iter_drifts(phase, signals))
+    curve, curve_gaps = probe_drift.build_drift_curve(probed, phase.objective)
     ready = evaluate_readiness(phase)
     recoveries = api_latency.evaluate_recoveries(phase)
     usage = [_evaluate_resource_trends(phase, step, step.held) for step in phase.steps if step.held is not None]
@@ -139,7 +140,8 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         ),
         reasons=reasons,
         findings=sort_findings((*findings, *api_latency.report_unconfirmed_recovery(recoveries))),
-        curve=tuple(probe_drift.build_drift_curve(probed)),
+        curve=curve,
+        curve_gaps=curve_gaps,
         events=events.timeline,
     )
     result = add_requests(phase, result, requests)

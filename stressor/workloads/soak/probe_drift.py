@@ -3,10 +3,13 @@
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from itertools import pairwise
 
-from stressor.common.results import CurvePoint, Finding, Measurement
+from stressor.common.results import CurveGap, CurvePoint, Finding, Measurement
 from stressor.common.units import format_duration, format_number
-from stressor.model import Verdict
+from stressor.model import Objective, Verdict
+from stressor.objective.misses import count_misses
+from stressor.objective.windows import select_started_in
 from stressor.stats.batched import compare_fixed_periods
 from stressor.stats.knee import SLO_RATIO
 from stressor.stats.sequential import LatencyComparison, LatencyDecision, MedianLatency, estimate_median
@@ -109,14 +112,29 @@ def list_drift_measurements(drifts: Sequence[ProbeDrift]) -> Iterator[Measuremen
             yield Measurement(f"{third} third: {name}_p50_s", value_s, source, estimate.count if estimate else 0)
 
 
-def build_drift_curve(drifts: Sequence[ProbeDrift]) -> Iterator[CurvePoint]:
-    """Yield each server's median latency over time. `load` is the seconds since the first hold began."""
+def build_drift_curve(
+    drifts: Sequence[ProbeDrift], objective: Objective
+) -> tuple[tuple[CurvePoint, ...], tuple[CurveGap, ...]]:
+    """Return each server's median latency over time. `load` is the seconds since the first hold began.
+
+    A median hides misses, so each span that has any, or has no median, is also returned as a gap.
+    """
+    points, gaps = [], []
     for drift in drifts:
+        server = drift.server
         count = max(1, min(CURVE_POINTS, int(drift.held.length_s / MIN_CURVE_SPAN_S)))
         span_s = drift.held.length_s / count
-        for from_s in (drift.held.from_s + index * span_s for index in range(count)):
-            estimate = estimate_median(drift.server.get_covering_windows(TimeWindow(from_s, from_s + span_s)))
-            if estimate is not None and math.isfinite(estimate.value_s):
-                at_s = round(from_s + span_s / 2 - drifts[0].held.from_s, 1)
-                bounds_s = map(drop_unbounded, (estimate.low_s, estimate.high_s))
-                yield CurvePoint(drift.server.name, at_s, estimate.value_s, *bounds_s)
+        edges_s = [drift.held.from_s + index * span_s for index in range(count + 1)]
+        for span in pairwise(edges_s):
+            at_s = round(span[0] + span_s / 2 - drifts[0].held.from_s, 1)
+            misses = [count_misses(window, objective) for window in select_started_in(server.windows, span)]
+            missed = sum(entry.failed + entry.slow for entry in misses)
+            estimate = estimate_median(server.get_covering_windows(TimeWindow(*span)))
+            if estimate is None or math.isinf(estimate.value_s):
+                gaps.append(CurveGap(server.name, at_s, missed))
+                continue
+            bounds_s = map(drop_unbounded, (estimate.low_s, estimate.high_s))
+            points.append(CurvePoint(server.name, at_s, estimate.value_s, *bounds_s))
+            if missed:
+                gaps.append(CurveGap(server.name, at_s, missed))
+    return tuple(points), tuple(gaps)
