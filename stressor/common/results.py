@@ -1,9 +1,10 @@
 """Phase results: measurements with their sources, findings and a verdict."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.common.request_results import RequestSummary
+from stressor.common.request_results import LatencyPoint, RequestSummary
 from stressor.common.soak_results import SoakSummary, TimelineEvent
 from stressor.model import Verdict
 
@@ -117,3 +118,25 @@ class PhaseResult:
     events: tuple[TimelineEvent, ...] = ()
     soak: SoakSummary | None = None
     curve_gaps: tuple[CurveGap, ...] = ()
+
+
+@wire.names("result planned_steps latencies")
+@dataclass(frozen=True, slots=True)
+class SoakPart:
+    """What one run measured of a soak. `result` does not count the interruption, so it is no verdict on the soak.
+
+    The run was to hold the soak's last `planned_steps` steps. `latencies` has the medians of each drift signal.
+    """
+
+    result: PhaseResult
+    planned_steps: int
+    latencies: Mapping[str, tuple[LatencyPoint, ...]]
+
+    @property
+    def summary(self) -> SoakSummary:
+        assert self.result.soak is not None
+        return self.result.soak
+
+    @property
+    def run(self) -> str:
+        return self.summary.segments[0].run

@@ -46,13 +46,17 @@ class SoakSegment:
         return self.to_unix_s - self.from_unix_s
 
 
-@wire.names("required_s parts")
+@wire.names("required_s parts is_resumable?")
 @dataclass(frozen=True, slots=True)
 class SoakSummary:
-    """The segments of this run and of the runs that it resumes, in time order."""
+    """The segments of this run and of the runs that it resumes, in time order.
+
+    `is_resumable`: the soak was started with --for, and its last run did not complete it.
+    """
 
     required_s: float
     segments: tuple[SoakSegment, ...]
+    is_resumable: bool = False
 
     @property
     def loaded_s(self) -> float:
@@ -70,6 +74,12 @@ class SoakSummary:
 
     @property
     def has_required_time(self) -> bool:
-        """A measured hold is shorter than `hold`: it starts with the last node's load and ends with the first's."""
-        allowance_s = min(MAX_START_SPREAD_S, self.required_s / 4)
-        return self.loaded_s >= self.required_s - allowance_s
+        # A resumed run makes up for the seconds that the run before it lost. A further step of one run does not.
+        further_steps = len(self.segments) - len({segment.run for segment in self.segments})
+        return is_hold_complete(self.loaded_s, self.required_s, 1 + further_steps)
+
+
+def is_hold_complete(held_s: float, required_s: float, steps: int = 1) -> bool:
+    """A measured hold is shorter than `hold`: it starts with the last node's load and ends with the first's."""
+    allowance_s = min(MAX_START_SPREAD_S * steps, required_s / 4)
+    return held_s >= required_s - allowance_s

@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stressor import wire
-from stressor.common.results import PhaseResult
+from stressor.common.results import PhaseResult, SoakPart
 from stressor.common.units import try_parse_percent
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.effects import SkipPhase
@@ -150,16 +150,17 @@ def _build_memory_params(size_bytes: float) -> Mapping[str, ParamValue]:
     return {"bytes": f"{max(1, int(size_bytes) >> 20)}MiB"}
 
 
-@wire.names("run phases skipped borne")
+@wire.names("run phases skipped borne soak_parts?")
 @dataclass(frozen=True, slots=True)
 class ResumedRun:
     """The earlier run that a run continues: its phase results, the remaining phases that those results rule out, and
-    the loads that it sustained."""
+    the loads that it sustained. `soak_parts` are all earlier parts of the soak that this run continues."""
 
     run: str
     phases: tuple[PhaseResult, ...]
     skipped: tuple[SkipPhase, ...] = ()
     sustained: tuple[SustainedLoad, ...] = ()
+    soak_parts: tuple[SoakPart, ...] = ()
 
 
 def describe_unmet_needs(needs: Iterable[str], verdicts_by_phase: Mapping[str, Verdict]) -> str:

@@ -135,18 +135,21 @@ class WarnOperator:
     breach: Breach
 
 
-@wire.names("reason detail breach is_automatic?", tag="StopLoad")
+@wire.names("reason detail breach is_automatic? silent_hosts? last_contact_s?", tag="StopLoad")
 @dataclass(frozen=True, slots=True)
 class StopLoad:
     """Kill through all armed guards. `breach` is the cause where a gate fired.
 
     `is_automatic` marks an ABORTED_ELSEWHERE that is not known to come from an operator, such as a host timer's.
+    The guards of `silent_hosts` had missed a heartbeat. If there are any, all guards answered until `last_contact_s`.
     """
 
     reason: StopReason
     detail: str
     breach: Breach | None = None
     is_automatic: bool = False
+    silent_hosts: tuple[str, ...] = ()
+    last_contact_s: float | None = None
 
 
 @wire.names("host unseen_load? pod_uids? unverified_s?", tag="ColdKill")

@@ -25,6 +25,8 @@ from stressor.model import PROVEN, Breach, HostProof, StopReason, Verdict
 
 Decision = tuple[RunState, tuple[fx.Effect, ...]]
 
+MISSED_HEARTBEAT_S = 1.7
+"""A guard answers every second. When a network cut makes a signal stale, its guard has been silent for 2 s or more."""
 SSH_KILL_AFTER_S = 0.5
 """If a guard has not acknowledged the kill by then, also kill over a new SSH connection. Armed guards answered within
 0.1 s on 200 hosts."""
@@ -73,7 +75,9 @@ def stop_run(
     state = replace(state.enter_stage(Stage.ABORTING, at_s), proofs={}, proofs_since_s=at_s)
     may_still_start = state.arrivals_until_s is not None
     suspend = (fx.CleanUp(suspend_only=True),) if may_still_start else ()
-    return state, (fx.StopLoad(reason, detail, breach, is_automatic), *suspend)
+    silent_hosts = state.list_silent_hosts(at_s - MISSED_HEARTBEAT_S)
+    last_contact_s = min((state.last_ack_s.get(host, 0.0) for host in silent_hosts), default=None)
+    return state, (fx.StopLoad(reason, detail, breach, is_automatic, silent_hosts, last_contact_s), *suspend)
 
 
 def stop_on_breach(state: RunState, at_s: float, breach: Breach) -> Decision:

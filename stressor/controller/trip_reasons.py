@@ -45,6 +45,17 @@ def is_automatic_kill(tombstone_reason: str) -> bool:
     return tombstone_reason in _AUTOMATIC_WRITERS
 
 
+def is_limit_trip(reason: str) -> bool:
+    """Return whether the guard measured a value above one of its limits."""
+    name, *values = reason.split(":")
+    return name in _LIMIT_TRIP_TEXT and values != ["unread"]
+
+
+def is_contact_trip(reason: str) -> bool:
+    """Return whether the guard lost contact with the controller."""
+    return reason in ("beat", "eof")
+
+
 def describe_tombstone_writer(tombstone_reason: str) -> str:
     return _AUTOMATIC_WRITERS.get(tombstone_reason, f"an operator (reason: {tombstone_reason})")
 

@@ -181,6 +181,8 @@ def _get_invalid_reason(phase: PhaseResult, report: RunReport, *, is_sound: bool
             return f"load was stopped: {report.stop.detail}"
         if report.exit_code is None:
             return "the run did not finish"
+    if phase.soak is not None and any(segment.run != report.run for segment in phase.soak.segments):
+        return "the soak ran in parts, which are not comparable with an unbroken soak"
     if is_sound:
         return ""
     unknown = (finding.text for finding in phase.findings if finding.severity is Verdict.UNKNOWN)

@@ -1,4 +1,4 @@
-"""`stressor run --resume RUN`: plan the phases that an earlier run did not start.
+"""`stressor run --resume RUN`: plan the phases that an earlier run did not start, and the rest of a soak.
 
 The result is a new run with a new ID, guards and tombstones; load never restarts in the old one (I3). The old journal
 provides the planned phases and their results.
@@ -7,6 +7,7 @@ provides the planned phases and their results.
 import shlex
 from dataclasses import replace
 
+from stressor.common.results import SoakPart
 from stressor.controller.dependencies import (
     ResumedRun,
     SustainedLoad,
@@ -17,10 +18,13 @@ from stressor.controller.dependencies import (
 from stressor.errors import ConfigError, Refused
 from stressor.journal.reader import read_journal
 from stressor.plan.service import PlanSource, build_plan_args, restrict_to_phases
+from stressor.plan.soak_remainder import plan_remainder
+from stressor.plan.soak_runs import SoakRun
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport
-from stressor.report.phases import list_sustained_loads
+from stressor.report.phases import collect_evidence, list_sustained_loads
 from stressor.report.scorecard import list_all_phases
+from stressor.report.soak_parts import list_soak_parts
 from stressor.state.lookup import find_journal
 from stressor.workloads.registry import SOAK_KINDS
 
@@ -32,13 +36,32 @@ def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, Resumed
     return resume_from_report(build_report(read_journal(find_journal(run))), source)
 
 
-def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSource, ResumedRun]:
+def resume_soak(run: SoakRun, source: PlanSource) -> tuple[PlanSource, ResumedRun]:
+    """Resume a run that was started with --for. If it stopped in a soak, begin with the rest of that."""
+    journal = read_journal(run.path)
+    parts = list_soak_parts(journal, collect_evidence(journal))
+    source, continued = resume_from_report(build_report(journal), source, parts)
+    if continued.soak_parts:
+        source = plan_remainder(source, run.inputs, parts)
+    return source, continued
+
+
+def resume_from_report(
+    report: RunReport, source: PlanSource, soak_parts: tuple[SoakPart, ...] = ()
+) -> tuple[PlanSource, ResumedRun]:
     """Restrict `source` to the phases after the last one started, and carry over the earlier results.
 
     Soaks get their levels from the phases that they depend on. Raises ConfigError if the run used another suite,
     cluster or phase file, and Refused if no phases remain.
     """
     names = list_remaining_phases(report.phases, {step.phase for step in report.steps})
+    if soak_parts:
+        soak = soak_parts[0].result.phase
+        names = tuple(name for name in names if name != soak)
+        if source.phases and soak not in source.phases:
+            soak_parts = ()  # --phases gives up the soak. Its result so far stays in the verdict.
+        else:
+            names = (soak, *names)
     _require_same_suite(report, source, names)
     results = tuple(phase for phase in list_all_phases(report) if phase.phase not in names)
     phases = (phase for phase in source.suite.phases if phase.name in names)
@@ -47,7 +70,7 @@ def resume_from_report(report: RunReport, source: PlanSource) -> tuple[PlanSourc
         skip_reasons = "; ".join(f"{skip.phase} is skipped: {skip.reason}" for skip in skipped)
         reason = skip_reasons or "its last phase already started"
         raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}", code="nothing-to-resume")
-    continued = ResumedRun(report.run, results, skipped, list_sustained_loads(report))
+    continued = ResumedRun(report.run, results, skipped, list_sustained_loads(report), soak_parts)
     if source.is_saved_plan:
         return _restrict_to_saved_steps(report.run, source, remaining), continued
     return restrict_to_phases(_apply_soak_levels(source, continued.sustained), remaining), continued

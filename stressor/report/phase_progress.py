@@ -146,4 +146,6 @@ def _complete_result(name: str, result: PhaseResult | None, progress: _PlanProgr
     if progress.stopped is None or name != progress.last:
         return result
     verdict = merge_verdicts((result.verdict, progress.stopped.severity))
+    if any(finding.code == progress.stopped.code for finding in result.findings):
+        return replace(result, verdict=verdict)  # A part of a soak reports its own breach.
     return replace(result, verdict=verdict, findings=(progress.stopped, *result.findings))

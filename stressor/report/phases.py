@@ -18,12 +18,14 @@ from stressor.report.model import RunReport, StepFact
 from stressor.report.phase_progress import list_phase_results
 from stressor.report.probe_windows import add_probe_evidence
 from stressor.report.ramp_records import parse_ramp_stop, parse_ramps
+from stressor.report.soak_end import find_early_end
+from stressor.report.soak_parts import evaluate_started_phases
 from stressor.report.verdict import OBJECTIVE_RULES, RULES_KIND
 from stressor.workloads.base import analysis
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.workloads.cpu import analysis as cpu_analysis
 from stressor.workloads.memory import spec as memory_spec
-from stressor.workloads.registry import WORKLOADS_BY_KIND, evaluate_phase
+from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.workloads.soak.levels import derive_capacity_share
 
 
@@ -33,6 +35,8 @@ def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
     for record in journal.digest.records:
         if record.kind in _EVIDENCE_HANDLERS:
             _EVIDENCE_HANDLERS[record.kind](builder, record)
+    if builder.is_soaking and (early_end := find_early_end(journal)):
+        builder.end_soak_early(early_end.measured_until_s)
     end_s = journal.digest.end_s
     series = {
         (signal, source): SignalSeries(signal, source, builder.periods_s.get(signal, 1.0), readings.at_s, readings)
@@ -176,10 +180,33 @@ class _EvidenceBuilder:
             self.steps[index] = replace(step, held=held)
 
     def on_stop(self, record: JournalRecord) -> None:
-        self.stopped_s = record.t
+        self._stop_step(record.t)
+
+    def _stop_step(self, at_s: float) -> None:
+        self.stopped_s = at_s
         if self.current_step is not None and self.clean_s is None:
-            self._end_step(self.current_step, record.t)
-            self.steps[self.current_step] = replace(self.steps[self.current_step], stopped=True)
+            self._end_step(self.current_step, at_s)
+            step = self.steps[self.current_step]
+            self.steps[self.current_step] = replace(step, stopped=True, results_before_stop=step.results)
+
+    @property
+    def is_soaking(self) -> bool:
+        """Whether the last step is a soak. Older journals keep the holds that their verdicts were based on."""
+        if self.current_step is None or self.rules_version < OBJECTIVE_RULES:
+            return False
+        return self.step_info[self.current_step].kind in SOAK_KINDS
+
+    def end_soak_early(self, until_s: float) -> None:
+        """End the measurement at the last contact. Later timeouts may be those of the operator's own network."""
+        assert self.current_step is not None
+        if self.stopped_s is None:
+            self._stop_step(until_s)
+        step = self.steps[self.current_step]
+        if step.held is not None and until_s < step.held.to_s:
+            held = TimeWindow(step.held.from_s, until_s) if until_s > step.held.from_s else None
+            self.steps[self.current_step] = replace(step, held=held)
+        if self.clean_s is not None:
+            self.cleaning_s = min(self.cleaning_s, max(self.clean_s, until_s))
 
     def on_proven(self, record: JournalRecord) -> None:
         """Ignore proofs from the cleanup: they belong to no step."""
@@ -249,7 +276,7 @@ def _drop_open_window(step: StepEvidence) -> StepEvidence:
 
 def evaluate_phases(journal: Journal) -> tuple[PhaseResult, ...]:
     """Analyse the phases that started, and return a result for every phase of the suite."""
-    return list_phase_results(journal, map(evaluate_phase, collect_evidence(journal)))
+    return list_phase_results(journal, evaluate_started_phases(journal, collect_evidence(journal)))
 
 
 # Wall-clock load times of phases, for Prometheus queries.

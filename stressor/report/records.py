@@ -9,8 +9,8 @@ from dataclasses import replace
 from typing import TypeVar
 
 from stressor.common.request_results import RequestSummary
-from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, Measurement, PhaseResult
-from stressor.common.soak_results import SoakSummary, TimelineEvent
+from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, Measurement, PhaseResult, SoakPart
+from stressor.common.soak_results import SoakSegment, SoakSummary, TimelineEvent
 from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
 from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S
@@ -256,6 +256,21 @@ def parse_resumed_run(data: RecordData) -> ResumedRun:
     return ResumedRun(
         get_text(data, "run"), phases, skipped_phases, tuple(map(_parse_sustained_load, get_mappings(data, "borne")))
     )
+
+
+def parse_soak_parts(data: RecordData) -> tuple[SoakPart, ...]:
+    """Parse the parts in a `note.Continued` record. A damaged one is inconclusive: it may have failed (I11)."""
+    parts = []
+    for item in get_mappings(data, "soak_parts"):
+        part = _try_decode(SoakPart, item)
+        if part is None or part.result.soak is None or not part.result.soak.segments:
+            reason = "the journal's record of this part is damaged"
+            result = parse_phase_result(get_mapping(item, "result"))
+            summary = SoakSummary(0.0, (SoakSegment(get_text(data, "run"), 0.0, 0.0, reason),), is_resumable=True)
+            verdict = Verdict.FAIL if result.verdict is Verdict.FAIL else Verdict.UNKNOWN
+            part = SoakPart(replace(result, verdict=verdict, reasons=(reason,), soak=summary), 1, {})
+        parts.append(part)
+    return tuple(parts)
 
 
 def parse_step_part(data: RecordData) -> StepPart:

@@ -396,6 +396,9 @@ def _choose_next_command(
         return "stressor abort"
     if builder.recovery is not None and builder.recovery.next_command:
         return builder.recovery.next_command
+    if any(phase.soak is not None and phase.soak.is_resumable for phase in phases):
+        # This command cleans up first.
+        return build_resume_command(header.run, header.suite, header.argv)
     cleaned = builder.cleanup is not None and builder.cleanup.ok and not builder.suspend_only
     if started and not cleaned:
         return f"stressor cleanup --run {header.run}"

@@ -43,7 +43,11 @@ from stressor.plan.suites import PHASE_FILE
 @click.option(
     "--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN. Repeatable."
 )
-@click.option("--resume", metavar="RUN", help="Continue after the last phase that RUN started.")
+@click.option(
+    "--resume",
+    metavar="RUN",
+    help="Continue after the last phase that RUN started, or finish its stopped soak if it had --for.",
+)
 @notify_option
 @click.option("-d", "--detach", is_flag=True, help="Run in the background; return once the guards are armed.")
 @click.option("--plain", is_flag=True, help="Print progress lines instead of the live screen.")

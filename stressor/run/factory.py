@@ -38,6 +38,7 @@ from stressor.journal.writer import JournalWriter
 from stressor.kube.model import Kube
 from stressor.kube.pull_secret import PullSecret
 from stressor.model import Inventory, Plan, StopReason, Taint
+from stressor.plan.soak_runs import SOAK_KIND, SoakInputs
 from stressor.report.model import RecoveryFact
 from stressor.report.request_lines import MISSES_TOPIC
 from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
@@ -105,6 +106,7 @@ class RunRequest:
     etcdctls: Mapping[str, Etcdctl] = field(default_factory=dict)
     gateways: Mapping[str, EtcdGateway] = field(default_factory=dict)
     resumed_from: ResumedRun | None = None
+    soak_inputs: SoakInputs | None = None
     hypervisors: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     versions: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     config_snapshot: ConfigSnapshot = ()
@@ -202,6 +204,9 @@ def _execute_with_journal(
 def _record_inputs(request: RunRequest, clock: BootClock, journal: JournalWriter) -> None:
     journal.append("note.Plan", clock.now_s(), request.plan)
     journal.append(RULES_KIND, clock.now_s(), {"version": RULES_VERSION})
+    if request.soak_inputs is not None:
+        # `list_soak_runs` reads a journal only this far.
+        journal.append(SOAK_KIND, clock.now_s(), request.soak_inputs)
     journal.append("note.Versions", clock.now_s(), {"nodes": request.versions})
     journal.append("note.Setup", clock.now_s(), serialize_snapshot(request.config_snapshot))
     if request.resumed_from is not None:

@@ -35,8 +35,9 @@ from stressor.model import Inventory, Plan, Suite
 from stressor.plan.level_service import refuse_unresolved_levels, resolve_on_cluster
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.overview import describe_total, render_phase_table, render_risks
+from stressor.plan.plan_file import is_plan_file
 from stressor.plan.render import describe_deferred_phases, describe_soak_levels
-from stressor.plan.resume import build_resume_command, resume_run
+from stressor.plan.resume import build_resume_command, resume_run, resume_soak
 from stressor.plan.service import (
     PlanOptions,
     PlanSource,
@@ -48,6 +49,7 @@ from stressor.plan.service import (
     refuse_cluster_drift,
     refuse_unmet_requirements,
 )
+from stressor.plan.soak_runs import collect_soak_inputs, inherit_options
 from stressor.plan.suites import format_phase_file_argument
 from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.preflight import cluster_collector
@@ -72,6 +74,7 @@ from stressor.run.evaluation import evaluate_run, fetch_json_report, fetch_stop_
 from stressor.run.notifier import RunNotifier, open_notifier
 from stressor.run.probe_plan import adapt_probe
 from stressor.run.progress import NonBlockingStream
+from stressor.run.soak_resume import StoppedSoak, clean_up_stopped_runs, continue_soak_inputs, find_stopped_soak
 from stressor.run.tui import open_live_screen
 from stressor.run.watch.terminal import is_colour_terminal, is_interactive_terminal
 from stressor.ssh.standby import keep_standby_connections
@@ -274,6 +277,9 @@ def _prepare_request(
         soak_for=options.soak_for,
         overrides=options.overrides,
     )
+    soak = find_stopped_soak(options.resume)
+    if soak is not None and not is_plan_file(options.phasefile):
+        plan_options = inherit_options(plan_options, soak.latest.inputs)
     state_dir = get_state_dir(os.environ)
     source = load_plan_source(
         options.phasefile,
@@ -281,16 +287,18 @@ def _prepare_request(
         os.environ,
         lambda inventory: _warn_about_lifeline_mode(get_lifeline_path(state_dir, inventory.cluster)),
     )
-    source, resumed_from = _select_remaining_phases(options, source)
+    source, resumed_from = _select_remaining_phases(options, source, soak)
     inventory, suite = override_pull_secret(source.inventory, options.pull_secret), source.suite
     log.info("suite loaded", suite=suite.name, cluster=inventory.cluster, phases=[phase.name for phase in suite.phases])
     # From now on `stressor abort` works on this machine, even against another operator's run.
     lifeline = publish_inventory(state_dir, inventory).lifeline
     refuse_protected(inventory.cluster, inventory.hosts)
+    if soak is not None:
+        clean_up_stopped_runs(soak, inventory, log)
     discovery = DiscoverySession()
     if discovery.refresh(inventory, state_dir) != inventory:
         source, resumed_from = _select_remaining_phases(
-            options, load_plan_source(options.phasefile, plan_options, os.environ)
+            options, load_plan_source(options.phasefile, plan_options, os.environ), soak
         )
         inventory, suite = override_pull_secret(source.inventory, options.pull_secret), source.suite
     source, level_problems = _resolve_levels(source, discovery)
@@ -341,6 +349,12 @@ def _prepare_request(
     )
     refuse_unmet_requirements(plan, inventory)
     etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
+    soak_inputs = None
+    if source.soak_for_s is not None:
+        cluster_uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
+        soak_inputs = collect_soak_inputs(source, plan.run, cluster_uid, plan_options.phases)
+        if soak is not None and resumed_from is not None:
+            soak_inputs = continue_soak_inputs(soak_inputs, soak, resumed_from)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     _print_plan(plan, source, resumed_from)
     api = factory.ApiConnection(kube, api_servers, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
@@ -356,6 +370,7 @@ def _prepare_request(
         etcdctls=etcdctls,
         gateways=gateways,
         resumed_from=resumed_from,
+        soak_inputs=soak_inputs,
         hypervisors=network_collector.query_hypervisors(plan, inventory.hosts, print_stderr),
         versions={node.name: node.versions for node in nodes},
         config_snapshot=collector.close(inventory, nodes),
@@ -380,12 +395,14 @@ def _resolve_levels(source: PlanSource, discovery: DiscoverySession) -> tuple[Pl
     return source, problems
 
 
-def _select_remaining_phases(options: RunOptions, source: PlanSource) -> tuple[PlanSource, ResumedRun | None]:
+def _select_remaining_phases(
+    options: RunOptions, source: PlanSource, soak: StoppedSoak | None = None
+) -> tuple[PlanSource, ResumedRun | None]:
     """Apply --resume, then raise Refused if the plan can exceed --max-duration."""
-    resume = options.resume
+    resume = options.resume if soak is None else str(soak.latest.path)
     if resume is not None and source.suite.follow_up:
         resume = follow_up.select_run_to_resume(resume, source)
-    source, resumed_from = resume_run(resume, source)
+    source, resumed_from = resume_run(resume, source) if soak is None else resume_soak(soak.latest, source)
     enforce_max_duration(source)
     follow_up.enforce_chain_duration(source)
     return source, resumed_from

@@ -91,6 +91,7 @@ class StepEvidence:
     leader: str = ""
     idle: TimeWindow | None = None
     parts: tuple[StepPart, ...] = ()
+    results_before_stop: tuple[LoadResult, ...] = ()
 
     def get_facts(self, topic: str) -> list[Mapping[str, object]]:
         """Return the data of the facts on a topic, in time order."""
@@ -125,6 +126,8 @@ class PhaseEvidence:
     has_objective_rules: bool = True
     anchor_unix_s: float = 0.0
     is_probe_planned: bool = False
+    is_resumable: bool = False
+    """A part of a soak with --for. Its stop does not invalidate what it measured before."""
 
     def get_series(self, signal: str) -> tuple[SignalSeries, ...]:
         """Return the series of a signal at all sources."""

@@ -55,7 +55,7 @@ SOAK_LIMIT_TEXT = f"no latency up by {SLO_RATIO:g}x, no flap, no restart, one le
 LONG_SOAK_LIMIT_TEXT = f"{SOAK_LIMIT_TEXT}, no leak, no rising pressure"
 WORKERS_ONLY_LIMIT_TEXT = f"no latency up by {SLO_RATIO:g}x, no flap"
 """The provider's etcd leader, restarts and memory cannot be seen, so the verdict does not cover them."""
-_STABILITY_BY_VERDICT = {Verdict.PASS: "stable", Verdict.FAIL: "not stable", Verdict.UNKNOWN: "inconclusive"}
+STABILITY_BY_VERDICT = {Verdict.PASS: "stable", Verdict.FAIL: "not stable", Verdict.UNKNOWN: "inconclusive"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -253,6 +253,9 @@ def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str], events: SoakE
         # A run without polls collected no memory facts for a stopped step.
         if not invalid[step.index] and not has_polls(phase, step):
             invalid[step.index] = tuple(memory_analysis.find_oom_uncertainties(step))
+    for step in phase.steps:
+        if step.stopped and phase.is_resumable:
+            invalid[step.index] = tuple(part_results.find_problems_before_stop(step))
     yield from format_step_reasons(invalid)
     yield from events.reasons
     for signal in signals:
@@ -340,7 +343,7 @@ def _summarize_stability(phase: PhaseEvidence, verdict: Verdict, load_label: str
     if not held_s:
         return "no load was held"
     parts = ", ".join(dict.fromkeys(title for step in phase.steps for title in part_results.list_completed_parts(step)))
-    clauses = [f"{_STABILITY_BY_VERDICT[verdict]} over {format_length(held_s)}"]
+    clauses = [f"{STABILITY_BY_VERDICT[verdict]} over {format_length(held_s)}"]
     if load_label:
         clauses.append(load_label)
     if parts:

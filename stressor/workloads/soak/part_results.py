@@ -25,6 +25,13 @@ def find_part_problems(step: StepEvidence) -> Iterator[str]:
             yield f"{subject}: {'; '.join(result.problems) or result.verdict}"
 
 
+def find_problems_before_stop(step: StepEvidence) -> Iterator[str]:
+    """Yield the loads that had already failed. A short or missing result is expected only after the stop."""
+    for result in step.results_before_stop:
+        if result.verdict is not Verdict.PASS:
+            yield f"{result.node}: {'; '.join(result.problems) or result.verdict}"
+
+
 def report_parts(step: StepEvidence) -> Iterator[Finding]:
     """Report the parts that were left out, and load that the cluster did not carry."""
     for part in step.parts:

@@ -1,0 +1,119 @@
+"""Find the runs of a soak that was started with --for. Each journal records the soak's inputs before its load."""
+
+import os
+from dataclasses import dataclass, replace
+from itertools import islice
+from pathlib import Path
+
+from stressor import wire
+from stressor.common.units import format_duration_literal
+from stressor.errors import ConfigError, JournalError
+from stressor.journal.reader import JournalHeader, open_journal, parse_journal, read_journal
+from stressor.model import Phase
+from stressor.plan.levels import resolve_levels
+from stressor.plan.service import PlanOptions, PlanSource
+from stressor.state.lifeline import get_runs_dir, get_state_dir
+from stressor.state.lookup import find_journal
+from stressor.workloads.base.analysis import decode_record
+from stressor.workloads.registry import SOAK_KINDS
+
+SOAK_KIND = "note.Soak"
+_OPENING_LINES = 4
+"""The record follows the header, the plan and the verdict rules."""
+
+
+@wire.names("written resolved")
+@dataclass(frozen=True, slots=True)
+class SoakPhase:
+    """A soak at its full length: as the phase file and the options gave it, and with its levels in absolute units."""
+
+    written: Phase
+    resolved: Phase
+
+
+@wire.names("first_run number cluster_uid for_s overrides levels_from selected phases")
+@dataclass(frozen=True, slots=True)
+class SoakInputs:
+    """What all runs of a soak share. `first_run` identifies the soak, and `number` orders its runs without a clock.
+
+    `overrides`, `levels_from` and `selected` are the values of --set, --levels-from and --phases.
+    """
+
+    first_run: str
+    number: int
+    cluster_uid: str
+    for_s: float
+    overrides: tuple[str, ...]
+    levels_from: tuple[str, ...]
+    selected: str | None
+    phases: dict[str, SoakPhase]
+
+
+@dataclass(frozen=True, slots=True)
+class SoakRun:
+    path: Path
+    header: JournalHeader
+    inputs: SoakInputs
+
+
+def list_soak_runs(run: str | None) -> tuple[SoakRun, ...]:
+    """Return all stored runs of the soak that `run` belongs to, oldest first; nothing for a run without --for."""
+    path = None if run is None else find_journal(run)
+    # A pipe can be read only once.
+    given = _read_soak_run(path) if path is not None and path.is_file() else None
+    if given is None:
+        return ()
+    runs = {given.header.run: given}
+    for other_path in get_runs_dir(get_state_dir(os.environ)).glob("*/journal.jsonl"):
+        try:
+            other = _read_soak_run(other_path)
+        except JournalError as error:
+            if other_path.stat().st_mtime < given.header.anchor_unix_s:
+                continue
+            # It could be a later part, with a failure (I11).
+            advice = f"repair it, or move its directory away if it is no part of the soak of run {given.header.run}"
+            raise ConfigError((f"--resume: {error}: {advice}",)) from error
+        if other is not None and other.inputs.first_run == given.inputs.first_run:
+            runs[other.header.run] = other
+    return tuple(sorted(runs.values(), key=lambda entry: (entry.inputs.number, entry.header.run)))
+
+
+def _read_soak_run(path: Path) -> SoakRun | None:
+    with open_journal(path) as file:
+        opening = parse_journal(b"".join(islice(file, _OPENING_LINES)), str(path))
+    record = next(opening.filter_records((SOAK_KIND,)), None)
+    if record is None or opening.header is None:
+        return None
+    try:
+        return SoakRun(path, opening.header, decode_record(SoakInputs, record.data))
+    except ValueError as error:
+        raise JournalError(f"{path}: damaged: invalid {SOAK_KIND} record") from error
+
+
+def select_latest_part(runs: tuple[SoakRun, ...]) -> SoakRun:
+    """Return the last run that started load, or else the first. Its journal has the results of all before it."""
+    for run in reversed(runs[1:]):
+        if any(read_journal(run.path).filter_records(("effect.StartLoad",))):
+            return run
+    return runs[0]
+
+
+def inherit_options(options: PlanOptions, inputs: SoakInputs) -> PlanOptions:
+    """Fill in the options that the soak was started with. What is given again is compared once it is planned."""
+    return replace(
+        options,
+        soak_for=options.soak_for or format_duration_literal(inputs.for_s),
+        overrides=(*inputs.overrides, *(text for text in options.overrides if text not in inputs.overrides)),
+        levels_from=options.levels_from or inputs.levels_from,
+        phases=options.phases or inputs.selected,
+    )
+
+
+def collect_soak_inputs(source: PlanSource, run: str, cluster_uid: str, selected: str | None) -> SoakInputs:
+    """Return the inputs of a soak that begins with `run`."""
+    assert source.soak_for_s is not None
+    phases = {}
+    for phase in source.planned_phases:
+        if phase.kind in SOAK_KINDS:
+            phases[phase.name] = SoakPhase(phase, resolve_levels(phase, source.inputs.usable))
+    return SoakInputs(run, 1, cluster_uid, source.soak_for_s, source.overrides, source.levels_from, selected, phases)

@@ -1,0 +1,93 @@
+"""Decide from a journal why a soak's load ended, and until when it was measured."""
+
+import math
+from dataclasses import dataclass, replace
+
+from stressor.common.results import Finding
+from stressor.common.verdict import is_operator_request
+from stressor.controller.trip_reasons import describe_trip_reason, is_contact_trip, is_limit_trip
+from stressor.journal.reader import Journal
+from stressor.journal.records import ACK_KIND, JournalRecord
+from stressor.model import StopReason, Verdict
+from stressor.report import records
+
+CONTACT_MARGIN_S = 2.0
+"""Requests that were due shortly before the last contact were still in flight, and the probe counts by the second."""
+_CONTACT_REASONS = (StopReason.GUARD_LOST, StopReason.LATE_TICK)
+_CONTROLLER_REASONS = (StopReason.TERMINATED, StopReason.LATE_JOURNAL, StopReason.INTERNAL, StopReason.START_FAILED)
+"""These stops say nothing about how the cluster carried the load."""
+
+
+@dataclass(frozen=True, slots=True)
+class EarlyEnd:
+    """The end of a run that did not complete. `finding` stays in the soak's verdict; None for a mere interruption."""
+
+    text: str
+    measured_until_s: float = math.inf
+    finding: Finding | None = None
+
+
+def find_early_end(journal: Journal) -> EarlyEnd | None:
+    """Return None if the run completed its steps."""
+    trips = list(journal.filter_records(("event.GuardTripped",)))
+    end = next(journal.filter_records(("effect.StopLoad", "effect.CleanUp", "effect.Finish")), None)
+    if end is None:
+        early_end = EarlyEnd(
+            "its process ended early or is still running", _find_last_ack_s(journal) - CONTACT_MARGIN_S
+        )
+    elif end.kind == "effect.StopLoad":
+        early_end = _classify_stop(journal, end, trips)
+    elif end.kind == "effect.Finish":
+        early_end = EarlyEnd(records.get_text(end.data, "summary"))
+    else:
+        return None
+    # A host at its limit may fall silent first, and report its trip only after the stop.
+    for trip in trips:
+        reason = records.get_text(trip.data, "reason")
+        if is_limit_trip(reason):
+            text = f"the guard of {records.get_text(trip.data, 'host')} killed the load: {describe_trip_reason(reason)}"
+            return replace(early_end, text=text, finding=_report_stop(Verdict.FAIL, text))
+    return early_end
+
+
+def _classify_stop(journal: Journal, stop: JournalRecord, trips: list[JournalRecord]) -> EarlyEnd:
+    reason, detail = records.get_text(stop.data, "reason"), records.get_text(stop.data, "detail")
+    last_contact_s = records.get_number(stop.data, "last_contact_s")
+    contact_end_s = (stop.t if last_contact_s is None else last_contact_s) - CONTACT_MARGIN_S
+    if reason == StopReason.THRESHOLD:
+        # A lost connection gives no value, so it cannot cross a limit.
+        return EarlyEnd(f"a gate fired: {detail}", finding=_report_stop(Verdict.FAIL, detail))
+    if _is_contact_lost(journal, stop, trips):
+        return EarlyEnd(f"lost contact: {detail}", contact_end_s)
+    # Whatever the reason, the time in which a guard was silent is not known to be loaded (I4).
+    until_s = math.inf if last_contact_s is None else contact_end_s
+    if reason in _CONTROLLER_REASONS or is_operator_request(reason, is_automatic=stop.data.get("is_automatic") is True):
+        return EarlyEnd(f"stopped: {detail}", until_s)
+    # For example, etcd fell silent while its host still answered. No later part can clear that (I11).
+    return EarlyEnd(f"stopped: {detail}", until_s, _report_stop(Verdict.UNKNOWN, detail))
+
+
+def _is_contact_lost(journal: Journal, stop: JournalRecord, trips: list[JournalRecord]) -> bool:
+    reason = records.get_text(stop.data, "reason")
+    if reason == StopReason.GUARD_TRIPPED:
+        return bool(trips) and is_contact_trip(records.get_text(trips[0].data, "reason"))
+    if reason != StopReason.STALE:
+        return reason in _CONTACT_REASONS
+    silent_hosts = set(records.get_texts(stop.data, "silent_hosts"))
+    source = records.get_text(records.get_mapping(stop.data, "breach"), "source")
+    guarded = {records.get_text(record.data, "host") for record in journal.filter_records(("event.GuardArmed",))}
+    # A source without a guard, such as the API endpoint, was out of reach only if every guard was too.
+    return source in silent_hosts or (bool(guarded) and guarded <= silent_hosts)
+
+
+def _find_last_ack_s(journal: Journal) -> float:
+    """Return the last time at which every guard still answered."""
+    acked_s: dict[str, float] = {}
+    for record in journal.digest.records:
+        if record.kind in (ACK_KIND, "event.GuardArmed"):
+            acked_s[records.get_text(record.data, "host")] = record.t
+    return min(acked_s.values(), default=0.0)
+
+
+def _report_stop(severity: Verdict, detail: str) -> Finding:
+    return Finding(severity, f"load was stopped: {detail}", code="load-stopped")

@@ -1,0 +1,104 @@
+"""Latency drift across the parts of a soak: the last third of the loaded time against the first."""
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from statistics import median
+
+from stressor.common.request_results import LatencyPoint
+from stressor.common.results import Finding, SoakPart
+from stressor.common.text import format_name_list
+from stressor.common.units import format_duration, format_number
+from stressor.model import Verdict
+from stressor.stats.inference import compare_pairs, count_pairs_needed, split_into_batches
+from stressor.stats.knee import SLO_RATIO
+from stressor.workloads.base.analysis import FSYNC_MEAN_SIGNAL, PhaseEvidence, TimeWindow
+from stressor.workloads.soak.analysis import DRIFT_SIGNALS
+from stressor.workloads.soak.trends import DRIFT_ADVICE, MAX_PAIRS, LatencyDrift
+
+POINTS_PER_SOAK = 72
+MIN_POINT_S = 3.0
+
+
+def sample_signal_latencies(phase: PhaseEvidence, required_s: float) -> dict[str, tuple[LatencyPoint, ...]]:
+    """Reduce each drift signal to a few medians. The probe's own are in the phase's `requests`."""
+    held = phase.steps[0].held
+    if held is None:
+        return {}
+    point_s = max(MIN_POINT_S, required_s / POINTS_PER_SOAK)
+    starts_s = [held.from_s + index * point_s for index in range(int(held.length_s / point_s))]
+    latencies = {}
+    for signal in (FSYNC_MEAN_SIGNAL,) if phase.probe else DRIFT_SIGNALS:
+        points = []
+        for series in phase.get_series(signal):
+            for from_s in starts_s:
+                if values := series.get_values(TimeWindow(from_s, from_s + point_s)):
+                    from_unix_s = phase.anchor_unix_s + from_s
+                    points.append(LatencyPoint(series.source, from_unix_s, from_unix_s + point_s, median(values), None))
+        latencies[signal] = tuple(points)
+    return latencies
+
+
+def report_drift_across_parts(parts: Sequence[SoakPart]) -> Iterator[Finding]:
+    """Report a proven drift as a failure, and those that are undecided as one note."""
+    loaded = [part for part in parts if part.summary.loaded_s]
+    if len(loaded) < 2:
+        return
+    if parts[0].planned_steps > 1:
+        text = "drift was judged only within each part, because the soak's steps have different loads"
+        yield Finding(Verdict.PASS, text, code="latency-drift-undecided")
+        return
+    undecided = []
+    for drift in _measure_drifts(loaded):
+        if drift.verdict is Verdict.UNKNOWN:
+            undecided.append(drift.source)
+        elif drift.verdict is Verdict.FAIL and drift.ratio and drift.first and drift.last:
+            text = (
+                f"across the parts, {drift.source} took {format_number(drift.ratio.ratio, 2)} times as long in the "
+                f"last third as in the first ({format_duration(drift.first)}, then {format_duration(drift.last)}; "
+                f"limit {SLO_RATIO:g} times)"
+            )
+            yield Finding(Verdict.FAIL, text, DRIFT_ADVICE, code="latency-drift")
+    if undecided:
+        text = f"drift across the parts is undecided for {format_name_list(undecided)}"
+        yield Finding(Verdict.PASS, text, code="latency-drift-undecided")
+
+
+def _measure_drifts(parts: Sequence[SoakPart]) -> Iterator[LatencyDrift]:
+    third_s = sum(part.summary.loaded_s for part in parts) / 3
+    first, last = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
+    earlier_s = 0.0
+    for part in parts:
+        start_unix_s = part.summary.segments[0].from_unix_s
+        for subject, point in _iter_points(part):
+            if not point.p50_s:
+                continue  # The objective judges requests without an answer.
+            loaded_s = earlier_s + (point.from_unix_s + point.to_unix_s) / 2 - start_unix_s
+            if loaded_s < third_s:
+                first[subject].append(point.p50_s)
+            elif loaded_s > 2 * third_s:
+                last[subject].append(point.p50_s)
+        earlier_s += part.summary.loaded_s
+    for subject in sorted({*first, *last}):
+        yield _compare_thirds(subject, first[subject], last[subject])
+
+
+def _iter_points(part: SoakPart) -> Iterator[tuple[str, LatencyPoint]]:
+    requests = part.result.requests
+    if requests is not None:
+        for point in requests.latency:
+            yield f"{requests.judged} through {point.server}", point
+    for signal, subject in DRIFT_SIGNALS.items():
+        for point in part.latencies.get(signal, ()):
+            yield subject.format(point.server), point
+
+
+def _compare_thirds(subject: str, first: Sequence[float], last: Sequence[float]) -> LatencyDrift:
+    count = min(len(first), len(last), MAX_PAIRS)
+    if count < count_pairs_needed():
+        return LatencyDrift(subject, reason="too few readings")
+    batches = zip(split_into_batches(last, count), split_into_batches(first, count), strict=True)
+    ratio = compare_pairs([(median(later), median(earlier)) for later, earlier in batches])
+    # The parts ran at different times, so only an interval that lies wholly above the limit is proof.
+    if ratio is not None and ratio.low < SLO_RATIO <= ratio.high:
+        return LatencyDrift(subject, reason="the interval contains the limit")
+    return LatencyDrift(subject, median(first), median(last), count, ratio)

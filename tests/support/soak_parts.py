@@ -1,0 +1,121 @@
+"""Imitated runs of a soak: planned by the real code, with journals of invented readings in a state directory."""
+
+import json
+import os
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.journal.reader import read_journal
+from stressor.journal.writer import encode_value, format_record
+from stressor.model import HostState, LoadResult, ProbeVerb, ProbeWindow, Sample, StopReason, Verdict
+from stressor.plan.resume import resume_soak
+from stressor.plan.service import PlanOptions, load_plan_source
+from stressor.plan.soak_runs import SOAK_KIND, collect_soak_inputs, inherit_options
+from stressor.report.builder import build_report
+from stressor.report.verdict import RULES_KIND, RULES_VERSION
+from stressor.run.soak_resume import continue_soak_inputs, find_stopped_soak
+from stressor.state.lifeline import get_journal_path
+from stressor.stats.latency import count_by_bucket
+from stressor.workloads.memory.parse import EVENTS_TOPIC
+from tests.plan.test_cli import make_inventory_without_bystanders
+from tests.support.journals import HEADER, build_effect_item, build_event_item, build_proof_item
+
+PHASE_FILE = """\
+suite: soak
+phases:
+  - name: soak
+    kind: soak
+    placement: {nodes: [n1]}
+    hold: 5m
+    deadline: 6m
+    params: {workers: 1, load: 20%, bytes: 128MiB}
+"""
+START_S = 10
+CUT, KILLED, REFUSED = "cut", "killed", "refused"
+SIGNALS = {"apiserver_ready": 1.0, "etcd_wal_fsync_mean_s": 0.002}
+
+
+@dataclass
+class ImitatedSoak:
+    folder: Path
+    count: int = 0
+
+    def __post_init__(self):
+        (self.folder / "soak.yaml").write_text(PHASE_FILE)
+        (self.folder / "inventory.yaml").write_text(make_inventory_without_bystanders())
+
+    def plan(self, resume=None, uid="uid-1", **given):
+        """Return the source, the soak's inputs and the resumed run."""
+        options, resumed = PlanOptions(inventory=str(self.folder / "inventory.yaml"), **given), None
+        soak = find_stopped_soak(resume)
+        if soak:
+            options = inherit_options(options, soak.latest.inputs)
+        source = load_plan_source(self.folder / "soak.yaml", options, {})
+        if soak:
+            source, resumed = resume_soak(soak.latest, source)
+        inputs = source.soak_for_s and collect_soak_inputs(source, f"r{self.count + 1}", uid, None)
+        return source, continue_soak_inputs(inputs, soak, resumed) if soak else inputs, resumed
+
+    def run(self, resume=None, *, end=None, after_s=0, latency_s=0.02, failing=(), extra=(), **given):
+        """Write the journal of run r1, r2, ... and return its report. `failing` are seconds of the hold."""
+        source, inputs, resumed = self.plan(resume, **given)
+        self.count += 1
+        plan = replace(source.plan, run=f"r{self.count}")
+        items = [(0, "note.Plan", plan), (0, RULES_KIND, {"version": RULES_VERSION})]
+        items += [(0, kind, data) for kind, data in ((SOAK_KIND, inputs), ("note.Continued", resumed)) if data]
+        items += [build_event_item(ev.GuardArmed(0.0, host, ())) for host in plan.guarded]
+        if end == REFUSED:
+            items.append(build_effect_item(1, fx.Finish(4, "nothing was started")))
+        else:
+            end_s = START_S + (after_s if end else int(plan.steps[0].hold_s))
+            items += [*_hold_load(plan, end_s, latency_s, failing), *extra, *_end_run(plan, end, end_s)]
+        header = replace(HEADER, run=plan.run, cluster=plan.cluster, suite="soak", argv=("stressor", "run", "soak"))
+        header = replace(header, anchor_unix_s=HEADER.anchor_unix_s + 3600 * self.count)
+        lines = [json.dumps({"kind": "header", **encode_value(header)}).encode() + b"\n"]
+        lines += [format_record(kind, at_s, data) for at_s, kind, data in sorted(items, key=lambda item: item[0])]
+        path = get_journal_path(self.folder, plan.run)
+        path.parent.mkdir(parents=True)
+        path.write_bytes(b"".join(lines))
+        os.utime(path, (0, 0))
+        return build_report(read_journal(path))
+
+
+def _measure_second(at_s, latency_s):
+    counts, timeouts = ((), 6) if latency_s is None else (count_by_bucket([latency_s] * 6), 0)
+    window = ProbeWindow("n1", ProbeVerb.WRITE, at_s, at_s + 1, counts, timeouts)
+    return build_event_item(ev.ProbeMeasured(at_s + 1, (window,)))
+
+
+def _hold_load(plan, end_s, latency_s, failing):
+    yield build_effect_item(START_S, fx.StartLoad(plan.steps[0], START_S))
+    yield build_event_item(ev.LoadSeen(START_S, "n1", 3, ("stress-ng",)))
+    for at_s in range(end_s):
+        yield _measure_second(at_s, None if at_s - START_S in failing else latency_s)
+        for signal, value in SIGNALS.items():
+            yield build_event_item(ev.SampleTaken(at_s, Sample(at_s, signal, "n1", value)))
+    for host in plan.guarded:
+        yield build_event_item(ev.GuardAcknowledged(end_s, host, "beat", 0.01))
+
+
+def _end_run(plan, end, end_s):
+    if end == CUT:
+        yield from (_measure_second(at_s, None) for at_s in range(end_s, end_s + 3))
+        stop = fx.StopLoad(StopReason.GUARD_LOST, "no answer", silent_hosts=plan.guarded, last_contact_s=end_s)
+        yield build_effect_item(end_s + 3, stop)
+        yield from (build_proof_item(end_s + 9, host, HostState.UNREACHABLE) for host in plan.guarded)
+        yield build_effect_item(end_s + 33, fx.Finish(98, "NOT PROVEN DEAD"))
+    elif end != KILLED:
+        yield from [build_effect_item(end_s, end)] if end else _finish_load(end_s)
+        yield from (build_proof_item(end_s + 1, host) for host in plan.guarded)
+        yield build_effect_item(end_s + 2, fx.CleanUp(suspend_only=bool(end)))
+        yield build_effect_item(end_s + 3, fx.Finish(99 if end else 0, "ended"))
+
+
+def _finish_load(end_s):
+    for when in ("before", "after"):
+        data = {"when": when, "node": "n1", "ready": True, "memory_pressure": False, "oom_kills": 0, "killed": []}
+        yield end_s, "note.Fact", {"step": 0, "topic": "node", "data": data}
+    yield end_s, "note.Fact", {"step": 0, "topic": EVENTS_TOPIC, "data": {"found": []}}
+    yield build_event_item(ev.LoadFinished(end_s, 0, LoadResult("n1", Verdict.PASS, {})))
