@@ -106,9 +106,15 @@ def summarize_overrides(report: RunReport) -> list[str]:
 
 
 def get_resume_hint(report: RunReport) -> tuple[tuple[str, ...], str]:
-    """Return the phases that were not run and the command to resume; nothing while running or unproven."""
+    """Return the phases that were not run and the command to resume; nothing while running or unproven.
+
+    An interrupted soak is always listed, because its command first checks that the run has ended and its load is dead.
+    """
     has_ended = report.exit_code is not None and all(proof.proven for proof in report.proofs)
     remaining = tuple(phase.phase for phase in report.phases if phase.measured == NOT_RUN)
+    soaks = tuple(phase.phase for phase in report.phases if phase.soak is not None and phase.soak.is_resumable)
+    if soaks:
+        return (*soaks, *remaining), build_resume_command(report.run, report.suite, report.argv)
     return (
         (remaining, build_resume_command(report.run, report.suite, report.argv))
         if has_ended and remaining

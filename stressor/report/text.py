@@ -297,13 +297,14 @@ def render_run_summary(
     phases: Sequence[PhaseResult] = (),
     resume_command: str = "",
     *,
+    soak_resume_command: str = "",
     workers_only: bool = False,
     headline: Headline | None = None,
     colour: bool = False,
 ) -> Iterator[str]:
     """Render the headline, the phases, any etcd recovery, the verdict and the next command.
 
-    `resume_command` runs the phases that the plan deferred.
+    `resume_command` runs the phases that the plan deferred, and `soak_resume_command` the rest of a stopped soak.
     """
     unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
     yield RULE
@@ -323,6 +324,8 @@ def render_run_summary(
         yield from format_row("ETCD", ETCD_NOT_WATCHED)
     if recovery is not None:
         yield from render_recovery_outcome(recovery)
+    if soak_resume_command:
+        yield escape_to_ascii(f"{'RESUME':<9} {soak_resume_command}")
     verdict = exit_code_to_verdict(finish.exit_code)
     operator_stop = None if headline is None else headline.operator_stop
     (verdict_line,) = format_row("VERDICT", f"{format_verdict(verdict, operator_stop)}  exit code {finish.exit_code}")

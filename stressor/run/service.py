@@ -49,7 +49,7 @@ from stressor.plan.service import (
     refuse_cluster_drift,
     refuse_unmet_requirements,
 )
-from stressor.plan.soak_runs import collect_soak_inputs, inherit_options
+from stressor.plan.soak_runs import inherit_options
 from stressor.plan.suites import format_phase_file_argument
 from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.preflight import cluster_collector
@@ -74,7 +74,13 @@ from stressor.run.evaluation import evaluate_run, fetch_json_report, fetch_stop_
 from stressor.run.notifier import RunNotifier, open_notifier
 from stressor.run.probe_plan import adapt_probe
 from stressor.run.progress import NonBlockingStream
-from stressor.run.soak_resume import StoppedSoak, clean_up_stopped_runs, continue_soak_inputs, find_stopped_soak
+from stressor.run.soak_resume import (
+    StoppedSoak,
+    build_soak_inputs,
+    build_soak_resume_command,
+    clean_up_stopped_runs,
+    find_stopped_soak,
+)
 from stressor.run.tui import open_live_screen
 from stressor.run.watch.terminal import is_colour_terminal, is_interactive_terminal
 from stressor.ssh.standby import keep_standby_connections
@@ -84,6 +90,7 @@ from stressor.storage import isolation as storage_isolation
 from stressor.workloads.network import collector as network_collector
 
 API_DEADLINE_S = 10.0
+_PREFLIGHT_CHECKS = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
 
 
 @dataclass(frozen=True, slots=True)
@@ -155,6 +162,7 @@ def _run_and_print_verdict(options: RunOptions, screen: NonBlockingStream) -> in
                     outcome.recovery,
                     outcome.phases,
                     build_resume_command(name, outcome.source, options.notify),
+                    soak_resume_command=build_soak_resume_command(request.plan, finish.exit_code, sys.argv),
                     workers_only=request.plan.workers_only,
                     headline=outcome.headline or fetch_stop_headline(name, finish),
                     colour=not options.plain and is_colour_terminal(sys.stderr, os.environ),
@@ -268,18 +276,8 @@ def _prepare_request(
 ) -> tuple[factory.RunRequest, PlanSource]:
     """Load, check and plan, without starting anything. Raises ConfigError, Refused or LockHeld."""
     reasons = parse_accept_options(options.accept)
-    limits = (options.election_timeout, options.phases, options.max_duration)
-    plan_options = PlanOptions(
-        options.inventory,
-        options.image,
-        *limits,
-        options.levels_from,
-        soak_for=options.soak_for,
-        overrides=options.overrides,
-    )
     soak = find_stopped_soak(options.resume)
-    if soak is not None and not is_plan_file(options.phasefile):
-        plan_options = inherit_options(plan_options, soak.latest.inputs)
+    plan_options = _build_plan_options(options, soak)
     state_dir = get_state_dir(os.environ)
     source = load_plan_source(
         options.phasefile,
@@ -304,13 +302,12 @@ def _prepare_request(
     source, level_problems = _resolve_levels(source, discovery)
     verify_hosts_unlocked(inventory.hosts, discovery.connect)
     slow_s = compute_slow_fsync_s(source.election_timeout_s)
-    checks = frozenset(ALL_CHECK_NAMES) - CHECKED_BY_RUN
     collector, api_servers = ConfigCollector(), ApiServers(inventory)
     preflight = PreflightRequest(
         inventory,
         lifeline,
         slow_s,
-        checks,
+        _PREFLIGHT_CHECKS,
         suite,
         source.plan,
         collector,
@@ -319,16 +316,14 @@ def _prepare_request(
         api_servers=api_servers,
         discovery=discovery,
     )
-    log.info("preflight started", hosts=len(inventory.hosts), checks=len(checks))
+    log.info("preflight started", hosts=len(inventory.hosts), checks=len(_PREFLIGHT_CHECKS))
     accepted_failures = require_preflight(preflight, reasons, print_stderr)
     log.info("preflight ended", accepted_failures=len(accepted_failures))
     refuse_unresolved_levels(level_problems)
     storage = _check_storage_isolation(suite, inventory, options.accept_unknown_storage)
     kubeconfig = load_inventory_kubeconfig(inventory)
     kube = connect_kube(build_login(kubeconfig))
-    refuse_cluster_drift(source, kube, API_DEADLINE_S)
-    names, nodes = _check_load_nodes(suite, inventory, kube)
-    verify_cluster_identity(state_dir, inventory, kube)
+    names, nodes = _verify_cluster(source, inventory, kube, state_dir)
     log.info("cluster verified", context=kubeconfig.context.name, nodes=len(nodes))
     plan = make_plan(
         suite,
@@ -349,12 +344,7 @@ def _prepare_request(
     )
     refuse_unmet_requirements(plan, inventory)
     etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
-    soak_inputs = None
-    if source.soak_for_s is not None:
-        cluster_uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
-        soak_inputs = collect_soak_inputs(source, plan.run, cluster_uid, plan_options.phases)
-        if soak is not None and resumed_from is not None:
-            soak_inputs = continue_soak_inputs(soak_inputs, soak, resumed_from)
+    soak_inputs = build_soak_inputs(source, plan.run, plan_options.phases, kube, soak, resumed_from)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     _print_plan(plan, source, resumed_from)
     api = factory.ApiConnection(kube, api_servers, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
@@ -382,6 +372,31 @@ def _prepare_request(
         saved_plan_args=(source.phasefile, *build_plan_args(source)) if source.is_saved_plan else (),
     )
     return request, source
+
+
+def _build_plan_options(options: RunOptions, soak: StoppedSoak | None) -> PlanOptions:
+    limits = (options.election_timeout, options.phases, options.max_duration)
+    plan_options = PlanOptions(
+        options.inventory,
+        options.image,
+        *limits,
+        options.levels_from,
+        soak_for=options.soak_for,
+        overrides=options.overrides,
+    )
+    if soak is not None and not is_plan_file(options.phasefile):
+        plan_options = inherit_options(plan_options, soak.latest.inputs)
+    return plan_options
+
+
+def _verify_cluster(
+    source: PlanSource, inventory: Inventory, kube: Kube, state_dir: Path
+) -> tuple[dict[str, str], tuple[NodeFacts, ...]]:
+    """Refuse a cluster that does not fit the plan or the inventory. Return the hostname labels and all nodes."""
+    refuse_cluster_drift(source, kube, API_DEADLINE_S)
+    names, nodes = _check_load_nodes(source.suite, inventory, kube)
+    verify_cluster_identity(state_dir, inventory, kube)
+    return names, nodes
 
 
 def _resolve_levels(source: PlanSource, discovery: DiscoverySession) -> tuple[PlanSource, tuple[str, ...]]:

@@ -3,23 +3,28 @@
 import os
 import socket
 import time
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from stressor.cluster.connect import load_inventory_kubeconfig
+from stressor.cluster.connect import API_DEADLINE_S, load_inventory_kubeconfig
 from stressor.common.log import Logger
 from stressor.common.process import print_stderr
 from stressor.controller.dependencies import ResumedRun
-from stressor.errors import COMPLETED_CODES, ConfigError, LockHeld, Refused
+from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ConfigError, LockHeld, Refused
 from stressor.journal.reader import JournalHeader, read_journal
-from stressor.model import Inventory
-from stressor.plan.soak_runs import SoakInputs, SoakRun, list_soak_runs, select_latest_part
+from stressor.kube.model import Kube
+from stressor.model import Inventory, Plan
+from stressor.plan.service import PlanSource
+from stressor.plan.soak_runs import SoakInputs, SoakRun, collect_soak_inputs, list_soak_runs, select_latest_part
 from stressor.report.model import RunReport
+from stressor.report.resume_command import build_resume_command
 from stressor.report.status import JOURNAL_SILENCE_S
 from stressor.report.summary import summarize_run
 from stressor.run.cleanup.service import clean_up_run
 from stressor.state.lifeline import RunEntry
 from stressor.state.lookup import find_run_entry
+from stressor.workloads.registry import SOAK_KINDS
 
 CLEANUP_LIMIT_S = 60.0
 
@@ -102,7 +107,25 @@ def _find_entry(run: SoakRun, report: RunReport, inventory: Inventory) -> RunEnt
     )
 
 
-def continue_soak_inputs(inputs: SoakInputs, soak: StoppedSoak, resumed: ResumedRun) -> SoakInputs:
+def build_soak_resume_command(plan: Plan, exit_code: int, argv: Sequence[str]) -> str:
+    """Return the command for the end of a stopped soak, or "". It needs no report, which may take long."""
+    has_soak = plan.soak_for_s is not None and any(step.kind in SOAK_KINDS for step in plan.steps)
+    if not has_soak or exit_code in COMPLETED_CODES or exit_code in NOT_STARTED_CODES:
+        return ""
+    return build_resume_command(plan.run, plan.suite, argv)
+
+
+def build_soak_inputs(
+    source: PlanSource, run: str, selected: str | None, kube: Kube, soak: StoppedSoak | None, resumed: ResumedRun | None
+) -> SoakInputs | None:
+    """Return the record for the journal of `run`; None without --for. `selected` is the value of --phases."""
+    if source.soak_for_s is None:
+        return None
+    inputs = collect_soak_inputs(source, run, kube.get_cluster_uid(deadline_s=API_DEADLINE_S), selected)
+    return inputs if soak is None or resumed is None else _continue_inputs(inputs, soak, resumed)
+
+
+def _continue_inputs(inputs: SoakInputs, soak: StoppedSoak, resumed: ResumedRun) -> SoakInputs:
     """Make `inputs` those of the soak's next run. Raises ConfigError for another cluster, or LockHeld."""
     earlier = soak.latest.inputs
     if inputs.cluster_uid != earlier.cluster_uid:

@@ -18,7 +18,9 @@ from stressor.journal.reader import read_journal
 from stressor.model import LoadResult, StopReason, Verdict
 from stressor.plan.resume import resume_run
 from stressor.report.builder import build_report
+from stressor.report.scorecard import get_resume_hint
 from stressor.report.soak_text import describe_soak_parts
+from stressor.report.text import render_run_summary
 from stressor.run import soak_resume
 from stressor.run.cleanup.service import CleanupResult
 from stressor.state.lookup import find_journal
@@ -206,3 +208,13 @@ def test_stop_after_a_suspend_records_the_last_contact(soak):
     stop = handle_event(state, ev.Tick(3700.0, 3600.0))[1][0]
     assert (stop.silent_hosts, stop.last_contact_s) == (plan.guarded, 100.0)
     assert handle_event(state, ev.StopRequested(101.0, StopReason.OPERATOR, ""))[1][0].silent_hosts == ()
+
+
+def test_report_and_final_output_of_an_unproven_stop_print_abort_and_resume(soak):
+    report = soak.run(soak_for="3m", end=CUT, after_s=20)
+    assert get_resume_hint(report) == (("soak",), "stressor run soak --resume r1")
+    plan = replace(soak.plan(soak_for="3m")[0].plan, run="r1")
+    assert soak_resume.build_soak_resume_command(plan, 0, report.argv) == ""
+    command = soak_resume.build_soak_resume_command(plan, 98, report.argv)
+    lines = list(render_run_summary("r1", fx.Finish(98, "cut"), soak_resume_command=command))
+    assert (lines[-3], lines[-1]) == ("RESUME    stressor run soak --resume r1", "NEXT      stressor abort --run r1")

@@ -4,6 +4,7 @@ import json
 import os
 from dataclasses import dataclass, replace
 from pathlib import Path
+from types import SimpleNamespace
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
@@ -12,13 +13,13 @@ from stressor.journal.writer import encode_value, format_record
 from stressor.model import HostState, LoadResult, ProbeVerb, ProbeWindow, Sample, StopReason, Verdict
 from stressor.plan.resume import resume_soak
 from stressor.plan.service import PlanOptions, load_plan_source
-from stressor.plan.soak_runs import SOAK_KIND, collect_soak_inputs, inherit_options
+from stressor.plan.soak_runs import SOAK_KIND, inherit_options
 from stressor.report.builder import build_report
 from stressor.report.verdict import RULES_KIND, RULES_VERSION
-from stressor.run.soak_resume import continue_soak_inputs, find_stopped_soak
+from stressor.run.soak_resume import build_soak_inputs, find_stopped_soak
 from stressor.state.lifeline import get_journal_path
 from stressor.stats.latency import count_by_bucket
-from stressor.workloads.memory.parse import EVENTS_TOPIC
+from stressor.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
 from tests.plan.test_cli import make_inventory_without_bystanders
 from tests.support.journals import HEADER, build_effect_item, build_event_item, build_proof_item
 
@@ -55,8 +56,8 @@ class ImitatedSoak:
         source = load_plan_source(self.folder / "soak.yaml", options, {})
         if soak:
             source, resumed = resume_soak(soak.latest, source)
-        inputs = source.soak_for_s and collect_soak_inputs(source, f"r{self.count + 1}", uid, None)
-        return source, continue_soak_inputs(inputs, soak, resumed) if soak else inputs, resumed
+        kube = SimpleNamespace(get_cluster_uid=lambda deadline_s: uid)
+        return source, build_soak_inputs(source, f"r{self.count + 1}", None, kube, soak, resumed), resumed
 
     def run(self, resume=None, *, end=None, after_s=0, latency_s=0.02, failing=(), extra=(), **given):
         """Write the journal of run r1, r2, ... and return its report. `failing` are seconds of the hold."""
@@ -91,6 +92,9 @@ def _measure_second(at_s, latency_s):
 def _hold_load(plan, end_s, latency_s, failing):
     yield build_effect_item(START_S, fx.StartLoad(plan.steps[0], START_S))
     yield build_event_item(ev.LoadSeen(START_S, "n1", 3, ("stress-ng",)))
+    yield START_S, "note.Fact", {"step": 0, "topic": HOSTS_TOPIC, "data": {"unloaded": []}}
+    for topic in (API_POLL_TOPIC, HOST_POLL_TOPIC):
+        yield end_s, "note.Fact", {"step": 0, "topic": topic, "data": Poll(end_s)}
     for at_s in range(end_s):
         yield _measure_second(at_s, None if at_s - START_S in failing else latency_s)
         for signal, value in SIGNALS.items():
@@ -114,8 +118,4 @@ def _end_run(plan, end, end_s):
 
 
 def _finish_load(end_s):
-    for when in ("before", "after"):
-        data = {"when": when, "node": "n1", "ready": True, "memory_pressure": False, "oom_kills": 0, "killed": []}
-        yield end_s, "note.Fact", {"step": 0, "topic": "node", "data": data}
-    yield end_s, "note.Fact", {"step": 0, "topic": EVENTS_TOPIC, "data": {"found": []}}
     yield build_event_item(ev.LoadFinished(end_s, 0, LoadResult("n1", Verdict.PASS, {})))

@@ -241,6 +241,8 @@ def _split_pressure_rises(
 
 def _find_soak_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
     """Return why a step is invalid, ignoring leader changes."""
+    if step.stopped and phase.is_resumable:
+        return tuple(part_results.find_problems_before_stop(step))
     leader_change = "" if step.held is None else describe_leader_change(phase, step.held)
     reasons = (reason for reason in find_invalid_reasons(phase, step) if reason != leader_change)
     return (*reasons, *part_results.find_part_problems(step))
@@ -253,9 +255,6 @@ def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str], events: SoakE
         # A run without polls collected no memory facts for a stopped step.
         if not invalid[step.index] and not has_polls(phase, step):
             invalid[step.index] = tuple(memory_analysis.find_oom_uncertainties(step))
-    for step in phase.steps:
-        if step.stopped and phase.is_resumable:
-            invalid[step.index] = tuple(part_results.find_problems_before_stop(step))
     yield from format_step_reasons(invalid)
     yield from events.reasons
     for signal in signals:
