@@ -125,7 +125,7 @@ class PhaseResult:
 class SoakPart:
     """What one run measured of a soak. `result` does not count the interruption, so it is no verdict on the soak.
 
-    The run was to hold the soak's last `planned_steps` steps. `latencies` has the medians of each drift signal.
+    The run was to hold the soak's last `planned_steps` steps. `latencies` has medians for the drift check.
     """
 
     result: PhaseResult

@@ -8,13 +8,14 @@ from stressor.common.soak_results import SoakSegment, SoakSummary
 from stressor.common.verdict import merge_verdicts
 from stressor.journal.reader import Journal
 from stressor.model import Verdict
+from stressor.objective.render import format_time
 from stressor.report import records
 from stressor.report.model import RecordData
 from stressor.report.soak_end import EarlyEnd, find_early_end
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.registry import SOAK_KINDS, evaluate_phase
 from stressor.workloads.soak.join import join_parts
-from stressor.workloads.soak.joined_drift import sample_signal_latencies
+from stressor.workloads.soak.joined_drift import sample_latencies
 
 MIN_MEASURED_S = 10.0
 """An interrupted part that is shorter has too few readings to judge. Its time is repeated, and its failures stay."""
@@ -75,6 +76,10 @@ def _list_planned_holds_s(journal: Journal, phase: str) -> list[float]:
 def _evaluate_part(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> SoakPart:
     """The part's verdict leaves out the interruption itself, which `join_parts` judges by the loaded time."""
     result = evaluate_phase(replace(phase, is_resumable=True))
+    if end is not None and result.requests is not None:
+        until_unix_s = phase.anchor_unix_s + end.measured_until_s
+        if any(period.to_unix_s > until_unix_s for period in result.requests.periods):
+            end = replace(end, text=f"{end.text}; misses after {format_time(until_unix_s)} do not count")
     summary = replace(_summarize_holds(journal, phase, end), is_resumable=end is not None)
     if phase.steps[-1].stopped:
         text = (
@@ -92,7 +97,7 @@ def _evaluate_part(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None)
         findings = (end.finding, *result.findings)
         result = replace(result, verdict=verdict, findings=findings, reasons=(*reasons, *result.reasons))
     planned_steps = len(_list_planned_holds_s(journal, phase.phase))
-    latencies = sample_signal_latencies(phase, summary.required_s)
+    latencies = sample_latencies(phase, result.requests, summary.required_s)
     return SoakPart(replace(result, soak=summary), planned_steps, latencies)
 
 

@@ -21,7 +21,7 @@ from stressor.report.builder import build_report
 from stressor.report.scorecard import get_resume_hint
 from stressor.report.soak_text import describe_soak_parts
 from stressor.report.text import render_run_summary
-from stressor.run import soak_resume
+from stressor.run import service, soak_resume
 from stressor.run.cleanup.service import CleanupResult
 from stressor.state.lookup import find_journal
 from tests.support.journals import BREACH, HEADER, build_event_item
@@ -55,7 +55,7 @@ def test_i8_cut_and_resumed_soak_passes_from_the_last_journal_alone(soak):
     assert [period.missed for period in phase.requests.periods] == [18]
     assert describe_soak_parts(phase.soak, 3) == [
         "loaded for 10 min of 10 min, with 1 gap of 58 min; longest unbroken stretch 480 s",
-        "part 1 (run r1): 120 s; lost contact: no answer",
+        "part 1 (run r1): 120 s; lost contact: no answer; misses after 15:15:30 UTC do not count",
         "part 2 (run r2): 480 s; completed",
     ]
 
@@ -218,3 +218,15 @@ def test_report_and_final_output_of_an_unproven_stop_print_abort_and_resume(soak
     command = soak_resume.build_soak_resume_command(plan, 98, report.argv)
     lines = list(render_run_summary("r1", fx.Finish(98, "cut"), soak_resume_command=command))
     assert (lines[-3], lines[-1]) == ("RESUME    stressor run soak --resume r1", "NEXT      stressor abort --run r1")
+
+
+def test_run_command_plans_the_remainder_and_cleans_up_before_its_preflight(soak, monkeypatch):
+    soak.run(soak_for="3h", end=CUT, after_s=20)
+    unproven = CleanupResult("c", "r1", {"n1": "n1 UNREACHABLE"}, 2, ())
+    monkeypatch.setattr(soak_resume, "find_run_entry", lambda run: ("c", run))
+    monkeypatch.setattr(soak_resume, "clean_up_run", lambda *_, **__: unproven)
+    monkeypatch.setattr(service, "DiscoverySession", lambda: pytest.fail("the preflight began"))
+    files = (soak.folder / "soak.yaml", str(soak.folder / "inventory.yaml"))
+    options = service.RunOptions(*files, None, "", None, (), None, None, None, (), "r1", True, "text", None)
+    with pytest.raises(Refused, match="the load of run r1 is not proven dead"):
+        service._prepare_request(options, None, NullLogger())

@@ -16,8 +16,13 @@ from stressor.objective.summary import join_summaries
 from stressor.workloads.base.analysis import sort_findings
 from stressor.workloads.soak.analysis import STABILITY_BY_VERDICT
 from stressor.workloads.soak.joined_drift import report_drift_across_parts
+from stressor.workloads.soak.trends import MIN_LEAK_HOLD_S
 
-_SCOPE_BY_FINDING = {"soak-light-load": "light load", "objective-not-judged": "judged on health checks only"}
+_SCOPE_BY_FINDING = {
+    "soak-light-load": "light load",
+    "soak-load-unknown": "node sizes unknown",
+    "objective-not-judged": "judged on health checks only",
+}
 
 
 def join_parts(parts: Sequence[SoakPart]) -> PhaseResult:
@@ -73,6 +78,10 @@ def _label_finding(finding: Finding, part: SoakPart, parts: Sequence[SoakPart]) 
     """Name the finding's run, unless every part has it."""
     if all(finding in other.result.findings for other in parts):
         return finding
+    has_long_part = any(other.summary.longest_s >= MIN_LEAK_HOLD_S for other in parts)
+    if finding.code == "soak-too-short" and has_long_part:
+        # Without the advice to soak for longer.
+        return Finding(finding.severity, f"run {part.run}: {finding.text}", code="soak-part-too-short")
     # `load-stopped` would say that the latest run was stopped.
     code = "soak-part-stopped" if finding.code == "load-stopped" and part is not parts[-1] else finding.code
     return replace(finding, text=f"run {part.run}: {finding.text}", code=code)

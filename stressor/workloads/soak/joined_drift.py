@@ -4,11 +4,12 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from statistics import median
 
-from stressor.common.request_results import LatencyPoint
+from stressor.common.request_results import LatencyPoint, RequestSummary, RequestType
 from stressor.common.results import Finding, SoakPart
 from stressor.common.text import format_name_list
 from stressor.common.units import format_duration, format_number
 from stressor.model import Verdict
+from stressor.objective.windows import count_requests
 from stressor.stats.inference import compare_pairs, count_pairs_needed, split_into_batches
 from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.base.analysis import FSYNC_MEAN_SIGNAL, PhaseEvidence, TimeWindow
@@ -17,10 +18,17 @@ from stressor.workloads.soak.trends import DRIFT_ADVICE, MAX_PAIRS, LatencyDrift
 
 POINTS_PER_SOAK = 72
 MIN_POINT_S = 3.0
+_SUBJECTS = {
+    **DRIFT_SIGNALS,
+    RequestType.WRITES.value: "writes through {}",
+    RequestType.READS.value: "reads through {}",
+}
 
 
-def sample_signal_latencies(phase: PhaseEvidence, required_s: float) -> dict[str, tuple[LatencyPoint, ...]]:
-    """Reduce each drift signal to a few medians. The probe's own are in the phase's `requests`."""
+def sample_latencies(
+    phase: PhaseEvidence, requests: RequestSummary | None, required_s: float
+) -> dict[str, tuple[LatencyPoint, ...]]:
+    """Reduce each drift signal and the probe's judged requests to a few medians, by signal or request type."""
     held = phase.steps[0].held
     if held is None:
         return {}
@@ -35,7 +43,22 @@ def sample_signal_latencies(phase: PhaseEvidence, required_s: float) -> dict[str
                     from_unix_s = phase.anchor_unix_s + from_s
                     points.append(LatencyPoint(series.source, from_unix_s, from_unix_s + point_s, median(values), None))
         latencies[signal] = tuple(points)
+    if requests is not None:
+        latencies[requests.judged.value] = tuple(_sample_probe(phase, requests, starts_s, point_s))
     return latencies
+
+
+def _sample_probe(
+    phase: PhaseEvidence, requests: RequestSummary, starts_s: Sequence[float], point_s: float
+) -> Iterator[LatencyPoint]:
+    """The timeline in `requests` may have one point in five minutes, which is too few for a soak of an hour."""
+    for server in (totals.server for totals in requests.servers):
+        windows = [window for window in phase.probe if window.server == server]
+        for from_s in starts_s:
+            counted = count_requests(server, windows, [(from_s, from_s + point_s)], requests.judged, phase.objective)
+            if counted.sent:
+                from_unix_s = phase.anchor_unix_s + from_s
+                yield LatencyPoint(server, from_unix_s, from_unix_s + point_s, counted.p50_s, None)
 
 
 def report_drift_across_parts(parts: Sequence[SoakPart]) -> Iterator[Finding]:
@@ -83,11 +106,7 @@ def _measure_drifts(parts: Sequence[SoakPart]) -> Iterator[LatencyDrift]:
 
 
 def _iter_points(part: SoakPart) -> Iterator[tuple[str, LatencyPoint]]:
-    requests = part.result.requests
-    if requests is not None:
-        for point in requests.latency:
-            yield f"{requests.judged} through {point.server}", point
-    for signal, subject in DRIFT_SIGNALS.items():
+    for signal, subject in _SUBJECTS.items():
         for point in part.latencies.get(signal, ()):
             yield subject.format(point.server), point
 
