@@ -4,7 +4,7 @@ import json
 from collections.abc import Mapping
 from typing import NamedTuple, assert_never
 
-from stressor.kube.job import RUN_LABEL
+from stressor.kube.job import PROBE_EXTRA_LABEL, RUN_LABEL
 from stressor.kube.model import AccessQuery
 from stressor.model import ProbeVerb
 
@@ -19,9 +19,6 @@ OBJECTS_PER_SERVER = 12
 """Each has at most one write in flight. At the default rate and timeout, they suffice even if every write hangs."""
 MAX_SERVERS = 9
 """The role of `manifests rbac` names the objects of this many servers. Further servers are not probed."""
-EXTRA_OBJECT_LABEL = "stressor.dev/probe-extra"
-"""Marks all but the first ConfigMap of each server. API load leaves these out of its lists, which would otherwise be
-many times larger, and depend on the role."""
 
 
 class ProbeRequest(NamedTuple):
@@ -45,7 +42,7 @@ def list_object_names(server_index: int) -> tuple[str, ...]:
 def build_config_map(run: str, namespace: str, server_index: int, slot: int) -> Mapping[str, object]:
     labels = {"app.kubernetes.io/name": "stressor", RUN_LABEL: run}
     if slot:
-        labels[EXTRA_OBJECT_LABEL] = "true"
+        labels[PROBE_EXTRA_LABEL] = "true"
     metadata = {"name": get_object_name(server_index, slot), "namespace": namespace, "labels": labels}
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"value": ""}}
 

@@ -18,17 +18,18 @@ pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(900)]
 
 SERVER, NAMESPACE = "node2", "probe-accuracy"
 RATE_PER_S, DURATION_S = 11, 230
-"""Enough requests for a p99. vegeta's intervals are constant, so they must not divide the CPU quota's period.
-At twice the rate, overlapping writes to one object make a saturated server retry them until it rejects requests."""
+"""Enough requests for a p99. vegeta's intervals are constant, so they must not divide the CPU quota's period."""
+VEGETA_OBJECTS = spec.list_object_names(1)
 SATURATION = {"name": "cpu", "kind": "cpu", "placement": {"nodes": [SERVER]}, "params": {"cpu": "100%"}}
 
 
 def write_vegeta_options(target, folder):
-    """Give vegeta the probe's mix of requests, on an object of its own, and the same credentials."""
+    """Give vegeta the probe's mix of requests, on objects of its own, and the same credentials."""
     lines = []
     for index in range(RATE_PER_S * DURATION_S):
         verb = spec.VERB_MIX[index * 3 % len(spec.VERB_MIX)]
-        request = spec.build_request(verb, NAMESPACE, "vegeta", f"{folder.name}-{index}")
+        name = VEGETA_OBJECTS[index % len(VEGETA_OBJECTS)]
+        request = spec.build_request(verb, NAMESPACE, name, f"{folder.name}-{index}")
         header = {"Accept": ["application/json"], "Content-Type": ["application/merge-patch+json"]}
         body = base64.b64encode(request.body).decode()
         lines.append(
@@ -47,7 +48,7 @@ def compare_with_vegeta(target, folder):
     pace = (f"-rate={RATE_PER_S}", f"-duration={DURATION_S}s", "-format=json", "-http2=false")
     with subprocess.Popen((find_vegeta(), "attack", *pace, *write_vegeta_options(target, folder))) as vegeta:
         # One schedule, as in a run. Several would overlap each other, which vegeta's constant intervals never do.
-        server = ProbeServer(SERVER, target, NAMESPACE, ("probe",))
+        server = ProbeServer(SERVER, target, NAMESPACE, spec.list_object_names(0))
         windows = measure_latency([server], ProbeSettings(RATE_PER_S), DURATION_S)
     assert vegeta.returncode == 0
     encoded = subprocess.run((find_vegeta(), "encode", folder / "results"), capture_output=True, check=True).stdout
@@ -72,7 +73,7 @@ def test_evidence_probe(lab, tmp_path, record):
     )
     lab.kubectl("create", "namespace", NAMESPACE)
     try:
-        for name in ("probe", "vegeta"):
+        for name in (*spec.list_object_names(0), *VEGETA_OBJECTS):
             lab.kubectl("create", "configmap", name, "-n", NAMESPACE)
         with closing(ApiServers(lab.inventory)) as servers:
             target = servers.select_access(SERVER).target

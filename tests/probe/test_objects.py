@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.errors import KubeError
+from stressor.kube.job import PROBE_EXTRA_LABEL
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.probe import objects, spec
 from stressor.probe.objects import create_objects
@@ -35,7 +36,7 @@ def test_nine_servers_get_all_objects_although_writes_are_slow_and_some_fail():
     api = ObjectApi(lambda number, _: number % 20 == 0, delay_s=0.4)
     assert create_objects(api, PLAN, 9, threading.Event()) == (12, "")
     assert len(api.labels) == 108
-    assert sum(spec.EXTRA_OBJECT_LABEL not in labels for labels in api.labels.values()) == 9
+    assert sum(PROBE_EXTRA_LABEL not in labels for labels in api.labels.values()) == 9
 
 
 @pytest.mark.parametrize("slot", [0, 4])

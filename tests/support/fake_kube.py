@@ -407,12 +407,12 @@ def _is_collection(path: str) -> bool:
 
 
 def _matches_selectors(obj: Object, request: KubeRequest) -> bool:
-    """Match label selectors (`key`, `key=value`) and field selectors (`path=value`, `path!=value`)."""
+    """Match label selectors (`key`, `!key`, `key=value`) and field selectors (`path=value`, `path!=value`)."""
     labels = obj["metadata"].get("labels", {})
     key, equals, value = request.query.get("labelSelector", "").partition("=")
     fields = (selector for selector in request.query.get("fieldSelector", "").split(",") if selector)
     return (
-        (not key or key in labels)
+        (not key or (key.removeprefix("!") in labels) != key.startswith("!"))
         and (not equals or labels.get(key) == value)
         and all(_matches_field(obj, selector) for selector in fields)
     )

@@ -20,10 +20,10 @@ from urllib.parse import urlencode
 from stressor.common.concurrency import Deadline
 from stressor.errors import KubeError
 from stressor.kube.connection import ApiTarget, HttpsConnection
+from stressor.kube.job import PROBE_EXTRA_LABEL
 from stressor.kube.parse import get_collection_path, get_object_path
 from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb
-from stressor.probe.spec import EXTRA_OBJECT_LABEL
 from stressor.workloads.api.spec import REQUEST_TIMEOUT_S
 from stressor.workloads.base.driver import RequestGrants
 
@@ -47,7 +47,7 @@ def build_request(verb: ApiVerb, resource: Mapping[str, object]) -> KubeRequest:
     served from the watch cache, as for informers."""
     match verb:
         case ApiVerb.LIST:
-            query = {"limit": "500", "labelSelector": f"!{EXTRA_OBJECT_LABEL}"}
+            query = {"limit": "500", "labelSelector": f"!{PROBE_EXTRA_LABEL}"}
             return KubeRequest("GET", get_collection_path(resource), query)
         case ApiVerb.WATCH:
             query = {"watch": "1", "resourceVersion": "0", "timeoutSeconds": str(WATCH_TIMEOUT_S)}

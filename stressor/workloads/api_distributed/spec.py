@@ -29,7 +29,7 @@ GENERATOR_CORES = 2
 STARTUP_ALLOWANCE_S = 30.0
 
 # Constant: all values arrive as arguments. The token goes through a pipe, so that no command line shows it.
-# For the label selector, see `probe.spec.EXTRA_OBJECT_LABEL`.
+# For the label selector, see `kube.job.PROBE_EXTRA_LABEL`.
 _SCRIPT = """\
 set -eu
 lists=$1 servers=$2 buckets=$3 cores=$4
