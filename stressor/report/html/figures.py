@@ -10,8 +10,9 @@ from stressor.common.results import Capacity, CurveGap, CurvePoint, Measurement,
 from stressor.common.text import format_compact, format_elapsed, format_name_list, format_signal_value
 from stressor.common.units import format_duration, format_number
 from stressor.report.capacity import describe_capacity, format_amount
-from stressor.report.html.misses import build_miss_marks, has_miss_between, select_judged_periods
+from stressor.report.html.misses import build_miss_marks
 from stressor.report.html.plots import Axis, Bar, BarChart, LineChart, Marker, Point, build_axis, build_time_axis
+from stressor.report.html.soak import list_loaded_segments
 from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.cpu.analysis import KNEE_CORES, get_ramp_latencies_s, list_unmeasured_cores
 from stressor.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
@@ -58,10 +59,6 @@ def _build_curve_chart(phase: PhaseResult) -> LineChart | None:
     loads = {point.load for point in curve} | {gap.load for gap in gaps}
     if not curve or len(loads) < 2:
         return None
-
-    def has_gap(previous: CurvePoint, point: CurvePoint) -> bool:
-        return any(gap.series == point.series and previous.load <= gap.load <= point.load for gap in gaps)
-
     unit = capacity.unit if capacity else ""
     limit, band = _find_latency_limit(phase, curve), _build_knee_band(capacity)
     right = max(band.value if band else 0.0, *loads)
@@ -75,7 +72,7 @@ def _build_curve_chart(phase: PhaseResult) -> LineChart | None:
         x_label=f"{'memory' if unit == 'bytes' else unit} {capacity.scope}" if capacity else "load",
         x=x,
         y=build_axis(_get_highest_s(curve, limit), format_duration),
-        lines=_group_lines(curve, lambda load: format_amount(load, unit), has_gap),
+        lines=_group_lines(curve, lambda load: format_amount(load, unit), gaps),
         limit=limit,
         band=band,
         crosses=_build_crosses(gaps, unit),
@@ -99,37 +96,34 @@ def _build_crosses(gaps: Sequence[CurveGap], unit: str) -> tuple[Marker, ...]:
 
 
 def _build_drift_chart(phase: PhaseResult) -> LineChart | None:
-    """The curve of a resumed soak covers its last run, and counts seconds from that run's first hold."""
+    """Chart a soak's curve, whose `load` is the seconds since the first hold began."""
     times_s = sorted({point.load for point in phase.curve})
     if len(times_s) < 2:
         return None
-    # Each point is in the middle of an equal span, so the first is at half the usual spacing or later.
-    spacing_s = min(later - earlier for earlier, later in pairwise(times_s))
-    if times_s[0] > 0:
-        spacing_s = min(spacing_s, 2 * times_s[0])
-    segments = phase.soak.segments if phase.soak else ()
-    holds = [segment for segment in segments if segment.run == segments[-1].run and segment.length_s]
-    requests = phase.requests if holds else None
-    from_unix_s = holds[0].from_unix_s if holds else 0.0
-
-    def has_gap(previous: CurvePoint, point: CurvePoint) -> bool:
-        if point.load - previous.load > _MAX_SPACING_RATIO * spacing_s:
-            return True
-        periods = select_judged_periods(requests, point.series)
-        return has_miss_between(periods, from_unix_s + previous.load, from_unix_s + point.load)
-
+    holds = list_loaded_segments(phase)
     # The axis runs to the end of the hold: an outage in the last minute leaves no point there.
-    x = build_time_axis(max(times_s[-1], holds[-1].to_unix_s - from_unix_s if holds else 0.0))
-    is_resumed = len({segment.run for segment in segments}) > 1
+    held_s = holds[-1].to_unix_s - holds[0].from_unix_s if holds else 0.0
+    x = build_time_axis(max(times_s[-1], held_s))
+    gaps = (*phase.curve_gaps, *_find_missing_points(phase.curve, times_s))
     return LineChart(
         title="Latency over the soak",
         caption="Median by API server. A line that keeps rising is drift.",
-        x_label=f"time under load in run {segments[-1].run}" if is_resumed else "time under load",
+        x_label="time under load",
         x=x,
         y=build_axis(_get_highest_s(phase.curve, None), format_duration),
-        lines=_group_lines(phase.curve, format_elapsed, has_gap),
-        misses=build_miss_marks(requests.periods if requests else (), from_unix_s, x.end),
+        lines=_group_lines(phase.curve, format_elapsed, gaps),
+        misses=build_miss_marks(phase.requests.periods, holds[0].from_unix_s, x.end)
+        if holds and phase.requests
+        else (),
     )
+
+
+def _find_missing_points(curve: Sequence[CurvePoint], times_s: Sequence[float]) -> Iterator[CurveGap]:
+    """Yield the gaps that only the spacing shows: between two holds, and in a result stored without its gaps."""
+    spacing_s = min(later - earlier for earlier, later in pairwise(times_s))
+    for previous, point in pairwise(sorted(curve, key=lambda point: (point.series, point.load))):
+        if point.series == previous.series and point.load - previous.load > _MAX_SPACING_RATIO * spacing_s:
+            yield CurveGap(point.series, previous.load + spacing_s)
 
 
 def _read_readyz_ramp(phase: PhaseResult) -> PhaseResult:
@@ -146,15 +140,15 @@ def _read_readyz_ramp(phase: PhaseResult) -> PhaseResult:
 
 
 def _group_lines(
-    curve: Sequence[CurvePoint], format_load: Callable[[float], str], has_gap: Callable[[CurvePoint, CurvePoint], bool]
+    curve: Sequence[CurvePoint], format_load: Callable[[float], str], gaps: Sequence[CurveGap]
 ) -> tuple[tuple[str, tuple[Point, ...]], ...]:
     lines: dict[str, list[Point]] = defaultdict(list)
-    previous: dict[str, CurvePoint] = {}
     for point in sorted(curve, key=lambda point: (point.series, point.load)):
         text = f"{point.series} at {format_load(point.load)}: {format_duration(point.value_s)}"
-        after_gap = point.series in previous and has_gap(previous[point.series], point)
-        lines[point.series].append(Point(point.load, point.value_s, text, point.low_s, point.high_s, after_gap))
-        previous[point.series] = point
+        line = lines[point.series]
+        gap_loads = [gap.load for gap in gaps if gap.series == point.series]
+        after_gap = bool(line) and any(line[-1].x <= load <= point.load for load in gap_loads)
+        line.append(Point(point.load, point.value_s, text, point.low_s, point.high_s, after_gap))
     return tuple((series, tuple(points)) for series, points in lines.items())
 
 

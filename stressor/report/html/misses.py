@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from itertools import groupby
 
-from stressor.common.request_results import MissPeriod, RequestSummary
+from stressor.common.request_results import MissPeriod
 from stressor.objective.misses import OUTAGE_S
 
 COLUMNS = 500
@@ -23,7 +23,7 @@ class MissKind(StrEnum):
 
 _LABELS = {
     MissKind.OUTAGE: f"period with an outage of {OUTAGE_S:g} s or more",
-    MissKind.SLOW: "slow API requests",
+    MissKind.SLOW: "slow or timed-out API requests",
     MissKind.FAILED: "failed API requests",
 }
 
@@ -76,14 +76,3 @@ def _find_spans(columns: list[bool]) -> tuple[tuple[int, int], ...]:
             spans.append((first, width))
         first += width
     return tuple(spans)
-
-
-def has_miss_between(periods: Iterable[MissPeriod], from_unix_s: float, to_unix_s: float) -> bool:
-    return any(period.from_unix_s < to_unix_s and period.to_unix_s > from_unix_s for period in periods)
-
-
-def select_judged_periods(requests: RequestSummary | None, server: str) -> list[MissPeriod]:
-    """Return a server's misses of the request type that its latency lines show."""
-    if requests is None:
-        return []
-    return [period for period in requests.periods if (period.server, period.request_type) == (server, requests.judged)]

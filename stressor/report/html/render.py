@@ -9,7 +9,6 @@ style, by hash.
 import base64
 import hashlib
 import json
-from collections.abc import Iterable
 from functools import cache
 from importlib.resources import files
 
@@ -59,17 +58,22 @@ def render_html_report(journal: Journal) -> str:
             periods += phase.requests.periods
         if (soak_timeline := soak.build_soak_timeline(phase)) is not None:
             soak_timelines[phase.phase] = soak_timeline
-    return _render_page(report, timeline, periods, live="", phases=phases, soak_timelines=soak_timelines, **context)
+    marks = misses.build_miss_marks(periods, report.started_unix_s or 0.0, timeline.end_s)
+    return _render_page(
+        report, timeline, live="", phases=phases, misses=marks, soak_timelines=soak_timelines, **context
+    )
 
 
 def render_live_page(status: LiveRunStatus, timeline: Timeline, dashboard: DashboardState, now_s: float) -> str:
     """Render a self-refreshing page for a run in progress, with the live screen in place of the scorecard."""
     screen = render_frame(status.header, dashboard, now_s, Viewport(100, 30, blocks=True))
     live = "silent" if dashboard.is_silent(now_s) else "aborting" if status.report.stop else "running"
-    return _render_page(status.report, timeline, (), live=live, phases=(), screen=screen)
+    # Live periods are timed from the run's anchor.
+    marks = misses.build_miss_marks(dashboard.requests.periods, 0.0, timeline.end_s)
+    return _render_page(status.report, timeline, live=live, misses=marks, phases=(), screen=screen)
 
 
-def _render_page(report: RunReport, timeline: Timeline, periods: Iterable[MissPeriod], **context: object) -> str:
+def _render_page(report: RunReport, timeline: Timeline, **context: object) -> str:
     breaches = (*report.warnings, report.stop.breach if report.stop else None)
     fired = frozenset(breach.signal for breach in breaches if breach is not None)
     style, script = read_asset("page.css"), read_asset("page.js")
@@ -81,7 +85,6 @@ def _render_page(report: RunReport, timeline: Timeline, periods: Iterable[MissPe
         .render(
             report=report,
             timeline=timeline,
-            misses=misses.build_miss_marks(periods, report.started_unix_s or 0.0, timeline.end_s),
             breach_chart=breach_chart,
             charts=[chart for chart in charts.build_signal_charts(timeline, fired) if chart.signal != shown],
             style=style,

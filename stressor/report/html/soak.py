@@ -13,7 +13,7 @@ from stressor.common.request_results import LatencyPoint, MissPeriod, RequestSum
 from stressor.common.results import PhaseResult
 from stressor.common.soak_results import SoakSegment, TimelineEvent
 from stressor.common.text import format_timestamp
-from stressor.report.html.misses import MissMarks, build_miss_marks, has_miss_between, select_judged_periods
+from stressor.report.html.misses import MissMarks, build_miss_marks
 from stressor.report.html.plots import Axis, choose_time_step
 
 GRID_WIDTH, GRID_HEIGHT = 2000, 200
@@ -81,7 +81,10 @@ class ServerRow:
 
 @dataclass(frozen=True, slots=True)
 class SoakTimeline:
-    """`event_groups` has the events of each mark, and `listed_events` those for the table."""
+    """`segments` are those that held load. `event_groups` has the events of each mark.
+
+    `listed_events` are those for the table.
+    """
 
     time: UtcAxis
     latency: LatencyAxis | None
@@ -93,9 +96,10 @@ class SoakTimeline:
 
 def build_soak_timeline(phase: PhaseResult) -> SoakTimeline | None:
     """Return None unless the phase is a soak that held load."""
-    if phase.soak is None or not phase.soak.loaded_s:
+    segments = list_loaded_segments(phase)
+    if not segments:
         return None
-    time = _build_utc_axis(phase, phase.soak.segments)
+    time = _build_utc_axis(phase, segments)
     latency, servers = None, []
     if phase.requests is not None:
         latency = _build_latency_axis(phase.requests)
@@ -105,7 +109,14 @@ def build_soak_timeline(phase: PhaseResult) -> SoakTimeline | None:
     # Events that count in the verdict come first, so that no amount of context can hide one.
     events = sorted(phase.events, key=lambda event: (event.is_context, event.at_unix_s))
     listed = sorted(events[:MAX_LISTED_EVENTS], key=lambda event: event.at_unix_s)
-    return SoakTimeline(time, latency, phase.soak.segments, tuple(servers), _group_events(events, time), tuple(listed))
+    return SoakTimeline(time, latency, segments, tuple(servers), _group_events(events, time), tuple(listed))
+
+
+def list_loaded_segments(phase: PhaseResult) -> tuple[SoakSegment, ...]:
+    """Leave out parts without measured load. One whose record is damaged has no time either."""
+    if phase.soak is None:
+        return ()
+    return tuple(segment for segment in phase.soak.segments if segment.length_s > 0)
 
 
 def format_utc(unix_s: float) -> str:
@@ -148,8 +159,8 @@ def _build_latency_axis(requests: RequestSummary) -> LatencyAxis:
 
 def _build_server_row(name: str, requests: RequestSummary, time: UtcAxis, latency: LatencyAxis) -> ServerRow:
     points = sorted((point for point in requests.latency if point.server == name), key=lambda point: point.from_unix_s)
-    stretches = _split_at_gaps(points, select_judged_periods(requests, name))
     periods = [period for period in requests.periods if period.server == name]
+    stretches = _split_at_gaps(points, [period for period in periods if period.request_type is requests.judged])
     return ServerRow(
         name=name,
         totals=next((totals for totals in requests.servers if totals.server == name), None),
@@ -168,7 +179,9 @@ def _split_at_gaps(points: Sequence[LatencyPoint], periods: Sequence[MissPeriod]
     stretches = [list(points[:1])]
     for previous, point in pairwise(points):
         is_apart = point.from_unix_s - previous.to_unix_s > MAX_POINT_GAP_S
-        if is_apart or has_miss_between(periods, _get_middle_unix_s(previous), _get_middle_unix_s(point)):
+        from_unix_s, to_unix_s = _get_middle_unix_s(previous), _get_middle_unix_s(point)
+        has_miss = any(period.from_unix_s < to_unix_s and period.to_unix_s > from_unix_s for period in periods)
+        if is_apart or has_miss:
             stretches.append([])
         stretches[-1].append(point)
     return stretches

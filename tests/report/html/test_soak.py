@@ -14,18 +14,22 @@ from stressor.common.request_results import (
     RequestType,
     ServerRequests,
 )
-from stressor.common.results import CurvePoint, PhaseResult
+from stressor.common.results import CurveGap, CurvePoint, PhaseResult
 from stressor.common.soak_results import EventKind, SoakSegment, SoakSummary, TimelineEvent
 from stressor.controller.dependencies import ResumedRun
+from stressor.controller.events import ProbeMeasured
 from stressor.journal.reader import Journal
 from stressor.model import Objective, Verdict
 from stressor.objective.windows import split_hold
 from stressor.report.html.charts import Timeline, build_signal_charts
 from stressor.report.html.render import render_html_report
 from stressor.report.html.soak import build_soak_timeline
+from stressor.run.watch.server import LivePage
 from stressor.workloads.registry import evaluate_phase
 from tests.report.html.test_figures import get_line_chart
 from tests.report.html.test_render import HOSTILE, build_chart
+from tests.report.test_live_requests import HEALTHY, OUTAGE
+from tests.run.watch.test_commands import write_journal
 from tests.support import journals
 from tests.workloads.cpu.test_knee import build_ramp
 
@@ -118,6 +122,21 @@ def test_ticks_are_round_times_in_utc(length_s, labels):
     assert [label for _, label in ticks] == labels
 
 
+def test_part_without_load_is_listed_but_does_not_stretch_the_axis():
+    phase = build_soak()
+    segments = (SoakSegment("r0", 0.0, 0.0, "damaged record"), *phase.soak.segments)
+    phase = replace(phase, soak=replace(phase.soak, segments=segments))
+    assert build_soak_timeline(phase).time.from_unix_s == START
+    assert "damaged record" in render_page(phase)
+
+
+@pytest.mark.parametrize(("windows", "marks"), [(HEALTHY, 0), (OUTAGE, 1)])
+def test_live_page_marks_an_outage(tmp_path, windows, marks):
+    measured = journals.build_event_item(ProbeMeasured(60.0, tuple(windows)))
+    path = write_journal(tmp_path, [*journals.build_loading_run(), measured], 60.0)
+    assert LivePage(path).render_current().count('<path class="miss outage"') == marks
+
+
 def test_soak_without_the_probe_says_that_misses_are_unknown():
     assert "latency and failed requests are unknown" in render_page(replace(build_soak(), requests=None))
 
@@ -139,8 +158,15 @@ def test_servers_errors_and_events_are_escaped():
     assert (page.count(b"<img"), page.count(b"\x1b")) == (0, 0)
 
 
-def test_abort_command_precedes_the_timeline_if_load_may_be_alive():
-    page = render_page(build_soak(), journals.build_unproven_run)
+def test_stored_pass_with_a_failed_window_is_explained():
+    phase = build_soak(periods=[build_period(1500, 75)])
+    assert "keeps its recorded verdict" in render_page(replace(phase, verdict=Verdict.PASS))
+    assert "keeps its recorded verdict" not in render_page(phase)
+
+
+@pytest.mark.parametrize("build_run", [journals.build_unproven_run, journals.build_loading_run])
+def test_abort_command_precedes_the_timeline_if_load_may_be_alive(build_run):
+    page = render_page(build_soak(), build_run)
     assert page.index("<code>stressor abort</code>") < page.index("Timeline of phase")
 
 
@@ -153,7 +179,8 @@ def test_misses_of_any_phase_are_at_the_top_and_on_the_signal_charts():
 
 def test_drift_curve_breaks_at_misses_and_missing_points_and_shows_a_final_outage():
     curve = tuple(CurvePoint("cp-0", at_s, 0.02) for at_s in (150, 450, 750, 1350, 1650))
-    phase = replace(build_soak(periods=[build_period(300, 2), build_period(1800, 1200)]), curve=curve)
+    phase = replace(build_soak(periods=[build_period(200, 2), build_period(1800, 1200)]), curve=curve)
+    phase = replace(phase, curve_gaps=(CurveGap("cp-0", 150, 12),))
     assert list_gaps(phase) == [[450, 1350]]
     assert get_line_chart(phase).misses[0].spans == ((300, 200),)
     assert render_page(phase).count('<line class="series"') == 2
