@@ -230,3 +230,22 @@ def test_run_command_plans_the_remainder_and_cleans_up_before_its_preflight(soak
     options = service.RunOptions(*files, None, "", None, (), None, None, None, (), "r1", True, "text", None)
     with pytest.raises(Refused, match="the load of run r1 is not proven dead"):
         service._prepare_request(options, None, NullLogger())
+
+
+@pytest.mark.parametrize(("after_s", "latency_s", "exit_code"), [(1199, 0.02, 0), (1200, 0.005, 7)])
+def test_forty_minutes_are_joined_from_window_summaries(soak, monkeypatch, after_s, latency_s, exit_code):
+    # As for the large journal of a real cluster.
+    monkeypatch.setattr("stressor.plan.resume.read_journal", lambda path: read_journal(path, 0))
+    soak.run(soak_for="40m", end=CUT, after_s=after_s, latency_s=latency_s)
+    soak.run("r1")
+    report = build_report(read_journal(find_journal("r2"), 0))
+    (phase,) = report.phases
+    assert (report.exit_code, phase.reasons, phase.soak.loaded_s, len(phase.soak.gaps_s)) == (exit_code, (), 2400, 1)
+    assert {window.verdict for window in phase.requests.windows} == {Verdict.PASS}
+
+
+def test_relative_level_keeps_the_amount_of_the_first_part(soak):
+    overrides = ("soak.params.bytes=50%", "soak.params.cpu=30%")
+    first = soak.run(soak_for="3m", overrides=overrides, end=OPERATOR, after_s=40)
+    soak.run("r1", end=OPERATOR, after_s=40, free_bytes=2**32)
+    assert soak.plan("r2", free_bytes=2**33)[0].plan.steps[0].params == first.steps[0].params

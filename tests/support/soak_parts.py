@@ -1,6 +1,5 @@
 """Imitated runs of a soak: planned by the real code, with journals of invented readings in a state directory."""
 
-import json
 import os
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -8,17 +7,21 @@ from types import SimpleNamespace
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.journal.reader import read_journal
-from stressor.journal.writer import encode_value, format_record
+from stressor.journal.packing import PackingJournal
+from stressor.journal.reader import PACKED_SCHEMA, read_journal
+from stressor.journal.summarizing import SoakHold
+from stressor.journal.writer import JournalWriter
 from stressor.model import HostState, LoadResult, ProbeVerb, ProbeWindow, Sample, StopReason, Verdict
 from stressor.plan.resume import resume_soak
-from stressor.plan.service import PlanOptions, load_plan_source
+from stressor.plan.service import PlanOptions, apply_usable_resources, load_plan_source
 from stressor.plan.soak_runs import SOAK_KIND, inherit_options
 from stressor.report.builder import build_report
 from stressor.report.verdict import RULES_KIND, RULES_VERSION
 from stressor.run.soak_resume import build_soak_inputs, find_stopped_soak
 from stressor.state.lifeline import get_journal_path
 from stressor.stats.latency import count_by_bucket
+from stressor.workloads.base.scaling import UsableResources
+from stressor.workloads.registry import SOAK_KINDS
 from stressor.workloads.soak.events_model import API_POLL_TOPIC, HOST_POLL_TOPIC, HOSTS_TOPIC, Poll
 from tests.plan.test_cli import make_inventory_without_bystanders
 from tests.support.journals import HEADER, build_effect_item, build_event_item, build_proof_item
@@ -47,7 +50,7 @@ class ImitatedSoak:
         (self.folder / "soak.yaml").write_text(PHASE_FILE)
         (self.folder / "inventory.yaml").write_text(make_inventory_without_bystanders())
 
-    def plan(self, resume=None, uid="uid-1", **given):
+    def plan(self, resume=None, uid="uid-1", free_bytes=2**30, **given):
         """Return the source, the soak's inputs and the resumed run."""
         options, resumed = PlanOptions(inventory=str(self.folder / "inventory.yaml"), **given), None
         soak = find_stopped_soak(resume)
@@ -56,6 +59,7 @@ class ImitatedSoak:
         source = load_plan_source(self.folder / "soak.yaml", options, {})
         if soak:
             source, resumed = resume_soak(soak.latest, source)
+        source = apply_usable_resources(source, {"n1": UsableResources(4.0, 4.0, free_bytes)})
         kube = SimpleNamespace(get_cluster_uid=lambda deadline_s: uid)
         return source, build_soak_inputs(source, f"r{self.count + 1}", None, kube, soak, resumed), resumed
 
@@ -74,13 +78,21 @@ class ImitatedSoak:
             items += [*_hold_load(plan, end_s, latency_s, failing), *extra, *_end_run(plan, end, end_s)]
         header = replace(HEADER, run=plan.run, cluster=plan.cluster, suite="soak", argv=("stressor", "run", "soak"))
         header = replace(header, anchor_unix_s=HEADER.anchor_unix_s + 3600 * self.count)
-        lines = [json.dumps({"kind": "header", **encode_value(header)}).encode() + b"\n"]
-        lines += [format_record(kind, at_s, data) for at_s, kind, data in sorted(items, key=lambda item: item[0])]
         path = get_journal_path(self.folder, plan.run)
         path.parent.mkdir(parents=True)
-        path.write_bytes(b"".join(lines))
+        _write_journal(path, replace(header, schema=PACKED_SCHEMA), plan, items)
         os.utime(path, (0, 0))
         return build_report(read_journal(path))
+
+
+def _write_journal(path, header, plan, items):
+    writer = JournalWriter(path, header, clock=lambda: 0.0)
+    packer = PackingJournal(writer, SoakHold(plan, SOAK_KINDS))
+    for at_s, kind, data in sorted(items, key=lambda item: item[0]):
+        packer.flush_if_due(at_s)
+        (writer if kind.startswith("note.") else packer).append(kind, at_s, data)
+    packer.flush()
+    writer.close(30.0)
 
 
 def _measure_second(at_s, latency_s):
