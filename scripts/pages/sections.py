@@ -16,13 +16,8 @@ def _render_scale(data: dict[str, Any]) -> Iterator[str]:
     head = ("Hosts", "Duration", "CPU (one core)", "Journal per hour")
     yield from render_markdown_table(head, [_format_cost_row(entry) for entry in data["costs"]])
     yield ""
-    yield f"With the latency probe, the journal of 3 hosts grows by {_format_mib(data['probed_bytes'] / 24)} an hour."
-    yield ""
     reports = data["report"]
     commands = {
-        "stressor report, one hour": reports["hour"],
-        "stressor report, one day": reports["day"],
-        "stressor report, one day with the latency probe": reports["probed"],
         "stressor status, one day": data["status"],
         "stressor report, six hours in the format of 0.1.0": reports["unpacked"],
     }
@@ -31,6 +26,23 @@ def _render_scale(data: dict[str, Any]) -> Iterator[str]:
     yield ""
     ratio = reports["unpacked"]["cpu_s"] / data["parsing_s"]
     yield f"The last takes {ratio:.1f} times as long as parsing that file's JSON."
+
+
+def _render_report(data: dict[str, Any]) -> Iterator[str]:
+    rows = []
+    for report in data["reports"]:
+        hour, day = report["hour"], report["day"]
+        cpu = (f"{hour['cpu_s']:.1f} s", f"{day['cpu_s']:.1f} s", f"{day['cpu_s'] / hour['cpu_s']:.2f}")
+        hour_bytes, day_bytes = hour["memory_bytes"], day["memory_bytes"]
+        memory = (_format_mib(hour_bytes), _format_mib(day_bytes), f"{day_bytes / hour_bytes:.2f}")
+        rows.append([f"{report['error_share']:.1%}", report["output"], *cpu, *memory])
+    head = ("Failed requests", "Output", "CPU, 1 h", "CPU, 24 h", "Ratio", "Memory, 1 h", "Memory, 24 h", "Ratio")
+    yield from render_markdown_table(head, rows)
+    yield ""
+    hour, day = data["soaks"][-1]["hour"], data["soaks"][-1]["day"]
+    yield f"With failed requests, the journal grows by {_format_mib(day['journal_bytes'] / 24)} an hour."
+    yield f"The controller's state and buffers, serialised, take {hour['state_bytes'] // 1024} KiB after an hour"
+    yield f"and {day['state_bytes'] // 1024} KiB after a day."
 
 
 def _render_hosts(data: list[dict[str, Any]]) -> Iterator[str]:
@@ -136,6 +148,7 @@ RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
     "nodes": _render_nodes,
     "preflight": _render_preflight,
     "sim": _render_sim,
+    "report": _render_report,
     "scale": _render_scale,
     "page": _render_page_cost,
 }

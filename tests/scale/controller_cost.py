@@ -8,7 +8,7 @@ import random
 import time
 from collections import defaultdict
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
 
 from stressor.controller import events as ev
@@ -34,6 +34,7 @@ from stressor.model import (
     Verdict,
 )
 from stressor.plan.service import make_plan
+from stressor.report.live_requests import LiveRequests
 from stressor.report.verdict import OBJECTIVE_RULES, RULES_KIND, VERDICT_KIND, RunVerdict
 from stressor.stats.latency import count_by_bucket
 from stressor.workloads.registry import SOAK_KINDS
@@ -47,7 +48,8 @@ _FIXED_VALUES = {
 
 @dataclass(frozen=True, slots=True)
 class ControllerCost:
-    """`cores` is CPU time per second of the run, and `state_bytes` the size of the controller's final state."""
+    """`cores` is CPU time per second of the run. `state_bytes` is the final size of the controller's state, the
+    journal's buffers and the live count of misses."""
 
     hosts: int
     length_s: int
@@ -98,7 +100,7 @@ def build_probe_event(second: int, rng: random.Random, error_share: float = 0.0)
         for verb, size in ((ProbeVerb.GET, 3), (ProbeVerb.LIST, 1), (ProbeVerb.WRITE, 6)):
             errors = sum(rng.random() < error_share for _ in range(size))
             counts = count_by_bucket(rng.lognormvariate(-4.0, 0.4) for _ in range(size - errors))
-            error = "HTTP 500" if errors else ""
+            error = f"HTTP 500 at {second} s" if errors else ""
             windows.append(ProbeWindow(server, verb, second - 1, second, counts, errors=errors, first_error=error))
     return ev.ProbeMeasured(second, tuple(windows))
 
@@ -112,6 +114,7 @@ def measure_cost(
     journal = PackingJournal(writer, SoakHold(plan, SOAK_KINDS)) if is_packed else writer
     journal.append("note.Plan", 0.0, plan)
     journal.append(RULES_KIND, 0.0, {"version": OBJECTIVE_RULES})
+    requests = LiveRequests()
     (state, _), scrapes = start_run(plan), list_scrapes(plan)
     for event in (event for at_s in range(length_s) for event in generate_events(plan, scrapes, at_s)):
         state, effects = handle_event(state, event)
@@ -124,7 +127,10 @@ def measure_cost(
                 measured = build_probe_event(round(event.at_s), rng, error_share)
                 state, _ = handle_event(state, measured)
                 journal.append(PROBE_KIND, event.at_s, measured)
+                requests.add_windows(measured.windows, plan.get_objective("p"))
             journal.flush_if_due(event.at_s)
+    buffers = [getattr(journal, entry.name) for entry in fields(journal) if entry.name != "writer"] if is_packed else []
+    state_bytes = len(pickle.dumps((state, buffers, requests)))
     for host in plan.guarded:
         finished = ev.LoadFinished(length_s, 0, LoadResult(host, Verdict.PASS))
         journal.append(get_record_kind("event", finished), length_s, finished)
@@ -132,4 +138,4 @@ def measure_cost(
         journal.append(kind, length_s, RunVerdict(0, "all steps completed"))
     assert (state.stage, writer.close(60.0), writer.dropped) == (Stage.LOADING, True, 0)
     cores = round((time.process_time() - started_s) / length_s, 4)
-    return ControllerCost(count, length_s, cores, path.stat().st_size, len(pickle.dumps(state)))
+    return ControllerCost(count, length_s, cores, path.stat().st_size, state_bytes)
