@@ -48,7 +48,7 @@ class JournalDigest:
     arrived_s: dict[SeriesKey, float] = field(default_factory=dict)
     end_s: float = 0.0
     last_s: float | None = None
-    has_probe_data: bool = False
+    may_have_probe_data: bool = False
 
     def sum_series(self, earlier: Iterable[SignalTotals] = ()) -> list[SignalTotals]:
         """Summarise each series, together with the samples that `earlier` covers."""
@@ -84,7 +84,7 @@ class DigestBuilder:
         elif kind == ACK_KIND:
             self._add_acknowledgement(record)
         elif kind == PROBE_KIND:
-            digest.has_probe_data = True
+            digest.may_have_probe_data = True
         elif kind in REPEATED_KINDS:
             self._add_repeated(record)
         else:
@@ -122,7 +122,8 @@ class DigestBuilder:
         for signal, source, last, rows in summary["series"]:
             readings = self._digest.series[_to_text(signal), _to_text(source)]
             readings.add_groups(unpack_groups(rows), None if last is None else float(last))
-        self._digest.has_probe_data |= bool(summary["probe"])
+        # The probe's half of the summary is not parsed here, so it must be looked at later.
+        self._digest.may_have_probe_data = True
         self.add_last_acknowledgements(checkpoint)
 
     def add_last_acknowledgements(self, checkpoint: JournalRecord) -> None:
@@ -160,7 +161,7 @@ class DigestBuilder:
         if kind in (SAMPLE_KIND, ACK_KIND):
             self._rows[row[0]] = [row]
             return
-        self._digest.has_probe_data |= kind == PROBE_KIND
+        self._digest.may_have_probe_data |= kind == PROBE_KIND
         for record in () if kind == PROBE_KIND else self.decoder.unpack_row(row, 0):
             self._add_repeated(record)
         self._repeated_layouts.add(row[0])

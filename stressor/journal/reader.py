@@ -13,8 +13,8 @@ from typing import Any, BinaryIO
 from stressor import wire
 from stressor.errors import JournalError
 from stressor.journal.digest import DigestBuilder, JournalDigest, digest_records
-from stressor.journal.records import FREQUENT_KINDS, PACKED_KINDS, JournalRecord
-from stressor.journal.sections import Section, find_sections, is_checkpoint, read_lines
+from stressor.journal.records import FREQUENT_KINDS, PACKED_KINDS, SAMPLE_KIND, JournalRecord
+from stressor.journal.sections import Section, find_sections, is_checkpoint, read_lines, trim_summary
 from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
 
 JOURNAL_SCHEMA, PACKED_SCHEMA = 1, 3
@@ -116,10 +116,11 @@ def read_journal(path: Path, max_in_memory_bytes: int = MAX_IN_MEMORY_BYTES, *, 
         builder, number, line = DigestBuilder(), 1, b""
         try:
             for number, line in read_lines(file, sections, use_summaries=use_summaries):
-                record = parse_line(line, path, number)
                 if is_checkpoint(line):
-                    builder.add_summary(record)
-                elif record.kind in PACKED_KINDS:
+                    builder.add_summary(parse_line(trim_summary(line, (SAMPLE_KIND,)), path, number))
+                    continue
+                record = parse_line(line, path, number)
+                if record.kind in PACKED_KINDS:
                     builder.add_rows(record)
                 else:
                     builder.add_record(record)
@@ -192,11 +193,13 @@ def parse_journal(raw: bytes, name: str, decoder: RowDecoder | None = None) -> J
 def _unpack(
     decoder: RowDecoder, line: bytes, name: object, number: int, kinds: Collection[str] | None = None
 ) -> Sequence[JournalRecord]:
-    record = parse_line(line, name, number)
-    if record.kind not in PACKED_KINDS:
-        return (record,) if kinds is None or record.kind in kinds else ()
     try:
-        return unpack_summary(record, kinds) if is_checkpoint(line) else decoder.unpack_line(record, kinds)
+        if kinds is not None and is_checkpoint(line):
+            return unpack_summary(parse_line(trim_summary(line, kinds), name, number), kinds)
+        record = parse_line(line, name, number)
+        if record.kind not in PACKED_KINDS:
+            return (record,) if kinds is None or record.kind in kinds else ()
+        return decoder.unpack_line(record, kinds)
     except DAMAGE_ERRORS as error:
         raise JournalError(f"{name}:{number}: damaged: invalid packed rows") from error
 

@@ -3,12 +3,12 @@
 import re
 import zlib
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import islice, pairwise
 from typing import BinaryIO
 
-from stressor.journal.records import CHECKPOINT_KIND, PACKED_KIND
+from stressor.journal.records import CHECKPOINT_KIND, PACKED_KIND, PROBE_KIND, SAMPLE_KIND
 
 MIN_SUMMARIES = 12
 """A hold of about an hour or less is read from its rows: summaries are too coarse to show its drift."""
@@ -42,6 +42,18 @@ def add_summary_trailer(checkpoint: bytes, step: int, packed_lines: int) -> byte
 def is_checkpoint(line: bytes) -> bool:
     """A checkpoint of version 2 does not count: later rows may need its definitions, so it is read like rows."""
     return CHECKPOINT_MARK in line[:KIND_BYTES] and b'"data":{"first":' not in line[: 2 * KIND_BYTES]
+
+
+def trim_summary(checkpoint: bytes, kinds: Container[str]) -> bytes:
+    """Return the line without the half of its summary that `kinds` do not need. Parsing it is slow."""
+    # Quotes in a text are escaped, so these keys cannot be found inside one.
+    head, series_key, rest = checkpoint.partition(b'"summary":{"series":')
+    series, probe_key, probe_and_trailer = rest.partition(b',"probe":')
+    if SAMPLE_KIND not in kinds:
+        series = b"[]"
+    if PROBE_KIND not in kinds:
+        probe_and_trailer = b"[]}}}"
+    return b"".join((head, series_key, series, probe_key, probe_and_trailer))
 
 
 def find_sections(file: BinaryIO) -> tuple[list[Section], bool]:

@@ -113,24 +113,24 @@ def unpack_groups(rows: Iterable[Row]) -> Iterator[SampleGroup]:
         yield SampleGroup(from_ms / 1000, (from_ms + length_ms) / 1000, samples, value, low, high)
 
 
-def unpack_summary(checkpoint: JournalRecord, kinds: Container[str] | None) -> list[JournalRecord]:
-    """Return a summary's samples and probe windows as records, or only those of `kinds`. Raises DAMAGE_ERRORS.
+def unpack_summary(checkpoint: JournalRecord, kinds: Container[str]) -> list[JournalRecord]:
+    """Return those of a summary's samples and probe windows that are of `kinds`. Raises DAMAGE_ERRORS.
 
-    A group becomes one sample at its start.
+    A group becomes one sample at its start. A window's `counts` can be iterated once: a day has a million pairs.
     """
     summary: Any = checkpoint.data["summary"]
     records = []
-    if kinds is None or SAMPLE_KIND in kinds:
+    if SAMPLE_KIND in kinds:
         for signal, source, _, rows in summary["series"]:
             for group in unpack_groups(rows):
                 value = None if math.isnan(group.value) else group.value
                 sample = {"at_s": group.from_s, "signal": signal, "source": source, "value": value}
                 records.append(JournalRecord(group.from_s, SAMPLE_KIND, {"sample": sample}))
-    if kinds is None or PROBE_KIND in kinds:
+    if PROBE_KIND in kinds:
         windows = []
         for *fields, numbers in summary["probe"]:
             window = dict(zip(_SUMMARY_WINDOW_KEYS, fields, strict=True))
-            window["counts"] = list(zip(numbers[::2], numbers[1::2], strict=True))
+            window["counts"] = zip(numbers[::2], numbers[1::2], strict=True)
             windows.append(window)
         records.append(JournalRecord(checkpoint.t, PROBE_KIND, {"windows": windows}))
     return records

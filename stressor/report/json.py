@@ -18,7 +18,10 @@ def render_json_report(report: RunReport) -> str:
     assert isinstance(fields, dict)
     first = ("verdict", "exit_code", "next_command")
     head = {"schema_version": SCHEMA_VERSION, **{name: fields.pop(name) for name in first}}
-    return (
-        json.dumps({**head, "headline": encode_value(build_headline(report)), **fields}, indent=2, allow_nan=False)
-        + "\n"
-    )
+    document = {**head, "headline": encode_value(build_headline(report)), **fields}
+    # With an indent, `json.dumps` first lists every token, which takes several times the memory of the text.
+    output = bytearray()
+    for token in json.JSONEncoder(indent=2, allow_nan=False).iterencode(document):
+        output += token.encode()
+    output += b"\n"
+    return output.decode()

@@ -30,7 +30,7 @@ _OLD_ERROR_MARGIN_S = 2.0
 def add_probe_evidence(journal: Journal, phases: Iterable[PhaseEvidence]) -> tuple[PhaseEvidence, ...]:
     """Give each phase the probe's windows. Where the probe starts or stops writing between two phases, the idle time
     before that belongs to the first phase, and the rest to the second."""
-    windows = read_probe_windows(journal) if journal.digest.has_probe_data else ()
+    windows = read_probe_windows(journal) if journal.digest.may_have_probe_data else ()
     switches_s = [record.t for record in journal.filter_records(("effect.GrantProbe",))][1:]
     return tuple(replace(_trim_idle_windows(phase, switches_s), probe=windows) for phase in phases)
 
@@ -82,7 +82,7 @@ def _parse_window(data: RecordData) -> Iterator[ProbeWindow]:
 
 def _parse_counts(entries: Any) -> tuple[tuple[int, int], ...] | None:
     try:
-        return tuple(starmap(_parse_bucket, entries)) if isinstance(entries, list) else None
+        return tuple(starmap(_parse_bucket, entries)) if isinstance(entries, list | zip) else None
     except (TypeError, ValueError):
         return None
 
