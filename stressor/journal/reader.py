@@ -13,7 +13,7 @@ from typing import Any, BinaryIO
 from stressor import wire
 from stressor.errors import JournalError
 from stressor.journal.digest import DigestBuilder, JournalDigest, digest_records
-from stressor.journal.records import FREQUENT_KINDS, PACKED_KINDS, SAMPLE_KIND, JournalRecord
+from stressor.journal.records import CHECKPOINT_KIND, FREQUENT_KINDS, PACKED_KINDS, SAMPLE_KIND, JournalRecord
 from stressor.journal.sections import Section, find_sections, is_checkpoint, read_lines, trim_summary
 from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
 
@@ -113,19 +113,20 @@ def read_journal(path: Path, max_in_memory_bytes: int = MAX_IN_MEMORY_BYTES, *, 
         if header is None:
             return Journal(None, (), is_truncated=True)
         sections, is_truncated = find_sections(file)
-        builder, number, line = DigestBuilder(), 1, b""
+        builder, number, last = DigestBuilder(), 1, b""
         try:
             for number, line in read_lines(file, sections, use_summaries=use_summaries):
                 if is_checkpoint(line):
                     builder.add_summary(parse_line(trim_summary(line, (SAMPLE_KIND,)), path, number))
                     continue
                 record = parse_line(line, path, number)
+                last = last if record.kind == CHECKPOINT_KIND else line
                 if record.kind in PACKED_KINDS:
                     builder.add_rows(record)
                 else:
                     builder.add_record(record)
             digest = builder.finish()
-            last_records = _unpack(builder.decoder, line, path, number) if line else ()
+            last_records = _unpack(builder.decoder, last, path, number) if last else ()
         except DAMAGE_ERRORS as error:
             raise JournalError(f"{path}:{number}: damaged: invalid packed rows in or before this line") from error
     return Journal(header, _StoredRecords(path, sections, use_summaries, digest, last_records[-1:]), is_truncated)

@@ -146,3 +146,19 @@ def test_damaged_rows_are_an_error_with_a_line_number(tmp_path, rows, max_in_mem
         file.write(f'{{"t":9,"kind":"packed.Rows","data":{{"rows":{rows}}}}}\n{{"t":9,"kind":"note.X","data":{{}}}}\n')
     with pytest.raises(JournalError, match=r"packed:\d+: damaged: invalid packed rows"):
         read_journal(path, max_in_memory_bytes)
+
+
+@pytest.mark.parametrize("max_in_memory_bytes", [0, 2**30])
+def test_rows_of_version_2_use_the_definitions_of_its_checkpoint(tmp_path, max_in_memory_bytes):
+    writer = JournalWriter(tmp_path / "packed", replace(HEADER, schema=2), clock=float)
+    definitions = {"first": 0, "define": [{"kind": "event.SampleTaken", "source": "h", "signals": ["s"]}]}
+    writer.append("packed.Rows", 1.0, {**definitions, "rows": [[0, 0, 0, 1]]})
+    definitions["define"].append("defined in a dropped line")
+    checkpoint = {**definitions, "signals": [["s", "h", 1, 0, 1, 1, 1, 1.0]], "acks": {}}
+    writer.append("packed.Checkpoint", 600.0, checkpoint)
+    writer.append("packed.Rows", 601.0, {"rows": [[0, 0, 0, 2, [], [1]]]})
+    writer.append("packed.Checkpoint", 1200.0, checkpoint)
+    assert writer.close(30)
+    journal = read_journal(writer.path, max_in_memory_bytes)
+    assert journal.digest.series["s", "h"][:] == (1.0, 2.0)
+    assert journal.records[-1].data["sample"]["detail"] == "defined in a dropped line"
