@@ -12,6 +12,8 @@ from stressor.journal.records import CHECKPOINT_KIND, PACKED_KIND, PROBE_KIND, S
 
 MIN_SUMMARIES = 12
 """A hold of about an hour or less is read from its rows: summaries are too coarse to show its drift."""
+MAX_PLAIN_LINES = 5000
+"""A section with more is read in full. Otherwise every line of a journal of version 1 would be listed in memory."""
 KIND_BYTES = 48
 """The writer puts a line's kind this near its start."""
 PACKED_MARK = f'"kind":"{PACKED_KIND}"'.encode()
@@ -68,12 +70,17 @@ def find_sections(file: BinaryIO) -> tuple[list[Section], bool]:
         if PACKED_MARK in line[:KIND_BYTES]:
             continue
         number = section.first_number + section.line_count - 1
-        section.unpacked.append((number, file.tell() - len(line)))
+        if len(section.unpacked) < MAX_PLAIN_LINES:
+            section.unpacked.append((number, file.tell() - len(line)))
         if is_checkpoint(line):
-            section.step = _verify_summary(line, section.line_count - len(section.unpacked))
+            if len(section.unpacked) < MAX_PLAIN_LINES:
+                section.step = _verify_summary(line, section.line_count - len(section.unpacked))
             section = Section(number + 1, file.tell())
             sections.append(section)
     _select_summaries(sections)
+    for section in sections:
+        if not section.is_summarized:
+            section.unpacked.clear()
     return sections, is_truncated
 
 
