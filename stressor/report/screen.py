@@ -1,11 +1,11 @@
 """The default text report, which fits one screen: verdict, answers, what went wrong and when, safety, next step.
 
-Lists are shortened until the report fits, and say how much they leave out. Unproven hosts, overrides and a narrowed
-scope are never shortened (I12), so only they can make the report longer.
+Lists are shortened until the report fits, and say how much they leave out. Overrides and unproven hosts are the last
+to be shortened, and a narrowed scope never is (I12).
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -39,7 +39,7 @@ _FEW_PHASES = 4
 class _Section:
     """A list that can be shortened. `render` returns the lines of that many entries, and counts the others."""
 
-    render: Callable[[int], list[str]]
+    render: Callable[[int], Iterable[str]]
     shown: int
 
 
@@ -51,6 +51,9 @@ def render_screen_report(report: RunReport) -> str:
     soak = _Section(partial(_render_first, "SOAK", headline.soak), len(headline.soak))
     warnings = _Section(partial(_render_first, "WARNING", warning_texts), min(3, len(warning_texts)))
     fixes = _Section(partial(_render_fixes, headline, phases), len(headline.fixes))
+    override_texts = summarize_overrides(report)
+    overrides = _Section(partial(_render_overrides, override_texts), len(override_texts))
+    unproven = _Section(partial(_render_safety, report), sum(not proof.proven for proof in report.proofs))
     layout: list[_Section | list[str]] = [
         list(_render_top(report, headline)),
         misses,
@@ -59,21 +62,25 @@ def render_screen_report(report: RunReport) -> str:
         soak,
         warnings,
         fixes,
-        [*_render_scope(report, phases), *_render_safety(report), *_render_end(report)],
+        list(_render_scope(report, phases)),
+        overrides,
+        unproven,
+        list(_render_end(report)),
     ]
     # Each entry says how far a list may be shortened before the next one is.
     cuts = [(warnings, 1), (fixes, 1), (misses, 2), (soak, 2), (answers, 4), (warnings, 0), (soak, 1), (answers, 1)]
     cuts += [(fixes, 0), (answers, 0), (soak, 0), (misses, 0)]
-    lines = _render_layout(layout)
+    cuts += [(unproven, _FEW_HOSTS), (overrides, 1), (unproven, 1), (overrides, 0)]
     for section, minimum in cuts:
-        while len(lines) > MAX_LINES and section.shown > minimum:
+        other_lines = _render_layout([block for block in layout if block is not section])
+        room = MAX_LINES - len(other_lines)
+        while section.shown > minimum and len(_render_layout([section])) > room:
             section.shown -= 1
-            lines = _render_layout(layout)
-    return "\n".join(lines) + "\n"
+    return "\n".join(_render_layout(layout)) + "\n"
 
 
 def _render_layout(layout: Sequence[_Section | list[str]]) -> list[str]:
-    lines = []
+    lines: list[str] = []
     for block in layout:
         lines.extend(block.render(block.shown) if isinstance(block, _Section) else block)
     return lines
@@ -152,16 +159,21 @@ def _render_scope(report: RunReport, phases: Sequence[PhaseResult]) -> Iterator[
     # The title or the answer of a single phase already says it.
     light_names = [phase.phase for phase in phases if has_light_load(phase)]
     if light_names and (len(phases) > 1 or report.stop is not None):
-        yield from format_row("SCOPE", f"light load in {', '.join(light_names)}")
+        yield from format_row("SCOPE", f"light load in {format_name_list(light_names)}")
     if report.plan is not None and report.plan.workers_only:
         yield from format_row("ETCD", describe_unwatched_etcd(report.plan.omitted_gates))
     if report.plan is not None and report.plan.probe_note:
         yield from format_row("PROBE", report.plan.probe_note)
-    for override in summarize_overrides(report):
-        yield from format_row("ACCEPTED", override)
 
 
-def _render_safety(report: RunReport) -> Iterator[str]:
+def _render_overrides(texts: Sequence[str], count: int) -> Iterator[str]:
+    for text in texts[:count]:
+        yield from format_row("ACCEPTED", text)
+    if count < len(texts):
+        yield from format_row("ACCEPTED", f"{len(texts) - count} more not shown")
+
+
+def _render_safety(report: RunReport, name_count: int) -> Iterator[str]:
     proven = [proof.host for proof in report.proofs if proof.proven]
     unproven = [proof.host for proof in report.proofs if not proof.proven]
     clauses = []
@@ -173,7 +185,8 @@ def _render_safety(report: RunReport) -> Iterator[str]:
     if unproven:
         states = Counter(proof.state for proof in report.proofs if not proof.proven)
         totals = ", ".join(f"{count} {state}" for state, count in states.items())
-        yield from format_row("UNPROVEN", f"load may still be running ({totals}) on {_name_hosts(unproven, proven)}")
+        names = format_name_list(unproven, name_count) if name_count < len(unproven) else _name_hosts(unproven, proven)
+        yield from format_row("UNPROVEN", f"load may still be running ({totals}) on {names}")
     if report.recovery is not None:
         levels = (format_name_list(report.recovery.levels, 2),)
         yield from truncate_lines(list(render_recovery_outcome(replace(report.recovery, levels=levels))))

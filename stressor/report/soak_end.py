@@ -1,18 +1,25 @@
 """Decide from a journal why a soak's load ended, and until when it was measured."""
 
 import math
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from stressor.common.request_results import MissPeriod
 from stressor.common.results import Finding
+from stressor.common.text import format_name_list
 from stressor.common.verdict import is_operator_request
 from stressor.controller.trip_reasons import describe_trip_reason, is_contact_trip, is_limit_trip
 from stressor.journal.reader import Journal
 from stressor.journal.records import ACK_KIND, JournalRecord
 from stressor.model import StopReason, Verdict
+from stressor.objective.render import format_time
 from stressor.report import records
 
 CONTACT_MARGIN_S = 2.0
 """Requests that were due shortly before the last contact were still in flight, and the probe counts by the second."""
+_KILL_ANSWER_S = 1.0
+"""A guard that acknowledges the kill within this time was in reach at the stop."""
+_CONTROL_PLANE_SIGNALS = ("apiserver_ready", "etcd_has_leader")
 _CONTACT_REASONS = (StopReason.GUARD_LOST, StopReason.LATE_TICK)
 _CONTROLLER_REASONS = (StopReason.TERMINATED, StopReason.LATE_JOURNAL, StopReason.INTERNAL, StopReason.START_FAILED)
 """These stops say nothing about how the cluster carried the load."""
@@ -20,11 +27,15 @@ _CONTROLLER_REASONS = (StopReason.TERMINATED, StopReason.LATE_JOURNAL, StopReaso
 
 @dataclass(frozen=True, slots=True)
 class EarlyEnd:
-    """The end of a run that did not complete. `finding` stays in the soak's verdict; None for a mere interruption."""
+    """The end of a run that did not complete. `finding` stays in the soak's verdict; None for a mere interruption.
+
+    `answering_hosts` stayed in reach while contact with other hosts was lost.
+    """
 
     text: str
     measured_until_s: float = math.inf
     finding: Finding | None = None
+    answering_hosts: frozenset[str] = frozenset()
 
 
 def find_early_end(journal: Journal) -> EarlyEnd | None:
@@ -58,7 +69,7 @@ def _classify_stop(journal: Journal, stop: JournalRecord, trips: list[JournalRec
         # A lost connection gives no value, so it cannot cross a limit.
         return EarlyEnd(f"a gate fired: {detail}", finding=_report_stop(Verdict.FAIL, detail))
     if _is_contact_lost(journal, stop, trips):
-        return EarlyEnd(f"lost contact: {detail}", contact_end_s)
+        return _classify_lost_contact(journal, stop, EarlyEnd(f"lost contact: {detail}", contact_end_s))
     # Whatever the reason, the time in which a guard was silent is not known to be loaded (I4).
     until_s = math.inf if last_contact_s is None else contact_end_s
     if reason in _CONTROLLER_REASONS or is_operator_request(reason, is_automatic=stop.data.get("is_automatic") is True):
@@ -78,6 +89,50 @@ def _is_contact_lost(journal: Journal, stop: JournalRecord, trips: list[JournalR
     guarded = {records.get_text(record.data, "host") for record in journal.filter_records(("event.GuardArmed",))}
     # A source without a guard, such as the API endpoint, was out of reach only if every guard was too.
     return source in silent_hosts or (bool(guarded) and guarded <= silent_hosts)
+
+
+def _classify_lost_contact(journal: Journal, stop: JournalRecord, end: EarlyEnd) -> EarlyEnd:
+    """If some hosts still answered, the operator's network was up, and a silent host may have crashed (I11)."""
+    lost_hosts = set(records.get_texts(stop.data, "silent_hosts"))
+    acked_hosts = set()
+    for record in journal.digest.records:
+        if record.kind == "event.GuardLost" and record.t <= stop.t:
+            lost_hosts.add(records.get_text(record.data, "host"))
+        is_kill_ack = record.kind == ACK_KIND and records.get_text(record.data, "verb") == "kill"
+        if is_kill_ack and stop.t <= record.t <= stop.t + _KILL_ANSWER_S:
+            acked_hosts.add(records.get_text(record.data, "host"))
+    answering_hosts = frozenset(acked_hosts - lost_hosts)
+    # A stalled controller has not yet read the heartbeats, so its list of silent hosts says nothing about them.
+    if not answering_hosts or records.get_text(stop.data, "reason") == StopReason.LATE_TICK:
+        return end
+    lost_control_plane = sorted(lost_hosts & _find_control_plane_hosts(journal))
+    if not lost_control_plane:
+        return replace(end, answering_hosts=answering_hosts)
+    names = format_name_list(lost_control_plane)
+    text = f"{names} (control plane or etcd) stopped answering while other hosts answered: check for a crash"
+    return replace(end, finding=_report_stop(Verdict.UNKNOWN, text))
+
+
+def _find_control_plane_hosts(journal: Journal) -> set[str]:
+    hosts: set[str] = set()
+    for plan in journal.filter_records(("note.Plan",)):
+        for signal in _CONTROL_PLANE_SIGNALS:
+            hosts.update(records.get_texts(records.get_mapping(plan.data, "sources"), signal))
+    return hosts
+
+
+def add_late_misses(end: EarlyEnd, periods: Sequence[MissPeriod], anchor_unix_s: float) -> EarlyEnd:
+    """Excuse the misses after the last contact, unless requests failed on a host that was still in reach."""
+    until_unix_s = anchor_unix_s + end.measured_until_s
+    late_periods = [period for period in periods if period.to_unix_s > until_unix_s]
+    if not late_periods or end.finding is not None:
+        return end
+    # Timeouts count as slow, so a hanging server shows only in `outage_s`.
+    failed_servers = {period.server for period in late_periods if period.failed or period.outage_s}
+    if servers_in_reach := sorted(failed_servers & end.answering_hosts):
+        text = f"requests to {format_name_list(servers_in_reach)} failed when contact with another host was lost"
+        return replace(end, finding=_report_stop(Verdict.UNKNOWN, text))
+    return replace(end, text=f"{end.text}; misses after {format_time(until_unix_s)} do not count")
 
 
 def _find_last_ack_s(journal: Journal) -> float:

@@ -8,10 +8,9 @@ from stressor.common.soak_results import SoakSegment, SoakSummary
 from stressor.common.verdict import merge_verdicts
 from stressor.journal.reader import Journal
 from stressor.model import Verdict
-from stressor.objective.render import format_time
 from stressor.report import records
 from stressor.report.model import RecordData
-from stressor.report.soak_end import EarlyEnd, find_early_end
+from stressor.report.soak_end import EarlyEnd, add_late_misses, find_early_end
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.registry import SOAK_KINDS, evaluate_phase
 from stressor.workloads.soak.join import join_parts
@@ -77,9 +76,7 @@ def _evaluate_part(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None)
     """The part's verdict leaves out the interruption itself, which `join_parts` judges by the loaded time."""
     result = evaluate_phase(replace(phase, is_resumable=True))
     if end is not None and result.requests is not None:
-        until_unix_s = phase.anchor_unix_s + end.measured_until_s
-        if any(period.to_unix_s > until_unix_s for period in result.requests.periods):
-            end = replace(end, text=f"{end.text}; misses after {format_time(until_unix_s)} do not count")
+        end = add_late_misses(end, result.requests.periods, phase.anchor_unix_s)
     summary = replace(_summarize_holds(journal, phase, end), is_resumable=end is not None)
     if phase.steps[-1].stopped:
         text = (

@@ -94,11 +94,24 @@ def test_i12_large_run_fits_and_keeps_unproven_hosts_overrides_and_scope(name, u
         assert ", ".join(f"worker-{index:03}" for index in range(unproven_count)) in text
 
 
-def test_i12_unproven_hosts_outrank_the_length_limit():
+def test_i12_unproven_hosts_that_do_not_fit_are_counted():
     report = build_large_report("unproven", 100)
     proofs = tuple(replace(proof, host=f"{proof.host}.eu-central-1.compute.internal") for proof in report.proofs)
     output = render_screen_report(replace(report, proofs=proofs))
-    assert all(proof.host in output for proof in proofs[:100])
+    named = sum(proof.host in output for proof in proofs)
+    assert len(output.splitlines()) <= 40
+    assert f"(100 UNREACHABLE) on {proofs[0].host}" in flatten(output)
+    assert f"and {100 - named} more" in flatten(output)
+    details = render_text_report(replace(report, proofs=proofs, phases=()))
+    assert all(proof.host in details for proof in proofs[:100])
+
+
+def test_i12_overrides_that_do_not_fit_are_counted():
+    report = build_large_report("passed", 0)
+    accepted = tuple(f"n1: check-{index}: failed; accepted: {'a long reason ' * 10}" for index in range(20))
+    output = render_screen_report(replace(report, plan=replace(report.plan, accepted=accepted)))
+    assert len(output.splitlines()) <= 40
+    assert f"ACCEPTED  {20 - output.count('check-')} more not shown" in output
 
 
 def test_failed_phase_is_the_last_to_be_left_out():

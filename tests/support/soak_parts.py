@@ -76,7 +76,7 @@ class ImitatedSoak:
         else:
             end_s = START_S + (after_s if end else int(plan.steps[0].hold_s))
             items += [*_hold_load(plan, end_s, latency_s, failing), *extra, *_end_run(plan, end, end_s)]
-        header = replace(HEADER, run=plan.run, cluster=plan.cluster, suite="soak", argv=("stressor", "run", "soak"))
+        header = replace(HEADER, run=plan.run, cluster=plan.cluster, suite=plan.suite, argv=("stressor", "run", "soak"))
         header = replace(header, anchor_unix_s=HEADER.anchor_unix_s + 3600 * self.count)
         path = get_journal_path(self.folder, plan.run)
         path.parent.mkdir(parents=True)

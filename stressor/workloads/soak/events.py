@@ -111,7 +111,7 @@ def evaluate_events(phase: PhaseEvidence) -> SoakEvents:
     for template, events in _group_events(polls, phase.anchor_unix_s).items():
         findings.append(replace(template, text=f"{template.text}: {_describe_events(events)}"))
         timeline += events
-    shown = _limit_timeline(timeline)
+    shown = limit_timeline(timeline)
     omitted = len(timeline) - len(shown) + sum(poll.omitted for poll in polls)
     if omitted:
         text = f"the timeline shows {len(shown)} events and leaves out {omitted} more"
@@ -162,7 +162,7 @@ def _describe_events(events: Sequence[TimelineEvent]) -> str:
     return "; ".join(texts)
 
 
-def _limit_timeline(events: Sequence[TimelineEvent]) -> tuple[TimelineEvent, ...]:
+def limit_timeline(events: Sequence[TimelineEvent]) -> tuple[TimelineEvent, ...]:
     """Keep the first event of every kind, then those that count, then context."""
     first: dict[tuple[EventKind, bool], TimelineEvent] = {}
     counted, context = [], []

@@ -15,13 +15,13 @@ from stressor.objective.render import format_length
 from stressor.objective.summary import join_summaries
 from stressor.workloads.base.analysis import sort_findings
 from stressor.workloads.soak.analysis import STABILITY_BY_VERDICT
+from stressor.workloads.soak.events import limit_timeline
 from stressor.workloads.soak.joined_drift import report_drift_across_parts
 from stressor.workloads.soak.trends import MIN_LEAK_HOLD_S
 
 _SCOPE_BY_FINDING = {
     "soak-light-load": "light load",
     "soak-load-unknown": "node sizes unknown",
-    "objective-not-judged": "judged on health checks only",
 }
 
 
@@ -36,7 +36,7 @@ def join_parts(parts: Sequence[SoakPart]) -> PhaseResult:
     if missing_time:
         verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
         result = replace(result, verdict=verdict, reasons=(missing_time, *result.reasons))
-    return replace(result, soak=summary, measured=_summarize_result(result, summary))
+    return replace(result, soak=summary, measured=_summarize_result(result, summary, parts))
 
 
 def _explain_missing_time(summary: SoakSummary) -> str:
@@ -70,7 +70,7 @@ def _merge_results(parts: Sequence[SoakPart]) -> PhaseResult:
         findings=sort_findings(dict.fromkeys(findings)),
         curve=(),
         requests=join_summaries(summaries) if summaries else None,
-        events=tuple(events),
+        events=limit_timeline(events),
     )
 
 
@@ -87,7 +87,7 @@ def _label_finding(finding: Finding, part: SoakPart, parts: Sequence[SoakPart]) 
     return replace(finding, text=f"run {part.run}: {finding.text}", code=code)
 
 
-def _summarize_result(result: PhaseResult, summary: SoakSummary) -> str:
+def _summarize_result(result: PhaseResult, summary: SoakSummary, parts: Sequence[SoakPart]) -> str:
     if not summary.loaded_s:
         return "no load was held"
     text = f"{STABILITY_BY_VERDICT[result.verdict]} over {format_length(summary.loaded_s)}"
@@ -97,6 +97,8 @@ def _summarize_result(result: PhaseResult, summary: SoakSummary) -> str:
     scopes = [_SCOPE_BY_FINDING.get(finding.code, "") for finding in result.findings]
     if result.requests is not None and result.requests.judged is RequestType.READS:
         scopes.append("judged on reads only")
+    if any(part.summary.loaded_s and part.result.requests is None for part in parts):
+        scopes.append("judged on health checks only")
     return _join_distinct((text, *scopes), ", ")
 
 

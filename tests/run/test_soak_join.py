@@ -1,0 +1,69 @@
+"""What a resumed soak may excuse, and what its joined result must keep. The runs are imitated."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.soak_results import EventKind, TimelineEvent
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.journal.reader import read_journal
+from stressor.model import StopReason
+from stressor.report.phases import collect_evidence
+from stressor.report.soak_parts import list_soak_parts
+from stressor.state.lookup import find_journal
+from stressor.workloads.soak.events import MAX_TIMELINE_EVENTS
+from stressor.workloads.soak.join import join_parts
+from tests.support.journals import build_event_item
+from tests.support.soak_parts import CUT, ImitatedSoak
+
+CONTROL_PLANE, WORKER = "n1", "n2"
+STOP_S = 70
+
+
+@pytest.fixture
+def soak(tmp_path, monkeypatch):
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
+    return ImitatedSoak(tmp_path)
+
+
+@pytest.fixture
+def part(soak):
+    soak.run(soak_for="3m", end=CUT, after_s=30)
+    journal = read_journal(find_journal("r1"))
+    return list_soak_parts(journal, collect_evidence(journal))[0]
+
+
+@pytest.mark.parametrize(
+    ("silent", "disconnected", "answering", "failing", "exit_code"),
+    [
+        pytest.param([CONTROL_PLANE], [], [WORKER], range(55, 60), 6, id="control plane froze"),
+        pytest.param([], [CONTROL_PLANE], [WORKER], (), 6, id="control plane rebooted"),
+        pytest.param([WORKER], [], [CONTROL_PLANE], range(55, 60), 6, id="writes failed with a worker"),
+        pytest.param([WORKER], [], [CONTROL_PLANE], (), 0, id="worker cut off"),
+        pytest.param([CONTROL_PLANE, WORKER], [], [WORKER], range(55, 60), 0, id="operator cut off briefly"),
+        pytest.param([], [CONTROL_PLANE], [], (), 0, id="operator's connections reset"),
+    ],
+)
+def test_i11_outage_is_excused_only_if_no_host_answered(soak, silent, disconnected, answering, failing, exit_code):
+    stop = fx.StopLoad(StopReason.GUARD_LOST, "no answer")
+    if silent:
+        stop = replace(stop, silent_hosts=tuple(silent), last_contact_s=STOP_S - 5)
+    events = [ev.GuardLost(STOP_S, host, "closed") for host in disconnected]
+    events += [ev.GuardAcknowledged(STOP_S + 0.1, host, "kill", 0.1) for host in answering]
+    soak.run(soak_for="3m", end=stop, after_s=60, failing=failing, extra=map(build_event_item, events))
+    assert soak.run("r1").exit_code == exit_code
+
+
+def test_i12_part_without_the_probe_narrows_the_joined_headline(part):
+    without_probe = replace(part, result=replace(part.result, requests=None))
+    assert "judged on health checks only" in join_parts([without_probe, part]).measured
+    assert join_parts([part, part]).measured.endswith("in 2 parts, node sizes unknown")
+
+
+def test_joined_events_are_limited_and_keep_those_that_count(part):
+    context = tuple(TimelineEvent(at_s, EventKind.EVICTION, WORKER, "evicted", True) for at_s in range(100))
+    counted = TimelineEvent(500, EventKind.EVICTION, CONTROL_PLANE, "evicted", False)
+    parts = [replace(part, result=replace(part.result, events=events)) for events in (context, context, (counted,))]
+    events = join_parts(parts).events
+    assert (len(events), events[-1]) == (MAX_TIMELINE_EVENTS, counted)
