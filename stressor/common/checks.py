@@ -29,11 +29,12 @@ class CheckLevel(StrEnum):
 _SEVERITY = (CheckLevel.PASS, CheckLevel.SKIP, CheckLevel.WARN, CheckLevel.FAIL)
 
 
-@wire.names("check host level text remedy unknown code?")
+@wire.names("check host level text remedy unknown code? setting? max_value?")
 @dataclass(frozen=True, slots=True)
 class CheckFinding:
     """One preflight result. `host` is empty for cluster-wide findings; `code` is a stable condition name.
 
+    If `setting` (PHASE.KEY, as for --set) is given, lowering it to `max_value` fixes the finding.
     Raises ValueError for a WARN or FAIL without a remedy, and if `unknown` is set but the level is not WARN or FAIL or
     the text lacks the word "unknown".
     """
@@ -45,6 +46,8 @@ class CheckFinding:
     remedy: str = ""
     unknown: bool = False
     code: str = ""
+    setting: str = ""
+    max_value: int = 0
 
     def __post_init__(self) -> None:
         is_problem = self.level in (CheckLevel.WARN, CheckLevel.FAIL)

@@ -19,7 +19,7 @@ from stressor.common.startup import announce_startup
 from stressor.common.text import format_row
 from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.errors import ConfigError
-from stressor.plan.suites import PHASE_FILE, format_phase_file_argument, resolve_phase_file
+from stressor.plan.suites import PHASE_FILE, format_phase_file_argument, list_builtin_suites, resolve_phase_file
 
 if TYPE_CHECKING:
     from stressor.plan.service import PlanOptions
@@ -123,7 +123,13 @@ def preflight(
     )
     argument = None if phasefile is None else format_phase_file_argument(phasefile)
     secret_args = ("--pull-secret", pull_secret) if pull_secret else ()
-    invocation = Invocation(argument, (*options.to_args(), *secret_args), inventory, only)
+    invocation = Invocation(
+        argument,
+        (*options.to_args(), *secret_args),
+        inventory,
+        only,
+        accepts_overrides=argument in list_builtin_suites(),
+    )
     echo = partial(click.echo, err=output != "text")
     run_checks = partial(service.collect_result, echo=echo if show_all else lambda _line: None)
     if replace_cluster:

@@ -2,7 +2,7 @@
 
 import shlex
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.common.text import NextStep
@@ -23,6 +23,7 @@ class Invocation:
 
     `options` are accepted by both `preflight` and `run`. `only` is the value of --only. `run_options` is None unless
     the checks are part of `stressor run`, and then holds the options that only `run` accepts.
+    `accepts_overrides` is true for a new run of a built-in suite; a saved plan or a resumed soak refuses --set.
     """
 
     phasefile: str | None = None
@@ -30,6 +31,7 @@ class Invocation:
     inventory: str | None = None
     only: tuple[str, ...] = ()
     run_options: tuple[str, ...] | None = None
+    accepts_overrides: bool = False
 
     def format_command(self, *args: str) -> str:
         return shlex.join(("stressor", *args, *(("--inventory", self.inventory) if self.inventory else ())))
@@ -68,6 +70,25 @@ def list_preparation_blockers(findings: Iterable[CheckFinding]) -> tuple[CheckFi
     )
 
 
+def _lower_settings(invocation: Invocation, findings: Iterable[CheckFinding]) -> Invocation:
+    """Add --set options with the values that suit every host."""
+    if not invocation.accepts_overrides:
+        return invocation
+    lowest: dict[str, int] = {}
+    for finding in findings:
+        if finding.setting:
+            lowest[finding.setting] = min(finding.max_value, lowest.get(finding.setting, finding.max_value))
+    options: list[str] = []
+    for arg in invocation.options:
+        if options[-1:] == ["--set"] and arg.partition("=")[0] in lowest:
+            options.pop()
+        else:
+            options.append(arg)
+    for setting, value in lowest.items():
+        options += ["--set", f"{setting}={value}"]
+    return replace(invocation, options=tuple(options))
+
+
 def suggest_next_step(problems: Sequence[Problem], invocation: Invocation, *, is_protected: bool = False) -> NextStep:
     """Return the next command, and what a person must fix before it can succeed."""
     failures = [problem.first for problem in problems if problem.first.level is CheckLevel.FAIL]
@@ -77,6 +98,9 @@ def suggest_next_step(problems: Sequence[Problem], invocation: Invocation, *, is
     if manual:
         checks = ", ".join(dict.fromkeys(finding.check for finding in manual))
         fix = f"fix the {'failure' if len(manual) == 1 else 'failures'} above ({checks})"
+        lowered = _lower_settings(invocation, findings)
+        if lowered != invocation and all(finding.setting for finding in manual):
+            invocation, fix = lowered, "check that the lower load is enough"
         if needs_preparation and not is_protected:
             return NextStep(invocation.format_preflight("--prepare"), fix)
         return NextStep(

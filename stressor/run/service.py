@@ -50,7 +50,7 @@ from stressor.plan.service import (
     refuse_unmet_requirements,
 )
 from stressor.plan.soak_runs import inherit_options
-from stressor.plan.suites import format_phase_file_argument
+from stressor.plan.suites import format_phase_file_argument, list_builtin_suites
 from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.preflight import cluster_collector
 from stressor.preflight.etcd_access import require_etcdctls, require_gateways
@@ -445,7 +445,8 @@ def _build_invocation(options: RunOptions) -> Invocation:
     )
     argument = format_phase_file_argument(options.phasefile)
     secret = ("--pull-secret", options.pull_secret) if options.pull_secret else ()
-    return Invocation(argument, (*shared.to_args(), *secret), options.inventory, run_options=run_options)
+    invocation = Invocation(argument, (*shared.to_args(), *secret), options.inventory, run_options=run_options)
+    return replace(invocation, accepts_overrides=options.resume is None and argument in list_builtin_suites())
 
 
 def _warn_about_lifeline_mode(path: Path) -> None:

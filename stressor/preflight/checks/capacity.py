@@ -7,7 +7,7 @@ namespace exists.
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
 from stressor.common.framing import parse_unsigned_int
@@ -26,6 +26,8 @@ from stressor.workloads.registry import count_step_pods, get_workload, is_podles
 
 QUOTA_CHECK = "quotas"
 _QUOTA = Check(QUOTA_CHECK)
+_SOAK_LOAD_PODS = 2
+"""A soak's own pod and its network pod run next to its idle pods."""
 DEFAULT_QUOTA_MIN_COPIES = 3
 """An identical quota in this many namespaces suggests automation. Two copies may be manual."""
 _SCOPE_COUNTS_LOAD: Mapping[str, bool] = {
@@ -69,6 +71,8 @@ class StepDemand:
     pods: int = 1
     may_wait: bool = False
     phase: str = "PHASE"
+    is_ramp: bool = False
+    is_soak_part: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -314,6 +318,26 @@ def _check_node(steps: Sequence[StepDemand], capacity: NodeCapacity) -> Iterator
     yield from findings or (_QUOTA.ok(text, capacity.host),)
 
 
+def _report_too_many_pods(step: StepDemand, host: str, text: str, max_pods: int) -> CheckFinding:
+    """Advise the key that this phase accepts: a ramp and a soak both refuse `params.pods`."""
+    level = CheckLevel.WARN if step.may_wait else CheckLevel.FAIL
+    setting = f"{step.phase}.params.pods"
+    remedy = f"add --set {step.phase}.params.beyond_ceiling=true to let pods wait"
+    if step.is_ramp:
+        # The ramp's other keys may be percentages, so no number of pods is sure to be valid.
+        remedy = f"lower the ramp with --set {step.phase}.ramp.to=LEVEL, or {remedy}"
+    elif step.is_soak_part:
+        setting = f"{step.phase}.params.idle_pods"
+        remedy = f"add --set {setting}=null to leave them out"
+        max_pods -= _SOAK_LOAD_PODS
+    finding = _QUOTA.report(level, text, remedy, host, code="pods-do-not-fit")
+    if step.is_ramp or max_pods < 1:
+        return finding
+    finding = replace(finding, remedy=f"add --set {setting}={max_pods}, or {remedy}")
+    # A density phase may set `pods` in each step, and then refuses this option.
+    return replace(finding, setting=setting, max_value=max_pods) if step.is_soak_part else finding
+
+
 def _check_pod_count(capacity: NodeCapacity, step: StepDemand) -> Iterator[CheckFinding]:
     """Check that all pods of a multi-pod step fit on the node."""
     if step.pods == 1 or capacity.free is None:
@@ -321,13 +345,8 @@ def _check_pod_count(capacity: NodeCapacity, step: StepDemand) -> Iterator[Check
     pod_capacity = compute_pod_capacity(capacity.free, step.pod.cpu_request_cores, step.pod.memory_request_bytes)
     if pod_capacity is not None and pod_capacity.pods < step.pods:
         text = f"node {capacity.node} fits {pod_capacity.pods} of the {step.pods} pods of step {step.index}"
-        level = CheckLevel.WARN if step.may_wait else CheckLevel.FAIL
-        remedy = f"add --set {step.phase}.params.beyond_ceiling=true to let pods wait"
-        if pod_capacity.pods:
-            remedy = f"add --set {step.phase}.params.pods={pod_capacity.pods}, or {remedy}"
-        yield _QUOTA.report(
-            level, f"{text}; bottleneck: {pod_capacity.bottleneck}", remedy, capacity.host, code="pods-do-not-fit"
-        )
+        text += f"; bottleneck: {pod_capacity.bottleneck}"
+        yield _report_too_many_pods(step, capacity.host, text, pod_capacity.pods)
     elif pod_capacity is None or pod_capacity.unknown:
         missing = " and ".join(pod_capacity.unknown) if pod_capacity else "any resource"
         text = f"pod capacity of node {capacity.node}: could not read {missing}"
@@ -445,12 +464,13 @@ def get_step_requirements(step: Step) -> LoadRequirements:
 
 def list_step_demands(plan: Plan) -> tuple[StepDemand, ...]:
     """Return each step's demand on quotas and nodes. Steps without pods have none."""
-    return tuple(_build_step_demand(step) for step in expand_parts(plan.steps) if not is_podless_step(step))
+    return tuple(_build_step_demand(step, plan) for step in expand_parts(plan.steps) if not is_podless_step(step))
 
 
-def _build_step_demand(step: Step) -> StepDemand:
+def _build_step_demand(step: Step, plan: Plan) -> StepDemand:
     needs = get_step_requirements(step)
-    return StepDemand(step.index, step.nodes, _build_pod_demand(needs), needs.pods, needs.may_wait, step.phase)
+    demand = StepDemand(step.index, step.nodes, _build_pod_demand(needs), needs.pods, needs.may_wait, step.phase)
+    return replace(demand, is_ramp=step.phase in plan.ramps, is_soak_part=bool(step.part))
 
 
 def _build_pod_demand(needs: LoadRequirements) -> PodDemand:
