@@ -197,6 +197,6 @@ def test_wide_puts_each_row_on_one_line(call: Call, state: Path) -> None:
     call(history, "import")
     assert len(call(history, "list", "-o", "wide").output.splitlines()) == 4
     assert len(call(history, "list").output.splitlines()) > 4
-    for command, args in ((report_command, ["r1"]), (compare_command, ["r1", "r2"]), (history, ["show"])):
+    for command, args in ((report_command, ["r1", "--verbose"]), (compare_command, ["r1", "r2"]), (history, ["show"])):
         wide, text = (call(command, *args, "-o", form).output for form in ("wide", "text"))
         assert sorted(wide.split()) == sorted(text.split()) != []

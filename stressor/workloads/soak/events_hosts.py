@@ -115,9 +115,12 @@ class HostPoller:
 
     def _read_host(self, host: Host) -> _HostReading | str:
         """Return the reading, or why there is none."""
-        script = _SCRIPT if host.apiserver_url is None else _SCRIPT + API_PROCESS_SCRIPT
+        if host.apiserver_url is None:
+            argv = build_script_argv(SCRIPT_NAME, _SCRIPT)
+        else:
+            argv = build_script_argv(SCRIPT_NAME, _SCRIPT + API_PROCESS_SCRIPT)
         with closing(self.connect(host)) as remote:
-            outcome = remote.run(build_script_argv(SCRIPT_NAME, script), deadline_s=PROCESS_QUERY_TIMEOUT_S)
+            outcome = remote.run(argv, deadline_s=PROCESS_QUERY_TIMEOUT_S)
         output = outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else ""
         facts = parse_facts(SCRIPT_NAME, output)
         if facts is None:
