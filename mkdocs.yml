@@ -17,6 +17,7 @@ nav:
       - running.md
       - results.md
       - capacity.md
+      - soak.md
       - phases/compute.md
       - phases/storage.md
       - phases/network.md

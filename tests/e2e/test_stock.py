@@ -136,6 +136,6 @@ def test_every_other_workload_kind_runs_to_its_end(user):
     # Beside the probe's writes and within the nodes' CPU quota, etcd may miss the benchmark's rate.
     failed = [phase["kind"] for phase in report["phases"] if phase["verdict"] == "fail"]
     assert failed in ([], ["control_plane"]), result.stdout
-    # One round of isolation and a soak of 4 s cannot reach a verdict.
+    # One round of isolation cannot reach a verdict.
     expected = (7, 7, "fail") if failed else (6, 6, "unknown")
     assert (result.returncode, report["exit_code"], report["verdict"]) == expected, result.stdout
