@@ -162,6 +162,12 @@ class RefreshingSource:
                 self._start_refresh_if_due()
 
 
+def has_expired(credential: Credential) -> bool:
+    """Return False if the expiry is unknown, as for an opaque token."""
+    expiry = _find_expiry(credential)
+    return expiry is not None and expiry <= time.time()
+
+
 def _find_expiry(credential: Credential) -> float | None:
     """Return the stated expiry, or else the earliest one inside the token and the certificate."""
     if credential.expires_unix_s is not None:

@@ -10,6 +10,7 @@ from stressor import USER_AGENT
 from stressor.common.concurrency import Deadline
 from stressor.errors import KubeError, RemoteError
 from stressor.kube.connection import ApiTarget
+from stressor.kube.credentials import has_expired
 from stressor.kube.model import Credential
 from stressor.net.http import read_response
 from stressor.probe.error_text import describe_http_error
@@ -71,6 +72,10 @@ class ProbeConnection:
             self.close()
         if response.status == HTTPStatus.UNAUTHORIZED:
             self._target.credentials.source.replace_rejected(self._credential, 0.0)
+            # Any other 401 is a miss: a server that cannot reach etcd or its token webhook also answers with it.
+            if has_expired(self._credential):
+                error = "HTTP 401: the kubeconfig's credential has expired; log in again"
+                return RequestResult(reader.received_s, error=error, has_expired_credential=True)
         if 200 <= response.status < 300:
             return RequestResult(reader.received_s, sent_s)
         return RequestResult(reader.received_s, error=describe_http_error(response.status, response.body))

@@ -9,10 +9,11 @@ import random
 import secrets
 import threading
 import time
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
+from itertools import cycle, islice
 from typing import NamedTuple
 
 from stressor.kube.connection import ApiTarget
@@ -59,6 +60,12 @@ class ProbeSettings:
         """When a request's connection is closed, which makes the API server cancel it. A longer wait would fill the
         cap during a hang, and hide its end. The server never has more open requests than the cap."""
         return self.timeout_s + spec.MAX_PROBE_DELAY_S
+
+    @property
+    def max_shared_writes(self) -> int:
+        """The cap on writes in flight if there are fewer ConfigMaps than this. The default rate gets four."""
+        needed = max(4, math.ceil(0.4 * self.rate_per_s))
+        return min(needed, spec.OBJECTS_PER_SERVER)
 
 
 class _DueRequest(NamedTuple):
@@ -164,21 +171,24 @@ def _sleep_until(at_s: float) -> None:
 
 
 class _ServerClient:
-    """Sends the requests to one server, with at most one write in flight on each ConfigMap.
+    """Sends the requests to one server, with one write in flight on each ConfigMap if there are enough.
 
     An API server repeats a patch, with its webhooks, if another changed the object first. Overlapping writes would
-    therefore slow each other down, and multiply the load on an etcd that is already slow.
+    therefore slow each other down, and multiply the load on an etcd that is already slow. With too few ConfigMaps, a
+    few writes share one: otherwise ordinary latency would cause enough skips to leave a soak without a verdict.
     """
 
     def __init__(self, engine: ProbeEngine, server: ProbeServer) -> None:
         self._engine, self.server = engine, server
         self.pool = ConnectionPool(server.target, engine.settings.max_in_flight, read_boot_time_s)
         self._free_objects = deque[str]()
-        self._granted_objects = 0
+        self._has_objects = False
+        self._writes_lock = threading.Lock()
+        self._writes_in_flight = defaultdict[str, list[TimedRequest]](list)
 
     def submit_request(self, request: TimedRequest) -> bool:
         """Pass the request to a connection. Return False if the most requests allowed are in flight."""
-        name = self._take_free_object() if request.verb is ProbeVerb.WRITE else self.server.object_names[0]
+        name = self._take_free_object(request) if request.verb is ProbeVerb.WRITE else self.server.object_names[0]
         if name is None:
             return False
         is_submitted = self.pool.submit_task(partial(self._run_request, request, name))
@@ -186,15 +196,33 @@ class _ServerClient:
             self._release_object(request, name)
         return is_submitted
 
-    def _take_free_object(self) -> str | None:
+    def _take_free_object(self, request: TimedRequest) -> str | None:
         """Take the object that has been free the longest, which gives a cancelled write time to end."""
-        for name in self.server.object_names[self._granted_objects : self._engine.grant.object_count]:
-            self._free_objects.append(name)
-            self._granted_objects += 1
-        return self._free_objects.popleft() if self._free_objects else None
+        if not self._has_objects:
+            self._add_granted_objects()
+        with self._writes_lock:
+            if not self._free_objects:
+                return None
+            name = self._free_objects.popleft()
+            self._writes_in_flight[name].append(request)
+            return name
+
+    def _add_granted_objects(self) -> None:
+        """List each object once for every write that it may have in flight. All grants of a run name the same ones."""
+        names = self.server.object_names[: self._engine.grant.object_count]
+        write_count = max(len(names), self._engine.settings.max_shared_writes)
+        self._free_objects.extend(islice(cycle(names), write_count))
+        self._has_objects = bool(names)
 
     def _release_object(self, request: TimedRequest, name: str) -> None:
-        if request.verb is ProbeVerb.WRITE:
+        if request.verb is not ProbeVerb.WRITE:
+            return
+        has_changed_object = request.result is not None and request.result.sent_s is not None
+        with self._writes_lock:
+            self._writes_in_flight[name].remove(request)
+            if has_changed_object:
+                for other in self._writes_in_flight[name]:
+                    other.has_conflict = True
             self._free_objects.append(name)
 
     def _run_request(self, request: TimedRequest, name: str, connection: ProbeConnection) -> None:

@@ -118,7 +118,7 @@ def _encode_message(message: Message) -> tuple[object, ...]:
         case Grant():
             return "grant", message.until_s, message.may_write, message.object_count
         case Credential():
-            return "credential", message.authorization, message.client_pem.hex()
+            return "credential", message.authorization, message.client_pem.hex(), message.expires_unix_s
         case list():
             return "windows", *map(astuple, message)
         case _:
@@ -129,8 +129,8 @@ def _decode_message(fields: list[Any]) -> Message:
     match fields:
         case "grant", until_s, may_write, object_count:
             return Grant(until_s, may_write, object_count)
-        case "credential", authorization, client_pem:
-            return Credential(authorization, bytes.fromhex(client_pem))
+        case "credential", authorization, client_pem, expires_unix_s:
+            return Credential(authorization, bytes.fromhex(client_pem), expires_unix_s)
         case "windows", *windows:
             return [_decode_window(window) for window in windows]
         case _:

@@ -41,8 +41,8 @@ def describe_object_limit(results: Sequence[AccessResult]) -> str:
     is_denied = any(result.allowed is False for result in results)
     cause = "the login may not patch the others" if is_denied else "the permission for the others is unknown"
     return (
-        f"it uses 1 of {spec.OBJECTS_PER_SERVER} ConfigMaps per server, because {cause}; writes that would overlap"
-        " are skipped, and count as unknown"
+        f"it uses 1 of {spec.OBJECTS_PER_SERVER} ConfigMaps per server, because {cause}; slow writes delay each"
+        " other, and may count as unknown"
     )
 
 

@@ -26,6 +26,7 @@ class RequestResult(NamedTuple):
     ended_s: float
     sent_s: float | None = None
     error: str = ""
+    has_expired_credential: bool = False
 
 
 @dataclass(slots=True)
@@ -33,6 +34,7 @@ class TimedRequest:
     """A request that was due. The thread that sends it sets the other fields, each in one assignment.
 
     `started_s`: when it began to wait for the server. `is_cancelled`: its grant ended just before it was sent.
+    `has_conflict`: another write of the probe changed its object while it was in flight. That write's thread sets it.
     """
 
     server: str
@@ -42,6 +44,7 @@ class TimedRequest:
     result: RequestResult | None = None
     is_skipped: bool = False
     is_cancelled: bool = False
+    has_conflict: bool = False
 
     @property
     def is_pending(self) -> bool:
@@ -91,10 +94,17 @@ class WindowRecorder:
         for request in requests:
             result = request.result or RequestResult(now_s)
             latency_s = self._measure_latency_s(request, result)
-            if result.error:
+            if result.has_expired_credential:
+                # The server was right to reject it, so the request says nothing about the cluster.
+                skipped += 1
+                first_error = first_error or result.error
+            elif result.error:
                 errors += 1
                 first_error = first_error or result.error
             elif latency_s is None:
+                skipped += 1
+            elif request.has_conflict and latency_s > min(self._limits_s):
+                # The probe's own write made the server repeat this one. In an outage none succeeds, so those count.
                 skipped += 1
             elif latency_s > self._timeout_s:
                 timeouts += 1
