@@ -341,6 +341,7 @@ class Objective:
 
 
 DEFAULT_OBJECTIVE = Objective()
+MAX_PROBED_SERVERS = 9
 
 
 @wire.names("value params")

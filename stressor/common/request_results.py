@@ -37,12 +37,13 @@ class ServerRequests:
         return self.failed + self.slow
 
 
-@wire.names("server type from_unix_s to_unix_s sent failed slow first_error outage_s")
+@wire.names("server type from_unix_s to_unix_s sent failed slow first_error outage_s outage_offset_s?")
 @dataclass(frozen=True, slots=True)
 class MissPeriod:
     """Misses on one API server that followed each other closely. `sent` counts all requests in that time.
 
-    `outage_s` is the longest time within it in which no request succeeded.
+    `outage_s` is the longest time within it in which no request succeeded. That began `outage_offset_s` after the
+    period did.
     """
 
     server: str
@@ -54,6 +55,15 @@ class MissPeriod:
     slow: int
     first_error: str
     outage_s: float
+    outage_offset_s: float = 0.0
+
+    @property
+    def outage_from_unix_s(self) -> float:
+        return self.from_unix_s + self.outage_offset_s
+
+    @property
+    def outage_to_unix_s(self) -> float:
+        return self.outage_from_unix_s + self.outage_s
 
     @property
     def missed(self) -> int:

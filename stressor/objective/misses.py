@@ -94,6 +94,7 @@ class _OpenPeriod:
     total: RequestBatch
     sent_since: int = 0
     outage_s: float = 0.0
+    outage_offset_s: float = 0.0
     outage_from_s: float | None = None
     has_partial_second: bool = False
 
@@ -123,7 +124,10 @@ class _OpenPeriod:
             length_s = batch.from_s - self.outage_from_s + 1.0
         else:
             return
-        self.outage_s = max(self.outage_s, round(length_s, 1))
+        if round(length_s, 1) > self.outage_s:
+            start_s = self.outage_from_s - (1.0 if self.has_partial_second else 0.0)
+            self.outage_s = round(length_s, 1)
+            self.outage_offset_s = round(start_s - self.total.from_s, 1)
 
 
 class MissTracker:
@@ -173,6 +177,7 @@ class MissTracker:
             slow=total.slow,
             first_error=total.first_error,
             outage_s=self._open[key].outage_s,
+            outage_offset_s=self._open[key].outage_offset_s,
         )
 
 

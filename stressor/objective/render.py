@@ -7,6 +7,7 @@ from stressor.common.request_results import MissPeriod, RequestSummary, RequestT
 from stressor.common.text import format_name_list, format_timestamp
 from stressor.common.units import format_duration
 from stressor.model import Objective, Verdict
+from stressor.objective.misses import OUTAGE_S
 
 SAME_TIME_S = 3.0
 """Periods on different servers that start and end this close to each other are described together."""
@@ -79,6 +80,9 @@ def _describe_group(periods: Sequence[MissPeriod], objective: Objective) -> str:
         f"{format_time(first.from_unix_s)} for {format_length(length_s)} on {list_servers(periods)}: "
         f"{missed:,} of {sent:,} {first.request_type} {_describe_outcome(periods, objective)}"
     )
+    worst = max(periods, key=attrgetter("outage_s"))
+    if worst.outage_s >= OUTAGE_S and worst.length_s - worst.outage_s > SAME_TIME_S:
+        text += f", with an outage of {format_length(worst.outage_s)} from {format_time(worst.outage_from_unix_s)}"
     first_error = next((period.first_error for period in periods if period.first_error), "")
     return f"{text}; first error: {first_error}" if first_error else text
 

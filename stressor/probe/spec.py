@@ -6,7 +6,7 @@ from typing import NamedTuple, assert_never
 
 from stressor.kube.job import PROBE_EXTRA_LABEL, RUN_LABEL
 from stressor.kube.model import AccessQuery
-from stressor.model import ProbeVerb
+from stressor.model import MAX_PROBED_SERVERS, ProbeVerb
 
 VERB_MIX = (*(ProbeVerb.WRITE,) * 6, *(ProbeVerb.GET,) * 3, ProbeVerb.LIST)
 """Ten consecutive requests, in random order. Where writes are not allowed, a GET replaces each."""
@@ -17,7 +17,7 @@ MAX_IN_FLIGHT = 24
 """Per server."""
 OBJECTS_PER_SERVER = 12
 """Each has at most one write in flight. At the default rate and timeout, they suffice even if every write hangs."""
-MAX_SERVERS = 9
+MAX_SERVERS = MAX_PROBED_SERVERS
 """The role of `manifests rbac` names the objects of this many servers. Further servers are not probed."""
 
 

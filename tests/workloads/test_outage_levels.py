@@ -87,3 +87,11 @@ def test_shorter_failure_or_older_run_keeps_its_capacity(kind, seconds, has_obje
 def test_throughput_with_an_outage_is_no_capacity(phase):
     assert evaluate_phase(add_failed_reads(phase, phase.steps[0], 8)).capacity is not None
     assert evaluate_phase(add_failed_reads(phase, phase.steps[0], 10)).capacity is None
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_i12_outage_at_the_lowest_level_fails_the_phase_and_leads_its_summary(kind):
+    phase, _ = build_three_levels(kind)
+    result = evaluate_phase(add_failed_reads(phase, phase.steps[0], 10))
+    assert result.verdict is Verdict.FAIL
+    assert result.measured.startswith("API outage of 10 s")

@@ -49,22 +49,24 @@ def build_miss_marks(periods: Iterable[MissPeriod], from_unix_s: float, length_s
     """Mark the periods on an axis that starts at `from_unix_s`. Those outside the axis are left out."""
     columns = {kind: [False] * COLUMNS for kind in MissKind}
     for period in periods:
-        start = (period.from_unix_s - from_unix_s) / length_s
-        end = (period.to_unix_s - from_unix_s) / length_s
-        if not (start < 1 and end > 0):
-            continue
-        first = math.floor(COLUMNS * max(0.0, start))
-        width = max(1, math.ceil(COLUMNS * min(1.0, end)) - first)
-        for kind in _list_kinds(period):
+        for kind, mark_from_unix_s, mark_to_unix_s in _list_marks(period):
+            start = (mark_from_unix_s - from_unix_s) / length_s
+            end = (mark_to_unix_s - from_unix_s) / length_s
+            if not (start < 1 and end > 0):
+                continue
+            first = math.floor(COLUMNS * max(0.0, start))
+            width = max(1, math.ceil(COLUMNS * min(1.0, end)) - first)
             columns[kind][first : first + width] = [True] * width
     return tuple(MissMarks(kind, _find_spans(marked)) for kind, marked in columns.items() if any(marked))
 
 
-def _list_kinds(period: MissPeriod) -> list[MissKind]:
-    kinds = [MissKind.FAILED if period.failed else MissKind.SLOW]
+def _list_marks(period: MissPeriod) -> list[tuple[MissKind, float, float]]:
+    """Return each mark's kind, start and end."""
+    kind = MissKind.FAILED if period.failed else MissKind.SLOW
+    marks = [(kind, period.from_unix_s, period.to_unix_s)]
     if period.outage_s >= OUTAGE_S:
-        kinds.append(MissKind.OUTAGE)
-    return kinds
+        marks.append((MissKind.OUTAGE, period.outage_from_unix_s, period.outage_to_unix_s))
+    return marks
 
 
 def _find_spans(columns: list[bool]) -> tuple[tuple[int, int], ...]:

@@ -6,13 +6,15 @@ from dataclasses import replace
 
 from stressor.common.request_results import LatencyPoint, MissPeriod, ObjectiveWindow, RequestSummary, RequestType
 from stressor.common.results import Finding, PhaseResult
+from stressor.common.text import format_name_list
 from stressor.common.verdict import merge_verdicts
-from stressor.model import ProbeVerb, ProbeWindow, Verdict
+from stressor.model import API_ENDPOINT_SOURCE, MAX_PROBED_SERVERS, ProbeVerb, ProbeWindow, Verdict
 from stressor.objective.misses import OUTAGE_S, find_miss_periods, select_outages
 from stressor.objective.render import format_length, format_time, list_servers
 from stressor.objective.windows import Span, count_requests, evaluate_server, select_started_in, split_hold
-from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, sort_findings
+from stressor.workloads.base.analysis import READYZ_LATENCY_SIGNAL, PhaseEvidence, StepEvidence, sort_findings
 
+UNPROBED_SCOPE = "not judged on each API server"
 MIN_POINT_S = 10.0
 POINTS_PER_HOLD = 120
 """The resolution of a soak's latency line, unless it has more windows than this."""
@@ -126,12 +128,13 @@ def _describe_longest(outages: Sequence[MissPeriod]) -> str:
     longest = max(outages, key=lambda period: period.outage_s)
     together = []
     for period in outages:
-        overlaps = period.from_unix_s < longest.to_unix_s and longest.from_unix_s < period.to_unix_s
-        if overlaps and period.request_type is longest.request_type:
+        starts_before_end = period.outage_from_unix_s < longest.outage_to_unix_s
+        ends_after_start = period.outage_to_unix_s > longest.outage_from_unix_s
+        if starts_before_end and ends_after_start and period.request_type is longest.request_type:
             together.append(period)
     return (
         f"all {longest.request_type} to {list_servers(together)} failed or were too slow for "
-        f"{format_length(longest.outage_s)} (limit {OUTAGE_S:g} s), from {format_time(longest.from_unix_s)}"
+        f"{format_length(longest.outage_s)} (limit {OUTAGE_S:g} s), from {format_time(longest.outage_from_unix_s)}"
     )
 
 
@@ -139,16 +142,62 @@ def build_log_advice(at_unix_s: float) -> str:
     return f"check admission webhooks, and the logs of the API servers and etcd, from {format_time(at_unix_s)}"
 
 
+def list_unprobed_servers(phase: PhaseEvidence, summary: RequestSummary) -> list[str]:
+    """List the monitored API servers that the probe had no route to, or no room for."""
+    probed = {server.server for server in summary.servers}
+    lacks_route = API_ENDPOINT_SOURCE in probed and not phase.workers_only
+    if not lacks_route and len(probed) < MAX_PROBED_SERVERS:
+        # Any other monitored server is a bystander's.
+        return []
+    monitored = {series.source for series in phase.get_series(READYZ_LATENCY_SIGNAL)}
+    return sorted(monitored - probed)
+
+
+def _report_unprobed_servers(names: Sequence[str]) -> Finding:
+    text = (
+        f"requests to {format_name_list(names)} were not judged by server: the probe measures at most "
+        f"{MAX_PROBED_SERVERS} API servers, and only those that accept the kubeconfig's identity"
+    )
+    advice = "run `stressor preflight` to see how each API server is reached"
+    return Finding(Verdict.PASS, text, advice, code="api-servers-not-probed")
+
+
+def _is_failed_by_outage(phase: PhaseEvidence, result: PhaseResult) -> bool:
+    """An outage may be the upper bound of a ramp's capacity. With no good level below it, nothing has passed (I12)."""
+    if phase.ramp is None:
+        return True
+    if result.capacity is None:
+        return bool(_find_step_outages(phase, phase.steps[0]))
+    return not result.capacity.carried
+
+
+def _fail_phase(result: PhaseResult, outages: Sequence[MissPeriod]) -> PhaseResult:
+    """The outage leads the summary, because the workload's own numbers may look healthy."""
+    advice = build_log_advice(min(outage.outage_from_unix_s for outage in outages))
+    finding = Finding(Verdict.FAIL, _describe_longest(outages), advice, code="api-outage")
+    longest_s = max(outage.outage_s for outage in outages)
+    cause = f"API outage of {format_length(longest_s)}"
+    return replace(
+        result,
+        verdict=Verdict.FAIL,
+        measured=f"{cause}; {result.measured}" if result.measured else cause,
+        bottleneck=result.bottleneck if result.verdict is Verdict.FAIL else cause,
+        findings=sort_findings((finding, *result.findings)),
+    )
+
+
 def add_requests(phase: PhaseEvidence, result: PhaseResult, summary: RequestSummary | None) -> PhaseResult:
-    """Add the summary to the result. An outage fails a phase at fixed levels; a ramp counts that level as bad."""
+    """Add the summary to the result. An outage fails the phase, unless it is a ramp that carried a lower level."""
     result = replace(result, requests=summary)
-    if summary is None or not phase.has_objective_rules or not select_outages(summary.periods):
+    if summary is None or not phase.has_objective_rules:
+        return result
+    if unprobed := list_unprobed_servers(phase, summary):
+        result = replace(result, findings=(*result.findings, _report_unprobed_servers(unprobed)))
+    if not select_outages(summary.periods):
         return result
     outages = [outage for step in phase.steps for outage in _find_step_outages(phase, step)]
-    if outages and phase.ramp is None:
-        advice = build_log_advice(outages[0].from_unix_s)
-        finding = Finding(Verdict.FAIL, _describe_longest(outages), advice, code="api-outage")
-        return replace(result, verdict=Verdict.FAIL, findings=sort_findings((finding, *result.findings)))
+    if outages and _is_failed_by_outage(phase, result):
+        return _fail_phase(result, outages)
     if idle_outages := _find_outages(phase, (_get_start_s(phase), phase.steps[0].ordered_s)):
         # This load did not cause it, but a cluster that is unwell while idle cannot pass.
         reason = f"before the load, {_describe_longest(idle_outages)}"

@@ -14,12 +14,14 @@ from stressor.model import Verdict
 from stressor.objective.render import format_length
 from stressor.objective.summary import join_summaries
 from stressor.workloads.base.analysis import sort_findings
+from stressor.workloads.base.requests import UNPROBED_SCOPE
 from stressor.workloads.soak.analysis import STABILITY_BY_VERDICT
 from stressor.workloads.soak.events import limit_timeline
 from stressor.workloads.soak.joined_drift import report_drift_across_parts
 from stressor.workloads.soak.trends import MIN_LEAK_HOLD_S
 
 _SCOPE_BY_FINDING = {
+    "api-servers-not-probed": UNPROBED_SCOPE,
     "soak-light-load": "light load",
     "soak-load-unknown": "node sizes unknown",
 }

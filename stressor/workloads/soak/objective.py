@@ -9,7 +9,7 @@ from stressor.model import Verdict
 from stressor.objective.render import describe_objective, format_time
 from stressor.objective.windows import evaluate_server
 from stressor.workloads.base.analysis import PhaseEvidence
-from stressor.workloads.base.requests import build_log_advice
+from stressor.workloads.base.requests import UNPROBED_SCOPE, build_log_advice, list_unprobed_servers
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,12 +30,15 @@ def evaluate_objective(phase: PhaseEvidence, requests: RequestSummary | None) ->
         return _evaluate_without_probe(phase)
     missed = [window for window in requests.windows if window.verdict is Verdict.FAIL]
     unknown = [window for window in requests.windows if window.verdict is Verdict.UNKNOWN]
+    scopes = ["judged on reads only"] if requests.judged is RequestType.READS else []
+    if list_unprobed_servers(phase, requests):
+        scopes.append(UNPROBED_SCOPE)
     return ObjectiveResult(
         is_decided=bool(missed) or (bool(requests.windows) and not unknown),
         findings=(_report_missed_window(requests, missed[0]),) if missed else (),
         reasons=(_explain_unknown_window(requests, unknown[0]),) if unknown else (),
         limit=describe_objective(requests),
-        scope="judged on reads only" if requests.judged is RequestType.READS else "",
+        scope=", ".join(scopes),
     )
 
 
@@ -44,7 +47,9 @@ def _evaluate_without_probe(phase: PhaseEvidence) -> ObjectiveResult:
         # The probe creates ConfigMaps first, so failing writes are a likely reason why it has no data (I11).
         reason = "the latency probe measured nothing, so it is unknown whether requests failed"
         return ObjectiveResult(reasons=(reason,))
-    return ObjectiveResult(scope="judged on health checks only")
+    # The joined result of a resumed soak takes its scope from the findings of its parts (I12).
+    note = Finding(Verdict.PASS, "the latency probe was off, so no requests were judged", code="objective-not-judged")
+    return ObjectiveResult(findings=(note,) if phase.is_resumable else (), scope="judged on health checks only")
 
 
 def _report_missed_window(requests: RequestSummary, window: ObjectiveWindow) -> Finding:
@@ -67,10 +72,11 @@ def _report_missed_window(requests: RequestSummary, window: ObjectiveWindow) -> 
 def _explain_unknown_window(requests: RequestSummary, window: ObjectiveWindow) -> str:
     server = next(server for server in window.servers if evaluate_server(server, requests.objective) is Verdict.UNKNOWN)
     if server.sent:
-        problem = f"could not send {server.unknown:,} of {server.sent + server.unknown:,} {requests.judged}"
+        problem = f"could not measure {server.unknown:,} of {server.sent + server.unknown:,} {requests.judged}"
     else:
         problem = f"sent no {requests.judged}"
     return (
         f"in the window from {format_time(window.from_unix_s)}, the probe {problem} to {server.server}, which could "
-        "hide a miss; check the load on this machine, and apply the role from `stressor manifests rbac --profile run`"
+        "hide a miss; check the load on this machine and that its credential has not expired, "
+        "and apply the role from `stressor manifests rbac --profile run`"
     )

@@ -5,7 +5,8 @@ from dataclasses import replace
 import pytest
 
 from stressor.model import Objective, ProbeVerb, Verdict
-from stressor.objective.render import describe_windows
+from stressor.objective.render import describe_misses, describe_windows
+from stressor.report.html.misses import COLUMNS, MissKind, build_miss_marks
 from stressor.workloads.base.analysis import TimeWindow
 from stressor.workloads.registry import evaluate_phase
 from tests.objective.requests import ERROR, SILENT, SKIPPED, TIMEOUT, plant, record_requests
@@ -80,3 +81,32 @@ def test_stored_run_shows_its_outage_and_keeps_its_verdict():
 def test_i12_outage_fails_a_phase_of_any_kind(length_s, verdict):
     result = evaluate(plant(ERROR, 100.4, length_s), kind="other")
     assert (result.verdict, result.requests.periods[0].failed) == (verdict, 6 * length_s)
+
+
+def test_outage_among_scattered_misses_is_given_its_own_start():
+    outage = plant(ERROR, 122, 15)
+    result = evaluate(lambda *request: outage(*request) or fail_every_twentieth(*request))
+    finding = next(finding for finding in result.findings if finding.code == "api-outage")
+    (sentence,) = describe_misses(result.requests.periods, Objective())
+    for text in (finding.text, finding.advice, sentence):
+        assert "from 00:02:02 UTC" in text
+    marks = build_miss_marks(result.requests.periods, 0, COLUMNS)
+    ((first, width),) = next(mark.spans for mark in marks if mark.kind is MissKind.OUTAGE)
+    assert (first, width) == pytest.approx((122, 15), abs=1)
+
+
+@pytest.mark.parametrize(
+    ("servers", "is_noted"),
+    [(["n1", "n2"], False), (["n1"], False), (["n1", "api-endpoint"], True), (["n1", *"abcdefgh"], True)],
+    ids=["all probed", "bystander", "no route", "too many"],
+)
+def test_i12_verdict_names_the_servers_that_were_not_probed(servers, is_noted):
+    result = evaluate_phase(replace(build_soak(), probe=record_requests(lambda *_: None, END_S, servers)))
+    notes = [finding.text for finding in result.findings if finding.code == "api-servers-not-probed"]
+    assert ["n2" in note for note in notes] == [True] * is_noted
+    assert ("not judged on each API server" in result.measured) is is_noted
+
+
+def test_i12_part_without_a_probe_tells_the_joined_soak_so():
+    result = evaluate_phase(replace(build_soak(), is_resumable=True))
+    assert "objective-not-judged" in [finding.code for finding in result.findings]

@@ -60,7 +60,7 @@ def test_i4_probe_that_fell_silent_is_inconclusive():
     kept = [window for window in evidence.probe if window.server == "n1" or window.to_s < HELD.to_s - 50]
     result = evaluate_phase(replace(evidence, probe=kept))
     assert result.verdict is Verdict.UNKNOWN
-    assert "the probe could not send 312 of 1,100 writes to n2" in result.reasons[0]
+    assert "the probe could not measure 312 of 1,100 writes to n2" in result.reasons[0]
     assert result.reasons[1].startswith("writes through n2: the probe has too few answers")
 
 
