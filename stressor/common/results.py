@@ -1,7 +1,7 @@
 """Phase results: measurements with their sources, findings and a verdict."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from stressor import wire
 from stressor.common.request_results import LatencyPoint, RequestSummary
@@ -120,17 +120,19 @@ class PhaseResult:
     curve_gaps: tuple[CurveGap, ...] = ()
 
 
-@wire.names("result planned_steps latencies")
+@wire.names("result planned_steps latencies lost_boot_ids?")
 @dataclass(frozen=True, slots=True)
 class SoakPart:
     """What one run measured of a soak. `result` does not count the interruption, so it is no verdict on the soak.
 
     The run was to hold the soak's last `planned_steps` steps. `latencies` has medians for the drift check.
+    `lost_boot_ids` has the boot ID of each host that lost contact, until a later run has compared it.
     """
 
     result: PhaseResult
     planned_steps: int
     latencies: Mapping[str, tuple[LatencyPoint, ...]]
+    lost_boot_ids: Mapping[str, str] = field(default_factory=dict)
 
     @property
     def summary(self) -> SoakSummary:

@@ -13,7 +13,7 @@ from stressor.journal.reader import Journal
 from stressor.model import Step, Verdict
 from stressor.report import records
 from stressor.report.model import RunReport
-from stressor.report.rerun_command import PhaseChange, build_rerun_command, get_run_args
+from stressor.report.rerun_command import PhaseChange, add_inherited_options, build_rerun_command, get_run_args
 from stressor.workloads.api import spec as api_spec
 from stressor.workloads.api_distributed import spec as distributed_spec
 from stressor.workloads.base.spec import Params
@@ -61,6 +61,9 @@ def add_advice_commands(report: RunReport, journal: Journal) -> RunReport:
     if journal.header is None or not has_completed or not all(proof.proven for proof in report.proofs):
         return report
     run_args = get_run_args(journal.header)
+    if run_args:
+        for record in journal.filter_records({"note.Soak"}):
+            run_args = add_inherited_options(run_args, record.data)
     steps: list[Step] = []
     for record in journal.filter_records({"note.Plan"}):
         steps = [records.parse_step(step) for step in records.get_mappings(record.data, "steps")]
@@ -79,6 +82,8 @@ def _needs_more_time(phase: PhaseResult, report: RunReport) -> bool:
     """More time does not help a phase whose load did not run as planned."""
     step_verdicts = {step.verdict for step in report.steps if step.phase == phase.phase}
     is_inconclusive = phase.verdict is Verdict.UNKNOWN and step_verdicts == {Verdict.PASS}
+    if any(finding.code in ("soak-host-rebooted", "soak-boot-id-unknown") for finding in phase.findings):
+        return False
     return is_inconclusive and phase.kind in _KINDS_THAT_GAIN_FROM_TIME
 
 
@@ -92,9 +97,21 @@ def choose_change(finding: Finding, phase: PhaseResult, steps: Sequence[Step]) -
         return _lengthen_soak(phase, steps) if phase.kind in SOAK_KINDS else _lengthen_hold(steps[-1])
     if finding.code == "api-recovery-unconfirmed":
         return PhaseChange(phase.phase, _lengthen_idle_times(steps[-1]))
+    if finding.code == "overlay-share-uncertain":
+        return _repeat_steps(steps)
     if (phase.kind, finding.code) in _PARAM_FACTORS:
         return _scale_param(steps[-1], *_PARAM_FACTORS[phase.kind, finding.code])
     return None
+
+
+def _repeat_steps(steps: Sequence[Step]) -> PhaseChange:
+    """Run the steps twice. Each keeps all its parameters, because the plan does not say which the phase had set."""
+    items = []
+    for step in steps:
+        if not step.is_spare:
+            params = ", ".join(f"{name}: {value}" for name, value in step.params.items())
+            items.append(f"{{{params}}}")
+    return PhaseChange(steps[0].phase, (f"steps=[{', '.join(items * 2)}]",))
 
 
 def _choose_longer(current_s: float, lengths_s: Sequence[float]) -> float | None:

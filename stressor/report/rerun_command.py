@@ -6,6 +6,8 @@ from dataclasses import dataclass
 
 from stressor.common.units import format_duration_literal
 from stressor.journal.reader import JournalHeader
+from stressor.report import records
+from stressor.report.model import RecordData
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,9 +36,35 @@ def get_run_args(header: JournalHeader) -> tuple[str, ...]:
     return header.argv[1:]
 
 
+def add_inherited_options(run_args: Sequence[str], soak: RecordData) -> tuple[str, ...]:
+    """Add the options of a `note.Soak` record, which a resumed soak uses even if its command line omits them."""
+    args, operands = _split_operands(run_args)
+    for_s = records.get_number(soak, "for_s")
+    selected = records.get_text(soak, "selected")
+    inherited = {
+        "--for": (format_duration_literal(for_s),) if for_s else (),
+        "--phases": (selected,) if selected else (),
+        "--levels-from": records.get_texts(soak, "levels_from"),
+        "--set": records.get_texts(soak, "overrides"),
+    }
+    for option, values in inherited.items():
+        if values:
+            args = _drop_option(args, option)
+        for value in values:
+            args += [option, value]
+    return (*args, *operands)
+
+
+def _split_operands(args: Sequence[str]) -> tuple[list[str], list[str]]:
+    """The command line of a detached run ends in `-- PHASEFILE`, and no option may follow that."""
+    end = args.index("--") if "--" in args else len(args)
+    return list(args[:end]), list(args[end:])
+
+
 def build_rerun_command(run_args: Sequence[str], change: PhaseChange) -> str:
     """Repeat the arguments, without --resume and the options that the change replaces."""
-    args = _drop_option(run_args, "--resume")
+    args, operands = _split_operands(run_args)
+    args = _drop_option(args, "--resume")
     if change.soak_for_s is not None:
         args = _drop_option(args, "--for")
         for key in ("hold", "deadline"):
@@ -48,7 +76,7 @@ def build_rerun_command(run_args: Sequence[str], change: PhaseChange) -> str:
         for replaced_key in (key, "deadline", "extend.hold") if key == "hold" else (key,):
             args = _drop_option(args, "--set", f"{change.phase}.{replaced_key}=")
         args += ["--set", f"{change.phase}.{setting}"]
-    return shlex.join(("stressor", *args))
+    return shlex.join(("stressor", *args, *operands))
 
 
 def _drop_option(args: Sequence[str], option: str, value_prefix: str = "") -> list[str]:

@@ -29,13 +29,14 @@ _CONTROLLER_REASONS = (StopReason.TERMINATED, StopReason.LATE_JOURNAL, StopReaso
 class EarlyEnd:
     """The end of a run that did not complete. `finding` stays in the soak's verdict; None for a mere interruption.
 
-    `answering_hosts` stayed in reach while contact with other hosts was lost.
+    `answering_hosts` stayed in reach while contact with other hosts was lost. `lost_hosts` may have crashed.
     """
 
     text: str
     measured_until_s: float = math.inf
     finding: Finding | None = None
     answering_hosts: frozenset[str] = frozenset()
+    lost_hosts: frozenset[str] = frozenset()
 
 
 def find_early_end(journal: Journal) -> EarlyEnd | None:
@@ -73,7 +74,8 @@ def _classify_stop(journal: Journal, stop: JournalRecord, trips: list[JournalRec
     # Whatever the reason, the time in which a guard was silent is not known to be loaded (I4).
     until_s = math.inf if last_contact_s is None else contact_end_s
     if reason in _CONTROLLER_REASONS or is_operator_request(reason, is_automatic=stop.data.get("is_automatic") is True):
-        return EarlyEnd(f"stopped: {detail}", until_s)
+        silent_hosts = frozenset(records.get_texts(stop.data, "silent_hosts"))
+        return EarlyEnd(f"stopped: {detail}", until_s, lost_hosts=silent_hosts)
     # For example, etcd fell silent while its host still answered. No later part can clear that (I11).
     return EarlyEnd(f"stopped: {detail}", until_s, _report_stop(Verdict.UNKNOWN, detail))
 
@@ -86,7 +88,7 @@ def _is_contact_lost(journal: Journal, stop: JournalRecord, trips: list[JournalR
         return reason in _CONTACT_REASONS
     silent_hosts = set(records.get_texts(stop.data, "silent_hosts"))
     source = records.get_text(records.get_mapping(stop.data, "breach"), "source")
-    guarded = {records.get_text(record.data, "host") for record in journal.filter_records(("event.GuardArmed",))}
+    guarded = _find_guarded_hosts(journal)
     # A source without a guard, such as the API endpoint, was out of reach only if every guard was too.
     return source in silent_hosts or (bool(guarded) and guarded <= silent_hosts)
 
@@ -102,10 +104,11 @@ def _classify_lost_contact(journal: Journal, stop: JournalRecord, end: EarlyEnd)
         if is_kill_ack and stop.t <= record.t <= stop.t + _KILL_ANSWER_S:
             acked_hosts.add(records.get_text(record.data, "host"))
     answering_hosts = frozenset(acked_hosts - lost_hosts)
+    end = replace(end, lost_hosts=_find_guarded_hosts(journal) - answering_hosts)
     # A stalled controller has not yet read the heartbeats, so its list of silent hosts says nothing about them.
     if not answering_hosts or records.get_text(stop.data, "reason") == StopReason.LATE_TICK:
         return end
-    lost_control_plane = sorted(lost_hosts & _find_control_plane_hosts(journal))
+    lost_control_plane = sorted(lost_hosts & find_control_plane_hosts(journal))
     if not lost_control_plane:
         return replace(end, answering_hosts=answering_hosts)
     names = format_name_list(lost_control_plane)
@@ -113,7 +116,11 @@ def _classify_lost_contact(journal: Journal, stop: JournalRecord, end: EarlyEnd)
     return replace(end, finding=_report_stop(Verdict.UNKNOWN, text))
 
 
-def _find_control_plane_hosts(journal: Journal) -> set[str]:
+def _find_guarded_hosts(journal: Journal) -> frozenset[str]:
+    return frozenset(records.get_text(record.data, "host") for record in journal.filter_records(("event.GuardArmed",)))
+
+
+def find_control_plane_hosts(journal: Journal) -> set[str]:
     hosts: set[str] = set()
     for plan in journal.filter_records(("note.Plan",)):
         for signal in _CONTROL_PLANE_SIGNALS:

@@ -11,6 +11,7 @@ from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.model import RecordData
 from stressor.report.soak_end import EarlyEnd, add_late_misses, find_early_end
+from stressor.report.soak_reboots import find_lost_boot_ids, read_boot_ids, report_reboots
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.registry import SOAK_KINDS, evaluate_phase
 from stressor.workloads.soak.join import join_parts
@@ -53,7 +54,9 @@ def list_soak_parts(journal: Journal, phases: Sequence[PhaseEvidence]) -> tuple[
 
 
 def _read_earlier_parts(journal: Journal) -> tuple[SoakPart, ...]:
-    return records.parse_soak_parts(_get_note(journal, "note.Continued"))
+    parts = records.parse_soak_parts(_get_note(journal, "note.Continued"))
+    boot_ids = read_boot_ids(journal)
+    return tuple(report_reboots(part, boot_ids) for part in parts)
 
 
 def _get_note(journal: Journal, kind: str) -> RecordData:
@@ -95,7 +98,8 @@ def _evaluate_part(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None)
         result = replace(result, verdict=verdict, findings=findings, reasons=(*reasons, *result.reasons))
     planned_steps = len(_list_planned_holds_s(journal, phase.phase))
     latencies = sample_latencies(phase, result.requests, summary.required_s)
-    return SoakPart(replace(result, soak=summary), planned_steps, latencies)
+    lost_boot_ids = {} if end is None else find_lost_boot_ids(journal, phase.phase, end)
+    return SoakPart(replace(result, soak=summary), planned_steps, latencies, lost_boot_ids)
 
 
 def _summarize_holds(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> SoakSummary:

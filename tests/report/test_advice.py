@@ -41,6 +41,7 @@ SETTINGS = {"fsync-probe-intrusive": ("params.rate_iops=2",), "soak-light-load":
         ("api-distributed", "api-load-generator-limit", "api-reads.params.pods=4"),
         ("api-distributed", "api-distributed-saturated", "api-reads.params.connections=40"),
         ("disk", "fsync-probe-intrusive", "fsync.params.rate_iops=2"),
+        ("network", "overlay-share-uncertain", "network.steps=[{"),
         ("network", "api-recovery-unconfirmed", "network.extend.baseline=1m"),
     ],
 )

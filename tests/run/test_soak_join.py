@@ -67,3 +67,26 @@ def test_joined_events_are_limited_and_keep_those_that_count(part):
     parts = [replace(part, result=replace(part.result, events=events)) for events in (context, context, (counted,))]
     events = join_parts(parts).events
     assert (len(events), events[-1]) == (MAX_TIMELINE_EVENTS, counted)
+
+
+@pytest.mark.parametrize(("host", "boot_id"), [(WORKER, "second"), (CONTROL_PLANE, "second"), (WORKER, "-")])
+def test_i11_lost_host_that_rebooted_is_named_once_and_cannot_pass(soak, host, boot_id):
+    soak.run(soak_for="3m", overrides=("soak.placement={nodes: [n2]}",), end=CUT, after_s=30)
+    soak.boot_ids[host] = boot_id
+    soak.run("r1", end=fx.StopLoad(StopReason.TERMINATED, "SIGTERM"), after_s=30)
+    report = soak.run("r2")
+    assert report.exit_code == 6
+    (reason,) = [reason for reason in report.phases[0].reasons if "rebooted" in reason]
+    assert reason.startswith(f"run r1: {host} lost contact")
+
+
+def test_reboot_after_an_orderly_stop_passes(soak):
+    soak.run(soak_for="3m", end=fx.StopLoad(StopReason.TERMINATED, "SIGTERM"), after_s=60)
+    soak.boot_ids[CONTROL_PLANE] = "second"
+    assert soak.run("r1").exit_code == 0
+
+
+def test_advice_after_a_bare_resume_has_the_inherited_options(soak):
+    soak.run(soak_for="3m", overrides=("soak.params.workers=2",), phases="soak", end=CUT, after_s=60)
+    commands = [finding.command for finding in soak.run("r1").phases[0].findings]
+    assert "stressor run soak --phases soak --set soak.params.workers=2 --for 1h" in commands

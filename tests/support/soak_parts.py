@@ -1,7 +1,7 @@
 """Imitated runs of a soak: planned by the real code, with journals of invented readings in a state directory."""
 
 import os
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -45,6 +45,7 @@ SIGNALS = {"apiserver_ready": 1.0, "etcd_wal_fsync_mean_s": 0.002}
 class ImitatedSoak:
     folder: Path
     count: int = 0
+    boot_ids: dict = field(default_factory=dict)
 
     def __post_init__(self):
         (self.folder / "soak.yaml").write_text(PHASE_FILE)
@@ -61,7 +62,7 @@ class ImitatedSoak:
             source, resumed = resume_soak(soak.latest, source)
         source = apply_usable_resources(source, {"n1": UsableResources(4.0, 4.0, free_bytes)})
         kube = SimpleNamespace(get_cluster_uid=lambda deadline_s: uid)
-        return source, build_soak_inputs(source, f"r{self.count + 1}", None, kube, soak, resumed), resumed
+        return source, build_soak_inputs(source, f"r{self.count + 1}", options.phases, kube, soak, resumed), resumed
 
     def run(self, resume=None, *, end=None, after_s=0, latency_s=0.02, failing=(), extra=(), **given):
         """Write the journal of run r1, r2, ... and return its report. `failing` are seconds of the hold."""
@@ -70,7 +71,9 @@ class ImitatedSoak:
         plan = replace(source.plan, run=f"r{self.count}")
         items = [(0, "note.Plan", plan), (0, RULES_KIND, {"version": RULES_VERSION})]
         items += [(0, kind, data) for kind, data in ((SOAK_KIND, inputs), ("note.Continued", resumed)) if data]
-        items += [build_event_item(ev.GuardArmed(0.0, host, ())) for host in plan.guarded]
+        for host in plan.guarded:
+            facts = (f"boot_id={self.boot_ids.get(host, 'first')}",)
+            items.append(build_event_item(ev.GuardArmed(0.0, host, facts)))
         if end == REFUSED:
             items.append(build_effect_item(1, fx.Finish(4, "nothing was started")))
         else:

@@ -305,7 +305,7 @@ def _collect_findings(
         yield Finding(worst.verdict, text, _ADVICE[cause], code=f"overlay-cause-{cause.replace('_', '-')}")
     for result in results:
         if result.reason and result.verdict is Verdict.PASS:
-            text, advice = f"{result.variant.name}: {result.reason}", "add steps in the order host, pod, pod, host"
+            text, advice = f"{result.variant.name}: {result.reason}", "measure more pairs of host and pod steps"
             yield Finding(Verdict.PASS, text, advice, code="overlay-share-uncertain")
     if fabric_result.measured:
         yield Finding(
