@@ -29,12 +29,13 @@ class CheckLevel(StrEnum):
 _SEVERITY = (CheckLevel.PASS, CheckLevel.SKIP, CheckLevel.WARN, CheckLevel.FAIL)
 
 
-@wire.names("check host level text remedy unknown code? setting? max_value?")
+@wire.names("check host level text remedy unknown code? setting? max_value? settings?")
 @dataclass(frozen=True, slots=True)
 class CheckFinding:
     """One preflight result. `host` is empty for cluster-wide findings; `code` is a stable condition name.
 
     If `setting` (PHASE.KEY, as for --set) is given, lowering it to `max_value` fixes the finding.
+    `settings` (PHASE.KEY=VALUE) are other changes that fix it. A value in capitals is for the operator to choose.
     Raises ValueError for a WARN or FAIL without a remedy, and if `unknown` is set but the level is not WARN or FAIL or
     the text lacks the word "unknown".
     """
@@ -48,6 +49,7 @@ class CheckFinding:
     code: str = ""
     setting: str = ""
     max_value: int = 0
+    settings: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         is_problem = self.level in (CheckLevel.WARN, CheckLevel.FAIL)

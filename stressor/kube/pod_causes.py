@@ -36,9 +36,7 @@ NAMESPACE_NOT_READY = re.compile(
     r"error looking up service account|status unknown for quota|unable to find annotation openshift\.io/sa\.scc"
 )
 
-_FIX_TAINT = (
-    "add the node's taint to `tolerations` in the phase, or use another node (kubectl describe node lists taints)"
-)
+_FIX_TAINT = "use another node, or repeat the command: its preflight prints the `tolerations` for the node's taint"
 _FIX_CORDON = "uncordon the node (kubectl uncordon), or use another node"
 _FIX_CAPACITY = "free resources on the node, lower the phase's requests, or use another node"
 _FIX_PLACEMENT = "check the node's labels and conditions (kubectl describe node)"

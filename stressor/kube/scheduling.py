@@ -5,6 +5,7 @@ Preflight, `run` and `plan --dry-run=server` all use this check.
 
 import json
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from stressor.common.checks import Check, CheckFinding
 from stressor.kube import taints
@@ -22,12 +23,16 @@ def check_step_scheduling(host: Host, node: NodeFacts, steps: Sequence[Step]) ->
         tolerations = taints.list_tolerations(step, host.name)
         blocking = taints.find_blocking_taints(node.taints, tolerations, cordoned=node.unschedulable)
         phases_by_taints.setdefault(blocking, []).append(step.phase)
-    problems = (
-        problem
-        for blocking, phases in phases_by_taints.items()
-        for problem in _describe_problems(host, node, blocking, f"phase {', '.join(phases)}")
-    )
-    return tuple(_SCHEDULING.fail(text, remedy, host.name, code=code) for text, remedy, code in dict.fromkeys(problems))
+    findings = []
+    for blocking, phases in phases_by_taints.items():
+        tolerable = [taint for taint in blocking if not taints.is_node_condition(taint.key)]
+        for text, remedy, code in _describe_problems(host, node, blocking, f"phase {', '.join(phases)}"):
+            finding = _SCHEDULING.fail(text, remedy, host.name, code=code)
+            if code == "taint-not-tolerated":
+                settings = tuple(f"{phase}.tolerations={_format_tolerations(tolerable)}" for phase in phases)
+                finding = replace(finding, settings=settings)
+            findings.append(finding)
+    return tuple(dict.fromkeys(findings))
 
 
 def check_worker_scheduling(host: Host, node: NodeFacts) -> tuple[CheckFinding, ...]:
@@ -54,7 +59,7 @@ def _describe_problems(
         listed = ", ".join(map(taints.format_taint, tolerable))
         yield (
             f"{subject} does not tolerate the taint {listed} of node {node.name}",
-            f"{_suggest_other_hosts(host)}, or add to the phase: {_format_phase_line(tolerable)}",
+            f"{_suggest_other_hosts(host)}, or add --set 'PHASE.tolerations={_format_tolerations(tolerable)}'",
             "taint-not-tolerated",
         )
     if not node.hostname:
@@ -68,10 +73,10 @@ def _suggest_other_hosts(host: Host) -> str:
     return "place the load on other nodes"
 
 
-def _format_phase_line(blocking: Sequence[Taint]) -> str:
+def _format_tolerations(blocking: Sequence[Taint]) -> str:
     """Keys and values are quoted, because YAML would read `true` or `1` as other types."""
     items = []
     for toleration in taints.build_tolerations(blocking):
         value = f" value: {json.dumps(toleration.value)}," if toleration.value else ""
         items.append(f"{{key: {json.dumps(toleration.key)},{value} effect: {toleration.effect}}}")
-    return f"tolerations: [{', '.join(items)}]"
+    return f"[{', '.join(items)}]"

@@ -34,6 +34,19 @@ def _list_phase_problems(phase: Phase, usable: UsableByHost, errors: Mapping[str
                 )
 
 
+def list_placement_settings(phases: Sequence[Phase], usable: UsableByHost) -> Iterator[str]:
+    """Yield a --set value for each phase with a node that is too small. It keeps the phase's other nodes."""
+    for phase in phases:
+        too_small = set()
+        for scale in list_sized_scales(phase):
+            for node, amount in map_usable_amounts(phase, scale, usable).items():
+                if amount is not None and amount < scale.minimum:
+                    too_small.add(node)
+        if too_small:
+            others = ", ".join(node for node in phase.nodes if node not in too_small)
+            yield f"{phase.name}.placement={{nodes: [{others or 'NAME'}]}}"
+
+
 def detect_size_drift(
     phases: Sequence[Phase], planned: UsableByHost, current: UsableByHost
 ) -> tuple[PlanDifference, ...]:

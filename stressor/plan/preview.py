@@ -22,6 +22,7 @@ from stressor.plan.drift import (
     PlannedCluster,
     detect_cluster_drift,
 )
+from stressor.plan.level_checks import list_placement_settings
 from stressor.plan.level_service import resolve_on_cluster
 from stressor.plan.plan_file import PlanFile, write_plan
 from stressor.plan.render import PlanPreview
@@ -34,11 +35,13 @@ from stressor.plan.service import (
     list_pod_placements,
     list_storage_kinds,
 )
-from stressor.plan.suites import format_phase_file_argument
+from stressor.plan.suites import format_phase_file_argument, list_builtin_suites
 from stressor.state.known_clusters import read_stored_uid
 from stressor.state.lifeline import compute_access_digest, get_lifeline_path, get_state_dir, read_lifeline
 from stressor.state.protection import describe_protection
 from stressor.storage import isolation
+from stressor.workloads.isolation import spec as isolation_spec
+from stressor.workloads.isolation.planning import list_round_settings
 from stressor.workloads.registry import get_workload, list_unmet_requirements
 
 CLUSTER_CHECK = "cluster"
@@ -73,10 +76,23 @@ def preview_plan(
         phases=source.planned_phases,
         usable=source.inputs.usable,
     )
+    if preview.argument in list_builtin_suites():
+        preview = replace(preview, settings=_list_advised_settings(preview))
     if out is None or preview.is_refused:
         return preview
     write_plan(out, build_plan_file(source, cluster), force=force)
     return replace(preview, written_to=str(out))
+
+
+def _list_advised_settings(preview: PlanPreview) -> tuple[str, ...]:
+    settings = list(list_placement_settings(preview.phases, preview.usable))
+    for finding in preview.findings:
+        settings += finding.settings
+    for phase in preview.phases:
+        if phase.kind == isolation_spec.KIND:
+            step_params = [step.params for step in preview.plan.steps if step.phase == phase.name]
+            settings += list_round_settings(phase.name, step_params)
+    return tuple(settings)
 
 
 def _has_undrilled_host(inventory: Inventory) -> bool:

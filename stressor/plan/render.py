@@ -29,6 +29,7 @@ from stressor.kube.model import LOCK_NAMESPACE
 from stressor.kube.nodes import is_same_node
 from stressor.kube.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.model import Comparison, Gate, Host, Inventory, Phase, Plan, Step, Transport, Trip, TripLimit
+from stressor.plan.advised_options import CHECK_SETTINGS, add_settings
 from stressor.plan.drift import PlannedCluster
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.levels import UsableByHost, has_relative_level
@@ -85,6 +86,7 @@ class PlanPreview:
     `error_code` identifies the first of `errors`. `argument` is the shortest PHASEFILE argument for `source`, and
     `inventory_option` the value of --inventory. `phase_gates` are the gates that the phase file sets itself.
     `phases` are the planned phases as written, and `usable` has what was read about the size of their nodes.
+    `settings` are the --set values that the checks advise for a built-in suite.
     """
 
     plan: Plan
@@ -105,6 +107,7 @@ class PlanPreview:
     phases: tuple[Phase, ...] = ()
     usable: UsableByHost = field(default_factory=dict)
     has_follow_up: bool = False
+    settings: tuple[str, ...] = ()
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -133,10 +136,11 @@ def _suggest_next_step(preview: PlanPreview) -> NextStep:
     """Unlike `next_command`, which JSON keeps as released, consider --inventory and a missing drill."""
     inventory = ("--inventory", preview.inventory_option) if preview.inventory_option else ()
     source = preview.argument or preview.source
-    if preview.is_refused:
+    if preview.is_refused or preview.settings:
+        advised_args = add_settings(preview.args, preview.settings)
         dry_run = ("--dry-run=server",) if preview.findings else ()
-        command = shlex.join(("stressor", "plan", source, *preview.args, *dry_run, *inventory))
-        return NextStep(command, "fix the reason for the refusal")
+        command = shlex.join(("stressor", "plan", source, *advised_args, *dry_run, *inventory))
+        return NextStep(command, CHECK_SETTINGS if preview.settings else "fix the reason for the refusal")
     args = (source, *preview.args, *inventory) if preview.written_to is None else (preview.written_to,)
     if preview.needs_drill:
         options = [arg for pair in zip(args[1::2], args[2::2], strict=True) if pair[0] not in _RUN_ONLY for arg in pair]

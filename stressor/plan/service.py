@@ -35,6 +35,7 @@ from stressor.journal.reader import read_journal
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.model import Host, Inventory, Phase, Plan, Route, Step, Suite
+from stressor.plan.advised_options import PlacementError, add_settings
 from stressor.plan.drift import (
     PlanDifference,
     PlanInputs,
@@ -49,6 +50,7 @@ from stressor.plan.overrides import SuiteOverrides, parse_overrides
 from stressor.plan.phase_file import load_suite
 from stressor.plan.placement import LOAD_ROLES
 from stressor.plan.plan_file import PlanFile, is_plan_file, read_plan
+from stressor.plan.suites import format_phase_file_argument
 from stressor.probe.planning import add_probe
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport
@@ -90,8 +92,8 @@ def make_plan(
         slow_fsync_s=compute_slow_fsync_s(election_timeout_s),
     )
     plan = replace(plan, steps=tuple(_complete_step(step, inventory) for step in plan.steps))
-    if errors := tuple(dict.fromkeys(_validate_node_pairs(plan))):
-        raise ConfigError(tuple(f"{suite.source_path}: {text}" for text in errors))
+    if errors := dict(_validate_node_pairs(plan)):
+        raise PlacementError(tuple(f"{suite.source_path}: {text}" for text in errors), tuple(errors.values()))
     plan = add_probe(plan, suite.probe_rate_per_s, inventory, list_storage_kinds())
     timeouts_s = map_member_timeouts_s(inventory.hosts, election_timeout_s)
     levels = {phase.name: tuple(level.explanation for level in phase.levels) for phase in immediate if phase.levels}
@@ -106,14 +108,16 @@ def _complete_step(step: Step, inventory: Inventory) -> Step:
     return replace(step, params=params, parts=workload.plan_parts(step, inventory))
 
 
-def _validate_node_pairs(plan: Plan) -> Iterator[str]:
-    """Yield an error for each client-server step that does not have exactly two nodes."""
+def _validate_node_pairs(plan: Plan) -> Iterator[tuple[str, str]]:
+    """Yield an error and its --set value for each client-server step that does not have exactly two nodes."""
     for step in plan.steps:
         if get_workload(step.kind).get_requirements(step.params).server and len(step.nodes) != 2:
-            yield (
+            setting = f"{step.phase}.placement={{nodes: [A, B]}}"
+            text = (
                 f"phase {step.phase}: {step.kind} load needs two nodes, but has {len(step.nodes)}: "
-                f"use --set '{step.phase}.placement={{nodes: [A, B]}}', or leave the phase out with --phases"
+                f"use --set '{setting}', or leave the phase out with --phases"
             )
+            yield text, setting
 
 
 def list_storage_kinds() -> frozenset[str]:
@@ -378,7 +382,14 @@ def load_plan_source(
     suite = select_phases(load_suite(path, inventory=inventory, selected=phase_names, overrides=overrides), phase_names)
     suite = apply_levels_from_runs(options.levels_from, suite, inventory.cluster)
     limit, timeout_s = parse_max_duration(options.max_duration), config.election_timeout_s
-    source = _drop_probe_to_fit(_build_source(path, suite, inventory, config.image, timeout_s, limit, phase_names))
+    try:
+        source = _build_source(path, suite, inventory, config.image, timeout_s, limit, phase_names)
+    except PlacementError as error:
+        args = add_settings(options.to_args(), error.settings)
+        inventory_args = ("--inventory", options.inventory) if options.inventory else ()
+        command = shlex.join(("stressor", "plan", format_phase_file_argument(path), *args, *inventory_args))
+        raise ConfigError((*error.problems, f"choose the nodes A and B, then run: {command}")) from error
+    source = _drop_probe_to_fit(source)
     notes = (*config.notes, *_describe_unused_overrides(overrides, suite), *source.notes)
     return replace(source, notes=notes, levels_from=options.levels_from, overrides=options.overrides)
 

@@ -231,7 +231,10 @@ class ClusterChecker:
             if requested:
                 raise
             return storage.check_storage_classes((), None)
-        return storage.check_storage_classes(requested, listed)
+        findings = storage.check_storage_classes(requested, listed)
+        if self.plan is None:
+            return findings
+        return tuple(storage.advise_storage_class(finding, self.plan, listed) for finding in findings)
 
     def _check_quotas(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Check quotas and limit ranges. Missing permission to list them is a warning."""

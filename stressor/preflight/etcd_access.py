@@ -3,6 +3,7 @@
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
@@ -67,13 +68,16 @@ def check_etcd_access(plan: Plan | None, inventory: Inventory) -> tuple[CheckFin
     gateways = _map_members(
         [inventory.get_host(node) for node in _list_gateway_nodes(plan)], gateway_driver.locate_gateway
     )
-    return tuple(map(_make_finding, (*etcdctls.items(), *gateways.items())))
+    return tuple(_make_finding(host, client, plan) for host, client in (*etcdctls.items(), *gateways.items()))
 
 
-def _make_finding(entry: tuple[str, Etcdctl | EtcdGateway | EtcdAccessProblem]) -> CheckFinding:
-    host, client = entry
+def _make_finding(host: str, client: Etcdctl | EtcdGateway | EtcdAccessProblem, plan: Plan) -> CheckFinding:
     if isinstance(client, EtcdAccessProblem):
-        return _ETCDCTL.fail(client.reason, client.remedy, host, code="etcd-client-unavailable")
+        finding = _ETCDCTL.fail(client.reason, client.remedy, host, code="etcd-client-unavailable")
+        if not client.can_use_gateway:
+            return finding
+        phases = dict.fromkeys(step.phase for step in list_etcd_write_steps(plan) if host in step.nodes)
+        return replace(finding, settings=tuple(f"{phase}.params.client=gateway" for phase in phases))
     if isinstance(client, EtcdGateway):
         return _ETCDCTL.ok("not needed: etcd's JSON gateway responds", host)
     return _ETCDCTL.ok(f"{client.program} can reach etcd", host)

@@ -6,10 +6,12 @@ from dataclasses import dataclass, replace
 
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.common.text import NextStep
+from stressor.plan.advised_options import CHECK_SETTINGS, add_settings
 from stressor.preflight.summary import PREPARATION_FAILURE_CODES, Area, Problem, get_area
 
 DEFAULT_SUITE = "cpu"
 """The built-in suite to suggest if no phase file was given."""
+_RAMP_STEPS = 4
 _COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}
 _AREAS_UNRELATED_TO_PREPARATION = (Area.WORKLOAD, Area.STORAGE, Area.IMAGE, Area.DRILL)
 _CHECKS_UNRELATED_TO_PREPARATION = frozenset(
@@ -70,23 +72,24 @@ def list_preparation_blockers(findings: Iterable[CheckFinding]) -> tuple[CheckFi
     )
 
 
-def _lower_settings(invocation: Invocation, findings: Iterable[CheckFinding]) -> Invocation:
+def _apply_settings(invocation: Invocation, findings: Iterable[CheckFinding]) -> Invocation:
     """Add --set options with the values that suit every host."""
     if not invocation.accepts_overrides:
         return invocation
+    settings: list[str] = []
     lowest: dict[str, int] = {}
     for finding in findings:
         if finding.setting:
             lowest[finding.setting] = min(finding.max_value, lowest.get(finding.setting, finding.max_value))
-    options: list[str] = []
-    for arg in invocation.options:
-        if options[-1:] == ["--set"] and arg.partition("=")[0] in lowest:
-            options.pop()
-        else:
-            options.append(arg)
+        if finding.level is CheckLevel.FAIL:
+            settings += finding.settings
     for setting, value in lowest.items():
-        options += ["--set", f"{setting}={value}"]
-    return replace(invocation, options=tuple(options))
+        if setting.endswith(".ramp"):
+            # The ramp's other keys may be percentages, so all of it is replaced.
+            settings.append(f"{setting}={{to: {value}, step: {max(1, value // _RAMP_STEPS)}}}")
+        else:
+            settings.append(f"{setting}={value}")
+    return replace(invocation, options=add_settings(invocation.options, settings))
 
 
 def suggest_next_step(problems: Sequence[Problem], invocation: Invocation, *, is_protected: bool = False) -> NextStep:
@@ -98,9 +101,12 @@ def suggest_next_step(problems: Sequence[Problem], invocation: Invocation, *, is
     if manual:
         checks = ", ".join(dict.fromkeys(finding.check for finding in manual))
         fix = f"fix the {'failure' if len(manual) == 1 else 'failures'} above ({checks})"
-        lowered = _lower_settings(invocation, findings)
-        if lowered != invocation and all(finding.setting for finding in manual):
-            invocation, fix = lowered, "check that the lower load is enough"
+        advised = _apply_settings(invocation, findings)
+        if advised != invocation and all(finding.setting for finding in manual):
+            invocation, fix = advised, "check that the lower load is enough"
+        elif advised != invocation and all(finding.setting or finding.settings for finding in manual):
+            # Never a command without a prerequisite: a taint, for example, may be there to keep load away.
+            invocation, fix = advised, CHECK_SETTINGS
         if needs_preparation and not is_protected:
             return NextStep(invocation.format_preflight("--prepare"), fix)
         return NextStep(

@@ -121,7 +121,7 @@ def test_the_line_in_the_remedy_fixes_the_failure(plan_phase):
     kube = make_cluster(cp2=f"{KUBEADM} example.com/gpu=true:NoSchedule 1:NoExecute")
     (failure,) = find_failures(kube, plan_phase("role: control_plane"))
     assert "example.com/gpu=true:NoSchedule, 1:NoExecute of node cp2" in failure.text
-    line = failure.remedy.partition("add to the phase: ")[2]
+    line = "tolerations: " + failure.remedy.partition("PHASE.tolerations=")[2].removesuffix("'")
     assert find_failures(kube, plan_phase("role: control_plane", line)) == []
 
 
@@ -149,7 +149,7 @@ def test_preflight_without_a_phase_file_passes_and_warns_of_a_tainted_worker():
     assert {(f.check, f.level, ROLES[f.host]) for f in findings} == {("images", CheckLevel.WARN, Role.CONTROL_PLANE)}
     (warning,) = run_preflight(make_cluster(w2="k=v:NoSchedule"), None, checks=checks[:2])
     assert (warning.level, warning.host) == (CheckLevel.WARN, "w2")
-    assert warning.remedy.endswith('tolerations: [{key: "k", value: "v", effect: NoSchedule}]')
+    assert warning.remedy.endswith("""tolerations=[{key: "k", value: "v", effect: NoSchedule}]'""")
 
 
 def test_advice_to_taint_a_worker_says_to_remove_it_from_the_workers_first():

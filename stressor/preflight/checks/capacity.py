@@ -109,6 +109,10 @@ def check_quotas(
         *_check_resource_quotas(steps, quotas, run_namespace),
         *_check_limit_ranges(steps, ranges, run_namespace),
     )
+    # Only the operator knows which part of the load to give up.
+    phase = steps[0].phase if len({step.phase for step in steps}) == 1 else "PHASE"
+    settings = (f"{phase}.params.KEY=VALUE",)
+    findings = tuple(replace(f, settings=settings) if f.code == "quota-exceeded" else f for f in findings)
     text = "no quota or limit range blocks the plan"
     return findings or (_QUOTA.ok(text),)
 
@@ -331,8 +335,10 @@ def _report_too_many_pods(step: StepDemand, host: str, text: str, max_pods: int)
         remedy = f"add --set {setting}=null to leave them out"
         max_pods -= _SOAK_LOAD_PODS
     finding = _QUOTA.report(level, text, remedy, host, code="pods-do-not-fit")
-    if step.is_ramp or max_pods < 1:
+    if max_pods < 1:
         return finding
+    if step.is_ramp:
+        return replace(finding, setting=f"{step.phase}.ramp", max_value=max_pods)
     finding = replace(finding, remedy=f"add --set {setting}={max_pods}, or {remedy}")
     # A density phase may set `pods` in each step, and then refuses this option.
     return replace(finding, setting=setting, max_value=max_pods) if step.is_soak_part else finding

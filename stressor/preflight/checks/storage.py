@@ -2,13 +2,14 @@
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.kube.model import StorageClassFacts
 from stressor.kube.taints import find_blocking_taints
-from stressor.model import Host, Inventory, Taint
+from stressor.model import Host, Inventory, Plan, Taint
+from stressor.preflight.checks.capacity import list_required_storage_classes
 from stressor.storage.isolation import FAILED_QUERY_HINT, Isolation, IsolationFinding, check_bystanders_declared
 
 STORAGE_CLASS_CHECK = "storage-class"
@@ -35,6 +36,19 @@ def check_storage_classes(
             ),
         )
     return tuple(finding for name in dict.fromkeys(requested) for finding in _check_requested_class(name, classes))
+
+
+def advise_storage_class(finding: CheckFinding, plan: Plan, classes: Sequence[StorageClassFacts]) -> CheckFinding:
+    """Add a setting for each phase whose StorageClass is missing."""
+    if finding.code != "storage-class-missing" or not classes:
+        return finding
+    choice = classes[0].name if len(classes) == 1 else "NAME"
+    settings = []
+    for step in plan.steps:
+        requested = list_required_storage_classes(replace(plan, steps=(step,)))
+        if finding in check_storage_classes(requested, classes):
+            settings.append(f"{step.phase}.params.storage_class={choice}")
+    return replace(finding, settings=tuple(dict.fromkeys(settings)))
 
 
 def _report_unused_classes(classes: Sequence[StorageClassFacts] | None) -> CheckFinding:

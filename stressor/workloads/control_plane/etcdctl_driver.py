@@ -100,6 +100,7 @@ class EtcdAccessProblem:
     host: str
     reason: str
     remedy: str
+    can_use_gateway: bool = False
 
     def __str__(self) -> str:
         return f"{self.host}: {self.reason}: {self.remedy}"
@@ -122,10 +123,14 @@ def locate_etcdctl(remote: Remote, member: MemberFacts, *, for_load: bool = True
         version = member.status[-1].version if member.status else "(same version as etcd)"
         remedy = f"install etcdctl {version} in /usr/local/bin"
         remedy += _GATEWAY_HINT if for_load else ""
-        return EtcdAccessProblem(member.host, "no etcdctl on the host or in the etcd container", remedy)
+        return EtcdAccessProblem(
+            member.host, "no etcdctl on the host or in the etcd container", remedy, can_use_gateway=for_load
+        )
     if for_load and scope != "yes":
         remedy = f"install systemd 244 or newer{_GATEWAY_HINT}"
-        return EtcdAccessProblem(member.host, f"cannot create a systemd scope with a time limit: {scope}", remedy)
+        return EtcdAccessProblem(
+            member.host, f"cannot create a systemd scope with a time limit: {scope}", remedy, can_use_gateway=True
+        )
     url = f"https://{format_host_port(gateway.address, port)}"
     ca, cert, key = resolve_host_paths(files, member.distro)
     tls_flags = (f"--cacert={ca}", f"--cert={cert}", f"--key={key}")

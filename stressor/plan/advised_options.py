@@ -1,0 +1,42 @@
+"""Put the --set options that plan and preflight advise into a command, because a built-in suite cannot be edited."""
+
+from collections.abc import Iterable, Sequence
+
+from stressor.errors import ConfigError
+
+CHECK_SETTINGS = "check that the --set options below suit this cluster, and fill in any word in capitals"
+
+
+class PlacementError(ConfigError):
+    """Phases have the wrong number of nodes. `settings` (PHASE.KEY=VALUE) choose others."""
+
+    def __init__(self, problems: tuple[str, ...], settings: tuple[str, ...]) -> None:
+        super().__init__(problems)
+        self.settings = settings
+
+
+def add_settings(options: Sequence[str], settings: Iterable[str]) -> tuple[str, ...]:
+    """Add a --set option for each setting, in place of those for the same key or a key below it."""
+    for setting in dict.fromkeys(settings):
+        key = setting.partition("=")[0]
+        merged = setting
+        remaining: list[str] = []
+        for arg in options:
+            if remaining[-1:] == ["--set"] and arg.startswith((f"{key}=", f"{key}.")):
+                remaining.pop()
+                if key.endswith(".tolerations"):
+                    merged = f"{key}={_merge_lists(arg, merged)}"
+            else:
+                remaining.append(arg)
+        options = (*remaining, "--set", merged)
+    return tuple(options)
+
+
+def _merge_lists(*settings: str) -> str:
+    """Join YAML flow lists: a phase needs the tolerations for all of its nodes."""
+    items: list[str] = []
+    for setting in settings:
+        value = setting.partition("=")[2].strip()
+        if value.startswith("[") and value.endswith("]") and (entries := value[1:-1].strip(", ")):
+            items.append(entries)
+    return f"[{', '.join(dict.fromkeys(items))}]"
