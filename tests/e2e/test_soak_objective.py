@@ -1,11 +1,13 @@
 """A soak's objective on the stock lab, against write faults whose server, start and length are known."""
 
 import json
+import subprocess
 import time
 from contextlib import contextmanager
 
 import pytest
 
+from stressor.lab.paths import SWITCH_NAMESPACE
 from tests.e2e.access import start_stock_lab
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(400, func_only=True)]
@@ -106,3 +108,29 @@ def test_constant_delay_within_the_objective_passes(stock, tmp_path):
     for total in phase["requests"]["servers"]:
         assert 0.4 < total["p50_s"] < 0.6
         assert total["unknown"] == 0
+
+
+@contextmanager
+def cut_off_operator():
+    uplink = ("ip", "-n", SWITCH_NAMESPACE, "link", "set", "uplink")
+    subprocess.run((*uplink, "down"), check=True)
+    try:
+        yield
+    finally:
+        subprocess.run((*uplink, "up"), check=True)
+
+
+def test_i3_soak_that_lost_its_network_continues_as_a_new_run(stock, tmp_path):
+    with run_soak(stock, tmp_path, 90) as first:
+        time.sleep(30)
+        with cut_off_operator():
+            assert first.wait_for_exit(120.0) == 98, first.read_output()
+        assert f"--resume {first.name}" in first.read_output()
+        assert [stock.list_marked_processes(host, first.name) for host in WORKERS] == [(), ()]
+        second = stock.start("soak", "--resume", first.name, log=tmp_path / "resumed.log", nodes=WORKERS)
+        try:
+            parts = read_phase(stock, second, 0)["soak"]["parts"]
+        finally:
+            second.clean_up()
+    assert [part["run"] for part in parts] == [first.name, second.name]
+    assert sum(part["to_unix_s"] - part["from_unix_s"] for part in parts) == pytest.approx(90, abs=TOLERANCE_S)
