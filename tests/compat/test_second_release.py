@@ -3,6 +3,7 @@
 import pytest
 import yaml
 
+from stressor.probe.spec import list_extra_object_permissions
 from tests.compat.cases import collect_second_outputs
 from tests.compat.compare import assert_compatible
 from tests.compat.workspace import SECOND_RELEASE
@@ -27,9 +28,10 @@ def list_permissions(manifests):
     for manifest in filter(None, yaml.safe_load_all(manifests)):
         namespace = manifest["metadata"].get("namespace")
         for rule in manifest.get("rules", []):
-            scope = (namespace, *rule.get("apiGroups", []), *rule.get("resourceNames", []))
+            scope = (namespace, *rule.get("apiGroups", []))
             for resource in rule.get("resources") or rule["nonResourceURLs"]:
-                permissions.update((scope, resource, verb) for verb in rule["verbs"])
+                for name in rule.get("resourceNames", [None]):
+                    permissions.update((scope, resource, name, verb) for verb in rule["verbs"])
     return permissions
 
 
@@ -39,4 +41,6 @@ def test_released_role_has_every_permission_that_a_run_needs(workspace):
     needed = list_permissions(workspace.run("manifests", "rbac", "--profile", "run").stdout)
 
     assert needed
-    assert needed - granted == set()
+    # Without these, the probe uses one ConfigMap per server.
+    optional = {((None, ""), query.resource, query.name, query.verb) for query in list_extra_object_permissions("")}
+    assert needed - granted == optional

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from stressor.errors import ConfigError
-from stressor.model import BlockDesign, Host, Role, Route
+from stressor.model import BlockDesign, Host, Objective, Role, Route
 from stressor.plan.drift import detect_drift
 from stressor.plan.plan_file import PlanFile, _compute_digest, _validate_inputs, is_plan_file, read_plan, write_plan
 from tests.support.plan_inputs import GATE, INVENTORY, PHASE, PLAN_INPUTS, generate_changes
@@ -74,10 +74,12 @@ def test_every_field_round_trips(tmp_path: Path) -> None:
         # Exclude values of the wrong type and values that fail validation.
         if not location.endswith(("known_hosts+", "jumps+", "gates+", ".3.above", ".turns"))
         and not location.endswith(("levels+", "tolerations+", "parts+", "usable+"))
-        and not location.endswith((".ramp", ".ramp_range", ".extension"))
+        and not location.endswith((".ramp", ".ramp_range", ".extension", ".objective"))
         and not list(_validate_inputs(inputs))
     }
     assert len(others) > 80
+    strict = replace(PHASE, objective=Objective(0.1 + 0.2, 0.999))
+    others["objective"] = replace(PLAN_INPUTS, suite=replace(PLAN_INPUTS.suite, phases=(strict,)))
     plain = replace(PLAN_INPUTS, election_timeout_s=0.1 + 0.2, cluster=None)
     for location, inputs in {**others, "plain": plain}.items():
         write_plan(tmp_path / "plan.json", replace(PLAN, inputs=inputs), force=True)
