@@ -53,7 +53,7 @@ def count_requests(
     for span in spans:
         in_span = select_started_in(windows, span)
         selected += (window for window in in_span if get_request_type(window) is judged)
-        silent_s += _measure_silence_s(in_span, span)
+        silent_s += sum(pause_s for pause_s in list_pauses_s(in_span, span) if pause_s > MAX_PAUSE_S)
         length_s += span[1] - span[0]
     sent = failed = slow = skipped = 0
     for window in selected:
@@ -70,13 +70,14 @@ def count_requests(
     return ServerRequests(server, sent, failed, slow, unknown, p50_s, p99_s)
 
 
-def _measure_silence_s(windows: Iterable[ProbeWindow], span: Span) -> float:
+def list_pauses_s(windows: Iterable[ProbeWindow], span: Span) -> list[float]:
+    """Return the time before each window, and after the last, that no window covers."""
     pauses_s, covered_until_s = [], span[0]
     for window in windows:
         pauses_s.append(window.from_s - covered_until_s)
         covered_until_s = max(covered_until_s, window.to_s)
     pauses_s.append(span[1] - covered_until_s)
-    return sum(pause_s for pause_s in pauses_s if pause_s > MAX_PAUSE_S)
+    return pauses_s
 
 
 def _find_percentile_s(counts: Mapping[int, int], sent: int, share: float) -> float | None:

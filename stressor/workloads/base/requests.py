@@ -11,7 +11,14 @@ from stressor.common.verdict import merge_verdicts
 from stressor.model import API_ENDPOINT_SOURCE, MAX_PROBED_SERVERS, ProbeVerb, ProbeWindow, Verdict
 from stressor.objective.misses import OUTAGE_S, find_miss_periods, select_outages
 from stressor.objective.render import format_length, format_time, list_servers
-from stressor.objective.windows import Span, count_requests, evaluate_server, select_started_in, split_hold
+from stressor.objective.windows import (
+    Span,
+    count_requests,
+    evaluate_server,
+    list_pauses_s,
+    select_started_in,
+    split_hold,
+)
 from stressor.workloads.base.analysis import READYZ_LATENCY_SIGNAL, PhaseEvidence, StepEvidence, sort_findings
 
 UNPROBED_SCOPE = "not judged on each API server"
@@ -186,9 +193,35 @@ def _fail_phase(result: PhaseResult, outages: Sequence[MissPeriod]) -> PhaseResu
     )
 
 
+def _describe_unmeasured_load(phase: PhaseEvidence, summary: RequestSummary | None) -> str:
+    """Describe a time under load in which an outage could have gone unseen (I11), or return ""."""
+    if not phase.is_probe_planned or not phase.has_objective_rules:
+        return ""
+    servers = [requests.server for requests in summary.servers] if summary else ["any API server"]
+    for step in phase.steps:
+        if step.held is None:
+            continue
+        span = (step.held.from_s, step.held.to_s)
+        measured = [window for window in select_started_in(phase.probe, span) if _has_result(window)]
+        for server in servers:
+            longest_s = max(list_pauses_s((window for window in measured if window.server == server), span))
+            if longest_s >= OUTAGE_S:
+                return (
+                    f"step {step.index}: the probe has no result from {server} for {format_length(longest_s)} "
+                    f"(limit {OUTAGE_S:g} s), which could hide an outage; see the run's `probe` lines for the cause"
+                )
+    return ""
+
+
+def _has_result(window: ProbeWindow) -> bool:
+    return bool(window.counts or window.timeouts or window.errors)
+
+
 def add_requests(phase: PhaseEvidence, result: PhaseResult, summary: RequestSummary | None) -> PhaseResult:
     """Add the summary to the result. An outage fails the phase, unless it is a ramp that carried a lower level."""
     result = replace(result, requests=summary)
+    if result.verdict is Verdict.PASS and (reason := _describe_unmeasured_load(phase, summary)):
+        result = replace(result, verdict=Verdict.UNKNOWN, reasons=(reason, *result.reasons))
     if summary is None or not phase.has_objective_rules:
         return result
     if unprobed := list_unprobed_servers(phase, summary):

@@ -110,3 +110,16 @@ def test_i12_verdict_names_the_servers_that_were_not_probed(servers, is_noted):
 def test_i12_part_without_a_probe_tells_the_joined_soak_so():
     result = evaluate_phase(replace(build_soak(), is_resumable=True))
     assert "objective-not-judged" in [finding.code for finding in result.findings]
+
+
+@pytest.mark.parametrize(
+    ("get_result", "verdict"),
+    [
+        (plant(SILENT, 100, 8), Verdict.PASS),
+        (plant(SILENT, 100, 10), Verdict.UNKNOWN),
+        (plant(SKIPPED, 100, 10), Verdict.UNKNOWN),
+        (lambda *_: SILENT, Verdict.UNKNOWN),
+    ],
+)
+def test_i11_no_phase_passes_while_an_outage_could_go_unseen(get_result, verdict):
+    assert evaluate(get_result, kind="other", is_probe_planned=True).verdict is verdict
