@@ -128,11 +128,11 @@ def add_profiles(workspace: Path) -> None:
         )
 
 
-def add_interrupted_suite(workspace: Path) -> None:
-    remaining_step = replace(journals.STEP, index=1, phase="memory", kind="memory", params={})
-    plan = replace(journals.PLAN, suite="staging-full", steps=(journals.STEP, remaining_step))
+def add_interrupted_suite(workspace: Path, suite: str, kind: str) -> None:
+    remaining_step = replace(journals.STEP, index=1, phase=kind, kind=kind, params={})
+    plan = replace(journals.PLAN, suite=suite, steps=(journals.STEP, remaining_step))
     raw = journals.encode_journal([(0.0, "note.Plan", plan), *journals.build_aborted_run()[1:]])
-    raw = raw.replace(b'"demo"', b'"staging-full"').replace(b"7f3a", b"r4f09c2")
+    raw = raw.replace(b'"demo"', f'"{suite}"'.encode()).replace(b"7f3a", b"r4f09c2")
     get_journal_path(workspace / "state", "r4f09c2").write_bytes(raw)
 
 
@@ -145,8 +145,10 @@ def prepare_workspace(line: str, workspace: Path) -> None:
         add_workers(workspace)
     if line.startswith("profile since"):
         add_profiles(workspace)
-    if "--resume" in line:
-        add_interrupted_suite(workspace)
+    if line.startswith("run soak --resume"):
+        add_interrupted_suite(workspace, "soak", "soak")
+    elif "--resume" in line:
+        add_interrupted_suite(workspace, "staging-full", "memory")
     if line.startswith(("history show", "history list", "changepoints")):
         run_command_line("history import", workspace)
     if line == "run night.plan":

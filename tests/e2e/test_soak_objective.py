@@ -122,7 +122,7 @@ def cut_off_operator():
 
 def test_i3_soak_that_lost_its_network_continues_as_a_new_run(stock, tmp_path):
     with run_soak(stock, tmp_path, 90) as first:
-        time.sleep(30)
+        time.sleep(20)
         with cut_off_operator():
             assert first.wait_for_exit(120.0) == 98, first.read_output()
         assert f"--resume {first.name}" in first.read_output()

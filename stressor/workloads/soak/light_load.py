@@ -67,7 +67,7 @@ def evaluate_load_size(phase: PhaseEvidence) -> LoadNote:
         advice = "compare it with Allocatable in kubectl describe nodes"
         return LoadNote("node sizes unknown", (Finding(Verdict.PASS, text, advice, code="soak-load-unknown"),))
     heaviest = max(measured, key=lambda shares: shares.highest)
-    return LoadNote("light load", (_report_light_load(phase.phase, heaviest),))
+    return LoadNote("light load", (_report_light_load(heaviest),))
 
 
 def _measure_shares(step: StepEvidence) -> _LoadShares | None:
@@ -85,15 +85,13 @@ def _measure_shares(step: StepEvidence) -> _LoadShares | None:
     return _LoadShares(count * busy_cores / cpu_cores, count * held_bytes / memory_bytes, count, int(node_count))
 
 
-def _report_light_load(phase: str, shares: _LoadShares) -> Finding:
+def _report_light_load(shares: _LoadShares) -> Finding:
     cpu, memory = format_number(100 * shares.cpu, 2), format_number(100 * shares.memory, 2)
     text = (
         f"light load: {cpu}% of the nodes' CPU and {memory}% of their memory (both below {LIGHT_SHARE:.0%}), "
         f"on {shares.loaded_count} of {shares.node_count} nodes"
     )
-    advice = (
-        f"run it again with `--levels-from RUN`, or with `--set {phase}.params.cpu=50% --set {phase}.params.bytes=50%`"
-    )
+    advice = "take the levels from an earlier run with `--levels-from RUN`, or raise them"
     if shares.loaded_count / shares.node_count / 2 < LIGHT_SHARE:
         # Even half of each loaded node would be light.
         advice = f"add workers to the inventory and the placement, then {advice}"
