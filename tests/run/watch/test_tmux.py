@@ -79,7 +79,8 @@ def test_screen_survives_resizes_and_restores_the_terminal(tmp_path: Path, comma
     path = write_journal(tmp_path, journals.build_loading_run(), 11.5)
     argv = (*STRESSOR, "watch") if command == "watch" else (sys.executable, "-c", FAKE_RUN)
     keys = watch_service.KEY_HINTS if command == "watch" else tui.KEY_HINTS
-    with open_pane(tmp_path, *argv, str(path)) as tmux:
+    # In a UTF-8 locale, the screen would draw block characters.
+    with open_pane(tmp_path, "env", "LC_ALL=C", *argv, str(path)) as tmux:
         for columns, lines in SIZES:
             tmux("resize-window", "-x", str(columns), "-y", str(lines))
             tmux("send-keys", "typed by mistake", "Enter", "Enter")
