@@ -27,7 +27,7 @@ class OutageLog:
             return self
         from_s = added[0].from_s - _HISTORY_S
         windows = tuple(window for window in (*self.windows, *added) if window.from_s >= from_s)
-        if not any(_has_miss(window, objective) for window in windows):
+        if not any(count_misses(window, objective).missed for window in windows):
             return OutageLog((), self.outage)
         return OutageLog(windows, self.outage or _describe_outage(windows, objective))
 
@@ -38,11 +38,6 @@ class OutageLog:
             if measured and not measured[-1].has_success:
                 return True
         return False
-
-
-def _has_miss(window: ProbeWindow, objective: Objective) -> bool:
-    count = count_misses(window, objective)
-    return count.failed + count.slow > 0
 
 
 def _describe_outage(windows: Sequence[ProbeWindow], objective: Objective) -> str:

@@ -24,6 +24,10 @@ class MissCount(NamedTuple):
     failed: int
     slow: int
 
+    @property
+    def missed(self) -> int:
+        return self.failed + self.slow
+
 
 @dataclass(slots=True)
 class RequestBatch:

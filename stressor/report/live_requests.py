@@ -59,7 +59,7 @@ class LiveRequests:
             totals.failed += count.failed
             totals.slow += count.slow
             totals.unknown += window.skipped
-            self.missed += count.failed + count.slow
+            self.missed += count.missed
             # Phases may have different limits. Only the lowest is one that every slow request has missed.
             lowest = self._lowest_missed_objective
             if count.slow and (lowest is None or objective.within_s < lowest.within_s):

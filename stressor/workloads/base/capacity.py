@@ -201,7 +201,7 @@ def find_curve_gaps(phase: PhaseEvidence, bounds: CapacityRange) -> tuple[CurveG
     for server in bounds.servers:
         for load, spans in _list_curve_levels(phase, bounds):
             counts = [count_misses(window, phase.objective) for window in server.get_windows(*spans)]
-            missed = sum(count.failed + count.slow for count in counts)
+            missed = sum(count.missed for count in counts)
             has_point = any(build_curve_point(server.name, load, server, spans))
             # A suite may have no baseline, so a curve without an idle point has no gap there.
             if missed or (load > 0 and not has_point):

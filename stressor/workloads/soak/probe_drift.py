@@ -128,7 +128,7 @@ def build_drift_curve(
         for span in pairwise(edges_s):
             at_s = round(span[0] + span_s / 2 - drifts[0].held.from_s, 1)
             misses = [count_misses(window, objective) for window in select_started_in(server.windows, span)]
-            missed = sum(entry.failed + entry.slow for entry in misses)
+            missed = sum(entry.missed for entry in misses)
             estimate = estimate_median(server.get_covering_windows(TimeWindow(*span)))
             if estimate is None or math.isinf(estimate.value_s):
                 gaps.append(CurveGap(server.name, at_s, missed))
