@@ -201,10 +201,12 @@ class _EvidenceBuilder:
         assert self.current_step is not None
         if self.stopped_s is None:
             self._stop_step(until_s)
+        assert self.stopped_s is not None
         step = self.steps[self.current_step]
-        if step.held is not None and until_s < step.held.to_s:
-            held = TimeWindow(step.held.from_s, until_s) if until_s > step.held.from_s else None
-            self.steps[self.current_step] = replace(step, held=held)
+        held = step.held
+        if held is not None and until_s < held.to_s:
+            held = TimeWindow(held.from_s, until_s) if until_s > held.from_s else None
+        self.steps[self.current_step] = replace(step, held=held, measured_until_s=min(until_s, self.stopped_s))
         if self.clean_s is not None:
             self.cleaning_s = min(self.cleaning_s, max(self.clean_s, until_s))
 

@@ -8,17 +8,21 @@ from stressor.common.soak_results import EventKind, TimelineEvent
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.journal.reader import read_journal
-from stressor.model import StopReason
+from stressor.model import StopReason, Verdict
 from stressor.report.phases import collect_evidence
 from stressor.report.soak_parts import list_soak_parts
 from stressor.state.lookup import find_journal
 from stressor.workloads.soak.events import MAX_TIMELINE_EVENTS
 from stressor.workloads.soak.join import join_parts
 from tests.support.journals import build_event_item
-from tests.support.soak_parts import CUT, ImitatedSoak
+from tests.support.soak_parts import CUT, START_S, ImitatedSoak
 
 CONTROL_PLANE, WORKER = "n1", "n2"
 STOP_S = 70
+OPERATOR = fx.StopLoad(StopReason.OPERATOR, "Ctrl-C")
+LATE_NOTICED_CUT = fx.StopLoad(
+    StopReason.GUARD_LOST, "no answer", silent_hosts=(CONTROL_PLANE, WORKER), last_contact_s=START_S + 12
+)
 
 
 @pytest.fixture
@@ -90,3 +94,18 @@ def test_advice_after_a_bare_resume_has_the_inherited_options(soak):
     soak.run(soak_for="3m", overrides=("soak.params.workers=2",), phases="soak", end=CUT, after_s=60)
     commands = [finding.command for finding in soak.run("r1").phases[0].findings]
     assert "stressor run soak --phases soak --set soak.params.workers=2 --for 1h" in commands
+
+
+@pytest.mark.parametrize(
+    ("end", "failing", "verdict"),
+    [
+        pytest.param(OPERATOR, range(5, 17), Verdict.FAIL, id="outage"),
+        pytest.param(OPERATOR, range(5, 10), Verdict.PASS, id="too short for an outage"),
+        pytest.param(CUT, range(5, 17), Verdict.FAIL, id="outage before a cut"),
+        pytest.param(LATE_NOTICED_CUT, range(12, 30), Verdict.PASS, id="timeouts after the last contact"),
+    ],
+)
+def test_i12_outage_in_the_warm_up_of_a_stopped_part_stays_in_the_verdict(soak, end, failing, verdict):
+    soak.run(soak_for="1m", overrides=("soak.warm_up=40s",), end=end, after_s=30, failing=failing)
+    (phase,) = soak.run("r1").phases
+    assert phase.verdict is verdict, phase.reasons

@@ -65,7 +65,7 @@ class ImitatedSoak:
         return source, build_soak_inputs(source, f"r{self.count + 1}", options.phases, kube, soak, resumed), resumed
 
     def run(self, resume=None, *, end=None, after_s=0, latency_s=0.02, failing=(), extra=(), **given):
-        """Write the journal of run r1, r2, ... and return its report. `failing` are seconds of the hold."""
+        """Write the journal of run r1, r2, ... and return its report. `failing` are seconds of the load."""
         source, inputs, resumed = self.plan(resume, **given)
         self.count += 1
         plan = replace(source.plan, run=f"r{self.count}")
@@ -77,7 +77,7 @@ class ImitatedSoak:
         if end == REFUSED:
             items.append(build_effect_item(1, fx.Finish(4, "nothing was started")))
         else:
-            end_s = START_S + (after_s if end else int(plan.steps[0].hold_s))
+            end_s = START_S + (after_s if end else int(plan.steps[0].warm_up_s + plan.steps[0].hold_s))
             items += [*_hold_load(plan, end_s, latency_s, failing), *extra, *_end_run(plan, end, end_s)]
         header = replace(HEADER, run=plan.run, cluster=plan.cluster, suite=plan.suite, argv=("stressor", "run", "soak"))
         header = replace(header, anchor_unix_s=HEADER.anchor_unix_s + 3600 * self.count)

@@ -76,7 +76,7 @@ class StepEvidence:
     `held` is the measured window, from the end of the warm-up until the first node's load ended. `seen` is the peak
     number of marked processes that each node's guard saw. `stopped`: the run was stopped during the step. If etcd
     leadership was transferred for the step, `leader` is the new leader's host and `idle` the window from the transfer
-    until the load.
+    until the load. For a soak that ended early, `measured_until_s` is the stop, or the last contact before it.
     """
 
     index: int
@@ -92,6 +92,7 @@ class StepEvidence:
     idle: TimeWindow | None = None
     parts: tuple[StepPart, ...] = ()
     results_before_stop: tuple[LoadResult, ...] = ()
+    measured_until_s: float | None = None
 
     def get_facts(self, topic: str) -> list[Mapping[str, object]]:
         """Return the data of the facts on a topic, in time order."""

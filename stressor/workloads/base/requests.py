@@ -112,8 +112,13 @@ def _find_step_outages(phase: PhaseEvidence, step: StepEvidence) -> list[MissPer
     """Return the outages that reach into the step's load or cool-down."""
     end_s = _get_step_end_s(phase, step)
     if step.stopped:
-        # What follows the measured hold may be the operator's own lost connection. A stopped step never passes.
-        end_s = step.ordered_s if step.held is None else step.held.to_s
+        # What follows the measured time may be the operator's own lost connection.
+        end_s = step.ordered_s
+        if step.held is not None:
+            end_s = step.held.to_s
+        elif step.measured_until_s is not None:
+            # A stopped soak can pass once it is resumed, so an outage in its warm-up must count (I12).
+            end_s = max(end_s, step.measured_until_s)
     return _find_outages(phase, (step.ordered_s - (OUTAGE_S - 1), end_s))
 
 
