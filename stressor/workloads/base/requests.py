@@ -9,7 +9,7 @@ from stressor.common.results import Finding, PhaseResult
 from stressor.common.text import format_name_list
 from stressor.common.verdict import merge_verdicts
 from stressor.model import API_ENDPOINT_SOURCE, MAX_PROBED_SERVERS, ProbeVerb, ProbeWindow, Verdict
-from stressor.objective.misses import OUTAGE_S, find_miss_periods, select_outages
+from stressor.objective.misses import OUTAGE_S, find_miss_periods, get_request_type, select_outages
 from stressor.objective.render import format_length, format_time, list_servers
 from stressor.objective.windows import (
     Span,
@@ -203,17 +203,23 @@ def _describe_unmeasured_load(phase: PhaseEvidence, summary: RequestSummary | No
     if not phase.is_probe_planned or not phase.has_objective_rules:
         return ""
     servers = [requests.server for requests in summary.servers] if summary else ["any API server"]
+    judged = summary.judged if summary else RequestType.READS
     for step in phase.steps:
         if step.held is None:
             continue
         span = (step.held.from_s, step.held.to_s)
-        measured = [window for window in select_started_in(phase.probe, span) if _has_result(window)]
+        measured = []
+        for window in select_started_in(phase.probe, span):
+            # Reads may be answered while every write is skipped, and then say nothing about writes.
+            if _has_result(window) and get_request_type(window) is judged:
+                measured.append(window)
         for server in servers:
             longest_s = max(list_pauses_s((window for window in measured if window.server == server), span))
             if longest_s >= OUTAGE_S:
                 return (
-                    f"step {step.index}: the probe has no result from {server} for {format_length(longest_s)} "
-                    f"(limit {OUTAGE_S:g} s), which could hide an outage; see the run's `probe` lines for the cause"
+                    f"step {step.index}: the probe measured no {judged if summary else 'requests'} to {server} for "
+                    f"{format_length(longest_s)} (limit {OUTAGE_S:g} s), which could hide an outage; see the run's "
+                    "`probe` lines for the cause"
                 )
     return ""
 

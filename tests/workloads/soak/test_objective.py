@@ -123,3 +123,11 @@ def test_i12_part_without_a_probe_tells_the_joined_soak_so():
 )
 def test_i11_no_phase_passes_while_an_outage_could_go_unseen(get_result, verdict):
     assert evaluate(get_result, kind="other", is_probe_planned=True).verdict is verdict
+
+
+@pytest.mark.parametrize(("length_s", "verdict"), [(8, Verdict.PASS), (10, Verdict.UNKNOWN)])
+def test_i11_answered_reads_do_not_stand_in_for_skipped_writes(length_s, verdict):
+    writes = record_requests(plant(SKIPPED, 100, length_s), END_S)
+    reads = record_requests(lambda *_: None, END_S, verbs=(ProbeVerb.GET,))
+    probe = sorted((*writes, *reads), key=lambda window: window.from_s)
+    assert evaluate_phase(replace(build_soak(), kind="other", probe=probe, is_probe_planned=True)).verdict is verdict
