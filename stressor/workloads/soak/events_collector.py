@@ -16,13 +16,13 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.kube.model import Kube, NodeFacts
-from stressor.model import Host, Role, Step, StopReason
+from stressor.model import Host, Step, StopReason
 from stressor.ssh.base import Remote
 from stressor.workloads.base.collector_threads import start_collector
 from stressor.workloads.base.driver import FactRecorder
 from stressor.workloads.soak import events_model as model
 from stressor.workloads.soak.events_api import ApiPoller
-from stressor.workloads.soak.events_hosts import HostPoller
+from stressor.workloads.soak.events_hosts import HostPoller, is_control_plane_or_etcd
 from stressor.workloads.soak.light_load import sum_node_sizes
 
 MAX_EVENTS_PER_CAUSE = 50
@@ -141,6 +141,6 @@ class SoakEventCollector:
         for part in step.parts:
             names.update(part.nodes)
         for host in self.hosts.values():
-            if host.roles & {Role.CONTROL_PLANE, Role.ETCD} or host.etcd_metrics_url is not None:
+            if is_control_plane_or_etcd(host):
                 names.add(host.name)
         return frozenset(names)

@@ -9,7 +9,7 @@ from functools import partial
 
 from stressor.common.clock import Clock
 from stressor.common.framing import build_script_argv, parse_facts, parse_unsigned_int
-from stressor.model import Host
+from stressor.model import Host, Role
 from stressor.ssh.base import Completed, Remote
 from stressor.ssh.dialer import try_start_thread
 from stressor.workloads.base.driver import API_PROCESS_SCRIPT, PROCESS_QUERY_TIMEOUT_S
@@ -129,7 +129,7 @@ class HostPoller:
         kill_count = parse_unsigned_int(facts.get_last("kills") or "")
         if uptime_s is None or kill_count is None:
             return "the kernel reports no uptime or no oom_kill counter"
-        now_s, kills = self.clock.now_s(), tuple(_parse_kills(facts.get_all("log")))
+        now_s, kills = self.clock.now_s(), tuple(_parse_kills(host, facts.get_all("log")))
         return _HostReading(now_s, now_s - uptime_s, kill_count, kills, tuple(facts.get_all("apiserver")))
 
     def _explain_lost_kills(self, previous: _HostReading | None, reading: _HostReading) -> str:
@@ -184,7 +184,11 @@ class HostPoller:
             yield start_s, Cause.API_SERVER_RESTART, text
 
 
-def _parse_kills(lines: Iterable[str]) -> Iterator[_OomKill]:
+def is_control_plane_or_etcd(host: Host) -> bool:
+    return bool(host.roles & {Role.CONTROL_PLANE, Role.ETCD}) or host.etcd_metrics_url is not None
+
+
+def _parse_kills(host: Host, lines: Iterable[str]) -> Iterator[_OomKill]:
     """A summary line names the limit. Several victims may follow it, because cgroup v2 kills a whole container."""
     limit_cause = Cause.UNIDENTIFIED_OOM_KILL
     for line in lines:
@@ -194,7 +198,9 @@ def _parse_kills(lines: Iterable[str]) -> Iterator[_OomKill]:
             pid, program = victim.groups()
             # The kernel rate-limits summary lines, so the last one may belong to another kill.
             cause = Cause.NODE_OOM_KILL if "Out of memory" in line else limit_cause
-            if cause is not Cause.NODE_OOM_KILL and program in _CONTROL_PLANE_PROGRAMS:
+            # On a worker, these names are those of applications, such as Calico's kube-controllers.
+            is_control_plane = program in _CONTROL_PLANE_PROGRAMS and is_control_plane_or_etcd(host)
+            if cause is not Cause.NODE_OOM_KILL and is_control_plane:
                 cause = Cause.CONTROL_PLANE_OOM_KILL
             log_time = _LOG_TIME.match(line)
             yield _OomKill(float(log_time[1]) if log_time else None, cause, f"{program}[{pid}]")

@@ -216,6 +216,8 @@ def test_not_ready_node_is_reported_once_and_not_as_memory_exhaustion(soak, node
         ("n1", ALL_PODS_LIMIT, ["java"], Verdict.FAIL),
         ("n1", POD_LIMIT, ["java", "sh", "tini"], Verdict.PASS),
         ("etcd", "/system.slice/etcd.service", ["etcd"], Verdict.FAIL),
+        ("cp", POD_LIMIT, ["kube-controller"], Verdict.FAIL),
+        pytest.param("n1", POD_LIMIT, ["etcd", "kube-controller"], Verdict.PASS, id="applications on a worker"),
     ],
 )
 def test_oom_kills_have_times_and_victims(soak, host, cgroup, programs, verdict):
