@@ -12,12 +12,22 @@ from stressor.common.concurrency import Deadline
 from stressor.common.framing import format_host_port
 from stressor.errors import RemoteError
 from stressor.net.http import TlsStream
-from stressor.ssh.base import Remote, SocketStream, Stream, TimedOut, Unreachable
+from stressor.ssh.base import Remote, SocketStream, Stream, TimedOut, Unreachable, UnreachableReason
 
 Dialer = Callable[[str, int, float], Stream]
 """Takes a host, a port and a timeout. Raises OSError or RemoteError. Closing the stream wakes a blocked reader."""
 
 _MAX_PROXY_REPLY_BYTES = 16 * 1024
+_DENIAL_REASONS = (
+    UnreachableReason.AUTH,
+    UnreachableReason.KEY_CHANGED,
+    UnreachableReason.KEY_UNKNOWN,
+    UnreachableReason.FORBIDDEN,
+)
+
+
+class TunnelDeniedError(RemoteError):
+    """The SSH login or the forwarding was not allowed. Any other failure of a tunnel may be the API server's."""
 
 
 class TcpStream(SocketStream):
@@ -73,7 +83,10 @@ def dial_through_ssh(remote: Remote, address: str, _host: str, port: int, timeou
     if isinstance(stream, TimedOut):
         raise TimeoutError("the SSH tunnel timed out")
     if isinstance(stream, Unreachable):
-        raise RemoteError(f"SSH tunnel: {stream.reason}: {stream.detail}")
+        message = f"SSH tunnel: {stream.reason}: {stream.detail}"
+        if stream.reason in _DENIAL_REASONS:
+            raise TunnelDeniedError(message)
+        raise RemoteError(message)
     return stream
 
 

@@ -14,14 +14,15 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import groupby
 
+from stressor.errors import RemoteError
 from stressor.kube.connection import ApiServerCredentials, ApiTarget
-from stressor.kube.dialers import Dialer, dial_directly, dial_through_proxy, dial_through_ssh
+from stressor.kube.dialers import Dialer, TunnelDeniedError, dial_directly, dial_through_proxy, dial_through_ssh
 from stressor.kube.model import Credential
 from stressor.model import ProbeWindow
 from stressor.probe import messages, spec
 from stressor.probe.engine import ProbeEngine, ProbeServer, ProbeSettings
 from stressor.probe.messages import Grant, ProbeConfig, ProbeRoute
-from stressor.ssh.base import Remote
+from stressor.ssh.base import Remote, Stream
 from stressor.ssh.connect import connect_with_fallback
 
 LOGIN_S = 14.0
@@ -42,6 +43,30 @@ class _ForwardedCredential:
         if rejected == self.current:
             messages.send_message(self._channel, messages.CredentialRejected())
         return None
+
+
+class _TunnelDialer:
+    """After a denied login, every failure counts as denied until a tunnel opens.
+
+    Requests then queue behind the next login and time out, which would look like a hanging API server.
+    """
+
+    def __init__(self, remote: Remote, address: str) -> None:
+        self._remote, self._address = remote, address
+        self._denial = ""
+
+    def dial(self, host: str, port: int, timeout_s: float) -> Stream:
+        try:
+            stream = dial_through_ssh(self._remote, self._address, host, port, timeout_s)
+        except TunnelDeniedError as error:
+            self._denial = str(error)
+            raise
+        except (OSError, RemoteError) as error:
+            if denial := self._denial:
+                raise TunnelDeniedError(denial) from error
+            raise
+        self._denial = ""
+        return stream
 
 
 def serve_run(config: ProbeConfig, channel: socket.socket) -> None:
@@ -74,7 +99,7 @@ def serve_run(config: ProbeConfig, channel: socket.socket) -> None:
 
 def _select_dialer(route: ProbeRoute, remote: Remote | None) -> Dialer:
     if remote is not None:
-        return partial(dial_through_ssh, remote, route.tunnel_address)
+        return _TunnelDialer(remote, route.tunnel_address).dial
     return dial_directly if route.proxy_url is None else partial(dial_through_proxy, route.proxy_url)
 
 

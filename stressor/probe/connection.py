@@ -75,7 +75,7 @@ class ProbeConnection:
             # Any other 401 is a miss: a server that cannot reach etcd or its token webhook also answers with it.
             if has_expired(self._credential):
                 error = "HTTP 401: the kubeconfig's credential has expired; log in again"
-                return RequestResult(reader.received_s, error=error, has_expired_credential=True)
+                return RequestResult(reader.received_s, error=error, lacks_access=True)
         if 200 <= response.status < 300:
             return RequestResult(reader.received_s, sent_s)
         return RequestResult(reader.received_s, error=describe_http_error(response.status, response.body))

@@ -17,6 +17,7 @@ from itertools import cycle, islice
 from typing import NamedTuple
 
 from stressor.kube.connection import ApiTarget
+from stressor.kube.dialers import TunnelDeniedError
 from stressor.model import DEFAULT_OBJECTIVE, ProbeVerb, ProbeWindow
 from stressor.probe import spec
 from stressor.probe.connection import REQUEST_ERRORS, ProbeConnection
@@ -228,6 +229,8 @@ class _ServerClient:
     def _run_request(self, request: TimedRequest, name: str, connection: ProbeConnection) -> None:
         try:
             self._send_request(request, name, connection)
+        except TunnelDeniedError as error:
+            request.result = RequestResult(read_boot_time_s(), error=shorten_error(str(error)), lacks_access=True)
         except REQUEST_ERRORS as error:
             ended_s = read_boot_time_s()
             # TLS, tunnels and proxies each report a passed deadline with another type of error.

@@ -21,12 +21,15 @@ _MAX_STALLS = 256
 
 
 class RequestResult(NamedTuple):
-    """`sent_s` is set for a success, and `error` for a failure. With neither, the probe stopped waiting."""
+    """`sent_s` is set for a success, and `error` for a failure. With neither, the probe stopped waiting.
+
+    `lacks_access`: the error is the operator's own, an expired credential or a denied SSH tunnel.
+    """
 
     ended_s: float
     sent_s: float | None = None
     error: str = ""
-    has_expired_credential: bool = False
+    lacks_access: bool = False
 
 
 @dataclass(slots=True)
@@ -94,8 +97,8 @@ class WindowRecorder:
         for request in requests:
             result = request.result or RequestResult(now_s)
             latency_s = self._measure_latency_s(request, result)
-            if result.has_expired_credential:
-                # The server was right to reject it, so the request says nothing about the cluster.
+            if result.lacks_access:
+                # The request says nothing about the cluster, so it is unknown: neither a miss nor a success (I11).
                 skipped += 1
                 first_error = first_error or result.error
             elif result.error:

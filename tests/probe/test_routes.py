@@ -3,18 +3,22 @@
 import os
 import signal
 from contextlib import closing, suppress
+from itertools import chain, repeat
 from types import SimpleNamespace
 
 import pytest
 
 from stressor.cluster.api_servers import ApiServers
-from stressor.kube.connection import load_credentials
+from stressor.errors import RemoteError
+from stressor.kube.connection import ApiTarget, load_credentials
 from stressor.kube.model import Credential
 from stressor.model import API_ENDPOINT_SOURCE, Host, Inventory, Role, Route, Transport
-from stressor.probe.engine import read_boot_time_s
+from stressor.probe import child
+from stressor.probe.engine import ProbeServer, ProbeSettings, measure_latency, read_boot_time_s
 from stressor.probe.messages import ProbeConfig, ProbeRoute, decode_config, encode_config
 from stressor.probe.process import ProbeProcess
 from stressor.probe.routes import select_probe_routes
+from stressor.ssh.base import Unreachable, UnreachableReason
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.probe.api_server import RecordingServer, wait_until
 from tests.support.sshd import running_sshd
@@ -62,6 +66,48 @@ def test_configuration_reaches_the_process_unchanged():
     headers = (("Impersonate-Group", "a"), ("Impersonate-Group", "b"))
     config = ProbeConfig(routes, "ns", 2.5, Credential("Bearer t", b"key\n"), b"ca\n", "name", True, headers)
     assert decode_config(encode_config(config)) == config
+
+
+class BrokenRemote:
+    """Fails to open a tunnel for the first reason, and for the second ever after."""
+
+    def __init__(self, first: UnreachableReason, later: UnreachableReason) -> None:
+        self.reasons = chain([first], repeat(later))
+
+    def forward(self, port, deadline_s, address):
+        return Unreachable("cp", next(self.reasons), "no tunnel")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("first", "later", "outcome"),
+    [
+        pytest.param(UnreachableReason.AUTH, UnreachableReason.SILENT, "skipped", id="key rejected"),
+        pytest.param(UnreachableReason.REFUSED, UnreachableReason.REFUSED, "errors", id="API server down"),
+    ],
+)
+def test_request_is_unknown_if_sshd_denies_its_tunnel(first, later, outcome):
+    route = ProbeRoute("cp", ENDPOINT, None, HOSTS[0], "127.0.0.1")
+    dial = child._select_dialer(route, BrokenRemote(first, later))
+    target = ApiTarget(ENDPOINT, load_credentials(login(GOOD, server=ENDPOINT)), dial)
+    windows = measure_latency([ProbeServer("cp", target, "ns", ["object"])], ProbeSettings(10.0), 0.6)
+    assert any(window.errors for window in windows) is (outcome == "errors")
+    assert not any(window.counts or window.timeouts for window in windows)
+    assert any(getattr(window, outcome) and "no tunnel" in window.first_error for window in windows)
+
+
+def test_api_server_is_blamed_again_once_a_tunnel_has_opened():
+    stream = object()
+    denied, refused = (Unreachable("cp", reason, "") for reason in (UnreachableReason.AUTH, UnreachableReason.REFUSED))
+    outcomes = iter([denied, stream, refused])
+    remote = SimpleNamespace(forward=lambda *_, **__: next(outcomes))
+    dial = child._select_dialer(ProbeRoute("cp", ENDPOINT, None, HOSTS[0], "127.0.0.1"), remote)
+    with pytest.raises(RemoteError) as first:
+        dial("cp", 6443, 1.0)
+    assert dial("cp", 6443, 1.0) is stream
+    with pytest.raises(RemoteError) as last:
+        dial("cp", 6443, 1.0)
+    assert not isinstance(last.value, first.type)
 
 
 @pytest.mark.ssh
