@@ -4,11 +4,13 @@ from random import Random
 
 import pytest
 
-from stressor.common.request_results import RequestType, ServerRequests
+from stressor.common.request_results import RequestSummary, RequestType, ServerRequests
+from stressor.controller.outage_log import OutageLog
 from stressor.model import Objective, ProbeVerb, Verdict
 from stressor.objective.compaction import compact_windows
 from stressor.objective.misses import find_miss_periods, select_outages
 from stressor.objective.render import describe_misses
+from stressor.objective.summary import join_summaries
 from stressor.objective.windows import count_requests, evaluate_server, split_hold
 from tests.objective.requests import ERROR, SILENT, SKIPPED, TIMEOUT, plant, record_requests
 
@@ -85,3 +87,19 @@ def test_i12_short_description_keeps_the_worst_period_and_totals_the_others():
         "00:01:40 UTC for 15 s on n1, n2: 180 of 180 writes failed; first error: HTTP 500 at 100",
         "at 3 other times on n2: 18 requests missed the limit of 1 s",
     ]
+
+
+def test_i12_joined_summary_adds_the_counts_and_claims_writes_only_if_every_run_had_them():
+    first = RequestSummary(OBJECTIVE, RequestType.READS, (ServerRequests("n1", 100, 1, 2, 3, 0.02, None),), (), ())
+    second = RequestSummary(OBJECTIVE, RequestType.WRITES, (ServerRequests("n1", 200, 4, 5, 6, 0.01, 0.5),), (), ())
+    joined = join_summaries([first, second])
+    assert (joined.judged, joined.servers) == (RequestType.READS, (ServerRequests("n1", 300, 5, 7, 9, 0.02, None),))
+
+
+@pytest.mark.parametrize(("step_s", "has_outage"), [(16, True), (20, False)])
+def test_outage_counts_for_a_step_only_if_it_reaches_into_it(step_s, has_outage):
+    windows = record_requests(plant(TIMEOUT, 10, 10), 30)
+    log = OutageLog().add_windows([window for window in windows if window.from_s < step_s], OBJECTIVE)
+    log = log.begin_step(step_s + 0.5)
+    log = log.add_windows([window for window in windows if window.from_s >= step_s], OBJECTIVE)
+    assert bool(log.outage) is has_outage

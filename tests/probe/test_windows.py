@@ -68,6 +68,14 @@ def test_delay_of_the_probe_neither_creates_a_miss_nor_hides_a_proven_one(result
     assert [name for name in ("counts", "timeouts", "errors", "skipped") if getattr(window, name)] == [expected]
 
 
+@pytest.mark.parametrize(("ended_s", "expected"), [(5.4, "counts"), (6.1, "skipped")])
+def test_write_in_conflict_with_another_is_unknown_only_if_it_is_slow(ended_s, expected):
+    recorder = WindowRecorder(1.0)
+    recorder.record_request(TimedRequest("cp", WRITE, 5.0, 5.0, RequestResult(ended_s, 5.0), has_conflict=True))
+    (window,) = recorder.take_finished(7.0)
+    assert [name for name in ("counts", "timeouts", "errors", "skipped") if getattr(window, name)] == [expected]
+
+
 @pytest.mark.parametrize(
     ("body", "expected"),
     [

@@ -109,3 +109,8 @@ def test_i12_outage_in_the_warm_up_of_a_stopped_part_stays_in_the_verdict(soak, 
     soak.run(soak_for="1m", overrides=("soak.warm_up=40s",), end=end, after_s=30, failing=failing)
     (phase,) = soak.run("r1").phases
     assert phase.verdict is verdict, phase.reasons
+
+
+def test_i12_part_that_is_too_short_to_judge_keeps_its_misses(soak):
+    soak.run(soak_for="1m", end=OPERATOR, after_s=8, failing=range(2, 7))
+    assert soak.run("r1").exit_code == 7

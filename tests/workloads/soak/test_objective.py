@@ -131,3 +131,13 @@ def test_i11_answered_reads_do_not_stand_in_for_skipped_writes(length_s, verdict
     reads = record_requests(lambda *_: None, END_S, verbs=(ProbeVerb.GET,))
     probe = sorted((*writes, *reads), key=lambda window: window.from_s)
     assert evaluate_phase(replace(build_soak(), kind="other", probe=probe, is_probe_planned=True)).verdict is verdict
+
+
+@pytest.mark.parametrize("server", ["n1", "n2"])
+def test_window_fails_whichever_server_misses_the_objective(server):
+    assert list_failures(evaluate(plant(ERROR, 100, 2, [server]))) == ["objective-missed"]
+
+
+def test_outage_that_begins_just_before_the_load_fails_the_phase():
+    ordered_s = build_soak().steps[0].ordered_s
+    assert list_failures(evaluate(plant(ERROR, ordered_s - 6, 12), kind="other")) == ["api-outage"]
