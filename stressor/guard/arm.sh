@@ -148,7 +148,7 @@ await_arm() {
     detect_timeout
     now
     TALLY='' REPS='' TRIPPED='' QUEUE='' JOBS=0 WORKER_FLOOR=0 OVERDUE_JOB=0 REPORT_AT=''
-    NEXT_LATE=0 NEXT_CHECK=0 OBSERVED_JOB='' IS_SCAN_HELD=no
+    NEXT_LATE=0 NEXT_CHECK=0 OBSERVED_JOB='' IS_SCAN_HELD=no ENDED_STEP=''
     FROZEN='' FROZEN_V2='' GONE=no READER_GONE=0 TIMER=missing EVENT='' ARMED=0 KILLED_AT=0
     while IFS= read -r aw_line <&3; do
         # shellcheck disable=SC2086

@@ -73,6 +73,30 @@ execute_kill() {
     schedule_late_scan
 }
 
+# end_step SEQ STEP: kill the load without a tombstone, so that the run may start another step.
+# Unlike a kill, this is never retried here: a retry could hit the next step. The client repeats it instead.
+end_step() {
+    case $2 in '' | *[!0-9]*)
+        say "$1 err end usage"
+        return 0
+        ;;
+    esac
+    if [ -n "$TRIPPED" ]; then
+        say "$1 err end tripped $TRIPPED"
+        return 0
+    fi
+    say "$1 ok end"
+    [ "$2" = "$ENDED_STEP" ] || put "$DIR/ended" ''
+    ENDED_STEP=$2
+    set_clear KILLED
+    # A running scan may have recorded more.
+    [ -z "$QUEUE" ] || read_known_cgroups
+    QUICK=yes TALLY=$DIR/ended
+    kill_known
+    QUICK=no TALLY=''
+    request_scan end "$1"
+}
+
 # release_scan: start the scan of a held kill. Without the client's request, check_watchers does so within 1.5 s.
 release_scan() {
     [ "$IS_SCAN_HELD" = no ] || continue_kill
@@ -197,6 +221,7 @@ handle_command() {
         REPORT_AT=''
         execute_kill "$1" "$TOKEN" "${4:-}"
         ;;
+    end) end_step "$1" "${3:-}" ;;
     quit) quit "$1" ;;
     arm) say "$1 err arm armed" ;;
     *)

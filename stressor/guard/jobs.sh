@@ -11,12 +11,12 @@ start_worker() {
 queue_job() {
     JOBS=$((JOBS + 1))
     QUEUE="$QUEUE $JOBS:$1:$2:${3:-$NOW}:${4:-$NOW}"
-    [ "$1" != kill ] || put "$DIR/kill.job" "$JOBS"
+    case $1 in kill | end) put "$DIR/kill.job" "$JOBS" ;; esac
     echo "job $JOBS $1 ${3:-$NOW}" >&7
 }
 
-# request_scan WHAT SEQ: queue a watch or a proof. Clients repeat these every second, so on a host where they take
-# longer, the queue would grow without end. There, a repeated request is answered as unknown.
+# request_scan WHAT SEQ: queue a watch, a proof or a step's end. Clients repeat these every second, so on a host where
+# they take longer, the queue would grow without end. There, a repeated request is answered as unknown.
 request_scan() {
     # shellcheck disable=SC2086
     set -- "$1" "$2" $QUEUE
@@ -98,7 +98,7 @@ restart_next_timeout() {
 report_unknown() {
     case $Q_WHAT in
     watch) say "! watch $Q_SEQ processes=- cgroups=- comms=-" ;;
-    prove | kill)
+    prove | kill | end)
         say "! proof $Q_SEQ state=UNVERIFIED stopped=0 scans=0 took_ms=$(((NOW - Q_ORDERED) * 10)) detail=$1"
         ;;
     esac

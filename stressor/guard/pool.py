@@ -136,7 +136,7 @@ ARM_DEADLINE_S = 20.0
 """Covers the handshake, sudo and the guard's first reply. A slower host is refused."""
 PENDING_LIMIT = 256
 """Unanswered commands remembered per host. A frozen host gets at most four a second."""
-COMMANDS_WITH_PROOF = frozenset({"kill", "prove"})
+COMMANDS_WITH_PROOF = frozenset({"kill", "end", "prove"})
 SELECT_S = 0.5
 MIN_GUARDS_TO_HOLD = 16
 """With this many guards, scans wait for the kills. Hosts may share CPUs, as virtual machines do, and the scans of the

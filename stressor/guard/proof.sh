@@ -235,7 +235,7 @@ job() {
         prove no $((NOW + 30)) || return 0
         report "$2"
         ;;
-    kill)
+    kill | end)
         compute_report_due "$2"
         ON_MARKED=kill_early
         kill_known

@@ -77,6 +77,7 @@ worker() {
             TALLY='' ON_BATCH='' wo_job=$2
             case $3 in
             kill) TALLY=$DIR/killed && read_killed_pids "$TALLY" ;;
+            end) TALLY=$DIR/ended && read_killed_pids "$TALLY" ;;
             watch | prove) ON_BATCH=is_no_kill_waiting ;;
             esac
             is_dropped_job "$2" "$3" || { job "$3" "$4" "$2" >"$DIR/answer.$(($2 % 8))"; } 2>/dev/null
