@@ -344,16 +344,20 @@ DEFAULT_OBJECTIVE = Objective()
 MAX_PROBED_SERVERS = 9
 
 
-@wire.names("value params")
+@wire.names("value params warm_up_s?")
 @dataclass(frozen=True, slots=True)
 class RampLevel:
-    """A load level that a ramp may choose: its size in the ramp's unit, and the parameters that produce it."""
+    """A load level that a ramp may choose: its size in the ramp's unit, and the parameters that produce it.
+
+    `warm_up_s` is set if the level needs less time than the planned steps, which are at the ceiling.
+    """
 
     value: float
     params: Mapping[str, ParamValue]
+    warm_up_s: float | None = None
 
 
-@wire.names("unit levels stride max_steps available limits")
+@wire.names("unit levels stride max_steps available limits fills_memory?")
 @dataclass(frozen=True, slots=True)
 class Ramp:
     """A search for the highest load that the cluster carries.
@@ -361,7 +365,7 @@ class Ramp:
     `levels` ascend, and the last is the ceiling. The ramp rises by at most `stride` levels at a time, then bisects
     between the last good and the first bad level, in at most `max_steps` steps. `available` is what pods can use on
     the node, in `unit` (None: unknown or not applicable). A level is also bad if a metric of its load's result exceeds
-    its entry in `limits`.
+    its entry in `limits`. With `fills_memory`, the ramp goes on only while no node has run out of memory.
     """
 
     unit: str
@@ -370,6 +374,7 @@ class Ramp:
     max_steps: int
     available: float | None = None
     limits: Mapping[str, float] = field(default_factory=dict)
+    fills_memory: bool = False
 
 
 @wire.names("from to step resolution all_etcd_hosts")
@@ -393,6 +398,7 @@ class RampStopReason(StrEnum):
     NOT_RECOVERED = "not_recovered"
     INVALID_STEP = "invalid_step"
     STEP_LIMIT = "step_limit"
+    OUT_OF_MEMORY = "out_of_memory"
 
 
 @wire.names("reason detail")

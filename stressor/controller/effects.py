@@ -119,6 +119,16 @@ class SetBaseline:
     from_s: float
 
 
+@wire.names("step hosts reason?", tag="EndStep")
+@dataclass(frozen=True, slots=True)
+class EndStep:
+    """Have guards kill a step's load, without a tombstone. `reason` is empty when the command is repeated."""
+
+    step: int
+    hosts: tuple[str, ...]
+    reason: str = ""
+
+
 @wire.names("hosts", tag="ProveClean")
 @dataclass(frozen=True, slots=True)
 class ProveClean:
@@ -208,6 +218,7 @@ Effect = (
     | RecordDecision
     | ExtendIdle
     | SetBaseline
+    | EndStep
     | ProveClean
     | WarnOperator
     | StopLoad

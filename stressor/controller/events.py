@@ -172,6 +172,21 @@ class LoadFinished:
     result: LoadResult
 
 
+@wire.names("at_s step faults unknowns is_final", tag="MemoryChecked")
+@dataclass(frozen=True, slots=True)
+class MemoryChecked:
+    """The OOM kills, evictions and MemoryPressure (`faults`) on the nodes of a memory ramp.
+
+    The final check follows the step's load, and lists in `unknowns` what it could not read.
+    """
+
+    at_s: float
+    step: int
+    faults: tuple[str, ...] = ()
+    unknowns: tuple[str, ...] = ()
+    is_final: bool = False
+
+
 @wire.names("at_s to was now problem", tag="LeaderMoved")
 @dataclass(frozen=True, slots=True)
 class LeaderMoved:
@@ -234,6 +249,7 @@ Event = (
     | PodsChecked
     | LoadSeen
     | LoadFinished
+    | MemoryChecked
     | LeaderMoved
     | HostProven
     | StopRequested

@@ -2,8 +2,8 @@
 
 A run passes through arming → baseline → (for each step) starting → appearing → loading → proving → cooling, then
 cleaning → ended. The moving stage precedes a step that needs a specific etcd leader, and follows the last such step.
-Any failure leads to `controller.stop`, from which no transition restarts load (I3). Times are seconds on the run's
-clock and arrive with the events.
+The ending stage precedes proving if a step is cut short. Any failure leads to `controller.stop`, from which no
+transition restarts load (I3). Times are seconds on the run's clock and arrive with the events.
 """
 
 import math
@@ -22,6 +22,7 @@ from stressor.controller import (
     rate_limit,
     search,
     search_evidence,
+    step_end,
     stop,
 )
 from stressor.controller.dependencies import skip_current_phase
@@ -89,11 +90,13 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
             return _handle_pods(state, event)
         case ev.LeaderMoved():
             return _handle_transfer_result(state, event)
+        case ev.HostProven() if state.stage is Stage.ENDING:
+            return step_end.handle_kill_result(state, event.proof, event.at_s)
         case ev.HostProven():
             return proving.handle_proof(state, event.proof, event.at_s)
         case ev.StopRequested():
             return stop_run(state, event.at_s, event.reason, event.detail, is_automatic=event.is_automatic)
-        case ev.CleanupDone() | ev.ProbeMeasured():
+        case ev.CleanupDone() | ev.ProbeMeasured() | ev.MemoryChecked():
             return state, ()
         case _:
             assert_never(event)
@@ -194,8 +197,12 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
             return _advance_idle_stage(state, at_s)
         case Stage.MOVING:
             return _await_leader(state, at_s)
+        case Stage.APPEARING | Stage.LOADING if state.search.memory.faults:
+            return step_end.end_step(state, at_s, state.search.memory.faults[0])
         case Stage.STARTING | Stage.APPEARING | Stage.LOADING:
             return _supervise_load(state, at_s)
+        case Stage.ENDING:
+            return step_end.advance_ending(state, at_s)
         case Stage.PROVING:
             return proving.advance_proving(state, at_s)
         case _:

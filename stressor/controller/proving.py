@@ -36,7 +36,7 @@ def begin_proving(state: RunState, at_s: float) -> Decision:
     state = replace(state, verdicts=(*state.verdicts, verdict), last_scan_s=at_s)
     # A guard saw each node's first pod. A PASS means that the other pods produced output, so they ran too.
     if state.arrivals_until_s is None or verdict is Verdict.PASS:
-        return _request_proofs(state, at_s)
+        return request_proofs(state, at_s)
     return replace(state.enter_stage(Stage.PROVING, at_s), proofs_since_s=at_s), ()
 
 
@@ -45,7 +45,7 @@ def _downgrade_unseen_verdict(state: RunState, node: str, verdict: Verdict) -> V
     return verdict if node in state.seen or verdict is Verdict.FAIL or is_part_source(node) else Verdict.UNKNOWN
 
 
-def _request_proofs(state: RunState, at_s: float) -> Decision:
+def request_proofs(state: RunState, at_s: float) -> Decision:
     state = replace(state, proofs_since_s=at_s, arrivals_until_s=None, last_scan_s=at_s)
     return state.enter_stage(Stage.PROVING, at_s), (fx.ProveClean(state.plan.guarded),)
 
@@ -84,7 +84,7 @@ def handle_proof(state: RunState, proof: HostProof, at_s: float) -> Decision:
 
 def advance_proving(state: RunState, at_s: float) -> Decision:
     """On a tick, scan for late pods or repeat the proof request to hosts that were not clean."""
-    if state.arrivals_until_s is None and at_s > _get_proof_deadline_s(state):
+    if state.arrivals_until_s is None and at_s > get_proof_deadline_s(state):
         hosts = ", ".join(state.list_unproven(state.plan.guarded))
         detail = f"load ended, but {hosts} could not be proven clean"
         return stop_run(state, at_s, StopReason.LEFTOVERS, detail)
@@ -95,13 +95,13 @@ def advance_proving(state: RunState, at_s: float) -> Decision:
         unproven = tuple(h for h, p in state.proofs.items() if p.state not in PROVEN)
         return state, (fx.ProveClean(unproven),) if unproven else ()
     if at_s >= state.arrivals_until_s:
-        return _request_proofs(state, at_s)
+        return request_proofs(state, at_s)
     # An empty scan is not proof (I4), so request real proofs around the deadline (I2).
     due = 0.0 <= at_s - _get_step_deadline_s(state) <= 2 * SCAN_PERIOD_S
     return state, ((fx.ProveClean if due else fx.WatchLoad)(state.step.nodes),)
 
 
-def _get_proof_deadline_s(state: RunState) -> float:
+def get_proof_deadline_s(state: RunState) -> float:
     """Return when to stop waiting for proofs, which must not keep load alive past the step's deadline (I2).
 
     Survivors are killed at the deadline; a silent host gets time for one answer. Hosts first asked after the deadline

@@ -16,11 +16,11 @@ from stressor.controller.persistent import MonitorSet
 from stressor.controller.proving import prepare_next_step
 from stressor.controller.ramp import Trial, build_stop, choose_next_level, find_bracket, format_level
 from stressor.controller.schedule import count_steps_per_level
-from stressor.controller.search_evidence import evaluate_step, is_probe_data_due
+from stressor.controller.search_evidence import evaluate_step, is_memory_check_due, is_probe_data_due
 from stressor.controller.search_state import RECOVERY_LIMIT_S, SearchState
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision
-from stressor.model import Extension, Ramp, RampStopReason, Step, Verdict
+from stressor.model import Extension, Ramp, RampStop, RampStopReason, Step, Verdict
 from stressor.stats.knee import MIN_SAMPLES
 from stressor.stats.sequential import LatencyDecision
 
@@ -81,6 +81,8 @@ def advance_idle_period(state: RunState, at_s: float) -> tuple[RunState, tuple[f
         return state, (), _has_planned_time_passed(state, at_s)
     if at_s - state.search.checked_s < CHECK_PERIOD_S or is_probe_data_due(state, at_s):
         return state, (), False
+    if is_memory_check_due(state, at_s):
+        return state, (), False
     state, recent = _check_recent_latency(state, at_s)
     effects: tuple[fx.Effect, ...] = ()
     if state.search.is_pending:
@@ -116,6 +118,8 @@ def _check_recent_latency(state: RunState, at_s: float) -> tuple[RunState, Slowd
 def _decide_next_step(state: RunState, recent: Slowdown | None, at_s: float) -> Decision:
     """Evaluate the finished step, and choose the next one once latency is no longer high."""
     ramp = state.plan.ramps.get(state.step.phase)
+    if ramp is not None and ramp.fills_memory and (stop := state.search.memory.find_ramp_stop()):
+        return _end_memory_ramp(state, ramp, stop, at_s)
     may_wait = at_s - state.stage_since_s < RECOVERY_LIMIT_S
     still_high = recent.describe() if recent is not None and recent.is_high else ""
     if not still_high and state.search.outages.is_failing(state.plan.get_objective(state.step.phase)):
@@ -131,6 +135,17 @@ def _decide_next_step(state: RunState, recent: Slowdown | None, at_s: float) -> 
     state = replace(state, search=search)
     state, decision = _decide_repeat(state, trial) if ramp is None else _decide_level(state, ramp, still_high)
     state, skipped = prepare_next_step(state, at_s)
+    return state, (decision, *skipped)
+
+
+def _end_memory_ramp(state: RunState, ramp: Ramp, stop: RampStop, at_s: float) -> Decision:
+    """Not even a lower level follows, and phases that need this one are skipped. The analysis decides on FAIL."""
+    spare = _list_spare_steps(state)
+    text = f"the ramp ends at {format_level(ramp, state.search.level)}: {stop.detail}"
+    decision = fx.RecordDecision(state.step.phase, text, len(spare), stop)
+    search = replace(state.search, is_pending=False, hold=LatencyLog())
+    state = replace(state, search=search, verdicts=(*state.verdicts[:-1], Verdict.UNKNOWN))
+    state, skipped = prepare_next_step(_drop_steps(state, spare), at_s)
     return state, (decision, *skipped)
 
 
@@ -181,8 +196,10 @@ def _list_spare_steps(state: RunState) -> tuple[Step, ...]:
 
 
 def _set_level(state: RunState, index: int, ramp: Ramp, level: int) -> RunState:
-    step = state.plan.steps[index]
-    state = _replace_step(state, replace(step, params={**step.params, **ramp.levels[level].params}))
+    step, chosen = state.plan.steps[index], ramp.levels[level]
+    # A level can only shorten the warm-up, because the deadline was planned for the ceiling's (I2).
+    warm_up_s = step.warm_up_s if chosen.warm_up_s is None else min(step.warm_up_s, chosen.warm_up_s)
+    state = _replace_step(state, replace(step, params={**step.params, **chosen.params}, warm_up_s=warm_up_s))
     return replace(state, search=replace(state.search, level=level))
 
 

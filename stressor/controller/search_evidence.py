@@ -13,6 +13,7 @@ from stressor.controller import rate_limit
 from stressor.controller.gate_margin import check_margins, record_idle_value
 from stressor.controller.latency_log import READYZ_SIGNAL, LatencyLog, measure_slowdown
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
+from stressor.controller.memory_check import MEMORY_CHECK_WAIT_S
 from stressor.controller.ramp import Trial
 from stressor.controller.search_state import SearchState, compute_probe_wait_s
 from stressor.controller.state import RunState, Stage
@@ -31,6 +32,8 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
             search = _record_probe_windows(state, event)
         case ev.SampleTaken():
             search = _record_sample(state, event.sample)
+        case ev.MemoryChecked() if search.is_pending and event.step == state.step.index:
+            search = replace(search, memory=search.memory.add_event(event))
         case ev.GuardArmed() if state.stage is Stage.BASELINE and math.isinf(search.idle.from_s):
             search = replace(search, idle=LatencyLog(event.at_s))
         case ev.LoadSeen() | ev.Tick() if search.is_pending and math.isinf(search.hold.from_s):
@@ -88,6 +91,14 @@ def is_probe_data_due(state: RunState, at_s: float) -> bool:
     end_s = state.search.hold.to_s
     may_wait = end_s <= at_s < end_s + compute_probe_wait_s(state.plan)
     return may_wait and any(until_s < end_s for until_s in state.search.probe_until_s.values())
+
+
+def is_memory_check_due(state: RunState, at_s: float) -> bool:
+    """Return whether the final check of a memory ramp's step may still arrive."""
+    ramp = state.plan.ramps.get(state.step.phase)
+    if ramp is None or not ramp.fills_memory or not state.search.is_pending:
+        return False
+    return not state.search.memory.is_final and at_s - state.stage_since_s < MEMORY_CHECK_WAIT_S
 
 
 def evaluate_step(state: RunState, limits: Mapping[str, float]) -> Trial:

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from stressor.controller.gate_margin import IdleValues, MarginMonitor
 from stressor.controller.latency_log import MAX_DELAY_S, LatencyLog
+from stressor.controller.memory_check import MemoryCheck
 from stressor.controller.outage_log import OutageLog
 from stressor.controller.persistent import MonitorSet, PersistentMap
 from stressor.controller.ramp import Trial
@@ -37,6 +38,7 @@ class SearchState:
     hold: LatencyLog = field(default_factory=LatencyLog)
     idle: LatencyLog = field(default_factory=LatencyLog)
     outages: OutageLog = field(default_factory=OutageLog)
+    memory: MemoryCheck = field(default_factory=MemoryCheck)
     trials: tuple[Trial, ...] = ()
     level: int = 0
     is_pending: bool = False

@@ -24,6 +24,7 @@ class Stage(StrEnum):
     STARTING = "starting"
     APPEARING = "appearing"
     LOADING = "loading"
+    ENDING = "ending"
     PROVING = "proving"
     COOLING = "cooling"
     ABORTING = "aborting"
@@ -213,7 +214,7 @@ def _estimate_step_remaining_s(state: RunState, at_s: float) -> float:
             return 0.0 if state.leader_state.is_restoring else sum_planned_s((step,))
         case Stage.LOADING:
             return max(0.0, load_s - elapsed_s) + step.cool_down_s
-        case Stage.PROVING:
+        case Stage.ENDING | Stage.PROVING:
             return step.cool_down_s
         case Stage.COOLING:
             return max(0.0, step.cool_down_s - elapsed_s)

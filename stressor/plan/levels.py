@@ -159,10 +159,19 @@ def _resolve_ramp(phase: Phase, usable: UsableByHost) -> Phase:
     else:
         levels = _list_ramp_levels(phase, scale, grid, available, usable)
         unit, max_rise = scale.unit, grid.step * (available or 0.0 if grid.is_relative else 1.0)
+        written_warm_up_s = phase.warm_up_s
         phase = _ensure_warm_up(phase, scale.estimate_warm_up_s(levels[-1].value))
+        levels = tuple(_shorten_warm_up(level, scale, written_warm_up_s, phase.warm_up_s) for level in levels)
     stride = _choose_stride(levels, grid, max_rise)
     max_steps = count_max_steps(phase, len(levels), stride)
-    return replace(phase, ramp=Ramp(unit, levels, stride, max_steps, available, scale.build_limits(phase.params)))
+    limits = scale.build_limits(phase.params)
+    return replace(phase, ramp=Ramp(unit, levels, stride, max_steps, available, limits, scale.fills_memory))
+
+
+def _shorten_warm_up(level: RampLevel, scale: LoadScale, written_s: float, planned_s: float) -> RampLevel:
+    """Let a level wait only for its own fill, not for that of the ceiling."""
+    needed_s = max(written_s, scale.estimate_warm_up_s(level.value))
+    return replace(level, warm_up_s=needed_s) if needed_s < planned_s else level
 
 
 def _list_ramp_levels(

@@ -90,7 +90,7 @@ class PhaseLoadTracker:
             step = json.loads(line)["data"]["step"]
             self.load = PhaseLoadState.STARTING if step["phase"] == self.phase else PhaseLoadState.AWAITED
             self.steps, self._warm_up_s = self.steps + 1, float(step["warm_up_s"])
-        elif b'"event.LoadFinished"' in kind or b'"effect.ProveClean"' in kind:
+        elif b'"event.LoadFinished"' in kind or b'"effect.ProveClean"' in kind or b'"effect.EndStep"' in kind:
             self.load = PhaseLoadState.AWAITED
         elif self.load is PhaseLoadState.STARTING and _is_load(kind, line):
             self.load, self._warm_at_s = PhaseLoadState.ON, time.monotonic() + self._warm_up_s

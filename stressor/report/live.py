@@ -19,7 +19,7 @@ from stressor.report.verdict import RULES_KIND, VERDICT_KIND, prefer_recorded, r
 MAX_SAMPLE_AGE_S = 60.0
 """The slowest signals are sampled every 15 s, and less often on a large cluster (docs/reference/signals.md)."""
 STAGES = (
-    "created", "arming", "baseline", "starting", "appearing", "loading", "proving", "aborting",
+    "created", "arming", "baseline", "starting", "appearing", "loading", "ending", "proving", "aborting",
     "cleaning", "ended",
 )  # fmt: skip
 """Every stage that a report can have."""

@@ -172,12 +172,18 @@ class _EvidenceBuilder:
         A result arrives a second or two after its load ends.
         """
         step = self.steps[index]
-        has_ended = step.stopped or not all(is_part_source(result.node) for result in step.results)
+        has_ended = step.stopped or step.is_cut_short or not all(is_part_source(result.node) for result in step.results)
         if step.held is not None and not has_ended:
             from_s = step.held.from_s
             to_s = min(at_s, self.until_s[index])
             held = TimeWindow(from_s, to_s) if to_s > from_s else None
             self.steps[index] = replace(step, held=held)
+
+    def on_step_ended(self, record: JournalRecord) -> None:
+        index = records.get_int(record.data, "step")
+        if index is not None and index in self.steps:
+            self._end_step(index, record.t)
+            self.steps[index] = replace(self.steps[index], is_cut_short=True)
 
     def on_stop(self, record: JournalRecord) -> None:
         self._stop_step(record.t)
@@ -213,7 +219,8 @@ class _EvidenceBuilder:
     def on_proven(self, record: JournalRecord) -> None:
         """Ignore proofs from the cleanup: they belong to no step."""
         is_running = self.stopped_s is None and record.t <= self.cleaning_s
-        if self.current_step is not None and self.steps[self.current_step].results and is_running:
+        step = None if self.current_step is None else self.steps[self.current_step]
+        if step is not None and (step.results or step.is_cut_short) and is_running:
             self.clean_s = record.t
 
     def on_cleaning(self, record: JournalRecord) -> None:
@@ -240,6 +247,7 @@ _EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], Non
     "effect.StartLoad": _EvidenceBuilder.on_start,
     "effect.RecordDecision": _EvidenceBuilder.on_decision,
     "effect.SetBaseline": _EvidenceBuilder.on_baseline,
+    "effect.EndStep": _EvidenceBuilder.on_step_ended,
     "effect.StopLoad": _EvidenceBuilder.on_stop,
     "effect.CleanUp": _EvidenceBuilder.on_cleaning,
 }

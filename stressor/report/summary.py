@@ -194,6 +194,9 @@ class _ReportBuilder:
         step = records.get_int(record.data, "step")
         self._update_step(step, lambda s: replace(s, results=(*s.results, result)))
 
+    def on_step_ended(self, _: JournalRecord) -> None:
+        self._enter_stage("ending")
+
     def on_prove(self, record: JournalRecord) -> None:
         self.proofs.record_request(records.get_texts(record.data, "hosts") if self.stop else (), record.t)
         self._enter_stage("proving")
@@ -284,6 +287,7 @@ _HANDLERS: Mapping[str, Callable[[_ReportBuilder, JournalRecord], None]] = {
     "event.StartDropped": _ReportBuilder.on_dropped,
     "event.LoadSeen": _ReportBuilder.on_seen,
     "event.LoadFinished": _ReportBuilder.on_finished,
+    "effect.EndStep": _ReportBuilder.on_step_ended,
     "effect.ProveClean": _ReportBuilder.on_prove,
     "effect.WarnOperator": _ReportBuilder.on_warning,
     "effect.StopLoad": _ReportBuilder.on_stop,
@@ -301,6 +305,7 @@ _IGNORED_KINDS = frozenset(
         "event.StopRequested",
         "event.PodsPending",
         "event.PodsChecked",
+        "event.MemoryChecked",
         "effect.GrantProbe",
         "effect.StopProbe",
         "effect.Beat",

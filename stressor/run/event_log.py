@@ -59,7 +59,7 @@ def _log_event(log: Logger, event: ev.Event) -> None:
         case ev.CleanupDone():
             write = log.info if event.ok else log.warning
             write("api cleaned" if event.ok else "api not cleaned", detail=event.detail)
-        case ev.Tick() | ev.GuardAcknowledged() | ev.PodsChecked() | ev.ProbeMeasured():
+        case ev.Tick() | ev.GuardAcknowledged() | ev.PodsChecked() | ev.ProbeMeasured() | ev.MemoryChecked():
             pass
 
 
@@ -121,6 +121,8 @@ def _log_effect(log: Logger, effect: fx.Effect) -> None:
             log.info("next step chosen", decision=effect.text)
         case fx.WarnOperator():
             log.warning("gate warning", **_get_breach_fields(effect.breach))
+        case fx.EndStep() if effect.reason:
+            log.warning("ending step early", step=effect.step, reason=effect.reason)
         case fx.StopLoad():
             cause = {} if effect.breach is None else _get_breach_fields(effect.breach)
             log.error("stopping load", reason=effect.reason, detail=effect.detail, **cause)

@@ -54,7 +54,7 @@ class EffectExecutor:
     def execute_effect(self, effect: fx.Effect) -> None:
         """Start one effect without waiting for its outcome."""
         match effect:
-            case fx.ArmGuards() | fx.SendHeartbeat() | fx.WatchLoad() | fx.ProveClean():
+            case fx.ArmGuards() | fx.SendHeartbeat() | fx.WatchLoad() | fx.EndStep() | fx.ProveClean():
                 self._command_guards(effect)
             case fx.StartLoad() | fx.GrantRequests() | fx.GrantProbe() | fx.StopProbe():
                 self._dispatch_load(effect)
@@ -77,7 +77,9 @@ class EffectExecutor:
             case _:
                 assert_never(effect)
 
-    def _command_guards(self, effect: fx.ArmGuards | fx.SendHeartbeat | fx.WatchLoad | fx.ProveClean) -> None:
+    def _command_guards(
+        self, effect: fx.ArmGuards | fx.SendHeartbeat | fx.WatchLoad | fx.EndStep | fx.ProveClean
+    ) -> None:
         match effect:
             case fx.ArmGuards():
                 self._arm_guards(effect.hosts)
@@ -85,6 +87,8 @@ class EffectExecutor:
                 self.guards.send_heartbeat()
             case fx.WatchLoad():
                 self.guards.send_command("watch", effect.hosts)
+            case fx.EndStep():
+                self.guards.send_command(f"end {effect.step}", effect.hosts)
             case fx.ProveClean():
                 self.guards.send_command("prove", effect.hosts)
 

@@ -365,7 +365,7 @@ def _run_event_loop(
         request.notifier.observe_event,
         verdict.observe_event,
         probe.observe_event,
-        _add_node_collectors(request, record_fact, launcher, lambda *_: None),
+        _add_node_collectors(request, clock, record_fact, launcher, lambda *_: None),
         job_watcher.monitor.observe_event,
     )
     loop = EventLoop(plan, clock, events, executor, packer, observers, request.hang_after_s)
@@ -404,14 +404,15 @@ def _build_soak_observer(request: RunRequest, clock: BootClock, record_fact: Fac
 
 
 def _add_node_collectors(
-    request: RunRequest, record_fact: FactRecorder, launcher: LoadLauncher, observe: RunObserver
+    request: RunRequest, clock: BootClock, record_fact: FactRecorder, launcher: LoadLauncher, observe: RunObserver
 ) -> RunObserver:
     """Extend `observe` with the collectors of node data that some workloads need for their analysis."""
     plan, kube, hostname = request.plan, request.api.kube, request.hostnames.__getitem__
     hosts = {host.name: host for host in request.inventory.hosts}
-    observe = MemoryCollector(hosts, hostname, kube, connect_with_fallback, record_fact, get_workload).wrap_observer(
-        observe
+    memory = MemoryCollector(
+        hosts, hostname, kube, connect_with_fallback, record_fact, get_workload, clock, request.events
     )
+    observe = memory.wrap_observer(observe)
     observe = ImagePullCollector(plan, hostname, kube, record_fact).wrap_observer(observe)
     network = NetworkCollector(
         plan, hosts, hostname, kube, connect_with_fallback, record_fact, launcher.halted, request.hypervisors

@@ -108,6 +108,9 @@ class ProgressPrinter:
         if (self._stage or state.stage) in _FINAL_STAGES:
             survived = isinstance(event, ev.HostProven) and event.proof.survivors
             return isinstance(event, ev.GuardTripped | ev.HostProven) and not survived
+        if state.stage is Stage.ENDING and isinstance(event, ev.HostProven):
+            # The kill is repeated every second while pods may still start. The step's proofs follow.
+            return not event.proof.survivors
         if not isinstance(event, ev.GuardTripped):
             return False
         was_printed = text in self._printed_trips
@@ -130,7 +133,7 @@ class ProgressPrinter:
             if state.stage is Stage.ABORTING and state.arrivals_until_s is not None:
                 wait_s = max(0.0, state.arrivals_until_s - at_s)
                 self.print_line(at_s, f"abort  Jobs may still start: final check in {wait_s:.0f} s")
-            if state.stage is Stage.PROVING and state.arrivals_until_s is not None:
+            if state.stage in (Stage.ENDING, Stage.PROVING) and state.arrivals_until_s is not None:
                 wait_s = max(0.0, state.arrivals_until_s - at_s)
                 self.print_line(at_s, f"wait   not all load was seen; it may still start within {wait_s:.0f} s")
             if state.stage is Stage.BASELINE:
@@ -222,6 +225,8 @@ def _format_effect(effect: fx.Effect) -> str | None:
             return f"START  phase {step.phase} ({step.kind}), {size}"
         case fx.MoveLeader():
             return f"LEADER transferring etcd leadership to {effect.to}; no load pod is running"
+        case fx.EndStep() if effect.reason:
+            return f"END    killing this step's load: {effect.reason}"
         case fx.StopLoad():
             return f"ABORT  {effect.reason}: {effect.detail}"
         case fx.KillOverSsh():

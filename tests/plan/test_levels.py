@@ -111,6 +111,18 @@ def test_a_large_node_gets_the_time_to_fill_its_memory(plan_phase):
     assert (step.warm_up_s, step.deadline_s) == (600, 718)
 
 
+def test_a_memory_level_waits_only_for_its_own_fill(plan_phase):
+    ramp = plan_phase("from: memory", size_nodes(memory_bytes=400 * GIB))[1].ramps["memory"]
+    warm_ups_s = {level.value / GIB: level.warm_up_s for level in ramp.levels}
+    assert (warm_ups_s[20], warm_ups_s[100], warm_ups_s[300]) == (40, 200, None)
+    assert ramp.fills_memory
+
+
+def test_a_memory_level_keeps_the_written_warm_up(plan_phase):
+    ramp = plan_phase("from: memory, warm_up: 90s", size_nodes(memory_bytes=400 * GIB))[1].ramps["memory"]
+    assert ramp.levels[0].warm_up_s == 90
+
+
 def test_an_absolute_ceiling_is_lowered_to_what_the_node_can_spare(plan_phase):
     _, plan = plan_phase(f"{ON_WORKERS}, kind: memory, ramp: {{from: 1GiB, to: 64GiB, step: 4GiB, resolution: 1GiB}}")
     assert [level.value / GIB for level in plan.ramps["p"].levels] == [1, 2, 3, 4, 5, 6, 7, 8]

@@ -9,6 +9,7 @@ from stressor.errors import ExitCode
 from stressor.journal.reader import Journal
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.lab.simulation.incident import to_journal_records
+from stressor.lab.simulation.memory_ramp import create_seeded_memory_ramp
 from stressor.lab.simulation.ramps import create_seeded_search
 from stressor.model import Verdict
 from stressor.report.builder import build_report
@@ -18,11 +19,12 @@ from tests.support.simulated_abort import simulate_abort
 
 SEARCH_EVERY = 8
 """One seed in so many runs ramps and extensions, which take more simulated time."""
+MEMORY_RAMP_EVERY = 16
 
 
 def run_seed(seed: int) -> SimCluster:
     """Raises AssertionError with the command that replays the seed."""
-    sim = create_seeded_search(seed) if seed % SEARCH_EVERY == SEARCH_EVERY - 1 else SimCluster.from_seed(seed)
+    sim = _create_simulation(seed)
     sim.run()
     try:
         assert _is_replay_identical(sim), "replaying the events gave different effects (I9)"
@@ -36,6 +38,12 @@ def run_seed(seed: int) -> SimCluster:
         error.add_note(f"replay: STRESSOR_SIM_SEEDS={seed}:{seed + 1} python -m pytest tests/sim")
         raise
     return sim
+
+
+def _create_simulation(seed: int) -> SimCluster:
+    if seed % SEARCH_EVERY == SEARCH_EVERY - 1:
+        return create_seeded_search(seed)
+    return create_seeded_memory_ramp(seed) if seed % MEMORY_RAMP_EVERY == 6 else SimCluster.from_seed(seed)
 
 
 def restart_run(sim: SimCluster) -> SimCluster:

@@ -55,7 +55,8 @@ class SearchChecker:
             yield f"step {step.index} started after step {self.step.index}"
         if at_s + step.deadline_s > plan.deadline_s:
             yield f"step {step.index} could outlive the run's deadline (I2)"
-        if planned != (step if ramp is None else replace(step, params=planned.params)):
+        warm_up_s = max(step.warm_up_s, planned.warm_up_s)
+        if planned != (step if ramp is None else replace(step, params=planned.params, warm_up_s=warm_up_s)):
             yield f"step {step.index} differs from the plan"
         if ramp is None:
             return

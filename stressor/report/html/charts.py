@@ -132,7 +132,7 @@ class Timeline:
                 self.plan = parse_plan(record.data)
             case "effect.StartLoad":
                 self.bands.append(StepBand(parse_step(get_mapping(record.data, "step")).phase, record.t))
-            case "effect.ProveClean":
+            case "effect.EndStep" | "effect.ProveClean":
                 self._end_band(record.t)
             case "effect.StopLoad":
                 self._end_band(record.t)

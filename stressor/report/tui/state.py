@@ -234,6 +234,10 @@ class DashboardState:
     def on_finished(self, record: JournalRecord) -> None:
         self.load[get_text(get_mapping(record.data, "result"), "node")] = "ended"
 
+    def on_step_ended(self, record: JournalRecord) -> None:
+        if self.stage is not Stage.ENDING:
+            self._enter_stage(Stage.ENDING, record.t)
+
     def on_prove(self, record: JournalRecord) -> None:
         self.proofs.record_request(get_texts(record.data, "hosts"), record.t)
         self._enter_stage(Stage.PROVING, record.t)
@@ -292,6 +296,7 @@ _HANDLERS: Mapping[str, Callable[[DashboardState, JournalRecord], None]] = {
     "effect.MoveLeader": DashboardState.on_move,
     "effect.StartLoad": DashboardState.on_start,
     "effect.GrantRequests": DashboardState.on_granted,
+    "effect.EndStep": DashboardState.on_step_ended,
     "effect.ProveClean": DashboardState.on_prove,
     "effect.SkipPhase": DashboardState.on_skip,
     "effect.RecordDecision": DashboardState.on_decision,

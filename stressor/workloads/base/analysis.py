@@ -93,6 +93,8 @@ class StepEvidence:
     parts: tuple[StepPart, ...] = ()
     results_before_stop: tuple[LoadResult, ...] = ()
     measured_until_s: float | None = None
+    is_cut_short: bool = False
+    """The controller killed the step's load early, and the run went on."""
 
     def get_facts(self, topic: str) -> list[Mapping[str, object]]:
         """Return the data of the facts on a topic, in time order."""
@@ -163,6 +165,8 @@ def find_highest_median(series: Iterable[SignalSeries], *windows: TimeWindow) ->
 
 def find_invalid_reasons(phase: PhaseEvidence, step: StepEvidence, *, guard_visible: bool = True) -> tuple[str, ...]:
     """Return the reasons why a step is invalid. `guard_visible`: guards can see this kind of load."""
+    if step.is_cut_short:
+        return ("its load was ended early",)
     # A short or missing result is expected after a stop.
     reasons = ("the run was stopped during this step",) if step.stopped else _check_load_results(step, guard_visible)
     window_problem = "no load was held" if step.held is None else describe_leader_change(phase, step.held)

@@ -15,6 +15,10 @@ _SUMMARY_AND_ADVICE = {
         "stopped because latency stayed high",
         "run `stressor diagnose` and check that host for other work, then run the phase again",
     ),
+    RampStopReason.OUT_OF_MEMORY: (
+        "stopped because a node ran out of memory",
+        "check that the node and its pods have recovered before you run the phase again",
+    ),
     RampStopReason.INVALID_STEP: ("stopped at an invalid step", "remove the cause, then run the phase again"),
     RampStopReason.STEP_LIMIT: (
         "ran out of steps",

@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.common.results import Finding, Measurement, PhaseResult
-from stressor.model import Verdict
+from stressor.model import RampStopReason, Verdict
 from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.base import capacity
 from stressor.workloads.base.analysis import (
@@ -39,6 +39,8 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
     bounds, is_search = result.bounds, phase.ramp is not None
     # A search's bounds rest on its valid steps, whatever became of the others.
     is_known = bool(valid_steps) and not result.reasons and (is_search or not any(invalid.values()))
+    unexplained = _describe_unexplained_stop(phase, is_exhausted)
+    is_known = is_known and not unexplained
     verdict = Verdict.PASS if is_known else Verdict.UNKNOWN
     available = None if phase.ramp is None else phase.ramp.available
     scope = capacity.describe_node_scope(phase)
@@ -54,12 +56,20 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
         bottleneck="memory" if is_exhausted or (is_search and result.slowdowns) else "",
         confidence=result.confidence,
         measurements=tuple(_collect_measurements(phase, valid_steps, result)),
-        reasons=(*format_step_reasons(invalid), *result.reasons),
+        reasons=(*unexplained, *format_step_reasons(invalid), *result.reasons),
         findings=sort_findings((*failures, *_collect_findings(phase, result.slowdowns), *result.findings, *notes)),
-        capacity=None if result.reasons else bounds.build_capacity("memory", "bytes", scope, available),
+        capacity=None if result.reasons or unexplained else bounds.build_capacity("memory", "bytes", scope, available),
         curve=capacity.build_curve(phase, bounds) if len(bounds.results) > 1 else (),
         curve_gaps=capacity.find_curve_gaps(phase, bounds) if len(bounds.results) > 1 else (),
     )
+
+
+def _describe_unexplained_stop(phase: PhaseEvidence, is_exhausted: bool) -> tuple[str, ...]:
+    """Describe a fault that ended the ramp, but that no step's facts show, such as one between two steps."""
+    stop = phase.ramp_stop
+    if stop is None or stop.reason is not RampStopReason.OUT_OF_MEMORY or is_exhausted:
+        return ()
+    return (f"{stop.detail}; it is unknown which level caused that, if any",)
 
 
 def _evaluate_latency(phase: PhaseEvidence, valid_steps: Sequence[StepEvidence]) -> MemoryLatency:

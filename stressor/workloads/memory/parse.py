@@ -171,6 +171,11 @@ def _check_readiness(name: str, before: Mapping[str, object], later: Iterable[Ma
         yield f"{name} is no longer ready"
 
 
+def is_memory_eviction(reason: str, message: str) -> bool:
+    """The kubelet names the resource only in the event's message."""
+    return reason == EVICTED and "memory" in message
+
+
 def _iter_oom_events(step: StepEvidence) -> Iterator[tuple[str, str]]:
     """Yield (reason, text) for each new out-of-memory event."""
     for events in (data.get("found") for data in step.get_facts(EVENTS_TOPIC)):
@@ -178,5 +183,5 @@ def _iter_oom_events(step: StepEvidence) -> Iterator[tuple[str, str]]:
             if not isinstance(event, Mapping):
                 continue
             reason, message = str(event.get("reason")), str(event.get("message"))
-            if reason in OOM_EVENT_REASONS or (reason == EVICTED and "memory" in message):
+            if reason in OOM_EVENT_REASONS or is_memory_eviction(reason, message):
                 yield reason, f"{event.get('name')}: {reason}: {message}"

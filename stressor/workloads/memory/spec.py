@@ -106,4 +106,5 @@ SCALE = LoadScale(
     default_ceiling="80%",
     get_usable=lambda node, params: node.memory_bytes,
     estimate_warm_up_s=_estimate_fill_s,
+    fills_memory=True,
 )

@@ -6,7 +6,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.results import PhaseResult
-from stressor.model import LoadResult, Ramp, RampLevel, Verdict
+from stressor.model import LoadResult, Ramp, RampLevel, RampStop, RampStopReason, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, StepFact, TimeWindow
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import BASELINE_S, GAP_S, HOLD_S, build_phase, build_series, build_step
@@ -327,3 +327,23 @@ def test_probed_latency_that_stays_high_is_a_warning() -> None:
     result = evaluate_phase(add_probe(build_memory_phase(), lambda *_: 1.0, after_ratio=3.0))
     assert result.verdict is Verdict.PASS
     assert (result.findings[0].code, result.findings[0].severity) == ("api-latency-not-recovered", Verdict.UNKNOWN)
+
+
+def build_ramp_that_ran_out_of_memory(step):
+    ramp = Ramp("bytes", (RampLevel(4 * GIB, {"bytes": "4GiB"}),), 1, 1, fills_memory=True)
+    stop = RampStop(RampStopReason.OUT_OF_MEMORY, "n1 ran out of memory, and the kernel killed java[7]")
+    return replace(build_memory_phase(), steps=(step,), ramp=ramp, ramp_stop=stop)
+
+
+def test_i12_fault_outside_the_steps_of_a_ramp_prevents_a_pass():
+    result = evaluate_phase(build_ramp_that_ran_out_of_memory(build_memory_step()))
+    assert (result.verdict, result.capacity) == (Verdict.UNKNOWN, None)
+    assert "java[7]" in result.reasons[0]
+
+
+def test_step_that_was_ended_for_an_oom_kill_fails_and_bounds_the_ramp():
+    facts = (*FACTS, *build_node_facts("n1", after={"oom_kills": 4, "killed": ["node java[7]"]}))
+    step = replace(build_memory_step(facts), results=(), is_cut_short=True)
+    result = evaluate_phase(build_ramp_that_ran_out_of_memory(step))
+    assert (result.verdict, result.capacity.carried, result.capacity.exceeded) == (Verdict.FAIL, None, 4 * GIB)
+    assert "java[7]" in result.findings[0].text

@@ -13,12 +13,16 @@ from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.journal.writer import encode_value
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
-from stressor.model import Host, Verdict
+from stressor.model import Host, Ramp, RampLevel, Verdict
 from stressor.ssh.base import Completed, Remote
 from stressor.workloads.base.analysis import StepFact
+from stressor.workloads.base.collector_threads import wait_for_collectors
+from stressor.workloads.memory import collector as collector_module
 from stressor.workloads.memory.collector import MemoryCollector
 from stressor.workloads.memory.parse import CollectionPoint
 from stressor.workloads.registry import evaluate_phase, get_workload
+from tests.guard.trees import eventually
+from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import ApiFault, FakeKube
 from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote
 from tests.support.paths import FIXTURE_DIR
@@ -29,12 +33,13 @@ FIXTURES = FIXTURE_DIR / "node_config"
 Facts = dict[str, list[Mapping[str, object]]]
 
 
-def build_host_output(kills: int) -> Completed:
+def build_host_output(kills: int, *log: str) -> Completed:
     lines = (
         "stressor-facts memory",
         "meminfo=MemTotal: 8000000 kB",
         "meminfo=MemAvailable: 6000000 kB",
         f"vmstat=oom_kill {kills}",
+        *(f"kill={line}" for line in log),
         "end memory",
         (FIXTURES / "rke2.txt").read_text(),
     )
@@ -48,9 +53,11 @@ class Harness:
     machine: FakeHost = field(default_factory=lambda: FakeHost(Host("n1", ()), {("sh",): build_host_output(3)}))
     kube: FakeKube = field(default_factory=FakeKube)
     facts: Facts = field(default_factory=lambda: defaultdict(list))
+    events: ev.EventQueue = field(default_factory=queue.SimpleQueue)
 
     def build_collector(self) -> MemoryCollector:
-        return MemoryCollector({"n1": self.machine.host}, str, self.kube, self.connect, self.fact, get_workload)
+        hosts = {"n1": self.machine.host}
+        return MemoryCollector(hosts, str, self.kube, self.connect, self.fact, get_workload, ManualClock(), self.events)
 
     def connect(self, host: Host) -> Remote:
         return FakeRemote(self.machine)
@@ -198,3 +205,38 @@ def test_collected_facts_feed_the_phase_analysis(harness: Harness) -> None:
     (setup,) = result.findings
     assert setup.code == "node-eviction-config"
     assert setup.text.startswith("n1: no memory.available")
+
+
+def observe_ramp(harness, stage, observe=None):
+    ramp = Ramp("bytes", (RampLevel(1.0, STEP.params),), 1, 1, fills_memory=True)
+    state = ControllerScenario(make_plan(STEP, ramps={STEP.phase: ramp})).state.enter_stage(stage, 0.0)
+    observe = observe or harness.build_collector().wrap_observer(lambda *_: None)
+    observe(state, ev.Tick(0.0, 0.0), ())
+    return observe
+
+
+def wait_for_first_readings(harness):
+    assert eventually(lambda: harness.facts["setup"] and len(harness.facts["node"]) == 3)
+
+
+def test_ramp_reports_an_oom_kill_while_the_load_runs(harness, monkeypatch):
+    monkeypatch.setattr(collector_module, "HOST_POLL_PERIOD_S", 0.01)
+    observe = observe_ramp(harness, Stage.STARTING)
+    wait_for_first_readings(harness)
+    assert harness.events.empty()
+    kill = "[9.1] oom-kill:constraint=CONSTRAINT_NONE,global_oom,task_memcg=/a,task=java,pid=7,uid=0"
+    harness.machine.commands = {("sh",): build_host_output(4, kill)}
+    event = harness.events.get(timeout=10.0)
+    assert (event.faults, event.is_final) == (("n1 ran out of memory, and the kernel killed java[7]",), False)
+    observe_ramp(harness, Stage.ABORTING, observe)
+    assert wait_for_collectors(10.0)
+
+
+def test_final_check_of_a_ramp_names_what_it_could_not_read(harness):
+    harness.kube.api.denied.add(("list", "events"))
+    observe = observe_ramp(harness, Stage.STARTING)
+    wait_for_first_readings(harness)
+    observe_ramp(harness, Stage.PROVING, observe)
+    assert harness.events.get(timeout=10.0) == ev.MemoryChecked(
+        0.0, 0, (), ("the API did not list the evictions",), True
+    )

@@ -1,0 +1,54 @@
+"""The ending stage: kill one step's load early, without stopping the run.
+
+It needs only the guards, because the step may be harming the API. The run continues only after the usual proof (I5).
+Without one, it takes the stop path, as does every breach during this stage.
+"""
+
+from dataclasses import replace
+
+from stressor.controller import effects as fx
+from stressor.controller import proving
+from stressor.controller.state import RunState, Stage
+from stressor.controller.stop import Decision, stop_run
+from stressor.model import HostProof, StopReason, Verdict
+
+
+def end_step(state: RunState, at_s: float, reason: str) -> Decision:
+    """Kill the current step's pods. All its Jobs must exist, so the stage must be APPEARING or LOADING."""
+    # The load was cut short, so nothing that it reports can pass (I4).
+    state = replace(state, verdicts=(*state.verdicts, Verdict.UNKNOWN))
+    return _kill_on_all_nodes(state, at_s, reason)
+
+
+def _kill_on_all_nodes(state: RunState, at_s: float, reason: str = "") -> Decision:
+    state = replace(state.enter_stage(Stage.ENDING, at_s), proofs={}, proofs_since_s=at_s, last_scan_s=at_s)
+    return state, (fx.EndStep(state.step.index, state.step.nodes, reason),)
+
+
+def handle_kill_result(state: RunState, proof: HostProof, at_s: float) -> Decision:
+    """Record a guard's answer. Once the nodes are clean and no pod can start, request the step's proofs."""
+    if not state.is_valid_evidence(proof, at_s):
+        return state, ()
+    state = state.record_proof(proof, at_s)
+    if state.arrivals_until_s is not None or state.list_unproven(state.step.nodes):
+        return state, ()
+    # A repeated kill may still be queued on a node, where it would hit the next step. A new proof is queued behind it.
+    return proving.request_proofs(replace(state, proofs={}), at_s)
+
+
+def advance_ending(state: RunState, at_s: float) -> Decision:
+    """On a tick, repeat the kill where load survives or may still start, and stop the run if that takes too long."""
+    unproven = state.list_unproven(state.step.nodes)
+    if not unproven:
+        # The nodes are only waiting for late pods. The time limit starts again if one of those survives.
+        state = replace(state, stage_since_s=at_s)
+    elif at_s > proving.get_proof_deadline_s(state):
+        detail = f"the step was ended early, but {', '.join(unproven)} could not be proven clean"
+        return stop_run(state, at_s, StopReason.LEFTOVERS, detail)
+    if state.arrivals_until_s is not None and at_s >= state.arrivals_until_s:
+        # Earlier answers do not cover a pod that started at the last moment.
+        return _kill_on_all_nodes(replace(state, arrivals_until_s=None), at_s)
+    if at_s - (state.last_scan_s or 0.0) < proving.SCAN_PERIOD_S:
+        return state, ()
+    hosts = unproven if state.arrivals_until_s is None else state.step.nodes
+    return replace(state, last_scan_s=at_s), (fx.EndStep(state.step.index, hosts),)

@@ -1,0 +1,117 @@
+"""A memory ramp whose node runs out of memory: its step is ended early, and no level follows."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.memory_check import MEMORY_CHECK_WAIT_S
+from stressor.controller.proving import PROVING_LIMIT_S, SLOW_PROOF_LIMIT_S
+from stressor.controller.state import Stage
+from stressor.controller.stop import START_BY_S
+from stressor.errors import ExitCode
+from stressor.lab.simulation.scenarios import FSYNC_GATE, NODES, ControllerScenario, make_plan, make_step
+from stressor.model import HostState, Ramp, RampLevel, RampStopReason, StopReason
+
+VICTIM = "pod shop/web-0 was evicted from n1"
+PRESSURE = "n1 is under MemoryPressure"
+LEVELS = (RampLevel(1.0, {"bytes": "1GiB"}, warm_up_s=2.0), RampLevel(2.0, {"bytes": "2GiB"}))
+
+
+def start_ramp(levels=LEVELS):
+    step = make_step(phase="memory", kind="memory", params=LEVELS[-1].params, warm_up_s=4.0, deadline_s=120.0)
+    steps = (step, replace(step, index=1, is_spare=True), make_step(2, phase="next"))
+    ramp = Ramp("bytes", levels, 1, 2, fills_memory=True)
+    plan = make_plan(*steps, ramps={"memory": ramp}, needs={"next": ("memory",)}, deadline_s=700.0)
+    return ControllerScenario(plan).arm_guards().run_healthy(3.25)
+
+
+def report_memory(scenario, *faults, **fields):
+    return scenario.send_events(ev.MemoryChecked(scenario.at_s, 0, faults, **fields))
+
+
+def end_loaded_step():
+    return report_memory(start_ramp().report_created().report_load_seen(), PRESSURE).tick()
+
+
+def list_effects(scenario, kind):
+    return [effect for effect in scenario.effects if isinstance(effect, kind)]
+
+
+def test_first_fault_ends_the_step_and_the_ramp_and_names_the_victim():
+    scenario = end_loaded_step()
+    assert list_effects(scenario, fx.EndStep) == [fx.EndStep(0, NODES, PRESSURE)]
+    scenario.report_proofs(*NODES, state=HostState.STOPPED)
+    assert scenario.last_effects == (fx.ProveClean(scenario.plan.guarded),)
+    scenario.report_proofs().run_healthy(3.0)
+    report_memory(scenario, VICTIM, PRESSURE, is_final=True).run_healthy(5.0).report_cleaned()
+    stop = list_effects(scenario, fx.RecordDecision)[-1].stop
+    assert (stop.reason, stop.detail) == (RampStopReason.OUT_OF_MEMORY, f"{VICTIM}; {PRESSURE}")
+    assert [skip.phase for skip in list_effects(scenario, fx.SkipPhase)] == ["next"]
+    assert (scenario.count_effects(fx.StartLoad), scenario.count_effects(fx.StopLoad)) == (1, 0)
+    assert scenario.exit_code == ExitCode.INCONCLUSIVE
+
+
+def test_i5_answers_to_the_end_do_not_replace_the_proofs_of_the_step():
+    scenario = end_loaded_step().report_proofs(*NODES, state=HostState.STOPPED)
+    assert scenario.report_proofs("cp").is_at(Stage.PROVING)
+    assert scenario.report_proofs(*NODES).is_at(Stage.COOLING)
+
+
+def test_i5_neither_the_api_nor_an_old_proof_completes_the_end():
+    scenario = end_loaded_step().report_finished().report_proofs(took_s=5.0)
+    assert scenario.is_at(Stage.ENDING)
+
+
+@pytest.mark.parametrize(
+    ("state", "limit_s"), [(HostState.SURVIVORS, PROVING_LIMIT_S), (HostState.UNVERIFIED, SLOW_PROOF_LIMIT_S)]
+)
+def test_i5_end_without_proof_is_repeated_and_then_stops_the_run(state, limit_s):
+    scenario = end_loaded_step().report_proofs("n2").report_proofs("n1", state=state).run_healthy(limit_s)
+    assert (scenario.stage, list_effects(scenario, fx.EndStep)[-1]) == (Stage.ENDING, fx.EndStep(0, ("n1",)))
+    assert scenario.run_healthy(0.5).state.stop.reason is StopReason.LEFTOVERS
+
+
+def test_end_waits_for_the_last_job_and_kills_pods_until_none_can_start():
+    scenario = report_memory(start_ramp(), PRESSURE).run_healthy(1.0)
+    assert (scenario.stage, scenario.count_effects(fx.EndStep)) == (Stage.STARTING, 0)
+    scenario.report_created().tick()
+    while scenario.state.arrivals_until_s is not None:
+        scenario.report_proofs(*NODES).run_healthy(1.0)
+    assert scenario.is_at(Stage.ENDING)
+    assert scenario.count_effects(fx.EndStep) == pytest.approx(START_BY_S, abs=3)
+    assert {effect.hosts for effect in list_effects(scenario, fx.EndStep)} == {NODES}
+    assert scenario.report_proofs(*NODES, took_s=2.0).is_at(Stage.ENDING)
+    assert scenario.report_proofs(*NODES).is_at(Stage.PROVING)
+
+
+def test_i3_breach_or_abort_during_the_end_stops_the_run():
+    assert end_loaded_step().send_sample(2 * FSYNC_GATE.limit).count_effects(fx.StopLoad) == 1
+    scenario = end_loaded_step().request_stop().report_proofs().report_cleaned()
+    assert scenario.exit_code == ExitCode.INTERRUPTED
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason", "detail"),
+    [
+        (None, RampStopReason.INVALID_STEP, "did not finish within 15 s"),
+        ({"unknowns": ("no answer from n2",)}, RampStopReason.INVALID_STEP, "no answer from n2"),
+        ({"faults": (VICTIM,)}, RampStopReason.OUT_OF_MEMORY, VICTIM),
+    ],
+)
+def test_i4_step_without_a_clean_final_check_is_the_last(fields, reason, detail):
+    scenario = start_ramp().report_created().report_load_seen().report_finished().report_proofs()
+    scenario.run_healthy(MEMORY_CHECK_WAIT_S - 1.0)
+    assert scenario.is_at(Stage.COOLING)
+    if fields is not None:
+        scenario.send_events(ev.MemoryChecked(scenario.at_s, 0, is_final=True, **fields))
+    stop = list_effects(scenario.run_healthy(3.0), fx.RecordDecision)[-1].stop
+    assert (stop.reason, scenario.count_effects(fx.StartLoad)) == (reason, 1)
+    assert detail in stop.detail
+
+
+@pytest.mark.parametrize(("level_s", "expected_s"), [(2.0, 2.0), (None, 4.0), (500.0, 4.0)])
+def test_i2_level_may_only_shorten_the_planned_warm_up(level_s, expected_s):
+    (start,) = list_effects(start_ramp((replace(LEVELS[0], warm_up_s=level_s), LEVELS[1])), fx.StartLoad)
+    assert start.step.warm_up_s == expected_s
