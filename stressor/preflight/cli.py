@@ -36,7 +36,7 @@ _print_note = partial(click.echo, err=True)
     type=PHASE_FILE,
     help="Phase file, saved plan, or the name of a built-in suite such as smoke or cpu.",
 )
-@click.option("--prepare", is_flag=True, help="Run the abort drill and load the image where they are missing.")
+@click.option("--prepare", is_flag=True, help="Run the abort drill, load the image and create the scratch directory.")
 @click.option(
     "--replace-cluster",
     is_flag=True,
@@ -89,8 +89,9 @@ def preflight(
     No load is started. Without --prepare, only the local lifeline file and abort script are updated. The
     exit code is 3 if any check fails; warnings do not affect it.
 
-    --prepare runs the abort drill and loads the image where they are missing, then checks again. Without
-    PHASEFILE, it prepares the nodes of the suites cpu and smoke, and checks the suite cpu.
+    --prepare runs the abort drill, loads the image and creates the scratch directory of disk phases where they are
+    missing, then checks again. Without PHASEFILE, it loads the image for the suites cpu and smoke, creates the
+    directory on every worker, and checks the suite cpu.
 
     \b
     Example:

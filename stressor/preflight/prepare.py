@@ -1,4 +1,4 @@
-"""`stressor preflight --prepare`: run the drill and load the image where they are missing, then check again."""
+"""`stressor preflight --prepare`: provide the drill, scratch directory and image where missing, then check again."""
 
 import os
 import signal
@@ -21,14 +21,18 @@ from stressor.plan.service import make_plan
 from stressor.plan.suites import resolve_phase_file
 from stressor.preflight.checks.guard import DRILL_CHECK
 from stressor.preflight.checks.images import IMAGES_CHECK
+from stressor.preflight.checks.selinux import map_host_paths
+from stressor.preflight.checks.storage import ISOLATION_CHECK
 from stressor.preflight.next_step import lacks_image, list_preparation_blockers, needs_drill
 from stressor.preflight.render import PreflightResult
 from stressor.preflight.service import ACCEPTABLE_CHECKS, PreflightRequest, reload_lifeline
 from stressor.state.lifeline import get_state_dir
 from stressor.state.protection import refuse_protected
+from stressor.storage.scratch import create_scratch_directories, list_planned_directories, list_worker_directories
 
 _DRILL = Check(DRILL_CHECK)
 _IMAGES = Check(IMAGES_CHECK)
+_STORAGE = Check(ISOLATION_CHECK)
 IMAGE_REPORT_POLLS = 12
 IMAGE_REPORT_INTERVAL_S = 5.0
 """The kubelet lists its images every 30 s, and updates the Node's status every 10 s."""
@@ -48,8 +52,9 @@ class PreparationInterrupted(Exception):
 def prepare_cluster(
     request: PreflightRequest, run_checks: RunChecks, echo: Echo, *, for_builtin_suites: bool = False
 ) -> PreflightResult:
-    """Return the result of the checks after preparation. `for_builtin_suites` adds the nodes of the suite smoke.
+    """Return the result of the checks after preparation.
 
+    `for_builtin_suites` adds the image on the nodes of the suite smoke, and the scratch directory on every worker.
     Raises Refused for a protected cluster, LockHeld or Refused if a run holds a host, and PreparationInterrupted.
     """
     refuse_protected(request.inventory.cluster, request.inventory.hosts)
@@ -62,6 +67,8 @@ def prepare_cluster(
         return before
     undrilled = tuple(dict.fromkeys(finding.host for finding in before.findings if needs_drill(finding)))
     failures = _run_drill(request.inventory, undrilled, echo) if undrilled else ()
+    lacked_scratch, scratch_failures = _create_scratch(request, echo, for_builtin_suites=for_builtin_suites)
+    failures += scratch_failures
     try:
         has_loaded = _load_image(request, echo, for_builtin_suites=for_builtin_suites)
     except LockHeld:
@@ -76,7 +83,7 @@ def prepare_cluster(
     else:
         if has_loaded or any(map(lacks_image, before.findings)):
             _wait_until_image_is_reported(request, run_checks, echo)
-        elif not undrilled:
+        elif not undrilled and not lacked_scratch:
             _announce(echo, "nothing is missing")
             return before
     after = run_checks(reload_lifeline(request))
@@ -107,6 +114,36 @@ def _run_drill(inventory: Inventory, names: Sequence[str], echo: Echo) -> tuple[
         )
         for host, test, detail in errors
     )
+
+
+def _create_scratch(
+    request: PreflightRequest, echo: Echo, *, for_builtin_suites: bool
+) -> tuple[bool, tuple[CheckFinding, ...]]:
+    """Create the scratch directories. Return whether any was missing, and a failure for each that the plan lacks."""
+    planned = list_planned_directories(request.inventory, map_host_paths(request.plan))
+    directories = list(planned)
+    if for_builtin_suites:
+        directories += [
+            directory for directory in list_worker_directories(request.inventory) if directory not in planned
+        ]
+    hosts_by_outcome: dict[tuple[str, str], list[str]] = {}
+    failures: list[CheckFinding] = []
+    for result in create_scratch_directories(directories, request.discovery.connect):
+        host, path = result.directory.host.name, result.directory.path
+        if result.is_created or result.problem:
+            hosts_by_outcome.setdefault((path, result.problem), []).append(host)
+        # A directory that the plan does not use must not block it, as on nodes with a read-only /var/lib.
+        if result.problem and result.directory in planned:
+            text = f"the scratch directory {path} was not created: {result.problem}"
+            remedy = "fix the cause, or create the directory yourself for user 65534"
+            failures.append(_STORAGE.fail(text, remedy, host, code="scratch-directory-not-created"))
+    for (path, problem), hosts in hosts_by_outcome.items():
+        location = f"the scratch directory {path} on {format_name_list(hosts)}"
+        if problem:
+            _announce(echo, f"did not create {location}: {problem}; fix that before you run a disk phase there")
+        else:
+            _announce(echo, f"created {location}")
+    return bool(hosts_by_outcome), tuple(failures)
 
 
 def _load_image(request: PreflightRequest, echo: Echo, *, for_builtin_suites: bool) -> bool:

@@ -16,6 +16,7 @@ from stressor.image.service import list_load_hosts
 from stressor.model import HostState
 from stressor.preflight import prepare, service
 from stressor.preflight.cli import preflight
+from stressor.storage.scratch import ScratchResult
 from tests.plan.test_overview import INVENTORY
 
 HOSTS = ("cp1", "cp2", "cp3", "w1", "w2")
@@ -25,6 +26,8 @@ HOSTS = ("cp1", "cp2", "cp3", "w1", "w2")
 class FakeCluster:
     undrilled: set = field(default_factory=lambda: set(HOSTS))
     without_image: set = field(default_factory=lambda: set(HOSTS))
+    with_scratch: set = field(default_factory=set)
+    scratch_problem: str = ""
     findings: tuple = ()
     drill_outcome: DrillOutcome | None = None
     import_error: BaseException | None = None
@@ -58,6 +61,16 @@ class FakeCluster:
             raise self.import_error
         self.without_image -= set(hosts)
 
+    def create_scratch_directories(self, directories, _connect):
+        results = []
+        for directory in directories:
+            location = (directory.host.name, directory.path)
+            is_created = location not in self.with_scratch and not self.scratch_problem
+            if is_created:
+                self.with_scratch.add(location)
+            results.append(ScratchResult(directory, is_created, self.scratch_problem))
+        return results
+
 
 @pytest.fixture
 def cluster(tmp_path, monkeypatch):
@@ -68,7 +81,7 @@ def cluster(tmp_path, monkeypatch):
     fake = FakeCluster()
     monkeypatch.setattr(service, "run_preflight", fake.run_preflight)
     monkeypatch.setattr(service.DiscoverySession, "refresh", lambda _session, inventory, _state_dir: inventory)
-    for name in ("drill_hosts", "list_hosts_missing_image", "deliver_image"):
+    for name in ("drill_hosts", "list_hosts_missing_image", "deliver_image", "create_scratch_directories"):
         monkeypatch.setattr(prepare, name, getattr(fake, name))
     monkeypatch.setattr(prepare, "IMAGE_REPORT_INTERVAL_S", 0.0)
     return fake
@@ -112,7 +125,7 @@ def test_only_undrilled_hosts_and_the_load_nodes_of_a_phase_file_are_prepared(cl
 def test_i11_nothing_is_done_while_a_failure_makes_it_unsafe(cluster, check):
     cluster.findings = (Check(check).fail("broken", "repair it", code="broken"),)
     result = run_prepare()
-    assert (result.exit_code, cluster.actions) == (3, [])
+    assert (result.exit_code, cluster.actions, cluster.with_scratch) == (3, [], set())
     assert f"must pass first: {check}" in result.stdout
 
 
@@ -175,6 +188,28 @@ def test_a_protected_cluster_is_refused_before_any_host_is_read(cluster, tmp_pat
     with pytest.raises(Refused, match="cluster c is protected"):
         run_prepare()
     assert cluster.check_count == 0
+
+
+def test_without_a_phase_file_every_worker_gets_the_scratch_directory(cluster):
+    cluster.undrilled, cluster.without_image = set(), set()
+    output = run_prepare().stdout
+    assert "PREPARE   created the scratch directory /var/lib/stressor-scratch on w1, w2\n" in output
+    assert "nothing is missing" not in output
+    assert "scratch" not in run_prepare().stdout
+
+
+@pytest.mark.parametrize(("suite", "hosts"), [("disk", ["w1"]), ("memory", [])])
+def test_a_phase_file_gets_the_scratch_directory_only_where_it_writes(cluster, suite, hosts):
+    run_prepare(suite)
+    assert [host for host, _ in cluster.with_scratch] == hosts
+
+
+@pytest.mark.parametrize(("args", "exit_code"), [((), 0), (("disk",), 3)])
+def test_a_scratch_directory_that_was_not_created_fails_only_a_plan_that_uses_it(cluster, args, exit_code):
+    cluster.scratch_problem = "Read-only file system"
+    result = run_prepare(*args)
+    assert result.exit_code == exit_code
+    assert "PREPARE   did not create the scratch directory" in result.stdout
 
 
 def test_prepare_cannot_skip_checks(cluster):

@@ -53,12 +53,18 @@ class SelinuxCheck:
 
 def build_checks(plan: Plan | None) -> tuple[SelinuxCheck, ...]:
     """Return the check, or nothing if no phase uses `host_path`."""
+    paths = map_host_paths(plan)
+    return (SelinuxCheck(paths),) if paths else ()
+
+
+def map_host_paths(plan: Plan | None) -> dict[str, tuple[str, ...]]:
+    """Return the directories that the plan's load pods mount, by host name."""
     paths: dict[str, dict[str, None]] = {}
     for step in () if plan is None else plan.steps:
         if (path := get_step_requirements(step).host_path) is not None:
             for node in step.nodes:
                 paths.setdefault(node, {})[path] = None
-    return (SelinuxCheck({node: tuple(names) for node, names in paths.items()}),) if paths else ()
+    return {node: tuple(names) for node, names in paths.items()}
 
 
 def _check_label(host: str, path: str, label: str, level: CheckLevel) -> CheckFinding:
