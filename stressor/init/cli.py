@@ -1,6 +1,6 @@
-"""`stressor init`: generate an inventory and a settings file without prompting.
+"""`stressor init`: generate an inventory and a settings file, or add bystanders to an existing inventory.
 
-It never overwrites a file, and writes both files or neither.
+It writes both files or neither, and never discards what a file holds.
 """
 
 from __future__ import annotations
@@ -12,7 +12,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
+from stressor.common.bystanders import format_declare_commands
 from stressor.common.options import output_option
 from stressor.common.startup import announce_startup
 from stressor.common.text import format_row, render_json_document
@@ -21,7 +23,19 @@ from stressor.errors import ConfigError, ExitCode
 from stressor.init.distros import DISTROS_BY_NAME
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from stressor.init.answer import BystanderAnswer
+    from stressor.init.discovery import InitOptions
     from stressor.kube.model import Kube, KubeLogin
+
+_UNDECLARED_NOTE = (
+    "no bystanders declared, so soak, disk, etcd and API load is refused and the latency probe only reads"
+)
+_NEW_INVENTORY_OPTIONS = (
+    "kubeconfig", "context", "hosts", "from_ansible", "from_lab", "control_plane_group", "worker_group",
+    "ssh_config", "cluster", "distro", "out",
+)  # fmt: skip
 
 
 @click.command("init")
@@ -49,6 +63,18 @@ if TYPE_CHECKING:
     type=click.Choice(list(DISTROS_BY_NAME)),
     help="Kubernetes distribution. Default: detected from the nodes and the inventory.",
 )
+@click.option(
+    "--bystander",
+    multiple=True,
+    metavar="[NAME=][USER@]HOST[:PORT]",
+    help="An etcd host of another cluster that may share storage with this one. Repeatable.",
+)
+@click.option("--no-bystanders", metavar="REASON", help="Declare that no other cluster shares the storage, and why.")
+@click.option(
+    "--inventory",
+    type=click.Path(path_type=Path),
+    help="Add --bystander or --no-bystanders to this existing inventory, instead of writing new files.",
+)
 @click.option("--out", type=click.Path(path_type=Path), default=".", help="Output directory. Default: the current one.")
 @click.option("--offline", is_flag=True, help="Contact neither the Kubernetes API nor any host.")
 @click.option("--dry-run", is_flag=True, help="Print both files instead of writing them.")
@@ -60,44 +86,138 @@ def init(output: str, **option_values: Any) -> None:
     would, to find out whether it needs sudo and where its etcd is. It changes nothing there, and never overwrites a
     file.
 
+    Soak, disk, etcd and API load need to know the bystanders: etcd hosts of other clusters that may share storage with
+    this one. At a terminal, init asks for them. Otherwise pass --bystander or --no-bystanders. With --inventory, init
+    only adds that answer to an existing inventory, and keeps your edits.
+
     \b
     Example:
       stressor init
       stressor init --user ops --key ~/.ssh/staging --jump bastion.example.com
+      stressor init --no-bystanders "local disks on bare metal"
+      stressor init --inventory inventory.yaml --bystander mgmt1.example.com
     """
     with announce_startup():
+        from stressor.init.answer import parse_answer_options
         from stressor.init.discovery import InitOptions
-        from stressor.init.render import INVENTORY_NAME, SETTINGS_NAME
-        from stressor.init.service import generate_files, require_no_existing_files, write_new_files
-        from stressor.playbooks import find_ansible
-        from stressor.ssh.connect import connect_with_fallback
 
     options = InitOptions(**option_values)
+    answer = parse_answer_options(options.bystander, options.no_bystanders)
+    if options.inventory is None:
+        _create_files(options, answer, output)
+    else:
+        _update_inventory(options.inventory, options, answer, output)
+
+
+def _create_files(options: InitOptions, answer: BystanderAnswer | None, output: str) -> None:
+    from stressor.init import question, service
+    from stressor.init.inventory_file import replace_inventory
+    from stressor.init.render import INVENTORY_NAME, SETTINGS_NAME
+    from stressor.playbooks import find_ansible
+    from stressor.ssh.connect import connect_with_fallback
+
     if not options.dry_run:
-        require_no_existing_files(options.out)
+        service.require_no_existing_files(options.out, answer)
     ansible = find_ansible(sys.executable, os.environ.get("PATH"))
     run_ansible = None if ansible is None else ansible.run_program
-    generated = generate_files(options, os.environ, _connect_to_api, run_ansible, connect_with_fallback)
-    for label, text in generated.summary:
-        click.echo("\n".join(format_row(label, text)), err=options.dry_run or output == "json")
-    for note in generated.notes:
-        click.echo(f"NOTE      {note}", err=True)
+    generated = service.generate_files(options, os.environ, _connect_to_api, run_ansible, connect_with_fallback)
+    recorder = service.build_recorder(generated, options, os.environ, connect_with_fallback)
+    uses_stderr = options.dry_run or output == "json"
+    _print_rows(generated.summary, err=uses_stderr)
+    _print_notes(generated.notes)
+    inventory_text = generated.inventory
+    if answer is not None:
+        answered = recorder.add_answer(answer)
+        _print_rows(answered.summary, err=uses_stderr)
+        inventory_text = answered.text
+    is_undeclared = answer is None and generated.needs_bystander_answer
     if options.dry_run:
-        click.echo(f"# {INVENTORY_NAME}\n{generated.inventory}\n# {SETTINGS_NAME}\n{generated.settings}")
+        if is_undeclared:
+            _print_notes((f"{_UNDECLARED_NOTE}: add --bystander HOST or --no-bystanders REASON",))
+        click.echo(f"# {INVENTORY_NAME}\n{inventory_text}\n# {SETTINGS_NAME}\n{generated.settings}")
         click.echo("nothing was written", err=True)
         return
-    texts = {INVENTORY_NAME: generated.inventory, SETTINGS_NAME: generated.settings}
-    written = write_new_files(options.out, texts)
-    next_command = (
-        _build_preflight_command(options.out / INVENTORY_NAME) if generated.has_ssh else "stressor psi estimate"
-    )
-    if output == "json":
-        facts = {"written": [str(path) for path in written], "notes": list(generated.notes)}
-        click.echo(render_json_document("pass", ExitCode.PASS, next_command, facts), nl=False)
+    written = service.write_new_files(options.out, {INVENTORY_NAME: inventory_text, SETTINGS_NAME: generated.settings})
+    if output != "json":
+        _print_paths("WRITTEN", written)
+    # The question comes after the files are written, so that Ctrl-C at the prompt loses nothing.
+    if is_undeclared and output == "text" and question.is_operator_present(os.environ):
+        typed = question.ask_for_bystanders(recorder)
+        if typed is not None:
+            _print_rows(typed.summary, err=False)
+            replace_inventory(recorder.path, recorder.text, typed.text)
+            _print_paths("UPDATED", (recorder.path,))
+            is_undeclared = False
+    undeclared_notes = _list_undeclared_notes(recorder.path) if is_undeclared else ()
+    _print_notes(undeclared_notes)
+    next_command = _build_preflight_command(recorder.path) if generated.has_ssh else "stressor psi estimate"
+    _print_next_step(next_command, written, (*generated.notes, *undeclared_notes), output)
+
+
+def _update_inventory(path: Path, options: InitOptions, answer: BystanderAnswer | None, output: str) -> None:
+    from stressor.init import service
+    from stressor.init.inventory_file import replace_inventory
+    from stressor.ssh.connect import connect_with_fallback
+
+    _reject_new_inventory_options()
+    if answer is None:
+        raise ConfigError(("--inventory needs the answer to add: pass --bystander HOST or --no-bystanders REASON",))
+    recorder = service.load_recorder(path, options, os.environ, _connect_to_api, connect_with_fallback)
+    answered = recorder.add_answer(answer)
+    _print_rows(answered.summary, err=options.dry_run or output == "json")
+    if options.dry_run:
+        click.echo(answered.text, nl=False)
+        click.echo("nothing was written", err=True)
         return
-    for path in written:
-        click.echo(f"WRITTEN   {path}")
-    click.echo(f"NEXT      {next_command}")
+    written: tuple[Path, ...] = ()
+    if answered.text != recorder.text:
+        replace_inventory(path, recorder.text, answered.text)
+        written = (path,)
+    if output != "json":
+        _print_paths("UPDATED", written)
+    _print_next_step(_build_preflight_command(path), written, (), output)
+
+
+def _reject_new_inventory_options() -> None:
+    context = click.get_current_context()
+    for name in _NEW_INVENTORY_OPTIONS:
+        if context.get_parameter_source(name) is ParameterSource.COMMANDLINE:
+            option = "--" + name.replace("_", "-")
+            raise ConfigError((f"{option} is for a new inventory, but --inventory only adds bystanders: leave it out",))
+
+
+def _list_undeclared_notes(inventory: Path) -> tuple[str, ...]:
+    name_host, declare_none = format_declare_commands(str(inventory))
+    return (
+        _UNDECLARED_NOTE,
+        "to name each etcd host of another cluster that may share this one's storage, run:",
+        f"  {name_host}",
+        "if there are none, say how you know:",
+        f"  {declare_none}",
+    )
+
+
+def _print_rows(rows: Iterable[tuple[str, str]], *, err: bool) -> None:
+    for label, text in rows:
+        click.echo("\n".join(format_row(label, text)), err=err)
+
+
+def _print_notes(notes: Iterable[str]) -> None:
+    for note in notes:
+        click.echo(f"NOTE      {note}", err=True)
+
+
+def _print_paths(label: str, paths: Iterable[Path]) -> None:
+    for path in paths:
+        click.echo(f"{label:<9} {path}")
+
+
+def _print_next_step(next_command: str, written: Iterable[Path], notes: Iterable[str], output: str) -> None:
+    if output == "json":
+        facts = {"written": [str(path) for path in written], "notes": list(notes)}
+        click.echo(render_json_document("pass", ExitCode.PASS, next_command, facts), nl=False)
+    else:
+        click.echo(f"NEXT      {next_command}")
 
 
 def _build_preflight_command(inventory: Path) -> str:

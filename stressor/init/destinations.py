@@ -3,6 +3,7 @@
 import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
+from pathlib import Path
 
 from stressor.common.addresses import is_ip_address
 from stressor.init.hosts import HostEntry
@@ -19,12 +20,16 @@ from stressor.ssh.host_keys import require_trusted_keys
 
 @dataclass(frozen=True, slots=True)
 class DestinationResolver:
-    """Resolves draft hosts as the inventory loader will. `config_path` is the value of `stressor_ssh_config`."""
+    """Resolves draft hosts as the inventory loader will. `config_path` is the value of `stressor_ssh_config`.
+
+    Relative paths in variables are relative to `folder`.
+    """
 
     config_path: str | None
     env: Mapping[str, str]
     login: Mapping[str, object]
     known_hosts: tuple[KnownHostsFile, ...] = ()
+    folder: Path = Path()
 
     def iter_choices(self, host: DraftHost) -> Iterator[DraftHost]:
         """Yield the host with each destination that has a trusted host key, or else with the best other one.
@@ -82,14 +87,14 @@ class DestinationResolver:
         except ValueError as error:
             raise ResolutionError(str(error)) from error
         resolver = RouteResolver(self.config_path, self.env)
-        routes = resolver.resolve_routes(build_route_settings(name, parsed, self._resolve_path)[:1])
+        routes = resolver.resolve_routes(build_route_settings(name, parsed, self.resolve_path)[:1])
         for unresolved in list_unresolved_names(routes):
             reason = resolver.dns_errors[unresolved]
             raise ResolutionError(f"{reason}: add a HostName to ssh_config, or use an IP address")
         return routes[0]
 
-    def _resolve_path(self, value: object) -> str | None:
-        return None if value is None else os.path.abspath(expand_home(str(value), get_home(self.env)))
+    def resolve_path(self, value: object) -> str | None:
+        return None if value is None else os.path.abspath(self.folder / expand_home(str(value), get_home(self.env)))
 
 
 def _has_host_name_entry(choice: DraftHost) -> bool:

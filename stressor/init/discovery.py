@@ -47,6 +47,9 @@ class InitOptions:
     jump: tuple[str, ...] = ()
     cluster: str | None = None
     distro: str | None = None
+    bystander: tuple[str, ...] = ()
+    no_bystanders: str | None = None
+    inventory: Path | None = None
     out: Path = Path()
     offline: bool = False
     dry_run: bool = False

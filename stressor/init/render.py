@@ -23,6 +23,7 @@ from stressor.inventory.parse import read_groups
 from stressor.inventory.routes import ALL_HOST_VARIABLES
 from stressor.inventory.schema import build_inventory
 from stressor.model import Inventory, Role
+from stressor.storage.scratch import DEFAULT_SCRATCH_DIR
 
 _PLAIN_SCALAR = re.compile(r"[A-Za-z0-9_/~][A-Za-z0-9_/~.+@-]*")
 _COMMENT_WIDTH = 96
@@ -250,12 +251,22 @@ def _render_bystander_question(draft: InventoryDraft) -> Iterator[str]:
         yield from render_comment("Why no other cluster shares anything with this one.", 4)
         yield from render_entry(4, "stressor_bystanders_none", reason)
     elif draft.needs_bystander_answer:
-        yield from render_comment(
-            "QUESTION (storage load is blocked until you answer): which hosts of other clusters may share storage, "
-            "hypervisors or network with this one? List them in `bystanders` below, or state here why there are none.",
-            4,
-        )
-        yield render_example(4, 'stressor_bystanders_none: "dedicated storage, confirmed by its owner"')
+        yield from _render_open_question()
+
+
+def _render_open_question() -> Iterator[str]:
+    yield from render_comment(
+        "QUESTION (storage load is blocked until you answer): which hosts of other clusters may share storage, "
+        "hypervisors or network with this one? List them in `bystanders` below, or state here why there are none.",
+        4,
+    )
+    yield render_example(4, 'stressor_bystanders_none: "dedicated storage, confirmed by its owner"')
+
+
+def remove_bystander_question(text: str) -> str:
+    """Remove the comment that asks for bystanders, unless the operator has changed it."""
+    question = "\n".join(_render_open_question())
+    return text.replace(f"\n{question}\n", "\n", 1)
 
 
 _LOGIN_EXAMPLES: Mapping[str, tuple[str, str]] = {
@@ -363,8 +374,9 @@ def _render_etcd_group(draft: InventoryDraft) -> Iterator[str]:
 
 
 def _render_workers(draft: InventoryDraft) -> Iterator[str]:
-    yield from render_comment("Where disk phases may write, on the host:", 2)
-    yield render_example(2, "vars: {scratch_dir: /var/lib/stressor-scratch}")
+    yield "  vars:"
+    yield from render_comment("Where disk phases may write. `stressor preflight --prepare` creates it.", 4)
+    yield from render_entry(4, "scratch_dir", DEFAULT_SCRATCH_DIR)
     yield from _render_hosts(draft, Role.WORKER)
 
 

@@ -6,9 +6,12 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from stressor.common.bystanders import format_init_command
 from stressor.common.fs import write_atomically
 from stressor.common.text import escape_to_ascii, format_name_list
 from stressor.errors import ConfigError
+from stressor.init.answer import BystanderAnswer
+from stressor.init.bystanders import BystanderRecorder
 from stressor.init.destinations import DestinationResolver
 from stressor.init.discovery import (
     ApiDiscovery,
@@ -22,6 +25,7 @@ from stressor.init.discovery import (
 )
 from stressor.init.distros import detect_distro
 from stressor.init.hosts import HostEntry
+from stressor.init.inventory_file import read_editable_inventory
 from stressor.init.login import Connect
 from stressor.init.matching import (
     convert_nodes_to_entries,
@@ -43,24 +47,30 @@ from stressor.init.summary import list_host_notes, summarize_draft
 from stressor.init.survey import HostSurvey, SurveyedHost
 from stressor.inventory.files import VARS_FOLDERS
 from stressor.inventory.host_routes import SSH_CONFIG_VARIABLE
-from stressor.inventory.loader import AnsibleRunner
+from stressor.inventory.loader import AnsibleRunner, read_inventory
 from stressor.inventory.route_settings import DEFAULT_SSH_CONFIG, SSH_CONFIG_WORDS
 from stressor.inventory.routes import SSH_ARGUMENT_VARIABLES
 from stressor.inventory.ssh_client import ResolutionError, expand_home, get_home
 from stressor.inventory.ssh_config import normalize_config_path
+from stressor.kube.model import NodeFacts
 
 _OMITTED_PREFIX = "left out"
 
 
 @dataclass(frozen=True, slots=True)
 class GeneratedFiles:
-    """The text of both files, and what to print: notes, and summary rows of a label and a text."""
+    """The text of both files, and what to print: notes, and summary rows of a label and a text.
+
+    `nodes` are those that the API listed. With `needs_bystander_answer`, the inventory does not declare bystanders.
+    """
 
     inventory: str
     settings: str
     notes: tuple[str, ...]
     summary: tuple[tuple[str, str], ...] = ()
     has_ssh: bool = True
+    nodes: tuple[NodeFacts, ...] = ()
+    needs_bystander_answer: bool = False
 
 
 def generate_files(
@@ -92,14 +102,52 @@ def generate_files(
     # Notes contain names from the API or from files, and are printed to a terminal.
     notes = tuple(map(escape_to_ascii, (*notes, *_describe_vars_dirs(options.out))))
     summary = tuple((label, escape_to_ascii(row)) for label, row in summarize_draft(draft, api, hosts))
-    return GeneratedFiles(text, render_settings(draft), notes, summary, draft.has_ssh)
+    needs_answer = draft.needs_bystander_answer and draft.has_ssh
+    return GeneratedFiles(text, render_settings(draft), notes, summary, draft.has_ssh, api.nodes or (), needs_answer)
 
 
-def require_no_existing_files(folder: Path) -> None:
-    """Raise ConfigError if either output file exists."""
-    existing = [p for p in (folder / INVENTORY_NAME, folder / SETTINGS_NAME) if os.path.lexists(p)]
-    if existing:
-        raise ConfigError(tuple(map(_describe_existing_file, existing)))
+def build_recorder(
+    generated: GeneratedFiles, options: InitOptions, env: Mapping[str, str], connect: Connect
+) -> BystanderRecorder:
+    """Return the recorder that adds bystanders to a generated inventory. Raises ConfigError."""
+    path = options.out / INVENTORY_NAME
+    login = _parse_bystander_login(options, env)
+    return BystanderRecorder(
+        path, generated.inventory, generated.nodes, login, env, None if options.offline else connect
+    )
+
+
+def load_recorder(
+    path: Path, options: InitOptions, env: Mapping[str, str], open_api: OpenApi, connect: Connect
+) -> BystanderRecorder:
+    """Return the recorder that adds bystanders to the existing inventory at `path`. Raises ConfigError."""
+    login = _parse_bystander_login(options, env)
+    text = read_editable_inventory(path)
+    inventory = read_inventory(path, None)
+    nodes: tuple[NodeFacts, ...] = ()
+    if options.bystander:
+        # The inventory may leave nodes out, and they are no bystanders either.
+        api_variables = {"stressor_kubeconfig": inventory.kubeconfig_path, "stressor_context": inventory.context}
+        nodes = query_api(options, HostSource((), api_variables), env, open_api).nodes or ()
+    return BystanderRecorder(path, text, nodes, login, env, None if options.offline else connect)
+
+
+def _parse_bystander_login(options: InitOptions, env: Mapping[str, str]) -> Mapping[str, object]:
+    login = dict(_parse_login_options(options, env))
+    if options.jump:
+        login["stressor_jumps"] = _parse_jump_option(options.jump)
+    return login
+
+
+def require_no_existing_files(folder: Path, answer: BystanderAnswer | None = None) -> None:
+    """Raise ConfigError if either output file exists. With `answer`, it has the command that only adds the answer."""
+    inventory = folder / INVENTORY_NAME
+    problems = [_describe_existing_file(path) for path in (inventory, folder / SETTINGS_NAME) if os.path.lexists(path)]
+    if answer is not None and os.path.lexists(inventory):
+        command = format_init_command(str(inventory), *answer.options)
+        problems.append(f"to add only your answer to the existing inventory, run: {command}")
+    if problems:
+        raise ConfigError(tuple(problems))
 
 
 def write_new_files(folder: Path, texts: Mapping[str, str]) -> tuple[Path, ...]:
@@ -266,8 +314,6 @@ def _list_manual_steps(draft: InventoryDraft, api: ApiDiscovery) -> Iterator[str
         names = format_name_list(untrusted)
         yield f"no trusted host key for {names}: read each fingerprint at the host's console:"
         yield "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub; then accept it in ssh, or set stressor_host_key"
-    if draft.needs_bystander_answer and draft.has_ssh:
-        yield "no bystanders declared: list hosts that share storage in `bystanders`, or set stressor_bystanders_none"
 
 
 def _describe_vars_dirs(folder: Path) -> Iterator[str]:

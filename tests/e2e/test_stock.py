@@ -105,6 +105,15 @@ def test_smoke_passes_by_name_and_loads_the_tainted_control_plane(user):
     assert loaded == [CONTROL_PLANE, WORKERS, WORKERS, WORKERS]
 
 
+def test_a_soak_after_init_is_judged_on_writes_with_no_file_edited(user):
+    soak = ("soak", "--for", "20s", "--set", "soak.cool_down=3s")
+    assert user.run("plan", *soak).returncode == 3
+    user.succeed("init", "--inventory", "inventory.yaml", "--no-bystanders", "the stock lab has no other cluster")
+    user.succeed("run", *soak)
+    (phase,) = user.read_report()["phases"]
+    assert phase["requests"]["judged"] == "writes"
+
+
 def test_an_untolerated_taint_is_refused_by_preflight_dry_run_and_run(user):
     phase = {"name": "cpu", "kind": "cpu", **ON_WORKER}
     plain = user.write_suite("plain", [phase])
