@@ -7,6 +7,7 @@ it in the inventory prevents a wrong context from sending load to another cluste
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from stressor.common.bystanders import describe_bystander_remedy
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.controller.etcd_coverage import is_watched, suggest_variables
 from stressor.kube.nodes import is_same_node
@@ -131,7 +132,7 @@ def check_bystanders(inventory: Inventory, *, required: bool = False) -> tuple[C
         text = f"none: {inventory.bystanders_none_reason}"
         return (CheckFinding(BYSTANDERS_CHECK, "", CheckLevel.PASS, text),)
     text = "no bystanders are configured (hosts of other clusters that may share storage)"
-    remedy = "list them in the group bystanders, or set stressor_bystanders_none: REASON"
+    remedy = describe_bystander_remedy(inventory.source_path)
     level = CheckLevel.FAIL if required else CheckLevel.WARN
     return (CheckFinding(BYSTANDERS_CHECK, "", level, text, remedy, code="bystanders-not-configured"),)
 

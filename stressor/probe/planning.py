@@ -4,13 +4,14 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise
 
+from stressor.common.bystanders import describe_bystander_remedy
 from stressor.kube.model import AccessQuery, AccessResult
 from stressor.model import Inventory, Plan, Role
 from stressor.probe import spec
 from stressor.storage.isolation import check_bystanders_declared
 
 UNWATCHED_ETCD = "etcd is not watched; to allow writes, run with --accept 'unwatched-etcd=REASON'"
-NO_BYSTANDERS = "no bystanders are declared; list them, or set stressor_bystanders_none: REASON"
+NO_BYSTANDERS = "no bystanders are declared"
 ETCD_SPACE = "--accept etcd-room allows a database near its quota"
 RBAC_REMEDY = "apply the role from `stressor manifests rbac --profile run`"
 
@@ -51,7 +52,7 @@ def find_read_only_reason(
 ) -> str:
     """Return why the probe must not write, or "". These are the conditions that refuse an `api` phase."""
     if check_bystanders_declared(inventory):
-        return NO_BYSTANDERS
+        return f"{NO_BYSTANDERS}; {describe_bystander_remedy(inventory.source_path)}"
     if inventory.workers_only and not accepts_unwatched_etcd:
         return UNWATCHED_ETCD
     return ETCD_SPACE if lacks_etcd_space else ""

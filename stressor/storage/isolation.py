@@ -15,6 +15,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from itertools import product
 
+from stressor.common.bystanders import describe_bystander_remedy
 from stressor.model import Inventory, Role, Suite
 
 FAILED_QUERY_HINT = (
@@ -158,10 +159,8 @@ def check_bystanders_declared(inventory: Inventory) -> tuple[str, ...]:
     """Return a refusal unless the inventory lists bystanders or says why there are none."""
     if inventory.list_hosts_with_role(Role.BYSTANDER) or inventory.bystanders_none_reason:
         return ()
-    return (
-        "no bystanders are listed: name the hosts of other clusters that may share storage, or "
-        'write stressor_bystanders_none: "why there are none"',
-    )
+    remedy = describe_bystander_remedy(inventory.source_path)
+    return (f"no bystanders are listed (etcd hosts of other clusters that may share storage): {remedy}",)
 
 
 def _build_storage_class_finding(load_host: str, storage_class: str, etcd_host: str) -> IsolationFinding:

@@ -172,7 +172,7 @@ def test_api_load_needs_api_servers_and_configured_bystanders(tmp_path: Path) ->
     assert "n2 has no API server: place it on `role: control_plane`" in text_line
     assert "API load does not support `warm_up`" in text_line
     assert "`deadline` must be 35 s or more" in text_line
-    assert "stressor_bystanders_none" in text_line
+    assert "--no-bystanders REASON" in text_line
 
 
 def test_writes_from_a_host_without_etcd_are_refused(tmp_path: Path) -> None:
