@@ -18,6 +18,7 @@ from stressor.cluster.api_checks import THROUGH_SSH, ApiProblem, ReadyzResult
 from stressor.cluster.connect import API_DEADLINE_S, load_inventory_credentials
 from stressor.controller.parts import expand_parts
 from stressor.controller.rate_limit import is_apiserver_load
+from stressor.controller.traits import TraitsByKind
 from stressor.errors import ConfigError, KubeError, RemoteError
 from stressor.kube.apiserver import ACCESS_DENIED_STATUSES, HealthProbe
 from stressor.kube.connection import ApiServerCredentials, ApiTarget, build_endpoint_target, load_credentials
@@ -122,10 +123,11 @@ class ApiServers:
             self._load_targets[source] = self._open_load_target(source)
         return self._load_targets[source]
 
-    def prepare(self, plan: Plan) -> None:
+    def prepare(self, plan: Plan, traits: TraitsByKind) -> None:
         """Make every choice and SSH login that `plan` needs, so that none happens during the run."""
         self.get_probes(plan)
-        for node in {node for step in filter(is_apiserver_load, expand_parts(plan.steps)) for node in step.nodes}:
+        api_steps = [step for step in expand_parts(plan.steps) if is_apiserver_load(step, traits)]
+        for node in {node for step in api_steps for node in step.nodes}:
             self.get_load_target(node)
 
     def close(self) -> None:

@@ -31,6 +31,7 @@ from stressor.controller.schedule import validate_plan
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision, stop_run
 from stressor.controller.thresholds import GateMonitor, apply_sample_to_all, detect_breach
+from stressor.controller.traits import TraitsByKind
 from stressor.controller.trip_reasons import describe_tombstone_writer, describe_trip_reason, is_automatic_kill
 from stressor.model import GateAction, Plan, Sample, StopReason
 
@@ -54,10 +55,10 @@ LOADING_SCAN_PERIOD_S = 10.0
 monitoring may use 1 % of a core (I10)."""
 
 
-def start_run(plan: Plan) -> Decision:
+def start_run(plan: Plan, traits: TraitsByKind) -> Decision:
     """Return the initial state and the request to arm the guards. Refuse a plan that cannot be monitored or stopped."""
-    state = RunState(add_probe_baselines(plan), Stage.ARMING, 0.0)
-    errors = validate_plan(plan)
+    state = RunState(add_probe_baselines(plan), Stage.ARMING, 0.0, traits)
+    errors = validate_plan(plan, traits)
     if errors:
         return stop.refuse_run(state, 0.0, "; ".join(errors))
     return state, (fx.ArmGuards(plan.guarded),)
@@ -283,7 +284,7 @@ def _start_load(state: RunState, at_s: float) -> Decision:
     state = replace(state, finished=(), proofs={}, load_since_s=at_s, last_scan_s=None)
     state = replace(pod_coverage.expect_pods(state), pending_pods=(), blocked_since_s={})
     # This process sends API load itself, so none can start late on a host.
-    until_s = None if rate_limit.is_request_load(state.step) else at_s + stop.START_BY_S
+    until_s = None if rate_limit.is_request_load(state.step, state.traits) else at_s + stop.START_BY_S
     state = replace(state, pods=1, granted=0, arrivals_until_s=until_s)
     return search.watch_load(state.monitor_gates(state.step.gates, at_s)), (fx.StartLoad(state.step, at_s),)
 
@@ -310,7 +311,7 @@ def _supervise_load(state: RunState, at_s: float) -> Decision:
         return stop_run(state, at_s, StopReason.START_FAILED, detail)
     if state.stage is Stage.STARTING:
         return state, ()
-    if rate_limit.is_request_load(state.step):
+    if rate_limit.is_request_load(state.step, state.traits):
         return rate_limit.grant_due_requests(state, at_s)
     if state.stage is Stage.LOADING and at_s >= (state.arrivals_until_s or math.inf):
         state = replace(state, arrivals_until_s=None)
@@ -327,7 +328,7 @@ def _handle_load_event(
     is_current = isinstance(event, ev.LoadSeen) or event.step == state.step.index
     match event:
         case ev.LoadCreated() if (
-            state.stage is Stage.STARTING and is_current and rate_limit.is_request_load(state.step)
+            state.stage is Stage.STARTING and is_current and rate_limit.is_request_load(state.step, state.traits)
         ):
             # API load starts no process on a host, so there is nothing to wait for.
             state = replace(state, seen=frozenset(state.step.nodes))

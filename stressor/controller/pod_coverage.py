@@ -11,23 +11,23 @@ from stressor.controller import rate_limit
 from stressor.controller.events import PodFinding
 from stressor.controller.proof_order import has_survivors
 from stressor.controller.state import RunState, UnseenLoad
+from stressor.controller.traits import LoadOrigin, TraitsByKind
 from stressor.model import Step
 
-_ETCD_WRITE_KIND = "control_plane"
 _NOT_LISTED = (
     "the guard never saw its load, and the API did not show whether its pod ran or kept its marks. "
     "Check the node with crictl pods"
 )
 
 
-def has_pods(step: Step) -> bool:
+def has_pods(step: Step, traits: TraitsByKind) -> bool:
     """Return whether the step's load passes through admission. API requests and etcd writes do not."""
-    return not rate_limit.is_request_load(step) and step.kind != _ETCD_WRITE_KIND
+    return traits[step.kind].origin is LoadOrigin.PODS and not rate_limit.is_request_load(step, traits)
 
 
 def expect_pods(state: RunState) -> RunState:
     """The state for a step that is starting: no guard has seen its load yet."""
-    nodes = state.step.nodes if has_pods(state.step) else ()
+    nodes = state.step.nodes if has_pods(state.step, state.traits) else ()
     return replace(state, unseen=frozenset(nodes), pod_checks={})
 
 

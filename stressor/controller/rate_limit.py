@@ -11,6 +11,7 @@ from types import MappingProxyType
 from stressor.controller.effects import GrantRequests
 from stressor.controller.parts import list_part_steps
 from stressor.controller.state import RunState, Stage
+from stressor.controller.traits import LoadOrigin, TraitsByKind
 from stressor.model import ApiVerb, ParamValue, Step
 
 ETCDCTL, GATEWAY = "etcdctl", "gateway"
@@ -41,20 +42,19 @@ def is_gateway_client(params: Mapping[str, object]) -> bool:
     return params.get("client") == GATEWAY
 
 
-API_KIND = "api"
 DEFAULT_RATE_PER_S = 10
 """Roughly the request rate of a small Kubernetes controller."""
 GRANT_LIFETIME_S = 1.0
 """Four ticks. A longer controller delay stops the run (`controller.machine.LATENESS_LIMIT_S`)."""
 
 
-def is_request_load(step: Step) -> bool:
+def is_request_load(step: Step, traits: TraitsByKind) -> bool:
     """Return whether the step's load consists of granted requests, to either API."""
-    return is_apiserver_load(step) or is_gateway_client(step.params)
+    return is_apiserver_load(step, traits) or is_gateway_client(step.params)
 
 
-def is_apiserver_load(step: Step) -> bool:
-    return step.kind == API_KIND
+def is_apiserver_load(step: Step, traits: TraitsByKind) -> bool:
+    return traits[step.kind].origin is LoadOrigin.API_REQUESTS
 
 
 def get_request_rate(params: Mapping[str, ParamValue]) -> int:
@@ -71,10 +71,10 @@ def count_step_requests(step: Step) -> int:
 
 def grant_part_requests(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantRequests, ...]]:
     """Grant the requests of a step's API part, which begins when the guards have seen the other load."""
-    part = next(filter(is_apiserver_load, list_part_steps(state.step)), None)
-    if part is None or state.stage is not Stage.LOADING:
+    api_parts = [part for part in list_part_steps(state.step) if is_apiserver_load(part, state.traits)]
+    if not api_parts or state.stage is not Stage.LOADING:
         return state, ()
-    return grant_due_requests(state, at_s, part)
+    return grant_due_requests(state, at_s, api_parts[0])
 
 
 def grant_due_requests(

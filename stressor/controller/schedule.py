@@ -12,10 +12,12 @@ from types import MappingProxyType
 from stressor.common.units import format_number
 from stressor.controller import leader_transfer
 from stressor.controller.arms import order_arms
+from stressor.controller.parts import expand_parts
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.ramp import validate_ramp
 from stressor.controller.search_state import PROBE_WAIT_S, RECOVERY_LIMIT_S
 from stressor.controller.stop import ABORT_BUDGET_S
+from stressor.controller.traits import TraitsByKind
 from stressor.model import (
     API_ENDPOINT_SOURCE,
     Extension,
@@ -39,8 +41,6 @@ START_MARGIN_S = 60.0
 """Time from the start request to the last moment at which the entry point may start load."""
 STEP_OVERHEAD_S = 60.0
 """Worst case per step for arming, appearing and proving (see the limits in `controller.machine`)."""
-REPEATABLE_KINDS = frozenset({"cpu", "memory", "api", "density"})
-"""The kinds whose levels are judged by API latency. The analyses of the others do not pool repeated steps."""
 
 
 def build_plan(
@@ -221,7 +221,7 @@ def validate_plan_duration(plan: Plan, max_duration_s: float | None) -> tuple[st
     )
 
 
-def validate_plan(plan: Plan) -> tuple[str, ...]:
+def validate_plan(plan: Plan, traits: TraitsByKind) -> tuple[str, ...]:
     """Return the reasons why the plan's load could not be monitored or stopped (I1).
 
     Plans can come from files, so every run validates its plan again.
@@ -231,19 +231,23 @@ def validate_plan(plan: Plan) -> tuple[str, ...]:
     step_errors = tuple(
         f"step {position} ({step.phase}): {error}"
         for position, step in enumerate(plan.steps)
-        for error in (*_validate_step(plan, position, step), *_validate_gates(plan, step))
+        for error in (
+            *_validate_step(plan, position, step),
+            *_validate_kinds(step, traits),
+            *_validate_gates(plan, step),
+        )
     )
-    return step_errors or tuple(_validate_searches(plan))
+    return step_errors or tuple(_validate_searches(plan, traits))
 
 
-def _validate_searches(plan: Plan) -> Iterator[str]:
+def _validate_searches(plan: Plan, traits: TraitsByKind) -> Iterator[str]:
     """Check that no search can exceed the load or the time that was planned and checked."""
     for step in plan.steps:
         is_first = step.index == 0 or plan.steps[step.index - 1].phase != step.phase
         if step.is_spare and (is_first or step.phase not in {*plan.ramps, *plan.extensions}):
             yield f"step {step.index} ({step.phase}): it is a spare step, but has no step to repeat"
     for phase, kind in dict.fromkeys((step.phase, step.kind) for step in plan.steps if step.is_spare):
-        if kind not in REPEATABLE_KINDS:
+        if not traits[kind].is_repeatable:
             yield f"phase {phase}: steps of kind `{kind}` cannot be repeated: remove `hold` under `extend`"
     for phase, ramp in plan.ramps.items():
         steps = [step for step in plan.steps if step.phase == phase]
@@ -270,6 +274,13 @@ def _validate_step(plan: Plan, position: int, step: Step) -> Iterable[str]:
     for node in dict.fromkeys((*step.nodes, *(node for part in step.parts for node in part.nodes))):
         if node not in plan.guarded:
             yield f"{node} would run load but has no guard"
+
+
+def _validate_kinds(step: Step, traits: TraitsByKind) -> Iterable[str]:
+    # Without a kind's traits, the controller could not tell what proves that its load has ended (I11).
+    for load in expand_parts((step,)):
+        if load.kind not in traits:
+            yield f"its kind `{load.kind}` is unknown; run stressor plan again"
 
 
 def _validate_gates(plan: Plan, step: Step) -> Iterable[str]:

@@ -77,7 +77,7 @@ def _record_sample(state: RunState, sample: Sample) -> SearchState:
 def _begin_hold(state: RunState, at_s: float) -> SearchState:
     """The hold lasts from the end of the last node's warm-up until the first node's load is due to end."""
     search, step = state.search, state.step
-    if rate_limit.is_request_load(step):
+    if rate_limit.is_request_load(step, state.traits):
         return replace(search, hold=LatencyLog(at_s, at_s + step.hold_s)) if state.granted else search
     if state.seen and search.first_seen_s is None:
         search = replace(search, first_seen_s=at_s)

@@ -12,6 +12,7 @@ from stressor.controller.persistent import MonitorSet, PersistentMap
 from stressor.controller.proof_order import ScanTime, has_survivors
 from stressor.controller.search_state import SearchState
 from stressor.controller.thresholds import GateMonitor, build_monitors
+from stressor.controller.traits import TraitsByKind
 from stressor.model import PROVEN, Gate, HostProof, LoadResult, PendingPod, Plan, Step, StopReason, Verdict
 
 
@@ -61,6 +62,7 @@ class UnseenLoad:
 class RunState:
     """The complete state of the controller.
 
+    `traits`: those of every kind in the plan. `start_run` refuses a plan with any other kind.
     `started`: a StartLoad was issued, so only proof can show that no load exists.
     `seen`: nodes of this step whose guard saw the load; all of its nodes for API load.
     `finished`: this step's results. `verdicts`: one per step so far, UNKNOWN if skipped.
@@ -81,6 +83,7 @@ class RunState:
     plan: Plan
     stage: Stage
     stage_since_s: float
+    traits: TraitsByKind
     step_index: int = 0
     started: bool = False
     armed: frozenset[str] = frozenset()

@@ -42,7 +42,7 @@ from stressor.state.protection import describe_protection
 from stressor.storage import isolation
 from stressor.workloads.isolation import spec as isolation_spec
 from stressor.workloads.isolation.planning import list_round_settings
-from stressor.workloads.registry import get_workload, list_unmet_requirements
+from stressor.workloads.registry import TRAITS_BY_KIND, get_workload, list_unmet_requirements
 
 CLUSTER_CHECK = "cluster"
 _CLUSTER = Check(CLUSTER_CHECK)
@@ -111,7 +111,7 @@ def _find_errors(source: PlanSource, cluster: PlannedCluster | None) -> dict[str
     needs_bystanders = isolation.touches_storage(suite, list_storage_kinds()) or has_soak_phase(suite)
     errors_by_code: dict[str, Iterable[object]] = {
         "cluster-protected": describe_protection(inventory.cluster, inventory.hosts),
-        "plan-invalid": schedule.validate_plan(plan),
+        "plan-invalid": schedule.validate_plan(plan, TRAITS_BY_KIND),
         "guard-coverage-incomplete": list_coverage_gaps(inventory),
         "workload-requirement-not-met": list_unmet_requirements(plan, inventory),
         "max-duration-exceeded": source.duration_errors,

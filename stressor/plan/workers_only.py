@@ -8,7 +8,7 @@ from stressor.controller.rate_limit import is_apiserver_load
 from stressor.model import Inventory, Phase, Plan, Step
 from stressor.workloads.control_plane import spec as control_plane_spec
 from stressor.workloads.isolation import spec as isolation_spec
-from stressor.workloads.registry import get_workload
+from stressor.workloads.registry import TRAITS_BY_KIND, get_workload
 from stressor.workloads.soak.parts import REQUESTS_PER_S
 
 UNWATCHED_ETCD_CHECK = "unwatched-etcd"
@@ -56,7 +56,8 @@ def describe_workers_only_plan(plan: Plan) -> Iterator[str]:
     if not plan.workers_only:
         return
     yield describe_unwatched_etcd(plan.omitted_gates)
-    if phases := tuple(dict.fromkeys(step.phase for step in expand_parts(plan.steps) if is_apiserver_load(step))):
+    api_steps = [step for step in expand_parts(plan.steps) if is_apiserver_load(step, TRAITS_BY_KIND)]
+    if phases := tuple(dict.fromkeys(step.phase for step in api_steps)):
         yield f"the requests of {', '.join(phases)} go to the kubeconfig's endpoint, not to the worker that is named"
     if phases := list_phases_needing_reason(plan.steps):
         yield f"the load of {', '.join(phases)} writes to storage or to etcd, so `run` needs {ACCEPT_OPTION}"

@@ -48,7 +48,7 @@ from stressor.storage.parse import CsiVolume, parse_persistent_volume, parse_sto
 from stressor.workloads.density import spec as density_spec
 from stressor.workloads.network import spec as network_spec
 from stressor.workloads.pod_startup import compute_free_capacity
-from stressor.workloads.registry import get_workload
+from stressor.workloads.registry import TRAITS_BY_KIND, get_workload
 
 MAX_CONCURRENT_CHECKS = 12
 NODE_CAPACITY_QUERY = f"{capacity.QUOTA_CHECK}: room"
@@ -159,6 +159,7 @@ class ClusterChecker:
     def _check_rbac(self, kube: Kube) -> tuple[CheckFinding, ...]:
         plan, groups = self.plan, kube.list_api_groups(deadline_s=API_DEADLINE_S)
         kinds = () if plan is None else [step.kind for step in plan.steps]
+        loads = () if plan is None else expand_parts(plan.steps)
         needs = tuple(map(capacity.get_step_requirements, () if plan is None else plan.steps))
         sccs = openshift.list_extra_sccs(needs)
         permissions = rbac.list_run_permissions(
@@ -166,7 +167,7 @@ class ClusterChecker:
             storage_class=plan is not None and bool(capacity.list_required_storage_classes(plan)),
             cluster_quotas=OPENSHIFT_QUOTA_GROUP in groups,
             calico=CALICO_GROUP in groups and network_spec.KIND in kinds,
-            api_load=plan is not None and any(map(is_apiserver_load, expand_parts(plan.steps))),
+            api_load=any(is_apiserver_load(load, TRAITS_BY_KIND) for load in loads),
             api_pods=any(step_needs.reads_api for step_needs in needs),
             ceph=self.inventory.ceph_conf_path is not None,
             pod_watch=density_spec.KIND in kinds,

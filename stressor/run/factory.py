@@ -68,7 +68,7 @@ from stressor.workloads.control_plane.gateway_driver import EtcdGateway, Gateway
 from stressor.workloads.density.collector import ImagePullCollector
 from stressor.workloads.memory.collector import MemoryCollector
 from stressor.workloads.network.collector import NetworkCollector
-from stressor.workloads.registry import SOAK_KINDS, get_workload
+from stressor.workloads.registry import SOAK_KINDS, TRAITS_BY_KIND, get_workload
 from stressor.workloads.soak.events_collector import SoakEventCollector
 
 JOURNAL_CLOSE_S = 5.0
@@ -146,7 +146,7 @@ def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
     journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
     with closing(request.api.servers) as servers, open_early_verdict(journal) as verdict:
         # This may log in to hosts, so it comes before the run's clock starts.
-        servers.prepare(request.plan)
+        servers.prepare(request.plan, TRAITS_BY_KIND)
         with open_latency_probe(request.plan, request.inventory, servers) as probe:
             try:
                 return _execute_with_journal(request, probe, verdict)

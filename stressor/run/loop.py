@@ -23,6 +23,7 @@ from stressor.errors import NotProvenDead, StressorError
 from stressor.journal.writer import get_record_kind
 from stressor.model import Plan, StopReason
 from stressor.workloads.base.driver import RunObserver
+from stressor.workloads.registry import TRAITS_BY_KIND
 
 TICK_S = 0.25
 """Half of SSH_KILL_AFTER_S, so that no limit is noticed later than that."""
@@ -78,7 +79,7 @@ class EventLoop:
 
     def _process_events(self) -> fx.Finish:
         self._due_s = self.clock.now_s()
-        state, effects = start_run(self.plan)
+        state, effects = start_run(self.plan, TRAITS_BY_KIND)
         finish = self._execute_effects(effects)
         while finish is None:
             event = self._take_event()

@@ -64,7 +64,7 @@ class PodChecker:
         if now_s - (self._listed_s or 0.0) > LIST_GAP_S:
             self._gap_ended_s = now_s
         self._listed_s = now_s
-        if not state.started or not has_pods(state.step):
+        if not state.started or not has_pods(state.step, state.traits):
             return
         by_job: dict[str, list[PodFacts]] = {}
         main_jobs = self._map_part_jobs(state)
@@ -87,7 +87,7 @@ class PodChecker:
             name_job(self.hostname(node), part.part): name_job(self.hostname(node))
             for part in list_part_steps(state.step)
             for node in part.nodes
-            if has_pods(part)
+            if has_pods(part, state.traits)
         }
 
     def _check_job(self, state: RunState, job: str, node: str, pods: Sequence[PodFacts]) -> None:

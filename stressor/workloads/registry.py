@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from importlib import import_module
 
 from stressor.common.results import PhaseResult
+from stressor.controller.traits import TraitsByKind
 from stressor.model import Inventory, Plan, Step
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.workloads.base.api_latency import add_api_recovery
@@ -30,6 +31,8 @@ WORKLOADS: tuple[Workload, ...] = tuple(
 )
 WORKLOADS_BY_KIND: Mapping[str, Workload] = {workload.kind: workload for workload in WORKLOADS}
 """For a kind from a journal or a history, which this version may not have."""
+TRAITS_BY_KIND: TraitsByKind = {workload.kind: workload.traits for workload in WORKLOADS}
+"""For the controller, which cannot import this module."""
 SOAK_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.is_soak)
 
 

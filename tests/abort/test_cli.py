@@ -28,6 +28,7 @@ from stressor.model import Host, HostProof, HostState, Route, StopReason, Transp
 from stressor.run.control_server import ControlServer
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
+from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.child_process import run_as, run_isolated
 from tests.support.fake_clock import ManualClock
 from tests.support.faulty_disks import hanging_program
@@ -251,8 +252,8 @@ def test_relayed_proof_is_used_when_ssh_login_fails(state: Path) -> None:
         with subprocess.Popen(args, env=make_env(state), stdout=subprocess.PIPE, text=True) as process:
             order = control.events.get(timeout=LONG_S)
             watch = control.observe_event
-            watch(start_run(make_plan())[0], ev.GuardAcknowledged(0.0, "node1", "kill", 0.0), ())
-            watch(start_run(make_plan())[0], ev.HostProven(0.0, proof), ())
+            watch(start_run(make_plan(), TRAITS_BY_KIND)[0], ev.GuardAcknowledged(0.0, "node1", "kill", 0.0), ())
+            watch(start_run(make_plan(), TRAITS_BY_KIND)[0], ev.HostProven(0.0, proof), ())
             output, _ = process.communicate(timeout=LONG_S)
     assert isinstance(order, ev.StopRequested)
     assert order.reason is StopReason.ABORTED_ELSEWHERE
@@ -346,7 +347,7 @@ def test_guard_kill_count_is_added_to_direct_proof(tmp_path: Path, sshd: Sshd) -
         with subprocess.Popen(args, env=make_env(tmp_path), stdout=subprocess.PIPE, text=True) as process:
             control.events.get(timeout=LONG_S)
             watch = control.observe_event
-            watch(start_run(make_plan())[0], ev.HostProven(0.0, proof), ())
+            watch(start_run(make_plan(), TRAITS_BY_KIND)[0], ev.HostProven(0.0, proof), ())
             output, _ = process.communicate(timeout=LONG_S)
     assert process.returncode == 0, output
     assert re.search(r"node1 +CLEAN +no load found", output)

@@ -29,13 +29,14 @@ from stressor.controller.machine import start_run
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.model import HostProof, HostState, StopReason, Survivor
 from stressor.run.control_server import ControlServer
+from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.fake_clock import ManualClock
 from tests.support.faulty_disks import frozen_disk
 from tests.support.thread_limits import exhaust_threads
 
 WAIT_S = 10.0
 REQUEST = AbortRequest("ann", "ssh 10.0.0.9 desk pts/3", "paged")
-STATE = start_run(make_plan())[0]
+STATE = start_run(make_plan(), TRAITS_BY_KIND)[0]
 DEAD = HostProof("node1", HostState.STOPPED, 5, (), 0.4)
 
 
@@ -310,10 +311,11 @@ from stressor.run.control_server import ControlServer
 from stressor.model import HostProof, HostState
 from tests.support.fake_clock import ManualClock
 from stressor.lab.simulation.scenarios import make_plan
+from stressor.workloads.registry import TRAITS_BY_KIND
 
 run = ControlServer("r1", ManualClock(), queue.SimpleQueue())
 assert run.listen(Path(sys.argv[1])) is None
-state, seen = start_run(make_plan())[0], []
+state, seen = start_run(make_plan(), TRAITS_BY_KIND)[0], []
 sys.addaudithook(lambda event, args: seen.append(event) if event in ("open", "import") else None)
 print("armed", flush=True)
 request = run.events.get(timeout=20)

@@ -11,6 +11,7 @@ from stressor.controller.schedule import compute_run_deadline_s, validate_plan
 from stressor.lab.simulation.ramps import make_cpu_phase, make_cpu_ramp, make_search_plan
 from stressor.model import Extension, Plan, Ramp, RampLevel, RampStopReason
 from stressor.stats.sequential import LatencyDecision
+from stressor.workloads.registry import TRAITS_BY_KIND
 
 RAMP = make_cpu_ramp(levels=20, stride=5)
 WITHIN, ABOVE, UNDECIDED = LatencyDecision.WITHIN, LatencyDecision.ABOVE, LatencyDecision.UNDECIDED
@@ -151,7 +152,7 @@ def test_i2_plan_has_every_step_at_the_ceiling_and_time_for_every_extension() ->
     assert [step.params for step in plan.steps] == [RAMP.levels[-1].params] * RAMP.max_steps
     fixed_s = compute_run_deadline_s(plan.baseline_s, (replace(step, max_extension_s=0.0) for step in plan.steps))
     assert plan.deadline_s - fixed_s == 100.0 + 13 * 29.0 + 199.0
-    assert validate_plan(plan) == ()
+    assert validate_plan(plan, TRAITS_BY_KIND) == ()
 
 
 def replace_lowest_level(plan: Plan, **params) -> Plan:
@@ -175,4 +176,4 @@ def replace_lowest_level(plan: Plan, **params) -> Plan:
     ],
 )
 def test_damaged_ramp_in_a_plan_is_refused(damage: Callable[[Plan], Plan], message: str) -> None:
-    assert message in "; ".join(validate_plan(damage(make_search_plan(make_cpu_phase(ramp=RAMP)))))
+    assert message in "; ".join(validate_plan(damage(make_search_plan(make_cpu_phase(ramp=RAMP))), TRAITS_BY_KIND))

@@ -18,6 +18,7 @@ from stressor.model import (
     SignalSubject,
     Suite,
 )
+from stressor.workloads.registry import TRAITS_BY_KIND
 
 
 def build_host(name: str, *roles: Role, etcd: bool = False, api: bool = False) -> Host:
@@ -97,13 +98,13 @@ def test_run_deadline_includes_step_deadlines_and_abort_budget() -> None:
 
 
 def test_valid_plan_has_no_errors() -> None:
-    assert validate_plan(make_test_plan()) == ()
+    assert validate_plan(make_test_plan(), TRAITS_BY_KIND) == ()
 
 
 def test_validation_errors_name_the_step() -> None:
     unguarded = make_test_plan(replace(PHASE, nodes=("elsewhere",)))
-    assert validate_plan(unguarded)[0] == ("step 0 (disk): elsewhere would run load but has no guard")
-    assert validate_plan(make_test_plan(safety=())) == (
+    assert validate_plan(unguarded, TRAITS_BY_KIND)[0] == ("step 0 (disk): elsewhere would run load but has no guard")
+    assert validate_plan(make_test_plan(safety=()), TRAITS_BY_KIND) == (
         "step 0 (disk): no gate can stop it",
         "step 1 (disk): no gate can stop it",
     )

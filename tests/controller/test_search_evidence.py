@@ -7,6 +7,7 @@ from stressor.controller.search_state import SearchState
 from stressor.controller.state import RunState, Stage
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import LoadResult, Verdict
+from stressor.workloads.registry import TRAITS_BY_KIND
 
 
 @pytest.mark.parametrize(("problem", "is_overload"), [("the pod was OOMKilled", True), ("no output", False)])
@@ -15,6 +16,7 @@ def test_leader_change_does_not_hide_an_oom_kill(problem: str, is_overload: bool
         make_plan(make_step(nodes=("n1",))),
         Stage.COOLING,
         0.0,
+        TRAITS_BY_KIND,
         finished=(LoadResult("n1", Verdict.UNKNOWN, problems=(problem,)),),
         search=SearchState(has_leader_changed=True),
     )

@@ -12,6 +12,7 @@ from stressor.model import API_ENDPOINT_SOURCE, Host, Role
 from stressor.plan import cli
 from stressor.plan.phase_file import load_suite
 from stressor.plan.service import PlanOptions, load_plan_source
+from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.workers_only import MANAGED, WITH_BYSTANDER, WORKERS, load_built_in_suite, plan_suite
 
 SELF_HOSTED = replace(MANAGED, hosts=(Host("cp", (), frozenset({Role.CONTROL_PLANE})), *WORKERS), workers_only=False)
@@ -38,7 +39,7 @@ def run_plan(tmp_path, *args):
 @pytest.mark.parametrize("name", ["cpu", "memory", "network", "density", "soak", "smoke"])
 def test_built_in_suite_runs_on_the_workers_with_a_gate_on_the_endpoint(name):
     plan = plan_suite(load_built_in_suite(name))
-    assert validate_plan(plan) == ()
+    assert validate_plan(plan, TRAITS_BY_KIND) == ()
     assert {step.nodes for step in plan.steps} == {plan.guarded} == {("w1", "w2")}
     assert plan.sources["apiserver_ready"] == plan.sources["apiserver_readyz_s"] == (API_ENDPOINT_SOURCE,)
     signals = {gate.signal for step in plan.steps for gate in step.gates}
@@ -55,12 +56,12 @@ def test_bystander_keeps_its_guard_and_etcd_gates():
 def test_i11_other_clusters_never_lose_a_gate_that_has_no_source():
     plan = plan_suite(load_built_in_suite("cpu", SELF_HOSTED), SELF_HOSTED)
     assert (plan.steps[0].nodes, plan.omitted_gates, plan.sources["apiserver_ready"]) == (("cp",), (), ())
-    assert any("etcd_has_leader has no source" in error for error in validate_plan(plan))
+    assert any("etcd_has_leader has no source" in error for error in validate_plan(plan, TRAITS_BY_KIND))
 
 
 def test_users_own_etcd_gate_is_refused_rather_than_dropped(tmp_path):
     suite = load_phase(tmp_path, "placement: {role: worker}, gates: [{signal: etcd_has_leader, below: 1}]")
-    (error,) = validate_plan(plan_suite(suite))
+    (error,) = validate_plan(plan_suite(suite), TRAITS_BY_KIND)
     assert "etcd_has_leader has no source; remove the gate" in error
 
 

@@ -28,6 +28,7 @@ from stressor.report.tui.state import DashboardState
 from stressor.run.miss_progress import MissReporter
 from stressor.run.notifications import build_end_notification
 from stressor.stats.latency import count_by_bucket
+from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.nightly.test_render import build_nightly_result
 from tests.support.exposition import get_value, scrape_families
 from tests.support.journals import HEADER, PLAN, build_event_item, build_journal, encode_journal
@@ -64,7 +65,7 @@ def scrape_live(windows, plan=PLAN):
 
 
 def print_progress(windows):
-    lines, requests, state = [], LiveRequests(), RunState(PLAN, Stage.LOADING, 0.0)
+    lines, requests, state = [], LiveRequests(), RunState(PLAN, Stage.LOADING, 0.0, TRAITS_BY_KIND)
     reporter = MissReporter(requests, HEADER.anchor_unix_s, lines.append)
     for window in windows:
         reporter.observe_event(state, ProbeMeasured(window.to_s, (window,)), ())

@@ -11,6 +11,7 @@ from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.model import Breach, HostProof, HostState, LoadResult, Sample, StopReason, Verdict
 from stressor.run.event_log import EventLogger
+from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.journals import PLAN, SLOW, STEP
 
 NOTHING: tuple[fx.Effect, ...] = ()
@@ -20,7 +21,9 @@ def _capture_log(stage: Stage, event: ev.Event, *effects: fx.Effect, level: LogL
     """Return the lines without the time and the run, which each must have."""
     screen = io.StringIO()
     with log.open_log(level, stderr=screen) as base:
-        EventLogger(base.bind(run="r1"), stage).observe_event(RunState(PLAN, stage, 0.0), event, effects)
+        EventLogger(base.bind(run="r1"), stage).observe_event(
+            RunState(PLAN, stage, 0.0, TRAITS_BY_KIND), event, effects
+        )
     lines = screen.getvalue().splitlines()
     assert all(" run=r1" in line for line in lines)
     return [line.split(" ", 1)[1].replace(" run=r1", "") for line in lines]
@@ -114,7 +117,7 @@ def test_stage_change_is_logged_once() -> None:
     with log.open_log(LogLevel.INFO, stderr=screen) as base:
         logger = EventLogger(base)
         for stage in (Stage.ARMING, Stage.BASELINE, Stage.BASELINE, Stage.STARTING):
-            logger.observe_event(RunState(PLAN, stage, 0.0), ev.Tick(1.0, 0.0), NOTHING)
+            logger.observe_event(RunState(PLAN, stage, 0.0, TRAITS_BY_KIND), ev.Tick(1.0, 0.0), NOTHING)
     assert [line.partition(' event="stage changed" ')[2] for line in screen.getvalue().splitlines()] == [
         "previous=arming stage=baseline",
         "phase=disk previous=baseline stage=starting",

@@ -19,7 +19,7 @@ from stressor.model import LoadResult, Plan, Ramp, RampLevel, Verdict
 from stressor.report.phases import collect_evidence
 from stressor.run.job_watcher import JobProgress, JobWatcher, merge_pod_results
 from stressor.workloads.pod_startup import PodStartupRecorder, compute_free_capacity
-from stressor.workloads.registry import evaluate_phase, get_workload
+from stressor.workloads.registry import TRAITS_BY_KIND, evaluate_phase, get_workload
 from tests.support import journals
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import ApiFault, FakeKube, Object
@@ -123,7 +123,9 @@ def test_ramp_step_ends_with_the_pods_of_its_level_and_not_of_its_ceiling() -> N
     for index in (0, 1):
         bench.finish_pod("n1", index)
     chosen = replace(bench.plan, steps=(replace(STEP, params={"pods": 2}),))
-    bench.watcher.monitor.observe_event(RunState(chosen, Stage.LOADING, 0.0, started=True), ev.Tick(0.0, 0.0), ())
+    bench.watcher.monitor.observe_event(
+        RunState(chosen, Stage.LOADING, 0.0, TRAITS_BY_KIND, started=True), ev.Tick(0.0, 0.0), ()
+    )
     bench.watcher.poll_pods(bench.loads, bench.startups)
     events = (bench.events.get() for _ in range(bench.events.qsize()))
     (result,) = (event.result for event in events if isinstance(event, ev.LoadFinished))

@@ -20,6 +20,7 @@ from stressor.model import Plan, Step
 from stressor.run.launcher import JOB_EXIT_MARGIN_S, LoadLauncher
 from stressor.run.load_creation import MAX_CONCURRENT_CREATES
 from stressor.ssh.dialer import NO_THREAD
+from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import ApiFault, FakeKube
 from tests.support.thread_limits import exhaust_threads
@@ -272,7 +273,7 @@ def test_i5_refusal_in_a_batch_names_exactly_the_nodes_with_a_job():
     bench = LauncherHarness(plan=make_plan(replace(STEP, nodes=MANY_NODES)), kube=BatchKube("w5"))
     dropped = bench.start()
     assert (dropped.created, bench.count_jobs()) == (7, 7)
-    state = pod_coverage.expect_pods(start_run(bench.plan)[0])
+    state = pod_coverage.expect_pods(start_run(bench.plan, TRAITS_BY_KIND)[0])
     assert pod_coverage.record_evidence(state, dropped).unseen == {*MANY_NODES[:8]} - {"w5"}
 
 

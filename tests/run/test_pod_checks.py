@@ -15,7 +15,7 @@ from stressor.kube.job import build_job_name
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import HostProof, HostState
 from stressor.report.builder import build_report
-from stressor.workloads.registry import WORKLOADS, is_podless_step
+from stressor.workloads.registry import TRAITS_BY_KIND, WORKLOADS, is_podless_step
 from tests.run.test_job_watcher import WatcherHarness
 from tests.run.test_pod_monitor import TAINT, unschedulable
 from tests.support.fake_kube import ApiFault
@@ -183,7 +183,7 @@ def test_runtime_class_is_accepted_where_the_guard_sees_the_load():
 @pytest.mark.parametrize("kind", [workload.kind for workload in WORKLOADS])
 def test_controller_and_workloads_agree_on_which_steps_have_pods(kind):
     step = make_step(kind=kind, params={})
-    assert has_pods(step) != is_podless_step(step)
+    assert has_pods(step, TRAITS_BY_KIND) != is_podless_step(step)
 
 
 def copy_pod(run, owners):

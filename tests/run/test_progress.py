@@ -13,6 +13,7 @@ from stressor.controller.machine import start_run
 from stressor.controller.state import Stage
 from stressor.model import HostProof, HostState, Survivor
 from stressor.run.progress import NonBlockingStream, ProgressPrinter, describe_late_load_killers
+from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.abort.test_cli import open_blocked_output
 from tests.support.journals import PLAN
 
@@ -47,7 +48,7 @@ def test_escape_sequences_from_hosts_are_neutralised(capsys: pytest.CaptureFixtu
 def capture_events(capsys: pytest.CaptureFixture[str], stage: Stage, *events: ev.Event) -> list[str]:
     """Return the lines printed for `events` in this stage, without the stage's own line."""
     printer = ProgressPrinter(0.0)
-    state = replace(start_run(PLAN)[0], stage=stage)
+    state = replace(start_run(PLAN, TRAITS_BY_KIND)[0], stage=stage)
     for event in events:
         printer.observe_event(state, event, ())
     return [line for line in capsys.readouterr().err.splitlines() if "ARMED" not in line]
@@ -91,7 +92,9 @@ def test_late_load_killers_are_summarised() -> None:
 
 def test_status_shows_remaining_phase_and_run_time(capsys: pytest.CaptureFixture[str]) -> None:
     printer = ProgressPrinter(0.0)
-    loading = replace(start_run(PLAN)[0], stage=Stage.LOADING, stage_since_s=7.0, seen=frozenset({"n1"}))
+    loading = replace(
+        start_run(PLAN, TRAITS_BY_KIND)[0], stage=Stage.LOADING, stage_since_s=7.0, seen=frozenset({"n1"})
+    )
     for at_s in (7.0, 13.0):
         printer.observe_event(loading, ev.Tick(at_s, 0.0), ())
     first, status = capsys.readouterr().err.splitlines()
@@ -102,7 +105,7 @@ def test_status_shows_remaining_phase_and_run_time(capsys: pytest.CaptureFixture
 
 def test_skipped_phase_is_printed_with_reason(capsys: pytest.CaptureFixture[str]) -> None:
     skip = SkipPhase("soak", "cpu", "disk failed")
-    ProgressPrinter(0.0).observe_event(start_run(PLAN)[0], ev.Tick(1.0, 0.0), (skip,))
+    ProgressPrinter(0.0).observe_event(start_run(PLAN, TRAITS_BY_KIND)[0], ev.Tick(1.0, 0.0), (skip,))
     assert "SKIP   phase soak: disk failed" in capsys.readouterr().err
 
 
@@ -120,5 +123,5 @@ def test_final_proof_of_an_abort_is_printed(capsys: pytest.CaptureFixture[str]) 
     printer = ProgressPrinter(0.0)
     for stage, host in ((Stage.ABORTING, "n1"), (Stage.CLEANING, "n2")):
         proven = ev.HostProven(2.0, HostProof(host, HostState.CLEAN))
-        printer.observe_event(replace(start_run(PLAN)[0], stage=stage), proven, ())
+        printer.observe_event(replace(start_run(PLAN, TRAITS_BY_KIND)[0], stage=stage), proven, ())
     assert "proof  n2" in capsys.readouterr().err

@@ -24,6 +24,7 @@ from stressor.report.text import render_run_summary
 from stressor.run import service, soak_resume
 from stressor.run.cleanup.service import CleanupResult
 from stressor.state.lookup import find_journal
+from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.journals import BREACH, HEADER, build_event_item
 from tests.support.soak_parts import CUT, KILLED, REFUSED, ImitatedSoak
 
@@ -202,7 +203,7 @@ def test_history_compares_only_an_unbroken_soak(soak):
 
 def test_stop_after_a_suspend_records_the_last_contact(soak):
     plan = soak.plan()[0].plan
-    state = replace(start_run(plan)[0], stage=Stage.LOADING, started=True)
+    state = replace(start_run(plan, TRAITS_BY_KIND)[0], stage=Stage.LOADING, started=True)
     for host in plan.guarded:
         state, _ = handle_event(state, ev.GuardAcknowledged(100.0, host, "beat", 0.01))
     stop = handle_event(state, ev.Tick(3700.0, 3600.0))[1][0]

@@ -37,7 +37,7 @@ from stressor.plan.service import make_plan
 from stressor.report.live_requests import LiveRequests
 from stressor.report.verdict import OBJECTIVE_RULES, RULES_KIND, VERDICT_KIND, RunVerdict
 from stressor.stats.latency import count_by_bucket
-from stressor.workloads.registry import SOAK_KINDS
+from stressor.workloads.registry import SOAK_KINDS, TRAITS_BY_KIND
 from tests.support.journals import HEADER
 
 _FIXED_VALUES = {
@@ -115,7 +115,7 @@ def measure_cost(
     journal.append("note.Plan", 0.0, plan)
     journal.append(RULES_KIND, 0.0, {"version": OBJECTIVE_RULES})
     requests = LiveRequests()
-    (state, _), scrapes = start_run(plan), list_scrapes(plan)
+    (state, _), scrapes = start_run(plan, TRAITS_BY_KIND), list_scrapes(plan)
     for event in (event for at_s in range(length_s) for event in generate_events(plan, scrapes, at_s)):
         state, effects = handle_event(state, event)
         for effect in (item for item in effects if not isinstance(item, SendHeartbeat)):

@@ -26,6 +26,7 @@ from stressor.report.phases import collect_evidence, evaluate_phases
 from stressor.report.status import render_status_text
 from stressor.report.tui.state import DashboardState
 from stressor.run.progress import ProgressPrinter
+from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.journals import HEADER
 
 T = TypeVar("T")
@@ -216,7 +217,7 @@ def test_only_undecided_written_steps_are_repeated_and_none_without_an_extension
 
 def test_progress_status_and_screen_count_only_the_steps_that_can_still_run() -> None:
     sim = simulate(RAMP_PHASE, make_cpu_phase("later"), limit_cores=2.0, fsync_s=0.08)
-    printer, (state, _) = ProgressPrinter(0.0, screen=(output := io.StringIO())), start_run(sim.plan)
+    printer, (state, _) = ProgressPrinter(0.0, screen=(output := io.StringIO())), start_run(sim.plan, TRAITS_BY_KIND)
     for event in list_items(sim, ev.Event):
         state, effects = handle_event(state, event)
         printer.observe_event(state, event, effects)

@@ -13,6 +13,7 @@ from stressor.lab.simulation.memory_ramp import create_seeded_memory_ramp
 from stressor.lab.simulation.ramps import create_seeded_search
 from stressor.model import Verdict
 from stressor.report.builder import build_report
+from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.etcd.recover.test_simulated_clusters import plan_for_seed
 from tests.support.journals import HEADER
 from tests.support.simulated_abort import simulate_abort
@@ -58,7 +59,7 @@ def restart_run(sim: SimCluster) -> SimCluster:
 
 
 def _is_replay_identical(sim: SimCluster) -> bool:
-    state, first = start_run(sim.plan)
+    state, first = start_run(sim.plan, TRAITS_BY_KIND)
     replayed = list(first)
     for event in (item for _, item in sim.history if isinstance(item, ev.Event)):
         state, effects = handle_event(state, event)

@@ -23,6 +23,7 @@ from stressor.lab.simulation.latency import LatencyModel
 from stressor.lab.simulation.probe import SimProbe
 from stressor.lab.simulation.scenarios import HOSTS, make_plan, make_step
 from stressor.model import HostProof, HostState, LoadResult, Plan, Sample, Step, StopReason, Survivor, Verdict
+from stressor.workloads.registry import TRAITS_BY_KIND
 
 # Simulated hosts and faults. Times are absolute.
 
@@ -330,10 +331,10 @@ class SimCluster:
         self._hosts = {name: SimHost(name) for name in self.plan.guarded}
         self._hosts |= {host.name: replace(host) for host in self.initial_hosts}
         self._faulty_host = self.rng.choice(self.plan.guarded)
-        self._observer = InvariantChecker(self.plan)
+        self._observer = InvariantChecker(self.plan, TRAITS_BY_KIND)
         for fault, at_s in self.faults.items():
             self._schedule(at_s, partial(self._inject_fault, fault))
-        self._state, effects = start_run(self.plan)
+        self._state, effects = start_run(self.plan, TRAITS_BY_KIND)
         self._schedule(0.0, self._run_tick)
         self._schedule(0.0, self._step_guards)
         self._schedule(0.5, self._take_samples)

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller.traits import LoadOrigin, TraitsByKind
 from stressor.errors import ExitCode
 from stressor.lab.simulation.search_invariants import SearchChecker
 from stressor.model import Comparison, Gate, GateAction, HostProof, HostState, Plan, Sample, Step
@@ -35,6 +36,7 @@ class InvariantChecker:
     """
 
     plan: Plan
+    traits: TraitsByKind
     step: Step | None = None
     armed_s: dict[str, float] = field(default_factory=dict)
     acknowledged_s: dict[str, float] = field(default_factory=dict)
@@ -148,7 +150,8 @@ class InvariantChecker:
         if self._list_unproven():
             yield f"a start before the previous load was proven dead on {self._list_unproven()} (I5)"
         self.step, self.starts, self.proven, self.last_start_s = step, self.starts + 1, set(), at_s
-        self.unseen |= {(step.index, node) for node in step.nodes if step.kind != "api"}
+        if self.traits[step.kind].origin is not LoadOrigin.API_REQUESTS:
+            self.unseen |= {(step.index, node) for node in step.nodes}
         if not self.is_armed():
             yield "a start before every guard is armed (I1)"
         if not self.sampled_s.keys() >= set(self._list_required_signals()):

@@ -7,6 +7,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.machine import handle_event, start_run
 from stressor.controller.state import RunState, Stage
+from stressor.controller.traits import TraitsByKind
 from stressor.model import (
     Comparison,
     Gate,
@@ -20,6 +21,7 @@ from stressor.model import (
     StopReason,
     Verdict,
 )
+from stressor.workloads.registry import TRAITS_BY_KIND
 
 FSYNC_GATE = Gate("fsync_p99_s", Comparison.ABOVE, 0.1)
 LOAD_GATE = Gate("load_1m", Comparison.ABOVE, 8.0)
@@ -58,12 +60,13 @@ class ControllerScenario:
 
     plan: Plan = field(default_factory=make_plan)
     at_s: float = 0.0
+    traits: TraitsByKind = field(default_factory=lambda: TRAITS_BY_KIND)
     state: RunState = field(init=False)
     effects: list[fx.Effect] = field(init=False)
     last_effects: tuple[fx.Effect, ...] = field(init=False)
 
     def __post_init__(self) -> None:
-        self.state, self.last_effects = start_run(self.plan)
+        self.state, self.last_effects = start_run(self.plan, self.traits)
         self.effects = list(self.last_effects)
 
     def send_events(self, *events: ev.Event) -> "ControllerScenario":

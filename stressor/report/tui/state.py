@@ -142,7 +142,7 @@ class DashboardState:
     def estimate_remaining(self, now_s: float) -> RemainingTime | None:
         """Return the planned remaining time, plus the average overhead so far for each upcoming step."""
         steps = (*(() if self.step is None else (self.step,)), *self.upcoming)
-        state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s)
+        state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s, traits={})
         planned = estimate_remaining_time(state, now_s) if steps else None
         if planned is None:
             return None

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from stressor.controller.parts import expand_parts
-from stressor.controller.rate_limit import GRANT_LIFETIME_S, count_step_requests, get_request_rate, is_apiserver_load
+from stressor.controller.rate_limit import GRANT_LIFETIME_S, count_step_requests, get_request_rate
 from stressor.model import Inventory, Plan, Step
 from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.api import spec
@@ -12,7 +12,7 @@ from stressor.workloads.base.evidence_gaps import PlannedEvidence, find_latency_
 
 def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
     """Yield the reasons why the planned API load cannot run, without contacting the cluster."""
-    steps = tuple(filter(is_apiserver_load, expand_parts(plan.steps)))
+    steps = [step for step in expand_parts(plan.steps) if step.kind == spec.KIND]
     if steps:
         # Every create and delete is synced to a disk that another cluster's etcd may share.
         yield from check_bystanders_declared(inventory)

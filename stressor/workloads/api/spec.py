@@ -5,7 +5,7 @@ stressor sends the requests itself, without a pod or an external tool.
 
 from collections.abc import Mapping
 
-from stressor.controller.rate_limit import API_KIND, DEFAULT_RATE_PER_S, build_request_mix
+from stressor.controller.rate_limit import DEFAULT_RATE_PER_S, build_request_mix
 from stressor.kube.job import RUN_LABEL, STEP_LABEL, LoadRequirements, build_job_name, validate_run_id
 from stressor.model import ApiVerb, LoadResult, Step, Verdict
 from stressor.workloads.base.scaling import LoadScale
@@ -18,7 +18,7 @@ from stressor.workloads.base.spec import (
     require_range,
 )
 
-KIND = API_KIND
+KIND = "api"
 DEFAULTS: Params = {
     "requests_per_s": DEFAULT_RATE_PER_S,
     "lists": "60%",

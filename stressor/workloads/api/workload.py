@@ -1,5 +1,6 @@
 """The definition of the `api` workload."""
 
+from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.api import analysis, planning, spec
 from stressor.workloads.base.workload import Workload
@@ -12,8 +13,10 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
-    scale=spec.SCALE,
+    traits=KindTraits(origin=LoadOrigin.API_REQUESTS, is_repeatable=True),
+    touches_storage=False,
     writes_to_etcd=True,
+    scale=spec.SCALE,
     validate_plan=planning.validate_api_plan,
     describe_step=planning.describe_api_load,
     list_objects=planning.list_config_maps,

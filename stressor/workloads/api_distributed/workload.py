@@ -1,5 +1,6 @@
 """The definition of the `api_distributed` workload."""
 
+from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.workloads.api_distributed import analysis, parse, planning, spec
 from stressor.workloads.base.workload import Workload
 
@@ -12,6 +13,9 @@ WORKLOAD = Workload(
     build_command=spec.build_command,
     parse_result=parse.parse_result,
     add_up_pods=parse.add_up_pods,
+    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=False),
+    touches_storage=False,
+    writes_to_etcd=False,
     startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
     complete_params=planning.add_servers,
     validate_plan=planning.validate_plan,

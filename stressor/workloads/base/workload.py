@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from stressor.common.results import PhaseResult
+from stressor.controller.traits import KindTraits
 from stressor.kube.job import LoadRequirements
 from stressor.model import Gate, Inventory, LoadResult, Plan, Step, StepPart
 from stressor.stats.changepoint import WorseDirection
@@ -38,11 +39,15 @@ class Workload:
     add_up_pods: Callable[[Collection[LoadResult]], PodTotals] | None = None
     """Without it, a Job with several pods reports only how many passed."""
 
-    # Safety and planning
-    touches_storage: bool = False
+    # Safety. These have no default, so that a new kind cannot leave one out.
+    traits: KindTraits
+    """What the controller knows about the kind."""
+    touches_storage: bool
     """Whether it writes to storage on purpose, so that storage isolation must be proven."""
-    writes_to_etcd: bool = False
+    writes_to_etcd: bool
     """Whether it writes to the cluster's etcd on purpose, directly or through the API."""
+
+    # Planning
     gates: tuple[Gate, ...] = ()
     """Gates in addition to the safety gates."""
     is_soak: bool = False

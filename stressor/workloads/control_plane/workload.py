@@ -1,5 +1,6 @@
 """The definition of the `control_plane` workload."""
 
+from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.control_plane import analysis, planning, spec
@@ -13,6 +14,8 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
+    traits=KindTraits(origin=LoadOrigin.ETCD_CLIENT, is_repeatable=False),
+    touches_storage=False,
     writes_to_etcd=True,
     validate_plan=planning.validate_etcd_write_plan,
     describe_step=planning.describe_etcd_writes,

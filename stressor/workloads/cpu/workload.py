@@ -1,5 +1,6 @@
 """The definition of the `cpu` workload."""
 
+from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.cpu import analysis, planning, spec
 
@@ -12,6 +13,9 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
+    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True),
+    touches_storage=False,
+    writes_to_etcd=False,
     scale=spec.SCALE,
     divide_load=spec.divide_workers,
     find_evidence_gaps=planning.find_evidence_gaps,

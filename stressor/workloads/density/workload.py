@@ -1,5 +1,6 @@
 """The definition of the `density` workload."""
 
+from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.density import analysis, burst, spec
 
@@ -10,6 +11,9 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
+    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True),
+    touches_storage=False,
+    writes_to_etcd=False,
     scale=spec.SCALE,
     startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
     evaluate=analysis.evaluate_density_phase,

@@ -1,5 +1,6 @@
 """The definition of the `isolation` workload."""
 
+from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.disk import fio
 from stressor.workloads.disk.spec import DISK_GATES
@@ -13,7 +14,9 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=fio.parse_result,
+    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=False),
     touches_storage=True,
+    writes_to_etcd=False,
     gates=DISK_GATES,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_isolation_phase,

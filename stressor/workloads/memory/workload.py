@@ -1,5 +1,6 @@
 """The definition of the `memory` workload."""
 
+from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.memory import analysis, planning, spec
@@ -14,6 +15,9 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
+    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True),
+    touches_storage=False,
+    writes_to_etcd=False,
     scale=spec.SCALE,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_memory_phase,

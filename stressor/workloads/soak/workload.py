@@ -1,5 +1,6 @@
 """The definition of the `soak` workload."""
 
+from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.soak import analysis, parts, planning, spec
@@ -12,6 +13,9 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
+    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=False),
+    touches_storage=False,
+    writes_to_etcd=False,
     is_soak=True,
     plan_parts=parts.plan_parts,
     validate_plan=parts.validate_part_deadlines,

@@ -6,6 +6,7 @@ from stressor.controller import effects as fx
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.workloads.control_plane.spec import WriteTimings, explain_client_bottleneck
+from stressor.workloads.registry import TRAITS_BY_KIND
 
 STEP = make_step(kind="control_plane", params={"client": "gateway"}, hold_s=60.0, deadline_s=150.0)
 NEAR, FAR = (0.002,) * 500, (0.45,) * 100
@@ -16,7 +17,7 @@ def test_i2_writes_are_granted_at_the_rate_of_check_perf_and_no_more() -> None:
     counts = [effect.count for effect in story.effects if isinstance(effect, fx.GrantRequests)]
     assert sum(counts) == 9000
     assert max(counts) <= 150
-    assert not is_apiserver_load(STEP)
+    assert not is_apiserver_load(STEP, TRAITS_BY_KIND)
 
 
 @pytest.mark.parametrize(

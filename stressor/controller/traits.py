@@ -1,0 +1,32 @@
+"""What the controller knows about a kind of load.
+
+Each workload declares its traits, and a run passes them in beside its plan. They are never stored: a new field in a
+step would make every saved plan differ from the current one.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+
+
+class LoadOrigin(StrEnum):
+    """Where load comes from. This decides how the controller limits it, and what proves that it has ended."""
+
+    PODS = "pods"
+    """Pods of Jobs. Admission may remove their marks, so a clean scan alone is no proof (`pod_coverage`)."""
+    ETCD_CLIENT = "etcd_client"
+    """Writes to an etcd member: by a program on its host or, with `client: gateway`, as granted requests."""
+    API_REQUESTS = "api_requests"
+    """Requests that the run itself sends to API servers, as the controller grants them (`rate_limit`)."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class KindTraits:
+    """The traits of one kind. No field has a default, because no value is safe for every kind."""
+
+    origin: LoadOrigin
+    is_repeatable: bool
+    """Whether a step may run again, in a ramp or an extended hold. The kind's analysis must pool such steps."""
+
+
+TraitsByKind = Mapping[str, KindTraits]
