@@ -11,7 +11,6 @@ from stressor.common.results import SoakPart
 from stressor.controller.dependencies import (
     ResumedRun,
     SustainedLoad,
-    apply_sustained_levels,
     list_remaining_phases,
     select_runnable_phases,
 )
@@ -27,6 +26,7 @@ from stressor.report.scorecard import list_all_phases
 from stressor.report.soak_parts import list_soak_parts
 from stressor.state.lookup import find_journal
 from stressor.workloads.registry import SOAK_KINDS
+from stressor.workloads.soak.inherited_levels import apply_sustained_levels
 
 
 def resume_run(run: str | None, source: PlanSource) -> tuple[PlanSource, ResumedRun | None]:

@@ -18,13 +18,7 @@ from stressor.config.schema import PROBE_DEFAULT_PER_S
 from stressor.config.settings import ELECTION_TIMEOUT_S, Settings, load_settings
 from stressor.config.yaml_loader import did_you_mean
 from stressor.controller import schedule
-from stressor.controller.dependencies import (
-    apply_sustained_levels,
-    find_skip_reason,
-    override_levels,
-    select_level_sources,
-    split_deferred_phases,
-)
+from stressor.controller.dependencies import find_skip_reason, split_deferred_phases
 from stressor.controller.election_timeout import compute_slow_fsync_s, map_member_timeouts_s
 from stressor.controller.schedule import validate_plan_duration
 from stressor.discovery.render import describe_member_limits
@@ -62,6 +56,7 @@ from stressor.ssh.host_keys import load_trusted_keys
 from stressor.state.lookup import find_journal
 from stressor.workloads.base.spec import build_safety_gates
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload, is_podless_step, list_unmet_requirements
+from stressor.workloads.soak.inherited_levels import apply_sustained_levels, override_levels, select_level_sources
 
 
 def make_plan(

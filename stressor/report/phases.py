@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from stressor.common.results import PhaseResult
 from stressor.common.units import format_number, try_parse_size
-from stressor.controller.dependencies import CPU, CPU_SHARE, MEMORY, SustainedLoad
+from stressor.controller.dependencies import SustainedLoad
 from stressor.controller.parts import is_part_source
 from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord
@@ -26,6 +26,7 @@ from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEv
 from stressor.workloads.cpu import analysis as cpu_analysis
 from stressor.workloads.memory import spec as memory_spec
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
+from stressor.workloads.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
 from stressor.workloads.soak.levels import derive_capacity_share
 
 

@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from stressor.common.units import format_duration_literal, parse_duration
-from stressor.controller.dependencies import SustainedLoad, apply_sustained_levels
+from stressor.controller.dependencies import SustainedLoad
 from stressor.errors import ConfigError
 from stressor.model import Objective
 from stressor.nightly import rerun
@@ -25,6 +25,7 @@ from stressor.run.cli import run
 from stressor.run.detach import rebuild_arguments
 from stressor.run.follow_up import list_follow_up_plans
 from stressor.workloads.registry import list_unmet_requirements
+from stressor.workloads.soak.inherited_levels import apply_sustained_levels
 from stressor.workloads.soak.parts import plan_parts, validate_part_deadlines
 
 OPTIONS = PlanOptions("inventories/example.yaml", "load:1")

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from stressor.common.results import Capacity, PhaseResult
-from stressor.controller.dependencies import SustainedLoad, apply_sustained_levels
+from stressor.controller.dependencies import SustainedLoad
 from stressor.controller.effects import Finish
 from stressor.errors import ConfigError, Refused
 from stressor.model import DeferredPhase, Phase, Plan, Verdict
@@ -25,6 +25,7 @@ from stressor.report.builder import build_report
 from stressor.report.model import RunReport, StepFact
 from stressor.report.text import render_run_summary
 from stressor.workloads.registry import evaluate_phase
+from stressor.workloads.soak.inherited_levels import apply_sustained_levels
 from tests.plan.test_cli import make_inventory_without_bystanders
 from tests.support.journals import PLAN, build_aborted_run, build_journal, build_passed_run
 from tests.workloads.cpu.test_analysis import build_ramp

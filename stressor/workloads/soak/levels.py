@@ -5,9 +5,9 @@ from dataclasses import dataclass
 
 from stressor.common.results import Capacity, PhaseResult
 from stressor.common.units import format_number
-from stressor.controller.dependencies import API, CPU, DENSITY, DISK, MEMORY, NETWORK
 from stressor.model import Verdict
 from stressor.workloads.base.probe_latency import PROBE_SOURCE
+from stressor.workloads.soak.inherited_levels import API, CPU, DENSITY, DISK, MEMORY, NETWORK
 from stressor.workloads.soak.parts import MAX_IDLE_PODS, MAX_REQUESTS_PER_S
 
 
