@@ -40,8 +40,6 @@ from stressor.state.known_clusters import read_stored_uid
 from stressor.state.lifeline import compute_access_digest, get_lifeline_path, get_state_dir, read_lifeline
 from stressor.state.protection import describe_protection
 from stressor.storage import isolation
-from stressor.workloads.isolation import spec as isolation_spec
-from stressor.workloads.isolation.planning import list_round_settings
 from stressor.workloads.registry import TRAITS_BY_KIND, get_workload, list_unmet_requirements
 
 CLUSTER_CHECK = "cluster"
@@ -89,9 +87,8 @@ def _list_advised_settings(preview: PlanPreview) -> tuple[str, ...]:
     for finding in preview.findings:
         settings += finding.settings
     for phase in preview.phases:
-        if phase.kind == isolation_spec.KIND:
-            step_params = [step.params for step in preview.plan.steps if step.phase == phase.name]
-            settings += list_round_settings(phase.name, step_params)
+        step_params = [step.params for step in preview.plan.steps if step.phase == phase.name]
+        settings += get_workload(phase.kind).list_evidence_settings(phase.name, step_params)
     return tuple(settings)
 
 

@@ -5,10 +5,9 @@ from collections.abc import Iterable, Iterator
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.controller.parts import expand_parts
 from stressor.controller.rate_limit import is_apiserver_load
+from stressor.controller.traits import LoadOrigin
 from stressor.model import Inventory, Phase, Plan, Step
-from stressor.workloads.control_plane import spec as control_plane_spec
-from stressor.workloads.isolation import spec as isolation_spec
-from stressor.workloads.registry import TRAITS_BY_KIND, get_workload
+from stressor.workloads.registry import TRAITS_BY_KIND, WORKLOADS_BY_KIND, get_workload
 from stressor.workloads.soak.parts import REQUESTS_PER_S
 
 UNWATCHED_ETCD_CHECK = "unwatched-etcd"
@@ -24,11 +23,12 @@ def describe_unsupported_phase(kind: str, inventory: Inventory, *, has_turns: bo
     """Return why a phase cannot work on this cluster, if it is in workers-only mode."""
     if not inventory.workers_only:
         return None
+    workload = WORKLOADS_BY_KIND.get(kind)
     if has_turns:
         need = "`turns` compares load on the etcd leader with load elsewhere"
-    elif kind == control_plane_spec.KIND:
+    elif workload and workload.traits.origin is LoadOrigin.ETCD_CLIENT:
         need = f"a `{kind}` phase writes directly to an etcd member"
-    elif kind == isolation_spec.KIND and not any(host.etcd_metrics_url for host in inventory.hosts):
+    elif workload and workload.measures_etcd_fsyncs and not any(host.etcd_metrics_url for host in inventory.hosts):
         need = f"an `{kind}` phase measures etcd's fsyncs, and no bystander has an etcd"
     else:
         return None

@@ -45,10 +45,9 @@ from stressor.storage import collector as storage_collector
 from stressor.storage import isolation
 from stressor.storage.mount_collector import read_etcd_mounts, read_load_mounts
 from stressor.storage.parse import CsiVolume, parse_persistent_volume, parse_storage_class
-from stressor.workloads.density import spec as density_spec
 from stressor.workloads.network import spec as network_spec
 from stressor.workloads.pod_startup import compute_free_capacity
-from stressor.workloads.registry import TRAITS_BY_KIND, get_workload
+from stressor.workloads.registry import POD_STARTUP_KINDS, TRAITS_BY_KIND, get_workload
 
 MAX_CONCURRENT_CHECKS = 12
 NODE_CAPACITY_QUERY = f"{capacity.QUOTA_CHECK}: room"
@@ -170,7 +169,7 @@ class ClusterChecker:
             api_load=any(is_apiserver_load(load, TRAITS_BY_KIND) for load in loads),
             api_pods=any(step_needs.reads_api for step_needs in needs),
             ceph=self.inventory.ceph_conf_path is not None,
-            pod_watch=density_spec.KIND in kinds,
+            pod_watch=any(kind in POD_STARTUP_KINDS for kind in kinds),
             rancher=RANCHER_GROUP in groups,
             sccs=sccs if openshift.SCC_GROUP in groups else (),
         )

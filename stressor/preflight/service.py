@@ -90,7 +90,7 @@ from stressor.state.known_clusters import read_stored_uid
 from stressor.state.lifeline import Lifeline, compute_access_digest, get_state_dir
 from stressor.state.protection import refuse_protected
 from stressor.storage.isolation import touches_storage
-from stressor.workloads.registry import SOAK_KINDS
+from stressor.workloads.registry import WORKLOADS
 
 MAX_CONCURRENT_CHECKS = 16
 HOST_CHECK_NAMES = (
@@ -279,7 +279,8 @@ def _build_result(request: PreflightRequest, findings: Sequence[CheckFinding], t
 
 def _list_topics(suite: Suite | None) -> frozenset[Topic]:
     kinds = set() if suite is None else {phase.kind for phase in suite.phases}
-    kinds_by_topic = {Topic.STORAGE: list_storage_kinds(), Topic.MEMORY: {"memory", "density", *SOAK_KINDS}}
+    memory_kinds = frozenset(workload.kind for workload in WORKLOADS if workload.needs_node_memory)
+    kinds_by_topic = {Topic.STORAGE: list_storage_kinds(), Topic.MEMORY: memory_kinds}
     return frozenset(topic for topic, topic_kinds in kinds_by_topic.items() if kinds & topic_kinds)
 
 

@@ -14,10 +14,8 @@ from stressor.model import Step, Verdict
 from stressor.report import records
 from stressor.report.model import RunReport
 from stressor.report.rerun_command import PhaseChange, add_inherited_options, build_rerun_command, get_run_args
-from stressor.workloads.api import spec as api_spec
-from stressor.workloads.api_distributed import spec as distributed_spec
 from stressor.workloads.base.spec import Params
-from stressor.workloads.registry import SOAK_KINDS, get_workload
+from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload
 
 _MEASURE_LONGER = Finding(
     Verdict.UNKNOWN,
@@ -25,7 +23,7 @@ _MEASURE_LONGER = Finding(
     "if they were too few or too noisy, measure for longer",
     code="measurement-inconclusive",
 )
-_KINDS_THAT_GAIN_FROM_TIME = ("cpu", "memory", "api", "api_distributed", *SOAK_KINDS)
+_KINDS_THAT_GAIN_FROM_TIME = frozenset(workload.kind for workload in WORKLOADS if workload.gains_from_time)
 """These compare latencies, whose intervals narrow with more samples."""
 _LONGER_HOLD_CODES = frozenset(
     {
@@ -44,14 +42,10 @@ _SOAK_LENGTHS_S = (3600.0, 8 * 3600.0, 23 * 3600.0)
 """The last leaves time to start and end the load within the 24h deadline."""
 _HOLD_LENGTHS_S = (60.0, 120.0, 300.0)
 _PARAM_FACTORS = {
-    ("api", "api-load-generator-limit"): ("clients", 1.5),
-    ("api_distributed", "api-load-generator-limit"): ("pods", 2.0),
-    ("api_distributed", "api-distributed-saturated"): ("connections", 2.0),
-    **{(kind, "soak-requests-failed"): ("requests_per_s", 0.5) for kind in SOAK_KINDS},
-    **{(kind, "soak-throughput-low"): ("network_mbps", 0.5) for kind in SOAK_KINDS},
+    (workload.kind, code): change for workload in WORKLOADS for code, change in workload.param_advice.items()
 }
 """By kind and finding code: a parameter, and the factor to change it by."""
-_DEFAULT_PARAMS: Mapping[str, Params] = {"api": api_spec.DEFAULTS, "api_distributed": distributed_spec.DEFAULTS}
+_DEFAULT_PARAMS: Mapping[str, Params] = {workload.kind: workload.defaults for workload in WORKLOADS}
 
 
 def add_advice_commands(report: RunReport, journal: Journal) -> RunReport:

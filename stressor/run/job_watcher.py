@@ -23,7 +23,6 @@ from stressor.model import LoadResult, Plan, Step, Verdict
 from stressor.run.pod_monitor import PodMonitor
 from stressor.run.startup_watcher import StartupWatcher
 from stressor.workloads.base.driver import FactRecorder
-from stressor.workloads.density import spec as density_spec
 from stressor.workloads.pod_startup import PodStartupRecorder
 from stressor.workloads.registry import get_workload
 
@@ -189,9 +188,10 @@ class JobWatcher:
         return apply_termination_causes(self._parse_pod_log(pod, step, node), pod)
 
     def _parse_pod_log(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
-        if step.kind == density_spec.KIND and pod.exit_code == 0:
+        workload = get_workload(step.kind)
+        if workload.has_silent_pods and pod.exit_code == 0:
             # An idle pod prints nothing, and reading hundreds of logs would hold up the polls.
-            return density_spec.parse_result("", 0, step.hold_s, node)
+            return workload.parse_result("", 0, step.hold_s, node)
         try:
             text = self.kube.read_pod_log(
                 pod.namespace, pod.name, limit_bytes=LOG_LIMIT_BYTES, deadline_s=POLL_DEADLINE_S
@@ -199,7 +199,7 @@ class JobWatcher:
         except KubeError as error:
             return LoadResult(node, Verdict.UNKNOWN, {}, (f"its output could not be read: {error}",))
         requested_s = step.warm_up_s + step.hold_s
-        return get_workload(step.kind).parse_result(text, pod.exit_code, requested_s, node)
+        return workload.parse_result(text, pod.exit_code, requested_s, node)
 
 
 def merge_pod_results(node: str, pods: int, results: Collection[LoadResult]) -> LoadResult:

@@ -22,8 +22,8 @@ from stressor.kube.watch import PodEventDecoder
 from stressor.model import Plan, Step
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.workloads.base.driver import FactRecorder
-from stressor.workloads.density import spec
 from stressor.workloads.density.timeline import WATCH_STATUS_TOPIC, WATCH_TOPIC, StartupTimeline
+from stressor.workloads.registry import POD_STARTUP_KINDS
 
 OPEN_DEADLINE_S = 3.0
 WATCH_DURATION_S = START_MARGIN_S + 30.0
@@ -60,7 +60,7 @@ class StartupWatcher:
         at once on a stop."""
         if self._current is not None:
             self._current[1].is_closed = True
-        if step.kind != spec.KIND:
+        if step.kind not in POD_STARTUP_KINDS:
             return
         halted.wait(compute_start_delay_s(step.index))
         watch = _StepWatch()

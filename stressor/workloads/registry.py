@@ -34,6 +34,7 @@ WORKLOADS_BY_KIND: Mapping[str, Workload] = {workload.kind: workload for workloa
 TRAITS_BY_KIND: TraitsByKind = {workload.kind: workload.traits for workload in WORKLOADS}
 """For the controller, which cannot import this module."""
 SOAK_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.is_soak)
+POD_STARTUP_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.measures_pod_startup)
 
 
 def get_workload(kind: str) -> Workload:

@@ -16,6 +16,7 @@ from stressor.report.html.soak import list_loaded_segments
 from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.cpu.analysis import KNEE_CORES, get_ramp_latencies_s, list_unmeasured_cores
 from stressor.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
+from stressor.workloads.registry import POD_STARTUP_KINDS, SOAK_KINDS
 
 _CONTRAST = re.compile(r"(without_load_)?(\w+)_against_(\w+)_ratio")
 _STARTUP_STAGE = re.compile(r"(startup_)?(total|scheduler|kubelet|sandbox|container)_(p50|p90|p99)_s")
@@ -51,7 +52,7 @@ def build_phase_charts(phase: PhaseResult) -> list[LineChart | BarChart]:
 
 
 def _build_curve_chart(phase: PhaseResult) -> LineChart | None:
-    if phase.kind.startswith("soak"):
+    if phase.kind in SOAK_KINDS:
         return _build_drift_chart(phase)
     if not phase.curve:
         phase = _read_readyz_ramp(phase)
@@ -64,7 +65,7 @@ def _build_curve_chart(phase: PhaseResult) -> LineChart | None:
     right = max(band.value if band else 0.0, *loads)
     scale = 1024.0 ** (max(0, int(right).bit_length() - 1) // 10) if unit == "bytes" else 1.0
     x = build_axis(right, (lambda load: format_amount(load, unit)) if unit == "bytes" else format_compact, scale)
-    is_startup = phase.kind == "density"
+    is_startup = phase.kind in POD_STARTUP_KINDS
     intervals = f" {_INTERVAL_NOTE}" if any(point.high_s is not None for point in curve) else ""
     return LineChart(
         title=f"{'Pod start-up time' if is_startup else 'API latency'} against load",
@@ -159,7 +160,7 @@ def _get_highest_s(curve: Sequence[CurvePoint], limit: Marker | None) -> float:
 
 def _find_latency_limit(phase: PhaseResult, curve: Sequence[CurvePoint]) -> Marker | None:
     """Each server's limit is a multiple of its own idle latency. Draw that of the server that slowed down most."""
-    if phase.kind == "density":
+    if phase.kind in POD_STARTUP_KINDS:
         stated = _STARTUP_LIMIT.search(phase.limit)
         return Marker(float(stated[1]), f"limit for the p99: {stated[1]} s") if stated else None
     idle_s = {point.series: point.value_s for point in curve if point.load == 0 and point.value_s > 0}
@@ -213,7 +214,7 @@ def _build_placement_chart(phase: PhaseResult) -> BarChart | None:
 
 
 def _build_startup_chart(phase: PhaseResult) -> BarChart | None:
-    if phase.kind != "density":
+    if phase.kind not in POD_STARTUP_KINDS:
         return None
     groups: dict[str, list[Bar]] = defaultdict(list)
     stages = list(_match_measurements(phase, _STARTUP_STAGE))

@@ -22,6 +22,8 @@ WORKLOAD = Workload(
     list_objects=planning.list_config_maps,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_api_phase,
+    gains_from_time=True,
+    param_advice={"api-load-generator-limit": ("clients", 1.5)},
     needs_verb_latencies=True,
     worse_directions={"requests_made_count": WorseDirection.LOWER},
 )

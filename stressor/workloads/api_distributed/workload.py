@@ -23,4 +23,6 @@ WORKLOAD = Workload(
     describe_risks=planning.describe_risks,
     list_objects=planning.list_objects,
     evaluate=analysis.evaluate_phase,
+    gains_from_time=True,
+    param_advice={"api-load-generator-limit": ("pods", 2.0), "api-distributed-saturated": ("connections", 2.0)},
 )

@@ -38,6 +38,8 @@ class Workload:
     """Takes the tool's output and exit code, the requested seconds and the node."""
     add_up_pods: Callable[[Collection[LoadResult]], PodTotals] | None = None
     """Without it, a Job with several pods reports only how many passed."""
+    has_silent_pods: bool = False
+    """Whether a pod that exits with 0 has printed nothing, so that its log is not read."""
 
     # Safety. These have no default, so that a new kind cannot leave one out.
     traits: KindTraits
@@ -52,6 +54,10 @@ class Workload:
     """Gates in addition to the safety gates."""
     is_soak: bool = False
     """A soak starts only if the inventory declares its bystanders. Its memory use is monitored."""
+    needs_node_memory: bool = False
+    """Whether it may use up a node's memory, so that preflight's summary includes the kubelet's settings."""
+    measures_etcd_fsyncs: bool = False
+    """Whether its result comes from etcd's metrics, so that in workers-only mode it needs a bystander's etcd."""
     is_client_server: bool = False
     """Whether a server starts first, waits for its client and ends with it."""
     startup_allowance_s: float = 0.0
@@ -68,6 +74,8 @@ class Workload:
     """Returns the reasons why this kind's steps cannot run, without contacting the cluster."""
     find_evidence_gaps: Callable[[PlannedEvidence], Iterable[str]] = lambda planned: ()
     """Returns the reasons why `evaluate` could never reach a verdict, each with its remedy."""
+    list_evidence_settings: Callable[[str, Iterable[Params]], Iterable[str]] = lambda phase, step_params: ()
+    """Takes a phase's name and its steps' parameters. Returns the --set values that close its evidence gaps."""
     describe_step: Callable[[Step], Iterable[str]] = lambda step: ()
     """Returns additional lines for a step in `stressor plan`."""
     describe_risks: Callable[[Step], Iterable[str]] = lambda step: ()
@@ -82,6 +90,12 @@ class Workload:
     """Whether `evaluate` covers the return of API latency to its baseline. If not, that is appended to the result."""
     needs_verb_latencies: bool = False
     """Whether the run records the API servers' latency by verb during its steps."""
+    measures_pod_startup: bool = False
+    """Whether the run watches its pods start, which needs a permission. Its charts show start-up times."""
+    gains_from_time: bool = False
+    """Whether more samples narrow its intervals, so that an inconclusive result advises measuring for longer."""
+    param_advice: Mapping[str, tuple[str, float]] = field(default_factory=dict)
+    """By finding code: the parameter that the report's command changes, and the factor to change it by."""
 
     # History and regression detection
     worse_directions: Mapping[str, WorseDirection] = field(default_factory=dict)

@@ -20,6 +20,7 @@ WORKLOAD = Workload(
     divide_load=spec.divide_workers,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_cpu_phase,
+    gains_from_time=True,
     evaluates_api_recovery=analysis.is_ramp,
     needs_verb_latencies=True,
 )

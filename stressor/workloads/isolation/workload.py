@@ -18,6 +18,8 @@ WORKLOAD = Workload(
     touches_storage=True,
     writes_to_etcd=False,
     gates=DISK_GATES,
+    measures_etcd_fsyncs=True,
     find_evidence_gaps=planning.find_evidence_gaps,
+    list_evidence_settings=planning.list_round_settings,
     evaluate=analysis.evaluate_isolation_phase,
 )

@@ -18,9 +18,11 @@ WORKLOAD = Workload(
     traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True),
     touches_storage=False,
     writes_to_etcd=False,
+    needs_node_memory=True,
     scale=spec.SCALE,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_memory_phase,
+    gains_from_time=True,
     evaluates_api_recovery=analysis.is_latency_compared,
     worse_directions={
         # The load's duration and volume should stay as requested.
