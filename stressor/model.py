@@ -360,7 +360,7 @@ class RampLevel:
 @wire.names("unit levels stride max_steps available limits fills_memory?")
 @dataclass(frozen=True, slots=True)
 class Ramp:
-    """A search for the highest load that the cluster carries.
+    """A search for the load at which latency starts to rise, or a limit is missed.
 
     `levels` ascend, and the last is the ceiling. The ramp rises by at most `stride` levels at a time, then bisects
     between the last good and the first bad level, in at most `max_steps` steps. `available` is what pods can use on

@@ -97,12 +97,14 @@ class LatencyPoint:
     p99_s: float | None
 
 
-@wire.names("objective judged servers periods windows latency?")
+@wire.names("objective judged servers periods windows latency? has_wide_margin?")
 @dataclass(frozen=True, slots=True)
 class RequestSummary:
     """`servers` and `windows` count the requests of the `judged` type under load. Only a soak has windows.
 
     `periods` has every miss of either type, from the baseline to the end of the cool-down, in time order.
+    `has_wide_margin`: the judged requests are known to have met the objective by a wide margin in every step. It is
+    not evaluated for a soak.
     """
 
     objective: Objective
@@ -111,3 +113,4 @@ class RequestSummary:
     periods: tuple[MissPeriod, ...]
     windows: tuple[ObjectiveWindow, ...]
     latency: tuple[LatencyPoint, ...] = ()
+    has_wide_margin: bool = False

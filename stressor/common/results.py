@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from stressor import wire
-from stressor.common.request_results import LatencyPoint, RequestSummary
+from stressor.common.request_results import LatencyPoint, RequestSummary, RequestType
 from stressor.common.soak_results import SoakSummary, TimelineEvent
 from stressor.model import Verdict
 
@@ -48,14 +48,37 @@ class Finding:
     command: str = ""
 
 
-@wire.names("resource unit scope carried exceeded available limited_by")
+@wire.names("server type idle_s loaded_s has_risen")
+@dataclass(frozen=True, slots=True)
+class LatencyChange:
+    """One API server's median latency while idle and under load. Both are finite and above zero.
+
+    `has_risen`: the load took it past the ratio to idle that ends a ramp. Requests to /readyz count as reads.
+    """
+
+    server: str
+    request_type: RequestType
+    idle_s: float
+    loaded_s: float
+    has_risen: bool
+
+    @property
+    def ratio(self) -> float:
+        return self.loaded_s / self.idle_s
+
+
+@wire.names("resource unit scope carried exceeded available limited_by latency? is_burst? paced_at?")
 @dataclass(frozen=True, slots=True)
 class Capacity:
-    """What the cluster carries of one resource, such as "CPU" in "cores" with the scope "per control-plane node".
+    """A phase's answer for one resource, such as "CPU" in "cores" with the scope "per control-plane node".
 
-    The capacity lies between `carried`, the highest good level, and `exceeded`, the lowest bad one. Either is None if
+    The answer lies between `carried`, the highest good level, and `exceeded`, the lowest bad one. Either is None if
     no such level was measured. `available` is the node's total, if known. `limited_by` says what happened at
     `exceeded`.
+
+    Three kinds of answer are not what the cluster can carry, and reports must not call them that. With `latency`, the
+    bounds say where latency starts to rise. With `is_burst`, they count pods that started at once. `paced_at` is the
+    rate that the load was held to, and reached.
     """
 
     resource: str
@@ -65,6 +88,9 @@ class Capacity:
     exceeded: float | None
     available: float | None = None
     limited_by: str = ""
+    latency: LatencyChange | None = None
+    is_burst: bool = False
+    paced_at: float | None = None
 
 
 @wire.names("series load value_s low_s high_s")

@@ -255,7 +255,7 @@ def _choose_move(ramp: Ramp, trials: Sequence[Trial]) -> Choice:
     if _needs_confirmation(trials, bad):
         return Choice(f"repeating {format_level(ramp, bad)}, because only one step found it bad", bad)
     if good < 0:
-        return build_stop(RampStopReason.BRACKETED, f"the lowest level, {format_level(ramp, bad)}, was not carried")
+        return build_stop(RampStopReason.BRACKETED, f"the lowest level, {format_level(ramp, bad)}, is bad")
     detail = f"no level lies between {format_level(ramp, good)} and {format_level(ramp, bad)}"
     return build_stop(RampStopReason.BRACKETED, detail)
 

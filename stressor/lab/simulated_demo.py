@@ -46,7 +46,7 @@ SIMULATION_WAIT_S = 30.0
 
 
 def run_simulated_demo(state_root: Path) -> None:
-    """Show a capacity search, then play the incident (about 20 s in all). Raises JournalError or StressorError."""
+    """Show a CPU ramp, then play the incident (about 20 s in all). Raises JournalError or StressorError."""
     click.echo(SIMULATION_NOTICE)
     capacity, capacity_page = _show_capacity_search(state_root / "simulated")
     incident_page = _play_incident(state_root / "simulated")
@@ -71,7 +71,7 @@ def _show_capacity_search(folder: Path) -> tuple[str, Path]:
         journal.append(record.kind, record.t, record.data)
     journal.close(SIMULATION_WAIT_S)
     (line,) = map(build_capacity_line, evaluate_phases(read_journal(path)))
-    result = f"{line.resource} capacity is {line.amount}, {line.detail}."
+    result = f"{line.resource}: {line.amount}, {line.detail}."
     click.echo("\n".join([*format_row("RESULT", result), "", *textwrap.wrap(INCIDENT_STORY, WIDTH)]))
     return result, _write_html_report(path)
 

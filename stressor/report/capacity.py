@@ -1,22 +1,23 @@
-"""The capacity statement: what the cluster carries of each resource, its first bottleneck, and what to fix."""
+"""Each phase's answer in words, the first bottleneck, and what to fix."""
 
 import math
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
+from stressor.common.request_results import RequestType
 from stressor.common.results import Capacity, Finding, PhaseResult
 from stressor.common.units import format_number
 from stressor.model import Verdict
 from stressor.report.model import CapacityLine, Fix
+from stressor.workloads.base.capacity import describe_latency_bounds
+from stressor.workloads.base.slowdown import SLOWDOWN_CODES, append_latency_change
 
 MAX_FIXES = 3
 STOP_FINDING = "load-stopped"
 _CLUSTER_NOTES = frozenset(
     {
-        "cpu-knee-found",
-        "cpu-leader-vs-spread",
-        "cpu-leader-vs-follower",
+        *SLOWDOWN_CODES,
         "api-flow-control-throttled",
         "disk-iops-below-target",
         "node-eviction-config",
@@ -46,6 +47,20 @@ def describe_capacity(capacity: Capacity) -> str:
     return "unknown" if exceeded is None else f"less than {format_amount(exceeded, unit)}"
 
 
+def describe_answer(capacity: Capacity) -> str:
+    """Return the bounds with what they mean. Only those that a limit or a failure set are given as a bare range."""
+    if capacity.paced_at is not None:
+        return f"paced at {format_amount(capacity.paced_at, capacity.unit)}"
+    if capacity.is_burst:
+        burst = f"a burst of {describe_capacity(capacity)}"
+        return burst if capacity.latency is None else f"latency starts to rise at {burst}"
+    if capacity.latency is None:
+        return describe_capacity(capacity)
+    lower = format_amount(capacity.carried, capacity.unit) if capacity.carried else ""
+    upper = "" if capacity.exceeded is None else format_amount(capacity.exceeded, capacity.unit)
+    return describe_latency_bounds(lower, upper, has_risen=capacity.latency.has_risen)
+
+
 def build_capacity_line(phase: PhaseResult) -> CapacityLine:
     """A phase without a capacity shows what it measured. An inconclusive phase shows no number as its answer."""
     capacity = phase.capacity
@@ -56,9 +71,11 @@ def build_capacity_line(phase: PhaseResult) -> CapacityLine:
         limit = f"limit: {phase.limit}" if phase.limit else ""
         return CapacityLine(phase.phase, resource, phase.verdict, phase.measured, limit)
     total = f"of {format_amount(capacity.available, capacity.unit)} available" if capacity.available else ""
-    detail = ", ".join(filter(None, (capacity.scope, total)))
+    detail = append_latency_change(", ".join(filter(None, (capacity.scope, total))), capacity.latency)
+    if capacity.paced_at is not None:
+        detail += "; limit not measured"
     failure = f"; {phase.measured}" if phase.verdict is Verdict.FAIL and capacity.exceeded is None else ""
-    return CapacityLine(phase.phase, resource, phase.verdict, describe_capacity(capacity), detail + failure)
+    return CapacityLine(phase.phase, resource, phase.verdict, describe_answer(capacity), detail + failure)
 
 
 def build_capacity_lines(phases: Sequence[PhaseResult]) -> tuple[CapacityLine, ...]:
@@ -76,12 +93,27 @@ def build_capacity_lines(phases: Sequence[PhaseResult]) -> tuple[CapacityLine, .
 def find_first_bottleneck(phases: Sequence[PhaseResult]) -> str:
     """Prefer a failed phase, then the resource that ran out at the smallest share of the node, then run order."""
     decided = [phase for phase in phases if phase.verdict is not Verdict.UNKNOWN]
-    limited = [phase for phase in decided if _describe_bottleneck(phase)]
+    harmless = [phase for phase in decided if _is_harmless_slowdown(phase)]
+    limited = [phase for phase in decided if phase not in harmless and _describe_bottleneck(phase)]
     if limited:
         return _describe_bottleneck(min(limited, key=_rank_bottleneck))
     if not decided:
         return "unknown"
-    return "none found at the loads tested" + ("" if len(decided) == len(phases) else " in the conclusive phases")
+    text = "none found at the loads tested" + ("" if len(decided) == len(phases) else " in the conclusive phases")
+    if not harmless:
+        return text
+    if any(phase.requests and phase.requests.judged is RequestType.READS for phase in harmless):
+        return f"{text}, but only reads were measured"
+    return f"{text}; writes met the objective by a wide margin"
+
+
+def _is_harmless_slowdown(phase: PhaseResult) -> bool:
+    """Return whether all that the phase found is a latency ratio, far from the objective. That is no bottleneck."""
+    if phase.verdict is not Verdict.PASS or phase.requests is None or not phase.requests.has_wide_margin:
+        return False
+    codes = {finding.code for finding in phase.findings}
+    # The probe can stay fast while the load's own requests fail at a higher rate, and no failure may be hidden (I12).
+    return bool(codes & SLOWDOWN_CODES) and "api-rate-not-sustained" not in codes
 
 
 def select_fixes(phases: Sequence[PhaseResult], first: Sequence[Fix] = ()) -> tuple[Fix, ...]:

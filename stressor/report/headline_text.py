@@ -16,9 +16,8 @@ def render_headline(headline: Headline) -> Iterator[str]:
     yield from render_rows("MISSED", headline.misses)
     if headline.objective:
         yield from format_row("OBJECTIVE", headline.objective)
-    label = "ANSWER" if headline.is_soak else "CARRIES"
     for index, line in enumerate(headline.capacities):
-        yield from format_row("" if index else label, format_capacity(line))
+        yield from format_row("" if index else "ANSWER", format_capacity(line))
     yield from render_rows("SOAK", headline.soak)
     if headline.bottleneck and not headline.is_soak:
         yield from format_row("LIMIT", f"first bottleneck: {headline.bottleneck}")

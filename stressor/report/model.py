@@ -340,7 +340,7 @@ class Headline:
 
     @property
     def heading(self) -> str:
-        """The title as reports show it. A soak measures no capacity."""
+        """The title as reports show it. A soak's title, and that of a stopped run, stand alone."""
         if self.outcome is Outcome.COMPLETED and not self.is_soak:
-            return f"Capacity: {self.title.lower()}"
+            return f"Result: {self.title.lower()}"
         return self.title

@@ -9,7 +9,16 @@ from dataclasses import replace
 from typing import TypeVar
 
 from stressor.common.request_results import RequestSummary
-from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, Measurement, PhaseResult, SoakPart
+from stressor.common.results import (
+    Capacity,
+    CurveGap,
+    CurvePoint,
+    Finding,
+    LatencyChange,
+    Measurement,
+    PhaseResult,
+    SoakPart,
+)
 from stressor.common.soak_results import SoakSegment, SoakSummary, TimelineEvent
 from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
@@ -204,7 +213,18 @@ def _parse_capacity(data: RecordData) -> Capacity | None:
         return None
     resource, unit, scope = (get_text(data, key) for key in ("resource", "unit", "scope"))
     carried, exceeded, available = (get_number(data, key) for key in ("carried", "exceeded", "available"))
-    return Capacity(resource, unit, scope, carried, exceeded, available, get_text(data, "limited_by"))
+    return Capacity(
+        resource,
+        unit,
+        scope,
+        carried,
+        exceeded,
+        available,
+        limited_by=get_text(data, "limited_by"),
+        latency=_try_decode(LatencyChange, get_mapping(data, "latency")),
+        is_burst=data.get("is_burst") is True,
+        paced_at=get_number(data, "paced_at"),
+    )
 
 
 def _parse_curve(points: tuple[RecordData, ...]) -> Iterator[CurvePoint]:

@@ -249,7 +249,7 @@ def test_each_part_gets_a_share_of_its_capacity(tmp_path: Path) -> None:
     soak = apply_capacities(tmp_path, FULL_SOAK.replace("NODES", "n1"))
     parts = {"rate_iops": 8, "idle_pods": 10, "network_mbps": 1000, "requests_per_s": 30}
     assert soak.params == {"workers": 2, "load": "75%", "bytes": "2048MiB", **parts}
-    assert "from api of run r1: 50% of the 60 requests/s that it carried, because" in soak.levels[4].explanation
+    assert "from api of run r1: 50% of its highest good level, 60 requests/s, because" in soak.levels[4].explanation
 
 
 def test_levels_are_scaled_to_other_nodes(tmp_path: Path) -> None:

@@ -79,7 +79,7 @@ def test_every_format_starts_with_the_capacity_of_a_resumed_run() -> None:
     assert report.continued.phases == (CPU,)
     for output in (render_text_report(report), render_markdown_report(report).replace("*", "")):
         start = " ".join(output.split())[:150]
-        assert "Capacity: all 2 phases passed" in start
+        assert "Result: all 2 phases passed" in start
         assert "CPU: between 2.5 and 3 cores (per control-plane node, of 4 cores available)" in start
     document = render_json_report(report).encode()
     assert json.loads(document)["headline"]["bottleneck"].startswith("CPU, at 3 cores per control-plane node: API")

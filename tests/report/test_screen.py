@@ -132,7 +132,7 @@ def test_every_format_has_the_outage_and_the_course_of_the_soak(name):
         assert OUTAGE_TEXT in flatten(" ".join(output.splitlines()[:10]))
         for expected in ("1 of 2 windows met the objective", "light load", "1 gap", "99% of writes", "was evicted"):
             assert expected in flatten(output)
-        assert "Capacity" not in output
+        assert "Result:" not in output
 
 
 def test_healthy_soak_reports_no_misses():

@@ -40,6 +40,7 @@ from stressor.workloads.base.probe_latency import (
 )
 from stressor.workloads.base.readiness import evaluate_readiness
 from stressor.workloads.base.requests import describe_outage
+from stressor.workloads.base.slowdown import has_wide_write_margin, review_slowdown_advice
 
 WRITE_LIMIT_S = 1.0
 """The p99 limit for single-object writes: the Kubernetes API call latency SLO (sig-scalability). The SLO for lists is
@@ -99,7 +100,7 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
     decided_steps = [entry for entry in steps if entry in valid_steps or entry in outage_steps]
     bounds = capacity.find_capacity_range(list_probed_servers(phase), _list_levels(phase, decided_steps))
     failures = tuple(_report_failures(phase, steps, bounds))
-    throttling = tuple(_report_throttling(valid_steps))
+    throttling = tuple(_report_throttling(phase, valid_steps))
     per_server_steps = [entry for entry in valid_steps if not entry.via_endpoint]
     reasons = tuple(_find_gaps(phase, per_server_steps, bounds))
     is_known = not reasons and (bounds.is_known if phase.ramp else len(valid_steps) == len(steps))
@@ -109,7 +110,7 @@ def evaluate_api_phase(phase: PhaseEvidence) -> PhaseResult:
         phase=phase.phase,
         kind=phase.kind,
         verdict=merge_verdicts(verdicts),
-        measured=f"{capacity.format_capacity_range(bounds, _format_rate)} {scope}"
+        measured=capacity.describe_bounds(bounds, _format_rate, scope)
         if phase.ramp and is_known
         else _summarize_best_rate([entry for entry in below_outage if not _describe_overload(phase, entry)]),
         limit=f"no errors, write p99 under {WRITE_LIMIT_S:g} s, API ready",
@@ -199,16 +200,17 @@ def _collect_measurements(
 
 
 def _report_limits(phase: PhaseEvidence, valid_steps: Sequence[ApiStep], bounds: CapacityRange) -> Iterator[Finding]:
-    """Note what limits the capacity other than failed requests, and what the result lacks."""
+    """Note what ended the search other than failed requests, and what the result lacks."""
     if bounds.exceeded is not None and not bounds.exceeded.level.failure:
-        text = f"at {_format_rate(bounds.exceeded.level.load)} {_describe_scope(phase)}, {bounds.describe_limit()}"
-        yield Finding(Verdict.PASS, text, _RATE_ADVICE, code="api-load-slows-api")
+        rate = f"{_format_rate(bounds.exceeded.level.load)} {_describe_scope(phase)}"
+        text = f"latency is higher at {rate}; {bounds.describe_limit()}"
+        yield review_slowdown_advice(phase, Finding(Verdict.PASS, text, _RATE_ADVICE, code="api-load-slows-api"))
     limited = [entry for entry in valid_steps if rates.is_limited_by_clients(entry.step)]
     if limited:
         lowest = min(limited, key=lambda entry: entry.rate_per_s)
         text = (
             f"stressor sent only {lowest.reached_rate_per_s} of {_format_rate(lowest.rate_per_s)}, although the servers"
-            " kept up, so the capacity may be higher"
+            " kept up, so no higher rate was tested"
         )
         advice = "use more clients, or run stressor on a faster machine"
         yield Finding(Verdict.PASS, text, advice, code="api-load-generator-limit")
@@ -336,10 +338,14 @@ def _report_redirection(phase: PhaseEvidence) -> Iterator[Finding]:
         yield Finding(Verdict.PASS, text, advice, code="api-load-through-endpoint")
 
 
-def _report_throttling(api_steps: Sequence[ApiStep]) -> Iterator[Finding]:
-    """Queuing is normal flow control, so it is informational."""
+def _report_throttling(phase: PhaseEvidence, api_steps: Sequence[ApiStep]) -> Iterator[Finding]:
+    """Queuing is normal flow control, so it is informational. Far from the objective, only rejections get advice."""
+    has_wide_margin = has_wide_write_margin(phase)
     for api_step in api_steps:
-        for level in describe_throttling(api_step.server_stats):
-            text = f"at {api_step.rate_per_s} requests/s flow control throttled requests: {level}"
-            advice = "kubectl get --raw /debug/api_priority_and_fairness/dump_priority_levels"
+        advice = "kubectl get --raw /debug/api_priority_and_fairness/dump_priority_levels"
+        has_rejections = any(level.rejected for stats in api_step.server_stats for level in stats.levels)
+        if has_wide_margin and not has_rejections:
+            advice = ""
+        for description in describe_throttling(api_step.server_stats):
+            text = f"at {api_step.rate_per_s} requests/s flow control throttled requests: {description}"
             yield Finding(Verdict.PASS, text, advice, code="api-flow-control-throttled")

@@ -1,17 +1,27 @@
-"""Find the capacity in a phase's load levels: the highest that the cluster carries, and the lowest that it does not."""
+"""Find a phase's highest good load level and its lowest bad one.
+
+A level is bad if it failed, or if latency rose to 1.5 times that of the baseline. Such a rise is information, and no
+limit of the cluster: messages must not call it capacity.
+"""
 
 import math
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import accumulate, takewhile
 
-from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding
+from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, LatencyChange
 from stressor.model import RampStopReason, Verdict
 from stressor.objective.misses import count_misses
 from stressor.stats.knee import SLO_RATIO, LoadFormatter, interpolate_crossing
 from stressor.stats.sequential import LatencyComparison, LatencyDecision, estimate_median
 from stressor.workloads.base.analysis import READYZ_LATENCY_SIGNAL, PhaseEvidence, TimeWindow
 from stressor.workloads.base.probe_latency import ProbedServer, drop_unbounded
+from stressor.workloads.base.slowdown import (
+    append_latency_change,
+    describe_latency_change,
+    measure_latency_change,
+    select_largest_change,
+)
 
 FIRST_LEVEL = "first level"
 """The label of a search's measurements. Only its first level is the same in every run, so only that forms a series."""
@@ -52,12 +62,16 @@ class LevelResult:
 
 @dataclass(frozen=True, slots=True)
 class CapacityRange:
-    """All levels in ascending order, with the two that bound the capacity."""
+    """All levels in ascending order, with the highest good one and the lowest bad one.
+
+    `latency` is set if latency decided those two. It is None if the bad level failed, or latency was not compared.
+    """
 
     servers: Sequence[ProbedServer]
     results: tuple[LevelResult, ...]
     carried: LevelResult | None
     exceeded: LevelResult | None
+    latency: LatencyChange | None = None
 
     @property
     def is_known(self) -> bool:
@@ -70,14 +84,14 @@ class CapacityRange:
         if self.exceeded.level.failure:
             return self.exceeded.level.failure
         server = next(server for server in self.servers if server.name == self.exceeded.slow_server)
-        return describe_slowdown(server, self.exceeded.comparisons[server.name])
+        return describe_slowdown(server, self.latency)
 
     def build_capacity(self, resource: str, unit: str, scope: str, available: float | None = None) -> Capacity | None:
         """Return the capacity, or None if no level was decided."""
         if not self.is_known:
             return None
         carried, exceeded = (None if entry is None else entry.level.load for entry in (self.carried, self.exceeded))
-        return Capacity(resource, unit, scope, carried, exceeded, available, self.describe_limit())
+        return Capacity(resource, unit, scope, carried, exceeded, available, self.describe_limit(), self.latency)
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +118,23 @@ def find_capacity_range(servers: Sequence[ProbedServer], levels: Iterable[LoadLe
     above = results[last_good + 1 :]
     exceeded = next((result for result in above if result.is_bad), None) or _pool_highest_levels(servers, above)
     carried = _pool_lowest_levels(servers, tuple(takewhile(lambda result: not result.is_bad, above)))
-    return CapacityRange(servers, results, carried or (results[last_good] if last_good >= 0 else None), exceeded)
+    bounds = CapacityRange(servers, results, carried or (results[last_good] if last_good >= 0 else None), exceeded)
+    return replace(bounds, latency=_measure_deciding_latency(bounds))
+
+
+def _measure_deciding_latency(bounds: CapacityRange) -> LatencyChange | None:
+    """Measure the lowest bad level; without one, the highest level beyond a knee, or else the highest good level."""
+    if bounds.exceeded is not None:
+        if bounds.exceeded.level.failure:
+            return None
+        server = next(server for server in bounds.servers if server.name == bounds.exceeded.slow_server)
+        return measure_latency_change(server, *bounds.exceeded.level.spans, has_risen=True)
+    if knee := estimate_knee(bounds):
+        return measure_latency_change(knee.server, *bounds.results[-1].level.spans, has_risen=True)
+    if bounds.carried is None:
+        return None
+    spans = bounds.carried.level.spans
+    return select_largest_change(measure_latency_change(server, *spans, has_risen=False) for server in bounds.servers)
 
 
 def _evaluate_level(servers: Sequence[ProbedServer], level: LoadLevel) -> LevelResult:
@@ -137,17 +167,17 @@ def _pool_lowest_levels(servers: Sequence[ProbedServer], undecided: Sequence[Lev
 
 
 def describe_node_scope(phase: PhaseEvidence) -> str:
-    """Describe the loaded nodes for a capacity statement, such as "per control-plane node"."""
+    """Describe the loaded nodes for an answer, such as "per control-plane node"."""
     nodes = {node for step in phase.steps for node in step.nodes}
     control_plane = {series.source for series in phase.get_series(READYZ_LATENCY_SIGNAL)}
     return "per control-plane node" if nodes <= control_plane else "per node" if nodes & control_plane else "per worker"
 
 
-def describe_slowdown(server: ProbedServer, comparison: LatencyComparison) -> str:
-    """Describe a latency that is above the limit."""
-    if comparison.ratio is None or math.isinf(comparison.ratio):
+def describe_slowdown(server: ProbedServer, change: LatencyChange | None) -> str:
+    """Describe a server that is proven slow. Its median has no value only if most of its requests failed."""
+    if change is None:
         return f"most {server.requests} through {server.name} failed or timed out"
-    return f"{server.requests} through {server.name} took {comparison.ratio:.1f} times as long (limit {SLO_RATIO:g})"
+    return describe_latency_change(change)
 
 
 def estimate_knee(bounds: CapacityRange) -> KneeEstimate | None:
@@ -222,17 +252,36 @@ def build_curve_point(
         yield CurvePoint(series, load, estimate.value_s, *map(drop_unbounded, (estimate.low_s, estimate.high_s)))
 
 
-def format_capacity_range(bounds: CapacityRange, format_load: LoadFormatter) -> str:
-    """Format the bounds, such as "capacity is between 0.4 and 0.5 cores"."""
-    if bounds.exceeded is None:
-        return (
-            f"capacity is at least {format_load(bounds.carried.level.load)}" if bounds.carried else "capacity unknown"
-        )
-    if bounds.carried is None:
-        return f"capacity is below {format_load(bounds.exceeded.level.load)}"
-    lower, upper = format_load(bounds.carried.level.load), format_load(bounds.exceeded.level.load)
+def describe_bounds(bounds: CapacityRange, format_load: LoadFormatter, scope: str = "") -> str:
+    """Say what the bounds mean, such as "latency starts to rise between 0.4 and 0.5 cores; median write from ..."."""
+    lower = "" if bounds.carried is None else format_load(bounds.carried.level.load)
+    upper = "" if bounds.exceeded is None else format_load(bounds.exceeded.level.load)
+    if not lower and not upper:
+        return "no load level could be decided"
+    if bounds.latency is not None:
+        text = describe_latency_bounds(lower, upper, has_risen=bounds.latency.has_risen)
+    elif upper:
+        text = f"the limit is {_format_range(lower, upper)}"
+    else:
+        text = f"no failure up to {lower}"
+    return append_latency_change(f"{text} {scope}".rstrip(), bounds.latency)
+
+
+def describe_latency_bounds(lower: str, upper: str, *, has_risen: bool) -> str:
+    """Say where latency starts to rise. `lower` and `upper` are formatted loads, and one of them may be empty."""
+    if has_risen:
+        return f"latency starts to rise {_format_range(lower, upper)}"
+    return f"latency is steady up to {lower}"
+
+
+def _format_range(lower: str, upper: str) -> str:
+    if not upper:
+        return f"above {lower}"
+    if not lower:
+        return f"below {upper}"
     number, _, unit = lower.partition(" ")
-    return f"capacity is between {number if upper.partition(' ')[2] == unit else lower} and {upper}"
+    has_same_unit = upper.partition(" ")[2] == unit
+    return f"between {number if has_same_unit else lower} and {upper}"
 
 
 def describe_undecided_levels(results: Iterable[LevelResult], format_load: LoadFormatter) -> Iterator[str]:
@@ -265,5 +314,6 @@ def report_capacity_notes(phase: PhaseEvidence, bounds: CapacityRange, format_lo
     for text in describe_undecided_levels(bounds.results[position + 1 :], format_load):
         yield Finding(Verdict.PASS, f"undecided at {text}", "measure for longer", code="ramp-level-undecided")
     if phase.ramp_stop is not None and phase.ramp_stop.reason is RampStopReason.CEILING:
-        text = f"the ramp reached its ceiling at {format_load(bounds.results[-1].level.load)}: capacity may be higher"
+        ceiling = format_load(bounds.results[-1].level.load)
+        text = f"the ramp reached its ceiling at {ceiling}: no higher load was tested"
         yield Finding(Verdict.PASS, text, code="ramp-ceiling-reached")

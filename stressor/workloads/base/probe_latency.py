@@ -112,7 +112,7 @@ def report_long_round_trip(phase: PhaseEvidence, servers: Sequence[ProbedServer]
                 Verdict.PASS,
                 f"even the fastest read from {server.name} took {format_duration(fastest_s)}, and idle"
                 f" {server.requests} took {format_duration(baseline.value_s)}: a long network round trip makes"
-                " slowdowns look smaller and the capacity higher",
+                " slowdowns look smaller, so latency seems to rise at a higher load",
                 "run stressor on a machine in the cluster's network",
                 code="probe-round-trip-long",
             )

@@ -25,6 +25,9 @@ UNPROBED_SCOPE = "not judged on each API server"
 MIN_POINT_S = 10.0
 POINTS_PER_HOLD = 120
 """The resolution of a soak's latency line, unless it has more windows than this."""
+WIDE_MARGIN_FACTOR = 2.0
+"""An objective is met by a wide margin if it would still be met with every request taking this many times as long.
+That leaves room for another rise of 1.5 times, and matches the half of a gate's headroom at which a ramp stops."""
 _WRITE_SWITCH_S = 2.0
 """After a phase with writes, the first seconds of a read-only phase may still have some."""
 
@@ -43,7 +46,26 @@ def summarize_requests(phase: PhaseEvidence, *, is_soak: bool = False) -> Reques
     totals = [count_requests(name, windows, holds, judged, phase.objective) for name, windows in by_server.items()]
     periods = find_miss_periods(in_phase, phase.objective, phase.anchor_unix_s)
     summary = RequestSummary(phase.objective, judged, tuple(totals), periods, ())
-    return _add_soak_windows(summary, by_server, holds, phase.anchor_unix_s) if is_soak else summary
+    if is_soak:
+        return _add_soak_windows(summary, by_server, holds, phase.anchor_unix_s)
+    return replace(summary, has_wide_margin=_has_wide_margin(phase, summary, by_server))
+
+
+def _has_wide_margin(phase: PhaseEvidence, summary: RequestSummary, by_server: dict[str, list[ProbeWindow]]) -> bool:
+    """Return whether every server met the objective by a wide margin in every step. Unknown is not met (I11)."""
+    # An outage during a warm-up or a cool-down is in no step's counts.
+    if select_outages(summary.periods) or list_unprobed_servers(phase, summary):
+        return False
+    stricter = replace(phase.objective, within_s=phase.objective.within_s / WIDE_MARGIN_FACTOR)
+    # Steps are judged one by one, so that many fast levels cannot hide a slow one.
+    for step in phase.steps:
+        if step.held is None:
+            return False
+        for name, windows in by_server.items():
+            requests = count_requests(name, windows, [(step.held.from_s, step.held.to_s)], summary.judged, stricter)
+            if evaluate_server(requests, stricter) is not Verdict.PASS:
+                return False
+    return True
 
 
 def _choose_judged_type(windows: Sequence[ProbeWindow], holds: Sequence[Span]) -> RequestType:

@@ -10,11 +10,11 @@ from dataclasses import replace
 from functools import partial
 from statistics import median
 
-from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
+from stressor.common.results import Capacity, Finding, LatencyChange, Measurement, PhaseResult
 from stressor.common.units import format_number
 from stressor.model import Verdict
 from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
-from stressor.workloads.base import api_latency
+from stressor.workloads.base import api_latency, slowdown
 from stressor.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
@@ -27,7 +27,7 @@ from stressor.workloads.base.analysis import (
     find_highest_median,
     find_invalid_reasons,
 )
-from stressor.workloads.base.capacity import describe_node_scope
+from stressor.workloads.base.capacity import describe_latency_bounds, describe_node_scope
 from stressor.workloads.base.probe_latency import ProbedServer, list_probed_servers
 from stressor.workloads.base.requests import describe_first_outage
 from stressor.workloads.cpu import knee, leader_effect, placement
@@ -54,6 +54,12 @@ RampOutcome = Knee | NoKnee | InconclusiveRamp
 
 def evaluate_cpu_phase(phase: PhaseEvidence) -> PhaseResult:
     """Evaluate a ramp, a leader rotation or a node rotation. A single load is only checked for having run."""
+    result = _evaluate_steps(phase)
+    findings = tuple(slowdown.review_slowdown_advice(phase, finding) for finding in result.findings)
+    return replace(result, findings=findings)
+
+
+def _evaluate_steps(phase: PhaseEvidence) -> PhaseResult:
     servers = list_probed_servers(phase)
     if is_ramp(phase):
         return _evaluate_probed_ramp(phase, servers) if servers else _evaluate_ramp(phase)
@@ -113,11 +119,12 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
         f"step {step.index}: {reason}" for step in phase.steps for reason in find_ramp_invalid_reasons(phase, step)
     )
     valid = not isinstance(outcome, InconclusiveRamp) and not unrecovered
+    change = _measure_readyz_change(phase, server, outcome)
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
         verdict=Verdict.PASS if valid else Verdict.UNKNOWN,
-        measured=_summarize_ramp(outcome),
+        measured=_summarize_ramp(outcome, change),
         limit=f"{SLO_RATIO:g} times the baseline latency",
         bottleneck="CPU" if isinstance(outcome, Knee) else "",
         confidence=_format_confidence(phase),
@@ -128,27 +135,39 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
         ),
         reasons=(*(outcome.reasons if isinstance(outcome, InconclusiveRamp) else invalid), *unrecovered),
         findings=(
-            *_report_knee(phase, server, outcome),
+            *_report_knee(outcome, change),
             *_report_starvation(phase),
             *api_latency.report_unconfirmed_recovery(recoveries),
             *_report_workers_only(phase),
         ),
-        capacity=_build_capacity(phase, server, outcome) if valid else None,
+        capacity=_build_capacity(phase, outcome, change) if valid else None,
     )
 
 
-def _build_capacity(phase: PhaseEvidence, server: str, outcome: RampOutcome) -> Capacity | None:
-    available = None if phase.ramp is None else phase.ramp.available
-    capacity = Capacity(knee.RESOURCE, knee.UNIT, describe_node_scope(phase), None, None, available)
+def _measure_readyz_change(phase: PhaseEvidence, server: str, outcome: RampOutcome) -> LatencyChange | None:
+    """Measure the latency at the knee, or without one at the highest valid load."""
     if isinstance(outcome, Knee):
-        limit = f"/readyz of {server} took {outcome.ratio:.1f} times as long (limit {SLO_RATIO:g})"
+        return slowdown.convert_readyz_knee(server, outcome)
+    valid_steps = [step for step in phase.steps if not find_ramp_invalid_reasons(phase, step)]
+    if isinstance(outcome, InconclusiveRamp) or not valid_steps:
+        return None
+    valid_steps.sort(key=lambda step: measure_busy_cores(step).requested)
+    # Without idle time, the lowest load is the baseline.
+    return slowdown.measure_steady_readyz(phase, phase.before or valid_steps[0].held, valid_steps[-1].held)
+
+
+def _build_capacity(phase: PhaseEvidence, outcome: RampOutcome, change: LatencyChange | None) -> Capacity | None:
+    available = None if phase.ramp is None else phase.ramp.available
+    capacity = Capacity(knee.RESOURCE, knee.UNIT, describe_node_scope(phase), None, None, available, latency=change)
+    if isinstance(outcome, Knee):
+        limit = "" if change is None else slowdown.describe_latency_change(change)
         return replace(capacity, carried=outcome.flat_up_to or None, exceeded=outcome.load, limited_by=limit)
     return replace(capacity, carried=outcome.up_to) if isinstance(outcome, NoKnee) else None
 
 
 def _report_workers_only(phase: PhaseEvidence) -> Iterator[Finding]:
     if phase.workers_only:
-        text = "the load ran on workers, which host no API server: this does not measure the control plane's capacity"
+        text = "the load ran on workers, which host no API server: this does not test CPU load on the control plane"
         yield Finding(Verdict.PASS, text, code="control-plane-not-loaded")
 
 
@@ -208,12 +227,14 @@ def _restate_in_achieved_cores(outcome: RampOutcome, achieved: Mapping[float | N
             return replace(outcome, flat_up_to=achieved.get(last_sustained, last_sustained))
 
 
-def _summarize_ramp(outcome: RampOutcome) -> str:
+def _summarize_ramp(outcome: RampOutcome, change: LatencyChange | None) -> str:
     match outcome:
         case Knee():
-            return f"API {outcome.ratio:.1f} times slower at {format_number(outcome.load, 2)} busy cores per node"
+            lower = format_cores(outcome.flat_up_to) if outcome.flat_up_to else ""
+            rise = describe_latency_bounds(lower, format_cores(outcome.load), has_risen=True)
+            return slowdown.append_latency_change(rise, change)
         case NoKnee():
-            return f"no knee up to {format_number(outcome.up_to, 2)} busy cores per node"
+            return slowdown.append_latency_change(f"no knee up to {format_cores(outcome.up_to)}", change)
         case InconclusiveRamp(flat_up_to=None):
             return "knee: inconclusive"
         case InconclusiveRamp():
@@ -246,7 +267,7 @@ def is_ramp_result(result: PhaseResult) -> bool:
 
 def get_load_without_knee(result: PhaseResult) -> float | None:
     """Return the highest load of a ramp that had no knee, or None for any other result."""
-    match = _NO_KNEE.fullmatch(result.measured)
+    match = _NO_KNEE.match(result.measured)
     return float(match[1]) if match else None
 
 
@@ -289,19 +310,10 @@ def _measure_worst_host(load: float, windows: Sequence[TimeWindow], candidates: 
     return Measurement(name, value, source.format(host or candidates[0].source), count, expected)
 
 
-def _report_knee(phase: PhaseEvidence, server: str, outcome: RampOutcome) -> Iterator[Finding]:
-    if not isinstance(outcome, Knee):
-        return
-    sustained = (
-        f"{format_number(outcome.flat_up_to, 2)} were sustained" if outcome.flat_up_to else "no lower load was tested"
-    )
-    text = (
-        f"at {format_number(outcome.load, 2)} or more busy cores per node,"
-        f" requests to {server} take {outcome.ratio:.1f} times as long; {sustained}"
-    )
-    nodes = ", ".join(phase.steps[0].nodes)
-    advice = f"keep pod CPU usage on {nodes} below that, with CPU limits, a quota or a taint"
-    yield Finding(Verdict.PASS, text, advice, code="cpu-knee-found")
+def _report_knee(outcome: RampOutcome, change: LatencyChange | None) -> Iterator[Finding]:
+    """/readyz only reads, so its knee gets no advice."""
+    if isinstance(outcome, Knee):
+        yield Finding(Verdict.PASS, _summarize_ramp(outcome, change), code="cpu-knee-found")
 
 
 def _report_achieved_load(phase: PhaseEvidence) -> Iterator[Finding]:

@@ -1,4 +1,4 @@
-"""Find a CPU ramp's capacity and knee with the latency probe. Loads are the cores that stress-ng really got."""
+"""Find where latency starts to rise in a CPU ramp, with the probe. Loads are the cores that stress-ng really got."""
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -18,6 +18,7 @@ from stressor.workloads.base.probe_latency import (
     report_long_round_trip,
 )
 from stressor.workloads.base.requests import describe_first_outage
+from stressor.workloads.base.slowdown import append_latency_change
 from stressor.workloads.cpu.cores import find_ramp_invalid_reasons, format_cores, measure_busy_cores
 
 KNEE_CORES = "knee_cores"
@@ -25,7 +26,7 @@ RESOURCE, UNIT = "CPU", "cores"
 
 
 def evaluate_probed_ramp(phase: PhaseEvidence, servers: Sequence[ProbedServer]) -> PhaseResult:
-    """PASS if the capacity has a lower or an upper bound, and nothing but the load explains it."""
+    """PASS if a level is decided or there is a knee, and nothing but the load explains it."""
     invalid = {step.index: find_ramp_invalid_reasons(phase, step) for step in phase.steps}
     steps_by_cores = _group_valid_steps(phase, invalid)
     bounds = capacity.find_capacity_range(servers, _list_levels(phase, steps_by_cores))
@@ -127,12 +128,15 @@ def _find_other_cause(
 
 
 def _summarize_ramp(bounds: CapacityRange, knee: KneeEstimate | None) -> str:
+    """Without a knee, `is_ramp_result` and `get_load_without_knee` read the first words of this text."""
     if knee is None and bounds.exceeded is not None:
-        return f"knee: none before an API outage; {capacity.format_capacity_range(bounds, format_cores)}"
+        return f"knee: none before an API outage; {capacity.describe_bounds(bounds, format_cores)}"
     if knee is None:
-        return f"no knee up to {format_cores(bounds.carried.level.load if bounds.carried else 0.0)}"
-    summary = f"knee at {format_number(knee.load, 2)} cores"
-    return f"{summary}; {capacity.format_capacity_range(bounds, format_cores)}" if bounds.is_known else summary
+        highest = format_cores(bounds.carried.level.load if bounds.carried else 0.0)
+        return append_latency_change(f"no knee up to {highest}", bounds.latency)
+    if bounds.is_known:
+        return f"{capacity.describe_bounds(bounds, format_cores)}; knee at {format_number(knee.load, 2)} cores"
+    return append_latency_change(f"latency starts to rise at about {format_cores(knee.load)}", bounds.latency)
 
 
 def _measure_knee(bounds: CapacityRange, knee: KneeEstimate | None) -> Iterator[Measurement]:
@@ -155,7 +159,7 @@ def _measure_latencies(
 def _report_knee(phase: PhaseEvidence, bounds: CapacityRange, knee: KneeEstimate | None) -> Iterator[Finding]:
     if knee is None:
         return
-    evidence = "the rise is significant, but no level was proven to be above the limit"
+    evidence = append_latency_change("the rise is significant, but no level is proven above that ratio", bounds.latency)
     if bounds.exceeded is not None:
         evidence = f"at {format_number(bounds.exceeded.level.load, 2)}, {bounds.describe_limit()}"
     subject = f"{knee.server.requests} through {knee.server.name}"

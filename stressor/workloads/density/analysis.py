@@ -12,6 +12,7 @@ from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, format_step_reasons, sort_findings
 from stressor.workloads.base.readiness import evaluate_readiness
+from stressor.workloads.base.slowdown import append_latency_change
 from stressor.workloads.density.burst import (
     Burst,
     describe_image_pulls,
@@ -32,7 +33,7 @@ from stressor.workloads.density.timeline import WATCH_STATUS_TOPIC
 
 
 def evaluate_density_phase(phase: PhaseEvidence) -> PhaseResult:
-    """Written steps FAIL if the largest starts too slowly. For a searched ramp, any capacity is a PASS."""
+    """Written steps FAIL if the largest starts too slowly. For a searched ramp, any burst size is a PASS."""
     bursts = [read_burst(phase, step) for step in phase.steps]
     if not bursts:
         return PhaseResult(phase.phase, phase.kind, Verdict.UNKNOWN, "no steps ran")
@@ -92,17 +93,22 @@ def _summarize_ramp(
     return replace(
         result,
         verdict=Verdict.PASS,
-        measured=f"{_describe_capacity(capacity)}; at {first.pods}: {first.startup.measured}",
+        measured=f"{_describe_burst(capacity)}; at {first.pods}: {first.startup.measured}",
         bottleneck=capacity.limited_by or result.bottleneck,
     )
 
 
-def _describe_capacity(capacity: Capacity) -> str:
+def _describe_burst(capacity: Capacity) -> str:
     if capacity.exceeded is None:
-        return f"at least {capacity.carried:g} pods per node"
-    if capacity.carried is None:
-        return f"fewer than {capacity.exceeded:g} pods per node"
-    return f"between {capacity.carried:g} and {capacity.exceeded:g} pods per node"
+        size = f"at least {capacity.carried:g}"
+    elif capacity.carried is None:
+        size = f"fewer than {capacity.exceeded:g}"
+    else:
+        size = f"between {capacity.carried:g} and {capacity.exceeded:g}"
+    burst = f"a burst of {size} pods started at once per node"
+    if capacity.latency is None:
+        return burst
+    return append_latency_change(f"latency starts to rise at {burst}", capacity.latency)
 
 
 def _downgrade_doubts(findings: Iterable[Finding]) -> Iterator[Finding]:

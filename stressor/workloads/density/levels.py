@@ -1,18 +1,20 @@
-"""Decide for each number of pods per node whether the cluster carries it, and derive the capacity."""
+"""Decide for each number of pods per node whether they start well at once, and find the largest such burst."""
 
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, PhaseResult
+from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, LatencyChange, PhaseResult
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
 from stressor.stats.sequential import LatencyDecision
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, get_number
-from stressor.workloads.base.probe_latency import list_probed_servers
+from stressor.workloads.base.capacity import describe_slowdown
+from stressor.workloads.base.probe_latency import ProbedServer, list_probed_servers
 from stressor.workloads.base.requests import describe_first_outage
+from stressor.workloads.base.slowdown import measure_latency_change
 from stressor.workloads.density import spec
 from stressor.workloads.density.burst import (
     ADVICE,
@@ -38,7 +40,7 @@ class DensityLevel:
     """The valid bursts with `pods` pods per node, or all of them if none is valid.
 
     `startup` is the evaluation of their startup latency. `is_carried` is None if unknown; if False, `limited_by` says
-    why.
+    why. `latency` is set if the only reason is that API latency rose.
     """
 
     pods: int
@@ -47,6 +49,7 @@ class DensityLevel:
     startup: PhaseResult
     is_carried: bool | None
     limited_by: str
+    latency: LatencyChange | None = None
 
     @property
     def is_valid(self) -> bool:
@@ -74,6 +77,7 @@ def _evaluate_level(phase: PhaseEvidence, pods: int, candidates: Sequence[Burst]
     pull = next(filter(None, map(describe_image_pulls, steps)), "")
     startup = _evaluate_startup(phase, bursts[0], watched, pull)
     is_carried: bool | None = None
+    latency: LatencyChange | None = None
     limited_by = _describe_missing_pods(steps, expected)
     # An outage makes a level bad even if it also made the burst invalid.
     if outage := describe_first_outage(phase, [burst.step for burst in candidates]):
@@ -84,10 +88,13 @@ def _evaluate_level(phase: PhaseEvidence, pods: int, candidates: Sequence[Burst]
         is_carried = False
     elif phase.ramp is not None:
         is_carried, limited_by = _apply_ramp_limits(phase, steps, watched, may_include_pull=bool(pull))
+        if is_carried and (server := _find_slow_server(phase, steps)):
+            latency = measure_latency_change(server, *(step.held for step in steps), has_risen=True)
+            is_carried, limited_by = False, describe_slowdown(server, latency)
     elif startup.verdict is not Verdict.UNKNOWN:
         is_carried = startup.verdict is Verdict.PASS
         limited_by = next((item.text for item in startup.findings if item.severity is Verdict.FAIL), "")
-    return DensityLevel(pods, bursts, watched, startup, is_carried, limited_by)
+    return DensityLevel(pods, bursts, watched, startup, is_carried, limited_by, latency)
 
 
 def _evaluate_startup(phase: PhaseEvidence, burst: Burst, watched: WatchedPods, pull: str) -> PhaseResult:
@@ -154,7 +161,7 @@ def _describe_missing_pods(steps: Sequence[StepEvidence], expected: int) -> str:
 def _apply_ramp_limits(
     phase: PhaseEvidence, steps: Sequence[StepEvidence], watched: WatchedPods, *, may_include_pull: bool
 ) -> tuple[bool | None, str]:
-    """Apply the rules by which the run chose the next level."""
+    """Apply the rules on pod startup by which the run chose the next level."""
     limit_s = get_ramp_limit_s(phase)
     p99_s = max(_list_metric(steps, STARTUP_P99_METRIC), default=None)
     if p99_s is None:
@@ -165,10 +172,14 @@ def _apply_ramp_limits(
         return (None, "") if may_include_pull else (False, text)
     for result in (result for step in steps for result in step.results if result.verdict is Verdict.FAIL):
         return False, f"{result.node}: {'; '.join(result.problems)}"
+    return True, ""
+
+
+def _find_slow_server(phase: PhaseEvidence, steps: Sequence[StepEvidence]) -> ProbedServer | None:
     for server in list_probed_servers(phase):
         if server.compare_with_baseline(*(step.held for step in steps)).decision is LatencyDecision.ABOVE:
-            return False, f"{server.requests} through {server.name} slowed down"
-    return True, ""
+            return server
+    return None
 
 
 def get_ramp_limit_s(phase: PhaseEvidence) -> float | None:
@@ -186,11 +197,13 @@ def find_capacity(levels: Sequence[DensityLevel]) -> Capacity | None:
     return Capacity(
         resource="Pod startup",
         unit="pods",
-        scope="at once per node",
+        scope="started at once per node",
         carried=float(max(carried)) if carried else None,
         exceeded=None if exceeded is None else float(exceeded.pods),
         available=min((float(pods) for pods, _ in room), default=None),
         limited_by="" if exceeded is None else exceeded.limited_by,
+        latency=None if exceeded is None else exceeded.latency,
+        is_burst=True,
     )
 
 

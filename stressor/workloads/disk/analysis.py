@@ -281,7 +281,9 @@ def _find_capacity(slowest: Sequence[NodeStepResult]) -> Capacity | None:
     if probe := next((part for part in slowest if part.label == "fsync"), None):
         return Capacity("disk", "fsyncs/s", "in sequence", probe.per_s, None)
     part = min(slowest, key=lambda entry: entry.per_s, default=None)
-    return None if part is None else Capacity("disk", "IOPS", f"per pod, profile {part.label}", part.per_s, None)
+    if part is None:
+        return None
+    return Capacity("disk", "IOPS", f"per pod, profile {part.label}", part.per_s, None, paced_at=part.rate_limit_per_s)
 
 
 def _describe_no_measurement(phase: PhaseEvidence) -> str:
@@ -351,8 +353,8 @@ def _summarize_profiles(parts: Sequence[NodeStepResult]) -> Iterator[str]:
     if rate_limited:
         subject = rate_limited[0].label if len(rate_limited) == 1 else f"{len(rate_limited)} profiles"
         paces = {part.rate_limit_per_s for part in rate_limited}
-        pace = f"{rate_limited[0].rate_limit_per_s} IOPS" if len(paces) == 1 else "rates"
-        yield f"{subject} reached the requested {pace}"
+        pace = f"{rate_limited[0].rate_limit_per_s} IOPS" if len(paces) == 1 else "the requested rates"
+        yield f"{subject} paced at {pace}"
 
 
 def _select_slowest(parts: Iterable[NodeStepResult]) -> Iterable[NodeStepResult]:

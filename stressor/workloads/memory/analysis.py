@@ -15,6 +15,7 @@ from stressor.workloads.base.analysis import (
     sort_findings,
 )
 from stressor.workloads.base.probe_latency import list_probed_servers
+from stressor.workloads.base.slowdown import review_slowdown_advice
 from stressor.workloads.memory import latency, parse
 from stressor.workloads.memory.latency import MemoryLatency, format_size
 from stressor.workloads.memory.parse import SETUP_TOPIC, CollectionPoint, get_node_state
@@ -49,7 +50,7 @@ def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
         phase=phase.phase,
         kind=phase.kind,
         verdict=Verdict.FAIL if failures or (result.slowdowns and not is_search) else verdict,
-        measured=capacity.format_capacity_range(bounds, format_size)
+        measured=capacity.describe_bounds(bounds, format_size)
         if is_search and is_known
         else _summarize_load(valid_steps, len(phase.steps)),
         limit=LIMIT_WITH_LATENCY if is_latency_compared(phase) else LIMIT_WITHOUT_LATENCY,
@@ -164,7 +165,8 @@ def _report_node_failures(phase: PhaseEvidence) -> Iterator[Finding]:
 def _collect_findings(phase: PhaseEvidence, slow: Iterable[str]) -> Iterator[Finding]:
     for text in slow:
         advice = "keep workloads that use this much memory off control-plane nodes"
-        yield Finding(Verdict.PASS if phase.ramp else Verdict.FAIL, text, advice, code="memory-load-slows-api")
+        finding = Finding(Verdict.PASS if phase.ramp else Verdict.FAIL, text, advice, code="memory-load-slows-api")
+        yield review_slowdown_advice(phase, finding)
     yield from _report_eviction_config(phase)
     for step in phase.steps:
         for node in step.nodes:

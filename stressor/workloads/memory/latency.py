@@ -5,11 +5,11 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from statistics import median
 
-from stressor.common.results import Finding, Measurement
+from stressor.common.results import Finding, LatencyChange, Measurement
 from stressor.common.units import format_number
 from stressor.stats.knee import InconclusiveRamp, Knee, RampStep, find_knee
 from stressor.stats.sequential import LatencyDecision
-from stressor.workloads.base import api_latency, capacity
+from stressor.workloads.base import api_latency, capacity, slowdown
 from stressor.workloads.base.analysis import (
     READYZ_LATENCY_SIGNAL,
     PhaseEvidence,
@@ -78,7 +78,7 @@ def evaluate_probed_latency(
     bounds = capacity.find_capacity_range(servers, levels)
     slowdowns: tuple[str, ...] = ()
     if bounds.exceeded is not None and bounds.exceeded.slow_server and not bounds.exceeded.level.failure:
-        slowdowns = (f"{bounds.describe_limit()} at a memory load of {format_size(bounds.exceeded.level.load)}",)
+        slowdowns = (_describe_rise(bounds.exceeded.level.load, bounds.describe_limit()),)
     is_decided = bounds.is_known if phase.ramp else bounds.exceeded is not None or bounds.results[-1].is_good
     recoveries = api_latency.evaluate_recoveries(phase)
     return MemoryLatency(
@@ -92,6 +92,10 @@ def evaluate_probed_latency(
         ),
         findings=(*api_latency.report_recovery(phase, recoveries), *report_long_round_trip(phase, servers)),
     )
+
+
+def _describe_rise(size_bytes: float, detail: str) -> str:
+    return f"latency is higher while {format_size(size_bytes)} are held; {detail}"
 
 
 def _measure_probed_levels(
@@ -111,12 +115,9 @@ def evaluate_readyz_latency(
     """Look for a knee at each API server."""
     servers = [_evaluate_server(phase, series, valid_steps) for series in phase.get_series(READYZ_LATENCY_SIGNAL)]
     reasons = tuple(f"{server.source}: {reason}" for server in servers for reason in server.unknown_reasons)
-    slow = sorted((server.slow_from_bytes, server.slowdown) for server in servers if server.slowdown)
-    if slow:
-        levels = [replace(e, failure=e.failure or slow[0][1]) if e.load >= slow[0][0] else e for e in levels]
     compared = sum(server.ratio is not None for server in servers)
     return MemoryLatency(
-        capacity.find_capacity_range((), levels),
+        _find_readyz_bounds(phase, servers, levels),
         tuple(server.slowdown for server in servers if server.slowdown),
         reasons if servers else ("API latency was not measured",),
         f"{compared} of {len(servers)} API servers compared" if servers else "",
@@ -134,6 +135,28 @@ class _ServerLatency:
     unknown_reasons: tuple[str, ...] = ()
     ratio: float | None = None
     slow_from_bytes: float = 0.0
+    change: LatencyChange | None = None
+
+
+def _find_readyz_bounds(
+    phase: PhaseEvidence, servers: Sequence[_ServerLatency], levels: Sequence[LoadLevel]
+) -> CapacityRange:
+    """Count every level as bad from the first server's knee on."""
+    bounds = capacity.find_capacity_range((), levels)
+    slow_servers = [server for server in servers if server.slowdown]
+    if not slow_servers:
+        if bounds.carried is None or bounds.exceeded is not None:
+            return bounds
+        return replace(bounds, latency=slowdown.measure_steady_readyz(phase, phase.before, *bounds.carried.level.spans))
+    first = min(slow_servers, key=lambda server: (server.slow_from_bytes, server.source))
+    if bounds.exceeded is not None and bounds.exceeded.level.load <= first.slow_from_bytes:
+        # A failure came first, and must not be reported as a mere rise in latency.
+        return bounds
+    marked = []
+    for level in levels:
+        is_slow = level.load >= first.slow_from_bytes
+        marked.append(replace(level, failure=level.failure or first.slowdown) if is_slow else level)
+    return replace(capacity.find_capacity_range((), marked), latency=first.change)
 
 
 def _evaluate_server(phase: PhaseEvidence, series: SignalSeries, steps: Sequence[StepEvidence]) -> _ServerLatency:
@@ -150,9 +173,9 @@ def _evaluate_server(phase: PhaseEvidence, series: SignalSeries, steps: Sequence
         return _ServerLatency(series.source, unknown_reasons=(*outcome.reasons, *reasons))
     if not isinstance(outcome, Knee):
         return _ServerLatency(series.source, "", reasons, outcome.ratio)
-    held = f"while {format_size(outcome.load)} are held"
-    slow = f"requests to {series.source} take {format_number(outcome.ratio, 2)} times as long {held}"
-    return _ServerLatency(series.source, slow, reasons, outcome.ratio, outcome.load)
+    change = slowdown.convert_readyz_knee(series.source, outcome)
+    text = _describe_rise(outcome.load, slowdown.describe_latency_change(change))
+    return _ServerLatency(series.source, text, reasons, outcome.ratio, outcome.load, change)
 
 
 def _check_recovery(phase: PhaseEvidence, series: SignalSeries, last: StepEvidence) -> Iterator[str]:

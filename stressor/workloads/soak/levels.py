@@ -58,7 +58,7 @@ def derive_capacity_share(result: PhaseResult) -> CapacityShare | None:
         return None
     carried = capacity.carried / rule.unit_size
     amount = min(round(rule.share * carried, 6), rule.maximum)
-    reason = f"{rule.share:.0%} of the {format_number(carried, 4)} {rule.unit} that it carried, {rule.reason}"
+    reason = f"{rule.share:.0%} of its highest good level, {format_number(carried, 4)} {rule.unit}, {rule.reason}"
     if rule.share * carried > rule.maximum:
         reason += f"; at most {rule.maximum:g} {rule.unit}"
     is_scaled = result.kind in (CPU, MEMORY)

@@ -204,7 +204,7 @@ def test_rate_that_a_search_cannot_sustain_bounds_the_capacity(metrics: Mapping[
     steps = (build_api_step(rate=20), build_api_step(1, metrics=metrics, rate=40), build_api_step(2, rate=30))
     result = evaluate_search(*steps)
     assert get_bounds(result) == (Verdict.PASS, 30, 40)
-    assert result.measured == "capacity is between 30 and 40 requests/s per API server"
+    assert result.measured == "the limit is between 30 and 40 requests/s per API server"
     assert not any("step" in entry.source for entry in result.measurements)
 
 

@@ -50,20 +50,22 @@ def get_value(evidence: PhaseEvidence, name: str) -> float | None:
 def test_knee_is_found_at_first_slow_load() -> None:
     result = evaluate_phase(build_ramp(0.1, 0.1, 0.26, 0.4))
     assert result.verdict is Verdict.PASS
-    assert result.measured == "API 2.6 times slower at 1.5 busy cores per node"
+    assert result.measured == (
+        "latency starts to rise between 1 and 1.5 busy cores per node;"
+        " only reads measured: median from 100 ms to 260 ms (2.6 times) on n1"
+    )
     assert (result.bottleneck, result.reasons) == ("CPU", ())
     (knee,) = [measurement for measurement in result.measurements if measurement.name == "knee_cores"]
     assert (knee.value, knee.low, knee.high) == (1.5, 1.0, 1.5)
     (finding,) = result.findings
     assert finding.code == "cpu-knee-found"
-    assert finding.text.endswith("take 2.6 times as long; 1 were sustained")
-    assert "n1, n2, n3" in finding.advice
+    assert (finding.text, finding.advice) == (result.measured, "")
 
 
 def test_a_flat_ramp_has_no_knee_up_to_its_highest_load() -> None:
     result = evaluate_phase(build_ramp(0.1, 0.11, 0.1, 0.105))
     assert result.verdict is Verdict.PASS
-    assert result.measured == "no knee up to 2 busy cores per node"
+    assert result.measured.startswith("no knee up to 2 busy cores per node; only reads measured: median from ")
     assert result.findings == ()
     assert [measurement.name for measurement in result.measurements if "knee" in measurement.name] == []
 
@@ -75,8 +77,8 @@ def test_the_lowest_knee_of_a_single_server_counts() -> None:
     later = build_latency_series("apiserver_readyz_s", "n3", (0.1, 0.1, 0.5, 0.5))
     replaced = {(each.signal, each.source): each for each in (slow, later)}
     result = evaluate_phase(replace(evidence, series={**evidence.series, **replaced}))
-    assert result.measured == "API 3.0 times slower at 1 busy cores per node"
-    assert "requests to n2 take" in result.findings[0].text
+    assert result.measured.startswith("latency starts to rise between 0.5 and 1 busy cores per node")
+    assert "(3.0 times) on n2" in result.findings[0].text
 
 
 def test_a_rise_that_nothing_confirms_is_inconclusive() -> None:
@@ -93,7 +95,7 @@ def test_invalid_step_is_reported_and_excluded() -> None:
     steps = list(evidence.steps)
     steps[1] = replace(steps[1], seen={"n1": 3, "n2": 3})
     result = evaluate_phase(replace(evidence, steps=tuple(steps)))
-    assert result.measured == "no knee up to 2 busy cores per node"
+    assert result.measured.startswith("no knee up to 2 busy cores per node; only reads measured: median from ")
     assert result.reasons == ("step 1: n3: no guard saw the load",)
     assert result.confidence == "3 of 4 steps, 3 API servers"
     steps[3] = replace(steps[3], results=())
@@ -122,7 +124,7 @@ def test_starved_load_is_reported_in_achieved_cores() -> None:
     pressure = build_latency_series("psi_cpu_some_ratio", "n1", (0.8, 0.8, 0.8))
     busy = replace(evidence, series={**evidence.series, ("psi_cpu_some_ratio", "n1"): pressure})
     result = evaluate_phase(busy)
-    assert result.measured == "no knee up to 0.6 busy cores per node"
+    assert result.measured.startswith("no knee up to 0.6 busy cores per node; only reads measured: median from ")
     assert [finding.severity for finding in result.findings] == [Verdict.PASS] * 3
     assert result.findings[2].code == "cpu-load-starved"
     assert result.findings[2].text.startswith("step 2: the load got 0.6 of the 1.5 requested cores")
@@ -160,7 +162,7 @@ def test_zero_latencies_give_unknown() -> None:
 
 def test_lowest_load_is_baseline_without_idle_window() -> None:
     result = evaluate_phase(replace(build_ramp(0.2, 0.2, 0.6, 0.6), before=None))
-    assert result.measured == "API 3.0 times slower at 1.5 busy cores per node"
+    assert result.measured.endswith("median from 200 ms to 600 ms (3.0 times) on n1")
 
 
 def test_missing_api_latency_gives_unknown() -> None:

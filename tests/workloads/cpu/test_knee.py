@@ -61,8 +61,8 @@ def test_search_gives_capacity_knee_and_curve() -> None:
     assert result.capacity is not None
     assert (result.capacity.carried, result.capacity.available) == (0.5, 1.0)
     assert result.capacity.exceeded in (0.65, 0.75)
-    assert result.capacity.limited_by.startswith("writes through cp-a took")
-    assert "capacity is between 0.5 and 0." in result.measured
+    assert result.capacity.limited_by.startswith("median write from 1")
+    assert "latency starts to rise between 0.5 and 0." in result.measured
     assert [point.load for point in result.curve if point.series == "cp-a"] == [0, 0.25, 0.5, 0.6, 0.65, 0.75]
     assert {point.series for point in result.curve} == set(SERVERS)
     assert is_ramp_result(result)

@@ -46,6 +46,13 @@ def test_load_beside_the_leader_slows_the_other_servers(seed: int) -> None:
     assert [finding.code for finding in result.findings] == ["cpu-leader-slows-other-servers", "cpu-load-starved"]
 
 
+@pytest.mark.parametrize(("factor", "has_advice"), [(1.0, False), (20.0, True)])
+def test_placement_advice_needs_writes_near_the_objective(factor: float, has_advice: bool) -> None:
+    result = evaluate_phase(build_rounds(lambda server, step: factor * saturate(server, step)))
+    assert result.findings[0].code == "cpu-leader-slows-other-servers"
+    assert result.findings[0].advice.startswith("keep CPU-heavy pods off") is has_advice
+
+
 @pytest.mark.parametrize(
     "get_latency",
     [

@@ -73,7 +73,8 @@ def test_a_busy_leader_is_slower_than_a_busy_follower() -> None:
     assert (get_ratio(result), get_ratio(result, "without_load_")) == pytest.approx((1.59, 1.0))
     first, second = result.findings
     assert "the load stayed on n1 while leadership moved to n2, n3 and back" in first.text
-    assert first.advice.startswith("keep CPU-heavy pods off the etcd leader's node")
+    assert first.text.endswith("reads alone are no basis for advice")
+    assert first.advice == ""
     assert second.text.startswith("without load, leader against follower: 1.00 times")
     assert result.bottleneck == "CPU on the etcd leader"
 

@@ -67,7 +67,7 @@ def get_ratio(result: PhaseResult, against: str) -> float | None:
     return value
 
 
-def test_slower_load_on_leader_is_reported_with_advice() -> None:
+def test_slower_load_on_leader_is_reported_without_advice_from_readyz() -> None:
     result = evaluate_phase(build_rotation(6))
     assert (result.verdict, result.reasons) == (Verdict.PASS, ())
     assert result.measured == ("load on the etcd leader gives 1.59 (1.59 to 1.59) times the latency of spread load")
@@ -75,7 +75,8 @@ def test_slower_load_on_leader_is_reported_with_advice() -> None:
     assert get_ratio(result, "follower") == pytest.approx(1.59)
     first, second = result.findings
     assert first.code == "cpu-leader-vs-spread"
-    assert first.advice.startswith("keep CPU-heavy pods off the etcd leader's node")
+    assert first.text.endswith("reads alone are no basis for advice")
+    assert first.advice == ""
     assert second.text.startswith("leader against follower: 1.59 times")
     assert result.bottleneck == "CPU on the etcd leader"
 

@@ -67,7 +67,7 @@ def test_written_step_with_mostly_unschedulable_pods_fails():
 def test_ramp_passes_with_a_range_and_is_measured_at_its_first_level():
     result = evaluate(build_level(0, 4, 2.0), build_level(1, 16, 9.0), build_level(2, 10, 4.5), ramp=RAMP)
     assert (result.verdict, get_range(result)) == (Verdict.PASS, (10, 16))
-    assert result.measured.startswith("between 10 and 16 pods per node")
+    assert result.measured.startswith("a burst of between 10 and 16 pods started at once per node")
     assert get_measurement(result, "startup_mean_s").value == 2.0
 
 

@@ -197,16 +197,16 @@ def test_rate_limited_profiles_are_summarized_together() -> None:
         build_step(at, ["n1"], {"profile": name, "rate_iops": 20}, build_read_metrics(20.0))
         for at, name in enumerate(("sync", "randread", "read"))
     ]
-    assert evaluate_phase(build_phase("disk", paced)).measured == "3 profiles reached the requested 20 IOPS"
+    assert evaluate_phase(build_phase("disk", paced)).measured == "3 profiles paced at 20 IOPS"
     (entry, *_) = paced
-    assert evaluate_phase(build_phase("disk", [entry])).measured == "sync reached the requested 20 IOPS"
+    assert evaluate_phase(build_phase("disk", [entry])).measured == "sync paced at 20 IOPS"
     slow = build_step(3, ["n1"], {"profile": "randwrite", "rate_iops": 20}, build_read_metrics(9.0))
     free = build_step(4, ["n1"], {"profile": "write"}, build_read_metrics(810.0))
     assert evaluate_phase(build_phase("disk", [*paced, slow, free])).measured == (
-        "randwrite 9, write 810 IOPS; 3 profiles reached the requested 20 IOPS"
+        "randwrite 9, write 810 IOPS; 3 profiles paced at 20 IOPS"
     )
     other = build_step(5, ["n1"], {"profile": "write", "rate_iops": 50}, build_read_metrics(50.0))
-    assert evaluate_phase(build_phase("disk", [entry, other])).measured == "2 profiles reached the requested rates"
+    assert evaluate_phase(build_phase("disk", [entry, other])).measured == "2 profiles paced at the requested rates"
 
 
 def test_one_invalid_step_makes_phase_unknown() -> None:

@@ -203,7 +203,11 @@ def test_missing_facts_give_unknown(facts: Sequence[StepFact], reason: str) -> N
 def test_an_api_that_becomes_slow_fails_the_phase() -> None:
     result = evaluate_phase(build_memory_phase(FACTS, build_latency_series(0.26)))
     assert result.verdict is Verdict.FAIL
-    assert result.findings[0].text == "requests to n1 take 2.6 times as long while 4 GiB are held"
+    assert result.findings[0].text == (
+        "latency is higher while 4 GiB are held; only reads measured: median from 100 ms to 260 ms (2.6 times) on n1;"
+        " reads alone are no basis for advice"
+    )
+    assert result.findings[0].advice == ""
     assert get_values(result)["apiserver_readyz_ratio"] == pytest.approx(2.6, abs=0.1)
 
 
@@ -296,7 +300,8 @@ def build_search(*sizes_gib: int) -> PhaseEvidence:
 
 def test_search_gives_a_capacity_and_the_same_series_whatever_its_levels() -> None:
     result = evaluate_phase(build_search(4, 8, 6, 5))
-    assert (result.verdict, result.measured) == (Verdict.PASS, "capacity is between 5 and 6 GiB")
+    assert result.verdict is Verdict.PASS
+    assert result.measured.startswith("latency starts to rise between 5 and 6 GiB; median write from 1")
     assert result.capacity is not None
     assert (result.capacity.carried, result.capacity.exceeded, result.capacity.available) == (
         5 * GIB,
