@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from statistics import median
 
+from stressor.common.units import format_duration
 from stressor.model import ProbeVerb, ProbeWindow, Sample
 from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO
 from stressor.stats.latency import count_by_bucket, list_latencies_s
@@ -109,6 +110,8 @@ class Slowdown:
     ratio: float
     decision: LatencyDecision
     is_from_probe: bool
+    baseline_s: float
+    is_write: bool
 
     @property
     def is_high(self) -> bool:
@@ -118,10 +121,12 @@ class Slowdown:
         return self.decision is LatencyDecision.ABOVE
 
     def describe(self) -> str:
-        subject = f"{'API' if self.is_from_probe else '/readyz'} latency at {self.server}"
+        requests = "write" if self.is_write else "read"
+        subject = f"{requests if self.is_from_probe else '/readyz'} latency at {self.server}"
         if math.isinf(self.ratio):
             return f"{subject}: most requests failed"
-        return f"{subject} is {self.ratio:.2f} times the baseline (limit {SLO_RATIO:g})"
+        change = f"from {format_duration(self.baseline_s)} to {format_duration(self.baseline_s * self.ratio)}"
+        return f"{subject} went {change} ({self.ratio:.2f} times, limit {SLO_RATIO:g})"
 
 
 _SEVERITY = (LatencyDecision.WITHIN, LatencyDecision.UNDECIDED, LatencyDecision.ABOVE)
@@ -157,4 +162,5 @@ def _compare_server(
         return None
     is_from_probe = instrument != _READYZ
     decision = compare_latency(idle, loaded).decision if is_from_probe else LatencyDecision.UNDECIDED
-    return Slowdown(server, median(loaded_s) / baseline_s, decision, is_from_probe)
+    is_write = instrument == ProbeVerb.WRITE.value
+    return Slowdown(server, median(loaded_s) / baseline_s, decision, is_from_probe, baseline_s, is_write)

@@ -18,7 +18,7 @@ WITHIN, ABOVE, UNDECIDED = LatencyDecision.WITHIN, LatencyDecision.ABOVE, Latenc
 
 
 def make_trial(level: int, ratio: float = 1.0, decision: LatencyDecision = WITHIN, **changes) -> Trial:
-    slowdown = Slowdown("cp", ratio, decision, is_from_probe=True)
+    slowdown = Slowdown("cp", ratio, decision, is_from_probe=True, baseline_s=0.01, is_write=True)
     return replace(Trial(level, LatencyLog(), slowdown, slowdown), **changes)
 
 
