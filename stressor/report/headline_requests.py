@@ -37,15 +37,19 @@ def describe_objectives(phases: Sequence[PhaseResult]) -> str:
         return next(iter(names_by_objective), "")
     if len(names_by_objective) > _MAX_OBJECTIVES:
         text = f"the phases have {len(names_by_objective)} different objectives"
-        return f"{text}; only reads were judged in {', '.join(read_only_names)}" if read_only_names else text
+        return f"{text}; only reads were judged in {format_name_list(read_only_names)}" if read_only_names else text
     usual, other = sorted(names_by_objective, key=lambda objective: -len(names_by_objective[objective]))
-    return f"{usual}; but in {', '.join(names_by_objective[other])}: {other}"
+    return f"{usual}; but {other} in {format_name_list(names_by_objective[other])}"
 
 
 def describe_phase_misses(phases: Sequence[PhaseResult], limit: int = MAX_MISS_SENTENCES) -> tuple[str, ...]:
-    """Describe the phases with the most misses in up to `limit` sentences. One more counts those of the others."""
+    """Describe the phases with the most misses in up to `limit` sentences. One more counts those of the others.
+
+    Failed phases come first, because a ramp that passed may have caused many misses on purpose.
+    """
     affected = {phase.phase: phase.requests for phase in phases if phase.requests and phase.requests.periods}
-    names = sorted(affected, key=lambda name: -_count_missed(affected[name]))
+    failed_names = {phase.phase for phase in phases if phase.verdict is Verdict.FAIL}
+    names = sorted(affected, key=lambda name: (name not in failed_names, -_count_missed(affected[name])))
     described = names[: limit // _MIN_SENTENCES_PER_PHASE]
     sentences = []
     for name in described:

@@ -1,7 +1,7 @@
 """The default text report, which fits one screen: verdict, answers, what went wrong and when, safety, next step.
 
 Lists are shortened until the report fits, and say how much they leave out. Overrides and unproven hosts are the last
-to be shortened, and a narrowed scope never is (I12).
+to be shortened (I12). If that is not enough, the longest rows lose their last lines. No row is dropped.
 """
 
 from collections import Counter
@@ -10,7 +10,14 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from stressor.common.results import PhaseResult
-from stressor.common.text import format_name_list, format_row, format_timestamp, wrap_command, wrap_hanging
+from stressor.common.text import (
+    escape_to_ascii,
+    format_name_list,
+    format_row,
+    format_timestamp,
+    wrap_command,
+    wrap_hanging,
+)
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
 from stressor.objective.render import format_time
@@ -53,22 +60,33 @@ def render_screen_report(report: RunReport) -> str:
     fixes = _Section(partial(_render_fixes, headline, phases), len(headline.fixes))
     override_texts = summarize_overrides(report)
     overrides = _Section(partial(_render_overrides, override_texts), len(override_texts))
-    unproven = _Section(partial(_render_safety, report), sum(not proof.proven for proof in report.proofs))
+    unproven = _Section(partial(_render_unproven, report), sum(not proof.proven for proof in report.proofs))
+    resume = _Section(partial(_render_resume, report), 1)
     layout: list[_Section | list[str]] = [
-        list(_render_top(report, headline)),
+        render_verdict(report),
+        _render_title(headline),
+        _render_run(report),
         misses,
         render_rows("OBJECTIVE", [headline.objective], max_lines=MAX_LINES),
         answers,
         soak,
         warnings,
         fixes,
-        list(_render_scope(report, phases)),
+        *_list_scope_rows(report, phases),
         overrides,
+        _render_safety(report),
         unproven,
-        list(_render_end(report)),
+        _render_recovery(report),
+        list(render_journal_notes(report)),
+        # Only the summary says that a step had no result, or where an interrupted run left etcd's leader.
+        render_rows("summary", [report.summary], max_lines=3),
+        resume,
+        format_row("DETAILS", f"stressor report {report.run} --verbose") if report.run else [],
+        render_next_step(report),
     ]
     # Each entry says how far a list may be shortened before the next one is.
-    cuts = [(warnings, 1), (fixes, 1), (misses, 2), (soak, 2), (answers, 4), (warnings, 0), (soak, 1), (answers, 1)]
+    cuts = [(resume, 0)]
+    cuts += [(warnings, 1), (fixes, 1), (misses, 2), (soak, 2), (answers, 4), (warnings, 0), (soak, 1), (answers, 1)]
     cuts += [(fixes, 0), (answers, 0), (soak, 0), (misses, 0)]
     cuts += [(unproven, _FEW_HOSTS), (overrides, 1), (unproven, 1), (overrides, 0)]
     for section, minimum in cuts:
@@ -76,7 +94,16 @@ def render_screen_report(report: RunReport) -> str:
         room = MAX_LINES - len(other_lines)
         while section.shown > minimum and len(_render_layout([section])) > room:
             section.shown -= 1
-    return "\n".join(_render_layout(layout)) + "\n"
+    rows = [_render_layout([block]) for block in layout]
+    return "\n".join(_fit_rows(rows)) + "\n"
+
+
+def _fit_rows(rows: list[list[str]]) -> list[str]:
+    """Shorten the longest row until all fit. A command takes one line by then, so it stays whole."""
+    while sum(map(len, rows)) > MAX_LINES:
+        longest = max(rows, key=len)
+        longest[:] = truncate_lines(longest, len(longest) - 1)
+    return [line for row in rows for line in row]
 
 
 def _render_layout(layout: Sequence[_Section | list[str]]) -> list[str]:
@@ -86,19 +113,21 @@ def _render_layout(layout: Sequence[_Section | list[str]]) -> list[str]:
     return lines
 
 
-def _render_top(report: RunReport, headline: Headline) -> Iterator[str]:
-    yield from render_verdict(report)
+def _render_title(headline: Headline) -> list[str]:
     sentences = [f"{headline.heading}."]
     for sentence in headline.sentences:
         sentences.extend(truncate_lines(wrap_hanging(sentence, 0), 2))
-    yield from wrap_hanging(" ".join(sentences), 0)
+    return wrap_hanging(" ".join(sentences), 0)
+
+
+def _render_run(report: RunReport) -> list[str]:
     names = f"{report.run or '?'}  cluster {report.cluster or '?'}  suite {report.suite or '?'}"
     details = [names, f"started {format_timestamp(report.started_unix_s)}"]
     if report.stop is not None:
         details.append(f"stopped {_format_run_time(report, report.stop.ordered_s)}")
     if report.continued is not None:
         details.append(f"resumes run {report.continued.run}")
-    yield from render_rows("RUN", ["  ".join(details)], max_lines=2)
+    return render_rows("RUN", ["  ".join(details)], max_lines=2)
 
 
 def _format_run_time(report: RunReport, at_s: float | None) -> str:
@@ -155,15 +184,15 @@ def _render_fixes(headline: Headline, phases: Sequence[PhaseResult], count: int)
     return lines
 
 
-def _render_scope(report: RunReport, phases: Sequence[PhaseResult]) -> Iterator[str]:
+def _list_scope_rows(report: RunReport, phases: Sequence[PhaseResult]) -> Iterator[list[str]]:
     # The title or the answer of a single phase already says it.
     light_names = [phase.phase for phase in phases if has_light_load(phase)]
     if light_names and (len(phases) > 1 or report.stop is not None):
-        yield from format_row("SCOPE", f"light load in {format_name_list(light_names)}")
+        yield format_row("SCOPE", f"light load in {format_name_list(light_names)}")
     if report.plan is not None and report.plan.workers_only:
-        yield from format_row("ETCD", describe_unwatched_etcd(report.plan.omitted_gates))
+        yield format_row("ETCD", describe_unwatched_etcd(report.plan.omitted_gates))
     if report.plan is not None and report.plan.probe_note:
-        yield from format_row("PROBE", report.plan.probe_note)
+        yield format_row("PROBE", report.plan.probe_note)
 
 
 def _render_overrides(texts: Sequence[str], count: int) -> Iterator[str]:
@@ -173,24 +202,31 @@ def _render_overrides(texts: Sequence[str], count: int) -> Iterator[str]:
         yield from format_row("ACCEPTED", f"{len(texts) - count} more not shown")
 
 
-def _render_safety(report: RunReport, name_count: int) -> Iterator[str]:
+def _render_safety(report: RunReport) -> list[str]:
     proven = [proof.host for proof in report.proofs if proof.proven]
-    unproven = [proof.host for proof in report.proofs if not proof.proven]
     clauses = []
     if report.proofs:
         clauses.append(f"this run's load is proven dead on {len(proven)} of {len(report.proofs)} guarded hosts")
     if report.cleanup is not None and not report.cleanup.ok:
         clauses.append("cleanup NOT DONE")
-    yield from render_rows("SAFETY", ["; ".join(clauses)])
+    return render_rows("SAFETY", ["; ".join(clauses)])
+
+
+def _render_unproven(report: RunReport, name_count: int) -> Iterator[str]:
+    proven = [proof.host for proof in report.proofs if proof.proven]
+    unproven = [proof.host for proof in report.proofs if not proof.proven]
     if unproven:
         states = Counter(proof.state for proof in report.proofs if not proof.proven)
         totals = ", ".join(f"{count} {state}" for state, count in states.items())
         names = format_name_list(unproven, name_count) if name_count < len(unproven) else _name_hosts(unproven, proven)
         yield from format_row("UNPROVEN", f"load may still be running ({totals}) on {names}")
-    if report.recovery is not None:
-        levels = (format_name_list(report.recovery.levels, 2),)
-        yield from truncate_lines(list(render_recovery_outcome(replace(report.recovery, levels=levels))))
-    yield from render_journal_notes(report)
+
+
+def _render_recovery(report: RunReport) -> list[str]:
+    if report.recovery is None:
+        return []
+    levels = (format_name_list(report.recovery.levels, 2),)
+    return truncate_lines(list(render_recovery_outcome(replace(report.recovery, levels=levels))))
 
 
 def _name_hosts(hosts: Sequence[str], others: Sequence[str]) -> str:
@@ -200,13 +236,11 @@ def _name_hosts(hosts: Sequence[str], others: Sequence[str]) -> str:
     return f"every guarded host except {', '.join(others)}" if others else "every guarded host"
 
 
-def _render_end(report: RunReport) -> Iterator[str]:
-    # Only the summary says that a step had no result, or where an interrupted run left etcd's leader.
-    yield from render_rows("summary", [report.summary], max_lines=3)
-    _, resume_command = get_resume_hint(report)
-    if resume_command and resume_command != report.next_command:
-        yield from format_row("RESUME", "to run what is left:")
-        yield from wrap_command(resume_command, indent=10)
-    if report.run:
-        yield from format_row("DETAILS", f"stressor report {report.run} --verbose")
-    yield from render_next_step(report)
+def _render_resume(report: RunReport, count: int) -> list[str]:
+    """With a `count` of 0, the command is not wrapped, and so takes one line however many options it has."""
+    _, command = get_resume_hint(report)
+    if not command or command == report.next_command:
+        return []
+    if not count:
+        return [escape_to_ascii(f"{'RESUME':<9} {command}")]
+    return [*format_row("RESUME", "to run what is left:"), *wrap_command(command, indent=10)]

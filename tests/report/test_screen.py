@@ -17,7 +17,9 @@ from stressor.report.json import render_json_report
 from stressor.report.junit import render_junit_report
 from stressor.report.markdown import render_markdown_report
 from stressor.report.model import BreachFact, ProofFact
+from stressor.report.phase_progress import NOT_RUN
 from stressor.report.records import parse_headline
+from stressor.report.scorecard import get_resume_hint
 from stressor.report.screen import render_screen_report
 from stressor.report.text import render_run_summary, render_text_report
 from tests.support import journals
@@ -157,3 +159,31 @@ def test_details_need_an_option(args, tmp_path):
     result = CliRunner().invoke(stressor, [*args.split(), str(path)])
     assert result.exit_code == 0
     assert ("SCORECARD" in result.output) == (args != "report")
+
+
+@pytest.mark.parametrize("name", RUNS)
+@pytest.mark.parametrize("objective_count", [2, 3])
+def test_run_with_50_long_phase_names_and_a_long_command_fits(name, objective_count):
+    report = build_large_report(name, 100 if name == "unproven" else 0)
+    phases, argv = [], ["stressor", "run", "suite.yaml"]
+    for index in range(50):
+        phase_name = f"soak-of-the-workers-in-eu-central-1a-{index:02}"
+        requests = replace(report.phases[0].requests, objective=Objective(within_s=1.0 + index % objective_count))
+        requests = replace(requests, periods=(OUTAGE,))
+        measured = NOT_RUN if index == 49 else "missed the objective"
+        phases.append(replace(SOAK, phase=phase_name, measured=measured, requests=requests))
+        argv += ["--set", f"{phase_name}.params.load=50%"]
+    report = replace(report, phases=tuple(phases), argv=tuple(argv), summary="a long summary " * 40)
+    output = render_screen_report(report)
+    assert len(output.splitlines()) <= 40
+    assert "reads" in output
+    assert "450" in output
+    if resume_command := get_resume_hint(report)[1]:
+        assert resume_command in output
+
+
+def test_misses_of_a_failed_phase_come_before_those_of_ramps_that_passed():
+    overload = replace(REQUESTS, periods=(replace(OUTAGE, sent=900, failed=900),), windows=())
+    ramps = [PhaseResult(f"api-{index}", "api", Verdict.PASS, "fine", requests=overload) for index in range(2)]
+    report = replace(build_report(RUNS["passed"]), phases=(*ramps, SOAK))
+    assert f"soak: {OUTAGE_TEXT}" in flatten(render_screen_report(report))
