@@ -1,5 +1,6 @@
 """Choose and word the notifications of `stressor run`."""
 
+import re
 from collections.abc import Sequence
 
 from stressor.common.results import PhaseResult
@@ -11,6 +12,7 @@ from stressor.report.model import RecoveryFact
 from stressor.report.request_lines import describe_phase_misses, has_failed_with_misses
 
 MAX_SUMMARY_LINES = 8
+_URL_CREDENTIALS = re.compile(r"(?<=://)[^\s/]+@")
 
 
 def build_end_notification(
@@ -30,7 +32,9 @@ def build_end_notification(
         if phase.verdict is not Verdict.PASS:
             reason = phase.reasons[0] if phase.reasons else phase.measured
             lines.append(f"{phase.phase}: {phase.verdict}: {reason}")
-    return Notification(event, (*lines, *details), custom_title=title)
+    # The run's arguments, and an error that quotes one, may have a URL with a password. A chat has more readers.
+    masked_lines = tuple(_URL_CREDENTIALS.sub("***@", line) for line in (*lines, *details))
+    return Notification(event, masked_lines, custom_title=title)
 
 
 def _classify_end(finish: Finish, phases: Sequence[PhaseResult]) -> tuple[NotificationEvent, str]:

@@ -162,3 +162,14 @@ def test_run_ends_only_its_own_silence_and_is_annotated(hook):
     notifier.send_result(HEADER.run, Finish(0, "ended"), (), None)
     notifier.wait_until_sent()
     assert [request.json["tags"][-1] for request in hook.server.requests] == ["run", "phase:disk"]
+
+
+def test_password_in_a_url_is_not_sent(hook, monkeypatch):
+    option = "api-reads.params.servers=https://admin:s3c@ret@cp1:6443"
+    monkeypatch.setattr("sys.argv", ["stressor", "run", "api-distributed", "--set", option])
+    notifier = RunNotifier(str(hook.path), hook.screen)
+    notifier.send_end(Finish(2, f"--set {option}: not a list of servers"))
+    notifier.wait_until_sent()
+    text = hook.server.requests[0].json["text"]
+    assert text.count("https://***@cp1:6443") == 2
+    assert "s3c" not in text
