@@ -86,11 +86,11 @@ def build_brief_headline(finish: Finish) -> Headline | None:
         caveat = "The phases were not evaluated here. The report shows whether one failed before the stop."
         return Headline(Outcome.ABORTED, _OPERATOR_TITLE, (caveat,), operator_stop=OperatorStop.STOPPED)
     if finish.exit_code in (ExitCode.INTERRUPTED, ExitCode.TERMINATED):
-        return Headline(Outcome.ABORTED, _TITLES[Outcome.ABORTED], ("The report shows whether requests failed.",))
+        return Headline(Outcome.ABORTED, _TITLES[Outcome.ABORTED], ("The phases were not evaluated here.",))
     if finish.exit_code == ExitCode.BREACH:
         sentences = (
             "The load was proven dead on every guarded host.",
-            "The report shows whether etcd kept its leader, and whether requests failed.",
+            "The report shows whether etcd kept its leader.",
         )
         return Headline(Outcome.STOPPED_SAFELY, _TITLES[Outcome.STOPPED_SAFELY], sentences)
     return None

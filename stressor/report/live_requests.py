@@ -85,6 +85,12 @@ class LiveRequests:
         text = f"{failed:,} failed and {self.missed - failed:,} slow of {sent:,} API requests"
         return f"{text}, {unknown:,} more unknown" if unknown else text
 
+    def describe_missed_requests(self, anchor_unix_s: float) -> tuple[str, ...]:
+        """Return the totals and the worst period, for a run that ends without a report; nothing without a miss."""
+        if not self.missed:
+            return ()
+        return self.describe_totals(), f"worst: {self.describe_worst_period(anchor_unix_s)}"
+
     def describe_worst_period(self, anchor_unix_s: float, since_s: float = 0.0) -> str:
         """Describe the worst period with a miss after `since_s`, on all servers that share it; "" if there is none."""
         periods = [period for period in self.periods if period.to_unix_s > since_s]

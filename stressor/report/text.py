@@ -4,6 +4,7 @@ Both start with the headline. The verdict and next command come last, so that th
 """
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 
 from stressor.common.results import Measurement, PhaseResult
 from stressor.common.text import (
@@ -27,7 +28,8 @@ from stressor.controller.effects import Finish
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.report.headline import build_headline, get_headline_tone
-from stressor.report.headline_text import render_headline
+from stressor.report.headline_requests import describe_phase_misses
+from stressor.report.headline_text import render_headline, render_rows
 from stressor.report.model import (
     BreachFact,
     GuardFact,
@@ -300,16 +302,22 @@ def render_run_summary(
     soak_resume_command: str = "",
     workers_only: bool = False,
     headline: Headline | None = None,
+    live_misses: Sequence[str] = (),
     colour: bool = False,
 ) -> Iterator[str]:
     """Render the headline, the phases, any etcd recovery, the verdict and the next command.
 
     `resume_command` runs the phases that the plan deferred, and `soak_resume_command` the rest of a stopped soak.
+    `live_misses` were counted during the run. They are shown unless the headline has those of the report (I12).
     """
+    # After a stop, `phases` has only those of the run that this one followed.
+    misses = (*describe_phase_misses(phases), *live_misses)
     unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
     yield RULE
-    if headline is not None:
-        title, *details = render_headline(headline)
+    if headline is None:
+        yield from render_rows("MISSED", misses)
+    else:
+        title, *details = render_headline(replace(headline, misses=headline.misses or misses))
         yield _paint(title, get_headline_tone(headline, finish.exit_code)) if colour else title
         yield from details
         if finish.exit_code in (ExitCode.BREACH, ExitCode.INTERRUPTED, ExitCode.TERMINATED):

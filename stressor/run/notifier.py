@@ -77,15 +77,17 @@ class RunNotifier:
         if finish is not None and finish.exit_code not in COMPLETED_CODES:
             self.send_end(finish)
 
+    def describe_missed_requests(self) -> tuple[str, ...]:
+        """Describe the current run's failed and slow requests, without reading the journal."""
+        return () if self._header is None else self.requests.describe_missed_requests(self._header.anchor_unix_s)
+
     def send_end(self, finish: fx.Finish, phases: Sequence[PhaseResult] = ()) -> None:
         """Send how the run ended, unless it passed. A second message follows only if the exit code has changed."""
         if finish.exit_code in (ExitCode.PASS, self._sent_code):
             return
         self._sent_code = finish.exit_code
-        header, details = self._header, []
-        if header is not None and self.requests.missed and not phases:
-            details.append(self.requests.describe_totals())
-            details.append(f"worst: {self.requests.describe_worst_period(header.anchor_unix_s)}")
+        header = self._header
+        details = [] if phases else list(self.describe_missed_requests())
         details.append(f"arguments: {shlex.join(sys.argv[1:])}")
         self._send(build_end_notification(header.run if header else "", finish, phases, details), finish.exit_code)
 

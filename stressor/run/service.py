@@ -165,6 +165,7 @@ def _run_and_print_verdict(options: RunOptions, screen: NonBlockingStream) -> in
                     soak_resume_command=build_soak_resume_command(request.plan, finish.exit_code, sys.argv),
                     workers_only=request.plan.workers_only,
                     headline=outcome.headline or fetch_stop_headline(name, finish),
+                    live_misses=() if outcome.headline else options.notifier.describe_missed_requests(),
                     colour=not options.plain and is_colour_terminal(sys.stderr, os.environ),
                 ),
                 "",

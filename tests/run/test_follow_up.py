@@ -17,10 +17,10 @@ from stressor.controller import events as ev
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
 from stressor.errors import Refused
-from stressor.model import StopReason, Verdict
+from stressor.model import DEFAULT_OBJECTIVE, ProbeVerb, ProbeWindow, StopReason, Verdict
 from stressor.plan.service import PlanOptions, PlanSource, load_plan_source, restrict_to_phases
 from stressor.report.phase_progress import NOT_RUN
-from stressor.run import cli, factory, follow_up, service
+from stressor.run import cli, evaluation, factory, follow_up, service
 from stressor.run.subcommand import SubcommandResult
 from stressor.run.watch.follow_up import wait_for_follow_up
 from stressor.run.watch.terminal import RunFollower
@@ -213,3 +213,23 @@ def test_i11_reservation_is_unverified_without_threads(source: PlanSource, monke
     reservation.release()
     with pytest.raises(Refused, match="missing or unreadable"):
         reservation.verify()
+
+
+@pytest.mark.parametrize("code", [1, 98, 143])
+def test_i12_summary_without_a_report_shows_the_misses(source, monkeypatch, code):
+    def run_once(options, _screen):
+        options.notifier.begin_run(replace(journals.HEADER, run="r1", anchor_unix_s=3600.0), 60.0)
+        window = ProbeWindow("cp-b", ProbeVerb.WRITE, 5.0, 6.0, (), errors=6, first_error="HTTP 500")
+        options.notifier.requests.add_windows([window], DEFAULT_OBJECTIVE)
+        return build_outcome(source, "r1", code)
+
+    written = []
+    screen = SimpleNamespace(write=written.append, drain=lambda: None)
+    monkeypatch.setattr(service, "NonBlockingStream", lambda _: screen)
+    monkeypatch.setattr(service, "_run_once", run_once)
+    monkeypatch.setattr(evaluation, "run_subcommand", lambda *_, **__: pytest.fail("a report was requested"))
+    result = CliRunner().invoke(cli.run, ["smoke"])
+    summary = " ".join("".join(written).split())
+    assert result.exit_code == code
+    assert "MISSED 6 failed and 0 slow of 6 API requests" in summary
+    assert "01:00:05 UTC for 1 s on cp-b: 6 of 6 writes failed; first error: HTTP 500" in summary

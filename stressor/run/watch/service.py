@@ -145,10 +145,22 @@ def _print_verdict(follower: RunFollower, *, as_json: bool) -> int:
         finish, phases, headline = evaluate_run(str(follower.path), follower.dashboard.finish)
         code, summary = finish.exit_code, finish.summary
         run, workers_only = format_run_argument(follower.path), follower.dashboard.plan.workers_only
+        live_misses = (
+            () if headline else follower.dashboard.requests.describe_missed_requests(follower.header.anchor_unix_s)
+        )
         headline = None if as_json else headline or fetch_stop_headline(str(follower.path), finish)
         colour = is_colour_terminal(sys.stdout, os.environ)
         lines = list(
-            render_run_summary(run, finish, None, phases, workers_only=workers_only, headline=headline, colour=colour)
+            render_run_summary(
+                run,
+                finish,
+                None,
+                phases,
+                workers_only=workers_only,
+                headline=headline,
+                live_misses=live_misses,
+                colour=colour,
+            )
         )
     if as_json:
         _print_record("end", follower.now_s, summary, as_json, exit_code=code)
