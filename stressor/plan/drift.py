@@ -12,8 +12,9 @@ from stressor import wire
 from stressor.model import Inventory, Step, Suite
 from stressor.workloads.base.scaling import UsableResources
 
-IGNORED_FIELDS = frozenset({"source_path", "agent_socket"})
-"""Fields that are not compared: a file's location is not part of its content, and each session has its own agent."""
+IGNORED_FIELDS = frozenset({"source_path", "agent_socket", "omission_reason"})
+"""Fields that are not compared: a file's location is not part of its content, each session has its own agent, and the
+wording of a reason may change between releases."""
 ABSENT = "(none)"
 EMPTY = "(empty)"
 _ITEM_PREFIXES = {"inventory hosts": "", "suite phases": "phase ", "cluster nodes": "cluster node "}

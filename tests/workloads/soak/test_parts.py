@@ -10,7 +10,8 @@ from stressor.controller.parts import expand_parts, list_result_sources
 from stressor.controller.state import Stage
 from stressor.kube.job import build_job_name, has_run_marker
 from stressor.lab.simulation.scenarios import NODES, ControllerScenario, make_plan, make_step
-from stressor.model import Host, Inventory, LoadResult, Role, Verdict
+from stressor.model import Host, Inventory, LoadResult, Role, Suite, Verdict
+from stressor.plan.drift import PlanInputs, detect_drift
 from stressor.plan.part_rows import render_parts
 from stressor.plan.workers_only import list_phases_needing_reason
 from stressor.run.launcher import LoadLauncher
@@ -198,3 +199,11 @@ def test_i4_part_that_did_not_run_makes_the_soak_inconclusive(source, result, re
 def test_load_that_the_cluster_did_not_carry_fails_the_soak(source, metrics, codes):
     phase = evaluate(plan_step(), {source: LoadResult(source, Verdict.PASS, metrics)})
     assert [finding.code for finding in phase.findings if finding.severity is Verdict.FAIL] == codes
+
+
+def test_saved_plan_is_not_out_of_date_because_a_reason_was_reworded():
+    step = plan_step(nodes=NODES[:1])
+    saved_parts = tuple(replace(part, omission_reason="as an earlier release put it") for part in step.parts)
+    current = PlanInputs("1", 1.0, "image", INVENTORY, {}, Suite("s", 0.0, ()), (step,), None)
+    assert detect_drift(replace(current, steps=(replace(step, parts=saved_parts),)), current) == ()
+    assert detect_drift(replace(current, steps=(plan_step(),)), current)
