@@ -80,7 +80,8 @@ def _parse_override(text: str) -> Override:
         raise _make_error(option, "write it as PHASE.KEY=VALUE, like soak.params.load=50%")
     if keys[0] == "name":
         raise _make_error(option, "a phase cannot be renamed: leave this option out")
-    if not value_text.strip():
+    # YAML reads text after `#` as a comment.
+    if not value_text.strip() or value_text.lstrip().startswith("#"):
         raise _make_error(option, "the value is empty: give one, or null to remove the key")
     document = parse_yaml(escape_to_ascii(option), value_text)
     if document.errors:
@@ -132,7 +133,8 @@ def _set_soak_durations(editors: Sequence["_PhaseEditor"], soak_for_s: float) ->
     option = f"--for {format_duration_literal(soak_for_s)}"
     soaks = [editor for editor in editors if str(editor.phase.get("kind")) in SOAK_KINDS]
     if not soaks:
-        raise _make_error(option, "the suite has no soak: run the suite soak, or use --set PHASE.hold=DURATION")
+        name = editors[0].phase.get("name") if editors else "PHASE"
+        raise _make_error(option, f"the suite has no soak: run the suite soak, or use --set {name}.hold=DURATION")
     for editor in soaks:
         editor.set_soak_duration(soak_for_s, option)
 

@@ -132,7 +132,8 @@ def test_invalid_set_names_the_option(text, message):
     [
         ("soak", (), "8", "--for: `8` is not a duration"),
         ("soak", (), "0s", "shorter than 1s"),
-        ("cpu", (), "8h", "the suite has no soak"),
+        ("cpu", (), "8h", "the suite has no soak: run the suite soak, or use --set cpu-ramp.hold=DURATION"),
+        ("soak", ("soak.hold=# 1h",), None, "the value is empty"),
         ("soak", ("soak.hold=1h",), "8h", "use only one of them"),
         ("soak", ("soak.deadline=1h",), "8h", "is shorter than warm_up + hold"),
         ("soak", ("soak.placement.turns=4",), "8h", "has `turns`"),
