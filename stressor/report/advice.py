@@ -7,15 +7,19 @@ import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
+from stressor.common.phase_change import PhaseChange
 from stressor.common.results import Finding, PhaseResult
+from stressor.common.text import format_name_list
 from stressor.common.units import format_duration_literal
 from stressor.journal.reader import Journal
 from stressor.model import Step, Verdict
 from stressor.report import records
 from stressor.report.model import RunReport
-from stressor.report.rerun_command import PhaseChange, add_inherited_options, build_rerun_command, get_run_args
+from stressor.report.rerun_command import add_inherited_options, build_rerun_command, get_run_args
 from stressor.workloads.base.spec import Params
+from stressor.workloads.disk.fio import is_out_of_space
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload
+from stressor.workloads.soak.parts import list_node_changes
 
 _MEASURE_LONGER = Finding(
     Verdict.UNKNOWN,
@@ -25,6 +29,7 @@ _MEASURE_LONGER = Finding(
 )
 _KINDS_THAT_GAIN_FROM_TIME = frozenset(workload.kind for workload in WORKLOADS if workload.gains_from_time)
 """These compare latencies, whose intervals narrow with more samples."""
+_KINDS_WITH_FILE_SIZE = ("disk", "soak_disk")
 _LONGER_HOLD_CODES = frozenset(
     {
         _MEASURE_LONGER.code,
@@ -64,12 +69,27 @@ def add_advice_commands(report: RunReport, journal: Journal) -> RunReport:
     phases = []
     for phase in report.phases:
         own_steps = [step for step in steps if step.phase == phase.phase]
-        findings = [_MEASURE_LONGER, *phase.findings] if _needs_more_time(phase, report) else list(phase.findings)
+        findings = [*_report_full_storage(phase, report), *phase.findings]
+        if _needs_more_time(phase, report):
+            findings.insert(0, _MEASURE_LONGER)
         for index, finding in enumerate(findings):
             if run_args and (change := choose_change(finding, phase, own_steps)):
                 findings[index] = replace(finding, command=build_rerun_command(run_args, change))
         phases.append(replace(phase, findings=tuple(findings)))
     return replace(report, phases=tuple(phases))
+
+
+def _report_full_storage(phase: PhaseResult, report: RunReport) -> list[Finding]:
+    """Advise smaller files if fio's did not fit. Only the operator knows how much room there is."""
+    nodes: set[str] = set()
+    for step in report.steps:
+        if step.phase == phase.phase:
+            nodes.update(result.node for result in step.results if is_out_of_space(result.metrics))
+    if not nodes or phase.kind not in _KINDS_WITH_FILE_SIZE:
+        return []
+    text = f"fio had no room for its files on {format_name_list(sorted(nodes))}"
+    advice = "free space, or replace SIZE with a smaller file size, like 4MiB"
+    return [Finding(phase.verdict, text, advice, code="fio-out-of-space", settings=("params.size=SIZE",))]
 
 
 def _needs_more_time(phase: PhaseResult, report: RunReport) -> bool:
@@ -91,6 +111,8 @@ def choose_change(finding: Finding, phase: PhaseResult, steps: Sequence[Step]) -
         return _lengthen_soak(phase, steps) if phase.kind in SOAK_KINDS else _lengthen_hold(steps[-1])
     if finding.code == "api-recovery-unconfirmed":
         return PhaseChange(phase.phase, _lengthen_idle_times(steps[-1]))
+    if finding.code == "soak-part-left-out":
+        return next(list_node_changes(steps), None)
     if finding.code == "overlay-share-uncertain":
         return _repeat_steps(steps)
     if (phase.kind, finding.code) in _PARAM_FACTORS:

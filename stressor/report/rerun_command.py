@@ -2,21 +2,12 @@
 
 import shlex
 from collections.abc import Sequence
-from dataclasses import dataclass
 
+from stressor.common.phase_change import PhaseChange
 from stressor.common.units import format_duration_literal
 from stressor.journal.reader import JournalHeader
 from stressor.report import records
 from stressor.report.model import RecordData
-
-
-@dataclass(frozen=True, slots=True)
-class PhaseChange:
-    """`settings` are KEY=VALUE, as in `--set PHASE.KEY=VALUE`. `soak_for_s` is the value of `--for`."""
-
-    phase: str
-    settings: tuple[str, ...] = ()
-    soak_for_s: float | None = None
 
 
 def get_run_args(header: JournalHeader) -> tuple[str, ...]:
@@ -64,7 +55,13 @@ def _split_operands(args: Sequence[str]) -> tuple[list[str], list[str]]:
 def build_rerun_command(run_args: Sequence[str], change: PhaseChange) -> str:
     """Repeat the arguments, without --resume and the options that the change replaces."""
     args, operands = _split_operands(run_args)
-    args = _drop_option(args, "--resume")
+    args = add_change(_drop_option(args, "--resume"), change)
+    return shlex.join(("stressor", *args, *operands))
+
+
+def add_change(options: Sequence[str], change: PhaseChange) -> list[str]:
+    """Add the options for a change, in place of those that it replaces."""
+    args = list(options)
     if change.soak_for_s is not None:
         args = _drop_option(args, "--for")
         for key in ("hold", "deadline"):
@@ -76,7 +73,7 @@ def build_rerun_command(run_args: Sequence[str], change: PhaseChange) -> str:
         for replaced_key in (key, "deadline", "extend.hold") if key == "hold" else (key,):
             args = _drop_option(args, "--set", f"{change.phase}.{replaced_key}=")
         args += ["--set", f"{change.phase}.{setting}"]
-    return shlex.join(("stressor", *args, *operands))
+    return args
 
 
 def _drop_option(args: Sequence[str], option: str, value_prefix: str = "") -> list[str]:

@@ -6,6 +6,7 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner
 
+from stressor.common.phase_change import PhaseChange
 from stressor.common.results import Finding, PhaseResult
 from stressor.journal.reader import read_journal
 from stressor.main import stressor
@@ -14,14 +15,19 @@ from stressor.plan.service import PlanOptions, load_plan_source
 from stressor.plan.suites import resolve_phase_file
 from stressor.report.advice import add_advice_commands, choose_change
 from stressor.report.builder import build_report
-from stressor.report.rerun_command import PhaseChange, build_rerun_command, get_run_args
+from stressor.report.rerun_command import build_rerun_command, get_run_args
 from stressor.report.screen import render_screen_report
+from stressor.workloads.disk import fio
 from stressor.workloads.soak.light_load import HEAVIER_LOAD
 from tests.support import journals
 from tests.support.paths import ROOT
 
 INVENTORY = str(ROOT / "inventories/example.yaml")
-SETTINGS = {"fsync-probe-intrusive": ("params.rate_iops=2",), "soak-light-load": HEAVIER_LOAD}
+SETTINGS = {
+    "fsync-probe-intrusive": ("params.rate_iops=2",),
+    "soak-light-load": HEAVIER_LOAD,
+    "cpu-leader-too-few-rounds": ("placement.turns=6",),
+}
 
 
 @pytest.mark.parametrize(
@@ -34,6 +40,7 @@ SETTINGS = {"fsync-probe-intrusive": ("params.rate_iops=2",), "soak-light-load":
         ("soak-full", "soak-throughput-low", "soak.params.network_mbps=10"),
         ("cpu", "ramp-level-undecided", "cpu-ramp.hold=1m"),
         ("cpu-placement", "measurement-inconclusive", "cpu-placement.hold=1m"),
+        ("cpu-placement", "cpu-leader-too-few-rounds", "cpu-placement.placement.turns=6"),
         ("memory", "measurement-inconclusive", "memory.hold=1m"),
         ("api", "measurement-inconclusive", "api-ramp.hold=1m"),
         ("api", "api-load-generator-limit", "api-ramp.params.clients=45"),
@@ -85,3 +92,22 @@ def test_only_a_completed_run_is_advised_to_run_for_longer(build):
     soak = PhaseResult(journals.STEP.phase, "soak", Verdict.PASS, "stable", findings=(too_short,))
     report = add_advice_commands(replace(build_report(journal), phases=(soak,)), journal)
     assert ("--for 1h" in render_screen_report(report)) == (build is journals.build_passed_run)
+
+
+@pytest.mark.parametrize(("suite", "name", "kind"), [("disk", "fsync", "disk"), ("soak-full", "soak", "soak_disk")])
+def test_full_storage_is_advised_a_smaller_file(suite, name, kind, monkeypatch):
+    argv = ("stressor", "run", suite, "--inventory", INVENTORY, "--image", "load:1")
+    monkeypatch.setattr(journals, "HEADER", replace(journals.HEADER, argv=argv))
+    journal = journals.build_journal(journals.build_passed_run())
+    report = build_report(journal)
+    full = fio.parse_result('{"jobs": [{"error": 28}]}', 1, 2.0, "node1")
+    (step,) = report.steps
+    step = replace(step, results=(replace(step.results[0], metrics=full.metrics),))
+    phase = PhaseResult(step.phase, kind, Verdict.UNKNOWN, "no valid measurement")
+    report = add_advice_commands(replace(report, steps=(step,), phases=(phase,)), journal)
+    command = next(f.command for f in report.phases[0].findings if f.code == "fio-out-of-space")
+    setting = f"{step.phase}.params.size=SIZE"
+    assert setting in render_screen_report(report)
+    command = command.replace(setting, f"{name}.params.size=4MiB")
+    result = CliRunner().invoke(stressor, ["plan", *shlex.split(command)[2:]])
+    assert result.exit_code == 0, result.exception

@@ -35,6 +35,8 @@ MIN_ROUNDS = 3
 """With two, Student's t is 12.7 and almost no effect would show."""
 MIN_BLOCKS = math.ceil(MIN_ROUNDS / 2)
 """A block is a round and its reverse."""
+_ADVISED_BLOCKS = 6
+"""Enough for MIN_ROUNDS even if three rounds in four are invalid."""
 MIN_NODES = 3
 """The leader's, a follower's, and one whose server has no load in either arm."""
 _READYZ_SOURCE = "/readyz of the API servers without load, in rounds"
@@ -110,7 +112,8 @@ def evaluate_leader_effect(phase: PhaseEvidence) -> PhaseResult:
     )
     effect = _estimate_effect(rounds, servers) if len(rounds) >= MIN_ROUNDS else None
     if effect is None or math.isinf(effect.high):
-        return replace(result, reasons=(*result.reasons, _explain_missing_interval(len(rounds), size)))
+        reasons = (*result.reasons, _explain_missing_interval(len(rounds), size))
+        return replace(result, reasons=reasons, findings=tuple(_advise_more_turns(len(rounds), len(planned), size)))
     requests = servers[0].requests if servers else "/readyz requests"
     return replace(
         result,
@@ -175,10 +178,19 @@ def _pool_windows(entry: _Round, turns: Sequence[_Turn], servers: Sequence[Probe
 def _explain_missing_interval(rounds: int, nodes: int) -> str:
     if rounds >= MIN_ROUNDS:
         return "too few of the probe's requests were answered"
-    advice = "add turns with --set PHASE.placement.turns=N, and include the etcd leader's node"
+    advice = "run more turns, and include the etcd leader's node"
     if nodes < MIN_NODES:
         advice = f"select at least {MIN_NODES} etcd hosts"
     return f"{rounds} rounds could be compared (minimum {MIN_ROUNDS}): {advice}"
+
+
+def _advise_more_turns(rounds: int, planned: int, nodes: int) -> Iterator[Finding]:
+    """More turns do not help with too few nodes, or if many have already been tried."""
+    if rounds < MIN_ROUNDS and nodes >= MIN_NODES and planned < 2 * _ADVISED_BLOCKS:
+        text = f"{rounds} of {planned} rounds could be compared (minimum {MIN_ROUNDS})"
+        advice = "check that the phase includes the etcd leader's node, and run more turns"
+        settings = (f"placement.turns={_ADVISED_BLOCKS}",)
+        yield Finding(Verdict.UNKNOWN, text, advice, code="cpu-leader-too-few-rounds", settings=settings)
 
 
 def _measure_effect(

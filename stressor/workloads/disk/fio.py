@@ -24,16 +24,18 @@ _ERRNO_CAUSES: Mapping[object, str] = {
     13: "fio may not access its files: check the directory's owner and mode",
     19: "the device is gone: check that the volume is still attached",
     22: "the storage rejected the request: check that it supports direct I/O at this block size",
-    27: "the file is larger than the file system or a limit allows: use --set PHASE.params.size=SIZE",
-    28: "the storage is full: free space or use --set PHASE.params.size=SIZE",
+    27: "the file is larger than the file system or a limit allows: use a smaller file",
+    28: "the storage is full: free space, or use a smaller file",
     30: "the file system is read-only: check the node's kernel log for I/O errors",
     61: _IO_ERRORS,
     110: "the storage timed out: check the node's kernel log and the volume",
     116: "a file handle is stale: check the NFS server",
     121: _IO_ERRORS,
-    122: "the disk quota is used up: raise it or use --set PHASE.params.size=SIZE",
+    122: "the disk quota is used up: raise it, or use a smaller file",
 }
 """By Linux errno, whatever system reads the log."""
+_OUT_OF_SPACE_ERRNOS = (27, 28, 122)
+_OUT_OF_SPACE_METRIC = "out_of_space_count"
 _IO_ERROR_LINE = re.compile(r"^fio: io_u error.*", re.MULTILINE)
 _JOB_ERROR_LINE = re.compile(r"^fio: .*\berr(?:or)?=.*", re.MULTILINE)
 _MAX_LINE_CHARS = 300
@@ -67,6 +69,8 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
     errors = [job.get("error") for job in jobs if job.get("error") != 0]
     if errors:
         cause = _ERRNO_CAUSES.get(errors[0]) if isinstance(errors[0], int) else None
+        if errors[0] in _OUT_OF_SPACE_ERRNOS:
+            metrics[_OUT_OF_SPACE_METRIC] = 1.0
         summary = f"fio reported error {errors[0]}"
         problems += (f"{cause} ({summary})" if cause else summary, *_quote_error(stdout))
         return LoadResult(node, Verdict.FAIL, metrics, problems)
@@ -74,6 +78,11 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
     verdict = Verdict.UNKNOWN if problems else Verdict.PASS
     notes = _describe_missing_p99(metrics, layout.event) + describe_overrun(metrics.get("runtime_s"), requested_s)
     return LoadResult(node, verdict, metrics, problems + notes)
+
+
+def is_out_of_space(metrics: Mapping[str, float]) -> bool:
+    """Return whether the result with these metrics failed because fio's files did not fit."""
+    return bool(metrics.get(_OUT_OF_SPACE_METRIC))
 
 
 def _quote_error(text: str) -> tuple[str, ...]:

@@ -1,7 +1,8 @@
 """The optional parts of a soak: idle pods, network traffic and API load. Each is a load of its own kind."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
+from stressor.common.phase_change import PhaseChange
 from stressor.common.units import format_duration_literal, format_number
 from stressor.model import Inventory, Plan, Role, Step, StepPart
 from stressor.workloads.api import spec as api_spec
@@ -43,11 +44,7 @@ def _iter_parts(step: Step, inventory: Inventory) -> Iterator[StepPart]:
         yield StepPart(density_spec.KIND, step.nodes, params, duration_s + IDLE_POD_LEAD_S)
     if NETWORK_MBPS in step.params:
         pair = step.nodes[:2] if len(step.nodes) >= 2 else ()
-        reason = (
-            ""
-            if pair
-            else "it needs two nodes, and the phase has one: add a worker, or use --set PHASE.placement.role=any"
-        )
+        reason = "" if pair else "it needs two nodes, and the phase has one: place it on a second node"
         yield StepPart(network_spec.KIND, pair, {"rate_mbps": step.params[NETWORK_MBPS]}, duration_s, reason)
     if REQUESTS_PER_S in step.params:
         servers = _select_api_nodes(step, inventory)
@@ -62,23 +59,41 @@ def _select_api_nodes(step: Step, inventory: Inventory) -> tuple[str, ...]:
     return tuple(host.name for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE) if host.apiserver_url)
 
 
+def list_node_changes(steps: Iterable[Step]) -> Iterator[PhaseChange]:
+    """Yield a placement for each soak whose network traffic is left out. The operator chooses the second node."""
+    for step in steps:
+        if any(part.kind == network_spec.KIND and not part.nodes for part in step.parts):
+            yield PhaseChange(step.phase, (f"placement={{nodes: [{step.nodes[0]}, NAME]}}",))
+
+
 def validate_part_deadlines(plan: Plan, inventory: Inventory) -> Iterator[str]:
     """Yield an error for each step whose deadline leaves too little time to start its parts, or is too long for one."""
+    return (error for error, _ in _find_timing_errors(plan))
+
+
+def list_timing_changes(plan: Plan) -> tuple[PhaseChange, ...]:
+    """Return the changes that fix the errors of `validate_part_deadlines`."""
+    return tuple(change for _, change in _find_timing_errors(plan))
+
+
+def _find_timing_errors(plan: Plan) -> Iterator[tuple[str, PhaseChange]]:
     for step in plan.steps:
+        label = f"step {step.index} ({step.phase})"
         needed_s = step.warm_up_s + step.hold_s + STARTUP_ALLOWANCE_S
         if any(part.nodes for part in step.parts) and step.deadline_s < needed_s:
-            yield (
-                f"step {step.index} ({step.phase}): `deadline` is {format_number(step.deadline_s)} s, but its parts "
-                f"start one after another: set it to {format_number(needed_s)} s or more, "
-                f"as with --set {step.phase}.deadline={format_duration_literal(needed_s)}"
+            error = (
+                f"{label}: `deadline` is {format_number(step.deadline_s)} s, but its parts "
+                f"start one after another: set it to {format_number(needed_s)} s or more"
             )
+            yield error, PhaseChange(step.phase, (f"deadline={format_duration_literal(needed_s)}",))
         for part in step.parts:
             if part.kind == network_spec.KIND and part.nodes and part.duration_s > MAX_TRAFFIC_S:
-                longest = format_duration_literal(int(MAX_TRAFFIC_S - step.warm_up_s))
-                yield (
-                    f"step {step.index} ({step.phase}): with its warm-up of {format_number(step.warm_up_s)} s, the "
-                    f"network traffic exceeds iperf3's limit of 24h: use --for {longest} or less"
+                longest_s = int(MAX_TRAFFIC_S - step.warm_up_s)
+                error = (
+                    f"{label}: with its warm-up of {format_number(step.warm_up_s)} s, the network traffic exceeds "
+                    f"iperf3's limit of 24h: use --for {format_duration_literal(longest_s)} or less"
                 )
+                yield error, PhaseChange(step.phase, soak_for_s=longest_s)
 
 
 def describe_part(part: StepPart) -> str:

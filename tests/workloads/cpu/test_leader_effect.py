@@ -82,6 +82,7 @@ def test_two_rounds_are_inconclusive() -> None:
     result = evaluate_phase(build_rounds(saturate, blocks=1))
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons[0].startswith("2 rounds could be compared (minimum 3)")
+    assert result.findings[0].settings == ("placement.turns=6",)
 
 
 def test_without_the_probe_readyz_is_compared_in_a_series_of_its_own() -> None:

@@ -205,7 +205,8 @@ def test_run_terminated_during_layout_is_unknown() -> None:
 def test_reads_of_files_that_could_not_be_written_fail() -> None:
     result = fio.parse_result(read_fixture("error_layout"), 1, 1.0, "w-1")
     assert result.verdict is Verdict.FAIL
-    assert result.problems[1].endswith("use --set PHASE.params.size=SIZE (fio reported error 27)")
+    assert result.problems[1].endswith("use a smaller file (fio reported error 27)")
+    assert fio.is_out_of_space(result.metrics)
 
 
 def test_terminated_run_is_unknown_and_keeps_metrics() -> None:
