@@ -39,11 +39,11 @@ class NextStep:
     prerequisite: str = ""
 
 
-def format_next_step(step: NextStep) -> list[str]:
+def format_next_step(step: NextStep, label: str = "NEXT") -> list[str]:
     """Format the NEXT row. The command ends the last line and is never wrapped, so that it can be copied."""
     if not step.prerequisite:
-        return [escape_to_ascii(f"{'NEXT':<9} {step.command}")]
-    return [*format_row("NEXT", f"{step.prerequisite}, then run:"), escape_to_ascii(f"{'':<9} {step.command}")]
+        return [escape_to_ascii(f"{label:<9} {step.command}")]
+    return [*format_row(label, f"{step.prerequisite}, then run:"), escape_to_ascii(f"{'':<9} {step.command}")]
 
 
 def format_name_list(names: Iterable[str], limit: int = 6) -> str:

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from stressor.common.checks import Check, CheckFinding
+from stressor.common.phase_change import format_set_options
 from stressor.kube import taints
 from stressor.kube.model import NodeFacts
 from stressor.model import Host, Role, Step, Taint
@@ -25,13 +26,9 @@ def check_step_scheduling(host: Host, node: NodeFacts, steps: Sequence[Step]) ->
         phases_by_taints.setdefault(blocking, []).append(step.phase)
     findings = []
     for blocking, phases in phases_by_taints.items():
-        tolerable = [taint for taint in blocking if not taints.is_node_condition(taint.key)]
         for text, remedy, code in _describe_problems(host, node, blocking, f"phase {', '.join(phases)}"):
             finding = _SCHEDULING.fail(text, remedy, host.name, code=code)
-            if code == "taint-not-tolerated":
-                settings = tuple(f"{phase}.tolerations={_format_tolerations(tolerable)}" for phase in phases)
-                finding = replace(finding, settings=settings)
-            findings.append(finding)
+            findings.append(_advise_tolerations(finding, blocking, phases))
     return tuple(dict.fromkeys(findings))
 
 
@@ -39,7 +36,16 @@ def check_worker_scheduling(host: Host, node: NodeFacts) -> tuple[CheckFinding, 
     """Without a phase file: a WARN for everything that would keep a `role: worker` phase off."""
     blocking = taints.find_blocking_taints(node.taints, (), cordoned=node.unschedulable)
     problems = _describe_problems(host, node, blocking, "a phase with `role: worker`")
-    return tuple(_SCHEDULING.warn(text, remedy, host.name, code=code) for text, remedy, code in problems)
+    findings = [_SCHEDULING.warn(text, remedy, host.name, code=code) for text, remedy, code in problems]
+    return tuple(_advise_tolerations(finding, blocking, ("PHASE",)) for finding in findings)
+
+
+def _advise_tolerations(finding: CheckFinding, blocking: Sequence[Taint], phases: Sequence[str]) -> CheckFinding:
+    if finding.code != "taint-not-tolerated":
+        return finding
+    tolerable = [taint for taint in blocking if not taints.is_node_condition(taint.key)]
+    settings = tuple(f"{phase}.tolerations={_format_tolerations(tolerable)}" for phase in phases)
+    return replace(finding, remedy=f"{finding.remedy}, or add {format_set_options(settings)}", settings=settings)
 
 
 def _describe_problems(
@@ -59,7 +65,7 @@ def _describe_problems(
         listed = ", ".join(map(taints.format_taint, tolerable))
         yield (
             f"{subject} does not tolerate the taint {listed} of node {node.name}",
-            f"{_suggest_other_hosts(host)}, or add --set 'PHASE.tolerations={_format_tolerations(tolerable)}'",
+            _suggest_other_hosts(host),
             "taint-not-tolerated",
         )
     if not node.hostname:

@@ -2,9 +2,12 @@
 
 from collections.abc import Iterable, Sequence
 
-from stressor.errors import ConfigError
+from stressor.common.phase_change import PhaseChange
+from stressor.common.text import NextStep, format_next_step
+from stressor.errors import ConfigError, Refused
+from stressor.report.rerun_command import add_change
 
-CHECK_SETTINGS = "check that the --set options below suit this cluster, and fill in any word in capitals"
+CHECK_SETTINGS = "check that the options below suit this cluster, and fill in any word in capitals"
 
 
 class PlacementError(ConfigError):
@@ -13,6 +16,26 @@ class PlacementError(ConfigError):
     def __init__(self, problems: tuple[str, ...], settings: tuple[str, ...]) -> None:
         super().__init__(problems)
         self.settings = settings
+
+
+class FixableRefusal(Refused):
+    """A refusal that `changes` would fix. The caller knows the command line, and adds the whole command."""
+
+    def __init__(self, message: str, changes: Iterable[PhaseChange], *, code: str) -> None:
+        super().__init__(message, code=code)
+        self.changes = tuple(changes)
+
+
+def render_advised_command(command: str) -> list[str]:
+    """Render the command that follows the advice above it. Unlike NEXT, it is optional."""
+    return format_next_step(NextStep(command, f"to follow the advice above, {CHECK_SETTINGS}"), label="CHANGE")
+
+
+def add_changes(options: Sequence[str], changes: Iterable[PhaseChange]) -> tuple[str, ...]:
+    """Add the options for each change, in place of those that it replaces."""
+    for change in changes:
+        options = add_change(options, change)
+    return tuple(options)
 
 
 def add_settings(options: Sequence[str], settings: Iterable[str]) -> tuple[str, ...]:

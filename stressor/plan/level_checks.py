@@ -3,6 +3,7 @@
 import math
 from collections.abc import Iterator, Mapping, Sequence
 
+from stressor.common.phase_change import PhaseChange
 from stressor.model import Phase
 from stressor.plan.drift import PlanDifference
 from stressor.plan.levels import UsableByHost, list_sized_scales, map_usable_amounts
@@ -29,13 +30,12 @@ def _list_phase_problems(phase: Phase, usable: UsableByHost, errors: Mapping[str
             elif amount < scale.minimum:
                 yield (
                     f"phase {phase.name}: {node} has {scale.format_amount(amount)} to spare (minimum "
-                    f"{scale.format_amount(scale.minimum)}): free some, or choose other nodes with "
-                    f"--set '{phase.name}.placement={{nodes: [NAME]}}'"
+                    f"{scale.format_amount(scale.minimum)}): free some, or place the phase on other nodes"
                 )
 
 
-def list_placement_settings(phases: Sequence[Phase], usable: UsableByHost) -> Iterator[str]:
-    """Yield a --set value for each phase with a node that is too small. It keeps the phase's other nodes."""
+def list_placement_changes(phases: Sequence[Phase], usable: UsableByHost) -> Iterator[PhaseChange]:
+    """Yield a placement for each phase with a node that is too small. It keeps the phase's other nodes."""
     for phase in phases:
         too_small = set()
         for scale in list_sized_scales(phase):
@@ -44,7 +44,7 @@ def list_placement_settings(phases: Sequence[Phase], usable: UsableByHost) -> It
                     too_small.add(node)
         if too_small:
             others = ", ".join(node for node in phase.nodes if node not in too_small)
-            yield f"{phase.name}.placement={{nodes: [{others or 'NAME'}]}}"
+            yield PhaseChange(phase.name, (f"placement={{nodes: [{others or 'NAME'}]}}",))
 
 
 def detect_size_drift(

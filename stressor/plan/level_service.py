@@ -9,13 +9,14 @@ from contextlib import closing
 from dataclasses import replace
 
 from stressor.common.framing import join_scripts, parse_facts
-from stressor.errors import ConfigError, KubeError, Refused
+from stressor.errors import ConfigError, KubeError
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.kubelet import limits, parse
 from stressor.model import Host, Inventory
 from stressor.net.tunnel import describe_fetch_result
-from stressor.plan.level_checks import detect_size_drift, list_level_problems
+from stressor.plan.advised_options import FixableRefusal
+from stressor.plan.level_checks import detect_size_drift, list_level_problems, list_placement_changes
 from stressor.plan.levels import UsableByHost, list_sized_scales
 from stressor.plan.service import API_DEADLINE_S, PlanSource, apply_usable_resources, refuse_differences
 from stressor.ssh.base import Completed, Remote
@@ -54,11 +55,13 @@ def resolve_on_cluster(source: PlanSource, connect: Connect = _connect_by_route)
     return apply_usable_resources(source, usable), problems
 
 
-def refuse_unresolved_levels(problems: Sequence[str]) -> None:
+def refuse_unresolved_levels(source: PlanSource, problems: Sequence[str]) -> None:
     """Raise Refused if there are problems."""
     if problems:
         lines = "".join(f"\n  {text}" for text in problems)
-        raise Refused(f"REFUSED: the load cannot be sized. Nothing was started.{lines}", code="level-unresolved")
+        message = f"REFUSED: the load cannot be sized. Nothing was started.{lines}"
+        changes = list_placement_changes(source.planned_phases, source.inputs.usable)
+        raise FixableRefusal(message, changes, code="level-unresolved")
 
 
 def fetch_usable_resources(

@@ -5,12 +5,11 @@ import os
 import time
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
-from operator import itemgetter
 from pathlib import Path
 
 from stressor.cluster import checks
 from stressor.cluster.checks import ClusterNode, check_nodes
-from stressor.common.checks import Check, CheckFinding
+from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.controller import schedule
 from stressor.controller.etcd_coverage import list_coverage_gaps
 from stressor.errors import ConfigError, KubeError
@@ -18,11 +17,12 @@ from stressor.kube import scheduling
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.scheduling import SCHEDULING_CHECK
 from stressor.model import Host, Inventory, Plan, Step
+from stressor.plan.advised_options import add_changes, add_settings
 from stressor.plan.drift import (
     PlannedCluster,
     detect_cluster_drift,
 )
-from stressor.plan.level_checks import list_placement_settings
+from stressor.plan.level_checks import list_placement_changes
 from stressor.plan.level_service import resolve_on_cluster
 from stressor.plan.plan_file import PlanFile, write_plan
 from stressor.plan.render import PlanPreview
@@ -36,11 +36,13 @@ from stressor.plan.service import (
     list_storage_kinds,
 )
 from stressor.plan.suites import format_phase_file_argument, list_builtin_suites
+from stressor.plan.verdict_warnings import list_warning_changes
 from stressor.state.known_clusters import read_stored_uid
 from stressor.state.lifeline import compute_access_digest, get_lifeline_path, get_state_dir, read_lifeline
 from stressor.state.protection import describe_protection
 from stressor.storage import isolation
 from stressor.workloads.registry import TRAITS_BY_KIND, get_workload, list_unmet_requirements
+from stressor.workloads.soak.parts import list_node_changes, list_timing_changes
 
 CLUSTER_CHECK = "cluster"
 _CLUSTER = Check(CLUSTER_CHECK)
@@ -75,21 +77,32 @@ def preview_plan(
         usable=source.inputs.usable,
     )
     if preview.argument in list_builtin_suites():
-        preview = replace(preview, settings=_list_advised_settings(preview))
+        preview = _add_advised_args(preview)
     if out is None or preview.is_refused:
         return preview
     write_plan(out, build_plan_file(source, cluster), force=force)
     return replace(preview, written_to=str(out))
 
 
-def _list_advised_settings(preview: PlanPreview) -> tuple[str, ...]:
-    settings = list(list_placement_settings(preview.phases, preview.usable))
-    for finding in preview.findings:
-        settings += finding.settings
-    for phase in preview.phases:
-        step_params = [step.params for step in preview.plan.steps if step.phase == phase.name]
-        settings += get_workload(phase.kind).list_evidence_settings(phase.name, step_params)
-    return tuple(settings)
+def _add_advised_args(preview: PlanPreview) -> PlanPreview:
+    """Keep the fixes for a refusal apart from the advice of warnings, which the operator may ignore."""
+    required_args = add_changes(preview.args, list_placement_changes(preview.phases, preview.usable))
+    required_args = add_changes(required_args, list_timing_changes(preview.plan))
+    required_args = add_settings(required_args, _list_settings(preview.findings, CheckLevel.FAIL))
+    optional_args = add_changes(required_args, list_warning_changes(preview.phases, preview.usable, preview.plan))
+    optional_args = add_changes(optional_args, list_node_changes(preview.plan.steps))
+    optional_args = add_settings(optional_args, _list_settings(preview.findings, CheckLevel.WARN))
+    return replace(
+        preview,
+        required_args=required_args if required_args != preview.args else (),
+        optional_args=optional_args if optional_args != required_args else (),
+    )
+
+
+def _list_settings(findings: Iterable[CheckFinding], level: CheckLevel) -> Iterator[str]:
+    for finding in findings:
+        if finding.level is level:
+            yield from finding.settings
 
 
 def _has_undrilled_host(inventory: Inventory) -> bool:
@@ -180,19 +193,23 @@ def _check_placement(host: Host, node: NodeFacts, steps: tuple[Step, ...]) -> It
     scheduling_findings = scheduling.check_step_scheduling(host, node, steps)
     yield from scheduling_findings
     size_warnings = tuple(_check_node_size(node, steps))
-    for text in size_warnings:
-        remedy = "lower the load with --set PHASE.params.KEY=VALUE, or expect the load to be throttled"
-        yield Check(SCHEDULING_CHECK).warn(text, remedy, host.name, code="node-smaller-than-load")
+    for step, text in size_warnings:
+        remedy = f"lower the load of phase {step.phase}, or expect it to be throttled"
+        finding = Check(SCHEDULING_CHECK).warn(text, remedy, host.name, code="node-smaller-than-load")
+        yield replace(finding, settings=(f"{step.phase}.params.KEY=VALUE",))
     if not scheduling_findings and not size_warnings:
         yield Check(SCHEDULING_CHECK).ok(f"node {node.name} can run the load", host.name)
 
 
-def _check_node_size(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[str]:
+def _check_node_size(node: NodeFacts, steps: tuple[Step, ...]) -> Iterator[tuple[Step, str]]:
     """Warn of the highest limits if they exceed the node's size. An unknown size is fine: requests are small."""
     needs = {step.index: get_workload(step.kind).get_requirements(step.params) for step in steps}
-    index, cores = max(((index, need.cpu_limit_cores) for index, need in needs.items()), key=itemgetter(1))
+    step = max(steps, key=lambda step: needs[step.index].cpu_limit_cores)
+    cores = needs[step.index].cpu_limit_cores
     if node.cpu_cores is not None and cores > math.ceil(node.cpu_cores):
-        yield f"step {index} may use {cores:g} CPU, but node {node.name} has {node.cpu_cores:g}"
-    index, size_bytes = max(((index, need.memory_limit_bytes) for index, need in needs.items()), key=itemgetter(1))
+        yield step, f"step {step.index} may use {cores:g} CPU, but node {node.name} has {node.cpu_cores:g}"
+    step = max(steps, key=lambda step: needs[step.index].memory_limit_bytes)
+    size_bytes = needs[step.index].memory_limit_bytes
     if node.memory_bytes is not None and size_bytes > node.memory_bytes:
-        yield f"step {index} may use {size_bytes} bytes of memory, but node {node.name} has {node.memory_bytes}"
+        text = f"step {step.index} may use {size_bytes} bytes of memory, but node {node.name} has {node.memory_bytes}"
+        yield step, text

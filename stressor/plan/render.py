@@ -29,7 +29,7 @@ from stressor.kube.model import LOCK_NAMESPACE
 from stressor.kube.nodes import is_same_node
 from stressor.kube.taints import CONTROL_PLANE_TOLERATIONS, format_toleration, list_tolerations
 from stressor.model import Comparison, Gate, Host, Inventory, Phase, Plan, Step, Transport, Trip, TripLimit
-from stressor.plan.advised_options import CHECK_SETTINGS, add_settings
+from stressor.plan.advised_options import CHECK_SETTINGS, render_advised_command
 from stressor.plan.drift import PlannedCluster
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.levels import UsableByHost, has_relative_level
@@ -86,7 +86,8 @@ class PlanPreview:
     `error_code` identifies the first of `errors`. `argument` is the shortest PHASEFILE argument for `source`, and
     `inventory_option` the value of --inventory. `phase_gates` are the gates that the phase file sets itself.
     `phases` are the planned phases as written, and `usable` has what was read about the size of their nodes.
-    `settings` are the --set values that the checks advise for a built-in suite.
+    For a built-in suite, `required_args` are `args` with the changes that fix a refusal, and `optional_args` also
+    follow the advice of the warnings. Each is empty if it would add nothing.
     """
 
     plan: Plan
@@ -107,7 +108,8 @@ class PlanPreview:
     phases: tuple[Phase, ...] = ()
     usable: UsableByHost = field(default_factory=dict)
     has_follow_up: bool = False
-    settings: tuple[str, ...] = ()
+    required_args: tuple[str, ...] = ()
+    optional_args: tuple[str, ...] = ()
 
     @property
     def warnings(self) -> tuple[str, ...]:
@@ -132,15 +134,20 @@ class PlanPreview:
         return shlex.join(("stressor", command, self.source, *self.args))
 
 
+def _format_plan_command(preview: PlanPreview, args: tuple[str, ...]) -> str:
+    inventory = ("--inventory", preview.inventory_option) if preview.inventory_option else ()
+    dry_run = ("--dry-run=server",) if preview.findings else ()
+    return shlex.join(("stressor", "plan", preview.argument or preview.source, *args, *dry_run, *inventory))
+
+
 def _suggest_next_step(preview: PlanPreview) -> NextStep:
     """Unlike `next_command`, which JSON keeps as released, consider --inventory and a missing drill."""
     inventory = ("--inventory", preview.inventory_option) if preview.inventory_option else ()
     source = preview.argument or preview.source
-    if preview.is_refused or preview.settings:
-        advised_args = add_settings(preview.args, preview.settings)
-        dry_run = ("--dry-run=server",) if preview.findings else ()
-        command = shlex.join(("stressor", "plan", source, *advised_args, *dry_run, *inventory))
-        return NextStep(command, CHECK_SETTINGS if preview.settings else "fix the reason for the refusal")
+    if preview.required_args:
+        return NextStep(_format_plan_command(preview, preview.required_args), CHECK_SETTINGS)
+    if preview.is_refused:
+        return NextStep(_format_plan_command(preview, preview.args), "fix the reason for the refusal")
     args = (source, *preview.args, *inventory) if preview.written_to is None else (preview.written_to,)
     if preview.needs_drill:
         options = [arg for pair in zip(args[1::2], args[2::2], strict=True) if pair[0] not in _RUN_ONLY for arg in pair]
@@ -286,6 +293,8 @@ def _render_verdict(preview: PlanPreview) -> Iterator[str]:
         yield from format_row("WARN", warning)
     for finding in select_problems(preview.findings):
         yield from render_finding(finding)
+    if preview.optional_args:
+        yield from render_advised_command(_format_plan_command(preview, preview.optional_args))
     for error in preview.errors:
         yield from format_row("REFUSED", error)
     if preview.is_refused and not preview.errors:

@@ -29,7 +29,7 @@ from stressor.journal.reader import read_journal
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.model import Host, Inventory, Phase, Plan, Route, Step, Suite
-from stressor.plan.advised_options import PlacementError, add_settings
+from stressor.plan.advised_options import FixableRefusal, PlacementError, add_settings
 from stressor.plan.drift import (
     PlanDifference,
     PlanInputs,
@@ -57,6 +57,7 @@ from stressor.state.lookup import find_journal
 from stressor.workloads.base.spec import build_safety_gates
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload, is_podless_step, list_unmet_requirements
 from stressor.workloads.soak.inherited_levels import apply_sustained_levels, override_levels, select_level_sources
+from stressor.workloads.soak.parts import list_timing_changes
 
 
 def make_plan(
@@ -453,7 +454,7 @@ def refuse_unmet_requirements(plan: Plan, inventory: Inventory) -> None:
     """Raise Refused if a workload cannot run its steps as planned."""
     if errors := list_unmet_requirements(plan, inventory):
         lines = ("REFUSED: some steps cannot run as planned. Nothing was started.", *(f"  {e}" for e in errors))
-        raise Refused("\n".join(lines), code="workload-requirement-not-met")
+        raise FixableRefusal("\n".join(lines), list_timing_changes(plan), code="workload-requirement-not-met")
 
 
 def refuse_cluster_drift(source: PlanSource, kube: Kube, deadline_s: float) -> None:

@@ -1,6 +1,6 @@
 """Locate etcdctl or etcd's JSON gateway for etcd load and leader transfers, and remove keys that an abort left."""
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
@@ -8,12 +8,14 @@ from pathlib import Path
 from typing import TypeVar
 
 from stressor.common.checks import Check, CheckFinding
+from stressor.common.phase_change import PhaseChange, format_set_options
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_gateway_client
-from stressor.errors import JournalError, Refused
+from stressor.errors import JournalError
 from stressor.etcd.model import MemberFacts
 from stressor.journal.reader import parse_journal
 from stressor.model import Host, Inventory, Plan
+from stressor.plan.advised_options import FixableRefusal
 from stressor.report.phases import collect_evidence
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect_with_fallback
@@ -34,6 +36,7 @@ T = TypeVar("T")
 
 ETCDCTL_CHECK = "etcdctl"
 _ETCDCTL = Check(ETCDCTL_CHECK)
+_USE_GATEWAY = "params.client=gateway"
 _RELEVANT_RECORDS = (b"effect.StartLoad", b"note.Fact")
 
 
@@ -46,7 +49,7 @@ def require_etcdctls(plan: Plan, inventory: Inventory) -> Mapping[str, Etcdctl]:
     if not hosts:
         return {}
     clients = locate_etcdctls(hosts, _list_loaded_nodes(plan))
-    _refuse_if_any(str(client) for client in clients.values() if isinstance(client, EtcdAccessProblem))
+    _refuse_if_any((client for client in clients.values() if isinstance(client, EtcdAccessProblem)), plan)
     return {name: client for name, client in clients.items() if isinstance(client, Etcdctl)}
 
 
@@ -56,7 +59,8 @@ def require_gateways(plan: Plan, inventory: Inventory) -> Mapping[str, EtcdGatew
     if not nodes:
         return {}
     clients = _map_members(list_etcd_hosts(inventory.hosts), gateway_driver.locate_gateway)
-    _refuse_if_any(str(clients[node]) for node in nodes if isinstance(clients[node], EtcdAccessProblem))
+    targets = [clients[node] for node in nodes]
+    _refuse_if_any((client for client in targets if isinstance(client, EtcdAccessProblem)), plan)
     return {name: client for name, client in clients.items() if isinstance(client, EtcdGateway)}
 
 
@@ -73,14 +77,27 @@ def check_etcd_access(plan: Plan | None, inventory: Inventory) -> tuple[CheckFin
 
 def _make_finding(host: str, client: Etcdctl | EtcdGateway | EtcdAccessProblem, plan: Plan) -> CheckFinding:
     if isinstance(client, EtcdAccessProblem):
-        finding = _ETCDCTL.fail(client.reason, client.remedy, host, code="etcd-client-unavailable")
-        if not client.can_use_gateway:
-            return finding
-        phases = dict.fromkeys(step.phase for step in list_etcd_write_steps(plan) if host in step.nodes)
-        return replace(finding, settings=tuple(f"{phase}.params.client=gateway" for phase in phases))
+        finding = _ETCDCTL.fail(client.reason, _describe_remedy(client, plan), host, code="etcd-client-unavailable")
+        return replace(finding, settings=_list_gateway_settings(client, plan))
     if isinstance(client, EtcdGateway):
         return _ETCDCTL.ok("not needed: etcd's JSON gateway responds", host)
     return _ETCDCTL.ok(f"{client.program} can reach etcd", host)
+
+
+def _list_gateway_phases(problem: EtcdAccessProblem, plan: Plan) -> tuple[str, ...]:
+    """List the phases that would avoid the problem by writing to etcd's gateway."""
+    if not problem.can_use_gateway:
+        return ()
+    return tuple(dict.fromkeys(step.phase for step in list_etcd_write_steps(plan) if problem.host in step.nodes))
+
+
+def _list_gateway_settings(problem: EtcdAccessProblem, plan: Plan) -> tuple[str, ...]:
+    return tuple(f"{phase}.{_USE_GATEWAY}" for phase in _list_gateway_phases(problem, plan))
+
+
+def _describe_remedy(problem: EtcdAccessProblem, plan: Plan) -> str:
+    settings = _list_gateway_settings(problem, plan)
+    return f"{problem.remedy}, or add {format_set_options(settings)}" if settings else problem.remedy
 
 
 def _list_etcdctl_hosts(plan: Plan, inventory: Inventory) -> list[Host]:
@@ -171,10 +188,13 @@ def _map_members(hosts: Sequence[Host], find: Callable[[Remote, MemberFacts], T]
         return {host.name: client for host, client in zip(hosts, clients, strict=True)}
 
 
-def _refuse_if_any(reasons: Iterator[str]) -> None:
-    lines = [f"  {reason}" for reason in reasons]
+def _refuse_if_any(problems: Iterable[EtcdAccessProblem], plan: Plan) -> None:
+    lines: list[str] = []
+    changes: list[PhaseChange] = []
+    for problem in problems:
+        lines.append(f"  {replace(problem, remedy=_describe_remedy(problem, plan))}")
+        for phase in _list_gateway_phases(problem, plan):
+            changes.append(PhaseChange(phase, (_USE_GATEWAY,)))
     if lines:
-        raise Refused(
-            "\n".join(("REFUSED: the plan needs etcd access that is not available. Nothing was started.", *lines)),
-            code="etcd-access-missing",
-        )
+        message = "\n".join(("REFUSED: the plan needs etcd access that is not available. Nothing was started.", *lines))
+        raise FixableRefusal(message, changes, code="etcd-access-missing")

@@ -5,8 +5,9 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.common.phase_change import PhaseChange
 from stressor.common.text import NextStep
-from stressor.plan.advised_options import CHECK_SETTINGS, add_settings
+from stressor.plan.advised_options import CHECK_SETTINGS, add_changes, add_settings
 from stressor.preflight.summary import PREPARATION_FAILURE_CODES, Area, Problem, get_area
 
 DEFAULT_SUITE = "cpu"
@@ -43,6 +44,16 @@ class Invocation:
 
     def format_run(self) -> str:
         return self.format_command("run", self.phasefile or DEFAULT_SUITE, *self.options, *(self.run_options or ()))
+
+    def format_rerun(self) -> str:
+        """Format the command that ran the checks."""
+        return self.format_preflight() if self.run_options is None else self.format_run()
+
+    def format_changed(self, changes: Sequence[PhaseChange]) -> str:
+        """Format that command with `changes`; "" without any, or if the phases cannot be changed this way."""
+        if not changes or not self.accepts_overrides:
+            return ""
+        return replace(self, options=add_changes(self.options, changes)).format_rerun()
 
 
 def needs_drill(finding: CheckFinding) -> bool:
@@ -81,8 +92,7 @@ def _apply_settings(invocation: Invocation, findings: Iterable[CheckFinding]) ->
     for finding in findings:
         if finding.setting:
             lowest[finding.setting] = min(finding.max_value, lowest.get(finding.setting, finding.max_value))
-        if finding.level is CheckLevel.FAIL:
-            settings += finding.settings
+        settings += finding.settings
     for setting, value in lowest.items():
         if setting.endswith(".ramp"):
             # The ramp's other keys may be percentages, so all of it is replaced.
@@ -90,6 +100,14 @@ def _apply_settings(invocation: Invocation, findings: Iterable[CheckFinding]) ->
         else:
             settings.append(f"{setting}={value}")
     return replace(invocation, options=add_settings(invocation.options, settings))
+
+
+def suggest_problem_command(problem: Problem, invocation: Invocation) -> str:
+    """Return the command with the settings that fix one problem; "" if it has none, or the phases take no --set."""
+    if invocation.phasefile is None:
+        invocation = replace(invocation, phasefile="SUITE", accepts_overrides=True)
+    advised = _apply_settings(invocation, problem.findings)
+    return "" if advised == invocation else advised.format_rerun()
 
 
 def suggest_next_step(problems: Sequence[Problem], invocation: Invocation, *, is_protected: bool = False) -> NextStep:
@@ -101,7 +119,8 @@ def suggest_next_step(problems: Sequence[Problem], invocation: Invocation, *, is
     if manual:
         checks = ", ".join(dict.fromkeys(finding.check for finding in manual))
         fix = f"fix the {'failure' if len(manual) == 1 else 'failures'} above ({checks})"
-        advised = _apply_settings(invocation, findings)
+        # The operator may ignore a warning, so its settings are offered with it and not here.
+        advised = _apply_settings(invocation, [f for f in findings if f.level is CheckLevel.FAIL or f.setting])
         if advised != invocation and all(finding.setting for finding in manual):
             invocation, fix = advised, "check that the lower load is enough"
         elif advised != invocation and all(finding.setting or finding.settings for finding in manual):
@@ -109,9 +128,7 @@ def suggest_next_step(problems: Sequence[Problem], invocation: Invocation, *, is
             invocation, fix = advised, CHECK_SETTINGS
         if needs_preparation and not is_protected:
             return NextStep(invocation.format_preflight("--prepare"), fix)
-        return NextStep(
-            invocation.format_preflight() if invocation.run_options is None else invocation.format_run(), fix
-        )
+        return NextStep(invocation.format_rerun(), fix)
     unprotect = "to load this cluster, remove `protected: true` from its inventory" if is_protected else ""
     if needs_preparation:
         return NextStep(invocation.format_preflight("--prepare"), unprotect)

@@ -29,7 +29,8 @@ from stressor.common.text import (
 )
 from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
-from stressor.preflight.next_step import Invocation, suggest_next_step
+from stressor.plan.advised_options import render_advised_command
+from stressor.preflight.next_step import Invocation, suggest_next_step, suggest_problem_command
 from stressor.preflight.summary import (
     Area,
     AreaSummary,
@@ -119,6 +120,7 @@ def _render_summary(result: PreflightResult, *, show_all: bool) -> Iterator[str]
             yield from (line for f in (*problem.findings, *problem.consequences) for line in render_finding(f))
         else:
             yield from render_problem(problem)
+        yield from _render_problem_command(problem, result)
     yield RULE
     if result.recover and (show_all or result.recovers_automatically):
         yield from format_row("RECOVER", result.recover)
@@ -174,6 +176,14 @@ def render_problem(problem: Problem) -> Iterator[str]:
         yield from format_item(f"as a result, these checks cannot pass: {', '.join(counts)}", 10)
 
 
+def _render_problem_command(problem: Problem, result: PreflightResult) -> list[str]:
+    """NEXT has no settings for a warning, nor for a failure while another one must be fixed by hand."""
+    command = suggest_problem_command(problem, result.invocation)
+    if not command or command == result.next_step.command:
+        return []
+    return render_advised_command(command)
+
+
 def _render_verdict(result: PreflightResult, shown: Sequence[Problem]) -> Iterator[str]:
     details = _count_problems(shown)
     if result.verdict is CheckLevel.FAIL:
@@ -206,8 +216,11 @@ def _render_abort_dependencies(result: PreflightResult) -> Iterator[str]:
 
 def render_refusal(result: PreflightResult) -> str:
     """Render why a run is refused: the failures with their root cause first, and the next command."""
-    failures = (problem for problem in result.list_problems() if problem.first.level is CheckLevel.FAIL)
-    lines = (line for problem in failures for line in render_problem(problem))
+    lines: list[str] = []
+    for problem in result.list_problems():
+        if problem.first.level is CheckLevel.FAIL:
+            lines += render_problem(problem)
+            lines += _render_problem_command(problem, result)
     return "\n".join(("REFUSED: preflight failed. No load was started.", *lines, *format_next_step(result.next_step)))
 
 

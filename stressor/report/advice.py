@@ -29,7 +29,6 @@ _MEASURE_LONGER = Finding(
 )
 _KINDS_THAT_GAIN_FROM_TIME = frozenset(workload.kind for workload in WORKLOADS if workload.gains_from_time)
 """These compare latencies, whose intervals narrow with more samples."""
-_KINDS_WITH_FILE_SIZE = ("disk", "soak_disk")
 _LONGER_HOLD_CODES = frozenset(
     {
         _MEASURE_LONGER.code,
@@ -85,7 +84,7 @@ def _report_full_storage(phase: PhaseResult, report: RunReport) -> list[Finding]
     for step in report.steps:
         if step.phase == phase.phase:
             nodes.update(result.node for result in step.results if is_out_of_space(result.metrics))
-    if not nodes or phase.kind not in _KINDS_WITH_FILE_SIZE:
+    if not nodes or "size" not in _DEFAULT_PARAMS.get(phase.kind, {}):
         return []
     text = f"fio had no room for its files on {format_name_list(sorted(nodes))}"
     advice = "free space, or replace SIZE with a smaller file size, like 4MiB"

@@ -32,6 +32,7 @@ from stressor.kube.kubeconfig import build_login
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import map_node_boot_ids
 from stressor.model import Inventory, Plan, Suite
+from stressor.plan.advised_options import FixableRefusal, render_advised_command
 from stressor.plan.level_service import refuse_unresolved_levels, resolve_on_cluster
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.overview import describe_total, render_phase_table, render_risks
@@ -51,7 +52,7 @@ from stressor.plan.service import (
 )
 from stressor.plan.soak_runs import inherit_options
 from stressor.plan.suites import format_phase_file_argument, list_builtin_suites
-from stressor.plan.verdict_warnings import list_verdict_warnings
+from stressor.plan.verdict_warnings import list_verdict_warnings, list_warning_changes
 from stressor.preflight import cluster_collector
 from stressor.preflight.etcd_access import require_etcdctls, require_gateways
 from stressor.preflight.host_discovery import DiscoverySession
@@ -146,6 +147,11 @@ def _run_and_print_verdict(options: RunOptions, screen: NonBlockingStream) -> in
         outcome = _run_once(replace(options, follows=os.environ.get(follow_up.FOLLOWS_VARIABLE)), screen)
     except follow_up.ChainComplete as complete:
         return _print_completed_chain(complete.report, options)
+    except FixableRefusal as refusal:
+        command = _build_invocation(options).format_changed(refusal.changes)
+        if not command:
+            raise
+        raise Refused("\n".join((str(refusal), *render_advised_command(command))), code=refusal.code) from refusal
     outcome = _run_follow_ups(outcome, options, screen)
     request, finish = outcome.request, outcome.finish
     name, length_s = request.plan.run, request.plan.deadline_s
@@ -320,7 +326,7 @@ def _prepare_request(
     log.info("preflight started", hosts=len(inventory.hosts), checks=len(_PREFLIGHT_CHECKS))
     accepted_failures = require_preflight(preflight, reasons, print_stderr)
     log.info("preflight ended", accepted_failures=len(accepted_failures))
-    refuse_unresolved_levels(level_problems)
+    refuse_unresolved_levels(source, level_problems)
     storage = _check_storage_isolation(suite, inventory, options.accept_unknown_storage)
     kubeconfig = load_inventory_kubeconfig(inventory)
     kube = connect_kube(build_login(kubeconfig))
@@ -347,7 +353,7 @@ def _prepare_request(
     etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
     soak_inputs = build_soak_inputs(source, plan.run, plan_options.phases, kube, soak, resumed_from)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
-    _print_plan(plan, source, resumed_from)
+    _print_plan(plan, source, resumed_from, preflight.invocation)
     api = factory.ApiConnection(kube, api_servers, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
     request = factory.RunRequest(
         plan,
@@ -495,7 +501,7 @@ def _check_load_nodes(suite: Suite, inventory: Inventory, kube: Kube) -> tuple[d
     return names, nodes
 
 
-def _print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None) -> None:
+def _print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None, invocation: Invocation) -> None:
     print_stderr(f"RUN {plan.run}  suite {plan.suite}  cluster {plan.cluster}")
     if resumed_from is not None:
         print_stderr(f"  continues run {resumed_from.run}")
@@ -507,6 +513,8 @@ def _print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None)
         _print_row("NOTE", text)
     for text in list_verdict_warnings(source.planned_phases, source.inputs.usable, plan):
         _print_row("WARN", text)
+    if command := invocation.format_changed(list_warning_changes(source.planned_phases, source.inputs.usable, plan)):
+        print_stderr("\n".join(render_advised_command(command)))
     _print_row("guarded", format_name_list(plan.guarded))
     if plan.workers_only:
         _print_row("ETCD", ETCD_NOT_WATCHED)

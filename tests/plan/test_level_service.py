@@ -64,9 +64,9 @@ def test_absolute_levels_contact_no_host(load_source):
     ],
 )
 def test_i11_a_node_that_is_unreadable_or_full_refuses_the_run(load_source, suite, connect, reason):
-    _, problems = resolve_on_cluster(load_source(suite), connect)
+    source, problems = resolve_on_cluster(load_source(suite), connect)
     with pytest.raises(Refused, match=reason):
-        refuse_unresolved_levels(problems)
+        refuse_unresolved_levels(source, problems)
 
 
 def test_a_saved_plan_pins_the_quota_and_reports_a_change(load_source, tmp_path):

@@ -91,7 +91,7 @@ def test_cordoned_or_tainted_node_fails_with_remedies() -> None:
         (CheckLevel.FAIL, "kubectl uncordon w1"),
         (
             CheckLevel.FAIL,
-            "place the load on other nodes, or add --set 'PHASE.tolerations=["
+            "place the load on other nodes, or add --set 'warm.tolerations=["
             '{key: "dedicated", value: "db", effect: NoExecute}, '
             '{key: "hard", effect: NoSchedule}]\'',
         ),

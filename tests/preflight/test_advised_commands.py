@@ -1,22 +1,28 @@
 """Plan and preflight advise a change to a built-in suite with a whole command, and that command plans."""
 
 import shlex
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
-from stressor.errors import ConfigError
-from stressor.kube.scheduling import check_step_scheduling
+from stressor.common.checks import Check
+from stressor.errors import ConfigError, Refused
+from stressor.kube.scheduling import check_step_scheduling, check_worker_scheduling
 from stressor.main import stressor
 from stressor.model import Taint
-from stressor.plan.level_checks import list_placement_settings
-from stressor.plan.service import PlanOptions, load_plan_source
+from stressor.plan import preview
+from stressor.plan.level_checks import list_placement_changes
+from stressor.plan.level_service import refuse_unresolved_levels
+from stressor.plan.service import PlanOptions, load_plan_source, refuse_unmet_requirements
 from stressor.plan.suites import resolve_phase_file
 from stressor.preflight import etcd_access
 from stressor.preflight.checks import capacity, storage
 from stressor.preflight.next_step import Invocation, suggest_next_step
+from stressor.preflight.render import PreflightResult, render_preflight_text
 from stressor.preflight.summary import group_problems
+from stressor.run import service as run_service
 from stressor.workloads.base.scaling import UsableResources
 from tests.preflight.test_pod_advice import find_problems
 from tests.report.test_advice import INVENTORY
@@ -32,6 +38,11 @@ def run_plan(command):
     result = CliRunner().invoke(stressor, args)
     assert result.exit_code == 0, result.exception
     return result.output
+
+
+def find_advised_command(output):
+    lines = output.partition("\nCHANGE ")[2].splitlines()
+    return next(line.strip() for line in lines if line.strip().startswith("stressor "))
 
 
 def suggest_command(suite, findings, *options):
@@ -84,7 +95,7 @@ def test_command_lowers_a_ramp_until_it_fits(tmp_path):
 def test_command_adds_isolation_rounds():
     output = run_plan("stressor plan isolation --set 'pulses.steps=[{arm: pulse}]'")
     assert "too few rounds" in output
-    assert "too few rounds" not in run_plan(output.splitlines()[-1])
+    assert "too few rounds" not in run_plan(find_advised_command(output))
 
 
 def test_command_places_network_load_on_two_nodes():
@@ -97,5 +108,116 @@ def test_command_places_network_load_on_two_nodes():
 def test_setting_leaves_out_a_node_that_is_too_small():
     phases = load_source("memory", "memory.placement={role: worker}").planned_phases
     small, *others = phases[0].nodes
-    (setting,) = list_placement_settings(phases, {small: UsableResources(4.0, 4.0, 1)})
+    (change,) = list_placement_changes(phases, {small: UsableResources(4.0, 4.0, 1)})
+    setting = f"{change.phase}.{change.settings[0]}"
     assert list(load_source("memory", setting).plan.steps[0].nodes) == others
+
+
+@pytest.mark.parametrize(
+    "args",
+    [
+        "cpu --set cpu-ramp.hold=1s",
+        "disk --set fsync.hold=1s --set fsync.params.rate_iops=5",
+        "cpu-placement --set cpu-placement.placement.turns=1",
+    ],
+)
+def test_command_lets_a_phase_reach_a_verdict(args):
+    output = run_plan(f"stressor plan {args}")
+    assert "cannot reach a verdict" in output
+    assert "CHANGE" not in run_plan(find_advised_command(output))
+
+
+@pytest.mark.parametrize(
+    "args",
+    [("soak", "--for", "10s"), ("memory", "--set", "memory.extend=off", "--set", "memory.hold=2s")],
+)
+def test_command_lets_a_phase_reach_a_verdict_without_the_probe(args, monkeypatch):
+    monkeypatch.setattr("stressor.plan.service.add_probe", lambda plan, *_: replace(plan, probe_rate_per_s=0.0))
+    output = run_plan(shlex.join(("stressor", "plan", *args)))
+    assert "cannot reach a verdict" in output
+    assert "cannot reach a verdict" not in run_plan(find_advised_command(output))
+
+
+def test_command_gives_a_soaks_network_traffic_a_second_node():
+    output = run_plan("stressor plan soak-full --set soak.placement.count=1")
+    second_node = load_source("soak-full").plan.steps[0].nodes[1]
+    assert "left out" not in run_plan(find_advised_command(output).replace("NAME", second_node))
+
+
+def test_refused_plan_prints_a_deadline_that_leaves_time_for_the_parts():
+    args = ["plan", "soak-full", "--set", "soak.deadline=310s", "--inventory", INVENTORY, "--image", "load:1"]
+    refused = CliRunner().invoke(stressor, args)
+    assert refused.exit_code == 3
+    run_plan(refused.output.splitlines()[-1])
+
+
+def test_node_that_is_smaller_than_the_load_names_the_phase():
+    source = load_source("soak")
+    node = SimpleNamespace(name="n", hostname="n", unschedulable=False, taints=(), cpu_cores=None, memory_bytes=1)
+    (finding,) = preview._check_placement(source.inventory.hosts[-1], node, source.plan.steps)
+    assert finding.settings == ("soak.params.KEY=VALUE",)
+
+
+def test_quota_command_names_only_the_phase_that_exceeds_it():
+    first, *_ = capacity.list_step_demands(load_source("soak").plan)
+    quota = SimpleNamespace(name="q", namespace="", hard={"pods": 10.0}, used={"pods": 0.0}, scopes=())
+    demands = [first, replace(first, index=1, phase="large", pods=20)]
+    (finding,) = capacity.check_quotas(demands, [quota], [], run_namespace="run")
+    assert finding.settings == ("large.params.KEY=VALUE",)
+
+
+def render_preflight(findings, invocation):
+    return render_preflight_text(PreflightResult("c", (), tuple(findings), 0.0, invocation=invocation), show_all=True)
+
+
+def test_warning_without_a_suite_has_a_command():
+    taint = Taint(key="gpu", value="true", effect="NoSchedule")
+    node = SimpleNamespace(name="n", hostname="n", unschedulable=False, taints=(taint,))
+    findings = check_worker_scheduling(load_source("soak").inventory.hosts[-1], node)
+    command = find_advised_command(render_preflight(findings, Invocation()))
+    run_plan(command.replace("SUITE", "soak").replace("PHASE", "soak"))
+
+
+def test_failure_has_its_command_while_another_needs_a_manual_fix():
+    plan = load_source("control-plane").plan
+    host = plan.steps[-1].nodes[0]
+    problem = etcd_access.EtcdAccessProblem(host, "no etcdctl", "install it", can_use_gateway=True)
+    findings = [etcd_access._make_finding(host, problem, plan), Check("clock").fail("off", "set it", code="clock")]
+    output = render_preflight(findings, Invocation("control-plane", accepts_overrides=True))
+    assert find_advised_command(output) == "stressor preflight control-plane --set etcd-writes.params.client=gateway"
+
+
+def refuse_etcd_access():
+    plan = load_source("control-plane").plan
+    problem = etcd_access.EtcdAccessProblem(plan.steps[-1].nodes[0], "no etcdctl", "install it", can_use_gateway=True)
+    etcd_access._refuse_if_any([problem], plan)
+
+
+def refuse_short_deadline():
+    source = load_source("soak-full", "soak.deadline=310s")
+    refuse_unmet_requirements(source.plan, source.inventory)
+
+
+def refuse_small_node():
+    source = load_source("memory", "memory.placement={role: worker}")
+    usable = {source.planned_phases[0].nodes[0]: UsableResources(4.0, 4.0, 1)}
+    refuse_unresolved_levels(replace(source, inputs=replace(source.inputs, usable=usable)), ["too small"])
+
+
+@pytest.mark.parametrize(
+    ("suite", "refuse", "expected", "code"),
+    [
+        ("control-plane", refuse_etcd_access, "etcd-writes.params.client=gateway", "etcd-access-missing"),
+        ("soak-full", refuse_short_deadline, "soak.deadline=6m30s", "workload-requirement-not-met"),
+        ("memory", refuse_small_node, "memory.placement={nodes: [", "level-unresolved"),
+    ],
+)
+def test_refused_run_prints_a_command(suite, refuse, expected, code, monkeypatch):
+    monkeypatch.setattr(run_service, "_run_once", lambda *_: refuse())
+    refusal = CliRunner().invoke(stressor, ["run", suite, "--inventory", INVENTORY]).exception
+    assert isinstance(refusal, Refused)
+    assert refusal.code == code
+    command = find_advised_command(str(refusal))
+    assert command.startswith(f"stressor run {suite} --set ")
+    assert expected in command
+    run_plan(command)

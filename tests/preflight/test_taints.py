@@ -121,7 +121,7 @@ def test_the_line_in_the_remedy_fixes_the_failure(plan_phase):
     kube = make_cluster(cp2=f"{KUBEADM} example.com/gpu=true:NoSchedule 1:NoExecute")
     (failure,) = find_failures(kube, plan_phase("role: control_plane"))
     assert "example.com/gpu=true:NoSchedule, 1:NoExecute of node cp2" in failure.text
-    line = "tolerations: " + failure.remedy.partition("PHASE.tolerations=")[2].removesuffix("'")
+    line = "tolerations: " + failure.remedy.partition(".tolerations=")[2].removesuffix("'")
     assert find_failures(kube, plan_phase("role: control_plane", line)) == []
 
 

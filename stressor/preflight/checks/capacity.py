@@ -105,16 +105,24 @@ def check_quotas(
     """
     if not steps:
         return (_QUOTA.skip("no phase file given, so quotas were not checked"),)
-    findings = (
-        *_check_resource_quotas(steps, quotas, run_namespace),
-        *_check_limit_ranges(steps, ranges, run_namespace),
-    )
-    # Only the operator knows which part of the load to give up.
-    phase = steps[0].phase if len({step.phase for step in steps}) == 1 else "PHASE"
-    settings = (f"{phase}.params.KEY=VALUE",)
+    findings = _find_quota_problems(steps, quotas, ranges, run_namespace)
+    phases = list(dict.fromkeys(step.phase for step in steps))
+    oversized_phases = []
+    for phase in phases:
+        own_steps = [step for step in steps if step.phase == phase]
+        if any(f.code == "quota-exceeded" for f in _find_quota_problems(own_steps, quotas, ranges, run_namespace)):
+            oversized_phases.append(phase)
+    # Objects add up, so the phases may exceed a quota only together. Only the operator knows which load to give up.
+    settings = tuple(f"{phase}.params.KEY=VALUE" for phase in oversized_phases or phases)
     findings = tuple(replace(f, settings=settings) if f.code == "quota-exceeded" else f for f in findings)
     text = "no quota or limit range blocks the plan"
     return findings or (_QUOTA.ok(text),)
+
+
+def _find_quota_problems(
+    steps: Sequence[StepDemand], quotas: Sequence[QuotaFacts], ranges: Sequence[LimitRangeFacts], run_namespace: str
+) -> tuple[CheckFinding, ...]:
+    return (*_check_resource_quotas(steps, quotas, run_namespace), *_check_limit_ranges(steps, ranges, run_namespace))
 
 
 def report_unreadable_quotas(reason: str) -> tuple[CheckFinding, ...]:
@@ -163,7 +171,7 @@ def _report_violations(name: str, violations: Iterator[_Violation], describe_com
     for violation in violations:
         text = f"{name}: {violation.text}"
         if violation.is_certain:
-            remedy = f"raise it, or lower the load with --set PHASE.params.KEY=VALUE; see {describe_command}"
+            remedy = f"raise it, or lower the load; see {describe_command}"
             yield _QUOTA.fail(text, remedy, code="quota-exceeded")
         else:
             yield _QUOTA.warn_unknown(text, describe_command, code="quota-usage-unknown")
@@ -335,13 +343,18 @@ def _report_too_many_pods(step: StepDemand, host: str, text: str, max_pods: int)
         remedy = f"add --set {setting}=null to leave them out"
         max_pods -= _SOAK_LOAD_PODS
     finding = _QUOTA.report(level, text, remedy, host, code="pods-do-not-fit")
+    # A density phase may set `pods` in each step, and then refuses that option. It always accepts this one.
+    wait_setting = f"{step.phase}.params.beyond_ceiling=true"
+    if max_pods < 1 and step.is_soak_part:
+        return replace(finding, settings=(f"{setting}=null",))
     if max_pods < 1:
-        return finding
+        return finding if step.may_wait else replace(finding, settings=(wait_setting,))
     if step.is_ramp:
         return replace(finding, setting=f"{step.phase}.ramp", max_value=max_pods)
     finding = replace(finding, remedy=f"add --set {setting}={max_pods}, or {remedy}")
-    # A density phase may set `pods` in each step, and then refuses this option.
-    return replace(finding, setting=setting, max_value=max_pods) if step.is_soak_part else finding
+    if step.is_soak_part:
+        return replace(finding, setting=setting, max_value=max_pods)
+    return finding if step.may_wait else replace(finding, settings=(wait_setting,))
 
 
 def _check_pod_count(capacity: NodeCapacity, step: StepDemand) -> Iterator[CheckFinding]:

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel
+from stressor.common.phase_change import format_set_options
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.kube.model import StorageClassFacts
 from stressor.kube.taints import find_blocking_taints
@@ -39,8 +40,8 @@ def check_storage_classes(
 
 
 def advise_storage_class(finding: CheckFinding, plan: Plan, classes: Sequence[StorageClassFacts]) -> CheckFinding:
-    """Add a setting for each phase whose StorageClass is missing."""
-    if finding.code != "storage-class-missing" or not classes:
+    """Add a setting for each phase whose StorageClass is missing or ambiguous."""
+    if finding.code not in ("storage-class-missing", "multiple-default-classes") or not classes:
         return finding
     choice = classes[0].name if len(classes) == 1 else "NAME"
     settings = []
@@ -48,7 +49,8 @@ def advise_storage_class(finding: CheckFinding, plan: Plan, classes: Sequence[St
         requested = list_required_storage_classes(replace(plan, steps=(step,)))
         if finding in check_storage_classes(requested, classes):
             settings.append(f"{step.phase}.params.storage_class={choice}")
-    return replace(finding, settings=tuple(dict.fromkeys(settings)))
+    distinct = tuple(dict.fromkeys(settings))
+    return replace(finding, remedy=f"{finding.remedy}; add {format_set_options(distinct)}", settings=distinct)
 
 
 def _report_unused_classes(classes: Sequence[StorageClassFacts] | None) -> CheckFinding:
@@ -71,14 +73,12 @@ def _check_requested_class(name: str | None, classes: Sequence[StorageClassFacts
     if not matches:
         names = ", ".join(storage_class.name for storage_class in classes) or "none"
         text = "no StorageClass is the default" if name is None else f"no StorageClass {name}"
-        remedy = f"add --set PHASE.params.storage_class=NAME; available: {names}"
+        remedy = f"use a StorageClass that exists; available: {names}"
         return (_STORAGE_CLASS.fail(text, remedy, code="storage-class-missing"),)
     if len(matches) > 1:
         names = ", ".join(storage_class.name for storage_class in matches)
         text = f"{names} are all marked as default: Kubernetes uses the newest"
-        return (
-            _STORAGE_CLASS.warn(text, "add --set PHASE.params.storage_class=NAME", code="multiple-default-classes"),
-        )
+        return (_STORAGE_CLASS.warn(text, "choose one of them", code="multiple-default-classes"),)
     (storage_class,) = matches
     text = f"{storage_class.name} ({storage_class.provisioner}) binds where its pod is scheduled"
     return tuple(_find_class_problems(storage_class)) or (_STORAGE_CLASS.ok(text),)

@@ -7,7 +7,7 @@ from stressor.controller.rate_limit import GRANT_LIFETIME_S, count_step_requests
 from stressor.model import Inventory, Plan, Step
 from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.api import spec
-from stressor.workloads.base.evidence_gaps import PlannedEvidence, find_latency_gaps
+from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, find_latency_gaps
 
 
 def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
@@ -31,7 +31,7 @@ def validate_api_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
             yield f"{label} `deadline` must be {needed_s:g} s or more, to allow time to read the API servers' metrics"
 
 
-def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[str]:
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
     """Only a ramp compares latency with the baseline."""
     if planned.phase.ramp is not None:
         yield from find_latency_gaps(planned)

@@ -4,6 +4,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from stressor.common.phase_change import PhaseChange
 from stressor.common.units import format_number
 from stressor.model import Extension, Phase, ProbeVerb, ProbeWindow
 from stressor.stats.knee import MIN_SAMPLES
@@ -12,6 +13,14 @@ from stressor.workloads.base.spec import Params
 
 _AMPLE_REQUESTS = 200
 """A sample of this size is never the reason why a comparison stays undecided."""
+
+
+@dataclass(frozen=True, slots=True)
+class EvidenceGap:
+    """Why a phase could not reach a verdict, with the remedy. `change` carries it out, if an option can."""
+
+    text: str
+    change: PhaseChange | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +44,7 @@ class PlannedEvidence:
         return [{**self.phase.params, **step} for step in self.phase.steps]
 
 
-def find_latency_gaps(planned: PlannedEvidence, *, readyz_parts: int = 1) -> Iterator[str]:
+def find_latency_gaps(planned: PlannedEvidence, *, readyz_parts: int = 1) -> Iterator[EvidenceGap]:
     """Yield a reason if the baseline or the hold is too short to compare their latencies.
 
     Without the probe, each hold is tested in `readyz_parts` parts and is never extended.
@@ -70,10 +79,11 @@ def _can_decide(baseline_count: int, loaded_count: int) -> bool:
 
 def describe_short_span(
     planned: PlannedEvidence, key: str, span_s: float, needed_s: float, samples: str
-) -> Iterator[str]:
+) -> Iterator[EvidenceGap]:
     """Yield a reason if the duration under `key` in the phase file is shorter than needed."""
     if span_s < needed_s:
         needed = f"{format_number(needed_s)}s"
         # The suite's baseline is no key of a phase, but a phase can extend it.
-        option = f"--set {planned.phase.name}.{'extend.baseline' if key == 'baseline' else key}={needed}"
-        yield f"a `{key}` of {format_number(span_s)}s has too few {samples}: use {needed} or more ({option})"
+        phase_key = "extend.baseline" if key == "baseline" else key
+        text = f"a `{key}` of {format_number(span_s)}s has too few {samples}: use {needed} or more"
+        yield EvidenceGap(text, PhaseChange(planned.phase.name, (f"{phase_key}={needed}",)))

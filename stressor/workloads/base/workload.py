@@ -9,7 +9,7 @@ from stressor.kube.job import LoadRequirements
 from stressor.model import Gate, Inventory, LoadResult, Plan, Step, StepPart
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
-from stressor.workloads.base.evidence_gaps import PlannedEvidence
+from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import Params
 
@@ -72,10 +72,8 @@ class Workload:
     """The parameter that a `ramp` varies."""
     validate_plan: Callable[[Plan, Inventory], Iterable[str]] = lambda plan, inventory: ()
     """Returns the reasons why this kind's steps cannot run, without contacting the cluster."""
-    find_evidence_gaps: Callable[[PlannedEvidence], Iterable[str]] = lambda planned: ()
+    find_evidence_gaps: Callable[[PlannedEvidence], Iterable[EvidenceGap]] = lambda planned: ()
     """Returns the reasons why `evaluate` could never reach a verdict, each with its remedy."""
-    list_evidence_settings: Callable[[str, Iterable[Params]], Iterable[str]] = lambda phase, step_params: ()
-    """Takes a phase's name and its steps' parameters. Returns the --set values that close its evidence gaps."""
     describe_step: Callable[[Step], Iterable[str]] = lambda step: ()
     """Returns additional lines for a step in `stressor plan`."""
     describe_risks: Callable[[Step], Iterable[str]] = lambda step: ()

@@ -43,7 +43,6 @@ DELETE_TIMEOUT_S = 30
 """The same as etcdctl allows for deleting the keys of `check perf`."""
 ETCDCTL_ENVIRONMENT = ("env", "-i", "PATH=/usr/sbin:/usr/bin:/sbin:/bin", "ETCDCTL_API=3")
 """A clean environment: etcdctl fails if ETCDCTL_ENDPOINTS is set beside the flag."""
-_GATEWAY_HINT = ", or add --set PHASE.params.client=gateway"
 
 _SAME_PROCESS_FUNCTION = """\
 same() { [ "$(sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | cut -d ' ' -f 20)" = "$2" ]; }
@@ -122,12 +121,11 @@ def locate_etcdctl(remote: Remote, member: MemberFacts, *, for_load: bool = True
     if path is None:
         version = member.status[-1].version if member.status else "(same version as etcd)"
         remedy = f"install etcdctl {version} in /usr/local/bin"
-        remedy += _GATEWAY_HINT if for_load else ""
         return EtcdAccessProblem(
             member.host, "no etcdctl on the host or in the etcd container", remedy, can_use_gateway=for_load
         )
     if for_load and scope != "yes":
-        remedy = f"install systemd 244 or newer{_GATEWAY_HINT}"
+        remedy = "install systemd 244 or newer"
         return EtcdAccessProblem(
             member.host, f"cannot create a systemd scope with a time limit: {scope}", remedy, can_use_gateway=True
         )

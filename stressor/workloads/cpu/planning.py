@@ -2,20 +2,24 @@
 
 from collections.abc import Iterator
 
+from stressor.common.phase_change import PhaseChange
 from stressor.stats.inference import count_pairs_needed
-from stressor.workloads.base.evidence_gaps import PlannedEvidence, describe_short_span, find_latency_gaps
+from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, describe_short_span, find_latency_gaps
 from stressor.workloads.cpu import leader_effect, placement, spec
 
 
-def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[str]:
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
     """A phase with a single load is only checked for having run, so it has no gaps."""
     phase = planned.phase
     if phase.turns is not None:
         needed = count_pairs_needed() if phase.turns.spread else leader_effect.MIN_BLOCKS
         if not phase.turns.spread and 0 < len(phase.nodes) < leader_effect.MIN_NODES:
-            yield f"it has {len(phase.nodes)} nodes, but `spread: false` needs {leader_effect.MIN_NODES} etcd hosts"
+            yield EvidenceGap(
+                f"it has {len(phase.nodes)} nodes, but `spread: false` needs {leader_effect.MIN_NODES} etcd hosts"
+            )
         if phase.turns.blocks < needed:
-            yield f"`turns` is {phase.turns.blocks}, too few blocks to show a difference: use {needed} or more"
+            text = f"`turns` is {phase.turns.blocks}, too few blocks to show a difference: use {needed} or more"
+            yield EvidenceGap(text, PhaseChange(phase.name, (f"placement.turns={needed}",)))
         if not planned.probe_per_s:
             yield from describe_short_span(planned, "hold", phase.hold_s, placement.MIN_READINGS, "samples of /readyz")
         return

@@ -3,12 +3,12 @@
 import math
 from collections.abc import Iterator
 
-from stressor.workloads.base.evidence_gaps import PlannedEvidence, describe_short_span
+from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, describe_short_span
 from stressor.workloads.base.spec import parse_int_param
 from stressor.workloads.disk import spec
 
 
-def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[str]:
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
     """fio also counts the fsyncs of the warm-up."""
     phase = planned.phase
     for params in planned.list_step_params():

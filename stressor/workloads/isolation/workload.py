@@ -20,6 +20,5 @@ WORKLOAD = Workload(
     gates=DISK_GATES,
     measures_etcd_fsyncs=True,
     find_evidence_gaps=planning.find_evidence_gaps,
-    list_evidence_settings=planning.list_round_settings,
     evaluate=analysis.evaluate_isolation_phase,
 )

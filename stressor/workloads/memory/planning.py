@@ -3,10 +3,10 @@
 from collections.abc import Iterator
 
 from stressor.workloads.base.api_latency import MIN_COOL_DOWN_S
-from stressor.workloads.base.evidence_gaps import PlannedEvidence, describe_short_span, find_latency_gaps
+from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, describe_short_span, find_latency_gaps
 
 
-def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[str]:
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
     """Without the probe, each hold is tested in two halves, and the return to baseline is part of the verdict."""
     if not any(params.get("compare_latency", True) for params in planned.list_step_params()):
         return

@@ -2,14 +2,17 @@
 
 from collections.abc import Iterator
 
+from stressor.common.phase_change import PhaseChange
 from stressor.stats.inference import count_pairs_needed
-from stressor.workloads.base.evidence_gaps import PlannedEvidence, describe_short_span
+from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence, describe_short_span
 from stressor.workloads.soak import trends
 
 
-def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[str]:
+def find_evidence_gaps(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
     """Without the probe, the verdict rests on drift: the first third of the hold is compared with the last."""
     if planned.probe_per_s:
         return  # The objective decides, and an undecided drift is only a note.
-    third_s = trends.MIN_GROUP_SIZE * count_pairs_needed()
-    yield from describe_short_span(planned, "hold", planned.phase.hold_s, 3 * third_s, "latency samples to show drift")
+    phase, needed_s = planned.phase, 3 * trends.MIN_GROUP_SIZE * count_pairs_needed()
+    for gap in describe_short_span(planned, "hold", phase.hold_s, needed_s, "latency samples to show drift"):
+        # The command may already have --for, which refuses a `hold` beside it.
+        yield EvidenceGap(gap.text, PhaseChange(phase.name, soak_for_s=needed_s * len(phase.steps)))
