@@ -37,7 +37,9 @@ def render_nested_entry(location: Sequence[str], value: object, indent: int = 0)
 def _insert_text(text: str, location: Sequence[str], value: object) -> str | None:
     # Find the deepest parent that exists.
     parent_key: yaml.Node | None = None
-    parent: yaml.Node = yaml.compose(text, Loader=yaml.SafeLoader)
+    parent: yaml.Node | None = yaml.compose(text, Loader=yaml.SafeLoader)
+    if parent is None:
+        return None
     missing = list(location)
     while missing and (child := _find_child(parent, missing[0])) is not None:
         parent_key, parent = child

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from stressor.common.bystanders import describe_bystander_remedy
 from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.common.phase_change import format_set_options
 from stressor.common.workers_only import ETCD_NOT_WATCHED
@@ -126,10 +127,9 @@ def check_storage_isolation(
     A risk that the inventory or `unknown_reason` accepts is also WARN.
     """
     level = CheckLevel.FAIL if needed else CheckLevel.WARN
+    remedy = describe_bystander_remedy(inventory.source_path)
     findings = tuple(
-        _ISOLATION.report(
-            level, problem, "add a bystanders group, or set stressor_bystanders_none", code="bystanders-not-configured"
-        )
+        _ISOLATION.report(level, problem, remedy, code="bystanders-not-configured")
         for problem in check_bystanders_declared(inventory)
     )
     findings = (*findings, *_report_by_cause(pairs, inventory, level, unknown_reason))
