@@ -75,8 +75,8 @@ def _create_directory(directory: ScratchDirectory, connect: Callable[[Host], Rem
         return ScratchResult(directory, problem="its path contains `..`")
     if etcd_data_dir is not None and path.is_relative_to(etcd_data_dir):
         return ScratchResult(directory, problem=f"it is in etcd's data directory {etcd_data_dir}")
-    script = load_scripts("stressor.storage", _SCRIPT_NAME)
-    argv = build_script_argv(_SCRIPT_NAME, script, str(path.parent), path.name, _OWNER)
+    arguments = (str(path.parent), path.name, _OWNER)
+    argv = build_script_argv(_SCRIPT_NAME, load_scripts("stressor.storage", _SCRIPT_NAME), *arguments)
     with closing(connect(directory.host)) as remote:
         outcome = remote.run(argv, deadline_s=CREATE_DEADLINE_S)
     if isinstance(outcome, Unreachable):

@@ -17,6 +17,7 @@ from stressor.controller.stop import ABORT_BUDGET_S, SSH_KILL_AFTER_S, SSH_KILL_
 from stressor.errors import ExitCode
 from stressor.lab.simulation.scenarios import HOSTS, NODES, WARN_GATE, ControllerScenario, make_plan, make_step
 from stressor.model import PROVEN, HostProof, HostState, LoadResult, Plan, Sample, StopReason, Verdict
+from tests.controller.test_step_end import end_loaded_step
 
 PLAN = make_plan(make_step(deadline_s=20.0), make_step(1, deadline_s=20.0))
 LEADER_PLAN = make_plan(make_step(leader="cp"), make_step(1, leader="n1"), members=("cp", "n1"))
@@ -238,6 +239,7 @@ def test_complaint_25_ctrl_c_ends_every_wait_at_once() -> None:
         ControllerScenario(),
         ControllerScenario().arm_guards(),
         ControllerScenario(LEADER_PLAN).advance_to_starting(),
+        end_loaded_step(),
     ]
     waiting += [build_story(stages, []) for stages in range(1, STAGE_COUNT)]
     assert {scenario.stage for scenario in waiting} == set(Stage) - STOPPED_STAGES

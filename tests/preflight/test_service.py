@@ -92,7 +92,7 @@ def test_storage_load_without_snapshot_is_refused_unless_accepted(
 
 def test_soak_needs_bystanders_and_disk_soak_needs_a_snapshot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
-    with pytest.raises(Refused, match="stressor_bystanders_none"):
+    with pytest.raises(Refused, match="stressor init --inventory FILE --bystander HOST"):
         run_with_accepts(make_request("soak", checks.BYSTANDERS_CHECK))
     assert run_with_accepts(make_request("cpu", checks.BYSTANDERS_CHECK)) == ()
     with pytest.raises(Refused, match="stressor etcd snapshot"):
