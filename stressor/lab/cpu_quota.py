@@ -13,6 +13,11 @@ MAX_PERIOD_MS = 500
 """Half of etcd's election timeout."""
 MIN_CORES = 0.25
 """With less, a control-plane node may miss etcd's heartbeats while idle."""
+WORKER_WEIGHT_SHARE = 1 / 8
+"""A worker's CPU weight, as a share of the default. When the machine's cores are all busy, the start of a pod would
+otherwise starve the control plane, which in a real cluster has CPUs of its own."""
+_DEFAULT_WEIGHTS = {"cpu.shares": 1024, "cpu.weight": 100}
+"""By the file's name on cgroup v1 and v2."""
 
 
 def compute_default_cores(cpus: int, nodes: int, profile: LabProfile) -> float:
@@ -37,3 +42,15 @@ def set_cpu_quota(trees: Iterable[Path], cores: float, period_ms: int = DEFAULT_
         except OSError as error:
             raise LabError(f"could not limit {tree} to {cores:g} cores: {error.strerror}") from error
     raise LabError("this machine's cgroups have no CPU bandwidth control")
+
+
+def lower_worker_weight(trees: Iterable[Path]) -> None:
+    """Let a worker yield to the other hosts, given its cgroup in each hierarchy. Raises LabError."""
+    for tree in trees:
+        for name, default in _DEFAULT_WEIGHTS.items():
+            if not (tree / name).exists():
+                continue
+            try:
+                (tree / name).write_text(str(int(default * WORKER_WEIGHT_SHARE)))
+            except OSError as error:
+                raise LabError(f"could not lower the CPU weight of {tree}: {error.strerror}") from error

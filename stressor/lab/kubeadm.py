@@ -1,11 +1,13 @@
 """kubeadm configuration for the lab's nodes. No I/O."""
 
+import math
 from dataclasses import dataclass
 from typing import Any
 
 import yaml
 
 from stressor.lab import images, paths
+from stressor.lab.cpu_quota import compute_default_cores
 from stressor.lab.presets import FlavourLayout, LabProfile
 
 DISCOVERY_FILE = "etc/kubernetes/discovery.conf"
@@ -85,10 +87,18 @@ def _disable_leader_election() -> list[dict[str, str]]:
     return _build_extra_args({"leader-elect": "false"})
 
 
-def _build_etcd_section(nodes: tuple[paths.LabHost, ...], layout: FlavourLayout) -> dict[str, Any]:
+def _limit_go_threads(capacity: MachineCapacity, nodes: int, profile: LabProfile) -> dict[str, Any]:
+    """Match GOMAXPROCS to the node's CPU quota. Go sees every core, and wakes a thread on another for each request."""
+    cores = math.ceil(compute_default_cores(capacity.cpus, nodes, profile))
+    return {"extraEnvs": [{"name": "GOMAXPROCS", "value": str(cores)}]}
+
+
+def _build_etcd_section(
+    nodes: tuple[paths.LabHost, ...], layout: FlavourLayout, environment: dict[str, Any]
+) -> dict[str, Any]:
     """Return local (static pod) or external (systemd unit) etcd settings."""
     if not layout.etcd_unit:
-        local = {"dataDir": layout.etcd_data, "imageTag": images.ETCD_TAG}
+        local = {"dataDir": layout.etcd_data, "imageTag": images.ETCD_TAG, **environment}
         return {"local": {**local, "extraArgs": _build_extra_args(dict(layout.etcd_flags))}}
     client = f"{layout.pki}/apiserver-etcd-client"
     return {
@@ -114,6 +124,8 @@ def render_init_config(
 
     `certificates` declares etcd as local, because kubeadm issues member certificates only for a local etcd.
     """
+    environment = _limit_go_threads(capacity, len(nodes), profile)
+    etcd = _build_etcd_section(nodes, layout, environment)
     cluster = {
         **_API,
         "kind": "ClusterConfiguration",
@@ -122,9 +134,10 @@ def render_init_config(
         "controlPlaneEndpoint": f"{nodes[0].address}:{paths.API_PORT}",
         "imageRepository": paths.IMAGE_REPOSITORY,
         "certificatesDir": layout.pki,
-        "etcd": {"local": {"dataDir": layout.etcd_data}} if certificates else _build_etcd_section(nodes, layout),
-        "controllerManager": {"extraArgs": _disable_leader_election()},
-        "scheduler": {"extraArgs": _disable_leader_election()},
+        "etcd": {"local": {"dataDir": layout.etcd_data}} if certificates else etcd,
+        "apiServer": environment,
+        "controllerManager": {"extraArgs": _disable_leader_election(), **environment},
+        "scheduler": {"extraArgs": _disable_leader_election(), **environment},
     }
     init = {
         **_API,

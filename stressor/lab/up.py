@@ -156,7 +156,10 @@ def _start_cluster(
 def _limit_cpu(state: LabState, nodes: Iterable[LabHost], cores: float, progress: ProgressCallback) -> None:
     try:
         for node in nodes:
-            cpu_quota.set_cpu_quota(lab_host.list_host_cgroups(state, node), cores)
+            trees = lab_host.list_host_cgroups(state, node)
+            cpu_quota.set_cpu_quota(trees, cores)
+            if not node.is_control_plane:
+                cpu_quota.lower_worker_weight(trees)
     except LabError as error:
         progress(f"the nodes share all CPUs, so load on one slows the others: {error}")
 

@@ -135,6 +135,7 @@ def test_configuration_for_kubeadm_parses(flavour: Flavour) -> None:
     init = kubeadm.render_init_config(nodes[0], nodes, capacity, flavour_layout, get_profile("plain"))
     documents = {document["kind"]: document for document in yaml.safe_load_all(init)}
     assert list(documents) == ["InitConfiguration", "ClusterConfiguration", "KubeletConfiguration"]
+    assert documents["ClusterConfiguration"]["apiServer"]["extraEnvs"] == [{"name": "GOMAXPROCS", "value": "1"}]
     assert documents["KubeletConfiguration"]["staticPodPath"] == flavour_layout.manifests
     assert list(documents["ClusterConfiguration"]["etcd"]) == ["external" if flavour is Flavour.SYSTEMD else "local"]
     registration = yaml.safe_load(kubeadm.render_join_config(nodes[1], flavour_layout, get_profile("plain")))[
