@@ -42,7 +42,9 @@ def read_abort_states(lab):
 @pytest.mark.timeout(400, func_only=True)
 def test_abort_alone_kills_and_verifies_on_a_crowded_node(bed, launch):
     succeed(bed, "lab", "break", "crowd", "node2", *CROWD)
-    run = launch("cpu")
+    # The crowded node's etcd, scans and load share one core. On a slow machine, the probe's writes on top of that
+    # delay an fsync, and the guard would kill the load that `abort` is meant to find.
+    run = launch("cpu", own_limits=False, more="probe: off\n")
     run.wait_loading()
     leave_load_unguarded(bed, run, "node2")
     assert bed.list_marked_processes("node2", run.name)
