@@ -53,6 +53,8 @@ def summarize_requests(phase: PhaseEvidence, *, is_soak: bool = False) -> Reques
 
 def _has_wide_margin(phase: PhaseEvidence, summary: RequestSummary, by_server: dict[str, list[ProbeWindow]]) -> bool:
     """Return whether every server met the objective by a wide margin in every step. Unknown is not met (I11)."""
+    if not phase.has_objective_rules:
+        return False
     # An outage during a warm-up or a cool-down is in no step's counts.
     if select_outages(summary.periods) or list_unprobed_servers(phase, summary):
         return False

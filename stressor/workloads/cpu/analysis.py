@@ -135,7 +135,7 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
         ),
         reasons=(*(outcome.reasons if isinstance(outcome, InconclusiveRamp) else invalid), *unrecovered),
         findings=(
-            *_report_knee(outcome, change),
+            *_report_knee(phase, outcome, change),
             *_report_starvation(phase),
             *api_latency.report_unconfirmed_recovery(recoveries),
             *_report_workers_only(phase),
@@ -310,10 +310,14 @@ def _measure_worst_host(load: float, windows: Sequence[TimeWindow], candidates: 
     return Measurement(name, value, source.format(host or candidates[0].source), count, expected)
 
 
-def _report_knee(outcome: RampOutcome, change: LatencyChange | None) -> Iterator[Finding]:
-    """/readyz only reads, so its knee gets no advice."""
-    if isinstance(outcome, Knee):
-        yield Finding(Verdict.PASS, _summarize_ramp(outcome, change), code="cpu-knee-found")
+def _report_knee(phase: PhaseEvidence, outcome: RampOutcome, change: LatencyChange | None) -> Iterator[Finding]:
+    """/readyz only reads, so its knee gets no advice. A run under older rules keeps that of its released report."""
+    if not isinstance(outcome, Knee):
+        return
+    advice = ""
+    if not phase.has_objective_rules:
+        advice = f"keep pod CPU usage on {', '.join(phase.steps[0].nodes)} low, with CPU limits, a quota or a taint"
+    yield Finding(Verdict.PASS, _summarize_ramp(outcome, change), advice, code="cpu-knee-found")
 
 
 def _report_achieved_load(phase: PhaseEvidence) -> Iterator[Finding]:
