@@ -342,25 +342,64 @@ class Objective:
 
 DEFAULT_OBJECTIVE = Objective()
 MAX_PROBED_SERVERS = 9
+PROBE_WRITE_SHARE = 0.6
+"""Of the probe's requests, where it may write."""
 
 
-@wire.names("value params warm_up_s?")
+@wire.names("value params warm_up_s? confirm_steps?")
 @dataclass(frozen=True, slots=True)
 class RampLevel:
     """A load level that a ramp may choose: its size in the ramp's unit, and the parameters that produce it.
 
-    `warm_up_s` is set if the level needs less time than the planned steps, which are at the ceiling.
+    `warm_up_s` is set if the level needs less time than the planned steps, which are at the ceiling. A capacity
+    search confirms the level with `confirm_steps` holds.
     """
 
     value: float
     params: Mapping[str, ParamValue]
     warm_up_s: float | None = None
+    confirm_steps: int = 1
 
 
-@wire.names("unit levels stride max_steps available limits fills_memory?")
+@wire.names("metric title comparison limit is_share_of_level is_shortfall")
+@dataclass(frozen=True, slots=True)
+class LoadLimit:
+    """A limit on a metric of each node's result, in a capacity search. `title` names the metric for the operator.
+
+    A level that breaks it has missed. With `is_shortfall`, the load merely stayed below its level: the trial counts,
+    but no higher level runs. With `is_share_of_level`, `limit` is a multiple of the level's size.
+    """
+
+    metric: str
+    title: str
+    comparison: Comparison
+    limit: float
+    is_share_of_level: bool = False
+    is_shortfall: bool = False
+
+
+@wire.names("growth first_level limits achieved_metric margins load_budget")
+@dataclass(frozen=True, slots=True)
+class SearchRules:
+    """What makes a ramp a capacity search. It starts at `first_level`, and each rise adds the share `growth`.
+
+    `achieved_metric` is the metric of a node's result that gives the load's real size, or is empty. `margins` are
+    safety margins besides those of every search. One that only warns is ignored where it is already exceeded without
+    load. `load_budget` bounds the sum of each step's level times its seconds (None: no bound).
+    """
+
+    growth: float
+    first_level: int = 0
+    limits: tuple[LoadLimit, ...] = ()
+    achieved_metric: str = ""
+    margins: tuple[Gate, ...] = ()
+    load_budget: float | None = None
+
+
+@wire.names("unit levels stride max_steps available limits fills_memory? rules?")
 @dataclass(frozen=True, slots=True)
 class Ramp:
-    """A search for the load at which latency starts to rise, or a limit is missed.
+    """A search for the load at which latency starts to rise or, with `rules`, for the highest that meets the objective.
 
     `levels` ascend, and the last is the ceiling. The ramp rises by at most `stride` levels at a time, then bisects
     between the last good and the first bad level, in at most `max_steps` steps. `available` is what pods can use on
@@ -375,22 +414,30 @@ class Ramp:
     available: float | None = None
     limits: Mapping[str, float] = field(default_factory=dict)
     fills_memory: bool = False
+    rules: SearchRules | None = None
 
 
-@wire.names("from to step resolution all_etcd_hosts")
+@wire.names("from to step resolution all_etcd_hosts growth? margins? load_budget?")
 @dataclass(frozen=True, slots=True)
 class RampRange:
-    """A phase's `ramp` as written (None: the default). Planning turns it into a `Ramp`."""
+    """A phase's `ramp` as written (None: the default). Planning turns it into a `Ramp`.
+
+    `growth` is set exactly in a capacity search. Planning takes its `margins` and `load_budget` from the cluster.
+    """
 
     start: ParamValue | None = None
     ceiling: ParamValue | None = None
     step: ParamValue | None = None
     resolution: ParamValue | None = None
     allows_all_etcd_hosts: bool = False
+    growth: ParamValue | None = None
+    margins: tuple[Gate, ...] = ()
+    load_budget: float | None = None
 
 
 class RampStopReason(StrEnum):
-    """Why a ramp ended. BRACKETED: a bad level lies directly above the highest good one, or is the lowest level."""
+    """Why a ramp ended. BRACKETED: a bad level lies directly above the highest good one, or is the lowest level.
+    SHORTFALL: the load could not reach a level. UNCONFIRMED: levels were good in short trials, but not in long ones."""
 
     BRACKETED = "bracketed"
     CEILING = "ceiling"
@@ -399,15 +446,22 @@ class RampStopReason(StrEnum):
     INVALID_STEP = "invalid_step"
     STEP_LIMIT = "step_limit"
     OUT_OF_MEMORY = "out_of_memory"
+    SHORTFALL = "shortfall"
+    UNCONFIRMED = "unconfirmed"
 
 
-@wire.names("reason detail")
+@wire.names("reason detail confirmed_level? limit_step?")
 @dataclass(frozen=True, slots=True)
 class RampStop:
-    """The end of a ramp. `detail` explains it to the operator."""
+    """The end of a ramp. `detail` explains it to the operator.
+
+    A capacity search has an answer only with a `confirmed_level`. `limit_step` is the step that showed its limit.
+    """
 
     reason: RampStopReason
     detail: str
+    confirmed_level: int | None = None
+    limit_step: int | None = None
 
 
 @wire.names("baseline_s hold_s cool_down_s")

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from stressor import wire
 from stressor.common.request_results import LatencyPoint, RequestSummary, RequestType
+from stressor.common.search_results import SearchSummary
 from stressor.common.soak_results import SoakSummary, TimelineEvent
 from stressor.model import Verdict
 
@@ -67,7 +68,7 @@ class LatencyChange:
         return self.loaded_s / self.idle_s
 
 
-@wire.names("resource unit scope carried exceeded available limited_by latency? is_burst? paced_at?")
+@wire.names("resource unit scope carried exceeded available limited_by latency? is_burst? paced_at? search?")
 @dataclass(frozen=True, slots=True)
 class Capacity:
     """A phase's answer for one resource, such as "CPU" in "cores" with the scope "per control-plane node".
@@ -79,6 +80,8 @@ class Capacity:
     Three kinds of answer are not what the cluster can carry, and reports must not call them that. With `latency`, the
     bounds say where latency starts to rise. With `is_burst`, they count pods that started at once. `paced_at` is the
     rate that the load was held to, and reached.
+
+    With `search`, `carried` is the confirmed answer of a capacity search.
     """
 
     resource: str
@@ -91,6 +94,7 @@ class Capacity:
     latency: LatencyChange | None = None
     is_burst: bool = False
     paced_at: float | None = None
+    search: SearchSummary | None = None
 
 
 @wire.names("series load value_s low_s high_s")

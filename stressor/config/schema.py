@@ -225,6 +225,7 @@ class RampEntry(StrictModel):
     to: Any = None
     step: Any = None
     resolution: Any = None
+    growth: Any = None
     all_etcd_hosts: bool = False
 
 

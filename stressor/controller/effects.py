@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from stressor import wire
+from stressor.common.search_results import SearchTrial
 from stressor.model import Breach, RampStop, Step, StopReason
 
 
@@ -43,6 +44,7 @@ class GrantRequests:
     """Allow up to `count` requests to each API server that step `step` loads.
 
     Requests not started by `until_s` are dropped, so a hung controller stops the load. `last` marks the final grant.
+    A `count` of 0 withdraws all earlier grants.
     """
 
     step: int
@@ -75,28 +77,36 @@ class MoveLeader:
     issued_at_s: float
 
 
-@wire.names("phase kind why", tag="SkipPhase")
+@wire.names("phase kind why has_failed?", tag="SkipPhase")
 @dataclass(frozen=True, slots=True)
 class SkipPhase:
-    """Record that the rest of a phase is skipped: a dependency did not pass, or a leader transfer failed."""
+    """Record that the rest of a phase is skipped: a dependency did not pass, or a leader transfer failed.
+
+    `has_failed`: the phase is skipped because the idle cluster missed its objective.
+    """
 
     phase: str
     kind: str
     reason: str
+    has_failed: bool = False
 
 
-@wire.names("phase text dropped_steps? stop?", tag="RecordDecision")
+@wire.names("phase text dropped_steps? stop? trial? good? bad?", tag="RecordDecision")
 @dataclass(frozen=True, slots=True)
 class RecordDecision:
     """Record how a step of a ramp or an extended hold was evaluated, and what follows.
 
-    The next `dropped_steps` planned steps are not needed. `stop` is set if a ramp ends.
+    The next `dropped_steps` planned steps are not needed. `stop` is set if a ramp ends. A capacity search adds the
+    `trial`, and the sizes of its highest `good` and lowest `bad` level so far.
     """
 
     phase: str
     text: str
     dropped_steps: int = 0
     stop: RampStop | None = None
+    trial: SearchTrial | None = None
+    good: float | None = None
+    bad: float | None = None
 
 
 @wire.names("phase period limit_s reason", tag="ExtendIdle")

@@ -187,6 +187,16 @@ class MemoryChecked:
     is_final: bool = False
 
 
+@wire.names("at_s step detail", tag="LoadMissed")
+@dataclass(frozen=True, slots=True)
+class LoadMissed:
+    """The load of a capacity search has missed its own objective while it still runs, so its step can end early."""
+
+    at_s: float
+    step: int
+    detail: str
+
+
 @wire.names("at_s to was now problem", tag="LeaderMoved")
 @dataclass(frozen=True, slots=True)
 class LeaderMoved:
@@ -250,6 +260,7 @@ Event = (
     | LoadSeen
     | LoadFinished
     | MemoryChecked
+    | LoadMissed
     | LeaderMoved
     | HostProven
     | StopRequested

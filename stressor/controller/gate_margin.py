@@ -26,7 +26,7 @@ IdleValues = PersistentMap[tuple[str, str], tuple[float, ...]]
 
 @dataclass(frozen=True, slots=True)
 class MarginMonitor:
-    """Watches the halfway mark of `limit`. `owner` says what enforces that limit."""
+    """Watches the halfway mark of `limit`. `owner` says what enforces that limit. Without one, it watches `limit`."""
 
     monitor: GateMonitor
     limit: float
@@ -54,7 +54,25 @@ def build_margin_monitors(
         if monitor.gate.action is GateAction.STOP
     )
     trips = (_build_margin_monitor(monitor, "the guard", step, idle) for monitor in _list_trip_monitors(plan))
-    return MonitorSet.from_monitors((*gates, *trips))
+    return MonitorSet.from_monitors((*gates, *trips, *_list_search_margins(plan, step, idle)))
+
+
+def _list_search_margins(plan: Plan, step: Step, idle: IdleValues) -> Iterator[MarginMonitor]:
+    """Yield the margins that a capacity search adds for its kind of load. They apply as written."""
+    ramp = plan.ramps.get(step.phase)
+    if ramp is None or ramp.rules is None:
+        return
+    for gate in ramp.rules.margins:
+        for source in plan.sources.get(gate.signal, ()):
+            idle_values = idle.get((gate.signal, source))
+            # The load is not the cause of such a warning, and the halfway marks still protect that host.
+            if gate.action is GateAction.WARN and idle_values and _is_beyond(gate, median(idle_values)):
+                continue
+            yield MarginMonitor(GateMonitor(gate, source, plan.periods_s[gate.signal], 0.0), gate.limit, "")
+
+
+def _is_beyond(gate: Gate, value: float) -> bool:
+    return value > gate.limit if gate.comparison is Comparison.ABOVE else value < gate.limit
 
 
 def _list_trip_monitors(plan: Plan) -> Iterator[GateMonitor]:
@@ -93,9 +111,10 @@ def check_margins(margins: MonitorSet[MarginMonitor], sample: Sample) -> tuple[M
         if monitor is margin.monitor:
             return margin
         if monitor.value is not None and evaluate_gate(monitor, sample.at_s) is GateState.FIRING:
+            consequence = f"{margin.owner} stops the run" if margin.owner else "the search ends a step"
             descriptions.append(
-                f"{sample.signal} at {sample.source} reached {format_number(monitor.value, 3)}, and {margin.owner} "
-                f"stops the run {monitor.gate.comparison} {format_number(margin.limit)}"
+                f"{sample.signal} at {sample.source} reached {format_number(monitor.value, 3)}, and {consequence} "
+                f"{monitor.gate.comparison} {format_number(margin.limit)}"
             )
         return MarginMonitor(monitor, margin.limit, margin.owner)
 

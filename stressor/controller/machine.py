@@ -12,9 +12,8 @@ from dataclasses import replace
 from typing import assert_never
 
 from stressor.common.verdict import merge_load_result
-from stressor.controller import effects as fx
-from stressor.controller import events as ev
 from stressor.controller import (
+    capacity_trial,
     leader_transfer,
     pod_coverage,
     pod_start,
@@ -25,6 +24,8 @@ from stressor.controller import (
     step_end,
     stop,
 )
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.controller.dependencies import skip_current_phase
 from stressor.controller.probe_grants import add_probe_baselines, add_probe_effects, is_waiting_for_probe
 from stressor.controller.schedule import validate_plan
@@ -72,7 +73,9 @@ def handle_event(state: RunState, event: ev.Event) -> Decision:
     if state.stage in STOPPED_STAGES:
         return stop.handle_event_after_stop(state, event)
     state, effects = add_probe_effects(event, _dispatch_event(state, event))
-    return search_evidence.record_event(state, event) if state.plan.is_adaptive else state, effects
+    if state.plan.is_adaptive:
+        state = capacity_trial.record_event(search_evidence.record_event(state, event), event)
+    return state, effects
 
 
 def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
@@ -97,7 +100,7 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
             return proving.handle_proof(state, event.proof, event.at_s)
         case ev.StopRequested():
             return stop_run(state, event.at_s, event.reason, event.detail, is_automatic=event.is_automatic)
-        case ev.CleanupDone() | ev.ProbeMeasured() | ev.MemoryChecked():
+        case ev.CleanupDone() | ev.ProbeMeasured() | ev.MemoryChecked() | ev.LoadMissed():
             return state, ()
         case _:
             assert_never(event)
@@ -198,8 +201,8 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
             return _advance_idle_stage(state, at_s)
         case Stage.MOVING:
             return _await_leader(state, at_s)
-        case Stage.APPEARING | Stage.LOADING if state.search.memory.faults:
-            return step_end.end_step(state, at_s, state.search.memory.faults[0])
+        case Stage.APPEARING | Stage.LOADING if reason := _find_early_end_reason(state):
+            return step_end.end_step(state, at_s, reason)
         case Stage.STARTING | Stage.APPEARING | Stage.LOADING:
             return _supervise_load(state, at_s)
         case Stage.ENDING:
@@ -208,6 +211,11 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
             return proving.advance_proving(state, at_s)
         case _:
             return state, ()
+
+
+def _find_early_end_reason(state: RunState) -> str:
+    faults = state.search.memory.faults
+    return faults[0] if faults else capacity_trial.find_early_end_reason(state)
 
 
 def _advance_idle_stage(state: RunState, at_s: float) -> Decision:
@@ -365,5 +373,5 @@ def _advance_to_next_step(state: RunState, at_s: float) -> Decision:
     if state.upcoming_steps:
         return _begin_step(replace(state, step_index=state.next_step_index), at_s)
     if not state.started:
-        return stop.refuse_run(state, at_s, f"no phase could start; {state.leader_state.describe_status()}")
+        return stop.end_without_phases(state, at_s)
     return state.enter_stage(Stage.CLEANING, at_s), (fx.CleanUp(suspend_only=False),)

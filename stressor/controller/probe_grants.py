@@ -65,6 +65,8 @@ def _restart_baseline(state: RunState, first: ev.ProbeMeasured) -> RunState:
 
 def _may_write(state: RunState, at_s: float) -> bool:
     """The end of a cool-down is the next phase's baseline, and gets the same requests as that phase."""
+    if state.capacity.running is not None and state.capacity.is_checking_idle:
+        return state.capacity.running.phase in state.plan.probe_write_phases
     step = state.step
     if state.stage is Stage.COOLING and at_s - state.stage_since_s >= step.cool_down_s - state.plan.baseline_s:
         step = next(iter(state.upcoming_steps), step)

@@ -9,15 +9,19 @@ from dataclasses import dataclass, replace
 from itertools import chain, pairwise
 from types import MappingProxyType
 
+from stressor.common.search_results import TrialPurpose
 from stressor.common.units import format_number
 from stressor.controller import leader_transfer
 from stressor.controller.arms import order_arms
+from stressor.controller.capacity_rule import NextTrial, choose_next_trial
+from stressor.controller.capacity_state import QUIET_LIMIT_S, QUIET_S
 from stressor.controller.parts import expand_parts
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.ramp import validate_ramp
 from stressor.controller.search_state import PROBE_WAIT_S, RECOVERY_LIMIT_S
 from stressor.controller.stop import ABORT_BUDGET_S
 from stressor.controller.traits import TraitsByKind
+from stressor.controller.trial_limits import TRIES, compute_trial_s
 from stressor.model import (
     API_ENDPOINT_SOURCE,
     Extension,
@@ -41,6 +45,8 @@ START_MARGIN_S = 60.0
 """Time from the start request to the last moment at which the entry point may start load."""
 STEP_OVERHEAD_S = 60.0
 """Worst case per step for arming, appearing and proving (see the limits in `controller.machine`)."""
+IDLE_REPORT_S = 20.0
+"""Worst case for the probe to report the end of an idle check, with the longest time that an objective may allow."""
 
 
 def build_plan(
@@ -135,8 +141,13 @@ def _compute_max_extension_s(
     is_first = step.index == 0 or steps[step.index - 1].phase != step.phase
     is_last = all(following.phase != step.phase for following in steps[step.index + 1 : step.index + 2])
     wait_s = RECOVERY_LIMIT_S if step.phase in ramps else PROBE_WAIT_S
+    idle_checks_s = 0.0
+    if step.phase in ramps and ramps[step.phase].rules is not None:
+        wait_s = QUIET_LIMIT_S
+        try_s = QUIET_S + compute_trial_s(TrialPurpose.IDLE_BEFORE, step.hold_s) + IDLE_REPORT_S
+        idle_checks_s = (is_first + is_last) * TRIES * try_s
     cool_down_s = max(wait_s, extension.cool_down_s if is_last else 0.0)
-    return (extension.baseline_s if is_first else 0.0) + max(0.0, cool_down_s - step.cool_down_s)
+    return (extension.baseline_s if is_first else 0.0) + max(0.0, cool_down_s - step.cool_down_s) + idle_checks_s
 
 
 def count_steps_per_level(hold_s: float, extension: Extension | None) -> int:
@@ -247,11 +258,13 @@ def _validate_searches(plan: Plan, traits: TraitsByKind) -> Iterator[str]:
         if step.is_spare and (is_first or step.phase not in {*plan.ramps, *plan.extensions}):
             yield f"step {step.index} ({step.phase}): it is a spare step, but has no step to repeat"
     for phase, kind in dict.fromkeys((step.phase, step.kind) for step in plan.steps if step.is_spare):
-        if not traits[kind].is_repeatable:
+        is_capacity_search = phase in plan.ramps and plan.ramps[phase].rules is not None
+        if not traits[kind].is_repeatable and not is_capacity_search:
             yield f"phase {phase}: steps of kind `{kind}` cannot be repeated: remove `hold` under `extend`"
     for phase, ramp in plan.ramps.items():
         steps = [step for step in plan.steps if step.phase == phase]
-        yield from (f"the ramp of phase {phase}: {error}" for error in validate_ramp(ramp, steps))
+        errors = tuple(validate_ramp(ramp, steps)) or tuple(_validate_capacity_search(plan, ramp, steps))
+        yield from (f"the ramp of phase {phase}: {error}" for error in errors)
     for phase, extension in plan.extensions.items():
         if not all(
             0 <= span_s < math.inf for span_s in (extension.baseline_s, extension.hold_s, extension.cool_down_s)
@@ -264,6 +277,20 @@ def _validate_searches(plan: Plan, traits: TraitsByKind) -> Iterator[str]:
                 f"the deadline of {format_number(plan.deadline_s)} s does not cover the worst case of"
                 f" {format_number(needed_s)} s; run stressor plan again"
             )
+
+
+def _validate_capacity_search(plan: Plan, ramp: Ramp, steps: Sequence[Step]) -> Iterator[str]:
+    if ramp.rules is None:
+        return
+    if not plan.probe_rate_per_s:
+        yield f"a capacity search needs the latency probe, which is {plan.probe_note or 'off'}"
+    if not 0 <= ramp.rules.first_level < len(ramp.levels):
+        yield f"it starts at level {ramp.rules.first_level}, but has {len(ramp.levels)} levels"
+    elif not isinstance(first := choose_next_trial(ramp, steps[0].hold_s, ()), NextTrial):
+        yield first.detail
+    for gate in ramp.rules.margins:
+        if gate.action is GateAction.STOP and not plan.sources.get(gate.signal):
+            yield f"its safety margin {gate.signal} has no source"
 
 
 def _validate_step(plan: Plan, position: int, step: Step) -> Iterable[str]:

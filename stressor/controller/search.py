@@ -2,15 +2,18 @@
 
 The plan holds the most steps that a phase may run. The controller writes the chosen level into its own copy of the
 plan, so `RunState.step` is always the step as it runs, and drops the steps that it does not need. Decisions are made
-only in the baseline and in cool-downs, when no load exists, and never after a stop (I3).
+only in the baseline and in cool-downs, when no load exists, and never after a stop (I3). `capacity_search` chooses the
+levels of a capacity search, and `ramp` those of every other ramp.
 """
 
 import math
 from dataclasses import replace
-from itertools import takewhile
 
+from stressor.controller import capacity_search
 from stressor.controller import effects as fx
+from stressor.controller.capacity_state import CapacityState
 from stressor.controller.gate_margin import build_margin_monitors
+from stressor.controller.idle_check import advance_idle_check
 from stressor.controller.latency_log import LatencyLog, Slowdown, measure_slowdown
 from stressor.controller.persistent import MonitorSet
 from stressor.controller.proving import prepare_next_step
@@ -18,6 +21,7 @@ from stressor.controller.ramp import Trial, build_stop, choose_next_level, find_
 from stressor.controller.schedule import count_steps_per_level
 from stressor.controller.search_evidence import evaluate_step, is_memory_check_due, is_probe_data_due
 from stressor.controller.search_state import RECOVERY_LIMIT_S, SearchState
+from stressor.controller.spare_steps import drop_steps, list_spare_steps, set_level
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision
 from stressor.model import Extension, Ramp, RampStop, RampStopReason, Step, Verdict
@@ -42,10 +46,16 @@ def begin_step(state: RunState, at_s: float) -> Decision:
     baseline = search.idle.restrict_to(from_s, at_s)
     state = replace(state, search=replace(search, baseline=baseline, trials=(), level=0))
     effects: tuple[fx.Effect, ...] = (fx.SetBaseline(step.phase, from_s),) if from_s > search.idle.from_s else ()
-    if (ramp := state.plan.ramps.get(step.phase)) is None:
+    ramp = state.plan.ramps.get(step.phase)
+    if ramp is not None and ramp.rules is not None:
+        state, decisions = capacity_search.begin_search(state, ramp)
+        return state, (*effects, *decisions)
+    # After other load, an earlier check of the idle cluster no longer counts.
+    state = replace(state, capacity=CapacityState())
+    if ramp is None:
         return state, effects
     choice = choose_next_level(ramp, (), ramp.max_steps)
-    state = _set_level(state, step.index, ramp, choice.level or 0)
+    state = set_level(state, step.index, ramp, choice.level or 0)
     return state, (*effects, fx.RecordDecision(step.phase, choice.text))
 
 
@@ -76,6 +86,16 @@ def watch_load(state: RunState) -> RunState:
 
 def advance_idle_period(state: RunState, at_s: float) -> tuple[RunState, tuple[fx.Effect, ...], bool]:
     """Handle a tick in the baseline or a cool-down. The last value says whether the idle period may end."""
+    if state.capacity.is_checking_idle:
+        return advance_idle_check(state, at_s)
+    state, decisions, may_end = _advance_cool_down_or_baseline(state, at_s)
+    if not may_end:
+        return state, decisions, False
+    state, checks, may_end = advance_idle_check(state, at_s)
+    return state, (*decisions, *checks), may_end
+
+
+def _advance_cool_down_or_baseline(state: RunState, at_s: float) -> tuple[RunState, tuple[fx.Effect, ...], bool]:
     is_fixed = all(step.phase not in state.plan.extensions for step in (state.step, *state.upcoming_steps))
     if is_fixed and not state.search.is_pending:
         return state, (), _has_planned_time_passed(state, at_s)
@@ -120,6 +140,8 @@ def _decide_next_step(state: RunState, recent: Slowdown | None, at_s: float) -> 
     ramp = state.plan.ramps.get(state.step.phase)
     if ramp is not None and ramp.fills_memory and (stop := state.search.memory.find_ramp_stop()):
         return _end_memory_ramp(state, ramp, stop, at_s)
+    if ramp is not None and ramp.rules is not None:
+        return capacity_search.decide_next_step(state, ramp, at_s)
     may_wait = at_s - state.stage_since_s < RECOVERY_LIMIT_S
     still_high = recent.describe() if recent is not None and recent.is_high else ""
     if not still_high and state.search.outages.is_failing(state.plan.get_objective(state.step.phase)):
@@ -140,17 +162,17 @@ def _decide_next_step(state: RunState, recent: Slowdown | None, at_s: float) -> 
 
 def _end_memory_ramp(state: RunState, ramp: Ramp, stop: RampStop, at_s: float) -> Decision:
     """Not even a lower level follows, and phases that need this one are skipped. The analysis decides on FAIL."""
-    spare = _list_spare_steps(state)
+    spare = list_spare_steps(state)
     text = f"the ramp ends at {format_level(ramp, state.search.level)}: {stop.detail}"
     decision = fx.RecordDecision(state.step.phase, text, len(spare), stop)
     search = replace(state.search, is_pending=False, hold=LatencyLog())
-    state = replace(state, search=search, verdicts=(*state.verdicts[:-1], Verdict.UNKNOWN))
-    state, skipped = prepare_next_step(_drop_steps(state, spare), at_s)
+    state = replace(state, search=search, capacity=CapacityState(), verdicts=(*state.verdicts[:-1], Verdict.UNKNOWN))
+    state, skipped = prepare_next_step(drop_steps(state, spare), at_s)
     return state, (decision, *skipped)
 
 
 def _decide_level(state: RunState, ramp: Ramp, still_high: str) -> tuple[RunState, fx.RecordDecision]:
-    step, trials, spare = state.step, state.search.trials, _list_spare_steps(state)
+    step, trials, spare = state.step, state.search.trials, list_spare_steps(state)
     per_level = count_steps_per_level(step.hold_s, _get_extension(state, step))
     choice = choose_next_level(ramp, trials, len(spare), per_level)
     if choice.level is not None and still_high:
@@ -159,11 +181,11 @@ def _decide_level(state: RunState, ramp: Ramp, still_high: str) -> tuple[RunStat
     text = f"{format_level(ramp, trials[-1].level)} {_describe_trial(trials[-1])}; {choice.text}"
     state = _accept_load_verdict(state)
     if choice.level is not None:
-        return _set_level(state, spare[0].index, ramp, choice.level), fx.RecordDecision(step.phase, text)
+        return set_level(state, spare[0].index, ramp, choice.level), fx.RecordDecision(step.phase, text)
     is_unmeasured = find_bracket(trials) == (-1, None)
     if is_unmeasured or (choice.stop is not None and choice.stop.reason is RampStopReason.INVALID_STEP):
         state = replace(state, verdicts=(*state.verdicts[:-1], Verdict.UNKNOWN))
-    return _drop_steps(state, spare), fx.RecordDecision(step.phase, text, len(spare), choice.stop)
+    return drop_steps(state, spare), fx.RecordDecision(step.phase, text, len(spare), choice.stop)
 
 
 def _accept_load_verdict(state: RunState) -> RunState:
@@ -175,13 +197,13 @@ def _accept_load_verdict(state: RunState) -> RunState:
 
 def _decide_repeat(state: RunState, trial: Trial) -> tuple[RunState, fx.RecordDecision]:
     """Repeat a written step while it is undecided and has spare steps."""
-    step, spare = state.step, _list_spare_steps(state)
+    step, spare = state.step, list_spare_steps(state)
     text = f"the load {_describe_trial(trial)}"
     if trial.is_undecided and spare and not trial.near_gate:
         return state, fx.RecordDecision(step.phase, f"{text}; repeating the step")
     if trial.is_undecided:
         text += f"; not repeated, because {trial.near_gate or 'its longest hold is used up'}"
-    return _drop_steps(state, spare), fx.RecordDecision(step.phase, text, len(spare))
+    return drop_steps(state, spare), fx.RecordDecision(step.phase, text, len(spare))
 
 
 def _describe_trial(trial: Trial) -> str:
@@ -189,33 +211,6 @@ def _describe_trial(trial: Trial) -> str:
     if trial.invalid or trial.is_undecided:
         status = "was not measured" if trial.invalid else "is undecided"
     return f"{status}: {trial.describe_evidence()}"
-
-
-def _list_spare_steps(state: RunState) -> tuple[Step, ...]:
-    return tuple(takewhile(lambda step: step.is_spare, state.plan.steps[state.step.index + 1 :]))
-
-
-def _set_level(state: RunState, index: int, ramp: Ramp, level: int) -> RunState:
-    step, chosen = state.plan.steps[index], ramp.levels[level]
-    # A level can only shorten the warm-up, because the deadline was planned for the ceiling's (I2).
-    warm_up_s = step.warm_up_s if chosen.warm_up_s is None else min(step.warm_up_s, chosen.warm_up_s)
-    state = _replace_step(state, replace(step, params={**step.params, **chosen.params}, warm_up_s=warm_up_s))
-    return replace(state, search=replace(state.search, level=level))
-
-
-def _drop_steps(state: RunState, steps: tuple[Step, ...]) -> RunState:
-    """Skip `steps` without affecting the verdict. The current step takes over the last one's cool-down, which may be
-    the next phase's baseline."""
-    if not steps:
-        return state
-    state = _replace_step(state, replace(state.step, cool_down_s=steps[-1].cool_down_s))
-    verdicts = (*state.verdicts, *(Verdict.PASS,) * len(steps))
-    return replace(state, verdicts=verdicts, dropped_steps=state.dropped_steps + len(steps))
-
-
-def _replace_step(state: RunState, step: Step) -> RunState:
-    steps = state.plan.steps
-    return replace(state, plan=replace(state.plan, steps=(*steps[: step.index], step, *steps[step.index + 1 :])))
 
 
 # --- longer baselines and cool-downs

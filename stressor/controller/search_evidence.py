@@ -65,7 +65,9 @@ def _record_sample(state: RunState, sample: Sample) -> SearchState:
         is_before_phase = state.stage is Stage.BASELINE or (state.stage is Stage.COOLING and state.is_phase_complete)
         return replace(search, idle_values=record_idle_value(search.idle_values, sample)) if is_before_phase else search
     margins, near_gate = check_margins(search.margins, sample)
-    search = replace(search, margins=margins, near_gate=search.near_gate or near_gate)
+    search = replace(search, margins=margins)
+    if near_gate and not search.near_gate:
+        search = replace(search, near_gate=near_gate, near_signal=sample.signal)
     if sample.signal == LEADER_CHANGES_SIGNAL and sample.value:
         return replace(search, has_leader_changed=True)
     if sample.signal == _IS_LEADER_SIGNAL and sample.value is not None:
@@ -110,12 +112,12 @@ def evaluate_step(state: RunState, limits: Mapping[str, float]) -> Trial:
     if search.outages.outage:
         return replace(trial, overload=search.outages.outage)
     # An invalid step is repeated, which a level that ran out of memory must never be.
-    is_out_of_memory = any(map(_is_out_of_memory, state.finished))
-    if search.has_leader_changed and not is_out_of_memory:
+    has_run_out_of_memory = any(map(is_out_of_memory, state.finished))
+    if search.has_leader_changed and not has_run_out_of_memory:
         return replace(trial, invalid="etcd's leader changed")
     if overload := next(_list_overloads(state, limits), ""):
         return replace(trial, overload=overload)
-    if problem := next(_list_load_problems(state), ""):
+    if problem := next(list_load_problems(state), ""):
         return replace(trial, invalid=problem)
     slowdown = measure_slowdown(search.baseline, (latencies,))
     if slowdown is None:
@@ -133,15 +135,15 @@ def _list_overloads(state: RunState, limits: Mapping[str, float]) -> Iterator[st
             if (value := result.metrics.get(name)) is not None and value > limit:
                 yield f"{name} on {result.node} is {format_number(value, 3)} (limit {format_number(limit)})"
         problems = "; ".join(result.problems)
-        if result.verdict is Verdict.FAIL or _is_out_of_memory(result):
+        if result.verdict is Verdict.FAIL or is_out_of_memory(result):
             yield f"the load on {result.node} failed{': ' if problems else ''}{problems}"
 
 
-def _is_out_of_memory(result: LoadResult) -> bool:
+def is_out_of_memory(result: LoadResult) -> bool:
     return any(reason in problem for problem in result.problems for reason in _OUT_OF_MEMORY_REASONS)
 
 
-def _list_load_problems(state: RunState) -> Iterator[str]:
+def list_load_problems(state: RunState) -> Iterator[str]:
     for result in state.finished:
         if result.verdict is not Verdict.PASS:
             yield f"no valid result from {result.node}{': ' if result.problems else ''}{'; '.join(result.problems)}"

@@ -48,6 +48,7 @@ class SearchState:
     idle_values: IdleValues = field(default_factory=PersistentMap)
     margins: MonitorSet[MarginMonitor] = field(default_factory=MonitorSet)
     near_gate: str = ""
+    near_signal: str = ""
     probe_until_s: Mapping[str, float] = field(default_factory=dict)
     quiet_since_s: float = 0.0
     checked_s: float = -1.0

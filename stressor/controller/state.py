@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import partial
 
+from stressor.controller.capacity_state import CapacityState
 from stressor.controller.election_timeout import adjust_gate
 from stressor.controller.events import PodsChecked
 from stressor.controller.leader_transfer import LEADER_SETTLE_S, LeaderState
@@ -114,6 +115,7 @@ class RunState:
     stop: StopCause | None = None
     leader_state: LeaderState = field(default_factory=LeaderState)
     search: SearchState = field(default_factory=SearchState)
+    capacity: CapacityState = field(default_factory=CapacityState)
     dropped_steps: int = 0
 
     @property

@@ -7,17 +7,21 @@ Without one, it takes the stop path, as does every breach during this stage.
 from dataclasses import replace
 
 from stressor.controller import effects as fx
-from stressor.controller import proving
+from stressor.controller import proving, rate_limit
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision, stop_run
 from stressor.model import HostProof, StopReason, Verdict
 
 
 def end_step(state: RunState, at_s: float, reason: str) -> Decision:
-    """Kill the current step's pods. All its Jobs must exist, so the stage must be APPEARING or LOADING."""
+    """Kill the step's pods and withdraw its grants. All its Jobs must exist, so it must be APPEARING or LOADING."""
     # The load was cut short, so nothing that it reports can pass (I4).
     state = replace(state, verdicts=(*state.verdicts, Verdict.UNKNOWN))
-    return _kill_on_all_nodes(state, at_s, reason)
+    state = replace(state, capacity=replace(state.capacity, early_end_s=at_s))
+    state, kills = _kill_on_all_nodes(state, at_s, reason)
+    if not rate_limit.is_request_load(state.step, state.traits):
+        return state, kills
+    return state, (fx.GrantRequests(state.step.index, 0, at_s, last=True), *kills)
 
 
 def _kill_on_all_nodes(state: RunState, at_s: float, reason: str = "") -> Decision:

@@ -164,6 +164,15 @@ def refuse_run(state: RunState, at_s: float, detail: str) -> Decision:
     return _end_without_load(state, at_s, int(ExitCode.REFUSED), detail)
 
 
+def end_without_phases(state: RunState, at_s: float) -> Decision:
+    """End a run whose phases were all skipped. An idle cluster that missed the objective is a result, not a refusal."""
+    if Verdict.FAIL in state.verdicts:
+        return _end_without_load(state, at_s, int(ExitCode.FAILED), "the idle cluster missed the objective")
+    if leader_status := state.leader_state.describe_status():
+        return refuse_run(state, at_s, f"no phase could start; {leader_status}")
+    return _end_without_load(state, at_s, int(ExitCode.INCONCLUSIVE), "the idle cluster could not be judged")
+
+
 def _advance_shutdown(state: RunState, event: ev.Event) -> Decision:
     """Advance on every event, so that missing ticks cannot delay an abort."""
     if state.stage is Stage.ABORTING:

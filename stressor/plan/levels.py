@@ -5,12 +5,14 @@ can be shown and saved, but not run.
 """
 
 import math
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
 
-from stressor.model import Phase, Ramp, RampLevel
+from stressor.controller.capacity_rule import list_rises
+from stressor.model import Phase, Ramp, RampLevel, RampRange, SearchRules
 from stressor.plan.ramps import RampGrid, build_grid, count_max_steps
+from stressor.plan.search_ranges import LEVELS_PER_RISE, count_search_steps, get_ceiling, list_search_amounts
 from stressor.plan.turns import build_turns
 from stressor.workloads.base.scaling import LoadScale, UsableResources, is_relative
 from stressor.workloads.base.spec import Params, parse_int_param, parse_ratio_param
@@ -73,6 +75,8 @@ def find_smallest_amount(amounts: Mapping[str, float | None]) -> float | None:
 
 def resolve_levels(phase: Phase, usable: UsableByHost) -> Phase:
     """Return the phase with absolute parameters and its ramp's levels, as far as `usable` allows."""
+    if phase.ramp_range is not None and phase.ramp_range.growth is not None:
+        return _resolve_search(phase, phase.ramp_range, usable)
     if phase.ramp_range is not None:
         return _resolve_ramp(phase, usable)
     if not has_planned_levels(phase):
@@ -157,15 +161,52 @@ def _resolve_ramp(phase: Phase, usable: UsableByHost) -> Phase:
         levels = tuple(RampLevel(percent, {scale.param: f"{percent:g}%"}) for percent in percentages)
         unit, max_rise = PERCENT_UNIT, 100 * grid.step
     else:
-        levels = _list_ramp_levels(phase, scale, grid, available, usable)
-        unit, max_rise = scale.unit, grid.step * (available or 0.0 if grid.is_relative else 1.0)
-        written_warm_up_s = phase.warm_up_s
-        phase = _ensure_warm_up(phase, scale.estimate_warm_up_s(levels[-1].value))
-        levels = tuple(_shorten_warm_up(level, scale, written_warm_up_s, phase.warm_up_s) for level in levels)
+        whole = available or 0.0 if grid.is_relative else 1.0
+        amounts = [value * whole for value in grid.list_values()]
+        phase, levels = _add_warm_ups(phase, scale, _list_ramp_levels(phase, scale, amounts, available, usable))
+        unit, max_rise = scale.unit, grid.step * whole
     stride = _choose_stride(levels, grid, max_rise)
     max_steps = count_max_steps(phase, len(levels), stride)
     limits = scale.build_limits(phase.params)
     return replace(phase, ramp=Ramp(unit, levels, stride, max_steps, available, limits, scale.fills_memory))
+
+
+def _resolve_search(phase: Phase, written: RampRange, usable: UsableByHost) -> Phase:
+    workload = get_workload(phase.kind)
+    scale, spec = workload.scale, workload.search
+    assert scale is not None
+    assert spec is not None
+    assert written.growth is not None
+    available = find_smallest_amount(map_usable_amounts(phase, scale, usable))
+    amounts, start = list_search_amounts(written, spec, scale, available)
+    if available is None and is_relative(get_ceiling(written, spec)):
+        percentages = dict.fromkeys(max(1, round(amount)) for amount in amounts)
+        unit, levels = PERCENT_UNIT, tuple(RampLevel(percent, {scale.param: f"{percent}%"}) for percent in percentages)
+    else:
+        phase, levels = _add_warm_ups(phase, scale, _list_ramp_levels(phase, scale, amounts, available, usable))
+        unit = scale.unit
+        levels = tuple(
+            replace(level, confirm_steps=spec.count_confirm_steps(level.value, phase.hold_s)) for level in levels
+        )
+    rules = SearchRules(
+        growth=parse_ratio_param(written.growth),
+        first_level=min(range(len(levels)), key=lambda index: abs(levels[index].value - start)),
+        limits=spec.build_limits(phase.params),
+        achieved_metric=spec.achieved_metric,
+        margins=(*spec.margins, *written.margins),
+        load_budget=written.load_budget,
+    )
+    stride = 1 if spec.start is None else LEVELS_PER_RISE
+    ramp = Ramp(unit, levels, stride, 1, available, fills_memory=scale.fills_memory, rules=rules)
+    most_confirm_steps = max(level.confirm_steps for level in levels)
+    max_steps = count_search_steps(len(list_rises(ramp)), most_confirm_steps, bisects=stride > 1)
+    return replace(phase, ramp=replace(ramp, max_steps=max_steps))
+
+
+def _add_warm_ups(phase: Phase, scale: LoadScale, levels: tuple[RampLevel, ...]) -> tuple[Phase, tuple[RampLevel, ...]]:
+    """Plan the phase for the ceiling's warm-up, and give each lower level its own."""
+    planned = _ensure_warm_up(phase, scale.estimate_warm_up_s(levels[-1].value))
+    return planned, tuple(_shorten_warm_up(level, scale, phase.warm_up_s, planned.warm_up_s) for level in levels)
 
 
 def _shorten_warm_up(level: RampLevel, scale: LoadScale, written_s: float, planned_s: float) -> RampLevel:
@@ -175,13 +216,13 @@ def _shorten_warm_up(level: RampLevel, scale: LoadScale, written_s: float, plann
 
 
 def _list_ramp_levels(
-    phase: Phase, scale: LoadScale, grid: RampGrid, available: float | None, usable: UsableByHost
+    phase: Phase, scale: LoadScale, amounts: Sequence[float], available: float | None, usable: UsableByHost
 ) -> tuple[RampLevel, ...]:
     """Return the distinct levels, none of them above what the smallest node has."""
     limit = math.inf if available is None else available
     levels: dict[float, RampLevel] = {}
-    for value in grid.list_values():
-        amount = min(value * limit if grid.is_relative else value, limit)
+    for wanted in amounts:
+        amount = min(wanted, limit)
         is_full = scale is _CPU and amount >= limit - _TOLERANCE
         params = _build_level_params(phase, scale, amount, usable, is_full=is_full)
         size = float(limit if is_full else scale.measure_params(params))

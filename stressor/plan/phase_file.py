@@ -64,11 +64,12 @@ from stressor.plan.placement import (
     validate_toleration,
 )
 from stressor.plan.ramps import validate_extension, validate_ramp_hosts, validate_ramp_range
+from stressor.plan.search_ranges import select_search
 from stressor.plan.turns import build_turns, validate_leader_nodes, validate_turn_limits
 from stressor.plan.workers_only import NO_CONTROL_PLANE, NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.registry import WORKLOADS
+from stressor.workloads.registry import WORKLOADS, WORKLOADS_BY_KIND
 
 
 def load_suite(
@@ -129,6 +130,7 @@ def _build_suite(entry: SuiteEntry, inventory: Inventory | None, selected: Colle
 def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
     selection = get_node_selection(entry.placement, inventory)
     nodes, ramp, extend = select_nodes(selection, inventory), entry.ramp, entry.extend
+    workload = WORKLOADS_BY_KIND.get(entry.kind)
     if ramp is not None and not ramp.all_etcd_hosts and inventory is not None:
         nodes = limit_to_one_etcd_host(nodes, inventory)
     return Phase(
@@ -148,13 +150,14 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         tolerations=tuple(map(_build_toleration, entry.tolerations)),
         control_plane_nodes=tuple(n for n in select_control_plane_nodes(entry.placement, inventory) if n in nodes),
         extension=None if extend is None else Extension(extend.baseline, extend.hold, extend.cool_down),
-        ramp_range=None if ramp is None else _build_ramp_range(ramp),
+        ramp_range=None if ramp is None else _build_ramp_range(ramp, workload, has_objective=bool(entry.objective)),
         objective=None if entry.objective is None else Objective(entry.objective.within, entry.objective.share),
     )
 
 
-def _build_ramp_range(entry: RampEntry) -> RampRange:
-    return RampRange(entry.start, entry.to, entry.step, entry.resolution, entry.all_etcd_hosts)
+def _build_ramp_range(entry: RampEntry, workload: Workload | None, *, has_objective: bool) -> RampRange:
+    ramp = RampRange(entry.start, entry.to, entry.step, entry.resolution, entry.all_etcd_hosts, entry.growth)
+    return select_search(ramp, workload, has_objective=has_objective)
 
 
 def _build_toleration(entry: TolerationEntry) -> Toleration:
@@ -439,9 +442,13 @@ class _SuiteValidator:
     def _validate_ramp(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
         value, workload = phase.get("ramp"), self.workloads.get(str(phase.get("kind")))
         try:
-            ramp = _build_ramp_range(RampEntry.model_validate({} if value is True else value))
+            entry = RampEntry.model_validate({} if value is True else value)
         except ValidationError:
             return  # Absent, off, or reported by the schema.
+        ramp = _build_ramp_range(entry, workload, has_objective="objective" in phase)
+        if ramp.growth is not None and isinstance(phase.get("extend"), dict):
+            text = "`extend` cannot be used with a capacity search, which times its own trials: remove it"
+            yield self._make_error((*location, "extend"), text)
         placement, params = phase.get("placement"), phase.get("params")
         if "steps" in phase:
             yield self._make_error((*location, "steps"), "`steps` cannot be used with `ramp`, which chooses the steps")

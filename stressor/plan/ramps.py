@@ -9,6 +9,7 @@ from stressor.common.units import format_number
 from stressor.config.schema import DEADLINE_LIMIT_S
 from stressor.model import Extension, Host, ParamValue, Phase, RampRange
 from stressor.plan.placement import list_possible_etcd_hosts
+from stressor.plan.search_ranges import validate_search_range
 from stressor.workloads.base.scaling import LoadScale, count_typical_steps, is_relative
 from stressor.workloads.base.spec import parse_ratio_param
 from stressor.workloads.base.workload import Workload
@@ -58,6 +59,12 @@ def count_max_steps(phase: Phase, levels: int, stride: int) -> int:
 def validate_ramp_range(ramp: RampRange, workload: Workload) -> Iterator[tuple[str, str]]:
     """Yield the key and the message of each error."""
     scale = workload.scale
+    if ramp.growth is not None:
+        yield from validate_search_range(ramp, workload)
+        return
+    if workload.search is not None and workload.search.is_only_ramp:
+        yield "growth", f"a `ramp` of kind `{workload.kind}` is a capacity search, and needs a `growth`"
+        return
     if scale is None:
         supported = ", ".join(f"`{other.kind}`" for other in WORKLOADS if other.scale)
         yield "", f"`ramp`: load of kind `{workload.kind}` cannot ramp (supported: {supported}): use `steps`"

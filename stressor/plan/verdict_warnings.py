@@ -21,7 +21,9 @@ def _find_gaps(phases: Sequence[Phase], usable: UsableByHost, plan: Plan) -> Ite
         cool_down_s = next(step.cool_down_s for step in reversed(plan.steps) if step.phase == phase.name)
         share = probe_spec.WRITE_SHARE if phase.name in plan.probe_write_phases else _READ_ONLY_GET_SHARE
         planned = PlannedEvidence(resolve_levels(phase, usable), baseline_s, cool_down_s, share * plan.probe_rate_per_s)
-        for gap in dict.fromkeys(get_workload(phase.kind).find_evidence_gaps(planned)):
+        # A capacity search compares nothing with a baseline.
+        is_search = phase.ramp_range is not None and phase.ramp_range.growth is not None
+        for gap in () if is_search else dict.fromkeys(get_workload(phase.kind).find_evidence_gaps(planned)):
             yield phase.name, gap
         baseline_s = cool_down_s
 

@@ -6,9 +6,10 @@ from typing import NamedTuple, assert_never
 
 from stressor.kube.job import PROBE_EXTRA_LABEL, RUN_LABEL
 from stressor.kube.model import AccessQuery
-from stressor.model import MAX_PROBED_SERVERS, ProbeVerb
+from stressor.model import MAX_PROBED_SERVERS, PROBE_WRITE_SHARE, ProbeVerb
 
-VERB_MIX = (*(ProbeVerb.WRITE,) * 6, *(ProbeVerb.GET,) * 3, ProbeVerb.LIST)
+_WRITES = round(10 * PROBE_WRITE_SHARE)
+VERB_MIX = (*(ProbeVerb.WRITE,) * _WRITES, *(ProbeVerb.GET,) * (9 - _WRITES), ProbeVerb.LIST)
 """Ten consecutive requests, in random order. Where writes are not allowed, a GET replaces each."""
 WRITE_SHARE = VERB_MIX.count(ProbeVerb.WRITE) / len(VERB_MIX)
 MAX_PROBE_DELAY_S = 0.25

@@ -51,6 +51,7 @@ class _PlanProgress:
     kinds: dict[str, str] = field(default_factory=dict)
     begun: dict[str, int] = field(default_factory=dict)
     skipped: dict[str, str] = field(default_factory=dict)
+    failed_at_idle: set[str] = field(default_factory=set)
     last: str = ""
     stopped: Finding | None = None
     deferred: tuple[DeferredPhase, ...] = ()
@@ -90,6 +91,8 @@ class _PlanProgress:
     def on_skip(self, data: RecordData) -> None:
         skip = records.parse_skipped_phase(data)
         self.skipped[skip.phase], self.kinds[skip.phase] = skip.reason, skip.kind
+        if skip.has_failed:
+            self.failed_at_idle.add(skip.phase)
 
     def on_continued(self, data: RecordData) -> None:
         self.inherited = {entry.phase: entry.verdict for entry in records.parse_resumed_run(data).phases}
@@ -133,6 +136,11 @@ def _list_deferred_phases(progress: _PlanProgress, own_results: tuple[PhaseResul
 
 
 def _complete_result(name: str, result: PhaseResult | None, progress: _PlanProgress) -> PhaseResult:
+    if result is None and name in progress.failed_at_idle:
+        advice = "run `stressor diagnose`, and check admission webhooks and the API servers' logs"
+        finding = Finding(Verdict.FAIL, progress.skipped[name], advice, code="idle-objective-missed")
+        summary = f"{_SKIPPED_PREFIX}{progress.skipped[name]}"
+        return PhaseResult(name, progress.kinds[name], Verdict.FAIL, summary, findings=(finding,))
     if result is None:
         reason = progress.skipped.get(name)
         summary = NOT_RUN if reason is None else f"{_SKIPPED_PREFIX}{reason}"

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from stressor.common.results import PhaseResult
+from stressor.common.search_results import SearchTrial
 from stressor.common.units import format_number, try_parse_size
 from stressor.controller.dependencies import SustainedLoad
 from stressor.controller.parts import is_part_source
@@ -17,7 +18,7 @@ from stressor.report import records
 from stressor.report.model import RunReport, StepFact
 from stressor.report.phase_progress import list_phase_results
 from stressor.report.probe_windows import add_probe_evidence
-from stressor.report.ramp_records import parse_ramp_stop, parse_ramps
+from stressor.report.ramp_records import parse_ramp_stop, parse_ramps, parse_trial
 from stressor.report.soak_end import find_early_end
 from stressor.report.soak_parts import evaluate_started_phases
 from stressor.report.verdict import OBJECTIVE_RULES, RULES_KIND
@@ -76,6 +77,8 @@ class _EvidenceBuilder:
     cleaning_s: float = math.inf
     ramps: dict[str, Ramp] = field(default_factory=dict)
     ramp_stops: dict[str, RampStop] = field(default_factory=dict)
+    trials: dict[str, list[SearchTrial]] = field(default_factory=dict)
+    probe_write_phases: tuple[str, ...] = ()
     baseline_from_s: dict[str, float] = field(default_factory=dict)
     objectives: Mapping[str, Objective] = field(default_factory=dict)
     is_probe_planned: bool = False
@@ -95,10 +98,14 @@ class _EvidenceBuilder:
         self.ramps = parse_ramps(record.data)
         self.objectives = records.parse_objectives(record.data)
         self.is_probe_planned = bool(records.get_number(record.data, "probe_rate_per_s"))
+        self.probe_write_phases = records.get_texts(record.data, "probe_write_phases")
 
     def on_decision(self, record: JournalRecord) -> None:
+        phase = records.get_text(record.data, "phase")
         if (stop := parse_ramp_stop(record.data)) is not None:
-            self.ramp_stops[records.get_text(record.data, "phase")] = stop
+            self.ramp_stops[phase] = stop
+        if (trial := parse_trial(record.data)) is not None:
+            self.trials.setdefault(phase, []).append(trial)
 
     def on_baseline(self, record: JournalRecord) -> None:
         self.baseline_from_s[records.get_text(record.data, "phase")] = records.get_number(record.data, "from_s") or 0.0
@@ -277,6 +284,8 @@ def _build_phase_evidence(
         has_objective_rules=builder.rules_version >= OBJECTIVE_RULES,
         anchor_unix_s=builder.anchor_unix_s,
         is_probe_planned=builder.is_probe_planned,
+        trials=tuple(builder.trials.get(name, ())),
+        has_probe_writes=name in builder.probe_write_phases,
     )
 
 

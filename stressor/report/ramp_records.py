@@ -1,8 +1,10 @@
 """Read ramps and their decisions from journal records. Damaged or unknown values are left out."""
 
-from stressor.model import Ramp, RampLevel, RampStop, RampStopReason
+from stressor.common.search_results import SearchTrial
+from stressor.model import Ramp, RampLevel, RampStop, RampStopReason, SearchRules
 from stressor.report.model import RecordData
 from stressor.report.records import get_int, get_mapping, get_mappings, get_number, get_text
+from stressor.workloads.base.analysis import decode_record
 
 
 def parse_ramps(plan: RecordData) -> dict[str, Ramp]:
@@ -28,11 +30,31 @@ def _parse_ramp(data: RecordData) -> Ramp:
         max_steps=get_int(data, "max_steps") or 1,
         available=get_number(data, "available"),
         limits={name: limit for name in limits if (limit := get_number(limits, name)) is not None},
+        rules=_parse_rules(get_mapping(data, "rules")),
     )
+
+
+def _parse_rules(data: RecordData) -> SearchRules | None:
+    """Reports need only what shows the search's path. The trials carry the effect of the other rules."""
+    if not data:
+        return None
+    return SearchRules(get_number(data, "growth") or 0.0, get_int(data, "first_level") or 0)
+
+
+def parse_trial(decision: RecordData) -> SearchTrial | None:
+    """Return the trial of an `effect.RecordDecision`, if it has a readable one."""
+    data = get_mapping(decision, "trial")
+    try:
+        return decode_record(SearchTrial, data) if data else None
+    except ValueError:
+        return None
 
 
 def parse_ramp_stop(decision: RecordData) -> RampStop | None:
     """Return the end of a ramp from an `effect.RecordDecision`, if it ended there."""
     stop = get_mapping(decision, "stop")
     reason = get_text(stop, "reason")
-    return RampStop(RampStopReason(reason), get_text(stop, "detail")) if reason in tuple(RampStopReason) else None
+    if reason not in tuple(RampStopReason):
+        return None
+    confirmed_level, limit_step = get_int(stop, "confirmed_level"), get_int(stop, "limit_step")
+    return RampStop(RampStopReason(reason), get_text(stop, "detail"), confirmed_level, limit_step)

@@ -267,7 +267,8 @@ def _parse_capacity_line(data: RecordData) -> CapacityLine:
 
 
 def parse_skipped_phase(data: RecordData) -> SkipPhase:
-    return SkipPhase(get_text(data, "phase"), get_text(data, "kind"), get_text(data, "why"))
+    has_failed = data.get("has_failed") is True
+    return SkipPhase(get_text(data, "phase"), get_text(data, "kind"), get_text(data, "why"), has_failed)
 
 
 def parse_resumed_run(data: RecordData) -> ResumedRun:

@@ -306,6 +306,7 @@ _IGNORED_KINDS = frozenset(
         "event.PodsPending",
         "event.PodsChecked",
         "event.MemoryChecked",
+        "event.LoadMissed",
         "effect.GrantProbe",
         "effect.StopProbe",
         "effect.Beat",

@@ -10,6 +10,7 @@ from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_p
 from stressor.workloads.base.api_latency import add_api_recovery
 from stressor.workloads.base.ramp_stop import add_ramp_stop
 from stressor.workloads.base.requests import add_requests, summarize_requests
+from stressor.workloads.base.search_result import evaluate_search
 from stressor.workloads.base.workload import Workload
 
 _PACKAGES = (
@@ -65,6 +66,9 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     """Evaluate a phase, including whether API latency returned to baseline afterwards. A phase of an unknown kind is
     only checked for having run its load."""
     workload = WORKLOADS_BY_KIND.get(phase.kind)
+    if phase.is_capacity_search and workload and workload.search:
+        # The search checks the idle cluster itself, against the objective.
+        return add_requests(phase, evaluate_search(phase, workload.search), summarize_requests(phase))
     result = add_ramp_stop(phase, workload.evaluate(phase) if workload else evaluate_load_only_phase(phase))
     if result.requests is None:
         result = add_requests(phase, result, summarize_requests(phase))

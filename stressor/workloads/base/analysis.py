@@ -12,6 +12,7 @@ from statistics import median
 from typing import Any, TypeVar, cast
 
 from stressor.common.results import MIN_READINGS_RATIO, Finding, PhaseResult
+from stressor.common.search_results import SearchTrial
 from stressor.model import DEFAULT_OBJECTIVE, LoadResult, Objective, ProbeWindow, Ramp, RampStop, StepPart, Verdict
 
 READYZ_LATENCY_SIGNAL = "apiserver_readyz_s"
@@ -131,6 +132,13 @@ class PhaseEvidence:
     is_probe_planned: bool = False
     is_resumable: bool = False
     """A part of a soak with --for. Its stop does not invalidate what it measured before."""
+    trials: tuple[SearchTrial, ...] = ()
+    """Those of a capacity search, with its checks of the idle cluster."""
+    has_probe_writes: bool = False
+
+    @property
+    def is_capacity_search(self) -> bool:
+        return self.ramp is not None and self.ramp.rules is not None
 
     def get_series(self, signal: str) -> tuple[SignalSeries, ...]:
         """Return the series of a signal at all sources."""

@@ -36,9 +36,12 @@ class RequestGrants:
     _changed: threading.Condition = field(default_factory=threading.Condition, init=False)
 
     def add_grant(self, effect: fx.GrantRequests) -> None:
-        """Add a grant."""
+        """Add a grant, or withdraw those that are not yet used."""
         with self._changed:
-            self._pending.append((effect.until_s, effect.count))
+            if effect.count:
+                self._pending.append((effect.until_s, effect.count))
+            else:
+                self._pending.clear()
             self._is_final = self._is_final or effect.last
             self._changed.notify_all()
 

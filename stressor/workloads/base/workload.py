@@ -11,6 +11,7 @@ from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
 from stressor.workloads.base.scaling import LoadScale
+from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import Params
 
 
@@ -70,6 +71,8 @@ class Workload:
     """Returns the load of other kinds that runs during a step."""
     scale: LoadScale | None = None
     """The parameter that a `ramp` varies."""
+    search: SearchSpec | None = None
+    """Lets a capacity search vary that parameter."""
     validate_plan: Callable[[Plan, Inventory], Iterable[str]] = lambda plan, inventory: ()
     """Returns the reasons why this kind's steps cannot run, without contacting the cluster."""
     find_evidence_gaps: Callable[[PlannedEvidence], Iterable[EvidenceGap]] = lambda planned: ()

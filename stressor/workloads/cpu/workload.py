@@ -1,6 +1,7 @@
 """The definition of the `cpu` workload."""
 
 from stressor.controller.traits import KindTraits, LoadOrigin
+from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.cpu import analysis, planning, spec
 
@@ -17,6 +18,7 @@ WORKLOAD = Workload(
     touches_storage=False,
     writes_to_etcd=False,
     scale=spec.SCALE,
+    search=SearchSpec(resource="CPU", measurement="capacity_cores", start="25%", ceiling="100%"),
     divide_load=spec.divide_workers,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_cpu_phase,

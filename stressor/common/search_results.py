@@ -1,0 +1,102 @@
+"""The trials of a capacity search, and the summary of them that reports show."""
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from stressor import wire
+from stressor.common.request_results import RequestType
+
+IDLE_LEVEL = -1
+
+
+class TrialPurpose(StrEnum):
+    """Why a trial ran. That decides its length, and how many misses it may have."""
+
+    IDLE_BEFORE = "idle_before"
+    RISE = "rise"
+    BISECT = "bisect"
+    REPRODUCE = "reproduce"
+    CONFIRM = "confirm"
+    OUTLAST_STALLS = "outlast_stalls"
+    IDLE_AFTER = "idle_after"
+
+
+class TrialOutcome(StrEnum):
+    """MISSED: the objective, or a limit of the load. MARGIN: a safety margin was reached. INVALID: nothing is known."""
+
+    GOOD = "good"
+    MISSED = "missed"
+    MARGIN = "margin"
+    INVALID = "invalid"
+
+
+@wire.names(
+    "purpose level value outcome detail from_s to_s held_s",
+    "server sent missed p99_s has_stall achieved shortfall step margin_signal",
+)
+@dataclass(frozen=True, slots=True)
+class SearchTrial:
+    """One step of a capacity search, or one check of the idle cluster, which has IDLE_LEVEL and no `step`.
+
+    `level` indexes the ramp's levels, and `value` is that level's size. `detail` explains an outcome other than GOOD.
+    The trial lasted from `from_s` to `to_s`, and had its full load for `held_s`.
+
+    `sent` and `missed` count the probe's requests to `server`, which had the most misses or else the highest p99.
+    `p99_s` is None if it falls on a request without an answer. `has_stall`: one second had several misses.
+
+    `achieved` is the size that the load reported. `shortfall` says why it stayed below its level, or is empty.
+    `margin_signal` is the signal that reached a safety margin, if one did.
+    """
+
+    purpose: TrialPurpose
+    level: int
+    value: float
+    outcome: TrialOutcome
+    detail: str = ""
+    from_s: float = 0.0
+    to_s: float = 0.0
+    held_s: float = 0.0
+    server: str = ""
+    sent: int = 0
+    missed: int = 0
+    p99_s: float | None = None
+    has_stall: bool = False
+    achieved: float | None = None
+    shortfall: str = ""
+    step: int | None = None
+    margin_signal: str = ""
+
+    @property
+    def is_good(self) -> bool:
+        return self.outcome is TrialOutcome.GOOD
+
+
+class SearchLimit(StrEnum):
+    """What kept a search from going higher. After CEILING or GENERATOR, the cluster may carry more."""
+
+    OBJECTIVE = "objective"
+    MARGIN = "margin"
+    CEILING = "ceiling"
+    GENERATOR = "generator"
+
+
+@wire.names("ended_by judged trials confirmed_s sent missed p99_s is_disturbed unconfirmed component")
+@dataclass(frozen=True, slots=True)
+class SearchSummary:
+    """How a capacity search reached its answer. `ended_by` is None if it has none.
+
+    The answer was held for `confirmed_s`, in which `missed` of `sent` requests missed on the worst server.
+    `is_disturbed`: the API stalled at or below that load. `unconfirmed` is the highest good level of a search without
+    an answer. `component` names what the signals show as the limit, or is empty.
+    """
+
+    ended_by: SearchLimit | None
+    judged: RequestType
+    trials: tuple[SearchTrial, ...]
+    confirmed_s: float = 0.0
+    sent: int = 0
+    missed: int = 0
+    p99_s: float | None = None
+    is_disturbed: bool = False
+    unconfirmed: float | None = None
+    component: str = ""

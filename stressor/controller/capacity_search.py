@@ -1,0 +1,115 @@
+"""Run a capacity search within its planned steps: record each trial, and prepare the one that the rule chooses."""
+
+from dataclasses import replace
+
+from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
+from stressor.common.units import format_duration
+from stressor.controller import effects as fx
+from stressor.controller.capacity_rule import NextTrial, choose_next_trial
+from stressor.controller.capacity_state import QUIET_LIMIT_S, QUIET_S, CapacityState
+from stressor.controller.capacity_trial import judge_step, plan_trial
+from stressor.controller.latency_log import LatencyLog
+from stressor.controller.proving import prepare_next_step
+from stressor.controller.ramp import format_level
+from stressor.controller.search_state import compute_probe_wait_s
+from stressor.controller.spare_steps import drop_steps, list_spare_steps, set_level, shorten_hold
+from stressor.controller.state import RunState
+from stressor.controller.stop import Decision
+from stressor.model import Ramp, RampStop, RampStopReason, Verdict
+
+_ACTIONS = {
+    TrialPurpose.RISE: "rising to",
+    TrialPurpose.BISECT: "trying",
+    TrialPurpose.REPRODUCE: "repeating",
+    TrialPurpose.CONFIRM: "confirming",
+    TrialPurpose.OUTLAST_STALLS: "the API stalled earlier, so holding",
+}
+_OUTCOMES = {
+    TrialOutcome.GOOD: "is good",
+    TrialOutcome.MISSED: "missed",
+    TrialOutcome.MARGIN: "reached a safety margin",
+    TrialOutcome.INVALID: "was not measured",
+}
+
+
+def begin_search(state: RunState, ramp: Ramp) -> Decision:
+    """Prepare the phase's first step. The idle cluster has just passed its check."""
+    step = state.step
+    idle_trials = state.capacity.passed_idle
+    state = replace(state, capacity=CapacityState(idle_trials, step.hold_s))
+    first = choose_next_trial(ramp, step.hold_s, idle_trials)
+    assert isinstance(first, NextTrial), "validate_ramp checks that the budget allows the first trial"
+    state = _prepare_trial(state, ramp, step.index, first)
+    return state, (fx.RecordDecision(step.phase, f"starting at {format_level(ramp, first.level)}"),)
+
+
+def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
+    """Judge the step that has ended. The search goes on only once the API has been free of misses for a while."""
+    capacity = state.capacity
+    assert capacity.running is not None
+    is_quiet = _is_quiet(state, at_s)
+    if not is_quiet and at_s - state.stage_since_s < QUIET_LIMIT_S:
+        return state, ()
+    trial = judge_step(state, ramp, capacity.running)
+    trials = (*capacity.trials, trial)
+    choice = choose_next_trial(ramp, capacity.hold_s, trials)
+    if not is_quiet:
+        detail = f"{QUIET_LIMIT_S:g} s after the load ended, requests still missed or were not measured"
+        choice = RampStop(RampStopReason.NOT_RECOVERED, detail, limit_step=trial.step)
+    search = replace(state.search, is_pending=False, hold=LatencyLog())
+    # The phase has one verdict, which its last step carries. A level that is not good is a result.
+    verdicts = (*state.verdicts[:-1], Verdict.PASS)
+    state = replace(state, search=search, verdicts=verdicts, capacity=replace(capacity, trials=trials))
+    if isinstance(choice, RampStop):
+        state, decision = _end_search(state, ramp, trial, choice)
+    else:
+        state, decision = _continue_search(state, ramp, trial, choice)
+    state, skipped = prepare_next_step(state, at_s)
+    return state, (decision, *skipped)
+
+
+def _is_quiet(state: RunState, at_s: float) -> bool:
+    """After a miss or an early end, every server must have answered for QUIET_S. Silence is not health (I4)."""
+    capacity = state.capacity
+    since_s = capacity.last_miss_s
+    if capacity.early_end_s is not None:
+        since_s = max(since_s, state.stage_since_s)
+    reported_until_s = min(state.search.probe_until_s.values(), default=at_s)
+    is_probe_alive = at_s - reported_until_s <= compute_probe_wait_s(state.plan)
+    return is_probe_alive and reported_until_s - since_s >= QUIET_S
+
+
+def _prepare_trial(state: RunState, ramp: Ramp, index: int, trial: NextTrial) -> RunState:
+    capacity = state.capacity
+    running = plan_trial(state.plan, state.step.phase, trial.purpose, capacity.hold_s, trial.spent_misses)
+    state = shorten_hold(set_level(state, index, ramp, trial.level), index, running.length_s)
+    return replace(state, capacity=CapacityState(capacity.trials, capacity.hold_s, running))
+
+
+def _continue_search(
+    state: RunState, ramp: Ramp, trial: SearchTrial, choice: NextTrial
+) -> tuple[RunState, fx.RecordDecision]:
+    state = _prepare_trial(state, ramp, state.step.index + 1, choice)
+    text = f"{_describe_trial(ramp, trial)}; {_ACTIONS[choice.purpose]} {format_level(ramp, choice.level)}"
+    good, bad = (None if level is None else ramp.levels[level].value for level in (choice.good, choice.bad))
+    return state, fx.RecordDecision(state.step.phase, text, trial=trial, good=good, bad=bad)
+
+
+def _end_search(state: RunState, ramp: Ramp, trial: SearchTrial, stop: RampStop) -> tuple[RunState, fx.RecordDecision]:
+    spare = list_spare_steps(state)
+    has_answer = stop.confirmed_level is not None
+    capacity = CapacityState(hold_s=state.capacity.hold_s, needs_idle_after=has_answer)
+    verdicts = (*state.verdicts[:-1], Verdict.PASS if has_answer else Verdict.UNKNOWN)
+    state = drop_steps(replace(state, capacity=capacity, verdicts=verdicts), spare)
+    text = f"{_describe_trial(ramp, trial)}; the search ends: {stop.detail}"
+    return state, fx.RecordDecision(state.step.phase, text, len(spare), stop, trial)
+
+
+def _describe_trial(ramp: Ramp, trial: SearchTrial) -> str:
+    evidence = trial.detail or trial.shortfall or describe_counts(trial)
+    return f"{format_level(ramp, trial.level)} {_OUTCOMES[trial.outcome]}: {evidence}"
+
+
+def describe_counts(trial: SearchTrial) -> str:
+    p99 = "" if trial.p99_s is None else f", p99 {format_duration(trial.p99_s)}"
+    return f"{trial.missed} of {trial.sent} missed in {trial.held_s:.0f} s{p99}"

@@ -1,0 +1,48 @@
+"""What the controller remembers of the current capacity search."""
+
+import math
+from dataclasses import dataclass, field
+
+from stressor.common.search_results import SearchTrial, TrialPurpose
+from stressor.controller.request_log import RequestLog
+
+QUIET_S = 10.0
+"""No load starts until the API has gone this long without a miss, so that no level is blamed for another's queue."""
+QUIET_LIMIT_S = 60.0
+"""How long a search waits for that."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunningTrial:
+    """The trial that runs or comes next. It lasts `length_s`, and each server may have `allowed_misses`."""
+
+    phase: str
+    purpose: TrialPurpose
+    length_s: float
+    allowed_misses: int
+
+
+@dataclass(frozen=True, slots=True)
+class CapacityState:
+    """`trials` belong to the phase of `running`. `hold_s` is that phase's `hold`, which its steps no longer show.
+
+    `requests`: those of the running trial. `load_miss`: how its load reported that it missed its own objective.
+    `early_end_s`: when its load was ended early. `last_miss_s`: when the API was last known to be unwell.
+    `needs_idle_after`: a level is confirmed, but the idle cluster is not yet checked again.
+    `passed_idle`: the trials of the check that the cluster passed since the last load, and `idle_phase` its phase.
+    """
+
+    trials: tuple[SearchTrial, ...] = ()
+    hold_s: float = 0.0
+    running: RunningTrial | None = None
+    requests: RequestLog = field(default_factory=RequestLog)
+    load_miss: str = ""
+    early_end_s: float | None = None
+    last_miss_s: float = -math.inf
+    needs_idle_after: bool = False
+    passed_idle: tuple[SearchTrial, ...] = ()
+    idle_phase: str = ""
+
+    @property
+    def is_checking_idle(self) -> bool:
+        return self.running is not None and self.running.purpose in (TrialPurpose.IDLE_BEFORE, TrialPurpose.IDLE_AFTER)

@@ -1,0 +1,226 @@
+"""Judge one trial of a capacity search: while it runs, so that it can end early, and when it is over."""
+
+import math
+from collections.abc import Iterator
+from dataclasses import replace
+
+from stressor.common.request_results import RequestType, ServerRequests
+from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
+from stressor.common.text import format_signal_value
+from stressor.common.units import format_duration
+from stressor.controller import events as ev
+from stressor.controller.capacity_state import CapacityState, RunningTrial
+from stressor.controller.request_log import SLOW_SECONDS, SLOW_SHARE, RequestLog, ServerLog
+from stressor.controller.search_evidence import is_out_of_memory, list_load_problems
+from stressor.controller.state import RunState, Stage
+from stressor.controller.trial_limits import STEERING_PURPOSES, compute_trial_s, count_allowed_misses
+from stressor.model import PROBE_WRITE_SHARE, Comparison, LoadLimit, Objective, Plan, Ramp, Verdict
+from stressor.objective.misses import count_misses
+from stressor.objective.windows import Span, evaluate_server
+
+MIN_HELD_SHARE, MIN_STEERING_HELD_SHARE = 0.8, 0.5
+"""Of a trial's length, with the load on all nodes. They do not start together."""
+MAX_STEERING_UNKNOWN_SHARE = 0.1
+"""A trial that only steers is valid with this share of skipped requests."""
+
+
+def find_capacity_ramp(plan: Plan, phase: str) -> Ramp | None:
+    """Return the phase's ramp if it is a capacity search."""
+    ramp = plan.ramps.get(phase)
+    return ramp if ramp is not None and ramp.rules is not None else None
+
+
+def get_judged_type(plan: Plan, phase: str) -> RequestType:
+    return RequestType.WRITES if phase in plan.probe_write_phases else RequestType.READS
+
+
+def plan_trial(plan: Plan, phase: str, purpose: TrialPurpose, hold_s: float, spent_misses: int = 0) -> RunningTrial:
+    length_s = compute_trial_s(purpose, hold_s)
+    share = PROBE_WRITE_SHARE if get_judged_type(plan, phase) is RequestType.WRITES else 1.0
+    allowed = count_allowed_misses(purpose, share * plan.probe_rate_per_s * length_s, plan.get_objective(phase))
+    return RunningTrial(phase, purpose, length_s, allowed - spent_misses)
+
+
+def open_request_log(plan: Plan, phase: str, from_s: float) -> RequestLog:
+    return RequestLog(get_judged_type(plan, phase), plan.get_objective(phase), from_s)
+
+
+def record_event(state: RunState, event: ev.Event) -> RunState:
+    """Record what `event` shows about the running trial. `state` is the state after the event."""
+    capacity = state.capacity
+    if capacity.running is None:
+        return state
+    if isinstance(event, ev.ProbeMeasured):
+        capacity = _record_probe_windows(state, capacity.running, event)
+    elif isinstance(event, ev.LoadMissed) and event.step == state.step.index and state.search.is_pending:
+        capacity = replace(capacity, load_miss=capacity.load_miss or event.detail)
+    elif state.search.is_pending and math.isinf(capacity.requests.from_s) and state.seen:
+        # Misses count from the first load on, so that a warm-up cannot hide them.
+        capacity = replace(capacity, requests=open_request_log(state.plan, state.step.phase, event.at_s))
+    return state if capacity is state.capacity else replace(state, capacity=capacity)
+
+
+def _record_probe_windows(state: RunState, running: RunningTrial, event: ev.ProbeMeasured) -> CapacityState:
+    capacity = state.capacity
+    last_miss_s = capacity.last_miss_s
+    for window in event.windows:
+        if count_misses(window, state.plan.get_objective(running.phase)).missed:
+            last_miss_s = max(last_miss_s, window.to_s)
+    to_s = capacity.requests.from_s + running.length_s if capacity.is_checking_idle else _get_load_end_s(state)
+    return replace(capacity, requests=capacity.requests.add_windows(event.windows, to_s), last_miss_s=last_miss_s)
+
+
+def _get_load_end_s(state: RunState) -> float:
+    early_end_s = state.capacity.early_end_s
+    return state.search.hold.to_s if early_end_s is None else min(early_end_s, state.search.hold.to_s)
+
+
+def find_early_end_reason(state: RunState) -> str:
+    """Return why the running step must end now, or "". Its result can no longer be good."""
+    running = state.capacity.running
+    if running is None or not state.search.is_pending:
+        return ""
+    margin = _describe_margin(state)
+    # A miss is no emergency. Load that has not appeared everywhere could start late, which would delay the proof.
+    return margin or (_describe_miss(state, running) if state.stage is Stage.LOADING else "")
+
+
+def _describe_margin(state: RunState) -> str:
+    requests = state.capacity.requests
+    if state.search.has_leader_changed:
+        # A second change within five minutes fires a gate.
+        return "etcd's leader changed"
+    if state.search.near_gate:
+        return state.search.near_gate
+    if server := requests.find_slow_server():
+        slow = format_duration(SLOW_SHARE * requests.objective.within_s)
+        return f"most {requests.judged} to {server} took over {slow} for {SLOW_SECONDS} s"
+    for result in state.finished:
+        if is_out_of_memory(result):
+            return f"the load on {result.node} ran out of memory: {'; '.join(result.problems)}"
+    return state.search.outages.outage
+
+
+def _describe_miss(state: RunState, running: RunningTrial) -> str:
+    return describe_excess_misses(state.capacity.requests, running) or state.capacity.load_miss
+
+
+def describe_excess_misses(requests: RequestLog, running: RunningTrial) -> str:
+    """Describe the server with the most misses if it has more than are allowed, or return ""."""
+    if requests.most_misses <= running.allowed_misses:
+        return ""
+    server, log = max(requests.servers.items(), key=lambda entry: entry[1].missed)
+    subject = requests.judged.removesuffix("s") if log.missed == 1 else requests.judged
+    within = format_duration(requests.objective.within_s)
+    text = f"{log.missed} {subject} to {server} failed or took over {within} (limit {running.allowed_misses})"
+    return f"{text}; first error: {log.first_error}" if log.first_error else text
+
+
+def judge_step(state: RunState, ramp: Ramp, running: RunningTrial) -> SearchTrial:
+    """Judge the step that has ended. A margin outranks a miss, and both outrank missing evidence that they caused."""
+    assert ramp.rules is not None
+    level, to_s = state.search.level, _get_load_end_s(state)
+    value = ramp.levels[level].value
+    if math.isinf(to_s):
+        to_s = state.stage_since_s
+    hold = (min(state.search.hold.from_s, to_s), to_s)
+    trial = SearchTrial(running.purpose, level, value, TrialOutcome.GOOD, step=state.step.index)
+    trial = add_request_counts(state, trial, hold)
+    trial = replace(trial, from_s=state.load_since_s or 0.0, achieved=_find_achieved(state, ramp.rules.achieved_metric))
+    if margin := _describe_margin(state):
+        return replace(trial, outcome=TrialOutcome.MARGIN, detail=margin, margin_signal=state.search.near_signal)
+    limits = [limit for limit in ramp.rules.limits if not limit.is_shortfall]
+    if miss := _describe_miss(state, running) or next(_list_load_misses(state, limits, value), ""):
+        return replace(trial, outcome=TrialOutcome.MISSED, detail=miss)
+    gaps = (*list_load_problems(state), *_list_missing_metrics(state, ramp), *list_probe_gaps(state, running, hold))
+    if gaps:
+        return replace(trial, outcome=TrialOutcome.INVALID, detail=gaps[0])
+    shortfalls = [limit for limit in ramp.rules.limits if limit.is_shortfall]
+    return replace(trial, shortfall=next(_list_exceeded_limits(state, shortfalls, value), ""))
+
+
+def add_request_counts(state: RunState, trial: SearchTrial, hold: Span) -> SearchTrial:
+    """Add the times, and the worst server's requests. Its misses include those of the warm-up."""
+    log = state.capacity.requests
+    trial = replace(trial, from_s=hold[0], to_s=hold[1], held_s=hold[1] - hold[0], has_stall=log.has_stall)
+
+    def rank_server(requests: ServerRequests) -> tuple[int, float]:
+        return log.servers.get(requests.server, ServerLog()).missed, requests.p99_s or 0.0
+
+    worst = max(_count_all_servers(state, hold), key=rank_server, default=None)
+    if worst is None:
+        return trial
+    missed, _ = rank_server(worst)
+    sent = worst.sent + missed - worst.missed
+    return replace(trial, server=worst.server, sent=sent, missed=missed, p99_s=worst.p99_s)
+
+
+def _count_all_servers(state: RunState, hold: Span) -> list[ServerRequests]:
+    """Include every server that the probe ever reported, so that one on which it fell silent cannot pass (I4)."""
+    return [state.capacity.requests.count_server_requests(server, hold) for server in state.search.probe_until_s]
+
+
+def list_probe_gaps(state: RunState, running: RunningTrial, hold: Span) -> Iterator[str]:
+    """Yield the reasons why the probe's requests cannot show that the objective was met."""
+    log, held_s = state.capacity.requests, hold[1] - hold[0]
+    is_steering = running.purpose in STEERING_PURPOSES
+    if held_s < (MIN_STEERING_HELD_SHARE if is_steering else MIN_HELD_SHARE) * running.length_s:
+        yield f"the load was held on all nodes for only {held_s:.0f} of {running.length_s:g} s"
+    servers = _count_all_servers(state, hold)
+    if not servers:
+        yield "the latency probe measured no request"
+    for requests in servers:
+        if not _has_enough_results(requests, running, log.objective):
+            total = requests.sent + requests.unknown
+            yield f"the probe measured only {requests.sent} of {total} {log.judged} to {requests.server}"
+
+
+def _has_enough_results(requests: ServerRequests, running: RunningTrial, objective: Objective) -> bool:
+    if not requests.sent:
+        return False
+    if running.purpose in STEERING_PURPOSES:
+        return requests.unknown <= MAX_STEERING_UNKNOWN_SHARE * (requests.sent + requests.unknown)
+    if running.purpose is TrialPurpose.CONFIRM:
+        return evaluate_server(requests, objective) is Verdict.PASS
+    # The trial must hold even if every unknown request missed (I11).
+    return requests.missed + requests.unknown <= running.allowed_misses
+
+
+def _list_load_misses(state: RunState, limits: list[LoadLimit], value: float) -> Iterator[str]:
+    yield from _list_exceeded_limits(state, limits, value)
+    for result in state.finished:
+        if result.verdict is Verdict.FAIL:
+            yield ": ".join(filter(None, (f"the load on {result.node} failed", "; ".join(result.problems))))
+
+
+def _list_exceeded_limits(state: RunState, limits: list[LoadLimit], value: float) -> Iterator[str]:
+    for limit in limits:
+        bound = limit.limit * value if limit.is_share_of_level else limit.limit
+        for result in state.finished:
+            measured = result.metrics.get(limit.metric)
+            # The metrics of a load that did not run to its end say nothing about its level.
+            if measured is None or result.verdict is Verdict.UNKNOWN:
+                continue
+            is_exceeded = measured > bound if limit.comparison is Comparison.ABOVE else measured < bound
+            if is_exceeded:
+                shown, shown_bound = (format_signal_value(limit.metric, number) for number in (measured, bound))
+                bound_name = "limit" if limit.comparison is Comparison.ABOVE else "minimum"
+                yield f"{limit.title} on {result.node}: {shown} ({bound_name} {shown_bound})"
+
+
+def _list_missing_metrics(state: RunState, ramp: Ramp) -> Iterator[str]:
+    """A limit that cannot be checked is not met (I4)."""
+    assert ramp.rules is not None
+    results = {result.node: result for result in state.finished}
+    for node in state.step.nodes:
+        if node not in results:
+            yield f"no result from {node}"
+            continue
+        for limit in ramp.rules.limits:
+            if limit.metric not in results[node].metrics:
+                yield f"the load on {node} did not report {limit.metric}"
+
+
+def _find_achieved(state: RunState, metric: str) -> float | None:
+    values = [result.metrics[metric] for result in state.finished if metric in result.metrics]
+    return min(values, default=None)

@@ -1,0 +1,144 @@
+"""Check that the cluster meets the objective without load, before and after a capacity search.
+
+A cluster that misses it while idle gets no load. One that misses it afterwards has no valid answer.
+"""
+
+from dataclasses import replace
+
+from stressor.common.request_results import RequestType
+from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
+from stressor.controller import effects as fx
+from stressor.controller import proving
+from stressor.controller.capacity_search import describe_counts
+from stressor.controller.capacity_state import QUIET_S, CapacityState, RunningTrial
+from stressor.controller.capacity_trial import (
+    add_request_counts,
+    describe_excess_misses,
+    find_capacity_ramp,
+    get_judged_type,
+    list_probe_gaps,
+    open_request_log,
+    plan_trial,
+)
+from stressor.controller.dependencies import skip_current_phase
+from stressor.controller.probe_grants import MAX_BASELINE_DELAY_S
+from stressor.controller.search_state import compute_probe_wait_s
+from stressor.controller.state import RunState, Stage
+from stressor.controller.stop import Decision
+from stressor.controller.trial_limits import TRIES
+from stressor.model import Step, Verdict
+
+_SWITCH_S = 1.0
+"""The probe's next grant may be its first that allows writes."""
+
+
+def advance_idle_check(state: RunState, at_s: float) -> tuple[RunState, tuple[fx.Effect, ...], bool]:
+    """Handle a tick of an idle period that could otherwise end. The last value says whether it may."""
+    capacity = state.capacity
+    if capacity.running is not None and capacity.is_checking_idle:
+        return *_advance_trial(state, capacity.running, at_s), False
+    if capacity.needs_idle_after:
+        return *_begin_check(state, state.step.phase, TrialPurpose.IDLE_AFTER, capacity.hold_s, at_s), False
+    first = _find_next_search_step(state)
+    if first is None or capacity.idle_phase == first.phase:
+        return state, (), True
+    if _can_reuse_check(state, first.phase):
+        return *_reuse_check(state, first.phase), False
+    if state.probe_until_s is None and at_s - state.stage_since_s < state.plan.baseline_s + MAX_BASELINE_DELAY_S:
+        return state, (), False  # The probe is still creating its objects.
+    return *_begin_check(state, first.phase, TrialPurpose.IDLE_BEFORE, first.hold_s, at_s), False
+
+
+def _find_next_search_step(state: RunState) -> Step | None:
+    """Return the step that starts next, if it is the first of a capacity search."""
+    step = state.step if state.stage is Stage.BASELINE else next(iter(state.upcoming_steps), None)
+    if step is None or step.is_spare or find_capacity_ramp(state.plan, step.phase) is None:
+        return None
+    return step
+
+
+def _can_reuse_check(state: RunState, phase: str) -> bool:
+    """The check after one search also serves the next, unless that one is judged more strictly."""
+    plan, checked = state.plan, state.capacity.idle_phase
+    if not checked or plan.get_objective(checked) != plan.get_objective(phase):
+        return False
+    return get_judged_type(plan, checked) is RequestType.WRITES or get_judged_type(plan, phase) is RequestType.READS
+
+
+def _reuse_check(state: RunState, phase: str) -> Decision:
+    trials = tuple(replace(trial, purpose=TrialPurpose.IDLE_BEFORE) for trial in state.capacity.passed_idle)
+    state = replace(state, capacity=CapacityState(passed_idle=trials, idle_phase=phase))
+    return state, tuple(fx.RecordDecision(phase, _describe_trial(trial), trial=trial) for trial in trials)
+
+
+def _begin_check(state: RunState, phase: str, purpose: TrialPurpose, hold_s: float, at_s: float) -> Decision:
+    running = plan_trial(state.plan, phase, purpose, hold_s)
+    requests = open_request_log(state.plan, phase, at_s + _SWITCH_S)
+    state = replace(state, capacity=CapacityState(hold_s=hold_s, running=running, requests=requests))
+    return state, (fx.RecordDecision(phase, f"checking the idle cluster for {running.length_s:g} s"),)
+
+
+def _advance_trial(state: RunState, running: RunningTrial, at_s: float) -> Decision:
+    trial = _judge_if_over(state, running, at_s)
+    if trial is None:
+        return state, ()
+    trials = (*state.capacity.trials, trial)
+    decision = fx.RecordDecision(running.phase, _describe_trial(trial), trial=trial)
+    if trial.is_good:
+        return replace(state, capacity=CapacityState(passed_idle=trials, idle_phase=running.phase)), (decision,)
+    if len(trials) < TRIES:
+        # The pause keeps one stall from failing both tries.
+        requests = open_request_log(state.plan, running.phase, at_s + QUIET_S)
+        return replace(state, capacity=replace(state.capacity, trials=trials, requests=requests)), (decision,)
+    state = replace(state, capacity=CapacityState())
+    if running.purpose is TrialPurpose.IDLE_AFTER:
+        state, skipped = _withdraw_answer(state, at_s)
+    else:
+        state, skipped = _skip_search(state, trials, at_s)
+    return state, (decision, *skipped)
+
+
+def _judge_if_over(state: RunState, running: RunningTrial, at_s: float) -> SearchTrial | None:
+    requests = state.capacity.requests
+    end_s = requests.from_s + running.length_s
+    trial = SearchTrial(running.purpose, IDLE_LEVEL, 0.0, TrialOutcome.GOOD)
+    if miss := describe_excess_misses(requests, running):
+        trial = add_request_counts(state, trial, (requests.from_s, min(at_s, end_s)))
+        return replace(trial, outcome=TrialOutcome.MISSED, detail=miss)
+    # The slowest requests are reported last.
+    is_reported = min(state.search.probe_until_s.values(), default=0.0) >= end_s
+    if not is_reported and at_s < end_s + compute_probe_wait_s(state.plan):
+        return None
+    span = (requests.from_s, end_s)
+    trial = add_request_counts(state, trial, span)
+    if gap := next(list_probe_gaps(state, running, span), ""):
+        return replace(trial, outcome=TrialOutcome.INVALID, detail=gap)
+    return trial
+
+
+def _withdraw_answer(state: RunState, at_s: float) -> Decision:
+    """Phases that need the search are skipped. A following search checks the idle cluster itself."""
+    verdicts = list(state.verdicts)
+    verdicts[state.step.index] = Verdict.UNKNOWN
+    return proving.prepare_next_step(replace(state, verdicts=tuple(verdicts)), at_s)
+
+
+def _skip_search(state: RunState, trials: tuple[SearchTrial, ...], at_s: float) -> Decision:
+    has_failed = all(trial.outcome is TrialOutcome.MISSED for trial in trials)
+    cause = "missed the objective" if has_failed else "could not be judged"
+    reason = f"the idle cluster {cause}: {trials[-1].detail}"
+    verdicts, skip = skip_current_phase(state.plan, state.verdicts, reason)
+    if has_failed:
+        verdicts, skip = (*verdicts[:-1], Verdict.FAIL), replace(skip, has_failed=True)
+    state = replace(state, verdicts=verdicts)
+    if state.stage is Stage.BASELINE:
+        state, skipped = proving.begin_cooldown(state, at_s)
+    else:
+        state, skipped = proving.prepare_next_step(state, at_s)
+    return state, (skip, *skipped)
+
+
+def _describe_trial(trial: SearchTrial) -> str:
+    if trial.is_good:
+        return f"the idle cluster meets the objective: {describe_counts(trial)}"
+    return f"the idle cluster is not good: {trial.detail}"

@@ -1,0 +1,94 @@
+"""The probe's requests during one trial of a capacity search, counted as they arrive."""
+
+import math
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+
+from stressor.common.request_results import RequestType, ServerRequests
+from stressor.model import DEFAULT_OBJECTIVE, Objective, ProbeWindow
+from stressor.objective.misses import count_misses, get_request_type
+from stressor.objective.windows import Span, count_requests
+
+STALL_MISSES = 3
+"""This many misses in one second are a stall: they are not independent, so a short hold says little about them."""
+SLOW_SHARE, SLOW_SECONDS = 0.5, 4
+"""The safety margin: most requests take over this share of the objective's time, for this many seconds in a row. A
+queue is then building, and readiness would give only 1.5 s of warning."""
+
+
+@dataclass(frozen=True, slots=True)
+class ServerLog:
+    """`slow_seconds` is the current run of seconds in which most requests were slow, and `longest_slow` the longest."""
+
+    windows: tuple[ProbeWindow, ...] = ()
+    missed: int = 0
+    first_error: str = ""
+    has_stall: bool = False
+    slow_seconds: int = 0
+    longest_slow: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class RequestLog:
+    """The requests that were due from `from_s` on, by server. The default accepts none."""
+
+    judged: RequestType = RequestType.WRITES
+    objective: Objective = DEFAULT_OBJECTIVE
+    from_s: float = math.inf
+    servers: Mapping[str, ServerLog] = field(default_factory=dict)
+
+    @property
+    def most_misses(self) -> int:
+        return max((log.missed for log in self.servers.values()), default=0)
+
+    @property
+    def has_stall(self) -> bool:
+        return any(log.has_stall for log in self.servers.values())
+
+    def add_windows(self, windows: Iterable[ProbeWindow], to_s: float) -> "RequestLog":
+        """Add the windows that start before `to_s`."""
+        seconds: dict[tuple[float, str], list[ProbeWindow]] = {}
+        for window in windows:
+            if self.from_s <= window.from_s < to_s:
+                seconds.setdefault((window.from_s, window.server), []).append(window)
+        if not seconds:
+            return self
+        servers = dict(self.servers)
+        for (_, server), added in sorted(seconds.items()):
+            servers[server] = self._add_second(servers.get(server, ServerLog()), added)
+        return replace(self, servers=servers)
+
+    def _add_second(self, log: ServerLog, windows: list[ProbeWindow]) -> ServerLog:
+        slow_limit = Objective(SLOW_SHARE * self.objective.within_s, self.objective.share)
+        sent = missed = slow = 0
+        first_error = log.first_error
+        for window in windows:
+            if get_request_type(window) is self.judged:
+                count = count_misses(window, self.objective)
+                sent += count.sent
+                missed += count.missed
+                slow += count_misses(window, slow_limit).slow
+                first_error = first_error or window.first_error
+        # A second without a result does not end a slow run: a hung server makes the probe skip requests.
+        slow_seconds = log.slow_seconds
+        if sent:
+            slow_seconds = slow_seconds + 1 if 2 * slow > sent else 0
+        return ServerLog(
+            windows=(*log.windows, *windows),
+            missed=log.missed + missed,
+            first_error=first_error,
+            has_stall=log.has_stall or missed >= STALL_MISSES,
+            slow_seconds=slow_seconds,
+            longest_slow=max(log.longest_slow, slow_seconds),
+        )
+
+    def find_slow_server(self) -> str:
+        """Return a server that reached the safety margin, or ""."""
+        for server, log in self.servers.items():
+            if log.longest_slow >= SLOW_SECONDS:
+                return server
+        return ""
+
+    def count_server_requests(self, server: str, span: Span) -> ServerRequests:
+        windows = self.servers.get(server, ServerLog()).windows
+        return count_requests(server, windows, [span], self.judged, self.objective)

@@ -1,0 +1,56 @@
+"""How long each trial of a capacity search lasts, and how many misses it may have.
+
+All lengths derive from the phase's `hold`, which is that of a confirmation. The figures in the comments are for the
+built-in 120 s, the default objective and six writes a second.
+"""
+
+import math
+
+from stressor.common.search_results import TrialPurpose
+from stressor.model import Objective
+
+STEERING_PURPOSES = frozenset({TrialPurpose.RISE, TrialPurpose.BISECT})
+"""These short trials only choose the next level. No answer rests on them."""
+STALL_STEPS = 5
+"""A level that stalls disturbed is held this many more times: 600 s, twice the usual period of compactions."""
+TRIES = 2
+"""One burst of errors can fail any trial, so a level or the idle cluster is bad only if it fails twice."""
+FALSE_CONFIRMATION_RATE = 0.05
+"""At most this share of confirmations pass a level that misses exactly as often as the objective allows."""
+_STEERING_SHARE, _MIN_STEERING_S = 1 / 8, 8.0
+_CHECK_SHARE = 1 / 2
+
+
+def compute_trial_s(purpose: TrialPurpose, hold_s: float) -> float:
+    """Return 15 s to steer, 60 s to reproduce or to check the idle cluster, and 120 s to confirm."""
+    if purpose in (TrialPurpose.CONFIRM, TrialPurpose.OUTLAST_STALLS):
+        return hold_s
+    share = _STEERING_SHARE if purpose in STEERING_PURPOSES else _CHECK_SHARE
+    # Whole seconds, because the load tools round their run time.
+    return min(hold_s, max(_MIN_STEERING_S, float(round(share * hold_s))))
+
+
+def count_allowed_misses(purpose: TrialPurpose, requests: float, objective: Objective) -> int:
+    """Return the misses that one server may have among `requests`: 0 to steer, 3 to reproduce and 2 to confirm.
+
+    For OUTLAST_STALLS, `requests` are those of one step, and the result is for all its steps together.
+    """
+    miss_rate = 1 - objective.share
+    if purpose is TrialPurpose.CONFIRM:
+        return _count_confirmable_misses(round(requests), miss_rate)
+    steps = STALL_STEPS if purpose is TrialPurpose.OUTLAST_STALLS else 1
+    return math.floor(round(miss_rate * requests * steps, 6))
+
+
+def _count_confirmable_misses(requests: int, miss_rate: float) -> int:
+    """Sum the binomial distribution. With too few requests for the rate, no miss is allowed."""
+    if miss_rate <= 0:
+        return 0
+    log_probability = requests * math.log1p(-miss_rate)
+    total = 0.0
+    for misses in range(requests):
+        total += math.exp(log_probability)
+        if total > FALSE_CONFIRMATION_RATE:
+            return max(0, misses - 1)
+        log_probability += math.log((requests - misses) / (misses + 1) * miss_rate / (1 - miss_rate))
+    return 0

@@ -1,0 +1,114 @@
+"""Rules for the `ramp` of a capacity search, and the amounts of load that it may try."""
+
+import math
+from collections.abc import Iterator
+from dataclasses import replace
+
+from stressor.common.units import try_parse_percent
+from stressor.controller.trial_limits import STALL_STEPS, TRIES
+from stressor.model import ParamValue, RampRange
+from stressor.workloads.base.scaling import LoadScale, is_relative
+from stressor.workloads.base.search_spec import SearchSpec
+from stressor.workloads.base.spec import parse_ratio_param
+from stressor.workloads.base.workload import Workload
+from stressor.workloads.registry import WORKLOADS
+
+DEFAULT_GROWTH = "25%"
+MIN_GROWTH, MAX_GROWTH = 0.1, 0.25
+"""A larger rise overshoots so far that a gate fires before the step can be ended."""
+LEVELS_PER_RISE = 5
+"""With the default growth, levels lie 4.6% apart."""
+FLOOR_SHARE = 0.2
+"""If its first level is bad, a search goes down as far as this share of it."""
+EQUAL_RISES = 4
+_BISECTION_STEPS, _NOISY_RISES, _CONFIRMED_LEVELS = 3, 3, 4
+"""The plan has steps for this many rises with a stray miss, and for confirmations at this many levels."""
+
+
+def select_search(ramp: RampRange, workload: Workload | None, *, has_objective: bool) -> RampRange:
+    """Give the ramp a growth if it is a capacity search. A written `step` or `resolution` keeps it one by latency."""
+    if ramp.growth is not None or workload is None or workload.search is None:
+        return ramp
+    has_grid = ramp.step is not None or ramp.resolution is not None
+    if workload.search.is_only_ramp or (has_objective and not has_grid):
+        return replace(ramp, growth=DEFAULT_GROWTH)
+    return ramp
+
+
+def validate_search_range(ramp: RampRange, workload: Workload) -> Iterator[tuple[str, str]]:
+    """Yield the key and the message of each error."""
+    scale, spec = workload.scale, workload.search
+    if scale is None or spec is None:
+        supported = ", ".join(f"`{other.kind}`" for other in WORKLOADS if other.search)
+        yield "growth", f"load of kind `{workload.kind}` has no capacity search (supported: {supported})"
+        return
+    for key, value in (("step", ramp.step), ("resolution", ramp.resolution)):
+        if value is not None:
+            yield key, f"`{key}` cannot be used in a capacity search, which rises by `growth`: remove it"
+    growth = try_parse_percent(ramp.growth)
+    if growth is None or not MIN_GROWTH <= growth <= MAX_GROWTH:
+        yield "growth", f"`growth` must be {MIN_GROWTH:.0%} to {MAX_GROWTH:.0%}: {ramp.growth!r}"
+    if ramp.start is not None and spec.start is None:
+        yield "from", f"`from` cannot be used: a search of kind `{workload.kind}` rises by quarters of `to`"
+        return
+    problems = {}
+    for key, value in (("from", ramp.start), ("to", ramp.ceiling)):
+        if value is not None and (problem := _find_amount_problem(value, scale)):
+            problems[key] = f"`{key}` {problem}"
+    yield from problems.items()
+    ceiling = get_ceiling(ramp, spec)
+    if problems or ramp.start is None or is_relative(ramp.start) != is_relative(ceiling):
+        return
+    if _resolve_amount(ramp.start, scale, 1.0) > _resolve_amount(ceiling, scale, 1.0):
+        yield "from", f"`from` must not be above `to`, which is {ceiling!r}"
+
+
+def _find_amount_problem(value: ParamValue, scale: LoadScale) -> str:
+    if is_relative(value) and scale.get_usable:
+        return "" if 0.01 <= parse_ratio_param(value) <= 1.0 else f"must be 1% to 100%: {value!r}"
+    try:
+        amount = scale.parse_amount(value)
+    except ValueError as error:
+        return str(error)
+    if scale.minimum <= amount <= scale.maximum:
+        return ""
+    return f"must be {scale.format_amount(scale.minimum)} to {scale.format_amount(scale.maximum)}: {value!r}"
+
+
+def get_ceiling(ramp: RampRange, spec: SearchSpec) -> ParamValue:
+    return spec.ceiling if ramp.ceiling is None else ramp.ceiling
+
+
+def _resolve_amount(value: ParamValue, scale: LoadScale, available: float) -> float:
+    return parse_ratio_param(value) * available if is_relative(value) else scale.parse_amount(value)
+
+
+def list_search_amounts(
+    ramp: RampRange, spec: SearchSpec, scale: LoadScale, available: float | None
+) -> tuple[list[float], float]:
+    """Return the ascending amounts, and the one to start at. Without `available`, 100% counts as 100."""
+    whole = 100.0 if available is None else available
+    ceiling = min(_resolve_amount(get_ceiling(ramp, spec), scale, whole), math.inf if available is None else available)
+    if spec.start is None:
+        amounts = [ceiling * number / EQUAL_RISES for number in range(1, EQUAL_RISES + 1)]
+        return amounts, amounts[0]
+    if ramp.start is None:
+        # A lowered ceiling is usually near a known limit, so the search must not start at it.
+        start = min(_resolve_amount(spec.start, scale, whole), ceiling / 2)
+    else:
+        start = min(_resolve_amount(ramp.start, scale, whole), ceiling)
+    if start <= 0:
+        return [ceiling], ceiling
+    assert ramp.growth is not None
+    ratio = (1 + parse_ratio_param(ramp.growth)) ** (1 / LEVELS_PER_RISE)
+    lowest = math.floor(math.log(FLOOR_SHARE, ratio))
+    # The last level below the ceiling is at least half a level away from it.
+    highest = math.floor(math.log(ceiling / start, ratio) - 0.5)
+    return [*(start * ratio**exponent for exponent in range(lowest, highest + 1)), ceiling], start
+
+
+def count_search_steps(rises: int, most_confirm_steps: int, *, bisects: bool) -> int:
+    """Return the steps that a search may use. One that needs more is inconclusive."""
+    steps_per_miss = (_BISECTION_STEPS if bisects else 0) + TRIES
+    steering = rises + (1 + _NOISY_RISES if bisects else 1) * steps_per_miss
+    return steering + _CONFIRMED_LEVELS * TRIES + 2 * (most_confirm_steps - 1) + STALL_STEPS

@@ -1,0 +1,148 @@
+"""Evaluate a capacity search from the trials that the controller recorded.
+
+The controller's rule has already chosen the answer (I9). It stands only if the idle cluster was well afterwards.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from stressor.common.request_results import RequestType
+from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, Measurement, PhaseResult
+from stressor.common.search_results import IDLE_LEVEL, SearchLimit, SearchSummary, SearchTrial, TrialPurpose
+from stressor.common.text import format_name_list
+from stressor.controller.ramp import format_level
+from stressor.model import Ramp, RampStop, RampStopReason, Verdict
+from stressor.workloads.base.analysis import PhaseEvidence
+from stressor.workloads.base.search_spec import SearchSpec
+
+SEARCH_SOURCE = "capacity search"
+_LIMITS = {
+    RampStopReason.BRACKETED: SearchLimit.OBJECTIVE,
+    RampStopReason.NEAR_GATE: SearchLimit.MARGIN,
+    RampStopReason.CEILING: SearchLimit.CEILING,
+    RampStopReason.SHORTFALL: SearchLimit.GENERATOR,
+    RampStopReason.INVALID_STEP: SearchLimit.GENERATOR,
+}
+_FAILURE_CODES = {
+    RampStopReason.BRACKETED: "capacity-below-lowest-level",
+    RampStopReason.NEAR_GATE: "capacity-below-lowest-level",
+    RampStopReason.OUT_OF_MEMORY: "capacity-out-of-memory",
+}
+"""Without an answer, these ends fail the phase. Every other leaves it inconclusive."""
+_FAILURE_ADVICE = {
+    "capacity-below-lowest-level": "run `stressor diagnose`, and remove the cause before you measure again",
+    "capacity-out-of-memory": "check that the node and its pods have recovered before you run the phase again",
+}
+_CONFIRMING = (TrialPurpose.CONFIRM, TrialPurpose.OUTLAST_STALLS)
+
+
+def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
+    assert phase.ramp is not None
+    ramp, stop = phase.ramp, phase.ramp_stop
+    judged = RequestType.WRITES if phase.has_probe_writes else RequestType.READS
+    summary = SearchSummary(None, judged, phase.trials)
+    scope = f"on {format_name_list(phase.steps[0].nodes)}"
+    capacity = Capacity(spec.resource, ramp.unit, scope, None, None, ramp.available, search=summary)
+    curve, gaps = _build_curve(phase.trials)
+    result = PhaseResult(phase.phase, phase.kind, Verdict.UNKNOWN, "", capacity=capacity, curve=curve, curve_gaps=gaps)
+    if stop is None or stop.confirmed_level is None or _describe_idle_problem(phase.trials):
+        result = _add_missing_answer(phase, ramp, result)
+    else:
+        result = _add_answer(phase, ramp, stop, spec, result)
+    return spec.complete_result(phase, result)
+
+
+def _describe_idle_problem(trials: Sequence[SearchTrial]) -> str:
+    checks = [trial for trial in trials if trial.purpose is TrialPurpose.IDLE_AFTER]
+    if not checks:
+        return "the idle cluster was not checked after the search"
+    return "" if checks[-1].is_good else f"after the search, the idle cluster was not good: {checks[-1].detail}"
+
+
+def list_confirmations(phase: PhaseEvidence) -> list[SearchTrial]:
+    """Return the good full-length trials that the answer rests on."""
+    level = None if phase.ramp_stop is None else phase.ramp_stop.confirmed_level
+    return [trial for trial in phase.trials if trial.level == level and trial.is_good and trial.purpose in _CONFIRMING]
+
+
+def find_limit_trial(phase: PhaseEvidence) -> SearchTrial | None:
+    """Return the trial that showed what ended the search. The ceiling has none."""
+    step = None if phase.ramp_stop is None else phase.ramp_stop.limit_step
+    return next((trial for trial in phase.trials if step is not None and trial.step == step), None)
+
+
+def _add_answer(phase: PhaseEvidence, ramp: Ramp, stop: RampStop, spec: SearchSpec, result: PhaseResult) -> PhaseResult:
+    confirmations = list_confirmations(phase)
+    if not confirmations:
+        return replace(result, measured="no answer", reasons=("the journal lacks the trial that confirmed the answer",))
+    achieved = [trial.achieved for trial in confirmations if trial.achieved is not None]
+    carried = min((confirmations[0].value, *achieved))
+    ended_by, limit_trial = _LIMITS[stop.reason], find_limit_trial(phase)
+    is_bounded = limit_trial is not None and ended_by in (SearchLimit.OBJECTIVE, SearchLimit.MARGIN)
+    exceeded = limit_trial.value if limit_trial is not None and is_bounded else None
+    p99s_s = [trial.p99_s for trial in confirmations if trial.p99_s is not None]
+    assert result.capacity is not None
+    assert result.capacity.search is not None
+    summary = replace(
+        result.capacity.search,
+        ended_by=ended_by,
+        confirmed_s=sum(trial.held_s for trial in confirmations),
+        sent=sum(trial.sent for trial in confirmations),
+        missed=sum(trial.missed for trial in confirmations),
+        p99_s=max(p99s_s) if len(p99s_s) == len(confirmations) else None,
+        is_disturbed=any(trial.purpose is TrialPurpose.OUTLAST_STALLS for trial in confirmations),
+    )
+    limited_by = "" if limit_trial is None else limit_trial.detail or limit_trial.shortfall
+    capacity = replace(result.capacity, carried=carried, exceeded=exceeded, limited_by=limited_by, search=summary)
+    return replace(
+        result,
+        verdict=Verdict.PASS,
+        measured=f"confirmed {format_level(ramp, confirmations[0].level)}",
+        capacity=capacity,
+        measurements=(Measurement(spec.measurement, carried, SEARCH_SOURCE, n=summary.sent),),
+    )
+
+
+def _add_missing_answer(phase: PhaseEvidence, ramp: Ramp, result: PhaseResult) -> PhaseResult:
+    stop = phase.ramp_stop
+    assert result.capacity is not None
+    assert result.capacity.search is not None
+    best = _find_highest_unrefuted(phase.trials)
+    summary = replace(result.capacity.search, unconfirmed=None if best is None else best.value)
+    measured = "no answer"
+    if best is not None:
+        measured += f"; {format_level(ramp, best.level)} held for {best.held_s:.0f} s, unconfirmed"
+    result = replace(result, measured=measured, capacity=replace(result.capacity, search=summary))
+    if stop is None:
+        return replace(result, reasons=("the run ended before the search did",))
+    if stop.confirmed_level is not None:
+        return replace(result, reasons=(_describe_idle_problem(phase.trials),))
+    if stop.reason not in _FAILURE_CODES:
+        return replace(result, reasons=(stop.detail,))
+    code = _FAILURE_CODES[stop.reason]
+    finding = Finding(Verdict.FAIL, stop.detail, _FAILURE_ADVICE[code], code=code)
+    return replace(result, verdict=Verdict.FAIL, bottleneck=stop.detail, findings=(finding,))
+
+
+def _find_highest_unrefuted(trials: Sequence[SearchTrial]) -> SearchTrial | None:
+    """Return the highest good trial below every level whose last trial was not good."""
+    latest = {trial.level: trial for trial in trials if trial.level != IDLE_LEVEL}
+    best = None
+    for level in sorted(latest):
+        if not latest[level].is_good:
+            break
+        best = latest[level]
+    return best
+
+
+def _build_curve(trials: Sequence[SearchTrial]) -> tuple[tuple[CurvePoint, ...], tuple[CurveGap, ...]]:
+    """Return the worst server's p99 and misses by load. Of several trials at one level, the last counts."""
+    series = "p99 of the slowest API server"
+    latest = {trial.value: trial for trial in trials if trial.sent}
+    points, gaps = [], []
+    for load, trial in sorted(latest.items()):
+        if trial.p99_s is not None:
+            points.append(CurvePoint(series, load, trial.p99_s))
+        if trial.p99_s is None or trial.missed:
+            gaps.append(CurveGap(series, load, trial.missed))
+    return tuple(points), tuple(gaps)

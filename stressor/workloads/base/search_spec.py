@@ -1,0 +1,34 @@
+"""What a kind of load declares so that a capacity search can use it."""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from stressor.common.results import PhaseResult
+from stressor.model import Gate, LoadLimit, ParamValue
+from stressor.workloads.base.analysis import PhaseEvidence
+from stressor.workloads.base.spec import Params
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SearchSpec:
+    """The search varies the parameter of the kind's `scale`. `start` and `ceiling` are the defaults of its `ramp`."""
+
+    resource: str
+    """The name of the answer in reports, such as "API rate"."""
+    measurement: str
+    """The name of the answer in the history. It ends in the unit."""
+    start: ParamValue | None
+    """None: the levels are quarters of the ceiling, and the search does not bisect between them."""
+    ceiling: ParamValue
+    is_only_ramp: bool = False
+    """Whether the kind has no ramp by latency, so that every `ramp` of it is a capacity search."""
+    build_limits: Callable[[Params], tuple[LoadLimit, ...]] = lambda params: ()
+    """Returns what the load itself must meet, besides the objective."""
+    achieved_metric: str = ""
+    """The metric of a node's result that gives the load's real size. The answer is never above it."""
+    margins: tuple[Gate, ...] = ()
+    """Safety margins besides those of every search."""
+    count_confirm_steps: Callable[[float, float], int] = lambda amount, hold_s: 1
+    """Returns how many holds confirm an amount, if the load's own objective needs more samples than one gives."""
+    complete_result: Callable[[PhaseEvidence, PhaseResult], PhaseResult] = lambda phase, result: result
+    """Adds what only this kind knows, such as the answer's scope. The result may have no answer."""
