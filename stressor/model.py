@@ -497,9 +497,37 @@ class DeferredPhase:
     depends_on: tuple[str, ...] = ()
 
 
+@wire.names("name kind reason command")
+@dataclass(frozen=True, slots=True)
+class UnmeasuredPhase:
+    """An optional phase that cannot run safely on this cluster. `command` measures it once `reason` is dealt with."""
+
+    name: str
+    kind: str
+    reason: str
+    command: str
+
+
+class NodeRule(StrEnum):
+    """How a phase's one node is chosen from the state of the cluster."""
+
+    ETCD_LEADER = "etcd_leader"
+    SMALLEST = "smallest"
+
+
+@wire.names("rule candidates")
+@dataclass(frozen=True, slots=True)
+class NodeChoice:
+    """A placement that only the cluster can decide. Until then, the phase's node is the first of `candidates`."""
+
+    rule: NodeRule
+    candidates: tuple[str, ...]
+
+
 @wire.names(
     "name kind nodes hold_s deadline_s warm_up_s cool_down_s gates needs params steps turns",
     "stands_on levels tolerations? control_plane_nodes? ramp? extension? ramp_range? objective? pinned_params?",
+    "optional? node_choice?",
 )
 @dataclass(frozen=True, slots=True)
 class Phase:
@@ -515,6 +543,7 @@ class Phase:
     `tolerations` apply to every Job. The Jobs on `control_plane_nodes` also tolerate the control-plane taints.
 
     `objective` is None unless the phase sets one. `pinned_params` were given with --set, so no level replaces them.
+    A phase that `is_optional` is left out where it cannot run safely.
     """
 
     name: str
@@ -538,6 +567,8 @@ class Phase:
     ramp_range: RampRange | None = None
     objective: Objective | None = None
     pinned_params: tuple[str, ...] = ()
+    is_optional: bool = False
+    node_choice: NodeChoice | None = None
 
 
 class ApiVerb(StrEnum):
@@ -593,7 +624,7 @@ class GuardRules:
     limits: tuple[TripLimit, ...] = TRIP_LIMITS
 
 
-@wire.names("name baseline_s phases source_path guard recover_s probe_rate_per_s? follow_up? soak_for_s?")
+@wire.names("name baseline_s phases source_path guard recover_s probe_rate_per_s? follow_up? soak_for_s? unmeasured?")
 @dataclass(frozen=True, slots=True)
 class Suite:
     """A phase file.
@@ -601,6 +632,7 @@ class Suite:
     `baseline_s` is the observation time without load before each phase. `recover_s` is the time allowed for automatic
     etcd recovery after a breach (None: only print the steps). `probe_rate_per_s` is 0 without a latency probe. With
     `follow_up`, deferred phases start automatically. `soak_for_s` is the value of --for, which the soaks already hold.
+    The `unmeasured` phases were removed from `phases`.
     """
 
     name: str
@@ -612,6 +644,7 @@ class Suite:
     probe_rate_per_s: float = 0.0
     follow_up: bool = False
     soak_for_s: float | None = None
+    unmeasured: tuple[UnmeasuredPhase, ...] = ()
 
 
 @wire.names("kind nodes params duration_s omission_reason?")
@@ -665,7 +698,7 @@ class Step:
     "levels workers_only? omitted_gates?",
     "election_timeout_s? member_timeouts_s?",
     "probe_rate_per_s? ramps? extensions? probe_write_phases? probe_note? probe_has_one_object?",
-    "objectives? soak_for_s?",
+    "objectives? soak_for_s? unmeasured?",
     tag="Plan",
 )
 @dataclass(frozen=True, slots=True)
@@ -693,6 +726,7 @@ class Plan:
     `ramps`, `extensions`: by phase. Such a phase's `steps` are the most that it may run, each at its highest load.
     `objectives`: by phase, for those that set one.
     `soak_for_s`: the loaded time that `--for` asked of each soak phase, over this run and those that it resumes.
+    `unmeasured`: the optional phases that were left out.
     """
 
     run: str
@@ -728,6 +762,7 @@ class Plan:
     probe_has_one_object: bool = False
     objectives: Mapping[str, Objective] = field(default_factory=dict)
     soak_for_s: float | None = None
+    unmeasured: tuple[UnmeasuredPhase, ...] = ()
 
     def get_objective(self, phase: str) -> Objective:
         return self.objectives.get(phase, DEFAULT_OBJECTIVE)

@@ -177,13 +177,16 @@ class StrictModel(BaseModel):
 
 
 class NodeSelectionEntry(StrictModel):
-    """Either `nodes`, or `role` narrowed by `count`, `max_count` and `avoid_etcd`."""
+    """Either `nodes`, or `role` narrowed by `count`, `max_count` and `avoid_etcd`. `etcd_leader` and `smallest`
+    choose one host of the role."""
 
     nodes: list[str] | None = Field(default=None, min_length=1)
     role: str | None = None
     count: int | None = Field(default=None, ge=1)
     max_count: int | None = Field(default=None, ge=1)
     avoid_etcd: bool = False
+    etcd_leader: bool = False
+    smallest: bool = False
 
 
 class PlacementEntry(NodeSelectionEntry):
@@ -270,6 +273,7 @@ class PhaseEntry(StrictModel):
 
     name: Name
     kind: str
+    optional: bool = False
     placement: PlacementEntry
     tolerations: list[TolerationEntry] = Field(default_factory=list)
     hold: Duration

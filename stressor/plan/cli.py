@@ -53,8 +53,8 @@ def plan(
     """Show what a run would do: its phases, nodes, risks and duration.
 
     Only --dry-run=server reads the API and, for ramps and relative levels, the load hosts' CPU and
-    memory. If a run would be refused, the exit code is 3 and no plan file is written. Storage isolation
-    is checked later, by `stressor run`.
+    memory. It also finds out which optional phases can run. If a run would be refused, the exit code
+    is 3 and no plan file is written. `stressor run` checks storage isolation before it starts.
 
     \b
     Example:
@@ -69,7 +69,13 @@ def plan(
         inventory, image, election_timeout, phases, max_duration, levels_from, soak_for=soak_for, overrides=overrides
     )
     source = load_plan_source(phasefile, options, os.environ)
-    preview = preview_plan(source, options, use_api=dry_run is not None, out=out, force=force)
+    if dry_run is None:
+        preview = preview_plan(source, options, fit_to_cluster=None, out=out, force=force)
+    else:
+        # Imported here because urllib3 opens a socket on import, and an offline plan must open none.
+        from stressor.preflight.fit_service import fit_to_cluster
+
+        preview = preview_plan(source, options, fit_to_cluster=fit_to_cluster, out=out, force=force)
     render_text = render_plan_text if verbose else render_plan_summary
     click.echo((render_plan_json if output == "json" else render_text)(preview), nl=False)
     sys.exit(int(preview.exit_code))

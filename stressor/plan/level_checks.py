@@ -23,10 +23,8 @@ def _list_phase_problems(phase: Phase, usable: UsableByHost, errors: Mapping[str
         for node, amount in map_usable_amounts(phase, scale, usable).items():
             if amount is None:
                 reason = errors.get(node, "its cgroup limits or its Node's status cannot be read")
-                yield (
-                    f"phase {phase.name}: the usable `{scale.param}` of {node} is unknown ({reason}): "
-                    "fix that, or leave the phase out with --phases"
-                )
+                remedy = "fix that" if phase.is_optional else "fix that, or leave the phase out with --phases"
+                yield f"phase {phase.name}: the usable `{scale.param}` of {node} is unknown ({reason}): {remedy}"
             elif amount < scale.minimum:
                 yield (
                     f"phase {phase.name}: {node} has {scale.format_amount(amount)} to spare (minimum "

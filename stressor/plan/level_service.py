@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
+from itertools import chain
 
 from stressor.common.framing import join_scripts, parse_facts
 from stressor.errors import ConfigError, KubeError
@@ -33,24 +34,31 @@ Connect = Callable[[Host, int], Remote]
 """Opens a host by route index."""
 
 
-def _connect_by_route(host: Host, route: int) -> Remote:
+def connect_by_route(host: Host, route: int) -> Remote:
     return connect_with_fallback(host, route=route)
 
 
-def resolve_on_cluster(source: PlanSource, connect: Connect = _connect_by_route) -> tuple[PlanSource, tuple[str, ...]]:
-    """Return the plan with current levels, and the reasons why any level cannot run.
+def resolve_on_cluster(source: PlanSource, connect: Connect = connect_by_route) -> tuple[PlanSource, tuple[str, ...]]:
+    """Like `resolve_phase_levels`, with the reasons of all phases together."""
+    source, problems_by_phase = resolve_phase_levels(source, connect)
+    return source, tuple(chain.from_iterable(problems_by_phase.values()))
+
+
+def resolve_phase_levels(source: PlanSource, connect: Connect) -> tuple[PlanSource, Mapping[str, tuple[str, ...]]]:
+    """Return the plan with current levels and, by phase, the reasons why a level cannot run.
 
     A saved plan keeps the levels that it pinned. Raises Refused if the sizes of its nodes have changed.
     """
     phases = source.planned_phases
     scales = [(phase, scale) for phase in phases for scale in list_sized_scales(phase)]
     if not scales:
-        return source, ()
+        return source, {}
     hosts = {node for phase, _ in scales for node in phase.nodes}
     usable, errors = fetch_usable_resources(source.inventory, hosts, connect)
-    problems = list_level_problems(phases, usable, errors)
+    problems = {phase.name: list_level_problems((phase,), usable, errors) for phase in phases}
     if source.is_saved_plan and source.inputs.usable:
-        refuse_differences(source, () if problems else detect_size_drift(phases, source.inputs.usable, usable))
+        sized_phases = [phase for phase in phases if not problems[phase.name]]
+        refuse_differences(source, detect_size_drift(sized_phases, source.inputs.usable, usable))
         return source, problems
     return apply_usable_resources(source, usable), problems
 

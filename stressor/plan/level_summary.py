@@ -5,7 +5,7 @@ from itertools import pairwise
 
 from stressor.common.text import format_name_list, format_row
 from stressor.common.units import format_number
-from stressor.model import Extension, Phase, Ramp
+from stressor.model import Extension, Phase, Ramp, SearchRules
 from stressor.plan.levels import (
     PERCENT_UNIT,
     UsableByHost,
@@ -14,7 +14,8 @@ from stressor.plan.levels import (
     map_usable_amounts,
     resolve_levels,
 )
-from stressor.plan.overview import STEP_OVERHEAD_S, format_span
+from stressor.plan.overview import format_span
+from stressor.plan.search_time import STEP_OVERHEAD_S
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import get_workload
 
@@ -25,7 +26,9 @@ def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose:
     """Render the rows for `phases` as written, with their levels resolved from `usable`."""
     resolved = [resolve_levels(phase, usable) for phase in phases]
     for phase in resolved:
-        if phase.ramp is not None:
+        if phase.ramp is not None and phase.ramp.rules is not None:
+            yield from format_row("SEARCH", f"{phase.name}: {_describe_search(phase, phase.ramp, phase.ramp.rules)}")
+        elif phase.ramp is not None:
             yield from format_row("RAMP", f"{phase.name}: {_describe_ramp(phase, phase.ramp)}")
     for phase in phases:
         if verbose and phase.extension is not None:
@@ -42,6 +45,22 @@ def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose:
     if unresolved:
         text = f"not resolved for {format_name_list(unresolved)}: a run reads the size of the nodes first"
         yield from format_row("SIZE", f"{text}, and so does --dry-run=server")
+
+
+def _describe_search(phase: Phase, ramp: Ramp, rules: SearchRules) -> str:
+    workload = get_workload(phase.kind)
+    scale = workload.scale
+    assert scale is not None
+    start, ceiling = ramp.levels[rules.first_level].value, ramp.levels[-1].value
+    if ramp.unit == PERCENT_UNIT:
+        text = f"from {start:g}% to a ceiling of {ceiling:g}% of {_RESOURCE_NAMES[scale.param]}"
+    else:
+        text = f"from {scale.format_amount(start)} to a ceiling of {scale.format_amount(ceiling)}"
+    if workload.fit_to_etcd_space is None:
+        return text
+    if phase.ramp_range is None or phase.ramp_range.load_budget is None:
+        return f"{text}, or less if etcd's free quota requires it"
+    return f"{text}, within etcd's free quota"
 
 
 def _describe_ramp(phase: Phase, ramp: Ramp) -> str:

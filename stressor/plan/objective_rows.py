@@ -5,9 +5,11 @@ from collections.abc import Iterator
 from stressor.common.text import format_row
 from stressor.common.units import format_duration
 from stressor.model import Inventory, Plan
+from stressor.plan.search_ranges import has_search
+from stressor.plan.search_time import estimate_search_s
 from stressor.probe.planning import list_probe_hosts
 from stressor.probe.spec import WRITE_SHARE
-from stressor.workloads.registry import SOAK_KINDS
+from stressor.workloads.registry import SOAK_KINDS, get_workload
 
 _REVISION_BYTES = 1024
 """An estimate for one revision of the probe's ConfigMap, with its managed fields and etcd's page overhead."""
@@ -25,8 +27,11 @@ def render_objectives(plan: Plan, inventory: Inventory) -> Iterator[str]:
     """Render nothing without the probe; `list_verdict_warnings` covers that."""
     if not plan.probe_rate_per_s:
         return
+    phases_by_text: dict[str, list[str]] = {}
     for phase in list_objective_phases(plan):
-        yield from format_row("OBJECTIVE", f"{phase}: {_describe_objective(plan, phase)}")
+        phases_by_text.setdefault(_describe_objective(plan, phase), []).append(phase)
+    for text, phases in phases_by_text.items():
+        yield from format_row("OBJECTIVE", f"{', '.join(phases)}: {text}")
     history_bytes = _estimate_history_bytes(plan, inventory)
     if history_bytes >= _NOTABLE_BYTES:
         yield from format_row(
@@ -40,13 +45,21 @@ def _describe_objective(plan: Plan, phase: str) -> str:
     objective = plan.get_objective(phase)
     requests = "writes" if phase in plan.probe_write_phases else "reads"
     within = format_duration(objective.within_s)
-    if not any(step.phase == phase and step.kind in SOAK_KINDS for step in plan.steps):
+    workload = get_workload(next(step.kind for step in plan.steps if step.phase == phase))
+    if not (workload.is_soak or workload.judges_written_objective or has_search(plan, phase)):
         return f"{requests} count as slow after {within}; only a soak is judged by their share"
     servers = "the API endpoint" if plan.workers_only else "each API server"
     return f"{objective.share * 100:g}% of {requests} succeed within {within}, on {servers}"
 
 
 def _estimate_history_bytes(plan: Plan, inventory: Inventory) -> float:
-    writing_s = sum(step.warm_up_s + step.hold_s for step in plan.steps if step.phase in plan.probe_write_phases)
+    writing_s = 0.0
+    for step in plan.steps:
+        if step.phase not in plan.probe_write_phases:
+            continue
+        if not has_search(plan, step.phase):
+            writing_s += step.warm_up_s + step.hold_s
+        elif not step.is_spare:
+            writing_s += estimate_search_s(plan.ramps[step.phase], step.warm_up_s, step.hold_s)
     servers = max(1, len(list_probe_hosts(inventory)))
     return writing_s * plan.probe_rate_per_s * WRITE_SHARE * servers * _REVISION_BYTES

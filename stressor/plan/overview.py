@@ -1,15 +1,16 @@
 """Describe a plan in one screen: a table with a row per phase, the facts that matter for safety, and a total."""
 
 import textwrap
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
 from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
 from stressor.controller.state import sum_planned_s
-from stressor.model import Inventory, Plan, Role, Step
+from stressor.model import Inventory, Plan, Role, Step, UnmeasuredPhase
 from stressor.plan.objective_rows import render_objectives
+from stressor.plan.search_time import STEP_OVERHEAD_S, estimate_search_s
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
 from stressor.workloads.base.scaling import count_typical_steps
@@ -17,8 +18,6 @@ from stressor.workloads.registry import get_workload, is_podless_step
 
 _HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")
 _MAX_PHASE_WIDTH = 24
-STEP_OVERHEAD_S = 4.0
-"""What a step takes on the lab beyond its planned time: starting its pods, and proving that they have ended."""
 
 
 def format_span(span_s: float) -> str:
@@ -52,6 +51,8 @@ def render_phase_table(plan: Plan) -> Iterator[str]:
 def _estimate_typical_s(plan: Plan, steps: Sequence[Step]) -> float:
     """Return the expected time of a phase's steps if none is repeated. The last cool-down always counts."""
     ramp = plan.ramps.get(steps[0].phase)
+    if ramp is not None and ramp.rules is not None:
+        return estimate_search_s(ramp, steps[0].warm_up_s, steps[0].hold_s) + steps[-1].cool_down_s
     used = [step for step in steps if not step.is_spare]
     if ramp is not None:
         used = list(steps[: count_typical_steps(len(ramp.levels), ramp.stride)])
@@ -90,6 +91,13 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
     yield from render_objectives(plan, inventory)
     if plan.members:
         yield from format_row("LEADER", describe_leader_moves(plan))
+
+
+def render_unmeasured(phases: Iterable[UnmeasuredPhase]) -> Iterator[str]:
+    """Render each phase that was left out. Its command is never wrapped, so that it can be copied."""
+    for phase in phases:
+        yield from format_row("SKIP", f"{phase.name} is not measured: {phase.reason}. To measure it:")
+        yield escape_to_ascii(f"{'':<9} {phase.command}")
 
 
 def describe_total(plan: Plan) -> str:

@@ -16,6 +16,7 @@ from stressor.config.schema import (
     GateEntry,
     NodeSelectionEntry,
     PhaseEntry,
+    PlacementEntry,
     RampEntry,
     SuiteEntry,
     TolerationEntry,
@@ -41,6 +42,7 @@ from stressor.model import (
     Gate,
     GuardRules,
     Inventory,
+    NodeRule,
     Objective,
     ParamValue,
     Phase,
@@ -49,13 +51,16 @@ from stressor.model import (
     SignalSpec,
     Suite,
     Toleration,
+    UnmeasuredPhase,
 )
 from stressor.plan.includes import expand_includes
 from stressor.plan.levels import validate_level_params
+from stressor.plan.optional_phases import describe_missing_hosts
 from stressor.plan.overrides import NO_OVERRIDES, SuiteOverrides, apply_overrides
 from stressor.plan.placement import (
     LOAD_ROLES,
     PLACEMENT_ROLES,
+    build_node_choice,
     get_node_selection,
     limit_to_one_etcd_host,
     list_hosts,
@@ -64,7 +69,7 @@ from stressor.plan.placement import (
     validate_toleration,
 )
 from stressor.plan.ramps import validate_extension, validate_ramp_hosts, validate_ramp_range
-from stressor.plan.search_ranges import select_search
+from stressor.plan.search_ranges import is_capacity_search, select_search
 from stressor.plan.turns import build_turns, validate_leader_nodes, validate_turn_limits
 from stressor.plan.workers_only import NO_CONTROL_PLANE, NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
@@ -85,7 +90,8 @@ def load_suite(
 
     Without an inventory, node names are not checked, a `role` selects no nodes, and the result must not be planned.
     `selected` names the phases that will run (empty: all). The others are loaded without the inventory, and the caller
-    must drop them before planning.
+    must drop them before planning. An optional phase for which the inventory lacks the hosts becomes `unmeasured`,
+    still without a command.
     """
     document = apply_overrides(expand_includes(read_yaml(path)), overrides)
     validator = _SuiteValidator(
@@ -120,11 +126,21 @@ def _is_selected(phase_name: object, selected: Collection[str]) -> bool:
 
 
 def _build_suite(entry: SuiteEntry, inventory: Inventory | None, selected: Collection[str], path: str) -> Suite:
-    phases = tuple(
-        _build_phase(phase, inventory if _is_selected(phase.name, selected) else None) for phase in entry.phases
-    )
+    phases, unmeasured = [], []
+    for phase in entry.phases:
+        if inventory is None or not _is_selected(phase.name, selected):
+            phases.append(_build_phase(phase, None))
+        elif phase.optional and (reason := describe_missing_hosts(phase.kind, phase.placement, inventory)):
+            unmeasured.append(UnmeasuredPhase(phase.name, phase.kind, reason, command=""))
+        else:
+            phases.append(_complete_search(_build_phase(phase, inventory), inventory))
     guard = GuardRules(entry.guard.beat, entry.guard.limits)
-    return Suite(entry.suite, entry.baseline, phases, path, guard, entry.recover, entry.probe, entry.follow_up)
+    suite = Suite(entry.suite, entry.baseline, tuple(phases), path, guard, entry.recover, entry.probe, entry.follow_up)
+    return replace(suite, unmeasured=tuple(unmeasured))
+
+
+def _complete_search(phase: Phase, inventory: Inventory) -> Phase:
+    return WORKLOADS_BY_KIND[phase.kind].complete_search(phase, inventory) if is_capacity_search(phase) else phase
 
 
 def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
@@ -152,6 +168,8 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         extension=None if extend is None else Extension(extend.baseline, extend.hold, extend.cool_down),
         ramp_range=None if ramp is None else _build_ramp_range(ramp, workload, has_objective=bool(entry.objective)),
         objective=None if entry.objective is None else Objective(entry.objective.within, entry.objective.share),
+        is_optional=entry.optional,
+        node_choice=build_node_choice(selection, inventory),
     )
 
 
@@ -215,8 +233,9 @@ class _SuiteValidator:
                 yield from self._validate_needs((*location, key), phase.get(key), seen)
             yield from self._validate_name(location, phase, seen)
             yield from self._validate_kind(location, phase)
-            is_selected = _is_selected(phase.get("name"), self.selected)
-            host_validator = self if is_selected else replace(self, inventory=None)
+            yield from self._validate_optional(location, phase)
+            needs_hosts = _is_selected(phase.get("name"), self.selected) and not self._is_left_out(phase)
+            host_validator = self if needs_hosts else replace(self, inventory=None)
             if errors := tuple(host_validator._validate_workers_only(location, phase)):
                 yield from errors
                 # Errors about missing hosts would only repeat the cause.
@@ -255,6 +274,27 @@ class _SuiteValidator:
             if isinstance(name, str) and name not in earlier:
                 hint = did_you_mean(name, earlier)
                 yield self._make_error((*location, index), f"no earlier phase is named `{name}`{hint}")
+
+    def _validate_optional(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
+        """A phase that is left out is no longer a dependency, so a phase that depends on it would run unchecked."""
+        if phase.get("optional") is not True:
+            return
+        for _, other in self._iter_items(self.document.data, ("phases",)):
+            for key in ("needs", "stands_on"):
+                names = other.get(key)
+                if isinstance(names, list) and phase.get("name") in names:
+                    text = f"phase {other.get('name')} lists this optional phase under `{key}`: set `optional: false`"
+                    yield self._make_error((*location, "optional"), text)
+
+    def _is_left_out(self, phase: dict[str, object]) -> bool:
+        """Return whether the phase is optional, and the inventory lacks the hosts for it."""
+        if phase.get("optional") is not True or self.inventory is None:
+            return False
+        try:
+            placement = PlacementEntry.model_validate(phase.get("placement"))
+        except ValidationError:
+            return False  # Reported when the whole file is validated.
+        return bool(describe_missing_hosts(str(phase.get("kind")), placement, self.inventory))
 
     def _validate_name(self, location: YamlPath, phase: dict[str, object], seen: dict[str, str]) -> Iterator[FileError]:
         """`seen` maps the names so far to their positions."""
@@ -338,10 +378,22 @@ class _SuiteValidator:
         if placement.get("count") is not None and placement.get("max_count") is not None:
             message = "use `count` (exactly N hosts) or `max_count` (up to N hosts), not both"
             yield self._make_error((*location, "max_count"), message)
+        yield from self._validate_node_rule(location, placement)
         if isinstance(nodes, list):
             yield from self._validate_nodes((*location, "nodes"), nodes)
         if isinstance(role, str):
             yield from self._validate_role(location, role, placement.get("count"), name)
+
+    def _validate_node_rule(self, location: YamlPath, placement: dict[str, object]) -> Iterator[FileError]:
+        rules = [rule.value for rule in NodeRule if placement.get(rule.value) is True]
+        if len(rules) > 1:
+            yield self._make_error((*location, rules[1]), "use `etcd_leader` or `smallest`, not both")
+        for rule in rules:
+            if placement.get("count") != 1 or placement.get("turns") is not None:
+                text = f"`{rule}` chooses one host: use it with `role` and `count: 1`, and without `turns`"
+                yield self._make_error((*location, rule), text)
+            elif rule == NodeRule.ETCD_LEADER and placement.get("role") != Role.CONTROL_PLANE:
+                yield self._make_error((*location, rule), "`etcd_leader` requires `role: control_plane`")
 
     def _validate_nodes(self, location: YamlPath, nodes: list[object]) -> Iterator[FileError]:
         hosts = {h.name: h for h in self.inventory.hosts} if self.inventory else None

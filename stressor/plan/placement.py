@@ -5,7 +5,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.config.schema import NodeSelectionEntry, PlacementEntry
 from stressor.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, is_node_condition
-from stressor.model import Host, Inventory, Role, Toleration
+from stressor.model import Host, Inventory, NodeChoice, NodeRule, Role, Toleration
 
 ANY_ROLE = "any"
 LOAD_ROLES = (Role.CONTROL_PLANE, Role.WORKER)
@@ -35,6 +35,14 @@ def select_nodes(placement: NodeSelectionEntry, inventory: Inventory | None) -> 
     if placement.avoid_etcd:
         hosts = _prefer_hosts_without_etcd(hosts, placement.count)
     return tuple(host.name for host in hosts[: placement.count or placement.max_count])
+
+
+def build_node_choice(placement: NodeSelectionEntry, inventory: Inventory | None) -> NodeChoice | None:
+    """Return the hosts among which `etcd_leader` or `smallest` chooses, if the placement has either."""
+    if inventory is None or not (placement.etcd_leader or placement.smallest):
+        return None
+    candidates = select_nodes(placement.model_copy(update={"count": None}), inventory)
+    return NodeChoice(NodeRule.ETCD_LEADER if placement.etcd_leader else NodeRule.SMALLEST, candidates)
 
 
 def select_control_plane_nodes(placement: PlacementEntry, inventory: Inventory | None) -> tuple[str, ...]:

@@ -34,20 +34,22 @@ from stressor.config.schema import (
 )
 from stressor.controller.quorum import can_recover_unattended
 from stressor.errors import ConfigError
-from stressor.model import Host, Inventory, Phase, Role
+from stressor.model import Host, Inventory, Phase, Role, Suite
 from stressor.plan.drift import PlanInputs
 from stressor.plan.levels import has_planned_levels, validate_level_params
 from stressor.plan.placement import LOAD_ROLES, validate_toleration
 from stressor.plan.ramps import validate_phase_search
+from stressor.plan.search_ranges import is_capacity_search
 from stressor.plan.turns import validate_phase_turns
 from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
-SCHEMAS = (1, 2, 3, 4, 5, 6)
+SCHEMAS = (1, 2, 3, 4, 5, 6, 7)
 """Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
 `ceph_secondary_pools`; version 4 adds workers-only mode and a host's etcd certificates and election timeout;
-version 5 adds the latency probe, ramps, extensions and relative levels; version 6 adds objectives, --for and --set.
+version 5 adds the latency probe, ramps, extensions and relative levels; version 6 adds objectives, --for and --set;
+version 7 adds capacity searches, optional phases and nodes that the cluster decides.
 A plan is written with the lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
@@ -55,14 +57,16 @@ _PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
 _REMEDY = "create a new plan with stressor plan PHASEFILE --out FILE"
 
 
-@wire.names("written_unix_s phasefile inventory_path phases max_duration_s footing levels_from overrides?")
+@wire.names(
+    "written_unix_s phasefile inventory_path phases max_duration_s footing levels_from overrides? written_suite?"
+)
 @dataclass(frozen=True, slots=True)
 class PlanFile:
     """A saved plan. `inputs` holds its suite, steps and everything they depend on.
 
     Paths are absolute. `phases` (empty: all), `max_duration_s` and `levels_from` record the command-line options.
     `written_unix_s` uses the planning machine's clock. `overrides` are the arguments of --set, which the suite already
-    contains.
+    contains. `written_suite` is the suite before it was fitted to the cluster, to compare with its file.
     """
 
     written_unix_s: float
@@ -73,6 +77,7 @@ class PlanFile:
     inputs: PlanInputs
     levels_from: tuple[str, ...] = ()
     overrides: tuple[str, ...] = ()
+    written_suite: Suite | None = None
 
 
 def is_plan_file(path: Path) -> bool:
@@ -127,6 +132,10 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
 
 
 def _choose_schema(plan: PlanFile) -> int:
+    if plan.written_suite is not None or plan.inputs.suite.unmeasured:
+        return 7
+    if any(is_capacity_search(phase) or phase.is_optional or phase.node_choice for phase in plan.inputs.suite.phases):
+        return 7
     has_objective = any(phase.objective for phase in plan.inputs.suite.phases)
     if has_objective or plan.overrides or plan.inputs.suite.soak_for_s is not None:
         return 6
@@ -177,6 +186,7 @@ def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
         errors = (
             *_validate_durations(phase),
             *_validate_objective(phase),
+            *_validate_search_limits(phase),
             *_validate_workload(phase),
             *_validate_nodes(phase, hosts),
             *(text for toleration in phase.tolerations for _, text in validate_toleration(toleration)),
@@ -213,6 +223,23 @@ def _validate_objective(phase: Phase) -> Iterator[str]:
         yield f"the objective's `within` is not between {WITHIN_MIN_S:g}s and {WITHIN_MAX_S:g}s"
     if not SHARE_MIN <= phase.objective.share <= 1.0:
         yield f"the objective's `share` is not between {SHARE_MIN:.0%} and 100%"
+
+
+def _validate_search_limits(phase: Phase) -> Iterator[str]:
+    """No phase file can set these. Planning takes them from the cluster."""
+    ramp = phase.ramp_range
+    if ramp is None:
+        return
+    if ramp.growth is None and (ramp.margins or ramp.load_budget is not None):
+        yield "it has safety margins or a load budget, but is not a capacity search"
+    if ramp.load_budget is not None and ramp.load_budget <= 0:
+        yield f"its load budget of {ramp.load_budget:g} is not above 0"
+    signal_names = {signal.name for signal in SIGNALS}
+    for margin in ramp.margins:
+        if margin.signal not in signal_names:
+            yield f"a safety margin has the unknown signal `{margin.signal}`"
+        if min(margin.limit, margin.hold_s, margin.window_s) < 0:
+            yield f"the safety margin for `{margin.signal}` has a limit or a duration below 0"
 
 
 def _validate_workload(phase: Phase) -> Iterator[str]:

@@ -3,7 +3,7 @@
 import math
 import os
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -22,8 +22,9 @@ from stressor.plan.drift import (
     PlannedCluster,
     detect_cluster_drift,
 )
+from stressor.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite, fit_offline
 from stressor.plan.level_checks import list_placement_changes
-from stressor.plan.level_service import resolve_on_cluster
+from stressor.plan.obstacles import FitOptions
 from stressor.plan.plan_file import PlanFile, write_plan
 from stressor.plan.render import PlanPreview
 from stressor.plan.service import (
@@ -49,14 +50,24 @@ _CLUSTER = Check(CLUSTER_CHECK)
 
 
 def preview_plan(
-    source: PlanSource, options: PlanOptions, *, use_api: bool, out: Path | None, force: bool
+    source: PlanSource,
+    options: PlanOptions,
+    *,
+    fit_to_cluster: Callable[[PlanSource, FitOptions], FittedSuite] | None,
+    out: Path | None,
+    force: bool,
 ) -> PlanPreview:
-    """Check the plan and, unless a run would be refused, save it to `out`. Raises ConfigError."""
-    source, level_problems = resolve_on_cluster(source) if use_api else (source, ())
-    findings, cluster = _check_against_server(source) if use_api else ((), source.planned_cluster)
-    errors = _find_errors(source, cluster)
+    """Check the plan and, unless a run would be refused, save it to `out`. Raises ConfigError.
+
+    Without `fit_to_cluster`, no host or API is contacted.
+    """
+    fitted = (fit_to_cluster or fit_offline)(source, FitOptions(inventory=options.inventory))
+    source = fitted.source
+    findings, cluster = _check_against_server(source) if fit_to_cluster else ((), source.planned_cluster)
+    findings = (*findings, *fitted.failures)
+    errors = _find_errors(source, cluster) if source.plan.steps else {NOTHING_TO_MEASURE: NOTHING_TO_MEASURE_CODE}
     if cluster is not None:  # Otherwise a finding already says that the API is unreachable.
-        errors |= dict.fromkeys(level_problems, "level-unresolved")
+        errors |= dict.fromkeys(fitted.problems, "level-unresolved")
     preview = PlanPreview(
         plan=source.plan,
         inventory=source.inventory,
@@ -67,7 +78,7 @@ def preview_plan(
         findings=findings,
         cluster=cluster,
         has_follow_up=source.has_follow_up and out is None,
-        notes=source.notes,
+        notes=(*source.notes, *fitted.notes),
         error_code=next(iter(errors.values()), None),
         argument=format_phase_file_argument(Path(source.path)),
         inventory_option=options.inventory,
@@ -141,6 +152,7 @@ def build_plan_file(source: PlanSource, cluster: PlannedCluster | None) -> PlanF
         inputs=replace(source.inputs, cluster=cluster),
         levels_from=source.levels_from,
         overrides=source.overrides,
+        written_suite=source.written_suite,
     )
 
 

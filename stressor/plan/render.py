@@ -34,8 +34,9 @@ from stressor.plan.drift import PlannedCluster
 from stressor.plan.level_summary import render_level_rows
 from stressor.plan.levels import UsableByHost, has_relative_level
 from stressor.plan.objective_rows import render_objectives
-from stressor.plan.overview import describe_total, render_phase_table, render_risks
+from stressor.plan.overview import describe_total, render_phase_table, render_risks, render_unmeasured
 from stressor.plan.part_rows import render_parts
+from stressor.plan.search_ranges import has_search
 from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
 from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
@@ -233,17 +234,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
     yield from _render_heading(preview)
     yield from format_row("guarded", ", ".join(plan.guarded))
     yield from format_row("baseline", f"{format_number(plan.baseline_s)} s of monitoring without load")
-    for step, end_s in zip(
-        plan.steps, compute_step_deadlines_s(plan.baseline_s, add_probe_baselines(plan).steps), strict=True
-    ):
-        first = next(other for other in plan.steps if replace(other, index=step.index) == step)
-        if step.is_spare:
-            yield from format_row("STEP", f"{step.index} of {step.phase}, if needed; ends by {_format_duration(end_s)}")
-        elif first is step:
-            yield ""
-            yield from _render_step(preview, step, end_s)
-        else:
-            yield from format_row("STEP", f"{step.index} same as step {first.index}; ends by {_format_duration(end_s)}")
+    yield from _render_steps(preview)
     yield from render_parts(plan, preview.inventory)
     yield from render_objectives(plan, preview.inventory)
     yield from render_level_rows(preview.phases, preview.usable, verbose=True)
@@ -283,8 +274,40 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
     yield from _render_verdict(preview)
 
 
+def _render_steps(preview: PlanPreview) -> Iterator[str]:
+    plan = preview.plan
+    for step, end_s in zip(
+        plan.steps, compute_step_deadlines_s(plan.baseline_s, add_probe_baselines(plan).steps), strict=True
+    ):
+        if _is_spare_search_step(plan, step):
+            yield from _render_spare_search_steps(plan, step, end_s)
+            continue
+        first = next(other for other in plan.steps if replace(other, index=step.index) == step)
+        if step.is_spare:
+            yield from format_row("STEP", f"{step.index} of {step.phase}, if needed; ends by {_format_duration(end_s)}")
+        elif first is step:
+            yield ""
+            yield from _render_step(preview, step, end_s)
+        else:
+            yield from format_row("STEP", f"{step.index} same as step {first.index}; ends by {_format_duration(end_s)}")
+
+
+def _is_spare_search_step(plan: Plan, step: Step) -> bool:
+    """A search has dozens of these, all equal to its first step, so they are not listed one by one."""
+    return step.is_spare and has_search(plan, step.phase)
+
+
+def _render_spare_search_steps(plan: Plan, step: Step, end_s: float) -> Iterator[str]:
+    """Render one row for all of them, at the last."""
+    indexes = [other.index for other in plan.steps if other.phase == step.phase and other.is_spare]
+    if step.index == indexes[-1]:
+        text = f"{indexes[0]} to {step.index} of {step.phase}, if needed; the last ends by {_format_duration(end_s)}"
+        yield from format_row("STEPS", text)
+
+
 def _render_verdict(preview: PlanPreview) -> Iterator[str]:
     yield RULE
+    yield from render_unmeasured(preview.plan.unmeasured)
     for text in describe_workers_only_plan(preview.plan):
         yield from format_row("ETCD", text)
     for note in preview.notes:
@@ -342,8 +365,21 @@ def _render_step(preview: PlanPreview, step: Step, end_s: float) -> Iterator[str
         yield from _render_tolerations(step)
     for part in list_part_steps(step):
         yield from _render_part(part)
-    for gate in step.gates:
-        yield from format_item(f"{gate.action}: {_format_gate(gate)} at {_format_sources(preview.plan, gate)}")
+    yield from _render_gates(preview.plan, step)
+
+
+def _render_gates(plan: Plan, step: Step) -> Iterator[str]:
+    """A search names only the gates that the plan's first step lacks, and then its safety margins."""
+    gates, first = step.gates, plan.steps[0]
+    is_search = has_search(plan, step.phase)
+    if is_search and step.index > 0 and set(first.gates) <= set(gates):
+        yield from format_item("gates: those of step 0")
+        gates = tuple(gate for gate in gates if gate not in first.gates)
+    for gate in gates:
+        yield from format_item(f"{gate.action}: {_format_gate(gate)} at {_format_sources(plan, gate)}")
+    rules = plan.ramps[step.phase].rules if is_search else None
+    for margin in () if rules is None else rules.margins:
+        yield from format_item(f"safety margin: {_format_gate(margin)} at {_format_sources(plan, margin)}")
 
 
 def _render_part(part: Step) -> Iterator[str]:
@@ -496,10 +532,14 @@ def _list_objects(preview: PlanPreview) -> Iterator[str]:
     yield f"ResourceQuota stressor-RUN/stressor: {pods} pods, {jobs} Jobs, nothing that restarts"
     yield f"{jobs} Job{'s' if jobs != 1 else ''} in it, one per step and node, never restarted"
     for step in pod_steps:
+        if _is_spare_search_step(plan, step):
+            continue
+        others = ", and one for each further step" if has_search(plan, step.phase) else ""
         for node in step.nodes:
-            yield f"Job stressor-RUN/{_format_job_name(preview, step, node)}: step {step.index} on {node}"
+            yield f"Job stressor-RUN/{_format_job_name(preview, step, node)}: step {step.index} on {node}{others}"
     for step in expand_parts(plan.steps):
-        yield from get_workload(step.kind).list_objects(step)
+        if not _is_spare_search_step(plan, step):
+            yield from get_workload(step.kind).list_objects(step)
     yield f"Lease {LOCK_NAMESPACE}/{LEASE_NAME}, the cluster's lock"
 
 

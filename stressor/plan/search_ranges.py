@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from stressor.common.units import try_parse_percent
 from stressor.controller.trial_limits import STALL_STEPS, TRIES
-from stressor.model import ParamValue, RampRange
+from stressor.model import ParamValue, Phase, Plan, RampRange
 from stressor.workloads.base.scaling import LoadScale, is_relative
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import parse_ratio_param
@@ -23,6 +23,15 @@ FLOOR_SHARE = 0.2
 EQUAL_RISES = 4
 _BISECTION_STEPS, _NOISY_RISES, _CONFIRMED_LEVELS = 3, 3, 4
 """The plan has steps for this many rises with a stray miss, and for confirmations at this many levels."""
+
+
+def is_capacity_search(phase: Phase) -> bool:
+    return phase.ramp_range is not None and phase.ramp_range.growth is not None
+
+
+def has_search(plan: Plan, phase: str) -> bool:
+    """Return whether the plan's phase of that name is a capacity search."""
+    return phase in plan.ramps and plan.ramps[phase].rules is not None
 
 
 def select_search(ramp: RampRange, workload: Workload | None, *, has_objective: bool) -> RampRange:

@@ -94,7 +94,12 @@ def make_plan(
     timeouts_s = map_member_timeouts_s(inventory.hosts, election_timeout_s)
     levels = {phase.name: tuple(level.explanation for level in phase.levels) for phase in immediate if phase.levels}
     return replace(
-        plan, deferred=deferred, levels=levels, election_timeout_s=election_timeout_s, member_timeouts_s=timeouts_s
+        plan,
+        deferred=deferred,
+        levels=levels,
+        election_timeout_s=election_timeout_s,
+        member_timeouts_s=timeouts_s,
+        unmeasured=suite.unmeasured,
     )
 
 
@@ -139,12 +144,14 @@ def select_phases(suite: Suite, requested: tuple[str, ...]) -> Suite:
     """Keep only the named phases (all if none), in file order. Raises ConfigError for unknown names."""
     if not requested:
         return suite
-    available = [phase.name for phase in suite.phases]
+    available = [phase.name for phase in suite.phases] + [phase.name for phase in suite.unmeasured]
     missing = [name for name in dict.fromkeys(requested) if name not in available]
     if missing:
         errors = (_describe_unknown_phase(name, available) for name in missing)
         raise ConfigError(tuple(f"{suite.source_path}: --phases: {text}" for text in errors))
-    return replace(suite, phases=tuple(p for p in suite.phases if p.name in requested))
+    phases = tuple(phase for phase in suite.phases if phase.name in requested)
+    unmeasured = tuple(phase for phase in suite.unmeasured if phase.name in requested)
+    return replace(suite, phases=phases, unmeasured=unmeasured)
 
 
 def _describe_unknown_phase(name: str, available: list[str]) -> str:
@@ -319,6 +326,7 @@ class PlanSource:
     `path` is the file given, and `phasefile` the phase file behind it. `plan` uses a placeholder ID; a run plans again
     under its real one. `planned_cluster` is the cluster state in a plan file, if recorded. `notes` are printed before
     anything starts. `phases`, `max_duration_s`, `levels_from` and `overrides` (--set) record the options.
+    `written_suite` is the suite before it was fitted to the cluster, or None if that has not happened.
     """
 
     path: str
@@ -337,6 +345,7 @@ class PlanSource:
     is_saved_plan: bool = False
     levels_from: tuple[str, ...] = ()
     overrides: tuple[str, ...] = ()
+    written_suite: Suite | None = None
 
     @property
     def soak_for_s(self) -> float | None:
@@ -394,7 +403,7 @@ def _describe_unused_overrides(overrides: SuiteOverrides, suite: Suite) -> Itera
     """Yield notes, not errors: a command that continues a suite repeats the options of the earlier phases."""
     if overrides.soak_for_s is not None and not has_soak_phase(suite):
         yield "--for has no effect: --phases selects no soak"
-    selected = {phase.name for phase in suite.phases}
+    selected = {phase.name for phase in suite.phases} | {phase.name for phase in suite.unmeasured}
     for override in overrides.values:
         if override.phase not in selected:
             yield f"--set {escape_to_ascii(override.text)} has no effect: --phases leaves out {override.phase}"
@@ -435,6 +444,11 @@ def restrict_to_phases(source: PlanSource, phase_names: tuple[str, ...]) -> Plan
         source.inputs.usable,
     )
     return replace(source, suite=replanned.suite, phases=phase_names, plan=replanned.plan, inputs=replanned.inputs)
+
+
+def replace_suite(source: PlanSource, suite: Suite) -> PlanSource:
+    """Plan again with a changed suite."""
+    return restrict_to_phases(replace(source, suite=suite), source.phases)
 
 
 def apply_usable_resources(source: PlanSource, usable: UsableByHost) -> PlanSource:
@@ -526,7 +540,9 @@ def _load_saved_plan(
     source = _build_source(
         path, planned.suite, inventory, planned.image, planned.election_timeout_s, lowest_s, plan.phases, planned.usable
     )
-    source = replace(source, phasefile=plan.phasefile, planned_cluster=planned.cluster)
+    source = replace(
+        source, phasefile=plan.phasefile, planned_cluster=planned.cluster, written_suite=plan.written_suite
+    )
     source = replace(source, is_saved_plan=True, levels_from=plan.levels_from, overrides=plan.overrides)
     # The version alone is not drift. This version has just derived the steps and gates again, so any change that it
     # makes to them is still refused.
@@ -571,13 +587,13 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
         return
     levels = {phase.name: phase.levels for phase in plan.inputs.suite.phases}
     phases = tuple(override_levels(phase, levels.get(phase.name, ())) for phase in suite.phases)
-    if not any(phase.control_plane_nodes for phase in plan.inputs.suite.phases):
+    if plan.written_suite is None and not any(phase.control_plane_nodes for phase in plan.inputs.suite.phases):
         # Version 1 of the plan file has no such field, which is no change in the phase file.
         phases = tuple(replace(phase, control_plane_nodes=()) for phase in phases)
     if not plan.inputs.suite.probe_rate_per_s and suite.probe_rate_per_s == PROBE_DEFAULT_PER_S:
         # A plan from a release without the probe has none, although its phase file is unchanged.
         suite = replace(suite, probe_rate_per_s=0.0)
-    for difference in detect_suite_drift(plan.inputs.suite, replace(suite, phases=phases)):
+    for difference in detect_suite_drift(plan.written_suite or plan.inputs.suite, replace(suite, phases=phases)):
         yield f"{path} has changed; using the saved steps: {difference}"
 
 

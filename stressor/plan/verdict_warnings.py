@@ -1,11 +1,15 @@
 """Warn of the phases of a plan that could never reach a verdict, or judge their objective."""
 
+import math
 from collections.abc import Iterator, Sequence
 
 from stressor.common.phase_change import PhaseChange
-from stressor.model import Phase, Plan, ProbeVerb
+from stressor.common.units import format_number
+from stressor.controller.trial_limits import FALSE_CONFIRMATION_RATE
+from stressor.model import DEFAULT_OBJECTIVE, Phase, Plan, ProbeVerb
 from stressor.plan.levels import UsableByHost, resolve_levels
 from stressor.plan.objective_rows import list_objective_phases
+from stressor.plan.search_ranges import has_search, is_capacity_search
 from stressor.probe import spec as probe_spec
 from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
 from stressor.workloads.registry import get_workload
@@ -22,10 +26,31 @@ def _find_gaps(phases: Sequence[Phase], usable: UsableByHost, plan: Plan) -> Ite
         share = probe_spec.WRITE_SHARE if phase.name in plan.probe_write_phases else _READ_ONLY_GET_SHARE
         planned = PlannedEvidence(resolve_levels(phase, usable), baseline_s, cool_down_s, share * plan.probe_rate_per_s)
         # A capacity search compares nothing with a baseline.
-        is_search = phase.ramp_range is not None and phase.ramp_range.growth is not None
-        for gap in () if is_search else dict.fromkeys(get_workload(phase.kind).find_evidence_gaps(planned)):
+        find_gaps = (
+            _find_short_confirmation if is_capacity_search(phase) else get_workload(phase.kind).find_evidence_gaps
+        )
+        for gap in dict.fromkeys(find_gaps(planned)):
             yield phase.name, gap
         baseline_s = cool_down_s
+
+
+def _find_short_confirmation(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
+    """A share of 99% needs 299 requests without a miss. With fewer, a worse level passes too often."""
+    phase = planned.phase
+    share = (phase.objective or DEFAULT_OBJECTIVE).share
+    if not planned.probe_per_s:
+        return
+    # No number of requests shows 100%, so that is held to the default's.
+    provable_share = share if share < 1 else DEFAULT_OBJECTIVE.share
+    needed = math.ceil(math.log(FALSE_CONFIRMATION_RATE, provable_share))
+    requests = math.floor(round(phase.hold_s * planned.probe_per_s, 6))
+    if requests < needed:
+        needed_s = math.ceil(needed / planned.probe_per_s)
+        text = (
+            f"a `hold` of {format_number(phase.hold_s)} s gives {requests} requests to judge on each API server, and"
+            f" showing {provable_share * 100:g}% takes {needed}: use {needed_s} s or more"
+        )
+        yield EvidenceGap(text, PhaseChange(phase.name, (f"hold={needed_s}s",)))
 
 
 def list_warning_changes(phases: Sequence[Phase], usable: UsableByHost, plan: Plan) -> list[PhaseChange]:
@@ -36,7 +61,8 @@ def list_warning_changes(phases: Sequence[Phase], usable: UsableByHost, plan: Pl
 def list_verdict_warnings(phases: Sequence[Phase], usable: UsableByHost, plan: Plan) -> Iterator[str]:
     """Yield a warning for each gap in the evidence of `phases`, which are the plan's, as written."""
     for name, gap in _find_gaps(phases, usable, plan):
-        yield f"{name} cannot reach a verdict: {gap.text}"
+        problem = "may report too high a capacity" if has_search(plan, name) else "cannot reach a verdict"
+        yield f"{name} {problem}: {gap.text}"
     if not plan.probe_rate_per_s:
         for name in list_objective_phases(plan):
             yield (

@@ -90,13 +90,13 @@ def preflight(
     exit code is 3 if any check fails; warnings do not affect it.
 
     --prepare runs the abort drill, loads the image and creates the scratch directory of disk phases where they are
-    missing, then checks again. Without PHASEFILE, it loads the image for the suites cpu and smoke, creates the
-    directory on every worker, and checks the suite cpu.
+    missing, then checks again. Without PHASEFILE, it loads the image for the suites capacity and smoke, creates
+    the directory on every worker, and checks the suite capacity.
 
     \b
     Example:
       stressor preflight --prepare
-      stressor preflight cpu
+      stressor preflight capacity
       stressor preflight --only login --only clock
     """
     with announce_startup():

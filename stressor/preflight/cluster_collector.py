@@ -73,7 +73,7 @@ class ClusterChecker:
     """Runs the API checks for which `is_selected` is true.
 
     `config_collector` records the images of system pods. `known_uid` is the cluster UID from the first contact.
-    Without `runtimes`, the image check uses only the API.
+    Without `runtimes`, the image check uses only the API. `standby_hosts` need the image too: the run may choose them.
     """
 
     inventory: Inventory
@@ -82,6 +82,7 @@ class ClusterChecker:
     config_collector: ConfigCollector | None = None
     known_uid: str | None = None
     runtimes: RuntimeInspector | None = None
+    standby_hosts: tuple[str, ...] = ()
 
     def run(self) -> tuple[CheckFinding, ...]:
         """Connect and run the selected checks. API errors become findings."""
@@ -203,7 +204,7 @@ class ClusterChecker:
         image = select_load_image(None, self.inventory) if self.plan is None else self.plan.image
         if self.plan is not None and not capacity.list_step_demands(self.plan):
             return (Check(images.IMAGES_CHECK).skip("the plan creates no pods"),)
-        nodes = dict(self._list_load_nodes(kube))
+        nodes = dict(self._list_load_nodes(kube, self.standby_hosts))
         findings = check_load_image(self.inventory, self.plan, image, nodes, kube, self.runtimes)
         workers = {host.name for host in self.inventory.list_hosts_with_role(Role.WORKER)}
         is_default = self.inventory.load_image is None
@@ -288,11 +289,12 @@ class ClusterChecker:
         results = kube.dry_run((manifests[0], *jobs), deadline_s=API_DEADLINE_S)
         return admission.check_admission(_get_manifest_labels(manifests[0])[ENFORCE_LABEL], results)
 
-    def _list_load_nodes(self, kube: Kube) -> tuple[tuple[str, NodeFacts], ...]:
+    def _list_load_nodes(self, kube: Kube, extra_hosts: Iterable[str] = ()) -> tuple[tuple[str, NodeFacts], ...]:
         """Return the nodes that run load pods, by inventory name. Without a plan, return all nodes."""
         hosts = self.inventory.hosts
         if self.plan is not None:
             names = {name for step in capacity.list_step_demands(self.plan) for name in step.nodes}
+            names.update(extra_hosts)
             hosts = tuple(host for host in self.inventory.hosts if host.name in names)
         return tuple(match_nodes(hosts, kube.list_nodes(deadline_s=API_DEADLINE_S)).items())
 

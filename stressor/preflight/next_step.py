@@ -10,7 +10,7 @@ from stressor.common.text import NextStep
 from stressor.plan.advised_options import CHECK_SETTINGS, add_changes, add_settings
 from stressor.preflight.summary import PREPARATION_FAILURE_CODES, Area, Problem, get_area
 
-DEFAULT_SUITE = "cpu"
+DEFAULT_SUITE = "capacity"
 """The built-in suite to suggest if no phase file was given."""
 _RAMP_STEPS = 4
 _COMMAND_BY_CODE = {"snapshot-required": ("etcd", "snapshot")}

@@ -25,10 +25,15 @@ from stressor.preflight.checks.selinux import map_host_paths
 from stressor.preflight.checks.storage import ISOLATION_CHECK
 from stressor.preflight.next_step import lacks_image, list_preparation_blockers, needs_drill
 from stressor.preflight.render import PreflightResult
-from stressor.preflight.service import ACCEPTABLE_CHECKS, PreflightRequest, reload_lifeline
+from stressor.preflight.service import ACCEPTABLE_CHECKS, PreflightRequest, refit_suite, reload_lifeline
 from stressor.state.lifeline import get_state_dir
 from stressor.state.protection import refuse_protected
-from stressor.storage.scratch import create_scratch_directories, list_planned_directories, list_worker_directories
+from stressor.storage.scratch import (
+    ScratchDirectory,
+    create_scratch_directories,
+    list_planned_directories,
+    list_worker_directories,
+)
 
 _DRILL = Check(DRILL_CHECK)
 _IMAGES = Check(IMAGES_CHECK)
@@ -86,8 +91,22 @@ def prepare_cluster(
         elif not undrilled and not lacked_scratch:
             _announce(echo, "nothing is missing")
             return before
-    after = run_checks(reload_lifeline(request))
+    after = run_checks(refit_suite(reload_lifeline(request)))
     return replace(after, findings=(*after.findings, *failures))
+
+
+def _get_widest_plan(request: PreflightRequest) -> Plan | None:
+    """Prepare also for the phases that are left out now, and for every node that a run may choose."""
+    return request.plan if request.fitted is None else request.fitted.widest_plan
+
+
+def _list_required_directories(request: PreflightRequest) -> tuple[ScratchDirectory, ...]:
+    """Return the directories of the phases that are not optional. An optional phase is left out without its own."""
+    if request.suite is None or request.plan is None:
+        return ()
+    optional = {phase.name for phase in request.suite.phases if phase.is_optional}
+    steps = tuple(step for step in request.plan.steps if step.phase not in optional)
+    return list_planned_directories(request.inventory, map_host_paths(replace(request.plan, steps=steps)))
 
 
 def _announce(echo: Echo, text: str) -> None:
@@ -120,7 +139,8 @@ def _create_scratch(
     request: PreflightRequest, echo: Echo, *, for_builtin_suites: bool
 ) -> tuple[bool, tuple[CheckFinding, ...]]:
     """Create the scratch directories. Return whether any was missing, and a failure for each that the plan lacks."""
-    planned = list_planned_directories(request.inventory, map_host_paths(request.plan))
+    planned = list_planned_directories(request.inventory, map_host_paths(_get_widest_plan(request)))
+    required = _list_required_directories(request)
     directories = list(planned)
     if for_builtin_suites:
         directories += [
@@ -133,7 +153,7 @@ def _create_scratch(
         if result.is_created or result.problem:
             hosts_by_outcome.setdefault((path, result.problem), []).append(host)
         # A directory that the plan does not use must not block it, as on nodes with a read-only /var/lib.
-        if result.problem and result.directory in planned:
+        if result.problem and result.directory in required:
             text = f"the scratch directory {path} was not created: {result.problem}"
             remedy = "fix the cause, or create the directory yourself for user 65534"
             failures.append(_STORAGE.fail(text, remedy, host, code="scratch-directory-not-created"))
@@ -148,7 +168,7 @@ def _create_scratch(
 
 def _load_image(request: PreflightRequest, echo: Echo, *, for_builtin_suites: bool) -> bool:
     """Deliver the image to the load nodes that lack it, and return whether any did."""
-    inventory, plan = request.inventory, request.plan
+    inventory, plan = request.inventory, _get_widest_plan(request)
     image = select_load_image(None, inventory) if plan is None else plan.image
     # Without a plan, the load nodes are the workers.
     plans = (plan, *_plan_smoke_suite(request, plan)) if for_builtin_suites and plan is not None else (plan,)

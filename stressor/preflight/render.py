@@ -29,7 +29,9 @@ from stressor.common.text import (
 )
 from stressor.errors import ExitCode
 from stressor.journal.writer import encode_value
+from stressor.model import UnmeasuredPhase
 from stressor.plan.advised_options import render_advised_command
+from stressor.plan.overview import render_unmeasured
 from stressor.preflight.next_step import Invocation, suggest_next_step, suggest_problem_command
 from stressor.preflight.summary import (
     Area,
@@ -62,6 +64,9 @@ class PreflightResult:
     jump_hosts: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     is_protected: bool = False
     workers_only: bool = False
+    unmeasured: tuple[UnmeasuredPhase, ...] = ()
+    notes: tuple[str, ...] = ()
+    """How the suite was fitted to the cluster."""
 
     @property
     def verdict(self) -> CheckLevel:
@@ -122,6 +127,9 @@ def _render_summary(result: PreflightResult, *, show_all: bool) -> Iterator[str]
             yield from render_problem(problem)
         yield from _render_problem_command(problem, result)
     yield RULE
+    yield from render_unmeasured(result.unmeasured)
+    for note in result.notes:
+        yield from format_row("NOTE", note)
     if result.recover and (show_all or result.recovers_automatically):
         yield from format_row("RECOVER", result.recover)
     if hidden := len(problems) - len(shown):
@@ -236,7 +244,7 @@ def render_audit_text(result: PreflightResult) -> str:
 
 def render_preflight_json(result: PreflightResult) -> str:
     """Render one JSON object with a trailing newline."""
-    facts = {
+    facts: dict[str, object] = {
         "cluster": result.cluster,
         "took_s": round(result.took_s, 3),
         "by_hand": [line for lines in result.manual_abort_commands.values() for line in lines],
@@ -244,6 +252,10 @@ def render_preflight_json(result: PreflightResult) -> str:
         "next_prerequisite": result.next_step.prerequisite or None,
         "findings": [encode_value(finding) for finding in result.sort_findings()],
     }
+    if result.unmeasured:
+        facts["unmeasured"] = [encode_value(phase) for phase in result.unmeasured]
+    if result.notes:
+        facts["notes"] = list(result.notes)
     return render_json_document(result.verdict, result.exit_code, result.next_step.command, facts)
 
 

@@ -32,11 +32,13 @@ from stressor.etcd.maintenance.snapshot import find_latest_snapshot_time, get_sn
 from stressor.etcd.model import DbUsage, get_db_usage
 from stressor.etcd.probes import api as probes_api
 from stressor.inventory.loader import open_inventory
+from stressor.kube.scheduling import SCHEDULING_CHECK
 from stressor.kubelet import audit
 from stressor.kubelet.audit import KubeletConfig
 from stressor.kubelet.collector import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
-from stressor.plan.level_service import resolve_on_cluster
+from stressor.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite
+from stressor.plan.obstacles import FitOptions
 from stressor.plan.service import (
     API_DEADLINE_S,
     PlanOptions,
@@ -71,6 +73,7 @@ from stressor.preflight.cluster_collector import (
     query_storage_isolation,
 )
 from stressor.preflight.etcd_baseline import BaselineSampler
+from stressor.preflight.fit_service import fit_to_cluster
 from stressor.preflight.host_collector import (
     EtcdMetricsCheck,
     HostInspector,
@@ -163,6 +166,10 @@ class PreflightRequest:
     discovery: DiscoverySession = field(default_factory=DiscoverySession)
     name_conflict: CheckFinding | None = None
     """Set if the cluster's name belongs to another cluster. Nothing else is then checked or stored."""
+    fitted: FittedSuite | None = None
+    """How `suite` was fitted to the cluster, for `stressor preflight`."""
+    fit_failures: tuple[CheckFinding, ...] = ()
+    """Found while the suite was fitted, and reported with the cluster's findings."""
 
     @property
     def record_settings(self) -> SettingsRecorder | None:
@@ -224,13 +231,8 @@ def load_request(
         if phasefile is not None and inventory != stored:
             source = load_plan_source(phasefile, options, os.environ)
             inventory, notes = source.inventory, source.notes
-    if source is not None and (not only or only & NEEDS_LEVELS):
-        source, problems = resolve_on_cluster(source, discovery.connect)
-        notes = (*notes, *problems)
-    for text in notes:
-        echo(f"NOTE  {text}")
-    suite, plan = (None, None) if source is None else (source.suite, source.plan)
-    return PreflightRequest(
+    suite, plan = (None, None) if source is None or not source.plan.steps else (source.suite, source.plan)
+    request = PreflightRequest(
         inventory,
         lifeline,
         slow_fsync_s,
@@ -241,6 +243,34 @@ def load_request(
         election_timeout_s=timeout_s,
         discovery=discovery,
     )
+    if source is not None and _needs_fitting(source, only):
+        fitted = fit_to_cluster(source, FitOptions(inventory=options.inventory), discovery.connect)
+        request, notes = _apply_fit(request, fitted), (*notes, *fitted.problems)
+    for text in notes:
+        echo(f"NOTE  {text}")
+    return request
+
+
+def _needs_fitting(source: PlanSource, only: frozenset[str]) -> bool:
+    """Even a single check must not fail for a phase that a run would leave out."""
+    return not only or bool(only & NEEDS_LEVELS) or any(phase.is_optional for phase in source.planned_phases)
+
+
+def _apply_fit(request: PreflightRequest, fitted: FittedSuite) -> PreflightRequest:
+    source = fitted.source
+    if source.plan.steps:
+        return replace(request, suite=source.suite, plan=source.plan, fitted=fitted, fit_failures=fitted.failures)
+    remedy = "deal with the reason of a phase that is not measured"
+    failure = Check(SCHEDULING_CHECK).fail(NOTHING_TO_MEASURE, remedy, code=NOTHING_TO_MEASURE_CODE)
+    return replace(request, suite=None, plan=None, fitted=fitted, fit_failures=(failure,))
+
+
+def refit_suite(request: PreflightRequest) -> PreflightRequest:
+    """Fit the suite again, because a new image or scratch directory can change which of its phases run."""
+    fitted = request.fitted
+    if fitted is None or fitted.source.written_suite is None:
+        return request
+    return _apply_fit(request, fit_to_cluster(fitted.unfitted, fitted.options, request.discovery.connect))
 
 
 def reload_lifeline(request: PreflightRequest) -> PreflightRequest:
@@ -274,6 +304,8 @@ def _build_result(request: PreflightRequest, findings: Sequence[CheckFinding], t
         jump_hosts={host.name: tuple(jump.name for jump in count_hosts_behind_jumps((host,))) for host in hosts},
         is_protected=any(host.protected for host in hosts),
         workers_only=request.inventory.workers_only,
+        unmeasured=() if request.fitted is None else request.fitted.source.plan.unmeasured,
+        notes=() if request.fitted is None else request.fitted.notes,
     )
 
 
@@ -321,13 +353,17 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
             known_uid = read_stored_uid(get_state_dir(os.environ), inventory)
             collector = request.config_collector
             runtimes = RuntimeInspector(inventory, get_state_dir(os.environ), collector)
-            checker = ClusterChecker(inventory, request.plan, request.is_selected, collector, known_uid, runtimes)
+            standby = () if request.fitted is None else request.fitted.standby_hosts
+            checker = ClusterChecker(
+                inventory, request.plan, request.is_selected, collector, known_uid, runtimes, standby
+            )
             futures.append(pool.submit(checker.run))
         host_findings = list[CheckFinding]()
         for host, findings in inspector.inspect_hosts(request.inventory.hosts):
             host_findings += findings
             yield host.name, findings
         cluster_findings = (*_collect_findings(futures), *_check_snapshot(request, host_findings))
+        cluster_findings += tuple(finding for finding in request.fit_failures if request.is_selected(finding.check))
         verified_uid = None
         if compares_boot_ids and not _has_failed(checks.PIN_CHECK, cluster_findings):
             identity_findings, verified_uid = _identify_hosts(request, inspector.route_boot_ids)

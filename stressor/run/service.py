@@ -33,9 +33,10 @@ from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import map_node_boot_ids
 from stressor.model import Inventory, Plan, Suite
 from stressor.plan.advised_options import FixableRefusal, render_advised_command
-from stressor.plan.level_service import refuse_unresolved_levels, resolve_on_cluster
+from stressor.plan.level_service import refuse_unresolved_levels
 from stressor.plan.level_summary import render_level_rows
-from stressor.plan.overview import describe_total, render_phase_table, render_risks
+from stressor.plan.obstacles import FitOptions
+from stressor.plan.overview import describe_total, render_phase_table, render_risks, render_unmeasured
 from stressor.plan.plan_file import is_plan_file
 from stressor.plan.render import describe_deferred_phases, describe_soak_levels
 from stressor.plan.resume import build_resume_command, resume_run, resume_soak
@@ -44,7 +45,6 @@ from stressor.plan.service import (
     PlanSource,
     build_plan_args,
     enforce_max_duration,
-    list_storage_kinds,
     load_plan_source,
     make_plan,
     refuse_cluster_drift,
@@ -53,7 +53,6 @@ from stressor.plan.service import (
 from stressor.plan.soak_runs import inherit_options
 from stressor.plan.suites import format_phase_file_argument, list_builtin_suites
 from stressor.plan.verdict_warnings import list_verdict_warnings, list_warning_changes
-from stressor.preflight import cluster_collector
 from stressor.preflight.etcd_access import require_etcdctls, require_gateways
 from stressor.preflight.host_discovery import DiscoverySession
 from stressor.preflight.next_step import Invocation
@@ -62,7 +61,6 @@ from stressor.preflight.service import (
     CHECKED_BY_RUN,
     PreflightRequest,
     parse_accept_options,
-    require_preflight,
 )
 from stressor.report.headline import build_headline
 from stressor.report.json import render_json_report
@@ -72,6 +70,7 @@ from stressor.report.scorecard import list_all_phases
 from stressor.report.text import render_run_summary
 from stressor.run import factory, follow_up
 from stressor.run.evaluation import evaluate_run, fetch_json_report, fetch_stop_headline, record_verdict
+from stressor.run.fitted_suite import NothingToMeasure, fit_suite, print_nothing_to_measure, require_runnable_plan
 from stressor.run.notifier import RunNotifier, open_notifier
 from stressor.run.probe_plan import adapt_probe
 from stressor.run.progress import NonBlockingStream
@@ -82,6 +81,7 @@ from stressor.run.soak_resume import (
     clean_up_stopped_runs,
     find_stopped_soak,
 )
+from stressor.run.storage_check import check_storage_isolation
 from stressor.run.tui import open_live_screen
 from stressor.run.watch.terminal import is_colour_terminal, is_interactive_terminal
 from stressor.ssh.standby import keep_standby_connections
@@ -147,6 +147,8 @@ def _run_and_print_verdict(options: RunOptions, screen: NonBlockingStream) -> in
         outcome = _run_once(replace(options, follows=os.environ.get(follow_up.FOLLOWS_VARIABLE)), screen)
     except follow_up.ChainComplete as complete:
         return _print_completed_chain(complete.report, options)
+    except NothingToMeasure as nothing:
+        return print_nothing_to_measure(nothing, as_json=options.output == "json")
     except FixableRefusal as refusal:
         command = _build_invocation(options).format_changed(refusal.changes)
         if not command:
@@ -233,7 +235,7 @@ def _try_follow_up(previous: RunOutcome, options: RunOptions, screen: NonBlockin
     try:
         later = _run_once(replace(options, resume=name, follows=name), screen)
     except StressorError as error:
-        if error.exit_code not in NOT_STARTED_CODES:
+        if error.exit_code not in NOT_STARTED_CODES and not isinstance(error, NothingToMeasure):
             raise
         print_stderr("\n".join(map(escape_to_ascii, str(error).splitlines())))
         return str(error).partition("\n")[0].removeprefix("REFUSED: ")
@@ -305,8 +307,11 @@ def _prepare_request(
         source, resumed_from = _select_remaining_phases(
             options, load_plan_source(options.phasefile, plan_options, os.environ), soak
         )
-        inventory, suite = override_pull_secret(source.inventory, options.pull_secret), source.suite
-    source, level_problems = _resolve_levels(source, discovery)
+        inventory = override_pull_secret(source.inventory, options.pull_secret)
+    fitted = fit_suite(
+        source, FitOptions(options.inventory, options.accept_unknown_storage, reasons, options.pull_secret), discovery
+    )
+    source, suite = fitted.source, fitted.source.suite
     verify_hosts_unlocked(inventory.hosts, discovery.connect)
     slow_s = compute_slow_fsync_s(source.election_timeout_s)
     collector, api_servers = ConfigCollector(), ApiServers(inventory)
@@ -322,12 +327,11 @@ def _prepare_request(
         invocation=_build_invocation(options),
         api_servers=api_servers,
         discovery=discovery,
+        fit_failures=fitted.failures,
     )
-    log.info("preflight started", hosts=len(inventory.hosts), checks=len(_PREFLIGHT_CHECKS))
-    accepted_failures = require_preflight(preflight, reasons, print_stderr)
-    log.info("preflight ended", accepted_failures=len(accepted_failures))
-    refuse_unresolved_levels(source, level_problems)
-    storage = _check_storage_isolation(suite, inventory, options.accept_unknown_storage)
+    accepted_failures = require_runnable_plan(preflight, reasons, log)
+    refuse_unresolved_levels(source, fitted.problems)
+    storage = check_storage_isolation(suite, inventory, options.accept_unknown_storage)
     kubeconfig = load_inventory_kubeconfig(inventory)
     kube = connect_kube(build_login(kubeconfig))
     names, nodes = _verify_cluster(source, inventory, kube, state_dir)
@@ -406,17 +410,6 @@ def _verify_cluster(
     return names, nodes
 
 
-def _resolve_levels(source: PlanSource, discovery: DiscoverySession) -> tuple[PlanSource, tuple[str, ...]]:
-    """Size the load for the nodes as they are now, and print the plan's notes. Problems are returned, because preflight
-    explains an unreachable host or API better."""
-    source, problems = resolve_on_cluster(source, discovery.connect)
-    enforce_max_duration(source)
-    follow_up.enforce_chain_duration(source)
-    for text in source.notes:
-        print_stderr(f"NOTE  {text}")
-    return source, problems
-
-
 def _select_remaining_phases(
     options: RunOptions, source: PlanSource, soak: StoppedSoak | None = None
 ) -> tuple[PlanSource, ResumedRun | None]:
@@ -463,27 +456,6 @@ def _warn_about_lifeline_mode(path: Path) -> None:
         print_stderr(f"WARNING  {path} {warning}")
 
 
-def _check_storage_isolation(
-    suite: Suite, inventory: Inventory, unknown_reason: str | None
-) -> cluster_collector.IsolationResult:
-    """Raise Refused if the suite has storage load that may share a device with etcd."""
-    kinds = list_storage_kinds()
-    if not storage_isolation.touches_storage(suite, kinds):
-        return cluster_collector.IsolationResult((), storage_isolation.StorageLoadDecision((), ()))
-    result = cluster_collector.query_storage_isolation(
-        cluster_collector.list_load_locations(suite), inventory, unknown_reason
-    )
-    for note in result.decision.notes:
-        _print_row("STORAGE", note)
-    if result.decision.refusals:
-        lines = "\n".join(f"  {refusal}" for refusal in result.decision.refusals)
-        raise Refused(
-            f"REFUSED: storage load may share a device with etcd. Nothing was started.\n{lines}",
-            code="storage-not-isolated",
-        )
-    return result
-
-
 def _check_load_nodes(suite: Suite, inventory: Inventory, kube: Kube) -> tuple[dict[str, str], tuple[NodeFacts, ...]]:
     """Refuse load hosts that are not Ready nodes. Return each host's hostname label, and all nodes."""
     names = fetch_hostname_labels(inventory, kube, API_DEADLINE_S)
@@ -509,6 +481,8 @@ def _print_plan(plan: Plan, source: PlanSource, resumed_from: ResumedRun | None,
             print_stderr(f"  skipped: phase {skip.phase}: {skip.reason}")
     level_rows = render_level_rows(source.planned_phases, source.inputs.usable)
     print_stderr("\n".join((*render_phase_table(plan), *level_rows, *render_risks(plan, source.inventory))))
+    for line in render_unmeasured(plan.unmeasured):
+        print_stderr(line)
     for text in (*describe_soak_levels(plan), *describe_deferred_phases(plan, has_follow_up=source.has_follow_up)):
         _print_row("NOTE", text)
     for text in list_verdict_warnings(source.planned_phases, source.inputs.usable, plan):

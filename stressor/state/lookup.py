@@ -153,7 +153,7 @@ def find_journal(run: str | None) -> Path:
         return path
     journals = [path for path in (get_journal_path(state, name) for name in names) if path.exists()]
     if not journals:
-        raise ConfigError((f"no run in {runs} yet. Start one with `stressor run cpu`.",))
+        raise ConfigError((f"no run in {runs} yet. Start one with `stressor run capacity`.",))
     return max(journals, key=lambda path: path.stat().st_mtime)
 
 

@@ -39,7 +39,7 @@ LENIENT = [{"signal": "etcd_wal_fsync_slow_count", "above": 20}]
 def prepare_operator(profile, folder):
     operator = Operator(start_profile(profile), folder)
     assert operator.succeed("init").endswith("stressor preflight --prepare\n")
-    assert operator.succeed("preflight", "--prepare").endswith("stressor run cpu\n")
+    assert operator.succeed("preflight", "--prepare").endswith("stressor run capacity\n")
     return operator
 
 

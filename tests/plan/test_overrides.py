@@ -187,7 +187,7 @@ def test_saved_objective_out_of_range_is_refused(tmp_path):
 @pytest.mark.parametrize(("suite", "requests"), [("soak", "writes"), ("soak-full", "reads")])
 def test_plan_shows_the_objective_and_the_cost_of_long_writing(render, suite, requests):
     source = load(suite, "soak.objective.within=500ms", soak_for="20h")
-    text = render(preview_plan(source, OPTIONS, use_api=False, out=None, force=False))
+    text = render(preview_plan(source, OPTIONS, fit_to_cluster=None, out=None, force=False))
     assert f"OBJECTIVE soak: 99% of {requests} succeed within 500 ms" in text
     assert ("if etcd is never compacted" in text) == (requests == "writes")
 

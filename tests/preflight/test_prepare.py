@@ -93,7 +93,7 @@ def run_prepare(*args):
 
 def test_everything_is_prepared_once_for_the_builtin_suites(cluster):
     first = run_prepare()
-    assert (first.exit_code, first.stdout.splitlines()[-1]) == (0, "NEXT      stressor run cpu")
+    assert (first.exit_code, first.stdout.splitlines()[-1]) == (0, "NEXT      stressor run capacity")
     assert cluster.actions == [("drill", list(HOSTS)), ("image", list(HOSTS))]
     cluster.check_count = 0
     second = run_prepare()

@@ -146,7 +146,7 @@ FIX_CLOCK = "fix the failure above (clock)"
 @pytest.mark.parametrize(
     ("findings", "invocation", "expected"),
     [
-        ((), Invocation(), NextStep("stressor run cpu")),
+        ((), Invocation(), NextStep("stressor run capacity")),
         ((), GIVEN, NextStep("stressor run my.yaml --phases a --inventory i.yaml")),
         ((), Invocation(only=("login",)), NextStep("stressor preflight")),
         ((NO_DRILL,), GIVEN, NextStep("stressor preflight --prepare my.yaml --phases a --inventory i.yaml")),

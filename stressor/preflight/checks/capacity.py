@@ -73,6 +73,8 @@ class StepDemand:
     phase: str = "PHASE"
     is_ramp: bool = False
     is_soak_part: bool = False
+    is_spare: bool = False
+    """A spare step equals an earlier one, so it only adds to the number of objects."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -260,6 +262,7 @@ def _find_quota_violations(
 
 
 def _find_range_violations(steps: Sequence[StepDemand], limit_range: LimitRangeFacts) -> Iterator[_Violation]:
+    steps = [step for step in steps if not step.is_spare]
     yield from dict.fromkeys(v for step in steps for item in limit_range.limits for v in _check_range_item(item, step))
 
 
@@ -308,6 +311,7 @@ def check_node_capacity(steps: Sequence[StepDemand], capacities: Sequence[NodeCa
 
     WARN if a value is unknown.
     """
+    steps = [step for step in steps if not step.is_spare]
     return tuple(finding for capacity in capacities for finding in _check_node(steps, capacity))
 
 
@@ -489,7 +493,7 @@ def list_step_demands(plan: Plan) -> tuple[StepDemand, ...]:
 def _build_step_demand(step: Step, plan: Plan) -> StepDemand:
     needs = get_step_requirements(step)
     demand = StepDemand(step.index, step.nodes, _build_pod_demand(needs), needs.pods, needs.may_wait, step.phase)
-    return replace(demand, is_ramp=step.phase in plan.ramps, is_soak_part=bool(step.part))
+    return replace(demand, is_ramp=step.phase in plan.ramps, is_soak_part=bool(step.part), is_spare=step.is_spare)
 
 
 def _build_pod_demand(needs: LoadRequirements) -> PodDemand:
@@ -553,7 +557,8 @@ def _build_dry_run_jobs(
 ) -> Iterator[dict[str, object]]:
     far_unix_s = 4_000_000_000
     for step in expand_parts(plan.steps):
-        if is_podless_step(step):
+        # A spare step's Job equals that of an earlier step.
+        if is_podless_step(step) or step.is_spare:
             continue
         kind = get_workload(step.kind)
         # Try the Job with the most tolerations, which admission may refuse.

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from stressor.common.results import PhaseResult
 from stressor.controller.traits import KindTraits
 from stressor.kube.job import LoadRequirements
-from stressor.model import Gate, Inventory, LoadResult, Plan, Step, StepPart
+from stressor.model import Gate, Inventory, LoadResult, Phase, Plan, Step, StepPart
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
@@ -55,6 +55,8 @@ class Workload:
     """Gates in addition to the safety gates."""
     is_soak: bool = False
     """A soak starts only if the inventory declares its bystanders. Its memory use is monitored."""
+    judges_written_objective: bool = False
+    """Whether a phase with an `objective` must meet it, even if it is neither a soak nor a capacity search."""
     needs_node_memory: bool = False
     """Whether it may use up a node's memory, so that preflight's summary includes the kubelet's settings."""
     measures_etcd_fsyncs: bool = False
@@ -73,6 +75,12 @@ class Workload:
     """The parameter that a `ramp` varies."""
     search: SearchSpec | None = None
     """Lets a capacity search vary that parameter."""
+    complete_search: Callable[[Phase, Inventory], Phase] = lambda phase, inventory: phase
+    """Adds the parameters of a capacity search whose default comes from the inventory."""
+    fit_to_etcd_space: Callable[[Phase, int, int], Phase | None] | None = None
+    """Limits a search's writes, given the size and the quota of etcd's database in bytes. None: no level fits."""
+    build_fallback_phase: Callable[[Phase], Phase] | None = None
+    """Returns the same search with requests from this machine, for an optional phase that cannot run as written."""
     validate_plan: Callable[[Plan, Inventory], Iterable[str]] = lambda plan, inventory: ()
     """Returns the reasons why this kind's steps cannot run, without contacting the cluster."""
     find_evidence_gaps: Callable[[PlannedEvidence], Iterable[EvidenceGap]] = lambda planned: ()

@@ -16,6 +16,7 @@ WORKLOAD = Workload(
     traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=False),
     touches_storage=False,
     writes_to_etcd=False,
+    judges_written_objective=True,
     is_client_server=True,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_network_phase,

@@ -1,0 +1,141 @@
+"""Fit a suite to the cluster as it is now, for `run`, `preflight` and `plan --dry-run=server`. Nothing is changed.
+
+The order is: choose nodes, budget the writes to etcd, size the load, then find what keeps each phase from running.
+"""
+
+from collections.abc import Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+
+from stressor.cluster.connect import open_cluster
+from stressor.controller.quorum import list_etcd_hosts
+from stressor.errors import ConfigError, KubeError, RemoteError
+from stressor.etcd.model import MemberCounters, get_db_usage
+from stressor.etcd.probes.api import parse_counters
+from stressor.kube.model import Kube, NodeFacts
+from stressor.kube.nodes import match_nodes
+from stressor.model import Host, Phase
+from stressor.plan.etcd_budget import apply_etcd_budget, needs_etcd_budget
+from stressor.plan.fitting import (
+    FittedSuite,
+    ObstaclesByPhase,
+    fit_offline,
+    fit_phases,
+    needs_fitting,
+    replace_phases,
+)
+from stressor.plan.level_checks import list_placement_changes
+from stressor.plan.level_service import (
+    MAX_CONCURRENT_LOGINS,
+    Connect,
+    connect_by_route,
+    resolve_on_cluster,
+    resolve_phase_levels,
+)
+from stressor.plan.node_choice import choose_node, list_standby_hosts
+from stressor.plan.obstacles import FitOptions, Obstacle
+from stressor.plan.service import API_DEADLINE_S, PlanSource
+from stressor.preflight.phase_obstacles import ObstacleFinder
+from stressor.signals.sampler import build_etcd_scraper
+
+CountersByHost = Mapping[str, MemberCounters | None]
+
+
+def fit_to_cluster(source: PlanSource, options: FitOptions, connect: Connect = connect_by_route) -> FittedSuite:
+    """Return the suite as it can run now. Raises Refused if the nodes of a saved plan have changed their size."""
+    if not needs_fitting(source):
+        resolved, problems = resolve_on_cluster(source, connect)
+        return FittedSuite(resolved, source, options, resolved.plan, problems=problems)
+    try:
+        kube = open_cluster(source.inventory)
+        nodes = match_nodes(source.inventory.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
+    except (ConfigError, KubeError) as error:
+        # This concerns every phase. The problem refuses the run even if the API answers preflight (I11).
+        return replace(fit_offline(source, options), notes=(), problems=(f"the nodes cannot be listed: {error}",))
+    return _fit_with_api(source, options, kube, nodes, connect)
+
+
+def _fit_with_api(
+    unfitted: PlanSource, options: FitOptions, kube: Kube, nodes: Mapping[str, NodeFacts], connect: Connect
+) -> FittedSuite:
+    counters = _read_etcd_members(unfitted, connect)
+    source, notes = _choose_nodes(unfitted, counters, nodes)
+    source, budget_obstacles = _budget_writes(source, counters, options)
+    source, level_problems = resolve_phase_levels(source, connect)
+    finder = ObstacleFinder(source, options, kube, connect)
+
+    def find_obstacles(phases: Sequence[Phase]) -> ObstaclesByPhase:
+        obstacles = dict(finder.find_obstacles(phases))
+        for phase in phases:
+            # A fallback has the name of the phase that it replaces, but neither its size nor its budget.
+            if phase in source.planned_phases:
+                too_small = _list_size_obstacles(source, phase, level_problems.get(phase.name, ()))
+                obstacles[phase.name] = (*too_small, *budget_obstacles.get(phase.name, ()), *obstacles[phase.name])
+        return obstacles
+
+    fitted = fit_phases(source, unfitted, options, find_obstacles)
+    problems: list[str] = []
+    node_notes = []
+    for phase in fitted.source.planned_phases:
+        if not phase.is_optional:
+            problems += level_problems.get(phase.name, ())
+        if notes.get(phase.name):
+            node_notes.append(notes[phase.name])
+    return replace(fitted, notes=(*node_notes, *fitted.notes), problems=tuple(problems))
+
+
+def _read_etcd_members(source: PlanSource, connect: Connect) -> CountersByHost:
+    """Read every member's metrics once, if a phase depends on them. None: it could not be read."""
+    if not any(list_standby_hosts(phase) or needs_etcd_budget(phase) for phase in source.planned_phases):
+        return {}
+    members = list_etcd_hosts(source.inventory.hosts)
+    with ThreadPoolExecutor(MAX_CONCURRENT_LOGINS, thread_name_prefix="fit") as pool:
+        counters = list(pool.map(lambda host: _read_etcd_member(host, connect), members))
+    return {host.name: member for host, member in zip(members, counters, strict=True)}
+
+
+def _read_etcd_member(host: Host, connect: Connect) -> MemberCounters | None:
+    if host.etcd_metrics_url is None:
+        return None
+    remote = connect(host, 0)
+    try:
+        return parse_counters(build_etcd_scraper(host, lambda _host: remote)(API_DEADLINE_S), at_s=0.0)
+    except RemoteError:
+        return None
+    finally:
+        remote.close()
+
+
+def _choose_nodes(
+    source: PlanSource, counters: CountersByHost, nodes: Mapping[str, NodeFacts]
+) -> tuple[PlanSource, Mapping[str, str]]:
+    """Return the notes by phase too. A saved plan keeps the nodes that were reviewed."""
+    if source.is_saved_plan:
+        return source, {}
+    leaders = [host for host, member in counters.items() if member is not None and member.is_leader]
+    phases, notes = [], {}
+    for phase in source.planned_phases:
+        placed, notes[phase.name] = choose_node(phase, source.inventory, leaders, nodes)
+        phases.append(placed)
+    return replace_phases(source, phases), notes
+
+
+def _budget_writes(
+    source: PlanSource, counters: CountersByHost, options: FitOptions
+) -> tuple[PlanSource, ObstaclesByPhase]:
+    usage_by_host = {host: get_db_usage(member) for host, member in counters.items()}
+    phases, obstacles = [], {}
+    for phase in filter(needs_etcd_budget, source.planned_phases):
+        result = apply_etcd_budget(phase, usage_by_host, options)
+        if isinstance(result, Obstacle):
+            obstacles[phase.name] = (result,)
+        else:
+            phases.append(result)
+    return replace_phases(source, phases), obstacles
+
+
+def _list_size_obstacles(source: PlanSource, phase: Phase, problems: Sequence[str]) -> list[Obstacle]:
+    settings = []
+    for change in list_placement_changes((phase,), source.inputs.usable):
+        settings += [f"{phase.name}.{setting}" for setting in change.settings]
+    return [Obstacle(text.removeprefix(f"phase {phase.name}: "), settings=tuple(settings)) for text in problems]

@@ -1,0 +1,142 @@
+"""`stressor plan` shows the suite capacity briefly, and a saved plan stays valid and safe while the cluster changes."""
+
+import json
+import re
+from dataclasses import replace
+
+import pytest
+from click.testing import CliRunner
+
+from stressor.errors import ConfigError
+from stressor.model import Comparison, Gate
+from stressor.plan.cli import plan
+from stressor.plan.plan_file import read_plan, write_plan
+from stressor.storage.isolation import Isolation
+from tests.plan.test_overview import INVENTORY
+from tests.support.fitting_cluster import FittingCluster
+
+
+@pytest.fixture
+def cluster(tmp_path, monkeypatch):
+    return FittingCluster(tmp_path).install(monkeypatch)
+
+
+def run_plan(*args):
+    return CliRunner().invoke(plan, args, catch_exceptions=False)
+
+
+def join_lines(result):
+    return " ".join(result.stdout.split())
+
+
+def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
+    result = run_plan("capacity")
+    assert (result.exit_code, cluster.kube.api.requests) == (0, [])
+    assert "SEARCH cpu: from 25% to a ceiling of 100% of usable CPU" in join_lines(result)
+    assert result.stdout.count("SEARCH") == 6
+    minutes = [int(text) for text in re.findall(r"up to \d+ +(\d+)m\d\ds", result.stdout)]
+    assert len(minutes) == 6
+    assert 5 <= min(minutes) <= max(minutes) <= 25
+    assert len(result.stdout.splitlines()) <= 44
+
+
+def test_the_verbose_plan_does_not_list_spare_steps(cluster):
+    lines = run_plan("capacity", "--verbose", "--phases", "cpu,memory").stdout.splitlines()
+    assert [line.split()[0] for line in lines if line.startswith("STEP")] == ["STEP", "STEPS"] * 2
+    assert sum("Job stressor-RUN/" in line for line in lines) == 2
+
+
+@pytest.mark.parametrize(("hold", "is_warned"), [("49s", True), ("50s", False)])
+def test_a_hold_with_fewer_than_299_requests_gets_a_warning(cluster, hold, is_warned):
+    output = join_lines(run_plan("capacity", "--phases", "cpu", "--set", f"cpu.hold={hold}"))
+    assert ("gives 294 requests" in output, "WARN" in output) == (is_warned, is_warned)
+
+
+def test_an_offline_plan_knows_what_the_inventory_shows(cluster):
+    cluster.write_inventory(INVENTORY.replace(" stressor_bystanders_none: a test,", ""))
+    result = run_plan("capacity", "--phases", "cpu,disk", "-o", "json")
+    assert (result.exit_code, [phase["name"] for phase in json.loads(result.stdout)["plan"]["unmeasured"]]) == (
+        0,
+        ["disk"],
+    )
+    result = run_plan("capacity", "--phases", "disk")
+    assert (result.exit_code, "disk is not measured" in result.stdout) == (3, True)
+
+
+@pytest.fixture
+def saved_plan(cluster):
+    cluster.leaders, cluster.isolation = ("cp2",), Isolation.UNKNOWN
+    result = run_plan("capacity", "--dry-run=server", "--out", "saved.plan")
+    assert result.exit_code == 0, result.stdout
+    return cluster.folder / "saved.plan"
+
+
+def test_a_saved_plan_keeps_its_nodes_and_what_it_left_out(cluster, saved_plan):
+    assert json.loads(saved_plan.read_text())["stressor_plan"] == 7
+    cluster.leaders, cluster.isolation = ("cp3",), Isolation.DISJOINT
+    source = cluster.fit(suite="saved.plan").source
+    assert source.plan.steps == read_plan(saved_plan).inputs.steps
+    assert (source.plan.steps[0].nodes, source.notes) == (("cp2",), ())
+    assert [phase.name for phase in source.plan.unmeasured] == ["disk"]
+
+
+def test_a_saved_budget_falls_with_etcds_space_and_never_rises(cluster, saved_plan):
+    def fit_api(db_mib):
+        cluster.db_mib["cp1"] = db_mib
+        return cluster.fit(suite="saved.plan").source.plan.ramps["api"]
+
+    saved, smaller_etcd, larger_etcd = fit_api(20), fit_api(5), fit_api(1500)
+    cluster.db_mib = dict.fromkeys(cluster.db_mib, 1)
+    for ramp in (smaller_etcd, fit_api(1)):
+        assert (ramp.rules.load_budget, ramp.levels) == (saved.rules.load_budget, saved.levels)
+    assert larger_etcd.rules.load_budget < saved.rules.load_budget / 2
+    assert len(larger_etcd.rules.margins) == len(saved.rules.margins)
+
+
+def test_a_saved_plan_never_falls_back_to_other_load(cluster, saved_plan):
+    del cluster.tools["vegeta"]
+    assert "api" in [phase.name for phase in cluster.fit(suite="saved.plan").source.plan.unmeasured]
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ({"growth": "90%"}, "`growth` must be"),
+        ({"load_budget": -1.0}, "load budget"),
+        ({"margins": (Gate("no_such_s", Comparison.ABOVE, 1.0),)}, "unknown signal"),
+        ({"growth": None, "load_budget": 5.0}, "not a capacity search"),
+    ],
+)
+def test_a_plan_with_an_invalid_search_is_damaged(saved_plan, change, message):
+    saved = read_plan(saved_plan)
+    first, *others = saved.inputs.suite.phases
+    phases = (replace(first, ramp_range=replace(first.ramp_range, **change)), *others)
+    inputs = replace(saved.inputs, suite=replace(saved.inputs.suite, phases=phases))
+    write_plan(saved_plan, replace(saved, inputs=inputs), force=True)
+    with pytest.raises(ConfigError, match=message):
+        read_plan(saved_plan)
+
+
+@pytest.mark.parametrize(
+    ("keys", "is_search"), [("hold: 60s", True), ("steps: [{workers: 1}]", False), ("params: {cpu: 50%}", False)]
+)
+def test_an_include_that_sets_its_own_load_drops_the_search(cluster, keys, is_search):
+    (cluster.folder / "own.yaml").write_text(f"suite: own\nphases:\n  - {{from: capacity, phases: [cpu], {keys}}}\n")
+    assert bool(cluster.fit(suite="own.yaml").source.plan.ramps) == is_search
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("cpu.placement.count=2", "`etcd_leader` chooses one host"),
+        ("cpu.placement.role=worker", "requires `role: control_plane`"),
+        ("cpu.placement.smallest=true", "not both"),
+        ("cpu.optional=maybe", "must be true or false"),
+        ("memory.needs=[cpu]", "lists this optional phase under `needs`"),
+        ("memory.stands_on=[cpu]", "lists this optional phase under `stands_on`"),
+        ("memory.placement={nodes: [w9]}", "unknown node"),
+    ],
+)
+def test_invalid_placement_and_optional_keys_are_errors(cluster, setting, message):
+    with pytest.raises(ConfigError, match=message):
+        cluster.fit(setting)
