@@ -11,6 +11,11 @@ from stressor.image.model import ImageError
 from stressor.image.parse import normalize_architecture
 from stressor.kube.images import is_valid_image_name, parse_reference
 
+_WITHOUT_VEGETA = (
+    "so pods cannot send API load. All other load works. To add it, set GOPROXY to a Go module proxy that this machine "
+    "reaches, and run: stressor image build --with-vegeta"
+)
+
 
 def get_local_architecture() -> str:
     return normalize_architecture(platform.machine())
@@ -36,21 +41,33 @@ def build_if_needed(
 ) -> bool:
     """Return whether a build was needed. Without `base`, an image on any base is up to date.
 
-    Raises ConfigError or ImageError.
+    The image gets vegeta if that can be built. `with_vegeta` requires it. Raises ConfigError or ImageError.
     """
     root = None if base is None else find_local_base(base)
     base_image = base if root is None else compute_base_name(root, architecture)
-    recipe = parse_reference(compute_default_image()).tag + (VEGETA_SUFFIX if with_vegeta else "")
+    plain_recipe = parse_reference(compute_default_image()).tag
+    full_recipe = plain_recipe + VEGETA_SUFFIX
+    # An image without vegeta stays current, or every delivery on a site without a Go proxy would wait for a new try.
+    current_recipes = (full_recipe,) if with_vegeta else (full_recipe, plain_recipe)
     stored = builder.inspect_image(image)
-    is_current = stored is not None and (stored.architecture, stored.recipe) == (architecture, recipe)
+    is_current = stored is not None and stored.architecture == architecture and stored.recipe in current_recipes
     if stored is not None and is_current and base_image in (None, stored.base) and not force:
+        if stored.recipe == plain_recipe:
+            echo(f"{image} has no vegeta, {_WITHOUT_VEGETA}")
         return False
     started_s = time.monotonic()
     echo(f"building {image} for {architecture} with {builder.program}; the first build takes a few minutes")
     base_image = base_image or read_default_base()
     if root is not None and (force or builder.inspect_image(base_image) is None):
         builder.import_base(root, base_image, architecture)
-    builder.build_image(image, base_image, architecture, recipe, use_cache=not force)
+    try:
+        builder.build_image(image, base_image, architecture, full_recipe, use_cache=not force)
+    except ImageError:
+        if with_vegeta:
+            raise
+        # If vegeta was not the cause, this build fails too and reports the real one.
+        builder.build_image(image, base_image, architecture, plain_recipe, use_cache=not force)
+        echo(f"vegeta could not be built, {_WITHOUT_VEGETA}")
     built = builder.inspect_image(image)
     if built is None or built.architecture != architecture:
         raise ImageError(f"{builder.program} did not store {image} for {architecture}: use a base of that architecture")

@@ -24,7 +24,7 @@ PROBE_DEADLINE_S = 20.0
 BUILD_DEADLINE_S = 3600.0
 BASE_LABEL = "dev.stressor.base"
 VEGETA_SUFFIX = "-vegeta"
-"""Ends the recipe, and the default tag, of an image with vegeta."""
+"""Ends the recipe of an image with vegeta, and the default tag of `image build --with-vegeta`."""
 _VEGETA_OPTIONS = (f"--build-arg=VEGETA={VEGETA_VERSION}", "--build-arg=GOPROXY")
 RECIPE_LABEL = "dev.stressor.recipe"
 _ERROR_LINES = 12

@@ -47,12 +47,14 @@ def image_group() -> None:
     help="Architecture of the nodes. Default: this machine's.",
 )
 @click.option("--force", is_flag=True, help="Build even if the image is up to date, without cached layers.")
-@click.option("--with-vegeta", is_flag=True, help="Add vegeta, for phases of kind api_distributed. Needs a Go proxy.")
+@click.option("--with-vegeta", is_flag=True, help="Fail if vegeta cannot be built, and end the tag in -vegeta.")
 @_builder_option
 def build(
     image: str | None, base: str | None, arch: str | None, force: bool, with_vegeta: bool, builder: str | None
 ) -> None:
     """Build the load image on this machine, and print its name.
+
+    It includes vegeta, for API load from pods, if a Go module proxy can be reached.
 
     \b
     Example:

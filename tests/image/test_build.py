@@ -8,6 +8,7 @@ from stressor.config.load_image import compute_default_image, select_load_image
 from stressor.errors import ConfigError, Refused
 from stressor.image.build import build_if_needed
 from stressor.image.builder import BASE_LABEL, RECIPE_LABEL, Builder, StoredImage, find_local_base, select_builder
+from stressor.image.model import ImageError
 from stressor.kube.images import select_pull_policy
 from stressor.model import Inventory
 
@@ -90,3 +91,26 @@ def test_the_inspect_output_of_podman_and_docker_is_read(isolated_path):
     document = [{"Architecture": "arm64", "Config": {"Labels": {BASE_LABEL: "b", RECIPE_LABEL: "r"}}}]
     install_program(isolated_path, "podman", f"echo '{json.dumps(document)}'")
     assert Builder("podman").inspect_image(IMAGE) == StoredImage("arm64", "b", "r")
+
+
+class BuilderWithoutGoProxy(RecordingBuilder):
+    def build_image(self, image, base, architecture, recipe, *, use_cache):
+        if recipe.endswith("-vegeta"):
+            raise ImageError("go: no proxy")
+        super().build_image(image, base, architecture, recipe, use_cache=use_cache)
+
+
+@pytest.mark.parametrize(("builder_class", "has_vegeta"), [(RecordingBuilder, True), (BuilderWithoutGoProxy, False)])
+def test_default_image_gets_vegeta_or_says_that_it_has_none(builder_class, has_vegeta):
+    builder = builder_class(None)
+    for is_first in (True, False):
+        lines = []
+        assert build_if_needed(builder, IMAGE, "amd64", lines.append) is is_first
+        assert builder.images[IMAGE].recipe.endswith("-vegeta") is has_vegeta
+        assert any("pods cannot send API load" in line for line in lines) is not has_vegeta
+
+
+def test_build_with_vegeta_fails_if_vegeta_cannot_be_built():
+    builder = BuilderWithoutGoProxy(StoredImage("amd64", "", RECIPE))
+    with pytest.raises(ImageError, match="no proxy"):
+        build_if_needed(builder, IMAGE, "amd64", lambda _: None, with_vegeta=True)
