@@ -218,9 +218,13 @@ class Gate:
 
 
 class SignalSubject(StrEnum):
-    """The component that a signal measures, which determines the hosts that must report it."""
+    """The component that a signal measures, which determines the hosts that must report it.
+
+    ETCD includes the bystanders' etcd, and CLUSTER_ETCD does not.
+    """
 
     ETCD = "etcd"
+    CLUSTER_ETCD = "cluster_etcd"
     APISERVER = "apiserver"
     HOST = "host"
 

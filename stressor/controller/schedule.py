@@ -329,6 +329,8 @@ def _is_signal_source(host: Host, subject: SignalSubject) -> bool:
     match subject:
         case SignalSubject.ETCD:
             return host.etcd_metrics_url is not None
+        case SignalSubject.CLUSTER_ETCD:
+            return host.etcd_metrics_url is not None and bool(host.roles & {Role.CONTROL_PLANE, Role.ETCD})
         case SignalSubject.APISERVER:
             return host.apiserver_url is not None
         case SignalSubject.HOST:

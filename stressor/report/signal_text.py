@@ -11,6 +11,7 @@ SIGNAL_TITLES = {
     "etcd_has_leader": "etcd has a leader",
     "etcd_is_leader": "etcd member is the leader",
     "etcd_leader_changes_count": "etcd leader changes",
+    "etcd_db_size_bytes": "etcd database size",
     "apiserver_ready": "API server readiness",
     "apiserver_readyz_s": "API server /readyz latency",
     "apiserver_read_p50_s": "API server read p50",

@@ -1,4 +1,4 @@
-"""etcd signals: WAL fsync latency and leadership, from a member's /metrics.
+"""etcd signals: WAL fsync latency, leadership and database size, from a member's /metrics.
 
 Latencies are differences between two scrapes, because lifetime quantiles lag. A hung fsync is invisible until it
 completes, so a window without a completed fsync is unknown, never healthy.
@@ -15,8 +15,10 @@ from stressor.stats import histogram
 from stressor.stats.histogram import Histogram, HistogramWindow
 
 _FSYNC = "etcd_disk_wal_fsync_duration_seconds"
+_DB_SIZE = "etcd_mvcc_db_total_size_in_bytes"
 _METRIC_PREFIXES = (
     _FSYNC,
+    _DB_SIZE,
     "etcd_server_has_leader",
     "etcd_server_is_leader",
     "etcd_server_leader_changes_seen_total",
@@ -29,6 +31,7 @@ _RESIDENT = re.compile(rb"\nprocess_resident_memory_bytes (\S+)\r?\n")
 # With fewer observations, the 99th percentile is simply the maximum.
 QUANTILE_MIN_COUNT = 100
 
+DB_SIZE_SIGNAL = "etcd_db_size_bytes"
 FSYNC_SIGNALS = (
     SignalSpec("etcd_wal_fsync_slow_count", SignalSubject.ETCD, 2.0, "fsyncs slower than half the election timeout"),
     SignalSpec("etcd_wal_fsync_p99_s", SignalSubject.ETCD, 2.0, "99th percentile of WAL fsync latency"),
@@ -39,6 +42,7 @@ ETCD_SIGNALS = (
     SignalSpec("etcd_has_leader", SignalSubject.ETCD, 2.0, "1 if the member has a leader, else 0"),
     SignalSpec("etcd_is_leader", SignalSubject.ETCD, 2.0, "1 if the member is the leader, else 0"),
     SignalSpec("etcd_leader_changes_count", SignalSubject.ETCD, 2.0, "leader changes seen in the window"),
+    SignalSpec(DB_SIZE_SIGNAL, SignalSubject.CLUSTER_ETCD, 2.0, "size of the database file, which the quota limits"),
 )
 
 
@@ -56,6 +60,7 @@ class EtcdScrape:
     is_leader: bool | None = None
     leader_changes: int | None = None
     process_start_s: float | None = None
+    db_size_bytes: float | None = None
 
 
 def parse_etcd_metrics(text: bytes | str) -> EtcdScrape:
@@ -80,6 +85,7 @@ def parse_etcd_metrics(text: bytes | str) -> EtcdScrape:
         is_leader=_to_bool(scalars.get("etcd_server_is_leader")),
         leader_changes=_to_int(scalars.get("etcd_server_leader_changes_seen_total")),
         process_start_s=scalars.get("process_start_time_seconds"),
+        db_size_bytes=scalars.get(_DB_SIZE),
     )
 
 
@@ -111,6 +117,7 @@ def compute_etcd_samples(
         _build_flag_sample("etcd_has_leader", after.has_leader, source, at_s),
         _build_flag_sample("etcd_is_leader", after.is_leader, source, at_s),
         _build_leader_changes_sample(before, after, source, at_s),
+        _build_db_size_sample(after, source, at_s),
     )
 
 
@@ -182,6 +189,11 @@ def _build_flag_sample(name: str, flag: bool | None, source: str, at_s: float) -
         metric = name.replace("etcd_", "etcd_server_", 1)
         return Sample(at_s, name, source, None, None, f"{metric} is missing")
     return Sample(at_s, name, source, float(flag))
+
+
+def _build_db_size_sample(scrape: EtcdScrape, source: str, at_s: float) -> Sample:
+    detail = f"{_DB_SIZE} is missing" if scrape.db_size_bytes is None else ""
+    return Sample(at_s, DB_SIZE_SIGNAL, source, scrape.db_size_bytes, None, detail)
 
 
 def _build_leader_changes_sample(before: EtcdScrape, after: EtcdScrape, source: str, at_s: float) -> Sample:

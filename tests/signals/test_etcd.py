@@ -179,3 +179,8 @@ def test_a_silent_member_is_unknown_and_never_zero() -> None:
     ):
         assert sample.value is None
         assert sample.detail
+
+
+def test_database_size_is_that_of_the_file() -> None:
+    text = "etcd_mvcc_db_total_size_in_bytes 2.097152e+07\netcd_mvcc_db_total_size_in_use_in_bytes 4096\n"
+    assert compute_signals(BEFORE, parse_etcd_metrics(text))["etcd_db_size_bytes"].value == 20 * 2**20

@@ -9,4 +9,4 @@ def test_names_are_unique_and_end_in_a_unit() -> None:
     names = [spec.name for spec in SIGNALS]
     assert len(set(names)) == len(names)
     flags = {"etcd_has_leader", "etcd_is_leader", "apiserver_ready"}
-    assert [n for n in names if n not in flags and not re.search(r"_(s|count|ratio)$", n)] == []
+    assert [n for n in names if n not in flags and not re.search(r"_(s|count|ratio|bytes)$", n)] == []
