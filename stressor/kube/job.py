@@ -24,7 +24,7 @@ PEER = "PEER"
 @wire.names(
     "cpu_limit_cores cpu_request_cores memory_limit_bytes memory_request_bytes held_bytes",
     "scratch_bytes host_path host_path_bytes ios_per_s storage_class claim_bytes claim_file_bytes",
-    "host_network server on_host from_here pods may_wait reads_api?",
+    "host_network server on_host from_here pods may_wait reads_api? writes_api?",
 )
 @dataclass(frozen=True, slots=True)
 class LoadRequirements:
@@ -44,7 +44,8 @@ class LoadRequirements:
     With `from_here`, stressor itself sends requests to the node's API server or etcd.
 
     `pods` run on each node at once. With `may_wait`, pods that do not fit may stay Pending. With `reads_api`,
-    they mount the token of a service account that may read the namespace's ConfigMaps.
+    they mount the token of a service account that may read the namespace's ConfigMaps. With `writes_api` too, it may
+    write them.
     """
 
     cpu_limit_cores: float = 1.0
@@ -66,6 +67,7 @@ class LoadRequirements:
     pods: int = 1
     may_wait: bool = False
     reads_api: bool = False
+    writes_api: bool = False
 
     @property
     def privileged_feature(self) -> str:

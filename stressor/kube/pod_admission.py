@@ -11,7 +11,7 @@ from typing import Any
 from stressor.errors import KubeError
 from stressor.kube import openshift
 from stressor.kube.api import NO_DRY_RUN
-from stressor.kube.api_reader_role import build_reader_role
+from stressor.kube.api_reader_role import build_reader_role, build_writer_role, needs_reader_role, needs_writer_role
 from stressor.kube.job import LoadRequirements, Manifest
 from stressor.kube.model import AccessQuery, DryRunResult, Kube
 from stressor.kube.pod_causes import NAMESPACE_NOT_READY
@@ -41,11 +41,13 @@ class PodAdmission:
         self, run: str, namespace: str, requirements: Sequence[LoadRequirements]
     ) -> tuple[Manifest, ...]:
         """Build the Roles and RoleBindings that the run's namespace needs for this load."""
-        reader = build_reader_role(run, namespace) if any(needs.reads_api for needs in requirements) else ()
+        roles = build_reader_role(run, namespace) if needs_reader_role(requirements) else ()
+        if needs_writer_role(requirements):
+            roles += build_writer_role(run, namespace)
         sccs = openshift.list_extra_sccs(requirements)
         if not sccs or not self._is_openshift():
-            return reader
-        return (*reader, *(openshift.build_scc_binding(run, namespace, scc) for scc in sccs))
+            return roles
+        return (*roles, *(openshift.build_scc_binding(run, namespace, scc) for scc in sccs))
 
     def build_secrets(self, run: str, namespace: str) -> tuple[Manifest, ...]:
         """Build the Secrets that adapted Jobs refer to."""

@@ -55,6 +55,7 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
         storage_class=True,
         api_load=extras.api_load,
         api_pods=extras.api_pods,
+        api_pod_writes=extras.api_pods,
         calico=True,
         pod_watch=True,
         rancher=extras.rancher,

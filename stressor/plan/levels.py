@@ -10,7 +10,7 @@ from dataclasses import replace
 from types import MappingProxyType
 
 from stressor.controller.capacity_rule import list_rises
-from stressor.model import Phase, Ramp, RampLevel, RampRange, SearchRules
+from stressor.model import DEFAULT_OBJECTIVE, Phase, Ramp, RampLevel, RampRange, SearchRules
 from stressor.plan.ramps import RampGrid, build_grid, count_max_steps
 from stressor.plan.search_ranges import LEVELS_PER_RISE, count_search_steps, get_ceiling, list_search_amounts
 from stressor.plan.turns import build_turns
@@ -191,10 +191,10 @@ def _resolve_search(phase: Phase, written: RampRange, usable: UsableByHost) -> P
     rules = SearchRules(
         growth=parse_ratio_param(written.growth),
         first_level=min(range(len(levels)), key=lambda index: abs(levels[index].value - start)),
-        limits=spec.build_limits(phase.params),
+        limits=spec.build_limits(phase.params, phase.objective or DEFAULT_OBJECTIVE),
         achieved_metric=spec.achieved_metric,
         margins=(*spec.margins, *written.margins),
-        load_budget=written.load_budget,
+        load_budget=spec.compute_default_budget(phase.params) if written.load_budget is None else written.load_budget,
     )
     stride = 1 if spec.start is None else LEVELS_PER_RISE
     ramp = Ramp(unit, levels, stride, 1, available, fills_memory=scale.fills_memory, rules=rules)

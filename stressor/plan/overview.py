@@ -77,7 +77,7 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
     if features:
         yield from format_row("CAUTION", f"the namespace is privileged, for {', '.join(features)}")
     if writers := dict.fromkeys(
-        step.phase for step in expand_parts(plan.steps) if get_workload(step.kind).writes_to_etcd
+        step.phase for step in expand_parts(plan.steps) if get_workload(step.kind).has_etcd_writes(step.params)
     ):
         yield from format_row("CAUTION", f"load writes to etcd in {', '.join(writers)}")
     risks: list[str] = []

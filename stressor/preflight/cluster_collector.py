@@ -20,6 +20,7 @@ from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.rate_limit import is_apiserver_load
 from stressor.errors import ConfigError, KubeError
 from stressor.kube import openshift, scheduling
+from stressor.kube.api_reader_role import needs_reader_role, needs_writer_role
 from stressor.kube.client import connect_cluster
 from stressor.kube.job import ENFORCE_LABEL
 from stressor.kube.model import (
@@ -167,7 +168,8 @@ class ClusterChecker:
             cluster_quotas=OPENSHIFT_QUOTA_GROUP in groups,
             calico=CALICO_GROUP in groups and network_spec.KIND in kinds,
             api_load=any(is_apiserver_load(load, TRAITS_BY_KIND) for load in loads),
-            api_pods=any(step_needs.reads_api for step_needs in needs),
+            api_pods=needs_reader_role(needs),
+            api_pod_writes=needs_writer_role(needs),
             ceph=self.inventory.ceph_conf_path is not None,
             pod_watch=any(kind in POD_STARTUP_KINDS for kind in kinds),
             rancher=RANCHER_GROUP in groups,

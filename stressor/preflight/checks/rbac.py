@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel
-from stressor.kube.api_reader_role import list_reader_role_permissions
+from stressor.kube.api_reader_role import list_reader_role_permissions, list_writer_role_permissions
 from stressor.kube.job import LEASE_NAME
 from stressor.kube.model import (
     CALICO_GROUP,
@@ -39,6 +39,7 @@ def list_run_permissions(
     ceph: bool = False,
     api_load: bool = False,
     api_pods: bool = False,
+    api_pod_writes: bool = False,
     calico: bool = False,
     rancher: bool = False,
     pod_watch: bool = False,
@@ -47,7 +48,8 @@ def list_run_permissions(
     """List the permissions for a run in `namespace` (empty: any).
 
     The flags add permissions for volumes, OpenShift cluster quotas, Ceph volume lookup, API load, Calico and Rancher.
-    `api_pods` gives generator pods their Role. `pod_watch` times pod startup in `density` phases.
+    `api_pods` and `api_pod_writes` give generator pods their Roles.
+    `pod_watch` times pod startup in `density` phases.
     `sccs` are the OpenShift SCCs that the run binds in its namespace.
     """
     return (
@@ -56,6 +58,7 @@ def list_run_permissions(
         *_list_job_permissions(namespace),
         *(_list_api_load_permissions(namespace) if api_load else ()),
         *(list_reader_role_permissions(namespace) if api_pods else ()),
+        *(list_writer_role_permissions(namespace) if api_pod_writes else ()),
         *_list_lock_permissions(),
         *_list_monitoring_permissions(),
         *_list_optional_permissions(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph),
@@ -190,7 +193,8 @@ def _report_denied(results: Sequence[AccessResult]) -> Iterator[CheckFinding]:
 
 def _suggest_role(resource: str, verbs: Sequence[str], results: Sequence[AccessResult]) -> str:
     group = resource.partition(".")[2]
-    is_for_api_pods = group == RBAC_GROUP and any(result.query.resource == "roles" for result in results)
+    is_for_roles = group == RBAC_GROUP or (resource == "configmaps" and "patch" in verbs)
+    is_for_api_pods = is_for_roles and any(result.query.resource == "roles" for result in results)
     if option := _API_PODS_OPTION if is_for_api_pods else _OPTION_BY_GROUP.get(group):
         return f"apply the role from `stressor manifests rbac --profile run {option}`, and bind it to this user"
     name = resource.strip("/").replace("/", "-").split(".")[0]

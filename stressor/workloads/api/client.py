@@ -7,6 +7,7 @@ time, and never retries.
 
 import contextlib
 import json
+import math
 import threading
 import time
 from collections import Counter, defaultdict
@@ -142,6 +143,9 @@ class ClientStats:
     outcomes: Counter[RequestOutcome] = field(default_factory=Counter)
     responses: Counter[str] = field(default_factory=Counter)
     latencies_s: defaultdict[ApiVerb, Counter[float]] = field(default_factory=lambda: defaultdict(Counter))
+    write_latencies_s: Counter[float] = field(default_factory=Counter)
+    """Of all creates and deletes, rounded up to 1 ms. A failed one counts as a timeout."""
+    write_errors: int = 0
     leftover_objects: int = 0
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
@@ -153,6 +157,15 @@ class ClientStats:
             self.responses["no answer" if reply is None else str(reply.status)] += 1
             if reply is not None and reply.status < 300:
                 self.latencies_s[verb][float(f"{reply.took_s:.1e}")] += 1
+            if verb in (ApiVerb.CREATE, ApiVerb.DELETE):
+                self._record_write(verb, reply)
+
+    def _record_write(self, verb: ApiVerb, reply: ApiReply | None) -> None:
+        if reply is not None and classify_reply(verb, reply) is RequestOutcome.SERVED:
+            self.write_latencies_s[math.ceil(reply.took_s * 1000) / 1000] += 1
+        else:
+            self.write_latencies_s[REQUEST_TIMEOUT_S] += 1
+            self.write_errors += 1
 
     def record_client_exit(self, object_may_exist: bool) -> None:
         """Record that a client has finished, and whether its object may still exist."""

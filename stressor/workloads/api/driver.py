@@ -31,8 +31,14 @@ from stressor.workloads.api.client import (
     RequestOutcome,
 )
 from stressor.workloads.api.parse import ApiMetricsScrape, ServedRequests
-from stressor.workloads.api.rates import FAILED_RATIO_METRIC, MIN_WAITING_RATIO, WAITING_RATIO_METRIC
+from stressor.workloads.api.rates import (
+    BLOCKED_RATIO_METRIC,
+    FAILED_RATIO_METRIC,
+    MIN_WAITING_RATIO,
+    WAITING_RATIO_METRIC,
+)
 from stressor.workloads.api.step_stats import API_SERVED_TOPIC
+from stressor.workloads.base import api_rate
 from stressor.workloads.base.driver import STOP_POLL_PERIOD_S, FactRecorder, RequestGrants
 
 BUSY_RATIO = 0.8
@@ -69,7 +75,7 @@ class ApiLoadDriver:
         """Start the clients for the server on `node`, or return an error message.
 
         They wait for grants, and LoadFinished follows the last one. No request starts after `halted` is set or the
-        step's deadline passes. Pending requests are cut within STOP_POLL_PERIOD_S of a stop.
+        step's deadline passes. Pending requests are cut within STOP_POLL_PERIOD_S of a stop or an early end.
         """
         try:
             connect = self.make_connector(node)
@@ -113,24 +119,40 @@ class ApiLoadDriver:
         stats = ClientStats()
         mix, now_s = spec.build_verb_sequence(step.params), self.clock.now_s
         run, namespace = self.plan.run, self.plan.namespace
+        owner = self._find_object_owner(step)
         clients = [
-            ApiLoadClient(spec.build_config_map(run, namespace, step, node, n), mix, grants, stats, connect(), now_s)
+            ApiLoadClient(spec.build_config_map(run, namespace, owner, node, n), mix, grants, stats, connect(), now_s)
             for n in range(spec.get_client_count(step.params))
         ]
-        _run_clients(clients, grants.halted)
+        _run_clients(clients, grants)
         if grants.halted.is_set():
+            return
+        source = format_result_source(node, step.part)
+        if grants.is_withdrawn:
+            # The requests that were cut say nothing about the server, which should not get a scrape now either.
+            result = LoadResult(source, Verdict.UNKNOWN, {}, ("the step was ended early",))
+            self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, result))
             return
         queues = self._queues[node]
         served = parse.diff_api_metrics(before, self._read_metrics(node))
         route = {"through_endpoint": True} if self.uses_endpoint(node) else {}
         self.record_fact(step.index, API_SERVED_TOPIC, {**_build_fact(node, served, stats, queues), **route})
-        source = format_result_source(node, step.part)
         self.events.put(ev.LoadFinished(self.clock.now_s(), step.index, build_api_result(step, source, stats)))
 
+    def _find_object_owner(self, step: Step) -> Step:
+        """Return the step that the clients' ConfigMaps are named after.
 
-def _run_clients(clients: list[ApiLoadClient], halted: threading.Event) -> None:
-    """Run the clients to completion, cutting their connections on a stop. If threads run out, the started clients
-    continue and the shortfall is reported."""
+        All steps of a capacity search share them. Otherwise each step's leftovers would enlarge the next one's lists.
+        """
+        ramp = self.plan.ramps.get(step.phase)
+        if ramp is None or ramp.rules is None:
+            return step
+        return next(planned for planned in self.plan.steps if planned.phase == step.phase)
+
+
+def _run_clients(clients: list[ApiLoadClient], grants: RequestGrants) -> None:
+    """Run the clients to completion, cutting their connections on a stop or an early end. If threads run out, the
+    started clients continue and the shortfall is reported."""
     threads = []
     for client in clients:
         thread = threading.Thread(target=client.run, name="api-client", daemon=True)
@@ -142,7 +164,7 @@ def _run_clients(clients: list[ApiLoadClient], halted: threading.Event) -> None:
     for thread in threads:
         while thread.is_alive():
             thread.join(STOP_POLL_PERIOD_S)
-            if halted.is_set():
+            if grants.halted.is_set() or grants.is_withdrawn:
                 for client in clients:
                     client.connection.abort()
 
@@ -174,9 +196,28 @@ def build_api_result(step: Step, node: str, stats: ClientStats) -> LoadResult:
         WAITING_RATIO_METRIC: _compute_waiting_ratio(step, stats),
         "objects_left_count": float(stats.leftover_objects),
         **dict(_summarize_latencies(stats)),
+        **_compute_search_metrics(step, stats),
     }
     is_measured = stats.request_count > 0 and not outcomes[RequestOutcome.DENIED]
     return LoadResult(node, Verdict.PASS if is_measured else Verdict.UNKNOWN, metrics, (*_find_problems(step, stats),))
+
+
+def _compute_search_metrics(step: Step, stats: ClientStats) -> dict[str, float]:
+    """Return the metrics that a capacity search limits. They tell a slow server from a slow generator."""
+    if not stats.request_count:
+        return {}
+    unsent_ratio = max(0.0, 1 - stats.request_count / count_step_requests(step))
+    has_waited = _compute_waiting_ratio(step, stats) >= MIN_WAITING_RATIO
+    errors = stats.request_count - stats.outcomes[RequestOutcome.SERVED]
+    metrics = {
+        api_rate.OFFERED: stats.request_count / step.hold_s,
+        api_rate.ERROR_RATIO: errors / stats.request_count,
+        BLOCKED_RATIO_METRIC: unsent_ratio if has_waited else 0.0,
+    }
+    if writes := stats.write_latencies_s.total():
+        metrics[api_rate.WRITE_ERROR_RATIO] = stats.write_errors / writes
+        metrics[api_rate.WRITE_P99] = _compute_quantile(stats.write_latencies_s, 0.99)
+    return metrics
 
 
 def _compute_waiting_ratio(step: Step, stats: ClientStats) -> float:

@@ -8,6 +8,8 @@ from stressor.workloads.base.analysis import StepEvidence
 FAILED_RATIO_METRIC = "requests_failed_ratio"
 """Errors, timeouts, 429s and requests that could not be sent, as a share of those offered."""
 WAITING_RATIO_METRIC = "waiting_for_server_ratio"
+BLOCKED_RATIO_METRIC = "blocked_by_server_ratio"
+"""The share of the offered requests that were not sent because the server was slow."""
 MIN_WAITING_RATIO = 0.5
 """If the clients waited for answers for this share of their time, the server caused a shortfall of requests."""
 MIN_SENT_RATIO = 0.99

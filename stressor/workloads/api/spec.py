@@ -32,13 +32,14 @@ METRICS_TIMEOUT_S = 5.0
 OBJECT_BYTES = 1024
 MAX_RATE_PER_S = 100
 """Per server. Above this, the threads of one Python process become the bottleneck."""
+MAX_CLIENTS = 50
 MAX_FAILED_RATIO = 0.01
 """A ramp's level is not carried if more of its requests fail."""
 _CHECKS: Mapping[str, ParamValidator] = {
     "requests_per_s": require_range(parse_int_param, "1", str(MAX_RATE_PER_S)),
     "lists": require_range(parse_ratio_param, "0%", "100%"),
     "watches": require_range(parse_ratio_param, "0%", "100%"),
-    "clients": require_range(parse_int_param, "1", "50"),
+    "clients": require_range(parse_int_param, "1", str(MAX_CLIENTS)),
 }
 
 
@@ -72,6 +73,10 @@ def get_client_count(params: Params) -> int:
 def build_verb_sequence(params: Params) -> tuple[ApiVerb | None, ...]:
     """Return the verbs of 100 consecutive requests. None means create or delete."""
     return build_request_mix(*_parse_shares(params))
+
+
+def get_write_percent(params: Params) -> int:
+    return build_verb_sequence(params).count(None)
 
 
 def describe_request_mix(params: Params) -> str:

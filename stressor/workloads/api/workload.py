@@ -2,7 +2,7 @@
 
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.stats.changepoint import WorseDirection
-from stressor.workloads.api import analysis, planning, spec
+from stressor.workloads.api import analysis, planning, search, spec
 from stressor.workloads.base.workload import Workload
 
 # It needs no storage isolation: writes go through etcd, and no faster than it accepts them.
@@ -17,6 +17,7 @@ WORKLOAD = Workload(
     touches_storage=False,
     writes_to_etcd=True,
     scale=spec.SCALE,
+    search=search.SEARCH,
     validate_plan=planning.validate_api_plan,
     describe_step=planning.describe_api_load,
     list_objects=planning.list_config_maps,

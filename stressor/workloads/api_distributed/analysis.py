@@ -60,6 +60,10 @@ class StepTotals:
         return (self.sum_metric(parse.FAILED) + self.sum_metric(parse.REFUSED)) / self.sum_metric(parse.MADE)
 
     @property
+    def has_writes(self) -> bool:
+        return self.sum_metric(parse.WRITES_MADE) > 0
+
+    @property
     def answered_per_s(self) -> float:
         return self.offered_per_s * (1 - self.failed_ratio)
 
@@ -79,9 +83,9 @@ class StepTotals:
         spread_s = max((result.metrics.get(parse.START_SPREAD, 0.0) for result in self.step.results), default=0.0)
         return TimeWindow(min(held.from_s + spread_s, held.to_s), held.to_s)
 
-    def merge_histograms(self) -> Counter[int]:
+    def merge_histograms(self, topic: str = parse.HISTOGRAM_TOPIC) -> Counter[int]:
         counts = Counter[int]()
-        for fact in self.step.get_facts(parse.HISTOGRAM_TOPIC):
+        for fact in self.step.get_facts(topic):
             counts.update({int(bound): round(get_number(fact, bound) or 0) for bound in fact if bound.isdecimal()})
         return counts
 
@@ -94,6 +98,7 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
     bounds = capacity.find_capacity_range(list_probed_servers(phase), _list_levels(phase, steps))
     findings = tuple(finding for totals in steps for finding in _report_step(totals))
     validity = Verdict.PASS if steps and len(steps) == len(phase.steps) else Verdict.UNKNOWN
+    resource = "API requests" if any(totals.has_writes for totals in steps) else "API reads"
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
@@ -105,7 +110,7 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
         measurements=(*(entry for totals in steps for entry in _measure_step(totals)), *ready.measurements),
         reasons=(*format_step_reasons(invalid), *ready.reasons),
         findings=sort_findings((*findings, *ready.findings)),
-        capacity=bounds.build_capacity("API reads", "requests/s", "on all API servers together"),
+        capacity=bounds.build_capacity(resource, "requests/s", "on all API servers together"),
         curve=capacity.build_curve(phase, bounds) if len(bounds.results) > 1 else (),
         curve_gaps=capacity.find_curve_gaps(phase, bounds) if len(bounds.results) > 1 else (),
     )
@@ -146,6 +151,9 @@ def _list_levels(phase: PhaseEvidence, steps: Iterable[StepTotals]) -> Iterator[
 
 def _describe_errors(totals: StepTotals) -> str:
     if totals.failed_ratio <= MAX_FAILED_RATIO:
+        writes, errors = totals.sum_metric(parse.WRITES_MADE), totals.sum_metric(parse.WRITE_ERRORS)
+        if errors > MAX_FAILED_RATIO * writes:
+            return f"of {writes:.0f} writes, {errors:.0f} failed or got a 429 (limit {MAX_FAILED_RATIO:.0%})"
         return ""
     counts = f"{totals.sum_metric(parse.REFUSED):.0f} got a 429 and {totals.sum_metric(parse.FAILED):.0f} failed"
     return f"of {totals.sum_metric(parse.MADE):.0f} requests, {counts} (limit {MAX_FAILED_RATIO:.0%})"
@@ -175,15 +183,24 @@ def _measure_step(totals: StepTotals) -> Iterator[Measurement]:
     yield Measurement(parse.OFFERED, totals.offered_per_s, source, made)
     yield Measurement("requests_answered_per_s", totals.answered_per_s, source, made)
     yield Measurement("requests_failed_ratio", totals.failed_ratio, source, made)
-    counts = totals.merge_histograms()
+    writes = round(totals.sum_metric(parse.WRITES_MADE))
+    yield from _measure_latency("read", totals.merge_histograms(), source, made - writes)
+    if totals.has_writes:
+        yield from _measure_latency("write", totals.merge_histograms(parse.WRITE_HISTOGRAM_TOPIC), source, writes)
+
+
+def _measure_latency(request_type: str, counts: Counter[int], source: str, made: int) -> Iterator[Measurement]:
     for percent in (50, 99):
         low_s, high_s = find_quantile_bounds_s(counts, percent / 100) or (None, None)
-        yield Measurement(f"client_read_p{percent}_s", high_s, source, counts.total(), made, low_s, high_s)
+        yield Measurement(f"client_{request_type}_p{percent}_s", high_s, source, counts.total(), made, low_s, high_s)
 
 
 def _summarize_best_step(steps: Sequence[StepTotals]) -> str:
     if not steps:
         return "no step was valid"
     best = max(steps, key=lambda totals: totals.answered_per_s)
-    p99_s = find_quantile_bounds_s(best.merge_histograms(), 0.99)
-    return f"{best.answered_per_s:.0f} reads/s answered" + (f", p99 {format_duration(p99_s[1])}" if p99_s else "")
+    unit, label, topic = "reads/s", "p99", parse.HISTOGRAM_TOPIC
+    if best.has_writes:
+        unit, label, topic = "requests/s", "write p99", parse.WRITE_HISTOGRAM_TOPIC
+    p99_s = find_quantile_bounds_s(best.merge_histograms(topic), 0.99)
+    return f"{best.answered_per_s:.0f} {unit} answered" + (f", {label} {format_duration(p99_s[1])}" if p99_s else "")

@@ -21,3 +21,18 @@ def find_quantile_bounds_s(counts: Mapping[int, float], quantile: float) -> tupl
         if remaining <= 0:
             return low_us / 1e6, high_us / 1e6
     return None
+
+
+def estimate_p99_s(counts: Mapping[int, float], failed: float = 0) -> float:
+    """Return the upper bound of the bucket with the 99th percentile. `counts` must not be empty.
+
+    The histogram includes `failed` requests. They may have failed at once, so each counts as one more slow request.
+    """
+    total = sum(counts.values())
+    rank = min(total, math.ceil(0.99 * total) + failed)
+    seen = 0.0
+    for low_us, high_us in pairwise(BOUNDS_US):
+        seen += counts.get(low_us, 0)
+        if seen >= rank:
+            return high_us / 1e6
+    return BOUNDS_US[-1] / 1e6

@@ -3,23 +3,32 @@
 from collections.abc import Iterator
 
 from stressor.model import Inventory, Plan, Role, Step
-from stressor.workloads.api_distributed import spec
-from stressor.workloads.api_distributed.targets import validate_targets
+from stressor.storage.isolation import check_bystanders_declared
+from stressor.workloads.api_distributed import budget, spec
+from stressor.workloads.api_distributed.targets import find_server_name, validate_targets
 from stressor.workloads.base.spec import Params
 
 
 def add_servers(params: Params, inventory: Inventory) -> Params:
-    """Without `servers`, address every API server of the inventory."""
-    if spec.list_servers(params):
+    """Without `servers`, address every API server of the inventory. A search also gets their names, for its answer."""
+    if not spec.list_servers(params):
+        hosts = inventory.list_hosts_with_role(Role.CONTROL_PLANE)
+        params = {**params, "servers": ",".join(host.apiserver_url for host in hosts if host.apiserver_url)}
+    if not params.get(spec.OPEN_LOOP) or spec.validate_params({"servers": params["servers"]}):
         return params
-    urls = (host.apiserver_url for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE) if host.apiserver_url)
-    return {**params, "servers": ",".join(urls)}
+    names = [find_server_name(url, inventory) for url in spec.list_servers(params)]
+    return {**params, spec.SERVER_NAMES: ", ".join(names)}
 
 
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    for step in plan.steps:
-        if step.kind == spec.KIND:
-            yield from (f"step {step.index} ({step.phase}): {text}" for text in _find_problems(step, plan, inventory))
+    # A spare step repeats its phase's first step, with the same problems.
+    steps = [step for step in plan.steps if step.kind == spec.KIND and not step.is_spare]
+    if any(spec.get_write_percent(step.params) for step in steps):
+        # Every write is synced to a disk that another cluster's etcd may share.
+        yield from check_bystanders_declared(inventory)
+    yield from budget.validate_writes(plan)
+    for step in steps:
+        yield from (f"step {step.index} ({step.phase}): {text}" for text in _find_problems(step, plan, inventory))
 
 
 def _find_problems(step: Step, plan: Plan, inventory: Inventory) -> Iterator[str]:
@@ -34,6 +43,10 @@ def _find_problems(step: Step, plan: Plan, inventory: Inventory) -> Iterator[str
         yield from validate_targets(step, plan, inventory)
     if others := [node for node in step.nodes if Role.WORKER not in inventory.get_host(node).roles]:
         yield f"generators run only on workers, not on {', '.join(others)}: use `role: worker`"
+    pods = spec.get_count(step.params, "pods") * len(step.nodes)
+    # A search's level is one pod's rate, and several pods would write the same ConfigMaps at the same time.
+    if pods > 1 and (step.phase in plan.ramps or spec.get_write_percent(step.params)):
+        yield f"`ramp` and `writes` need one pod, not {pods}: set `pods: 1`, and `count: 1` in the placement"
     if step.warm_up_s:
         yield "API load does not support `warm_up`: remove it"
     if step.hold_s > spec.MAX_HOLD_S:
@@ -53,10 +66,13 @@ def _describe_load_balancer(step: Step) -> Iterator[str]:
 
 def describe_step(step: Step) -> Iterator[str]:
     pods, servers = spec.get_count(step.params, "pods") * len(step.nodes), spec.list_servers(step.params)
-    rate, connections = spec.get_count(step.params, "requests_per_s"), spec.get_count(step.params, "connections")
-    lists = spec.get_list_percent(step.params)
+    rate, connections = spec.get_count(step.params, "requests_per_s"), spec.count_connections(step.params)
+    lists, writes = spec.get_list_percent(step.params), spec.get_write_percent(step.params)
+    mix = f"{lists}% list, {100 - lists}% get"
+    if writes:
+        mix = f"{writes}% write; of the reads, {mix}"
     yield f"ceiling: {pods * rate} requests/s to the cluster, {rate} from each of {pods} pods"
-    yield f"requests: {lists}% list, {100 - lists}% get, shared equally by {', '.join(servers)}"
+    yield f"requests: {mix}, shared equally by {', '.join(servers)}"
     yield (
         f"limit: {pods * connections} requests in flight, and as many connections to each server; "
         f"{spec.REQUEST_TIMEOUT_S} s timeout each"
@@ -65,4 +81,8 @@ def describe_step(step: Step) -> Iterator[str]:
 
 
 def list_objects(step: Step) -> Iterator[str]:
-    yield "a Role and a RoleBinding that let its pods get and list the ConfigMaps in it"
+    if not spec.get_write_percent(step.params):
+        yield "a Role and a RoleBinding that let its pods get and list the ConfigMaps in it"
+        return
+    yield "a Role and a RoleBinding that let its pods get, create and patch ConfigMaps and list the quota in it"
+    yield f"up to {spec.count_objects(step.params)} small ConfigMaps in it, each updated repeatedly"

@@ -1,14 +1,14 @@
-"""The `api_distributed` workload: vegeta pods get and list ConfigMaps in the run's namespace, at each API server.
+"""The `api_distributed` workload: vegeta pods read, and may write, small objects in the run's namespace."""
 
-The load only reads. Thousands of writes a second would fill etcd's quota between two compactions.
-"""
-
+import math
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from stressor.kube.job import MIB, LoadRequirements
 from stressor.model import ParamValue
 from stressor.workloads.api_distributed.histogram import format_bucket_bounds
+from stressor.workloads.api_distributed.script import GENERATOR_SCRIPT
+from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import (
     Params,
     ParamValidator,
@@ -19,7 +19,7 @@ from stressor.workloads.base.spec import (
 )
 
 KIND = "api_distributed"
-DEFAULTS: Params = {"pods": 2, "requests_per_s": 100, "connections": 20, "lists": "50%", "servers": ""}
+DEFAULTS: Params = {"pods": 2, "requests_per_s": 100, "connections": 20, "lists": "50%", "writes": "0%", "servers": ""}
 LOAD_BALANCER_REASON = "load_balancer_reason"
 """The parameter that allows `servers` other than the control-plane hosts. It has no default."""
 REQUEST_TIMEOUT_S = 5
@@ -27,25 +27,14 @@ MAX_HOLD_S = 2700.0
 """A generator reads its token once, and a kubelet's token is valid for an hour."""
 GENERATOR_CORES = 2
 STARTUP_ALLOWANCE_S = 30.0
-
-# Constant: all values arrive as arguments. The token goes through a pipe, so that no command line shows it.
-# For the label selector, see `kube.job.PROBE_EXTRA_LABEL`.
-_SCRIPT = """\
-set -eu
-lists=$1 servers=$2 buckets=$3 cores=$4
-shift 4
-account=/var/run/secrets/kubernetes.io/serviceaccount
-token=$(cat $account/token)
-path=/api/v1/namespaces/$(cat $account/namespace)/configmaps
-set -f
-for number in $(seq 100); do
-    suffix=/kube-root-ca.crt
-    [ $((number * lists % 100)) -ge "$lists" ] || suffix='?limit=500&labelSelector=%21stressor.dev%2Fprobe-extra'
-    for server in $servers; do
-        printf 'GET %s\\nAuthorization: Bearer %s\\nUser-Agent: stressor\\n\\n' "$server$path$suffix" "$token"
-    done
-done | vegeta -cpus="$cores" attack -root-certs=$account/ca.crt "$@" | vegeta report -type=json -buckets="$buckets"
-"""
+DEFAULT_CEILING_PER_S = 2000
+MIN_RATE_PER_S, MAX_RATE_PER_S = 10, 5000
+MIN_WRITE_PERCENT, MAX_WRITE_PERCENT = 10, 90
+"""At the lowest rate, reads and writes then each have one request a second."""
+OPEN_LOOP, SERVER_NAMES = "open_loop", "server_names"
+"""Parameters that planning adds to the steps of a search. A phase file cannot set them."""
+OPEN_LOOP_IN_FLIGHT_S = 2
+"""A search allows the requests of this many seconds in flight, so that slower answers do not lower its rate."""
 
 
 def list_servers(params: Params) -> tuple[str, ...]:
@@ -71,11 +60,22 @@ def _validate_reason(value: ParamValue) -> str | None:
     return f"must be text that says why `servers` leads only to this cluster's API servers: {value!r}"
 
 
+def _validate_writes(value: ParamValue) -> str | None:
+    try:
+        percent = 100 * parse_ratio_param(value)
+    except ValueError as error:
+        return str(error)
+    if percent == 0 or MIN_WRITE_PERCENT <= round(percent) <= MAX_WRITE_PERCENT:
+        return None
+    return f"must be 0%, or {MIN_WRITE_PERCENT}% to {MAX_WRITE_PERCENT}%: {value!r}"
+
+
 _CHECKS: Mapping[str, ParamValidator] = {
     "pods": require_range(parse_int_param, "1", "20"),
-    "requests_per_s": require_range(parse_int_param, "10", "5000"),
+    "requests_per_s": require_range(parse_int_param, str(MIN_RATE_PER_S), str(MAX_RATE_PER_S)),
     "connections": require_range(parse_int_param, "1", "200"),
     "lists": require_range(parse_ratio_param, "0%", "100%"),
+    "writes": _validate_writes,
     "servers": _validate_servers,
     LOAD_BALANCER_REASON: _validate_reason,
 }
@@ -93,21 +93,75 @@ def get_list_percent(params: Params) -> int:
     return round(100 * parse_ratio_param({**DEFAULTS, **params}["lists"]))
 
 
+def get_write_percent(params: Params) -> int:
+    return round(100 * parse_ratio_param({**DEFAULTS, **params}["writes"]))
+
+
+def compute_write_rate(params: Params) -> float:
+    """Return one pod's writes per second."""
+    return get_count(params, "requests_per_s") * get_write_percent(params) / 100
+
+
+def count_objects(params: Params) -> int:
+    """Return the ConfigMaps that the writes take turns on. A write has ended or timed out before its next turn."""
+    return math.ceil(compute_write_rate(params) * REQUEST_TIMEOUT_S)
+
+
+def count_connections(params: Params) -> int:
+    """Return one pod's limit on requests in flight."""
+    if params.get(OPEN_LOOP) and "connections" not in params:
+        return OPEN_LOOP_IN_FLIGHT_S * get_count(params, "requests_per_s")
+    return get_count(params, "connections")
+
+
 def get_requirements(params: Params) -> LoadRequirements:
     return LoadRequirements(
-        cpu_limit_cores=GENERATOR_CORES, memory_limit_bytes=512 * MIB, pods=get_count(params, "pods"), reads_api=True
+        cpu_limit_cores=GENERATOR_CORES,
+        memory_limit_bytes=512 * MIB,
+        pods=get_count(params, "pods"),
+        reads_api=True,
+        writes_api=get_write_percent(params) > 0,
     )
 
 
 def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
-    """With HTTP/1.1, each connection carries one request, so `connections` also bounds the requests in flight."""
-    connections = get_count(params, "connections")
-    options = (
-        f"-rate={get_count(params, 'requests_per_s')}",
-        f"-duration={round(hold_s * 1000)}ms",
-        *(f"-{name}={connections}" for name in ("max-workers", "max-connections", "connections")),
-        f"-timeout={REQUEST_TIMEOUT_S}s",
-        *("-workers=1", "-http2=false", "-max-body=0", "-redirects=0"),
+    """A search uses HTTP/2, as Kubernetes' clients do. With HTTP/1.1, each request in flight needs its own connection,
+    so a short stall would cause thousands of TLS handshakes."""
+    write_percent = get_write_percent(params)
+    script_arguments = (
+        " ".join(list_servers(params)),
+        str(get_list_percent(params)),
+        format_bucket_bounds(),
+        str(GENERATOR_CORES),
+        _format_rate_options(params, 100 - write_percent),
+        _format_rate_options(params, write_percent) if write_percent else "",
+        str(count_objects(params)),
     )
-    servers, cores = " ".join(list_servers(params)), str(GENERATOR_CORES)
-    return ("sh", "-c", _SCRIPT, KIND, str(get_list_percent(params)), servers, format_bucket_bounds(), cores, *options)
+    shared_options = (
+        f"-duration={round(hold_s * 1000)}ms",
+        f"-timeout={REQUEST_TIMEOUT_S}s",
+        "-http2=true" if params.get(OPEN_LOOP) else "-http2=false",
+        *("-workers=1", "-max-body=0", "-redirects=0"),
+    )
+    return ("sh", "-c", GENERATOR_SCRIPT, KIND, *script_arguments, *shared_options)
+
+
+def _format_rate_options(params: Params, percent: int) -> str:
+    """Format vegeta's options for `percent` of the pod's requests. vegeta takes only a whole number of requests."""
+    requests_per_100_s = get_count(params, "requests_per_s") * percent
+    in_flight = max(1, count_connections(params) * percent // 100)
+    limits = " ".join(f"-{name}={in_flight}" for name in ("max-workers", "max-connections", "connections"))
+    return f"-rate={requests_per_100_s}/100s {limits}"
+
+
+SCALE = LoadScale(
+    param="requests_per_s",
+    unit="requests/s",
+    parse_amount=parse_int_param,
+    build_params=lambda rate_per_s: {"requests_per_s": round(rate_per_s), OPEN_LOOP: True},
+    measure_params=lambda params: parse_int_param(params["requests_per_s"]),
+    format_amount=lambda rate_per_s: f"{rate_per_s:g} requests/s",
+    minimum=MIN_RATE_PER_S,
+    maximum=MAX_RATE_PER_S,
+    default_ceiling=DEFAULT_CEILING_PER_S,
+)

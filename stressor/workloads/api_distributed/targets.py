@@ -40,6 +40,14 @@ def validate_targets(step: Step, plan: Plan, inventory: Inventory) -> Iterator[s
             )
 
 
+def find_server_name(url: str, inventory: Inventory) -> str:
+    """Return the name of the control-plane host whose API server has this valid URL, or else the URL."""
+    for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE):
+        if _is_api_server_of(host, url):
+            return host.name
+    return url
+
+
 def _list_watched_hosts(step: Step, plan: Plan) -> tuple[str, ...]:
     """Return the hosts whose API server stops the step when it is not ready."""
     for gate in step.gates:

@@ -1,7 +1,7 @@
 """The definition of the `api_distributed` workload."""
 
 from stressor.controller.traits import KindTraits, LoadOrigin
-from stressor.workloads.api_distributed import analysis, parse, planning, spec
+from stressor.workloads.api_distributed import analysis, parse, planning, search, spec
 from stressor.workloads.base.workload import Workload
 
 WORKLOAD = Workload(
@@ -15,9 +15,11 @@ WORKLOAD = Workload(
     add_up_pods=parse.add_up_pods,
     traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=False),
     touches_storage=False,
-    writes_to_etcd=False,
+    writes_to_etcd=False,  # With `writes`, its requirements say that it does.
     startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
     complete_params=planning.add_servers,
+    scale=spec.SCALE,
+    search=search.SEARCH,
     validate_plan=planning.validate_plan,
     describe_step=planning.describe_step,
     describe_risks=planning.describe_risks,

@@ -30,6 +30,8 @@ class RequestGrants:
     now_s: Callable[[], float]
     halted: threading.Event
     end_s: float
+    is_withdrawn: bool = field(default=False, init=False)
+    """Whether the controller ended the step early."""
     _pending: deque[tuple[float, int]] = field(default_factory=deque, init=False)
     _taken: int = field(default=0, init=False)
     _is_final: bool = field(default=False, init=False)
@@ -42,6 +44,7 @@ class RequestGrants:
                 self._pending.append((effect.until_s, effect.count))
             else:
                 self._pending.clear()
+                self.is_withdrawn = self.is_withdrawn or effect.last
             self._is_final = self._is_final or effect.last
             self._changed.notify_all()
 

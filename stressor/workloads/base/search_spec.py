@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from stressor.common.results import PhaseResult
-from stressor.model import Gate, LoadLimit, ParamValue
+from stressor.model import Gate, LoadLimit, Objective, ParamValue
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.base.spec import Params
 
@@ -22,12 +22,14 @@ class SearchSpec:
     ceiling: ParamValue
     is_only_ramp: bool = False
     """Whether the kind has no ramp by latency, so that every `ramp` of it is a capacity search."""
-    build_limits: Callable[[Params], tuple[LoadLimit, ...]] = lambda params: ()
+    build_limits: Callable[[Params, Objective], tuple[LoadLimit, ...]] = lambda params, objective: ()
     """Returns what the load itself must meet, besides the objective."""
     achieved_metric: str = ""
     """The metric of a node's result that gives the load's real size. The answer is never above it."""
     margins: tuple[Gate, ...] = ()
     """Safety margins besides those of every search."""
+    compute_default_budget: Callable[[Params], float | None] = lambda params: None
+    """Returns the `load_budget` of a search that planning gave none."""
     count_confirm_steps: Callable[[float, float], int] = lambda amount, hold_s: 1
     """Returns how many holds confirm an amount, if the load's own objective needs more samples than one gives."""
     complete_result: Callable[[PhaseEvidence, PhaseResult], PhaseResult] = lambda phase, result: result

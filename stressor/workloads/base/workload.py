@@ -48,7 +48,7 @@ class Workload:
     touches_storage: bool
     """Whether it writes to storage on purpose, so that storage isolation must be proven."""
     writes_to_etcd: bool
-    """Whether it writes to the cluster's etcd on purpose, directly or through the API."""
+    """Whether every step writes to the cluster's etcd on purpose, directly or through the API."""
 
     # Planning
     gates: tuple[Gate, ...] = ()
@@ -109,3 +109,7 @@ class Workload:
     """Coarse measurements that are stored, but not evaluated while the finer one that each maps to is."""
     merges_steps: bool = False
     """Whether measurements do not name their step: if one step is invalid, another's would take its place."""
+
+    def has_etcd_writes(self, params: Params) -> bool:
+        """Return whether a step with these parameters writes to the cluster's etcd on purpose."""
+        return self.writes_to_etcd or self.get_requirements(params).writes_api

@@ -4,7 +4,7 @@ import queue
 import threading
 import time
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 import pytest
 
@@ -13,7 +13,7 @@ from stressor.controller import events as ev
 from stressor.errors import KubeError
 from stressor.kube.transport import KubeRequest
 from stressor.lab.simulation.scenarios import make_plan, make_step
-from stressor.model import LoadResult, Verdict
+from stressor.model import LoadResult, Ramp, SearchRules, Verdict
 from stressor.ssh.dialer import NO_THREAD
 from stressor.workloads.api.client import ApiReply
 from stressor.workloads.api.driver import ApiLoadDriver
@@ -114,6 +114,8 @@ def test_clients_send_exactly_the_granted_requests() -> None:
         "requests_refused_count": 0.0,
         "requests_failed_count": 0.0,
         "requests_failed_ratio": 0.0,
+        "requests_offered_per_s": 20.0,
+        "requests_error_ratio": 0.0,
     }
     assert result.metrics["client_list_count"] == 12.0
     assert result.metrics["client_list_p50_s"] == pytest.approx(0.012, abs=1e-3)
@@ -190,6 +192,7 @@ def test_responses_are_classified_by_status(status: int, metric: str, problem: s
     result = harness.wait_for_result()
     assert result.problems == ((problem,) if problem else ())
     assert {name for name in result.metrics if result.metrics[name] == 20.0} == {
+        "requests_offered_per_s",
         "requests_made_count",
         "requests_asked_count",
         *([metric] if metric else []),
@@ -225,3 +228,26 @@ def test_start_fails_when_no_thread_is_available() -> None:
     harness = Harness()
     with exhaust_threads():
         assert harness.start() == NO_THREAD
+
+
+def test_withdrawn_grants_cut_pending_requests_at_once() -> None:
+    harness = Harness()
+    harness.server.open.clear()
+    harness.start()
+    harness.grant(20)
+    wait_until(lambda: len(harness.server.requests) == 4)
+    harness.grant(0, last=True)
+    result = harness.events.get(timeout=4.0).result
+    assert (result.verdict, result.problems) == (Verdict.UNKNOWN, ("the step was ended early",))
+    assert (len(harness.server.requests), harness.server.aborted) == (4, True)
+
+
+@pytest.mark.parametrize(("rules", "owner"), [(SearchRules(0.25), 0), (None, 1)], ids=["search", "ramp"])
+def test_only_the_steps_of_a_search_share_their_objects(rules: SearchRules | None, owner: int) -> None:
+    harness, second = Harness(), replace(STEP, index=1)
+    harness.driver.plan = make_plan(STEP, second, ramps={STEP.phase: Ramp("requests/s", (), 1, 2, rules=rules)})
+    harness.driver.start(second, "cp", harness.halted, harness.clock.unix_s())
+    harness.driver.grant(fx.GrantRequests(1, 20, harness.clock.now_s() + 1.0, last=True))
+    harness.wait_for_result()
+    names = [request.body["metadata"]["name"] for request in harness.server.requests if request.body]
+    assert {name.split("-")[2] for name in names} == {str(owner)}

@@ -1,0 +1,62 @@
+"""The capacity search of the `api` workload, whose generator ends at a low rate."""
+
+from dataclasses import replace
+from typing import cast
+
+from stressor.common.results import PhaseResult
+from stressor.common.search_results import SearchLimit
+from stressor.common.text import format_name_list
+from stressor.model import Comparison, LoadLimit, Objective
+from stressor.workloads.api import rates, spec
+from stressor.workloads.api.step_stats import API_SERVED_TOPIC
+from stressor.workloads.base import api_rate
+from stressor.workloads.base.analysis import PhaseEvidence
+from stressor.workloads.base.search_spec import SearchSpec
+from stressor.workloads.base.spec import Params
+
+
+def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
+    """Each client sends one request at a time, so a slow server lowers the rate. That is a miss, not a shortfall."""
+    blocked = LoadLimit(
+        rates.BLOCKED_RATIO_METRIC,
+        "requests not sent while the clients waited for answers",
+        Comparison.ABOVE,
+        api_rate.MAX_ERROR_RATIO,
+    )
+    return (*api_rate.build_request_limits(objective, has_writes=spec.get_write_percent(params) > 0), blocked)
+
+
+def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """Add the scope. At the generator's cap no higher ceiling can be set, so the generator ended the search."""
+    assert phase.ramp is not None
+    assert result.capacity is not None
+    assert result.capacity.search is not None
+    writes = api_rate.describe_writes(spec.get_write_percent(cast(Params, phase.steps[0].params)))
+    capacity = replace(result.capacity, scope=f"{_describe_target(phase)}, {writes}")
+    summary = result.capacity.search
+    if summary.ended_by is SearchLimit.CEILING and phase.ramp.levels[-1].value >= spec.MAX_RATE_PER_S:
+        capacity = replace(
+            capacity,
+            limited_by=f"stressor itself sends at most {spec.MAX_RATE_PER_S} requests/s",
+            search=replace(summary, ended_by=SearchLimit.GENERATOR),
+        )
+    return replace(result, capacity=capacity)
+
+
+def _describe_target(phase: PhaseEvidence) -> str:
+    facts = [fact for step in phase.steps for fact in step.get_facts(API_SERVED_TOPIC)]
+    nodes = phase.steps[0].nodes
+    if phase.workers_only or any(fact.get("through_endpoint") for fact in facts):
+        return "through the API endpoint" if len(nodes) == 1 else "per API server, through the API endpoint"
+    return f"on {nodes[0]}" if len(nodes) == 1 else f"on each of {format_name_list(nodes)}"
+
+
+SEARCH = SearchSpec(
+    resource=api_rate.RESOURCE,
+    measurement=api_rate.MEASUREMENT,
+    start=api_rate.START_PER_S,
+    ceiling=spec.MAX_RATE_PER_S,
+    build_limits=build_limits,
+    achieved_metric=api_rate.OFFERED,
+    complete_result=complete_result,
+)

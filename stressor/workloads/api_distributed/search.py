@@ -1,0 +1,42 @@
+"""The capacity search of the `api_distributed` workload. One pod sends all requests, so its rate is the level."""
+
+from dataclasses import replace
+from typing import cast
+
+from stressor.common.results import PhaseResult
+from stressor.model import Comparison, LoadLimit, Objective
+from stressor.workloads.api_distributed import budget, parse, spec
+from stressor.workloads.base import api_rate
+from stressor.workloads.base.analysis import PhaseEvidence
+from stressor.workloads.base.search_spec import SearchSpec
+from stressor.workloads.base.spec import Params
+
+
+def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
+    """Slow reads are a miss too. They can use up the pod's requests in flight, which would look like a shortfall."""
+    reads = LoadLimit(parse.READ_P99, "the load's read p99", Comparison.ABOVE, objective.within_s)
+    return (*api_rate.build_request_limits(objective, has_writes=spec.get_write_percent(params) > 0), reads)
+
+
+def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """Name the API servers in the scope, instead of the generator's node."""
+    assert result.capacity is not None
+    params = cast(Params, phase.steps[0].params)
+    target = f"on {params.get(spec.SERVER_NAMES) or ', '.join(spec.list_servers(params))}"
+    if len(spec.list_servers(params)) > 1:
+        target += " together"
+    scope = f"{target}, {api_rate.describe_writes(spec.get_write_percent(params))}"
+    return replace(result, capacity=replace(result.capacity, scope=scope))
+
+
+SEARCH = SearchSpec(
+    resource=api_rate.RESOURCE,
+    measurement=api_rate.MEASUREMENT,
+    start=api_rate.START_PER_S,
+    ceiling=spec.DEFAULT_CEILING_PER_S,
+    is_only_ramp=True,
+    build_limits=build_limits,
+    achieved_metric=api_rate.OFFERED,
+    compute_default_budget=budget.compute_default_budget,
+    complete_result=complete_result,
+)

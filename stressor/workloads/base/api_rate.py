@@ -1,0 +1,37 @@
+"""What both kinds of API load share in a capacity search: the answer's name, and the limits on their own requests."""
+
+from stressor.model import Comparison, LoadLimit, Objective
+
+RESOURCE, MEASUREMENT = "API rate", "capacity_requests_per_s"
+START_PER_S = 50
+MAX_ERROR_RATIO = 0.01
+MIN_OFFERED_SHARE = 0.95
+"""Of the level. Below this, the generator did not reach even the level before."""
+
+OFFERED = "requests_offered_per_s"
+ERROR_RATIO = "requests_error_ratio"
+"""Errors, timeouts and 429s, as a share of the requests that were sent."""
+WRITE_ERROR_RATIO = "writes_error_ratio"
+WRITE_P99 = "writes_p99_s"
+"""A failed write counts as slow, so that failed and slow writes together stay within 1%."""
+
+
+def build_request_limits(objective: Objective, *, has_writes: bool) -> tuple[LoadLimit, ...]:
+    limits = [LoadLimit(ERROR_RATIO, "the load's failed requests", Comparison.ABOVE, MAX_ERROR_RATIO)]
+    if has_writes:
+        limits.append(LoadLimit(WRITE_ERROR_RATIO, "the load's failed writes", Comparison.ABOVE, MAX_ERROR_RATIO))
+        limits.append(LoadLimit(WRITE_P99, "the load's write p99", Comparison.ABOVE, objective.within_s))
+    shortfall = LoadLimit(
+        OFFERED,
+        "requests sent per second",
+        Comparison.BELOW,
+        MIN_OFFERED_SHARE,
+        is_share_of_level=True,
+        is_shortfall=True,
+    )
+    return (*limits, shortfall)
+
+
+def describe_writes(write_percent: int) -> str:
+    """Describe the request mix for an answer's scope."""
+    return f"{write_percent}% writes" if write_percent else "reads only"

@@ -1,0 +1,38 @@
+"""The generator's script, with dash and the lab's vegeta."""
+
+import pytest
+
+from stressor.model import Verdict
+from stressor.workloads.api_distributed import spec
+from tests.e2e.harness import find_vegeta
+from tests.support.api_generator import run_generator, serve_requests
+
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster]
+WRITING = {**spec.SCALE.build_params(40), "writes": "30%"}
+
+
+def test_every_write_changes_one_of_a_bounded_number_of_objects(tmp_path):
+    with serve_requests(tmp_path) as server:
+        result, totals = run_generator(find_vegeta(), tmp_path, server.server_port, WRITING, 6.0)
+    assert (result.verdict, result.problems, totals["requests_error_ratio"]) == (Verdict.PASS, (), 0)
+    assert (len(server.writes), len(server.reads)) == pytest.approx((72, 168), abs=3)
+    assert len({body["data"]["value"] for _, body in server.writes}) == len(server.writes)
+    assert len({path for path, _ in server.writes}) == spec.count_objects(WRITING) == 60
+    assert all(f"/configmaps/{body['metadata']['name']}?" in path for path, body in server.writes)
+    assert {path.rpartition("/")[2] for path in server.reads} == {"kube-root-ca.crt", "resourcequotas"}
+    assert totals["writes_p99_s"] < 1.0
+
+
+def test_slow_writes_keep_their_rate_and_never_overlap(tmp_path):
+    with serve_requests(tmp_path, write_s=1.3) as server:
+        result, totals = run_generator(find_vegeta(), tmp_path, server.server_port, WRITING, 6.0)
+    assert (result.verdict, server.overlaps) == (Verdict.PASS, 0)
+    assert totals["requests_offered_per_s"] == pytest.approx(40, abs=1)
+    assert totals["reads_p99_s"] < 1.0 < totals["writes_p99_s"]
+
+
+def test_default_load_only_reads(tmp_path):
+    with serve_requests(tmp_path) as server:
+        result, totals = run_generator(find_vegeta(), tmp_path, server.server_port, {}, 2.0)
+    assert (result.verdict, server.writes, "writes_p99_s" in totals) == (Verdict.PASS, [], False)
+    assert sum("configmaps?limit=500" in path for path in server.reads) == pytest.approx(100, abs=2)

@@ -1,0 +1,257 @@
+"""The API rate search: its plan, its limits, its budget of writes and its fallback."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.search_results import IDLE_LEVEL, SearchLimit, SearchTrial, TrialOutcome, TrialPurpose
+from stressor.controller import schedule
+from stressor.controller.capacity_rule import NextTrial, choose_next_trial
+from stressor.controller.gate_margin import build_margin_monitors, check_margins
+from stressor.controller.persistent import PersistentMap
+from stressor.controller.trial_limits import compute_trial_s
+from stressor.kube.api_reader_role import list_writer_role_permissions
+from stressor.manifests.rbac import ExtraPermissions, RbacProfile, list_permissions
+from stressor.model import (
+    DEFAULT_OBJECTIVE,
+    ApiVerb,
+    Comparison,
+    Objective,
+    Phase,
+    RampRange,
+    RampStopReason,
+    Role,
+    Sample,
+    Suite,
+    Verdict,
+)
+from stressor.plan.overview import render_risks
+from stressor.plan.phase_file import load_suite
+from stressor.plan.service import make_plan
+from stressor.workloads.api import search as api_search
+from stressor.workloads.api.client import ApiReply, ClientStats
+from stressor.workloads.api.driver import build_api_result
+from stressor.workloads.api.spec import build_verb_sequence
+from stressor.workloads.api_distributed import budget, parse, search, spec
+from stressor.workloads.api_distributed.analysis import evaluate_phase
+from stressor.workloads.api_distributed.histogram import BOUNDS_US, estimate_p99_s
+from stressor.workloads.base.search_result import evaluate_search
+from stressor.workloads.registry import TRAITS_BY_KIND, get_workload, list_unmet_requirements
+from tests.run.test_launcher import LauncherHarness
+from tests.support.phase_evidence import HOLD_S, build_phase, build_step
+from tests.support.plan_inputs import INVENTORY, NODE3
+from tests.workloads.api_distributed.test_workload import FAST_US, READY, build_load_step, build_report
+
+MIB, QUOTA = 2**20, 2 * 2**30
+PARAMS = {"writes": "30%", "pods": 1}
+PHASE = Phase("api", spec.KIND, ("node4",), 120.0, 180.0, params=PARAMS, ramp_range=RampRange(growth="25%"))
+OVER_1_S_US = BOUNDS_US[92]
+
+
+def plan_phase(phase=PHASE, inventory=INVENTORY):
+    suite = Suite("s", 2.0, (phase,), probe_rate_per_s=10.0)
+    return make_plan(suite, inventory, run="r1", image="i", election_timeout_s=1.0)
+
+
+def list_errors(phase, inventory=INVENTORY):
+    plan = plan_phase(phase, inventory)
+    return [*list_unmet_requirements(plan, inventory), *schedule.validate_plan(plan, TRAITS_BY_KIND)]
+
+
+def run_search(phase, capacity_per_s):
+    """Return the evaluated search, and its requests, on a server that misses above `capacity_per_s`."""
+    plan, trials = plan_phase(phase), []
+    ramp = plan.ramps[phase.name]
+    while isinstance(choice := choose_next_trial(ramp, phase.hold_s, trials), NextTrial):
+        value = ramp.levels[choice.level].value
+        outcome = TrialOutcome.GOOD if value <= capacity_per_s else TrialOutcome.MISSED
+        trials.append(SearchTrial(choice.purpose, choice.level, value, outcome, step=len(trials)))
+    requests = sum(trial.value * compute_trial_s(trial.purpose, phase.hold_s) for trial in trials)
+    trials.append(SearchTrial(TrialPurpose.IDLE_AFTER, IDLE_LEVEL, 0.0, TrialOutcome.GOOD))
+    evidence = build_phase(phase.kind, [build_step(0, phase.nodes, plan.steps[0].params)])
+    evidence = replace(evidence, ramp=ramp, ramp_stop=choice, trials=tuple(trials))
+    return evaluate_search(evidence, get_workload(phase.kind).search), requests, choice
+
+
+def judge(limits, metrics, level):
+    """Return "miss", "shortfall" or "good". A missing metric raises KeyError."""
+    broken = []
+    for limit in limits:
+        bound, value = limit.limit * (level if limit.is_share_of_level else 1), metrics[limit.metric]
+        if value > bound if limit.comparison is Comparison.ABOVE else value < bound:
+            broken.append(limit)
+    if any(not limit.is_shortfall for limit in broken):
+        return "miss"
+    return "shortfall" if broken else "good"
+
+
+def build_output(reads, writes):
+    return f'{reads}\n{{"writes":{writes}}}\n'
+
+
+def test_suites_phase_plans_an_open_loop_from_10_to_2000_requests(tmp_path):
+    path = tmp_path / "suite.yaml"
+    path.write_text(
+        "suite: s\nphases:\n  - {name: api, kind: api_distributed, placement: {role: worker, count: 1}, hold: 120s,"
+        " deadline: 180s, objective: {within: 500ms}, ramp: {growth: 25%}, params: {writes: 30%, pods: 1}}\n"
+    )
+    (phase,) = load_suite(path, inventory=INVENTORY).phases
+    plan = plan_phase(phase)
+    ramp = plan.ramps["api"]
+    assert list_errors(phase) == []
+    assert [ramp.levels[index].value for index in (0, ramp.rules.first_level, -1)] == [10, 50, 2000]
+    assert {limit.limit for limit in ramp.rules.limits if limit.metric.endswith("p99_s")} == {0.5}
+    command = " ".join(spec.build_command(plan.steps[0].params, 120.0))
+    assert "-rate=140000/100s -max-workers=2800 " in command
+    assert "-rate=60000/100s -max-workers=1200 " in command
+
+
+@pytest.mark.parametrize("writes", ["5%", "100%", "many"])
+def test_invalid_share_of_writes_is_named(writes):
+    assert spec.validate_params({"writes": writes})[0].startswith("`writes`")
+
+
+@pytest.mark.parametrize(
+    ("changes", "message"),
+    [
+        ({"params": {"writes": "30%"}}, "need one pod, not 2"),
+        ({"params": {}}, "need one pod, not 2"),
+        ({"ramp_range": None, "params": {"writes": "30%"}}, "need one pod, not 2"),
+        ({"ramp_range": None, "steps": ({"requests_per_s": 400},) * 2}, "28,800 writes (limit 25,000)"),
+    ],
+)
+def test_unsafe_or_misleading_phase_is_refused_once(changes, message):
+    (error,) = list_errors(replace(PHASE, **changes))
+    assert message in error
+
+
+def test_search_without_a_budget_is_refused():
+    plan = plan_phase()
+    ramp = replace(plan.ramps["api"], rules=replace(plan.ramps["api"].rules, load_budget=None))
+    assert "no budget" in list_unmet_requirements(replace(plan, ramps={"api": ramp}), INVENTORY)[0]
+
+
+@pytest.mark.parametrize(("writes", "does_write"), [("30%", True), ("0%", False)])
+def test_only_writes_need_bystanders_a_caution_and_the_right_to_write(writes, does_write):
+    phase = replace(PHASE, ramp_range=None, params={"writes": writes, "pods": 1})
+    assert bool(list_errors(phase, replace(INVENTORY, bystanders_none_reason=None))) is does_write
+    assert ("writes to etcd" in " ".join(render_risks(plan_phase(phase), INVENTORY))) is does_write
+    harness = LauncherHarness(plan=plan_phase(phase))
+    harness.start()
+    (role,) = [resource for resource in harness.kube.api.objects.values() if resource["kind"] == "Role"]
+    assert role["rules"][0]["verbs"] == (["get", "create", "patch"] if does_write else ["get", "list"])
+
+
+def test_printed_role_can_grant_the_right_to_write():
+    granted = list_permissions(RbacProfile.RUN, ExtraPermissions(api_pods=True))
+    assert set(list_writer_role_permissions("")) <= set(granted)
+
+
+@pytest.mark.parametrize(
+    ("reads", "writes", "outcome"),
+    [
+        (build_report({"200": 1400}), build_report({"200": 450, "201": 150}), "good"),
+        (build_report({"200": 1400}), build_report({"200": 600}, OVER_1_S_US), "miss"),
+        (build_report({"200": 1400}), build_report({"200": 590, "500": 10}), "miss"),
+        (build_report({"200": 1400}), build_report({"0": 600}), "miss"),
+        (build_report({"200": 1370, "429": 30}), build_report({"200": 600}), "miss"),
+        (build_report({"200": 700}), build_report({"200": 300}), "shortfall"),
+        (build_report({"200": 700}, OVER_1_S_US), build_report({"200": 600}), "miss"),
+    ],
+    ids=["healthy", "slow-writes", "failed-writes", "hung-writes", "throttled", "slow-generator", "slow-server"],
+)
+def test_load_is_judged_by_its_own_requests(reads, writes, outcome):
+    result = parse.parse_result(build_output(reads, writes), 0, HOLD_S, "n")
+    assert result.verdict is Verdict.PASS
+    assert judge(search.build_limits(PARAMS, DEFAULT_OBJECTIVE), parse.add_up_pods([result]).metrics, 100) == outcome
+
+
+def test_failed_and_slow_writes_share_one_allowance():
+    counts = {FAST_US: 992, OVER_1_S_US: 8}
+    assert estimate_p99_s(counts) < 1.0 < estimate_p99_s(counts, failed=8)
+
+
+@pytest.mark.parametrize("writes", ["{}", build_report({"403": 600}), build_report({"200": 60}, ran_s=2.0)])
+def test_i4_incomplete_or_denied_writes_are_unknown(writes):
+    output = build_output(build_report({"200": 1400}), writes)
+    assert parse.parse_result(output, 0, HOLD_S, "n").verdict is Verdict.UNKNOWN
+
+
+@pytest.mark.parametrize(("failed", "verdict"), [(0, Verdict.PASS), (10, Verdict.FAIL)])
+def test_written_step_fails_if_over_one_percent_of_its_writes_fail(failed, verdict):
+    output = build_output(build_report({"200": 1400}), build_report({"200": 600 - failed, "500": failed}))
+    result = evaluate_phase(build_phase(spec.KIND, [build_load_step({"a": [output]}, **PARAMS)], READY))
+    assert (result.verdict, "write p99" in result.measured) == (verdict, True)
+
+
+@pytest.mark.parametrize(("size", "ceiling"), [(20 * MIB, None), (QUOTA - 200 * MIB, 237)])
+def test_fitted_search_finds_a_limit_near_its_ceiling_within_half_of_the_free_quota(size, ceiling):
+    phase = budget.fit_to_etcd_space(PHASE, size, QUOTA)
+    assert (phase.ramp_range.ceiling, list_errors(phase)) == (ceiling, [])
+    assert phase.ramp_range.load_budget * 0.3 * budget.BYTES_PER_WRITE == pytest.approx((QUOTA - size) / 2)
+    capacity_per_s = 0.9 * (ceiling or 2000)
+    result, _, _ = run_search(phase, capacity_per_s)
+    assert 0.95 * capacity_per_s < result.capacity.carried <= capacity_per_s
+    assert (result.capacity.resource, result.capacity.scope) == ("API rate", "on node3, 30% writes")
+    assert budget.fit_to_etcd_space(phase, size, QUOTA) == phase
+
+
+@pytest.mark.parametrize("size", [QUOTA - 30 * MIB, QUOTA, QUOTA + MIB])
+def test_no_search_fits_a_nearly_full_database(size):
+    assert budget.fit_to_etcd_space(PHASE, size, QUOTA) is None
+
+
+def test_fitting_never_raises_the_operators_ceiling():
+    phase = replace(PHASE, ramp_range=RampRange(ceiling=40, growth="25%"))
+    assert budget.fit_to_etcd_space(phase, 0, QUOTA).ramp_range.ceiling == 40
+
+
+def test_i11_search_that_was_not_fitted_stops_at_the_default_budget():
+    result, requests, stop = run_search(PHASE, 1500)
+    assert (result.verdict, stop.reason) == (Verdict.UNKNOWN, RampStopReason.STEP_LIMIT)
+    assert 0.3 * requests <= budget.DEFAULT_MAX_WRITES
+
+
+@pytest.mark.parametrize(
+    ("source", "size", "is_reached"), [("node3", 0.6, True), ("node3", 0.4, False), ("other", 0.9, False)]
+)
+def test_only_the_clusters_own_database_reaches_the_margin(source, size, is_reached):
+    bystander = replace(NODE3, name="other", roles=frozenset({Role.BYSTANDER}), apiserver_url=None)
+    inventory = replace(INVENTORY, hosts=(*INVENTORY.hosts, bystander))
+    plan = plan_phase(budget.fit_to_etcd_space(PHASE, 0, QUOTA), inventory)
+    margins = build_margin_monitors(plan, plan.steps[0], (), PersistentMap())
+    _, reason = check_margins(margins, Sample(1.0, "etcd_db_size_bytes", source, size * QUOTA))
+    assert bool(reason) is is_reached
+
+
+@pytest.mark.parametrize(
+    ("ceiling", "capacity_per_s", "ended_by"),
+    [(None, 500, SearchLimit.GENERATOR), (None, 70, SearchLimit.OBJECTIVE), (60, 500, SearchLimit.CEILING)],
+)
+def test_fallback_blames_the_generator_only_at_its_cap(ceiling, capacity_per_s, ended_by):
+    fitted = budget.fit_to_etcd_space(replace(PHASE, ramp_range=RampRange(ceiling=ceiling, growth="25%")), 0, QUOTA)
+    phase = replace(budget.build_fallback_phase(fitted), nodes=("node3",))
+    assert (phase.kind, phase.ramp_range.margins, list_errors(phase)) == ("api", (), [])
+    capacity = run_search(phase, capacity_per_s)[0].capacity
+    assert (capacity.search.ended_by, capacity.scope) == (ended_by, "on node3, 30% writes")
+    assert capacity.carried <= 100
+
+
+@pytest.mark.parametrize(
+    ("sent", "took_s", "within_s", "outcome"),
+    [
+        (2000, 0.02, 1.0, "good"),
+        (2000, 0.304, 0.3, "miss"),
+        (1200, 0.02, 1.0, "shortfall"),
+        (1200, 0.8, 1.0, "miss"),
+    ],
+    ids=["healthy", "slow-writes", "slow-generator", "slow-server"],
+)
+def test_fallback_tells_a_slow_server_from_a_slow_generator(sent, took_s, within_s, outcome):
+    phase = replace(budget.build_fallback_phase(PHASE), nodes=("node3",), hold_s=HOLD_S)
+    step, stats = plan_phase(phase).steps[0], ClientStats()
+    mix = build_verb_sequence(step.params)
+    for number in range(sent):
+        stats.record_request(mix[number % 100] or ApiVerb.CREATE, ApiReply(200, took_s), took_s)
+    limits = api_search.build_limits(step.params, Objective(within_s))
+    assert judge(limits, build_api_result(step, "node3", stats).metrics, 100) == outcome
