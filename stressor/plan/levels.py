@@ -177,6 +177,9 @@ def _resolve_search(phase: Phase, written: RampRange, usable: UsableByHost) -> P
     assert scale is not None
     assert spec is not None
     assert written.growth is not None
+    scale = spec.scale or scale
+    fitted = spec.fit_params(phase.params, [usable.get(node, UsableResources()) for node in phase.nodes])
+    phase = replace(phase, params={**phase.params, **fitted})
     available = find_smallest_amount(map_usable_amounts(phase, scale, usable))
     amounts, start = list_search_amounts(written, spec, scale, available)
     if available is None and is_relative(get_ceiling(written, spec)):

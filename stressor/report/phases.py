@@ -281,6 +281,7 @@ def _build_phase_evidence(
         ramp=builder.ramps.get(name),
         ramp_stop=builder.ramp_stops.get(name),
         objective=builder.objectives.get(name, DEFAULT_OBJECTIVE),
+        is_objective_written=name in builder.objectives,
         has_objective_rules=builder.rules_version >= OBJECTIVE_RULES,
         anchor_unix_s=builder.anchor_unix_s,
         is_probe_planned=builder.is_probe_planned,

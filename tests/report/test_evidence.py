@@ -6,7 +6,7 @@ import pytest
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.model import LoadResult, Verdict
+from stressor.model import DEFAULT_OBJECTIVE, LoadResult, Verdict
 from stressor.report.phases import collect_evidence
 from stressor.workloads.base.analysis import StepFact, TimeWindow
 from stressor.workloads.registry import evaluate_phase
@@ -160,3 +160,9 @@ def test_load_on_wrong_node_is_invalid_although_tool_passed(landed: str) -> None
     phase_result = evaluate_phase(phase)
     assert phase_result.verdict is Verdict.UNKNOWN
     assert "step 0: node2: no guard saw the load" in phase_result.reasons
+
+
+@pytest.mark.parametrize("objectives", [{}, {"disk": DEFAULT_OBJECTIVE}])
+def test_written_objective_is_told_from_the_default(objectives):
+    run = [(0.0, "note.Plan", replace(PLAN, objectives=objectives)), *build_passed_run()[1:]]
+    assert collect_evidence(build_journal(run))[0].is_objective_written is bool(objectives)

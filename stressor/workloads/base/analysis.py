@@ -135,6 +135,8 @@ class PhaseEvidence:
     trials: tuple[SearchTrial, ...] = ()
     """Those of a capacity search, with its checks of the idle cluster."""
     has_probe_writes: bool = False
+    is_objective_written: bool = False
+    """Whether `objective` is the phase's own, and not the default."""
 
     @property
     def is_capacity_search(self) -> bool:

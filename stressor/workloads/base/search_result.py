@@ -13,9 +13,12 @@ from stressor.common.text import format_name_list
 from stressor.controller.ramp import format_level
 from stressor.model import Ramp, RampStop, RampStopReason, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence
+from stressor.workloads.base.limiting_component import find_limiting_component
+from stressor.workloads.base.requests import describe_first_outage
 from stressor.workloads.base.search_spec import SearchSpec
 
 SEARCH_SOURCE = "capacity search"
+BELOW_LOWEST_LEVEL = "capacity-below-lowest-level"
 _LIMITS = {
     RampStopReason.BRACKETED: SearchLimit.OBJECTIVE,
     RampStopReason.NEAR_GATE: SearchLimit.MARGIN,
@@ -24,13 +27,13 @@ _LIMITS = {
     RampStopReason.INVALID_STEP: SearchLimit.GENERATOR,
 }
 _FAILURE_CODES = {
-    RampStopReason.BRACKETED: "capacity-below-lowest-level",
-    RampStopReason.NEAR_GATE: "capacity-below-lowest-level",
+    RampStopReason.BRACKETED: BELOW_LOWEST_LEVEL,
+    RampStopReason.NEAR_GATE: BELOW_LOWEST_LEVEL,
     RampStopReason.OUT_OF_MEMORY: "capacity-out-of-memory",
 }
 """Without an answer, these ends fail the phase. Every other leaves it inconclusive."""
 _FAILURE_ADVICE = {
-    "capacity-below-lowest-level": "run `stressor diagnose`, and remove the cause before you measure again",
+    BELOW_LOWEST_LEVEL: "run `stressor diagnose`, and remove the cause before you measure again",
     "capacity-out-of-memory": "check that the node and its pods have recovered before you run the phase again",
 }
 _CONFIRMING = (TrialPurpose.CONFIRM, TrialPurpose.OUTLAST_STALLS)
@@ -45,11 +48,75 @@ def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
     capacity = Capacity(spec.resource, ramp.unit, scope, None, None, ramp.available, search=summary)
     curve, gaps = _build_curve(phase.trials)
     result = PhaseResult(phase.phase, phase.kind, Verdict.UNKNOWN, "", capacity=capacity, curve=curve, curve_gaps=gaps)
-    if stop is None or stop.confirmed_level is None or _describe_idle_problem(phase.trials):
+    if damage := _describe_damage(phase, ramp, spec):
+        return spec.complete_result(phase, withdraw_answer(result, damage))
+    if stop is None or stop.confirmed_level is None or _describe_refutation(phase):
         result = _add_missing_answer(phase, ramp, result)
     else:
         result = _add_answer(phase, ramp, stop, spec, result)
+    confirmed = next(iter(list_confirmations(phase)), None)
+    result = set_component(result, find_limiting_component(phase, find_limit_trial(phase), confirmed))
     return spec.complete_result(phase, result)
+
+
+def set_scope(result: PhaseResult, scope: str) -> PhaseResult:
+    assert result.capacity is not None
+    return replace(result, capacity=replace(result.capacity, scope=scope))
+
+
+def set_component(result: PhaseResult, component: str) -> PhaseResult:
+    assert result.capacity is not None
+    assert result.capacity.search is not None
+    summary = replace(result.capacity.search, component=component)
+    return replace(result, capacity=replace(result.capacity, search=summary))
+
+
+def withdraw_answer(result: PhaseResult, *reasons: str) -> PhaseResult:
+    """Return the result as inconclusive, and without anything that rests on its answer. A FAIL stays one."""
+    assert result.capacity is not None
+    assert result.capacity.search is not None
+    summary = SearchSummary(None, result.capacity.search.judged, result.capacity.search.trials)
+    return replace(
+        result,
+        verdict=Verdict.FAIL if result.verdict is Verdict.FAIL else Verdict.UNKNOWN,
+        measured="no answer",
+        capacity=replace(result.capacity, carried=None, exceeded=None, limited_by="", search=summary),
+        measurements=(),
+        reasons=(*reasons, *result.reasons),
+    )
+
+
+def _describe_damage(phase: PhaseEvidence, ramp: Ramp, spec: SearchSpec) -> str:
+    """Describe what the journal lacks for an answer, or return "". A lost trial could be one that missed (I11)."""
+    for trial in phase.trials:
+        is_planned = 0 <= trial.level < len(ramp.levels) and trial.value == ramp.levels[trial.level].value
+        if trial.level != IDLE_LEVEL and not is_planned:
+            return f"the journal's trial of step {trial.step} has a level that the plan lacks"
+    stop = phase.ramp_stop
+    if stop is None or stop.confirmed_level is None:
+        return ""
+    if stop.reason not in _LIMITS:
+        return f"the journal has an answer for a search that could not reach one: {stop.detail}"
+    judged_steps = {trial.step for trial in phase.trials}
+    for step in phase.steps:
+        if step.index not in judged_steps:
+            return f"the journal lacks the trial of step {step.index}"
+    confirmations = list_confirmations(phase)
+    if not confirmations:
+        return "the journal lacks the trial that confirmed the answer"
+    if spec.achieved_metric and not all(trial.achieved and trial.achieved > 0 for trial in confirmations):
+        return f"the load reported no {spec.achieved_metric} while the answer was confirmed"
+    return ""
+
+
+def _describe_refutation(phase: PhaseEvidence) -> str:
+    """Describe why the confirmed level is no answer after all, or return ""."""
+    assert phase.ramp_stop is not None
+    assert phase.ramp_stop.confirmed_level is not None
+    covered = {trial.step for trial in phase.trials if trial.level <= phase.ramp_stop.confirmed_level}
+    # An outage may begin after its step was judged, and end before the idle cluster's second try (I12).
+    outage = describe_first_outage(phase, [step for step in phase.steps if step.index in covered])
+    return _describe_idle_problem(phase.trials) or outage
 
 
 def _describe_idle_problem(trials: Sequence[SearchTrial]) -> str:
@@ -73,8 +140,6 @@ def find_limit_trial(phase: PhaseEvidence) -> SearchTrial | None:
 
 def _add_answer(phase: PhaseEvidence, ramp: Ramp, stop: RampStop, spec: SearchSpec, result: PhaseResult) -> PhaseResult:
     confirmations = list_confirmations(phase)
-    if not confirmations:
-        return replace(result, measured="no answer", reasons=("the journal lacks the trial that confirmed the answer",))
     achieved = [trial.achieved for trial in confirmations if trial.achieved is not None]
     carried = min((confirmations[0].value, *achieved))
     ended_by, limit_trial = _LIMITS[stop.reason], find_limit_trial(phase)
@@ -116,7 +181,7 @@ def _add_missing_answer(phase: PhaseEvidence, ramp: Ramp, result: PhaseResult) -
     if stop is None:
         return replace(result, reasons=("the run ended before the search did",))
     if stop.confirmed_level is not None:
-        return replace(result, reasons=(_describe_idle_problem(phase.trials),))
+        return replace(result, reasons=(_describe_refutation(phase),))
     if stop.reason not in _FAILURE_CODES:
         return replace(result, reasons=(stop.detail,))
     code = _FAILURE_CODES[stop.reason]

@@ -1,11 +1,12 @@
 """What a kind of load declares so that a capacity search can use it."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from stressor.common.results import PhaseResult
 from stressor.model import Gate, LoadLimit, ParamValue
 from stressor.workloads.base.analysis import PhaseEvidence
+from stressor.workloads.base.scaling import LoadScale, UsableResources
 from stressor.workloads.base.spec import Params
 
 
@@ -22,6 +23,10 @@ class SearchSpec:
     ceiling: ParamValue
     is_only_ramp: bool = False
     """Whether the kind has no ramp by latency, so that every `ramp` of it is a capacity search."""
+    scale: LoadScale | None = None
+    """Replaces the kind's scale when the levels are built, so that a ramp by latency keeps its load."""
+    fit_params: Callable[[Params, Sequence[UsableResources]], Params] = lambda params, nodes: {}
+    """Returns the parameters that planning sets from the size of the phase's nodes, the same for all levels."""
     build_limits: Callable[[Params], tuple[LoadLimit, ...]] = lambda params: ()
     """Returns what the load itself must meet, besides the objective."""
     achieved_metric: str = ""

@@ -1,0 +1,152 @@
+"""Name the component that limited a capacity search, where the recorded signals show it.
+
+A signal counts only if it was high in the trial that ended the search, and clearly higher than both at the confirmed
+level and without load. A missing reading shows nothing (I4). The result is evidence, not a proof of the cause.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from statistics import median
+
+from stressor.common.request_results import RequestType
+from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
+from stressor.common.text import format_name_list
+from stressor.objective.windows import count_requests
+from stressor.workloads.base.analysis import (
+    FSYNC_MEAN_SIGNAL,
+    READYZ_LATENCY_SIGNAL,
+    PhaseEvidence,
+    SignalSeries,
+    TimeWindow,
+    describe_leader_change,
+)
+
+MIN_RISE = 1.5
+"""Of the signal's value at the confirmed level, and of that without load."""
+FINAL_SPAN_S = 10.0
+"""A trial that was ended early may have been healthy until shortly before. Only this last part of it is compared."""
+SCRAPE_PERIOD_S = 10.0
+"""A reading of an API server's metrics covers this much time before it."""
+MIN_SERVER_MISSES = 3
+"""Fewer misses can fall on one of three API servers by chance."""
+_MAX_NAMED_HOSTS = 3
+_ETCD_DISK, _ETCD_LEADER = "etcd's disk (fsync)", "etcd's leader"
+_MEMORY_PRESSURE, _IO_PRESSURE = "memory pressure", "I/O pressure"
+_FLOW_CONTROL = "API Priority and Fairness"
+
+
+@dataclass(frozen=True, slots=True)
+class _Rule:
+    """`signal` points to `component` from the value `high` on. `is_scraped`: it has one reading in SCRAPE_PERIOD_S."""
+
+    component: str
+    signal: str
+    high: float
+    is_scraped: bool = False
+
+
+# The fsync value is the etcd FAQ's limit for the p99. The others are our own choice, at or below the warning gates.
+_RULES = (
+    _Rule(_ETCD_DISK, FSYNC_MEAN_SIGNAL, 0.010),
+    _Rule("CPU pressure", "psi_cpu_some_ratio", 0.4),
+    _Rule(_MEMORY_PRESSURE, "psi_memory_full_ratio", 0.1),
+    _Rule(_IO_PRESSURE, "psi_io_full_ratio", 0.2),
+    _Rule(f"{_FLOW_CONTROL} (429 responses)", "apiserver_throttled_count", 5.0, is_scraped=True),
+)
+_COMPONENTS_BY_MARGIN_SIGNAL = {
+    "etcd_wal_fsync_p99_s": _ETCD_DISK,
+    "etcd_wal_fsync_slow_count": _ETCD_DISK,
+    "etcd_has_leader": _ETCD_LEADER,
+    "etcd_leader_changes_count": _ETCD_LEADER,
+    "psi_memory_full_ratio": _MEMORY_PRESSURE,
+    "psi_io_full_ratio": _IO_PRESSURE,
+}
+
+
+def find_limiting_component(phase: PhaseEvidence, limit: SearchTrial | None, confirmed: SearchTrial | None) -> str:
+    """Name every component that the signals show in the trial `limit`, or return "".
+
+    `confirmed` is a trial at the answer's level. Without one, `limit` is compared only with the idle cluster.
+    """
+    if limit is None or limit.outcome not in (TrialOutcome.MISSED, TrialOutcome.MARGIN):
+        return ""
+    window = _get_limit_window(phase, limit)
+    references = _list_reference_windows(phase, confirmed)
+    # Any slow component fills the queues, so they count only if the wait alone takes much of the allowed time.
+    queue_rule = _Rule(
+        f"{_FLOW_CONTROL} (queues)", "apiserver_queue_wait_p99_s", phase.objective.within_s / 2, is_scraped=True
+    )
+    relevant_hosts = _list_relevant_hosts(phase, limit)
+    hosts_by_component: dict[str, list[str]] = {}
+    if component := _COMPONENTS_BY_MARGIN_SIGNAL.get(limit.margin_signal):
+        hosts_by_component[component] = []
+    if describe_leader_change(phase, TimeWindow(limit.from_s, limit.to_s)):
+        hosts_by_component[_ETCD_LEADER] = []
+    for rule in (*_RULES, queue_rule):
+        for series in phase.get_series(rule.signal):
+            is_relevant = series.source in relevant_hosts or not rule.signal.startswith("psi_")
+            if is_relevant and _has_risen(rule, series, window, references):
+                hosts_by_component.setdefault(rule.component, []).append(series.source)
+    if server := _find_only_failing_server(phase, limit):
+        hosts_by_component["only the API server"] = [server]
+    return "; ".join(_describe_components(hosts_by_component))
+
+
+def _describe_components(hosts_by_component: dict[str, list[str]]) -> Iterator[str]:
+    for component, hosts in hosts_by_component.items():
+        yield f"{component} on {format_name_list(sorted(hosts), _MAX_NAMED_HOSTS)}" if hosts else component
+
+
+def _get_limit_window(phase: PhaseEvidence, limit: SearchTrial) -> TimeWindow:
+    is_cut_short = any(step.index == limit.step and step.is_cut_short for step in phase.steps)
+    from_s = max(limit.from_s, limit.to_s - FINAL_SPAN_S) if is_cut_short else limit.from_s
+    return TimeWindow(from_s, limit.to_s)
+
+
+def _list_reference_windows(phase: PhaseEvidence, confirmed: SearchTrial | None) -> list[TimeWindow]:
+    """Return the times to compare with. There are none if the idle cluster's check is missing."""
+    idle_checks = [trial for trial in phase.trials if trial.purpose is TrialPurpose.IDLE_BEFORE and trial.is_good]
+    if not idle_checks:
+        return []
+    trials = [idle_checks[-1]] if confirmed is None else [idle_checks[-1], confirmed]
+    return [TimeWindow(trial.from_s, trial.to_s) for trial in trials]
+
+
+def _list_relevant_hosts(phase: PhaseEvidence, limit: SearchTrial) -> set[str]:
+    """Pressure on a loaded worker can explain why the load missed its own limits, but not why the probe missed."""
+    hosts: set[str] = set()
+    for signal in (FSYNC_MEAN_SIGNAL, READYZ_LATENCY_SIGNAL):
+        hosts.update(series.source for series in phase.get_series(signal))
+    if not limit.missed:
+        hosts.update(phase.steps[0].nodes)
+    return hosts
+
+
+def _has_risen(rule: _Rule, series: SignalSeries, window: TimeWindow, references: Sequence[TimeWindow]) -> bool:
+    summarize: Callable[[list[float]], float] = median
+    if rule.is_scraped:
+        # A short trial has one or two readings, and the last one comes after its end.
+        summarize, window = max, TimeWindow(window.from_s, window.to_s + SCRAPE_PERIOD_S)
+    values = series.get_values(window)
+    if not values or not references or summarize(values) < rule.high:
+        return False
+    for reference in references:
+        reference_values = series.get_values(reference)
+        if not reference_values or summarize(values) < MIN_RISE * summarize(reference_values):
+            return False
+    return True
+
+
+def _find_only_failing_server(phase: PhaseEvidence, limit: SearchTrial) -> str:
+    """Return the API server that missed while all others were measured, and were far from missing. Otherwise ""."""
+    others = {window.server for window in phase.probe} - {limit.server}
+    if limit.missed < MIN_SERVER_MISSES or not others:
+        return ""
+    judged = RequestType.WRITES if phase.has_probe_writes else RequestType.READS
+    for server in others:
+        windows = [window for window in phase.probe if window.server == server]
+        requests = count_requests(server, windows, [(limit.from_s, limit.to_s)], judged, phase.objective)
+        is_fast = requests.p99_s is not None and requests.p99_s <= phase.objective.within_s / 4
+        if requests.missed or requests.unknown or not is_fast:
+            return ""
+    return limit.server

@@ -1,0 +1,77 @@
+"""A component is named only if its signal rose in the trial that ended the search."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.search_results import TrialOutcome
+from stressor.model import RampStop, RampStopReason
+from stressor.workloads.registry import evaluate_phase
+from tests.support.phase_evidence import build_series
+from tests.support.probe_windows import add_probe
+from tests.support.search_evidence import LIMIT_STEP, add_series, build_search, change_step, change_trial
+
+FSYNC = "etcd_wal_fsync_mean_s"
+HEALTHY = add_series(build_search(node="w1"), FSYNC, "cp-b", 0.002)
+PLANTED = [
+    (FSYNC, 0.002, 0.04, "etcd's disk (fsync) on cp-b"),
+    ("psi_cpu_some_ratio", 0.05, 0.8, "CPU pressure on cp-b"),
+    ("psi_memory_full_ratio", 0.0, 0.3, "memory pressure on cp-b"),
+    ("psi_io_full_ratio", 0.01, 0.5, "I/O pressure on cp-b"),
+    ("apiserver_throttled_count", 0.0, 40.0, "API Priority and Fairness (429 responses) on cp-b"),
+    ("apiserver_queue_wait_p99_s", 0.005, 1.0, "API Priority and Fairness (queues) on cp-b"),
+]
+
+
+def find_component(phase):
+    return evaluate_phase(phase).capacity.search.component
+
+
+@pytest.mark.parametrize(("signal", "low", "high", "component"), PLANTED)
+def test_signal_counts_only_if_it_rose_at_the_limit(signal, low, high, component):
+    assert find_component(add_series(HEALTHY, signal, "cp-b", low, low, high)) == component
+    controls = {
+        "healthy": (low, low, low),
+        "doubled, but low": (low, low, 2 * low),
+        "as high at the confirmed level": (low, high, high),
+        "as high without load": (high, low, high),
+        "unknown without load": (None, low, high),
+    }
+    for name, values in controls.items():
+        assert find_component(add_series(HEALTHY, signal, "cp-b", *values)) == "", name
+
+
+def test_leader_change_is_named():
+    assert find_component(add_series(HEALTHY, "etcd_leader_changes_count", "cp-b", 0.0, 0.0, 1.0)) == "etcd's leader"
+
+
+@pytest.mark.parametrize(("signal", "component"), [("etcd_wal_fsync_p99_s", "etcd's disk (fsync)"), ("other", "")])
+def test_margin_names_its_component(signal, component):
+    phase = change_trial(HEALTHY, LIMIT_STEP, outcome=TrialOutcome.MARGIN, margin_signal=signal)
+    assert find_component(phase) == component
+
+
+def test_step_that_was_ended_early_is_compared_by_its_last_seconds():
+    end_s = HEALTHY.steps[LIMIT_STEP].held.to_s
+    readings = {float(at_s): 0.05 if end_s - 7 < at_s <= end_s else 0.002 for at_s in range(150)}
+    phase = replace(HEALTHY, series={(FSYNC, "cp-b"): build_series(FSYNC, "cp-b", readings)})
+    assert find_component(phase) == ""
+    assert find_component(change_step(phase, LIMIT_STEP, is_cut_short=True)) == "etcd's disk (fsync) on cp-b"
+
+
+def test_pressure_on_a_worker_does_not_explain_the_probes_misses():
+    phase = add_series(HEALTHY, "psi_cpu_some_ratio", "w1", 0.0, 0.1, 0.9)
+    assert find_component(phase) == "CPU pressure on w1"
+    assert find_component(change_trial(phase, LIMIT_STEP, missed=2)) == ""
+
+
+@pytest.mark.parametrize(("slow", "component"), [({"cp-a"}, "only the API server on cp-a"), ({"cp-a", "cp-c"}, "")])
+def test_one_server_is_named_only_if_the_others_were_fast(slow, component):
+    phase = add_probe(HEALTHY, lambda server, step: 6.0 if server in slow and step.index == LIMIT_STEP else 1.0)
+    assert find_component(change_trial(phase, LIMIT_STEP, missed=4)) == component
+
+
+def test_ceiling_and_invalid_trial_have_no_component():
+    phase = add_series(HEALTHY, FSYNC, "cp-b", 0.002, 0.002, 0.04)
+    assert find_component(replace(phase, ramp_stop=RampStop(RampStopReason.CEILING, "", 1))) == ""
+    assert find_component(change_trial(phase, LIMIT_STEP, outcome=TrialOutcome.INVALID)) == ""

@@ -1,0 +1,110 @@
+"""The answer of a capacity search, and every way in which it must not pass."""
+
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.search_results import SearchLimit, TrialOutcome, TrialPurpose
+from stressor.model import ProbeVerb, ProbeWindow, RampStop, RampStopReason, Verdict
+from stressor.workloads.registry import evaluate_phase
+from tests.support.search_evidence import BRACKETED, CONFIRM_STEP, LIMIT_STEP, build_search, change_step, change_trial
+
+SEARCH = build_search()
+
+
+def assert_no_answer(result, verdict=Verdict.UNKNOWN):
+    assert result.verdict is verdict
+    assert (result.capacity.carried, result.capacity.search.ended_by, result.measurements) == (None, None, ())
+
+
+def add_outage(phase, from_s):
+    failed = [ProbeWindow("cp-b", ProbeVerb.GET, from_s + n, from_s + n + 1, (), errors=4) for n in range(12)]
+    return replace(phase, probe=sorted((*phase.probe, *failed), key=lambda window: window.from_s))
+
+
+def test_confirmed_level_is_the_answer():
+    result = evaluate_phase(change_trial(SEARCH, CONFIRM_STEP, missed=1))
+    capacity, summary = result.capacity, result.capacity.search
+    assert result.verdict is Verdict.PASS
+    assert (capacity.carried, capacity.exceeded, capacity.limited_by) == (200, 300, "4 writes missed")
+    assert (summary.ended_by, summary.confirmed_s, summary.sent, summary.missed) == (SearchLimit.OBJECTIVE, 20, 120, 1)
+    assert [(entry.name, entry.value) for entry in result.measurements] == [("capacity_cores", 200)]
+
+
+@pytest.mark.parametrize(("achieved", "carried"), [(185.0, 185.0), (204.0, 200.0)])
+def test_answer_is_above_neither_the_level_nor_the_achieved_load(achieved, carried):
+    assert evaluate_phase(change_trial(SEARCH, CONFIRM_STEP, achieved=achieved)).capacity.carried == carried
+
+
+@pytest.mark.parametrize(
+    ("stop", "ended_by", "exceeded"),
+    [
+        (RampStop(RampStopReason.CEILING, "ceiling", 1), SearchLimit.CEILING, None),
+        (RampStop(RampStopReason.SHORTFALL, "short", 1, CONFIRM_STEP), SearchLimit.GENERATOR, None),
+        (RampStop(RampStopReason.INVALID_STEP, "invalid", 1, LIMIT_STEP), SearchLimit.GENERATOR, None),
+        (RampStop(RampStopReason.NEAR_GATE, "margin", 1, LIMIT_STEP), SearchLimit.MARGIN, 300),
+    ],
+)
+def test_only_a_bad_level_bounds_the_answer(stop, ended_by, exceeded):
+    capacity = evaluate_phase(replace(SEARCH, ramp_stop=stop)).capacity
+    assert (capacity.carried, capacity.search.ended_by, capacity.exceeded) == (200, ended_by, exceeded)
+
+
+@pytest.mark.parametrize("outcome", [None, TrialOutcome.MISSED, TrialOutcome.INVALID])
+def test_answer_needs_a_good_idle_check_afterwards(outcome):
+    *earlier, check = SEARCH.trials
+    checks = [] if outcome is None else [replace(check, outcome=outcome)]
+    result = evaluate_phase(replace(SEARCH, trials=(*earlier, *checks)))
+    assert_no_answer(result)
+    assert "idle cluster" in result.reasons[0]
+
+
+def test_stopped_run_names_its_best_level_as_unconfirmed():
+    phase = change_step(replace(SEARCH, ramp_stop=None, trials=SEARCH.trials[:3]), CONFIRM_STEP, stopped=True)
+    result = evaluate_phase(phase)
+    assert_no_answer(result)
+    assert (result.capacity.search.unconfirmed, result.reasons) == (200, ("the run ended before the search did",))
+
+
+@pytest.mark.parametrize("reason", RampStopReason)
+def test_search_without_a_confirmed_level_never_passes(reason):
+    result = evaluate_phase(replace(SEARCH, ramp_stop=RampStop(reason, "the cause", None, LIMIT_STEP)))
+    has_failed = reason in (RampStopReason.BRACKETED, RampStopReason.NEAR_GATE, RampStopReason.OUT_OF_MEMORY)
+    assert_no_answer(result, Verdict.FAIL if has_failed else Verdict.UNKNOWN)
+    assert "the cause" in (result.bottleneck, *result.reasons)
+
+
+def test_outage_above_the_answer_only_bounds_it():
+    result = evaluate_phase(add_outage(SEARCH, SEARCH.steps[LIMIT_STEP].held.from_s + 2))
+    assert (result.verdict, result.capacity.carried) == (Verdict.PASS, 200)
+
+
+@pytest.mark.parametrize("from_s", [SEARCH.steps[CONFIRM_STEP].held.from_s + 2, SEARCH.after.from_s])
+def test_i12_outage_during_or_after_the_confirmation_fails(from_s):
+    result = evaluate_phase(add_outage(SEARCH, from_s))
+    assert_no_answer(result, Verdict.FAIL)
+    assert result.findings[0].code == "api-outage"
+
+
+def test_i4_silent_probe_prevents_a_pass():
+    assert evaluate_phase(replace(SEARCH, probe=())).verdict is Verdict.UNKNOWN
+
+
+@pytest.mark.parametrize(
+    "phase",
+    [
+        *(replace(SEARCH, trials=tuple(trial for trial in SEARCH.trials if trial.step != lost)) for lost in range(3)),
+        replace(SEARCH, trials=()),
+        replace(SEARCH, ramp=replace(SEARCH.ramp, levels=SEARCH.ramp.levels[1:])),
+        replace(SEARCH, ramp_stop=replace(BRACKETED, confirmed_level=9)),
+        replace(SEARCH, ramp_stop=replace(BRACKETED, reason=RampStopReason.NOT_RECOVERED)),
+        change_trial(SEARCH, CONFIRM_STEP, level=9),
+        change_trial(SEARCH, CONFIRM_STEP, purpose=TrialPurpose.RISE),
+        change_trial(SEARCH, CONFIRM_STEP, outcome=TrialOutcome.INVALID),
+        *(change_trial(SEARCH, CONFIRM_STEP, achieved=achieved) for achieved in (None, 0.0, float("nan"))),
+    ],
+)
+def test_i11_damaged_records_give_no_answer(phase):
+    result = evaluate_phase(phase)
+    assert_no_answer(result)
+    assert result.reasons
