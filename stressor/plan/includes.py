@@ -62,15 +62,18 @@ def _is_include(item: object) -> bool:
 def _drop_superseded_keys(phase: Mapping[str, object], overrides: Mapping[str, object]) -> Mapping[str, object]:
     """Drop the included keys that would change the meaning of what the include writes."""
     dropped = {"extend"} if "hold" in overrides else set()
-    if _has_own_levels(str(phase.get("kind")), overrides):
+    if _has_own_levels(phase, overrides):
         dropped |= {"ramp", "extend"}
     if overrides.get("ramp", False) not in (False, "off"):
         dropped.add("steps")
     return {key: value for key, value in phase.items() if key not in dropped}
 
 
-def _has_own_levels(kind: str, overrides: Mapping[str, object]) -> bool:
-    scale = WORKLOADS_BY_KIND[kind].scale if kind in WORKLOADS_BY_KIND else None
+def _has_own_levels(phase: Mapping[str, object], overrides: Mapping[str, object]) -> bool:
+    workload = WORKLOADS_BY_KIND.get(str(phase.get("kind")))
+    scale = None if workload is None else workload.scale
+    if workload and workload.search and workload.search.is_only_ramp and not phase.get("ramp"):
+        scale = None  # Outside a search, that parameter is no level, and the phase keeps its `extend`.
     params, placement = overrides.get("params"), overrides.get("placement")
     names = () if scale is None else (scale.param, *scale.other_params)
     return (

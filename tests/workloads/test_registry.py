@@ -34,4 +34,5 @@ def test_traits_agree_with_the_rest_of_the_workload(workload: Workload) -> None:
     needs, origin = workload.get_requirements({}), workload.traits.origin
     assert needs.on_host is (origin is not LoadOrigin.PODS)
     assert needs.from_here is (origin is LoadOrigin.API_REQUESTS)
-    assert workload.traits.is_repeatable or workload.scale is None
+    has_only_search = workload.search is not None and workload.search.is_only_ramp
+    assert workload.traits.is_repeatable or workload.scale is None or has_only_search

@@ -14,6 +14,8 @@ from stressor.workloads.base.tool_output import (
     iter_json_objects,
 )
 
+SYNC_TAIL_METRIC = "fdatasync_tail_s"
+"""fio's p99 of the syncs, even if they are too few for `fdatasync_p99_s`. Of fewer than 100, it is the slowest."""
 _EXIT_MESSAGES = {1: "fio reported an error", 128: "terminated by a signal", 129: "hung up (SIGHUP)"}
 _PERCENTILES = {"p50_s": "50.000000", "p95_s": "95.000000"}
 _IO_ERRORS = "the storage returned I/O errors: check the node's kernel log and the volume"
@@ -126,6 +128,8 @@ def _extract_metrics(job: FioJob, layout: _JobLayout) -> dict[str, float]:
     if count:
         for name, path in _list_latency_paths(count).items():
             scaled[f"{event}_{name}"] = get_json_number(job, *layout.latency_path, *path, scale=1e-9)
+    if count and event == "fdatasync":
+        scaled[SYNC_TAIL_METRIC] = get_json_number(job, *layout.latency_path, "percentile", "99.000000", scale=1e-9)
     return {name: value for name, value in scaled.items() if value is not None}
 
 

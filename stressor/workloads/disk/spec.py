@@ -80,6 +80,7 @@ class DiskProfile(StrEnum):
 
 
 KIND = "disk"
+MAX_RATE_IOPS = 1_000_000
 DEFAULTS: Params = {"profile": "sync", "size": "64MiB", "block": "4KiB", "jobs": 1}
 DISK_GATES = (Gate("etcd_wal_fsync_p99_s", Comparison.ABOVE, 0.016, hold_s=10.0, action=GateAction.WARN),)
 """Warn above 16 ms, the bucket bound above the 10 ms that the etcd FAQ requires."""
@@ -116,7 +117,7 @@ CHECKS: Mapping[str, ParamValidator] = {
     "size": require_range(parse_size_param, "1MiB", "64GiB"),
     "block": require_range(parse_size_param, "512B", "16MiB"),
     "jobs": require_range(parse_int_param, "1", "64"),
-    "rate_iops": require_range(parse_int_param, "1", "1000000"),
+    "rate_iops": require_range(parse_int_param, "1", str(MAX_RATE_IOPS)),
     "host_path": _validate_host_path,
     "storage_class": _validate_storage_class,
 }

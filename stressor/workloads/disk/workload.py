@@ -2,7 +2,7 @@
 
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.disk import analysis, fio, planning, spec
+from stressor.workloads.disk import analysis, fio, planning, search, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -16,6 +16,9 @@ WORKLOAD = Workload(
     touches_storage=True,
     writes_to_etcd=False,
     gates=spec.DISK_GATES,
+    scale=search.SCALE,
+    search=search.SEARCH,
+    validate_plan=search.validate_plan,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_disk_phase,
     merges_steps=True,

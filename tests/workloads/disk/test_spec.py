@@ -159,6 +159,7 @@ def test_a_normal_end_passes() -> None:
         "fdatasync_p50_s": pytest.approx(0.000370688),
         "fdatasync_p95_s": pytest.approx(0.00475136),
         "fdatasync_max_s": pytest.approx(0.007276206),
+        "fdatasync_tail_s": pytest.approx(0.006979584),
     }
 
 
