@@ -19,6 +19,7 @@ _CLUSTER_NOTES = frozenset(
     {
         *SLOWDOWN_CODES,
         "api-flow-control-throttled",
+        "cpu-limit-found",
         "disk-iops-below-target",
         "node-eviction-config",
         "streams-do-not-scale",

@@ -2,11 +2,12 @@
 
 import math
 from collections.abc import Mapping
+from dataclasses import replace
 from functools import partial
 
-from stressor.common.units import format_number, parse_quantity
+from stressor.common.units import format_number, parse_quantity, try_parse_percent
 from stressor.kube.job import LoadRequirements
-from stressor.model import ParamValue
+from stressor.model import LoadResult, ParamValue
 from stressor.workloads.base import stress_ng
 from stressor.workloads.base.scaling import LoadScale, allow_relative
 from stressor.workloads.base.spec import (
@@ -21,6 +22,8 @@ from stressor.workloads.base.spec import (
 
 KIND = "cpu"
 DEFAULTS: Params = {"workers": 1, "load": "100%"}
+BUSY_CORES_METRIC = "busy_cores"
+MIN_REQUEST_CORES = LoadRequirements().cpu_request_cores
 _SMOOTH_OPTIONS = ("--cpu-load-slice", "2", "--cpu-method", "int64")
 """By default a partly busy worker runs 64 operations and then sleeps, so the node alternates between saturated and
 idle. A slice ends only between operations, so a short slice also needs a method with short operations."""
@@ -41,16 +44,39 @@ CHECKS: Mapping[str, ParamValidator] = {
     "smooth": validate_bool,
 }
 """Planning replaces `cpu` with `workers`, `load` and `smooth`."""
+_REQUEST_CHECKS: Mapping[str, ParamValidator] = {
+    "request_level": validate_bool,
+    "max_request": require_range(_parse_cores, "50m", "1024"),
+}
+"""A soak does not take these."""
 
 
 def validate_params(params: Params) -> tuple[str, ...]:
-    return tuple(find_param_errors(params, CHECKS).values())
+    errors = find_param_errors(params, {**CHECKS, **_REQUEST_CHECKS})
+    if "max_request" in params and params.get("request_level") is not True:
+        errors.setdefault("max_request", "`max_request` requires request_level: true")
+    return tuple(errors.values())
 
 
 def get_requirements(params: Params) -> LoadRequirements:
     """Allow one core per worker, so that the limit never throttles the load."""
     workers = parse_int_param({**DEFAULTS, **params}["workers"])
-    return LoadRequirements(cpu_limit_cores=float(workers))
+    return LoadRequirements(cpu_limit_cores=float(workers), cpu_request_cores=compute_request_cores(params))
+
+
+def compute_request_cores(params: Mapping[str, object]) -> float:
+    """Return the pod's CPU request, which is its weight against other pods. `params` may come from a journal."""
+    merged = {**DEFAULTS, **params}
+    workers, load = merged["workers"], try_parse_percent(merged["load"])
+    if merged.get("request_level") is not True or not isinstance(workers, int) or load is None:
+        return MIN_REQUEST_CORES
+    return max(MIN_REQUEST_CORES, min(round(workers * load, 3), get_max_request_cores(params)))
+
+
+def get_max_request_cores(params: Mapping[str, object]) -> float:
+    value = params.get("max_request")
+    cores = parse_quantity(value) if isinstance(value, str | int | float) else None
+    return math.inf if cores is None else cores
 
 
 def divide_workers(params: Params, nodes: int) -> Params:
@@ -106,3 +132,12 @@ SCALE = LoadScale(
 
 
 parse_result = partial(stress_ng.parse_result, "cpu")
+
+
+def parse_busy_cores(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+    """Parse stress-ng's output, and add the cores that its workers really got."""
+    result = parse_result(stdout, exit_code, requested_s, node)
+    if not result.metrics.get("wall_s"):
+        return result
+    busy_cores = result.metrics["cpu_time_s"] / result.metrics["wall_s"]
+    return replace(result, metrics={**result.metrics, BUSY_CORES_METRIC: busy_cores})

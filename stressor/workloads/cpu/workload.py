@@ -1,9 +1,8 @@
 """The definition of the `cpu` workload."""
 
 from stressor.controller.traits import KindTraits, LoadOrigin
-from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.cpu import analysis, planning, spec
+from stressor.workloads.cpu import analysis, planning, search, spec
 
 # No gate on CPU pressure, which alone says little: a throttled pod shows 58 % on a healthy node.
 WORKLOAD = Workload(
@@ -13,12 +12,14 @@ WORKLOAD = Workload(
     validate_params=spec.validate_params,
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
-    parse_result=spec.parse_result,
+    parse_result=spec.parse_busy_cores,
     traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True),
     touches_storage=False,
     writes_to_etcd=False,
     scale=spec.SCALE,
-    search=SearchSpec(resource="CPU", measurement="capacity_cores", start="25%", ceiling="100%"),
+    search=search.SEARCH,
+    validate_plan=search.validate_plan,
+    describe_risks=search.describe_risks,
     divide_load=spec.divide_workers,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_cpu_phase,

@@ -25,7 +25,10 @@ def read_fixture(name: str) -> str:
         ({"load": "0%"}, "`load` must be 1% to 100%: '0%'"),
         ({"load": "101%"}, "`load` must be 1% to 100%: '101%'"),
         ({"wrokers": 1}, "unknown parameter `wrokers` (did you mean `workers`?)"),
-        ({"xyz": 1}, "unknown parameter `xyz` (known: `workers`, `load`, `cpu`, `smooth`)"),
+        (
+            {"xyz": 1},
+            "unknown parameter `xyz` (known: `workers`, `load`, `cpu`, `smooth`, `request_level`, `max_request`)",
+        ),
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
