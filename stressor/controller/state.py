@@ -37,6 +37,7 @@ class Stage(StrEnum):
 PROOF_ROUNDING_S = 0.01
 """Rounding of `took_s` in reports. Far less than the interval between two requests to one host."""
 
+LOAD_STAGES = frozenset({Stage.STARTING, Stage.APPEARING, Stage.LOADING})
 STOPPED_STAGES = frozenset({Stage.ABORTING, Stage.CLEANING, Stage.ENDED})
 
 

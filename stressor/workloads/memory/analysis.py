@@ -30,7 +30,7 @@ _OUT_OF_MEMORY = "node-out-of-memory"
 def evaluate_memory_phase(phase: PhaseEvidence) -> PhaseResult:
     """FAIL if memory ran out, or if the API slowed down at a written step; in a search, a slowdown only bounds the
     capacity. UNKNOWN if the load was incomplete, or kills and evictions could not be determined."""
-    failures = list(_report_node_failures(phase))
+    failures = list(report_node_failures(phase))
     is_exhausted = any(finding.code == _OUT_OF_MEMORY for finding in failures)
     invalid = {
         step.index: find_invalid_reasons(phase, step) or tuple(_find_incomplete_reasons(step)) for step in phase.steps
@@ -151,7 +151,7 @@ def _measure_step(label: str, step: StepEvidence) -> Iterator[Measurement]:
         yield Measurement(name, min(free, default=None), "/proc/meminfo", len(free), nodes)
 
 
-def _report_node_failures(phase: PhaseEvidence) -> Iterator[Finding]:
+def report_node_failures(phase: PhaseEvidence) -> Iterator[Finding]:
     for step in phase.steps:
         unready = set(parse.describe_unready_nodes(step)) if phase.has_objective_rules else set()
         for reason in parse.describe_memory_exhaustion(step):
@@ -167,10 +167,15 @@ def _collect_findings(phase: PhaseEvidence, slow: Iterable[str]) -> Iterator[Fin
         advice = "keep workloads that use this much memory off control-plane nodes"
         finding = Finding(Verdict.PASS if phase.ramp else Verdict.FAIL, text, advice, code="memory-load-slows-api")
         yield review_slowdown_advice(phase, finding)
+    yield from report_notes(phase)
+
+
+def report_notes(phase: PhaseEvidence) -> Iterator[Finding]:
+    """Report the nodes' eviction settings, and the processes that were killed at their own limits."""
     yield from _report_eviction_config(phase)
     for step in phase.steps:
         for node in step.nodes:
-            for victim in parse.list_oom_victims(step, node):
+            for victim in dict.fromkeys(parse.list_oom_victims(step, node)):
                 if victim.startswith("own "):
                     text = f"{node}: {victim.removeprefix('own ')} was OOM-killed at its memory limit"
                     yield Finding(Verdict.PASS, text, "raise the limit if the pod is yours", code="cgroup-oom-kill")

@@ -1,26 +1,19 @@
 """Parse a host's memory state, and decide from a step's facts whether a node ran out of memory."""
 
-import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor import wire
-from stressor.common.framing import ScriptFacts, build_script_argv, parse_unsigned_int
+from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts, parse_unsigned_int
 from stressor.workloads.base.analysis import StepEvidence, get_number
+from stressor.workloads.memory import kernel_log
 
 SCRIPT_NAME = "memory"
-_SCRIPT = """\
-limit=''
-command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
+_COUNTERS_SCRIPT = """\
 grep -E '^Mem(Total|Available):' /proc/meminfo </dev/null | sed 's/^/meminfo=/'
 grep '^oom_kill ' /proc/vmstat </dev/null | sed 's/^/vmstat=/'
-$limit dmesg 2>/dev/null </dev/null | grep 'oom-kill:constraint=' | tail -n 50 | sed 's/^/kill=/'
 """
-# [123.4] oom-kill:constraint=CONSTRAINT_MEMCG,…,oom_memcg=/a/b,task_memcg=/a/b/c,task=x,pid=7,uid=0
-# [123.4] oom-kill:constraint=CONSTRAINT_NONE,…,global_oom,task_memcg=/a/b/c,task=x,pid=7,uid=0
-_OOM_KILL_LINE = re.compile(r"oom-kill:constraint=.*,task=(.+),pid=(\d+),")
-CGROUP_LIMIT = re.compile(r",oom_memcg=[^,]*(pod[0-9a-f]{8}|\.service|\.scope)")
 
 
 @wire.names("total_bytes available_bytes oom_kills killed")
@@ -37,17 +30,23 @@ class HostMemory:
 
 def build_memory_command() -> tuple[str, ...]:
     """Return the command to run as root on the host."""
-    return build_script_argv(SCRIPT_NAME, _SCRIPT)
+    return build_script_argv(SCRIPT_NAME, _COUNTERS_SCRIPT + kernel_log.READ_LOG_SCRIPT)
+
+
+def parse_script_output(text: str) -> HostMemory | None:
+    """Return None if the output is missing or incomplete."""
+    facts = parse_facts(SCRIPT_NAME, text)
+    return None if facts is None else parse_host_memory(facts)
 
 
 def parse_host_memory(facts: ScriptFacts) -> HostMemory:
-    """Parse the script's output."""
+    """Parse the script's facts."""
     sizes = dict(line.split()[:2] for line in facts.get_all("meminfo") if len(line.split()) == 3)
     return HostMemory(
         total_bytes=_parse_kib(sizes.get("MemTotal:")),
         available_bytes=_parse_kib(sizes.get("MemAvailable:")),
         oom_kills=parse_unsigned_int((facts.get_last("vmstat") or "").removeprefix("oom_kill ")),
-        killed=tuple(_parse_oom_kills(facts.get_all("kill"))),
+        killed=tuple(_parse_oom_kills(facts.get_all(kernel_log.LOG_KEY))),
     )
 
 
@@ -56,12 +55,13 @@ def _parse_kib(kib: str | None) -> int | None:
     return None if value is None else value * 1024
 
 
-def _parse_oom_kills(lines: Iterable[str]) -> Iterator[str]:
-    """A kill at the kubelet's limit for all pods together counts as the node running out."""
-    for line in lines:
-        if match := _OOM_KILL_LINE.search(line):
-            scope = "own" if CGROUP_LIMIT.search(line) else "node"
-            yield f"{scope} {match[1]}[{match[2]}]"
+def _parse_oom_kills(lines: Sequence[str]) -> Iterator[str]:
+    """A kill whose limit the log does not show is left out, so that it counts as unidentified."""
+    kills = [kill for kill in kernel_log.parse_kills(lines) if kill.limit is not None]
+    killed_pids = {kill.pid for kill in kills}
+    kills += [task for task in kernel_log.parse_chosen_tasks(lines) if task.pid not in killed_pids]
+    for kill in kills:
+        yield f"{kill.limit} {kill.victim}"
 
 
 # Fact topics: "node" is one node at one moment, from the API or the host; "events" are those since the step began;

@@ -5,10 +5,13 @@ service's own limit is left out, because the load did not cause it.
 """
 
 import threading
+from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from stressor.kube.model import EventFacts
+from stressor.kubelet.limits import compute_memory_reserve_bytes
+from stressor.workloads.memory.latency import format_size
 from stressor.workloads.memory.parse import CollectionPoint, HostMemory, is_memory_eviction
 
 
@@ -20,16 +23,19 @@ class RampWatch:
     _lock: threading.Lock = field(default_factory=threading.Lock, init=False)
     _first_memory: dict[str, HostMemory] = field(default_factory=dict, init=False)
     _first_event_counts: dict[str, int] | None = field(default=None, init=False)
-    _victims: dict[str, set[str]] = field(default_factory=dict, init=False)
+    _victims: dict[str, Counter[str]] = field(default_factory=dict, init=False)
     _victim_faults: dict[str, None] = field(default_factory=dict, init=False)
     _nodes_under_pressure: set[str] = field(default_factory=set, init=False)
     _final_kill_counts: dict[str, int] = field(default_factory=dict, init=False)
     _final_conditions: set[str] = field(default_factory=set, init=False)
     _has_final_events: bool = field(default=False, init=False)
+    _next_rise_bytes: float | None = field(default=None, init=False)
+    _final_memory: dict[str, HostMemory] = field(default_factory=dict, init=False)
 
-    def begin_step(self) -> None:
-        """Require new final readings."""
+    def begin_step(self, next_rise_bytes: float | None = None) -> None:
+        """Require new final readings. With `next_rise_bytes`, they must also show that a load of that size fits."""
         with self._lock:
+            self._next_rise_bytes, self._final_memory = next_rise_bytes, {}
             self._final_kill_counts, self._final_conditions, self._has_final_events = {}, set(), False
 
     def add_host_memory(self, when: CollectionPoint, node: str, memory: HostMemory) -> None:
@@ -42,16 +48,19 @@ class RampWatch:
             if first is None:
                 return
             kill_count = memory.oom_kills - (first.oom_kills or 0)
-            for victim in memory.killed:
+            victims = self._victims.setdefault(node, Counter())
+            # When cgroup v2 kills a whole container, the kernel may log and count its first victim twice.
+            for victim, times_logged in Counter(memory.killed).items():
                 # The first reading may have missed the log. Without a new kill, every entry is old.
                 if victim in first.killed or kill_count == 0:
                     continue
-                self._victims.setdefault(node, set()).add(victim)
+                victims[victim] = max(victims[victim], times_logged)
                 scope, _, process = victim.partition(" ")
                 if scope == "node":
                     self._victim_faults[f"{node} ran out of memory, and the kernel killed {process}"] = None
             if when is CollectionPoint.AFTER:
                 self._final_kill_counts[node] = kill_count
+                self._final_memory[node] = memory
 
     def add_memory_pressure(self, when: CollectionPoint, pressure_by_node: Mapping[str, bool | None]) -> None:
         with self._lock:
@@ -95,10 +104,27 @@ class RampWatch:
                 # The counter starts at boot, so a decrease means a reboot.
                 if kill_count is None or kill_count < 0:
                     unknowns.append(f"the OOM kills on {node} could not be read")
-                elif (unidentified := kill_count - len(self._victims.get(node, ()))) > 0:
+                elif (unidentified := kill_count - self._victims[node].total()) > 0:
                     unknowns.append(f"the kernel log of {node} lacks {unidentified} of {kill_count} OOM kills")
+                if shortage := self._describe_shortage(node):
+                    unknowns.append(shortage)
                 if node not in self._final_conditions:
                     unknowns.append(f"the API did not show whether {node} is under MemoryPressure")
             if not self._has_final_events:
                 unknowns.append("the API did not list the evictions")
         return tuple(unknowns)
+
+    def _describe_shortage(self, node: str) -> str:
+        """Repeat preflight's check before a rise, because other pods may have grown since the levels were planned."""
+        memory = self._final_memory.get(node)
+        if self._next_rise_bytes is None or memory is None:
+            return ""
+        if memory.available_bytes is None or memory.total_bytes is None:
+            return f"the available memory of {node} could not be read"
+        spare_bytes = max(0, memory.available_bytes - compute_memory_reserve_bytes(memory.total_bytes))
+        if self._next_rise_bytes <= spare_bytes:
+            return ""
+        return (
+            f"{node} now has only {format_size(spare_bytes)} to spare, and the next level needs "
+            f"{format_size(self._next_rise_bytes)}: run the phase again to plan new levels"
+        )

@@ -16,6 +16,7 @@ from stressor.workloads.base.spec import (
     Params,
     ParamValidator,
     find_param_errors,
+    parse_int_param,
     parse_size_param,
     require_range,
     validate_bool,
@@ -38,10 +39,12 @@ CHECKS: Mapping[str, ParamValidator] = {"bytes": allow_relative(require_range(pa
 """Parameters of the load itself, which a soak takes too."""
 _VERDICT_CHECKS: Mapping[str, ParamValidator] = {"compare_latency": validate_bool}
 """With `compare_latency: false` the verdict covers OOM kills and evictions, not API latency."""
+_FILL_CHECKS: Mapping[str, ParamValidator] = {"fill_workers": require_range(parse_int_param, "1", "16")}
+"""stress-ng divides `--vm-bytes` among this many workers."""
 
 
 def validate_params(params: Params) -> tuple[str, ...]:
-    return tuple(find_param_errors(params, {**CHECKS, **_VERDICT_CHECKS}).values())
+    return tuple(find_param_errors(params, {**CHECKS, **_VERDICT_CHECKS, **_FILL_CHECKS}).values())
 
 
 def _get_held_bytes(params: Params) -> int:
@@ -50,12 +53,17 @@ def _get_held_bytes(params: Params) -> int:
     return MIB if is_relative(value) else parse_size_param(value)
 
 
+def _get_fill_workers(params: Params) -> int:
+    return parse_int_param(params.get("fill_workers", 1))
+
+
 def get_requirements(params: Params) -> LoadRequirements:
     """Allow for stress-ng itself (a few MiB) and page tables (1/512). The request stays small, so that the load is
     evicted and OOM-killed first."""
     held_bytes = _get_held_bytes(params)
     limit_bytes = held_bytes + held_bytes // 32 + 64 * MIB
-    return LoadRequirements(memory_limit_bytes=limit_bytes, held_bytes=held_bytes)
+    cores = float(_get_fill_workers(params))
+    return LoadRequirements(cpu_limit_cores=cores, memory_limit_bytes=limit_bytes, held_bytes=held_bytes)
 
 
 def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
@@ -68,7 +76,7 @@ def build_vm_options(params: Params) -> tuple[str, ...]:
     may let the kernel merge or reclaim the pages."""
     held_bytes = _get_held_bytes(params)
     return (
-        *("--vm", "1"),
+        *("--vm", str(_get_fill_workers(params))),
         *("--vm-bytes", f"{held_bytes}b"),
         *("--vm-method", "write64"),
         *("--vm-madvise", "normal"),

@@ -2,9 +2,8 @@
 
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.stats.changepoint import WorseDirection
-from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.memory import analysis, planning, spec
+from stressor.workloads.memory import analysis, planning, search, spec
 
 # No gate on memory pressure: many kernels have PSI off, and a stopping gate would refuse their nodes. The safety gates
 # warn of memory stalls, and guards kill on them where PSI is on.
@@ -21,7 +20,7 @@ WORKLOAD = Workload(
     writes_to_etcd=False,
     needs_node_memory=True,
     scale=spec.SCALE,
-    search=SearchSpec(resource="Memory", measurement="capacity_bytes", start=None, ceiling="75%"),
+    search=search.SEARCH,
     find_evidence_gaps=planning.find_evidence_gaps,
     evaluate=analysis.evaluate_memory_phase,
     gains_from_time=True,

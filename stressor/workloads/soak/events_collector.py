@@ -14,7 +14,7 @@ from stressor import wire
 from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.controller.state import RunState, Stage
+from stressor.controller.state import LOAD_STAGES, RunState, Stage
 from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Host, Step, StopReason
 from stressor.ssh.base import Remote
@@ -29,7 +29,6 @@ MAX_EVENTS_PER_CAUSE = 50
 """Per step, cause and scope, so that a flood of harmless events never displaces one that counts."""
 FINAL_ATTEMPTS, RETRY_DELAY_S = 3, 2.0
 """No later poll covers the last one, so it is retried."""
-_LOAD_STAGES = frozenset({Stage.STARTING, Stage.APPEARING, Stage.LOADING})
 
 
 @dataclass(slots=True)
@@ -91,7 +90,7 @@ class SoakEventCollector:
             # From here on, polls start no login or request that could compete with the kill.
             self._stopped.set()
             self._poll_after_stop(state, state.stop.reason)
-        elif state.stage in _LOAD_STAGES and state.step.kind in self.soak_kinds:
+        elif state.stage in LOAD_STAGES and state.step.kind in self.soak_kinds:
             self._polls = self._polls or self._prepare_polls(state.step, state.plan.guarded, event.at_s)
             self._poll_if_due(self._polls, event.at_s)
         elif self._polls is not None:

@@ -1,6 +1,5 @@
 """Poll the tested hosts over SSH for OOM kills and API server restarts, with one login per host and poll."""
 
-import re
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
@@ -13,24 +12,23 @@ from stressor.model import Host, Role
 from stressor.ssh.base import Completed, Remote
 from stressor.ssh.dialer import try_start_thread
 from stressor.workloads.base.driver import API_PROCESS_SCRIPT, PROCESS_QUERY_TIMEOUT_S
-from stressor.workloads.memory.parse import CGROUP_LIMIT
+from stressor.workloads.memory import kernel_log
 from stressor.workloads.soak.events_model import Cause, CoverageGap, HostScope, Poll, PolledEvent, clamp_time
 
 MAX_LOGINS = 16
 """At the same time. Key exchanges share a core with the controller."""
 SUBJECT = "OOM kills and restarts"
 SCRIPT_NAME = "soak"
-# The counter is read before the log, so that the log has every kill that was counted.
-_SCRIPT = """\
-limit=''
-command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
+_COUNTERS_SCRIPT = """\
 sed 's/[. ].*//; s/^/uptime=/' /proc/uptime </dev/null
 sed -n 's/^oom_kill /kills=/p' /proc/vmstat </dev/null
-$limit dmesg 2>/dev/null </dev/null | grep -E 'oom-kill:constraint=|Killed process ' | tail -n 200 | sed 's/^/log=/'
 """
-# [123.4] Memory cgroup out of memory: Killed process 7 (java) total-vm:…
-_VICTIM = re.compile(r"Killed process (\d+) \((.*?)\),? ")
-_LOG_TIME = re.compile(r"\[ *(\d+\.\d+)\]")
+_SCRIPT = _COUNTERS_SCRIPT + kernel_log.READ_LOG_SCRIPT
+_CAUSES_BY_LIMIT = {
+    kernel_log.OomLimit.NODE: Cause.NODE_OOM_KILL,
+    kernel_log.OomLimit.OWN: Cause.LIMIT_OOM_KILL,
+    None: Cause.UNIDENTIFIED_OOM_KILL,
+}
 _CONTROL_PLANE_PROGRAMS = frozenset({"etcd", "kube-apiserver", "kube-controller", "kube-scheduler", "k3s-server"})
 """The kernel cuts a name to 15 characters."""
 _TICKS_PER_S = 100
@@ -129,7 +127,7 @@ class HostPoller:
         kill_count = parse_unsigned_int(facts.get_last("kills") or "")
         if uptime_s is None or kill_count is None:
             return "the kernel reports no uptime or no oom_kill counter"
-        now_s, kills = self.clock.now_s(), tuple(_parse_kills(host, facts.get_all("log")))
+        now_s, kills = self.clock.now_s(), tuple(_parse_kills(host, facts.get_all(kernel_log.LOG_KEY)))
         return _HostReading(now_s, now_s - uptime_s, kill_count, kills, tuple(facts.get_all("apiserver")))
 
     def _explain_lost_kills(self, previous: _HostReading | None, reading: _HostReading) -> str:
@@ -189,18 +187,10 @@ def is_control_plane_or_etcd(host: Host) -> bool:
 
 
 def _parse_kills(host: Host, lines: Iterable[str]) -> Iterator[_OomKill]:
-    """A summary line names the limit. Several victims may follow it, because cgroup v2 kills a whole container."""
-    limit_cause = Cause.UNIDENTIFIED_OOM_KILL
-    for line in lines:
-        if "oom-kill:constraint=" in line:
-            limit_cause = Cause.LIMIT_OOM_KILL if CGROUP_LIMIT.search(line) else Cause.NODE_OOM_KILL
-        elif victim := _VICTIM.search(line):
-            pid, program = victim.groups()
-            # The kernel rate-limits summary lines, so the last one may belong to another kill.
-            cause = Cause.NODE_OOM_KILL if "Out of memory" in line else limit_cause
-            # On a worker, these names are those of applications, such as Calico's kube-controllers.
-            is_control_plane = program in _CONTROL_PLANE_PROGRAMS and is_control_plane_or_etcd(host)
-            if cause is not Cause.NODE_OOM_KILL and is_control_plane:
-                cause = Cause.CONTROL_PLANE_OOM_KILL
-            log_time = _LOG_TIME.match(line)
-            yield _OomKill(float(log_time[1]) if log_time else None, cause, f"{program}[{pid}]")
+    for kill in kernel_log.parse_kills(lines):
+        cause = _CAUSES_BY_LIMIT[kill.limit]
+        # On a worker, these names are those of applications, such as Calico's kube-controllers.
+        is_control_plane = kill.program in _CONTROL_PLANE_PROGRAMS and is_control_plane_or_etcd(host)
+        if cause is not Cause.NODE_OOM_KILL and is_control_plane:
+            cause = Cause.CONTROL_PLANE_OOM_KILL
+        yield _OomKill(kill.uptime_s, cause, kill.victim)

@@ -13,11 +13,11 @@ from stressor.controller import events as ev
 from stressor.controller.state import RunState, Stage
 from stressor.journal.writer import encode_value
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
-from stressor.model import Host, Ramp, RampLevel, Verdict
+from stressor.model import Host, Ramp, RampLevel, SearchRules, Verdict
 from stressor.ssh.base import Completed, Remote
 from stressor.workloads.base.analysis import StepFact
 from stressor.workloads.base.collector_threads import wait_for_collectors
-from stressor.workloads.memory import collector as collector_module
+from stressor.workloads.memory import ramp_poller
 from stressor.workloads.memory.collector import MemoryCollector
 from stressor.workloads.memory.parse import CollectionPoint
 from stressor.workloads.registry import evaluate_phase, get_workload
@@ -207,8 +207,10 @@ def test_collected_facts_feed_the_phase_analysis(harness: Harness) -> None:
     assert setup.text.startswith("n1: no memory.available")
 
 
-def observe_ramp(harness, stage, observe=None):
-    ramp = Ramp("bytes", (RampLevel(1.0, STEP.params),), 1, 1, fills_memory=True)
+RAMP = Ramp("bytes", (RampLevel(2.0**30, STEP.params),), 1, 1, fills_memory=True)
+
+
+def observe_ramp(harness, stage, observe=None, ramp=RAMP):
     state = ControllerScenario(make_plan(STEP, ramps={STEP.phase: ramp})).state.enter_stage(stage, 0.0)
     observe = observe or harness.build_collector().wrap_observer(lambda *_: None)
     observe(state, ev.Tick(0.0, 0.0), ())
@@ -220,7 +222,7 @@ def wait_for_first_readings(harness):
 
 
 def test_ramp_reports_an_oom_kill_while_the_load_runs(harness, monkeypatch):
-    monkeypatch.setattr(collector_module, "HOST_POLL_PERIOD_S", 0.01)
+    monkeypatch.setattr(ramp_poller, "HOST_POLL_PERIOD_S", 0.01)
     observe = observe_ramp(harness, Stage.STARTING)
     wait_for_first_readings(harness)
     assert harness.events.empty()
@@ -240,3 +242,17 @@ def test_final_check_of_a_ramp_names_what_it_could_not_read(harness):
     assert harness.events.get(timeout=10.0) == ev.MemoryChecked(
         0.0, 0, (), ("the API did not list the evictions",), True
     )
+
+
+@pytest.mark.parametrize(
+    ("rules", "next_gib", "fits"), [(SearchRules(0.25), 4, True), (SearchRules(0.25), 5, False), (None, 5, True)]
+)
+def test_search_checks_that_the_next_level_fits_after_an_early_end(harness, rules, next_gib, fits):
+    ramp = replace(RAMP, levels=(*RAMP.levels, RampLevel(next_gib * 2.0**30, {})), rules=rules)
+    observe = observe_ramp(harness, Stage.STARTING, ramp=ramp)
+    wait_for_first_readings(harness)
+    for stage in (Stage.ENDING, Stage.PROVING):
+        observe_ramp(harness, stage, observe, ramp)
+    event = harness.events.get(timeout=10.0)
+    assert event.is_final
+    assert ["only 4.96 GiB to spare" in text for text in event.unknowns] == ([] if fits else [True])

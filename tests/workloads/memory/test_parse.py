@@ -86,3 +86,15 @@ def test_the_script_is_clean_posix_sh() -> None:
         timeout=30,
     )
     assert (done.stdout, done.returncode) == ("", 0)
+
+
+@pytest.mark.parametrize(("limit", "whose"), [(POD, "own"), ("/kubepods", "node")])
+def test_group_kill_lists_every_counted_victim(limit: str, whose: str) -> None:
+    victims = ((7, "java"), (6, "sh"), (7, "java"))
+    lines = [
+        f"kill=[ 1234.6] Memory cgroup out of memory: Killed process {pid} ({name}) total-vm:1kB"
+        for pid, name in victims
+    ]
+    killed = parse_lines(build_kill_line(limit, "java", 7), *lines).killed
+    assert killed == (f"{whose} java[7]", f"{whose} sh[6]", f"{whose} java[7]")
+    assert parse_lines(*lines).killed == (), "without a summary line, the limit is unknown"

@@ -34,6 +34,7 @@ def add_kills(count, *victims):
     [
         ({}, (), ()),
         ({"memory": add_kills(1, "own java[7]")}, (), ()),
+        ({"memory": add_kills(3, "own java[7]", "own sh[6]", "own java[7]")}, (), ()),
         ({"events": [build_eviction("web", "unloaded"), build_eviction("db", "ip-10-0-0-1", "pids")]}, (), ()),
         ({"memory": add_kills(1, "node java[7]")}, ("n1 ran out of memory, and the kernel killed java[7]",), ()),
         ({"events": [build_eviction("web", "ip-10-0-0-1")]}, ("pod shop/web was evicted from n1",), ()),

@@ -108,7 +108,7 @@ class Soak:
         return next(node for node in self.kube.api.objects.values() if node["metadata"]["name"] == name)["status"]
 
     def kill(self, host, cgroup, *programs):
-        prefix = f"log=[ {UPTIME_S + self.at_s}.000000]"
+        prefix = f"kill=[ {UPTIME_S + self.at_s}.000000]"
         self.logs[host].append(f"{prefix} oom-kill:constraint=CONSTRAINT_MEMCG,oom_memcg={cgroup},task=x,pid=7,uid=0")
         for pid, program in enumerate(programs, 7):
             self.logs[host].append(f"{prefix} Memory cgroup out of memory: Killed process {pid} ({program}) total-vm:1")
