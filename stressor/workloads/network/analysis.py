@@ -112,7 +112,11 @@ class NetworkVariant:
     @property
     def share(self) -> PairedRatio | None:
         """Pod throughput as a share of node throughput."""
-        return compare_pairs(tuple(_pair_steps(self.steps)))
+        return compare_pairs(self.list_pairs())
+
+    def list_pairs(self) -> tuple[tuple[float, float], ...]:
+        """Return the pod and the host throughput of each valid pair."""
+        return tuple(_pair_steps(self.steps))
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,12 +133,21 @@ class VariantResult:
 def evaluate_network_phase(phase: PhaseEvidence) -> PhaseResult:
     """FAIL if pods reach too small a share of node TCP throughput and no rate limit explains it. UNKNOWN if a variant
     lost pairs to invalid steps, or if the share may be too small and no other TCP variant shows that it is not."""
+    return build_result(phase, evaluate_variants(phase))
+
+
+def evaluate_variants(phase: PhaseEvidence) -> tuple[VariantResult, ...]:
     invalid = {step.index: find_invalid_reasons(phase, step) for step in phase.steps}
-    variants = tuple(_group_into_variants(phase.steps, invalid))
-    results = tuple(map(_evaluate_variant, variants))
+    results = tuple(map(_evaluate_variant, _group_into_variants(phase.steps, invalid)))
     if phase.probe:
         # Journals without the probe may come from an earlier release, and keep the verdict that it gave.
         results = _accept_confirmed_variants(tuple(map(_accept_single_pair, results)))
+    return results
+
+
+def build_result(phase: PhaseEvidence, results: Sequence[VariantResult]) -> PhaseResult:
+    invalid = {step.index: find_invalid_reasons(phase, step) for step in phase.steps}
+    variants = tuple(result.variant for result in results)
     verdict = merge_verdicts(result.verdict for result in results)
     undecided = [result for result in results if result.reason and result.verdict is Verdict.UNKNOWN]
     fabric_result = _check_fabric(phase.steps, variants)

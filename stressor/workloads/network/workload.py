@@ -3,7 +3,7 @@
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.network import analysis, planning, spec
+from stressor.workloads.network import capacity, planning, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -18,7 +18,7 @@ WORKLOAD = Workload(
     writes_to_etcd=False,
     is_client_server=True,
     find_evidence_gaps=planning.find_evidence_gaps,
-    evaluate=analysis.evaluate_network_phase,
+    evaluate=capacity.evaluate_phase,
     # Pod throughput relative to the host's.
     worse_directions={r"pod_of_host_\w+_ratio": WorseDirection.LOWER},
 )

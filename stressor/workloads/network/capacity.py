@@ -1,0 +1,101 @@
+"""The network's answer in a capacity suite: the throughput between pods, if the API met the objective meanwhile.
+
+A network phase is evaluated in this way if it writes an `objective`.
+"""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from stressor.common.request_results import RequestSummary
+from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
+from stressor.common.units import format_duration
+from stressor.common.verdict import merge_verdicts
+from stressor.model import Verdict
+from stressor.objective.windows import evaluate_server
+from stressor.workloads.base.analysis import PhaseEvidence, find_invalid_reasons, sort_findings
+from stressor.workloads.base.requests import describe_first_outage, summarize_requests
+from stressor.workloads.network import analysis
+from stressor.workloads.network.analysis import VariantResult
+from stressor.workloads.network.overlay import MIN_OVERLAY_RATIO, format_gbit
+
+RESOURCE, UNIT = "Network", "Gbit/s"
+MIN_GOOD_PAIRS_SHARE = 0.75
+"""With up to six pairs, the range of the pods' share reaches from the worst pair to the best. One disturbed step would
+then leave a healthy network without an answer."""
+
+
+def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
+    if not phase.is_objective_written:
+        return analysis.evaluate_network_phase(phase)
+    variants = tuple(map(_accept_most_pairs, analysis.evaluate_variants(phase)))
+    result = analysis.build_result(phase, variants)
+    result = replace(result, capacity=Capacity(RESOURCE, UNIT, "between pods", None, None))
+    summary = summarize_requests(phase)
+    failures = tuple(_report_missed_objective(summary))
+    if failures:
+        cause = "the API missed the objective under network load"
+        findings = sort_findings((*failures, *result.findings))
+        return replace(result, verdict=Verdict.FAIL, measured=cause, bottleneck=cause, findings=findings)
+    if gaps := tuple(_list_gaps(phase, summary)):
+        verdict = merge_verdicts((result.verdict, Verdict.UNKNOWN))
+        return replace(result, verdict=verdict, reasons=(*gaps, *result.reasons))
+    if result.verdict is Verdict.UNKNOWN or describe_first_outage(phase, phase.steps):
+        return result
+    return _add_answer(result, variants)
+
+
+def _accept_most_pairs(result: VariantResult) -> VariantResult:
+    """A range that includes the limit is only a doubt, if the mean and most pairs are above the limit."""
+    share = result.share
+    if result.verdict is not Verdict.UNKNOWN or share is None or share.pairs < analysis.MIN_PAIRS:
+        return result
+    good_pairs = sum(pod >= MIN_OVERLAY_RATIO * host for pod, host in result.variant.list_pairs())
+    is_accepted = share.ratio >= MIN_OVERLAY_RATIO and good_pairs >= MIN_GOOD_PAIRS_SHARE * share.pairs
+    return replace(result, verdict=Verdict.PASS) if is_accepted else result
+
+
+def _report_missed_objective(summary: RequestSummary | None) -> Iterator[Finding]:
+    if summary is None:
+        return
+    objective = summary.objective
+    for requests in summary.servers:
+        if evaluate_server(requests, objective) is Verdict.FAIL:
+            text = (
+                f"under network load, {requests.missed} of {requests.sent} {summary.judged} to {requests.server} "
+                f"failed or took over {format_duration(objective.within_s)} (limit {100 * (1 - objective.share):.3g}%)"
+            )
+            advice = "check whether the control plane shares a link or a hypervisor with the loaded nodes"
+            yield Finding(Verdict.FAIL, text, advice, code="network-load-misses-objective")
+
+
+def _list_gaps(phase: PhaseEvidence, summary: RequestSummary | None) -> Iterator[str]:
+    """Yield why the objective is not known to have held for the whole phase (I4)."""
+    for step in phase.steps:
+        if step.stopped:
+            yield from find_invalid_reasons(phase, step)
+    if summary is None:
+        yield "the objective cannot be judged: the latency probe measured no request"
+        return
+    for requests in summary.servers:
+        if evaluate_server(requests, summary.objective) is Verdict.UNKNOWN:
+            total = requests.sent + requests.unknown
+            yield f"the probe measured only {requests.sent} of {total} {summary.judged} to {requests.server}"
+
+
+def _add_answer(result: PhaseResult, variants: tuple[VariantResult, ...]) -> PhaseResult:
+    """Answer with the TCP variant that was fastest between pods."""
+    best, best_bps = None, 0.0
+    for candidate in variants:
+        throughput = candidate.variant.summarize_throughput("pod")
+        if candidate.variant.tcp and throughput is not None and throughput.median_bps > best_bps:
+            best, best_bps = candidate, throughput.median_bps
+    if best is None:
+        return result
+    scope = "between pods" if best.share is None else f"between pods, {best.share.ratio:.0%} of host throughput"
+    answer = Measurement("capacity_bps", best_bps, "iperf3, receiver", len(best.variant.get_valid_steps("pod")))
+    return replace(
+        result,
+        measured=f"{format_gbit(best_bps)} {UNIT} {scope}",
+        capacity=Capacity(RESOURCE, UNIT, scope, best_bps / 1e9, None),
+        measurements=(answer, *result.measurements),
+    )
