@@ -1,11 +1,12 @@
 """Choose the servers of distributed API load, validate it, and describe it for `stressor plan`."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
-from stressor.model import Inventory, Plan, Role, Step
+from stressor.model import Inventory, Phase, Plan, Role, Step
 from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.api_distributed import budget, spec
-from stressor.workloads.api_distributed.targets import find_server_name, validate_targets
+from stressor.workloads.api_distributed.targets import find_server_name, select_server, validate_targets
 from stressor.workloads.base.spec import Params
 
 
@@ -18,6 +19,14 @@ def add_servers(params: Params, inventory: Inventory) -> Params:
         return params
     names = [find_server_name(url, inventory) for url in spec.list_servers(params)]
     return {**params, spec.SERVER_NAMES: ", ".join(names)}
+
+
+def add_search_server(phase: Phase, inventory: Inventory) -> Phase:
+    """Without `servers`, a search loads one API server, so that the others stay free to serve the cluster."""
+    server = select_server(inventory)
+    if spec.list_servers(phase.params) or not server:
+        return phase
+    return replace(phase, params={**phase.params, "servers": server})
 
 
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:

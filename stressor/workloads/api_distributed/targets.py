@@ -48,6 +48,15 @@ def find_server_name(url: str, inventory: Inventory) -> str:
     return url
 
 
+def select_server(inventory: Inventory) -> str:
+    """Return the first control-plane host's URL that pods can reach, or "" if there is none."""
+    for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE):
+        url = host.apiserver_url
+        if url and not spec.validate_params({"servers": url}) and not _is_loopback(url):
+            return url
+    return ""
+
+
 def _list_watched_hosts(step: Step, plan: Plan) -> tuple[str, ...]:
     """Return the hosts whose API server stops the step when it is not ready."""
     for gate in step.gates:

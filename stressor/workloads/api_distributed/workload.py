@@ -1,7 +1,7 @@
 """The definition of the `api_distributed` workload."""
 
 from stressor.controller.traits import KindTraits, LoadOrigin
-from stressor.workloads.api_distributed import analysis, parse, planning, search, spec
+from stressor.workloads.api_distributed import analysis, budget, parse, planning, search, spec
 from stressor.workloads.base.workload import Workload
 
 WORKLOAD = Workload(
@@ -20,6 +20,9 @@ WORKLOAD = Workload(
     complete_params=planning.add_servers,
     scale=spec.SCALE,
     search=search.SEARCH,
+    complete_search=planning.add_search_server,
+    fit_to_etcd_space=budget.fit_to_etcd_space,
+    build_fallback_phase=budget.build_fallback_phase,
     validate_plan=planning.validate_plan,
     describe_step=planning.describe_step,
     describe_risks=planning.describe_risks,
