@@ -29,6 +29,7 @@ from stressor.kube.model import (
     OPENSHIFT_QUOTA_GROUP,
     AccessQuery,
     AccessResult,
+    AdmissionChanged,
     DeletionResult,
     DryRunResult,
     EventFacts,
@@ -272,8 +273,13 @@ class ApiKube(ReadOnlyKube):
         budget = RequestBudget("create job", deadline_s)
         stored = self._create_or_adopt(manifest, budget)
         if changes := describe_admission_changes(manifest, stored):
-            raise KubeError(changes)
+            raise AdmissionChanged(changes)
         return parse.parse_job(stored)
+
+    def delete_job(self, job: JobFacts, *, deadline_s: float) -> None:
+        resource = Leftover("Job", job.namespace, job.name, job.uid)
+        if error := self._delete_object(resource, RequestBudget("delete job", deadline_s)):
+            raise KubeError(error)
 
     def list_jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
         jobs = map(parse.parse_job, self._list_run_objects(JOBS_PATH, run, RequestBudget("list jobs", deadline_s)))

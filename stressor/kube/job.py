@@ -122,10 +122,19 @@ def get_marker_volume_name(run: str) -> str:
     return f"stressor-{validate_run_id(run)}"
 
 
-def build_job_name(run: str, step: int, node: str, part: str = "") -> str:
-    """Return a name unique per run, step, node and part. The node name is hashed because it may be too long."""
+def build_job_name(run: str, step: int, node: str, part: str = "", *, number: int | None = None) -> str:
+    """Return a name unique per run, step, node and part. The node name is hashed because it may be too long.
+
+    A paced Job has its `number` as a suffix.
+    """
     digest = hashlib.sha256((f"{node}/{part}" if part else node).encode()).hexdigest()[:8]
-    return f"stressor-{validate_run_id(run)}-{step}-{digest}"
+    name = f"stressor-{validate_run_id(run)}-{step}-{digest}"
+    return name if number is None else f"{name}-{number}"
+
+
+def strip_job_number(name: str) -> str:
+    """Return the name of a paced Job without its number, which is the same for all Jobs of its step and node."""
+    return name.rpartition("-")[0]
 
 
 def build_job_manifest(
@@ -141,6 +150,7 @@ def build_job_manifest(
     deadline_s: float,
     needs: LoadRequirements,
     tolerations: Sequence[Toleration] = (),
+    number: int | None = None,
 ) -> Manifest:
     """Build the Job for one step on one node. The first pod that fails ends the Job; nothing is retried.
 
@@ -162,7 +172,7 @@ def build_job_manifest(
         "apiVersion": "batch/v1",
         "kind": "Job",
         "metadata": {
-            "name": build_job_name(run, step.index, node, step.part),
+            "name": build_job_name(run, step.index, node, step.part, number=number),
             "namespace": namespace,
             "labels": labels,
             "annotations": annotations,

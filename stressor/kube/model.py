@@ -162,6 +162,10 @@ class KubeRefused(KubeError):
         self.status = status
 
 
+class AdmissionChanged(KubeError):
+    """A Job was stored, but admission changed its deadlines, marks, command or node."""
+
+
 class CredentialError(KubeError):
     """A credential plugin or token file gave no valid credential, so no request was sent."""
 
@@ -226,7 +230,8 @@ class PodFacts:
     terminated externally (Evicted, DeadlineExceeded, Preempting), when the container only reports "Error".
     `nominated_node` is where the scheduler is preempting pods for it. `marked` means that the load container has a run
     marker (None if no containers are listed). `hostname` comes from the node selector. `job` comes from a label, which
-    anyone can copy; `is_owned_by_job` means that an owner reference confirms it.
+    anyone can copy; `is_owned_by_job` means that an owner reference confirms it. `is_ready` is the Ready
+    condition, or None if the pod has none.
 
     A pod's absence from the API proves nothing about its processes (I5).
     """
@@ -252,6 +257,7 @@ class PodFacts:
     hostname: str = ""
     runtime_class: str = ""
     is_owned_by_job: bool = False
+    is_ready: bool | None = None
 
     @property
     def finished(self) -> bool:
@@ -484,7 +490,11 @@ class Kube(Protocol):
         ...
 
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
-        """Create a Job; idempotent. Also raises KubeError if admission changed its safety-relevant fields."""
+        """Create a Job; idempotent. Raises AdmissionChanged if admission changed its safety-relevant fields."""
+        ...
+
+    def delete_job(self, job: JobFacts, *, deadline_s: float) -> None:
+        """Delete a Job, unless it is gone or replaced. The garbage collector then deletes its pods."""
         ...
 
     def list_jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:

@@ -113,6 +113,7 @@ def parse_pod(pod: ApiObject) -> PodFacts:
         hostname=(spec.get("nodeSelector") or {}).get("kubernetes.io/hostname", ""),
         runtime_class=spec.get("runtimeClassName") or "",
         is_owned_by_job=("Job", job) in owners,
+        is_ready=_get_condition_status(status, "Ready"),
     )
 
 

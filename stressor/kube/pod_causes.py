@@ -151,9 +151,9 @@ def diagnose_job(node: str, job: JobFacts, *, events_forbidden: bool) -> Pending
 
 
 def _build_cause(node: str, reason: str, message: str, remedy: str, *, blocked: bool = True) -> PendingPod:
-    return PendingPod(node, _shorten_message(reason), _shorten_message(message), remedy, blocked)
+    return PendingPod(node, shorten_message(reason), shorten_message(message), remedy, blocked)
 
 
-def _shorten_message(text: str) -> str:
+def shorten_message(text: str) -> str:
     line = " ".join(text.split())
     return line if len(line) <= MESSAGE_LIMIT else f"{line[:MESSAGE_LIMIT]} [cut]"

@@ -119,6 +119,16 @@ def test_suspended_jobs_lose_their_pods(cluster: Cluster) -> None:
     assert gone == ()
 
 
+def test_deleted_job_loses_its_pods_and_can_be_deleted_again(cluster: Cluster) -> None:
+    create_namespace(cluster)
+    job = cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S)
+    poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), bool)
+    cluster.kube.delete_job(job, deadline_s=BUDGET_S)
+    cluster.kube.delete_job(job, deadline_s=BUDGET_S)
+    assert poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), lambda p: not p) == ()
+    assert cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S) == ()
+
+
 def test_unfinished_pods_can_be_deleted_alone(cluster: Cluster) -> None:
     create_namespace(cluster)
     name = cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S).name

@@ -113,6 +113,7 @@ CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "list_limit_ranges": lambda kube, _: kube.list_limit_ranges(deadline_s=1.0),
     "apply_namespace": lambda kube, _: call_twice(lambda: kube.apply_namespace(make_namespace(), deadline_s=1.0)),
     "create_job": lambda kube, _: call_twice(lambda: kube.create_job(make_job(), deadline_s=1.0)),
+    "delete_job": lambda kube, _: recreate_job(kube),
     "list_run_namespaces": lambda kube, _: kube.list_run_namespaces(deadline_s=1.0),
     "list_jobs": lambda kube, _: kube.list_jobs(RUN, deadline_s=1.0),
     "list_pods": lambda kube, _: kube.list_pods(RUN, deadline_s=1.0),
@@ -128,6 +129,11 @@ CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "delete_run": lambda kube, _: delete_all(kube),
 }
 """A call of each `Kube` method that makes all its requests, in dependency order."""
+
+
+def recreate_job(kube: Kube) -> None:
+    kube.delete_job(kube.create_job(make_job(), deadline_s=1.0), deadline_s=1.0)
+    kube.create_job(make_job(), deadline_s=1.0)
 
 
 def delete_all(kube: Kube) -> None:
