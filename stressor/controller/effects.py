@@ -41,7 +41,7 @@ class StartLoad:
 @wire.names("step count until_s last", tag="GrantRequests")
 @dataclass(frozen=True, slots=True)
 class GrantRequests:
-    """Allow up to `count` requests to each API server that step `step` loads.
+    """Allow up to `count` requests to each API server that step `step` loads, or that many of its paced Jobs.
 
     Requests not started by `until_s` are dropped, so a hung controller stops the load. `last` marks the final grant.
     A `count` of 0 withdraws all earlier grants.

@@ -16,6 +16,7 @@ from stressor.controller import (
     capacity_trial,
     leader_transfer,
     pod_coverage,
+    pod_grants,
     pod_start,
     proving,
     rate_limit,
@@ -215,7 +216,9 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
 
 def _find_early_end_reason(state: RunState) -> str:
     faults = state.search.memory.faults
-    return faults[0] if faults else capacity_trial.find_early_end_reason(state)
+    reason = faults[0] if faults else capacity_trial.find_early_end_reason(state)
+    # Paced pods that cannot start on one node must not go on piling up, so their miss does not wait for LOADING.
+    return reason or (state.capacity.load_miss if state.is_paced else "")
 
 
 def _advance_idle_stage(state: RunState, at_s: float) -> Decision:
@@ -292,8 +295,10 @@ def _start_load(state: RunState, at_s: float) -> Decision:
     state = replace(state, finished=(), proofs={}, load_since_s=at_s, last_scan_s=None)
     state = replace(pod_coverage.expect_pods(state), pending_pods=(), blocked_since_s={})
     # This process sends API load itself, so none can start late on a host.
-    until_s = None if rate_limit.is_request_load(state.step, state.traits) else at_s + stop.START_BY_S
-    state = replace(state, pods=1, granted=0, arrivals_until_s=until_s)
+    # Paced pods get their start deadline with each grant.
+    is_granted = rate_limit.is_request_load(state.step, state.traits) or state.is_paced
+    until_s = None if is_granted else at_s + stop.START_BY_S
+    state = replace(state, pods=1, granted=0, paced_since_s=None, arrivals_until_s=until_s)
     return search.watch_load(state.monitor_gates(state.step.gates, at_s)), (fx.StartLoad(state.step, at_s),)
 
 
@@ -314,8 +319,8 @@ def _supervise_load(state: RunState, at_s: float) -> Decision:
     if state.stage is Stage.STARTING and elapsed_s > STARTING_LIMIT_S:
         detail = f"Job creation was not confirmed within {STARTING_LIMIT_S:.0f} s"
         return stop_run(state, at_s, StopReason.START_FAILED, detail)
-    if state.stage is Stage.APPEARING and elapsed_s > APPEARING_LIMIT_S:
-        detail = pod_start.describe_timeout(state, APPEARING_LIMIT_S)
+    is_overdue = state.stage is Stage.APPEARING and elapsed_s > APPEARING_LIMIT_S + _get_first_round_s(state)
+    if is_overdue and (detail := pod_start.describe_timeout(state, APPEARING_LIMIT_S)):
         return stop_run(state, at_s, StopReason.START_FAILED, detail)
     if state.stage is Stage.STARTING:
         return state, ()
@@ -323,11 +328,18 @@ def _supervise_load(state: RunState, at_s: float) -> Decision:
         return rate_limit.grant_due_requests(state, at_s)
     if state.stage is Stage.LOADING and at_s >= (state.arrivals_until_s or math.inf):
         state = replace(state, arrivals_until_s=None)
-    state, grants = rate_limit.grant_part_requests(state, at_s)
+    grant_load = pod_grants.grant_due_jobs if state.is_paced else rate_limit.grant_part_requests
+    state, grants = grant_load(state, at_s)
     period_s = LOADING_SCAN_PERIOD_S if state.stage is Stage.LOADING else proving.SCAN_PERIOD_S
     if state.last_scan_s is not None and at_s - state.last_scan_s < period_s:
         return state, grants
     return replace(state, last_scan_s=at_s), (*grants, fx.WatchLoad(state.step.nodes))
+
+
+def _get_first_round_s(state: RunState) -> float:
+    """Return the time in which every node is granted its first paced Job."""
+    schedule = state.pod_schedule
+    return 0.0 if schedule is None else len(schedule.nodes) / schedule.jobs_per_s
 
 
 def _handle_load_event(
@@ -361,7 +373,7 @@ def _handle_load_seen(state: RunState, event: ev.LoadSeen) -> Decision:
     state = replace(state, seen=state.seen | {event.host})
     if state.seen >= frozenset(state.step.nodes):
         # With several pods per node, others may still start after the first.
-        until_s = None if state.pods == 1 else state.arrivals_until_s
+        until_s = state.arrivals_until_s if state.has_several_pods else None
         state = replace(state.enter_stage(Stage.LOADING, event.at_s), arrivals_until_s=until_s)
     return state, ()
 

@@ -14,6 +14,8 @@ from stressor.controller.state import RunState, UnseenLoad
 from stressor.controller.traits import LoadOrigin, TraitsByKind
 from stressor.model import Step
 
+UIDS_LIMIT = 256
+"""Pod UIDs per node. They travel as arguments of the kill command."""
 _NOT_LISTED = (
     "the guard never saw its load, and the API did not show whether its pod ran or kept its marks. "
     "Check the node with crictl pods"
@@ -26,8 +28,8 @@ def has_pods(step: Step, traits: TraitsByKind) -> bool:
 
 
 def expect_pods(state: RunState) -> RunState:
-    """The state for a step that is starting: no guard has seen its load yet."""
-    nodes = state.step.nodes if has_pods(state.step, state.traits) else ()
+    """The state for a step that is starting: no guard has seen its load yet. Paced pods are expected once granted."""
+    nodes = state.step.nodes if has_pods(state.step, state.traits) and not state.is_paced else ()
     return replace(state, unseen=frozenset(nodes), pod_checks={})
 
 
@@ -42,9 +44,18 @@ def record_evidence(state: RunState, event: ev.Event) -> RunState:
         case ev.StartDropped() if event.step == state.step.index:
             return replace(state, unseen=state.unseen & set(event.nodes or state.step.nodes[: event.created]))
         case ev.PodsChecked() if event.step == state.step.index and event.node in state.step.nodes:
-            return replace(state, pod_checks={**state.pod_checks, event.node: event})
+            check = _merge_checks(state.pod_checks.get(event.node), event)
+            return replace(state, pod_checks={**state.pod_checks, event.node: check})
         case _:
             return state
+
+
+def _merge_checks(old: ev.PodsChecked | None, new: ev.PodsChecked) -> ev.PodsChecked:
+    """A watch and the lists both report, and each may miss a pod. So no report withdraws an unmarked one (I11)."""
+    if old is None or old.finding is not PodFinding.UNMARKED:
+        return new
+    uids = tuple(sorted({*old.pod_uids, *new.pod_uids}))[:UIDS_LIMIT]
+    return replace(old, pod_uids=uids)
 
 
 def find_unmarked_load(state: RunState) -> dict[str, UnseenLoad]:

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from stressor import model
 from stressor.controller import events as ev
+from stressor.controller import pod_coverage
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision, stop_run
 from stressor.model import StopReason
@@ -19,8 +20,11 @@ period, and with the polling intervals the step still ends within 15 s of the fi
 
 
 def list_awaited_nodes(state: RunState) -> tuple[str, ...]:
-    """The nodes of the current step whose guard has not seen load yet."""
-    if state.stage not in (Stage.STARTING, Stage.APPEARING):
+    """The nodes of the current step whose guard has not seen load yet.
+
+    A step with paced pods has none: there, a pod that cannot start is a result.
+    """
+    if state.stage not in (Stage.STARTING, Stage.APPEARING) or state.is_paced:
         return ()
     return tuple(node for node in state.step.nodes if node not in state.seen)
 
@@ -55,7 +59,13 @@ def describe_cause(pod: model.PendingPod) -> str:
 
 
 def describe_timeout(state: RunState, limit_s: float) -> str:
-    """The nodes where no load appeared in time, with the last status that the API reported."""
+    """The nodes where no load appeared in time, with the last status that the API reported.
+
+    Empty if the step may go on: its pods are paced, and a guard would find any that starts.
+    """
+    if state.is_paced:
+        loads = pod_coverage.find_unseen_load(state)
+        return pod_coverage.describe_unseen_load(loads) if loads else ""
     nodes = sorted(list_awaited_nodes(state))
     text = f"no load process appeared on {', '.join(nodes)} within {limit_s:g} s"
     pod = next((pod for pod in state.pending_pods if pod.node in nodes), None)

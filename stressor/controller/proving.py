@@ -35,7 +35,8 @@ def begin_proving(state: RunState, at_s: float) -> Decision:
     verdict = merge_verdicts(_downgrade_unseen_verdict(state, r.node, r.verdict) for r in state.finished)
     state = replace(state, verdicts=(*state.verdicts, verdict), last_scan_s=at_s)
     # A guard saw each node's first pod. A PASS means that the other pods produced output, so they ran too.
-    if state.arrivals_until_s is None or verdict is Verdict.PASS:
+    # A step with paced pods can pass although some of them are still queued.
+    if state.arrivals_until_s is None or (verdict is Verdict.PASS and not state.is_paced):
         return request_proofs(state, at_s)
     return replace(state.enter_stage(Stage.PROVING, at_s), proofs_since_s=at_s), ()
 

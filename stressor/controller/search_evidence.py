@@ -83,7 +83,8 @@ def _begin_hold(state: RunState, at_s: float) -> SearchState:
         return replace(search, hold=LatencyLog(at_s, at_s + step.hold_s)) if state.granted else search
     if state.seen and search.first_seen_s is None:
         search = replace(search, first_seen_s=at_s)
-    if state.stage is not Stage.LOADING or search.first_seen_s is None:
+    # Paced pods reach their nodes in turn, and that is already their full load.
+    if search.first_seen_s is None or (state.stage is not Stage.LOADING and not state.is_paced):
         return search
     return replace(search, hold=LatencyLog(at_s + step.warm_up_s, search.first_seen_s + step.warm_up_s + step.hold_s))
 

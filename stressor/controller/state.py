@@ -10,6 +10,7 @@ from stressor.controller.election_timeout import adjust_gate
 from stressor.controller.events import PodsChecked
 from stressor.controller.leader_transfer import LEADER_SETTLE_S, LeaderState
 from stressor.controller.persistent import MonitorSet, PersistentMap
+from stressor.controller.pod_schedule import PodSchedule
 from stressor.controller.proof_order import ScanTime, has_survivors
 from stressor.controller.search_state import SearchState
 from stressor.controller.thresholds import GateMonitor, build_monitors
@@ -70,7 +71,8 @@ class RunState:
     `proofs_since_s`: proofs requested earlier do not cover the current load.
     `survivor_scans`: by host, the scans that found survivors since its last clean proof.
     `arrivals_until_s`: load may still start until then. None if all was seen or none was created.
-    `pods`: pods per node in this step. `granted`: requests granted per server so far.
+    `pods`: pods per node in this step. `granted`: requests granted per server so far, or paced Jobs.
+    `paced_since_s`: when this step's first paced Job was granted.
     `pending_pods`: the API's last report on pods that have not started.
     `blocked_since_s`: when each node's pod was first reported as blocked.
     `unseen`: nodes that may have a pod that no scan or kill has found.
@@ -107,6 +109,7 @@ class RunState:
     pod_checks: Mapping[str, PodsChecked] = field(default_factory=dict)
     unseen_load: Mapping[str, UnseenLoad] = field(default_factory=dict)
     granted: int = 0
+    paced_since_s: float | None = None
     kill_acked: frozenset[str] = frozenset()
     ssh_kill_sent_s: Mapping[str, float] = field(default_factory=dict)
     ssh_kills_pending: frozenset[str] = frozenset()
@@ -122,6 +125,21 @@ class RunState:
     def step(self) -> Step:
         """The step that is running or comes next."""
         return self.plan.steps[min(self.step_index, len(self.plan.steps) - 1)]
+
+    @property
+    def pod_schedule(self) -> PodSchedule | None:
+        """The schedule of the current step, if its pods are paced."""
+        schedule_pods = self.traits[self.step.kind].schedule_pods
+        return None if schedule_pods is None else schedule_pods(self.step)
+
+    @property
+    def is_paced(self) -> bool:
+        return self.traits[self.step.kind].schedule_pods is not None
+
+    @property
+    def has_several_pods(self) -> bool:
+        """Whether a pod may start on a node after its guard has seen another."""
+        return self.pods > 1 or self.is_paced
 
     @property
     def next_step_index(self) -> int:

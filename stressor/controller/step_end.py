@@ -14,12 +14,12 @@ from stressor.model import HostProof, StopReason, Verdict
 
 
 def end_step(state: RunState, at_s: float, reason: str) -> Decision:
-    """Kill the step's pods and withdraw its grants. All its Jobs must exist, so it must be APPEARING or LOADING."""
+    """Kill the step's pods and withdraw its grants. Its launch must be over, so it must be APPEARING or LOADING."""
     # The load was cut short, so nothing that it reports can pass (I4).
     state = replace(state, verdicts=(*state.verdicts, Verdict.UNKNOWN))
     state = replace(state, capacity=replace(state.capacity, early_end_s=at_s))
     state, kills = _kill_on_all_nodes(state, at_s, reason)
-    if not rate_limit.is_request_load(state.step, state.traits):
+    if not rate_limit.is_request_load(state.step, state.traits) and not state.is_paced:
         return state, kills
     return state, (fx.GrantRequests(state.step.index, 0, at_s, last=True), *kills)
 

@@ -265,7 +265,7 @@ def _build_ssh_kill(state: RunState, host: str, at_s: float) -> fx.KillOverSsh:
 def _repeat_proofs(state: RunState, at_s: float) -> Decision:
     """The start deadline has passed. Discard the proofs of nodes where load could have started late: those where none
     was seen, or all nodes if each had several pods."""
-    hosts = tuple(h for h in state.step.nodes if state.pods > 1 or h not in state.seen)
+    hosts = tuple(h for h in state.step.nodes if state.has_several_pods or h not in state.seen)
     still_valid = {h: proof for h, proof in state.proofs.items() if h not in hosts}
     state = replace(state, arrivals_until_s=None, stage_since_s=at_s)
     return replace(state, proofs=still_valid, proofs_since_s=at_s), (fx.ProveClean(hosts),)

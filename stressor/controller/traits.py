@@ -4,9 +4,12 @@ Each workload declares its traits, and a run passes them in beside its plan. The
 step would make every saved plan differ from the current one.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import StrEnum
+
+from stressor.controller.pod_schedule import PodSchedule
+from stressor.model import Step
 
 
 class LoadOrigin(StrEnum):
@@ -22,11 +25,13 @@ class LoadOrigin(StrEnum):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KindTraits:
-    """The traits of one kind. No field has a default, because no value is safe for every kind."""
+    """The traits of one kind. The first two have no default, because no value is safe for every kind."""
 
     origin: LoadOrigin
     is_repeatable: bool
     """Whether a step may run again, in a ramp or an extended hold. The kind's analysis must pool such steps."""
+    schedule_pods: Callable[[Step], PodSchedule] | None = None
+    """Set if a step's Jobs are created one after another, as the controller grants them (`pod_grants`)."""
 
 
 TraitsByKind = Mapping[str, KindTraits]

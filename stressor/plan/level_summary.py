@@ -18,7 +18,12 @@ from stressor.plan.overview import STEP_OVERHEAD_S, format_span
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import get_workload
 
-_RESOURCE_NAMES = {"cpu": "usable CPU", "bytes": "spare memory", "pods": "free pod slots"}
+_RESOURCE_NAMES = {
+    "cpu": "usable CPU",
+    "bytes": "spare memory",
+    "pods": "free pod slots",
+    "held_pods": "free pod slots",
+}
 
 
 def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose: bool = False) -> Iterator[str]:

@@ -80,7 +80,7 @@ def resolve_levels(phase: Phase, usable: UsableByHost) -> Phase:
     if phase.ramp_range is not None:
         return _resolve_ramp(phase, usable)
     if not has_planned_levels(phase):
-        return phase
+        return _ensure_paced_warm_up(phase)
     steps = tuple(_resolve_params(phase, params, usable) for params in _list_step_params(phase))
     warm_up_s = max(
         (
@@ -148,6 +148,15 @@ def _ensure_warm_up(phase: Phase, needed_s: float) -> Phase:
     """Lengthen the warm-up, and the deadline with it, if a large node takes longer to fill."""
     added_s = max(0.0, needed_s - phase.warm_up_s)
     return replace(phase, warm_up_s=phase.warm_up_s + added_s, deadline_s=phase.deadline_s + added_s)
+
+
+def _ensure_paced_warm_up(phase: Phase) -> Phase:
+    """Paced pods need their time to be added, even if their number is not relative."""
+    workload = get_workload(phase.kind)
+    if workload.pacing is None or workload.scale is None:
+        return phase
+    largest = max(map(workload.scale.measure_params, _list_step_params(phase)))
+    return _ensure_warm_up(phase, workload.scale.estimate_warm_up_s(largest))
 
 
 def _resolve_ramp(phase: Phase, usable: UsableByHost) -> Phase:

@@ -13,7 +13,7 @@ from stressor.plan.objective_rows import render_objectives
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
 from stressor.workloads.base.scaling import count_typical_steps
-from stressor.workloads.registry import get_workload, is_podless_step
+from stressor.workloads.registry import count_step_jobs, get_workload
 
 _HEADINGS = ("PHASE", "KIND", "STEPS", "TIME", "NODES")
 _MAX_PHASE_WIDTH = 24
@@ -94,7 +94,7 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
 
 def describe_total(plan: Plan) -> str:
     """Describe the size of a plan, its expected duration and its worst case."""
-    jobs = sum(len(step.nodes) for step in expand_parts(plan.steps) if not is_podless_step(step))
+    jobs = count_step_jobs(expand_parts(plan.steps))
     counts = (
         _format_count(len({step.phase for step in plan.steps}), "phase"),
         ("up to " if any(step.is_spare for step in plan.steps) else "") + _format_count(len(plan.steps), "step"),

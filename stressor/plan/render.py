@@ -40,7 +40,13 @@ from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
 from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
 from stressor.report.recovery import describe_recovery_policy
-from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
+from stressor.workloads.registry import (
+    count_step_jobs,
+    count_step_pods,
+    get_workload,
+    is_podless_step,
+    schedule_paced_pods,
+)
 
 
 def describe_soak_levels(plan: Plan) -> Iterator[str]:
@@ -491,10 +497,11 @@ def _list_objects(preview: PlanPreview) -> Iterator[str]:
     )
     level = f"privileged, for {', '.join(privileged_reasons)}" if privileged_reasons else "restricted"
     pod_steps = tuple(step for step in expand_parts(plan.steps) if not is_podless_step(step))
-    jobs, pods = sum(len(step.nodes) for step in pod_steps), count_step_pods(pod_steps)
+    jobs, pods = count_step_jobs(pod_steps), count_step_pods(pod_steps)
     yield f"Namespace stressor-RUN ({level}) with a ResourceQuota"
     yield f"ResourceQuota stressor-RUN/stressor: {pods} pods, {jobs} Jobs, nothing that restarts"
-    yield f"{jobs} Job{'s' if jobs != 1 else ''} in it, one per step and node, never restarted"
+    layout = "" if any(map(schedule_paced_pods, pod_steps)) else "one per step and node, "
+    yield f"{jobs} Job{'s' if jobs != 1 else ''} in it, {layout}never restarted"
     for step in pod_steps:
         for node in step.nodes:
             yield f"Job stressor-RUN/{_format_job_name(preview, step, node)}: step {step.index} on {node}"
@@ -505,7 +512,8 @@ def _list_objects(preview: PlanPreview) -> Iterator[str]:
 
 def _format_job_name(preview: PlanPreview, step: Step, node: str) -> str:
     name = build_job_name("r", step.index, _find_hostname(preview, node), step.part)
-    return f"stressor-RUN-{name.removeprefix('stressor-r-')}"
+    number = "-N" if schedule_paced_pods(step) else ""
+    return f"stressor-RUN-{name.removeprefix('stressor-r-')}{number}"
 
 
 def _find_hostname(preview: PlanPreview, name: str) -> str:

@@ -47,7 +47,7 @@ from stressor.storage.mount_collector import read_etcd_mounts, read_load_mounts
 from stressor.storage.parse import CsiVolume, parse_persistent_volume, parse_storage_class
 from stressor.workloads.network import spec as network_spec
 from stressor.workloads.pod_startup import compute_free_capacity
-from stressor.workloads.registry import POD_STARTUP_KINDS, TRAITS_BY_KIND, get_workload
+from stressor.workloads.registry import POD_STARTUP_KINDS, POD_WATCH_KINDS, TRAITS_BY_KIND, get_workload
 
 MAX_CONCURRENT_CHECKS = 12
 NODE_CAPACITY_QUERY = f"{capacity.QUOTA_CHECK}: room"
@@ -170,6 +170,7 @@ class ClusterChecker:
             api_pods=any(step_needs.reads_api for step_needs in needs),
             ceph=self.inventory.ceph_conf_path is not None,
             pod_watch=any(kind in POD_STARTUP_KINDS for kind in kinds),
+            needs_pod_watch=not POD_WATCH_KINDS.isdisjoint(kinds),
             rancher=RANCHER_GROUP in groups,
             sccs=sccs if openshift.SCC_GROUP in groups else (),
         )

@@ -160,8 +160,12 @@ class _EvidenceBuilder:
         step = None if index is None else self.steps.get(index)
         if index is None or step is None or step.held is not None:
             return
-        self.until_s[index] = record.t + self.step_info[index].hold_s
-        self.steps[index] = replace(step, held=TimeWindow(record.t, record.t))
+        info = self.step_info[index]
+        workload = WORKLOADS_BY_KIND.get(info.kind)
+        # Paced pods are granted too, from the start of their warm-up.
+        from_s = record.t + (info.warm_up_s if workload and workload.pacing else 0.0)
+        self.until_s[index] = from_s + info.hold_s
+        self.steps[index] = replace(step, held=TimeWindow(from_s, from_s))
 
     def on_finished(self, record: JournalRecord) -> None:
         index = records.get_int(record.data, "step")

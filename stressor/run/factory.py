@@ -54,11 +54,14 @@ from stressor.run.loop import EventLoop, install_signal_handlers
 from stressor.run.miss_progress import MissReporter
 from stressor.run.monitors import ServerStatsRecorder, start_monitors
 from stressor.run.notifier import RunNotifier
+from stressor.run.paced_step import PacerContext
+from stressor.run.pod_pacer import PodPacer
 from stressor.run.post_run import EtcdHealthObserver, PostRunRecovery, SpaceReclaimer
 from stressor.run.progress import ProgressPrinter, describe_late_load_killers
 from stressor.run.subcommand import SubcommandResult, run_subcommand
 from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback, preload_abort_modules
+from stressor.ssh.dialer import try_start_thread
 from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
 from stressor.state.mark_ended import mark_runs_ended
 from stressor.workloads.api.driver import build_api_driver
@@ -339,8 +342,7 @@ def _run_event_loop(
     launcher.etcd_write_load = GatewayLoadDriver(
         plan, clock, events, request.gateways, connect_with_fallback, record_fact
     )
-    job_watcher = JobWatcher(plan, clock, events, kube, hostname, note_and_print, record_fact)
-    launcher.open_watch = job_watcher.startup_watcher.open_watch
+    job_watcher = _connect_job_watcher(launcher, note_and_print, record_fact)
     hosts = {host.name: host for host in request.inventory.hosts}
     components = (guards, launcher, killer, partial(_build_cleanup_command, plan.run), printer.print_warning)
     leader_mover = _build_leader_mover(request, clock, events, journal, launcher)
@@ -393,6 +395,18 @@ def _run_event_loop(
         job_watcher.stop()
         guards.close()
         packer.flush()
+
+
+def _connect_job_watcher(
+    launcher: LoadLauncher, note: Callable[[str, str], None], record_fact: FactRecorder
+) -> JobWatcher:
+    """Build the job watcher, and give the launcher the parts that depend on its pod lists."""
+    shared = (launcher.plan, launcher.clock, launcher.events, launcher.kube, launcher.hostname)
+    pacer = PodPacer(PacerContext(*shared, record_fact, launcher.halted, try_start_thread))
+    job_watcher = JobWatcher(*shared, note, record_fact, pacer.add_list)
+    launcher.pod_pacer = pacer
+    launcher.open_watch = job_watcher.startup_watcher.open_watch
+    return job_watcher
 
 
 def _build_soak_observer(request: RunRequest, clock: BootClock, record_fact: FactRecorder) -> RunObserver:

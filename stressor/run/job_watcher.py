@@ -6,7 +6,7 @@ results but changes no decision.
 
 import threading
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from stressor.common.clock import Clock
@@ -81,6 +81,8 @@ class JobWatcher:
     hostname: Callable[[str], str]
     note: Callable[[str, str], None]
     record_fact: FactRecorder
+    observe_pods: Callable[[float, Sequence[PodFacts]], None] = lambda at_s, pods: None
+    """Receives each list of the run's pods and its arrival time, after their marks have been checked."""
     _stopping: threading.Event = field(default_factory=threading.Event, init=False)
     monitor: PodMonitor = field(init=False)
     startup_watcher: StartupWatcher = field(init=False)
@@ -110,10 +112,11 @@ class JobWatcher:
                 self.note("results", str(error))
 
     def list_expected_jobs(self) -> dict[str, JobProgress]:
-        """Return all Jobs of the plan by name."""
+        """Return the plan's Jobs by name. `run.paced_step` reports on paced ones."""
         return {
             build_job_name(self.plan.run, step.index, self.hostname(node), step.part): JobProgress(step, node, pods)
             for step in expand_parts(self.plan.steps)
+            if get_workload(step.kind).pacing is None
             for pods in (get_workload(step.kind).get_requirements(step.params).pods,)
             for node in step.nodes
         }
@@ -122,6 +125,7 @@ class JobWatcher:
         """Poll once and remove finished Jobs from `expected`. Raises KubeError."""
         pods_by_job: dict[str, list[PodFacts]] = defaultdict(list)
         pods = self.kube.list_pods(self.plan.run, deadline_s=POLL_DEADLINE_S)
+        listed_s = self.clock.now_s()
         self.startup_watcher.add_poll(pods)
         self._apply_ramp_level(expected)
         for pod in pods:
@@ -130,6 +134,7 @@ class JobWatcher:
         for job, progress in expected.items():
             startups.record_pods(progress.step, progress.node, pods_by_job[job])
         self.monitor.report_pods(pods)
+        self.observe_pods(listed_s, pods)
         for job, progress in expected.items():
             self._collect_results(progress, pods_by_job[job])
         for job in [job for job, progress in expected.items() if progress.is_complete]:

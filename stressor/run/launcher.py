@@ -3,7 +3,7 @@
 Each start runs in a thread and produces one event: LoadCreated, or StartDropped with the number of Jobs that may exist.
 A stop takes effect before the next batch; Jobs already in flight are handled by late-load killing and cleanup. If the
 load has a server, its Job starts first and the clients wait for its address. A step's parts start before its
-own load.
+own load. A step with paced pods is only prepared here; `run.pod_pacer` creates its Jobs as they are granted.
 """
 
 import threading
@@ -37,9 +37,9 @@ from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.pull_secret import PullSecret
 from stressor.kube.taints import list_tolerations
 from stressor.model import Plan, Step, Taint
-from stressor.run.load_creation import CreationAttempts, split_batches
+from stressor.run.load_creation import CreationAttempts, PacedOrder, split_batches
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
-from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
+from stressor.workloads.registry import count_step_jobs, count_step_pods, get_workload, is_podless_step
 
 START_AGE_LIMIT_S = 2.0
 """An older start effect is dropped, because the state that it was based on may have changed."""
@@ -77,6 +77,14 @@ class RequestLoadStarter(HostLoadStarter, Protocol):
     def grant(self, effect: fx.GrantRequests) -> None: ...
 
 
+class PacedLoadStarter(Protocol):
+    """Starts a step with paced pods, which creates no Job before it is granted. Returns an error message, or None."""
+
+    def start(self, step: Step, build_manifest: Callable[[PacedOrder], Manifest]) -> str | None: ...
+
+    def grant(self, effect: fx.GrantRequests) -> None: ...
+
+
 class StartAbandonedError(Exception): ...
 
 
@@ -106,6 +114,7 @@ class LoadLauncher:
     pull_secret: PullSecret | None = None
     open_watch: Callable[[Step, threading.Event], None] = lambda step, halted: None
     """Called before a step's first Job is created."""
+    pod_pacer: PacedLoadStarter | None = None
     idle: threading.Event = field(default_factory=threading.Event, init=False)
     _has_namespace: bool = field(default=False, init=False)
     _namespace_lock: threading.Lock = field(default_factory=threading.Lock, init=False)
@@ -124,7 +133,7 @@ class LoadLauncher:
 
     def grant(self, effect: fx.GrantRequests) -> None:
         """Forward a request grant without blocking."""
-        for driver in (self.api_load, self.etcd_write_load):
+        for driver in (self.api_load, self.etcd_write_load, self.pod_pacer):
             if driver is not None and not self.halted.is_set():
                 driver.grant(effect)
 
@@ -154,6 +163,9 @@ class LoadLauncher:
     def _start_load(self, effect: fx.StartLoad, attempts: CreationAttempts) -> None:
         """Start the step's own load or a part. Each node on which load may then exist is added to `attempts`."""
         step, peer = effect.step, ""
+        if get_workload(step.kind).pacing is not None:
+            self._start_paced_pods(effect)
+            return
         is_podless = is_podless_step(step)
         if step.part and is_podless:
             # It sends nothing until it is granted.
@@ -166,6 +178,12 @@ class LoadLauncher:
             # The other parts must not queue behind this burst.
             self._wait_for_pods((step,), effect.issued_at_s + PART_BURST_LIMIT_S)
             self._verify_guards()
+
+    def _start_paced_pods(self, effect: fx.StartLoad) -> None:
+        if self.pod_pacer is None:
+            raise StartAbandonedError("no driver is configured for this load")
+        if error := self.pod_pacer.start(effect.step, partial(self._build_paced_manifest, effect)):
+            raise StartAbandonedError(error)
 
     def _count_pods_per_node(self, effect: fx.StartLoad) -> int:
         """Return 1 only if no pod can start on a node after its guard has seen load.
@@ -230,7 +248,7 @@ class LoadLauncher:
         manifests = build_namespace_manifests(
             run=self.plan.run,
             namespace=self.plan.namespace,
-            jobs=sum(len(s.nodes) for s in steps if not is_podless_step(s)),
+            jobs=count_step_jobs(steps),
             host_path=any(need.host_path for need in needs),
             host_network=any(need.host_network for need in needs),
             pods=count_step_pods(steps),
@@ -315,6 +333,28 @@ class LoadLauncher:
             deadline_s=_compute_job_deadline_s(step, needs),
             needs=needs,
             tolerations=list_tolerations(step, node, self.taints.get(self.hostname(node))),
+        )
+        return self._admission.adapt_job(job)
+
+    def _build_paced_manifest(self, effect: fx.StartLoad, order: PacedOrder) -> Manifest:
+        step, workload = effect.step, get_workload(effect.step.kind)
+        anchor_unix_s = self.clock.unix_s() - self.clock.now_s()
+        # No Job outlives its step's deadline (I2).
+        end_by_s = min(order.end_by_s, effect.issued_at_s + step.deadline_s)
+        end_by = int(anchor_unix_s + end_by_s)
+        job = build_job_manifest(
+            run=self.plan.run,
+            namespace=self.plan.namespace,
+            image=self.plan.image,
+            step=step,
+            node=self.hostname(order.node),
+            argv=workload.build_command(step.params, order.run_s),
+            start_by_unix_s=min(int(anchor_unix_s + order.start_by_s), end_by - 1),
+            end_by_unix_s=end_by,
+            deadline_s=max(1.0, end_by_s - self.clock.now_s()),
+            needs=replace(workload.get_requirements(step.params), pods=order.pods),
+            tolerations=list_tolerations(step, order.node, self.taints.get(self.hostname(order.node))),
+            number=order.number,
         )
         return self._admission.adapt_job(job)
 

@@ -13,6 +13,18 @@ CLIENT_CLOSED_REQUEST = 499
 """The status with which some proxies report a request that they cut off."""
 
 
+@dataclass(frozen=True, slots=True)
+class PacedOrder:
+    """One Job of a step with paced pods. They run for `run_s`; the deadlines are on the run's clock."""
+
+    number: int
+    node: str
+    pods: int
+    run_s: float
+    start_by_s: float
+    end_by_s: float
+
+
 @dataclass(slots=True)
 class CreationAttempts:
     """The nodes on which load of one step may exist, in the order of the requests."""
@@ -37,7 +49,7 @@ class CreationAttempts:
         try:
             create(node)
         except KubeRefused as error:
-            if _is_final_refusal(error):
+            if is_final_refusal(error):
                 self._nodes.remove(node)
             raise
 
@@ -51,7 +63,7 @@ def split_batches(nodes: Sequence[str]) -> Iterator[Sequence[str]]:
         done += size
 
 
-def _is_final_refusal(error: KubeRefused) -> bool:
+def is_final_refusal(error: KubeRefused) -> bool:
     """With a slow etcd, the API server may time out although the Job was stored."""
     timed_out = error.status in (HTTPStatus.REQUEST_TIMEOUT, CLIENT_CLOSED_REQUEST)
     return error.status < HTTPStatus.INTERNAL_SERVER_ERROR and not timed_out

@@ -14,14 +14,14 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue, PodFinding
 from stressor.controller.parts import list_part_steps
-from stressor.controller.pod_coverage import has_pods
+from stressor.controller.pod_coverage import UIDS_LIMIT, has_pods
 from stressor.controller.pod_start import list_awaited_nodes
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import START_BY_S
 from stressor.errors import KubeError
 from stressor.guard.script import is_pod_uid
 from stressor.kube import pod_causes
-from stressor.kube.job import RUN_LABEL, build_job_name
+from stressor.kube.job import RUN_LABEL, build_job_name, strip_job_number
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.model import Plan, Step
@@ -31,10 +31,10 @@ JOB_LIST_DEADLINE_S = 2.0
 INVISIBLE_AFTER_S = 10.0
 """How long a pod may run without its guard seeing it. Guards scan every second, and after a kill
 they end a late pod within 5 s."""
+PACED_INVISIBLE_AFTER_S = 3.0
+"""The same for paced pods while the guards scan, because such a pod may live for only 5 s."""
 LIST_GAP_S = 5.0
 """After a longer gap between two pod lists, a pod may have run and been deleted unnoticed."""
-UIDS_LIMIT = 256
-"""Pod UIDs per node. They travel as arguments of the kill command."""
 SLOW_START_S = 20.0
 """Pods that make progress are reported only after this long, to explain a later timeout."""
 
@@ -69,9 +69,10 @@ class PodChecker:
         by_job: dict[str, list[PodFacts]] = {}
         main_jobs = self._map_part_jobs(state)
         for pod in pods:
-            self.jobs_with_pods.add(pod.job)
+            name = _get_checked_name(state, pod.job)
+            self.jobs_with_pods.add(name)
             if pod.is_owned_by_job:
-                by_job.setdefault(main_jobs.get(pod.job, pod.job), []).append(pod)
+                by_job.setdefault(main_jobs.get(name, name), []).append(pod)
         run, index = state.plan.run, state.step.index
         nodes = {build_job_name(run, index, self.hostname(node)): node for node in state.step.nodes}
         for job, node in nodes.items():
@@ -98,8 +99,8 @@ class PodChecker:
             finding, detail = previous.finding, previous.detail
         if finding is not PodFinding.UNMARKED:
             if unmarked := [pod for pod in pods if pod.marked is False]:
-                finding, detail = PodFinding.UNMARKED, _describe_unmarked(unmarked[0])
-            elif is_unseen and not detail and (detail := self._explain_invisible(node, pods)):
+                finding, detail = PodFinding.UNMARKED, describe_unmarked_pod(unmarked[0])
+            elif is_unseen and not detail and (detail := self._explain_invisible(state, node, pods)):
                 finding = PodFinding.INVISIBLE
         uids: tuple[str, ...] = ()
         if finding is not PodFinding.MARKED:
@@ -110,9 +111,10 @@ class PodChecker:
         now_s = self.clock.now_s()
         self._send_if_changed(job, ev.PodsChecked(now_s, state.step.index, node, finding, uids, detail))
 
-    def _explain_invisible(self, node: str, pods: Sequence[PodFacts]) -> str:
+    def _explain_invisible(self, state: RunState, node: str, pods: Sequence[PodFacts]) -> str:
         """Why the node's guard cannot be relied on to see these pods; empty if it can."""
         now_s = self.clock.now_s()
+        limit_s = PACED_INVISIBLE_AFTER_S if state.is_paced and state.stage is Stage.APPEARING else INVISIBLE_AFTER_S
         for pod in pods:
             name = f"pod {pod.namespace}/{pod.name}"
             if pod.node and pod.hostname != self.hostname(node):
@@ -122,8 +124,8 @@ class PodChecker:
                 return f"{cause}, and the guard never saw it. Check the node with crictl pods"
             if pod.container_state != "running":
                 continue
-            if now_s - self._running_since_s.setdefault(pod.uid, now_s) >= INVISIBLE_AFTER_S:
-                cause = f"{name} ran for {INVISIBLE_AFTER_S:g} s and the guard never saw it"
+            if now_s - self._running_since_s.setdefault(pod.uid, now_s) >= limit_s:
+                cause = f"{name} ran for {limit_s:g} s and the guard never saw it"
                 return f"{cause}. Check the node and its container runtime with crictl pods"
         return ""
 
@@ -131,7 +133,10 @@ class PodChecker:
         """The Jobs that had no pod until it was too late for load to start. A Job that is missing
         from the list is not among them: it may have lost its label."""
         requested_s = state.load_since_s or 0.0
-        is_due = state.stage is Stage.ABORTING and self.clock.now_s() >= requested_s + START_BY_S
+        is_too_late = self.clock.now_s() >= requested_s + START_BY_S
+        if state.is_paced:
+            is_too_late = state.arrivals_until_s is None
+        is_due = state.stage is Stage.ABORTING and is_too_late
         candidates = {job for job, node in nodes.items() if node in state.unseen}
         candidates -= self.jobs_with_pods | self._sent.keys()
         if not is_due or not candidates or self._gap_ended_s > requested_s:
@@ -140,9 +145,10 @@ class PodChecker:
             jobs = self.kube.list_jobs(state.plan.run, deadline_s=JOB_LIST_DEADLINE_S)
         except KubeError:
             return []
-        self.jobs_with_pods.update(job.name for job in jobs if job.has_pods)
+        self.jobs_with_pods.update(_get_checked_name(state, job.name) for job in jobs if job.has_pods)
         candidates -= {main for part, main in self._map_part_jobs(state).items() if part in self.jobs_with_pods}
-        return [job.name for job in jobs if job.name in candidates and not job.has_pods]
+        listed = {_get_checked_name(state, job.name) for job in jobs}
+        return sorted((candidates & listed) - self.jobs_with_pods)
 
     def _send_if_changed(self, job: str, check: ev.PodsChecked) -> None:
         last = self._sent.get(job)
@@ -151,7 +157,12 @@ class PodChecker:
             self.events.put(check)
 
 
-def _describe_unmarked(pod: PodFacts) -> str:
+def _get_checked_name(state: RunState, job: str) -> str:
+    """All paced Jobs of a node count as one, because the node gets one finding."""
+    return strip_job_number(job) if state.is_paced else job
+
+
+def describe_unmarked_pod(pod: PodFacts) -> str:
     return (
         f"admission removed STRESSOR_RUN and the run's volume from pod {pod.namespace}/{pod.name}. "
         f"Exempt pods with the label {RUN_LABEL} from that webhook or policy"

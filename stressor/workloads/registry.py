@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping
 from importlib import import_module
 
 from stressor.common.results import PhaseResult
+from stressor.controller.pod_schedule import PodSchedule
 from stressor.controller.traits import TraitsByKind
 from stressor.model import Inventory, Plan, Step
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
@@ -23,6 +24,8 @@ _PACKAGES = (
     "api",
     "api_distributed",
     "density",
+    "pods_held",
+    "pod_rate",
     "soak",
     "soak_disk",
 )
@@ -36,6 +39,8 @@ TRAITS_BY_KIND: TraitsByKind = {workload.kind: workload.traits for workload in W
 """For the controller, which cannot import this module."""
 SOAK_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.is_soak)
 POD_STARTUP_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.measures_pod_startup)
+POD_WATCH_KINDS = frozenset(workload.kind for workload in WORKLOADS if workload.pacing and workload.pacing.needs_watch)
+"""These have no result without the permission to watch pods."""
 
 
 def get_workload(kind: str) -> Workload:
@@ -50,11 +55,30 @@ def list_unmet_requirements(plan: Plan, inventory: Inventory) -> tuple[str, ...]
 
 def count_step_pods(steps: Iterable[Step]) -> int:
     """Return the number of pods that these steps create on all nodes."""
-    return sum(
-        len(step.nodes) * get_workload(step.kind).get_requirements(step.params).pods
-        for step in steps
-        if not is_podless_step(step)
-    )
+    pods = 0
+    for step in steps:
+        if schedule := schedule_paced_pods(step):
+            pods += schedule.count_pods()
+        elif not is_podless_step(step):
+            pods += len(step.nodes) * get_workload(step.kind).get_requirements(step.params).pods
+    return pods
+
+
+def count_step_jobs(steps: Iterable[Step]) -> int:
+    """Return the number of Jobs that these steps create."""
+    jobs = 0
+    for step in steps:
+        if schedule := schedule_paced_pods(step):
+            jobs += schedule.jobs
+        elif not is_podless_step(step):
+            jobs += len(step.nodes)
+    return jobs
+
+
+def schedule_paced_pods(step: Step) -> PodSchedule | None:
+    """Return the step's schedule, or None unless its pods are created one after another."""
+    schedule_pods = get_workload(step.kind).traits.schedule_pods
+    return None if schedule_pods is None else schedule_pods(step)
 
 
 def is_podless_step(step: Step) -> bool:

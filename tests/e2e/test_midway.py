@@ -25,6 +25,8 @@ PHASE_OVERRIDES: Mapping[str, Mapping[str, object]] = {
     # An etcdctl step takes a minute, so the first one is aborted.
     "control_plane": {"hold": "60s", "steps": [{}]},
     "density": {"params": {"pods": 2}},
+    "pods_held": {"params": {"held_pods": 2}},
+    "pod_rate": {"params": {"starts_per_s": 0.5}},
     "soak": {"params": {**LIGHT, "bytes": "64MiB"}},
     "soak_disk": {"params": {**LIGHT, "bytes": "64MiB", "host_path": SCRATCH_DIR}},
 }

@@ -34,6 +34,8 @@ OTHER_KINDS = {
     },
     "api": {**ON_MEMBER, "hold": "4s", "params": {"requests_per_s": 5}},
     "api_distributed": {**ON_WORKER, "params": {"pods": 1, "requests_per_s": 20}},
+    "pods_held": {**ON_WORKER, "deadline": "90s", "params": {"held_pods": 2}},
+    "pod_rate": {**ON_WORKER, "hold": "8s", "deadline": "90s"},
     "control_plane": {**ON_MEMBER, "hold": "60s"},
 }
 """One short step of each kind that smoke leaves out. etcdctl's benchmark always takes 60 s."""

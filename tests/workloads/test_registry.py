@@ -35,3 +35,4 @@ def test_traits_agree_with_the_rest_of_the_workload(workload: Workload) -> None:
     assert needs.on_host is (origin is not LoadOrigin.PODS)
     assert needs.from_here is (origin is LoadOrigin.API_REQUESTS)
     assert workload.traits.is_repeatable or workload.scale is None
+    assert (workload.pacing is None) is (workload.traits.schedule_pods is None)

@@ -22,7 +22,7 @@ from stressor.kubelet.limits import compute_memory_reserve_bytes
 from stressor.model import Host, Plan, ProbeVerb, Step, Taint
 from stressor.workloads.base.analysis import READYZ_LATENCY_SIGNAL
 from stressor.workloads.disk import spec as disk_spec
-from stressor.workloads.registry import count_step_pods, get_workload, is_podless_step
+from stressor.workloads.registry import count_step_jobs, count_step_pods, get_workload, is_podless_step
 
 QUOTA_CHECK = "quotas"
 _QUOTA = Check(QUOTA_CHECK)
@@ -62,7 +62,8 @@ class PodDemand:
 class StepDemand:
     """One step's `pods` on each of `nodes` (inventory names). `may_wait` allows more pods than fit.
 
-    Steps run one at a time, but the objects of all steps remain until cleanup.
+    Steps run one at a time, but the objects of all steps remain until cleanup. `paced_param` sets the size of a
+    step with paced pods, which cannot wait.
     """
 
     index: int
@@ -73,6 +74,7 @@ class StepDemand:
     phase: str = "PHASE"
     is_ramp: bool = False
     is_soak_part: bool = False
+    paced_param: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -332,6 +334,11 @@ def _check_node(steps: Sequence[StepDemand], capacity: NodeCapacity) -> Iterator
 
 def _report_too_many_pods(step: StepDemand, host: str, text: str, max_pods: int) -> CheckFinding:
     """Advise the key that this phase accepts: a ramp and a soak both refuse `params.pods`."""
+    if step.paced_param:
+        key = f"{step.phase}.ramp.to" if step.is_ramp else f"{step.phase}.params.{step.paced_param}"
+        return replace(
+            _QUOTA.fail(text, f"add --set {key}=80%", host, code="pods-do-not-fit"), settings=(f"{key}=80%",)
+        )
     level = CheckLevel.WARN if step.may_wait else CheckLevel.FAIL
     setting = f"{step.phase}.params.pods"
     remedy = f"add --set {step.phase}.params.beyond_ceiling=true to let pods wait"
@@ -489,6 +496,9 @@ def list_step_demands(plan: Plan) -> tuple[StepDemand, ...]:
 def _build_step_demand(step: Step, plan: Plan) -> StepDemand:
     needs = get_step_requirements(step)
     demand = StepDemand(step.index, step.nodes, _build_pod_demand(needs), needs.pods, needs.may_wait, step.phase)
+    workload = get_workload(step.kind)
+    if workload.pacing is not None and workload.scale is not None:
+        demand = replace(demand, paced_param=workload.scale.param)
     return replace(demand, is_ramp=step.phase in plan.ramps, is_soak_part=bool(step.part))
 
 
@@ -536,7 +546,7 @@ def build_dry_run_manifests(
     `taints` are those of each host's node.
     """
     needs = [get_step_requirements(step) for step in plan.steps]
-    jobs = sum(len(step.nodes) for step in expand_parts(plan.steps) if not is_podless_step(step))
+    jobs = count_step_jobs(expand_parts(plan.steps))
     namespace_manifest, *_ = build_namespace_manifests(
         run=plan.run,
         namespace=plan.namespace,

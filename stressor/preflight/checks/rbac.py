@@ -42,14 +42,17 @@ def list_run_permissions(
     calico: bool = False,
     rancher: bool = False,
     pod_watch: bool = False,
+    needs_pod_watch: bool = False,
     sccs: Sequence[str] = (),
 ) -> tuple[AccessQuery, ...]:
     """List the permissions for a run in `namespace` (empty: any).
 
     The flags add permissions for volumes, OpenShift cluster quotas, Ceph volume lookup, API load, Calico and Rancher.
     `api_pods` gives generator pods their Role. `pod_watch` times pod startup in `density` phases.
+    With `needs_pod_watch`, a phase has no result without that watch.
     `sccs` are the OpenShift SCCs that the run binds in its namespace.
     """
+    watch = AccessQuery("watch", "pods", namespace=namespace, is_optional=not needs_pod_watch)
     return (
         *_list_cluster_permissions(),
         *_list_namespace_permissions(namespace),
@@ -60,7 +63,7 @@ def list_run_permissions(
         *_list_monitoring_permissions(),
         *_list_optional_permissions(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph),
         *((AccessQuery("list", "felixconfigurations", CALICO_GROUP, is_optional=True),) if calico else ()),
-        *((AccessQuery("watch", "pods", namespace=namespace, is_optional=True),) if pod_watch else ()),
+        *((watch,) if pod_watch or needs_pod_watch else ()),
         *((_UPDATE_PSA,) if rancher else ()),
         *(_list_scc_permissions(namespace, sccs) if sccs else ()),
     )

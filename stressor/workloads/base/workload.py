@@ -10,6 +10,7 @@ from stressor.model import Gate, Inventory, LoadResult, Plan, Step, StepPart
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
 from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
+from stressor.workloads.base.paced_pods import PodPacing
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import Params
@@ -41,6 +42,8 @@ class Workload:
     """Without it, a Job with several pods reports only how many passed."""
     has_silent_pods: bool = False
     """Whether a pod that exits with 0 has printed nothing, so that its log is not read."""
+    pacing: PodPacing | None = None
+    """Judges pods that are created one after another. It goes with `schedule_pods` in the traits."""
 
     # Safety. These have no default, so that a new kind cannot leave one out.
     traits: KindTraits

@@ -1,0 +1,368 @@
+"""Run one step with paced pods: create the granted Jobs, have their pods judged, and delete them again.
+
+One thread calls `advance`, and only that thread changes the state. Each API request runs in a thread of its own and
+answers through the inbox, so that a slow API delays neither a grant nor the report of a miss.
+"""
+
+import queue
+import threading
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+
+from stressor import wire
+from stressor.common.clock import Clock
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.events import EventQueue
+from stressor.controller.rate_limit import GRANT_LIFETIME_S
+from stressor.errors import KubeError
+from stressor.guard.script import is_pod_uid
+from stressor.kube.job import Manifest, build_job_name
+from stressor.kube.model import AdmissionChanged, JobFacts, Kube, KubeRefused, NodeFacts, PodFacts
+from stressor.kube.pod_causes import shorten_message
+from stressor.model import LoadResult, Plan, StopReason, Verdict
+from stressor.run.load_creation import PacedOrder, is_final_refusal
+from stressor.run.pod_monitor import describe_unmarked_pod
+from stressor.ssh.dialer import NO_THREAD
+from stressor.workloads.base.driver import FactRecorder
+from stressor.workloads.base.paced_pods import (
+    PACED_TOPIC,
+    SANDBOX_FAILURE,
+    NodeOutcome,
+    PodPacing,
+    StepFault,
+    find_obstacle,
+)
+from stressor.workloads.base.pod_ledger import PacedJob, PodLedger
+
+API_DEADLINE_S = 5.0
+NODE_CHECK_PERIOD_S = 10.0
+"""As for a memory ramp. A node stays unready for much longer than this."""
+CREATE_ATTEMPTS = DELETE_ATTEMPTS = 3
+DELETE_RETRY_S = 2.0
+_GRANT_EXPIRED = "a Job's grant expired before stressor could send it; its machine is too busy"
+
+ThreadStarter = Callable[[Callable[[], None], str], bool]
+
+
+@dataclass(frozen=True, slots=True)
+class PacerContext:
+    """What all paced steps of a run share. The first stop sets `halted` permanently (I3)."""
+
+    plan: Plan
+    clock: Clock
+    events: EventQueue
+    kube: Kube
+    hostname: Callable[[str], str]
+    record_fact: FactRecorder
+    halted: threading.Event
+    start_thread: ThreadStarter
+
+
+@dataclass(slots=True)
+class PacedStep:
+    """Sends LoadMissed as soon as a miss is known, and LoadFinished for each node once the API shows no pod running.
+
+    `ready_nodes` are the Nodes that must stay ready. `add_grant`, `add_list`, `add_watched_pod` and `add_problem` may
+    be called from any thread.
+    """
+
+    context: PacerContext
+    ledger: PodLedger
+    pacing: PodPacing
+    build_manifest: Callable[[PacedOrder], Manifest]
+    ready_nodes: frozenset[str] = frozenset()
+    is_closed: bool = field(default=False, init=False)
+    """No further Job is created, and the verdict is final."""
+    is_done: bool = field(default=False, init=False)
+    _inbox: queue.SimpleQueue[Callable[[], None]] = field(default_factory=queue.SimpleQueue, init=False)
+    _withdrawn: threading.Event = field(default_factory=threading.Event, init=False)
+    _fault: StepFault | None = field(default=None, init=False)
+    _requests: Counter[str] = field(default_factory=Counter, init=False)
+    _stored: dict[str, JobFacts] = field(default_factory=dict, init=False)
+    _failed_deletions: Counter[str] = field(default_factory=Counter, init=False)
+    _delete_after_s: float = field(default=0.0, init=False)
+    _next_node_check_s: float = field(default=0.0, init=False)
+    _has_reported_no_pods: bool = field(default=False, init=False)
+    _has_read_events: bool = field(default=False, init=False)
+    _has_finished: bool = field(default=False, init=False)
+    _unmarked_uids: set[str] = field(default_factory=set, init=False)
+
+    def add_grant(self, grant: fx.GrantRequests) -> None:
+        if grant.count:
+            self._inbox.put(partial(self._use_grant, grant))
+        else:
+            # This takes effect at once, even for a request whose thread has already been started.
+            self._withdrawn.set()
+
+    def add_list(self, at_s: float, pods: Sequence[PodFacts]) -> None:
+        self._inbox.put(partial(self.ledger.add_list, at_s, pods))
+
+    def add_watched_pod(self, at_s: float, pod: PodFacts) -> None:
+        self._inbox.put(partial(self._record_watched_pod, at_s, pod))
+
+    def add_problem(self, problem: str) -> None:
+        """End the step without a measurement."""
+        self._inbox.put(partial(self._close, StepFault(Verdict.UNKNOWN, problem)))
+
+    def advance(self) -> None:
+        # Read the clock first, so that no pod is judged late while the news of its start waits in the inbox.
+        at_s = self.context.clock.now_s()
+        while not self._inbox.empty():
+            self._inbox.get()()
+        if self._is_barred():
+            self._close(StepFault(Verdict.UNKNOWN, "its load was ended early"))
+        if not self.is_closed:
+            self._judge_pods(at_s)
+        self.ledger.close_jobs(at_s)
+        if self.is_closed and not self._requests["create"]:
+            self._report_nodes_without_jobs()
+        if self.context.halted.is_set():
+            # The stop path suspends the Jobs. They stay, because they show whether a node ever had a pod.
+            self.is_done = self._has_reported_no_pods
+            return
+        deletable = self._list_deletable_jobs()
+        if deletable and not self._requests["delete"] and at_s >= self._delete_after_s:
+            self._send("delete", partial(self._delete_jobs, deletable))
+        if self.is_closed and not self._has_finished:
+            self._finish_when_drained()
+        self.is_done = self._has_finished and not deletable
+
+    def _is_barred(self) -> bool:
+        return self.context.halted.is_set() or self._withdrawn.is_set()
+
+    def _send(self, name: str, request: Callable[[], None]) -> bool:
+        """Run `request` in a thread. It counts as pending until its answers have been taken from the inbox."""
+
+        def run_request() -> None:
+            try:
+                request()
+            finally:
+                self._inbox.put(partial(self._requests.subtract, (name,)))
+
+        self._requests[name] += 1
+        if self.context.start_thread(run_request, f"pods-{name}"):
+            return True
+        self._requests[name] -= 1
+        self._close(StepFault(Verdict.UNKNOWN, NO_THREAD))
+        return False
+
+    # --- creating
+
+    def _use_grant(self, grant: fx.GrantRequests) -> None:
+        ledger = self.ledger
+        if ledger.began_s is None:
+            ledger.began_s = grant.until_s - GRANT_LIFETIME_S
+        first = ledger.granted
+        ledger.granted += grant.count
+        for number in range(first, min(ledger.granted, ledger.schedule.jobs)):
+            if not self.is_closed:
+                self._order_job(number, grant.until_s)
+
+    def _order_job(self, number: int, until_s: float) -> None:
+        ledger, at_s = self.ledger, self.context.clock.now_s()
+        node, size = ledger.schedule.get_node(number), ledger.schedule.count_job_pods(number)
+        if reason := self.pacing.find_hold_back_reason(ledger, node, size, at_s):
+            ledger.held_back.setdefault(node, reason)
+            return
+        # The controller derives the same start deadline from the grant (`controller.pod_grants`).
+        start_by_s = until_s + ledger.schedule.start_within_s
+        run_s, end_by_s = self.pacing.compute_run_s(ledger, at_s), self.pacing.compute_end_by_s(ledger, at_s)
+        name = build_job_name(self.context.plan.run, ledger.step.index, self.context.hostname(node), number=number)
+        job = PacedJob(name, node, size, at_s, end_by_s)
+        ledger.add_job(job)
+        order = PacedOrder(number, node, size, run_s, start_by_s, end_by_s)
+        if not self._send("create", partial(self._create_job, job, order, until_s)):
+            self._forget_job(job)
+
+    def _create_job(self, job: PacedJob, order: PacedOrder, until_s: float) -> None:
+        """Runs in a request's thread. Creation is idempotent, so it is repeated while the grant lasts.
+
+        Under this much churn, the API server sometimes loses the race to update the namespace's quota.
+        """
+        context = self.context
+        first_error: KubeError | None = None
+        for _ in range(CREATE_ATTEMPTS):
+            try:
+                manifest = self.build_manifest(order)
+                # Check last, because this thread may have been suspended since the grant (I2, I3).
+                if self._is_barred() or context.clock.now_s() >= until_s:
+                    break
+                stored = context.kube.create_job(manifest, deadline_s=API_DEADLINE_S)
+            except AdmissionChanged as error:
+                # The Job exists, and its deadlines or marks cannot be relied on.
+                context.events.put(ev.StopRequested(context.clock.now_s(), StopReason.START_FAILED, str(error)))
+                first_error = error
+                break
+            except KubeError as error:
+                # Only the first answer can show that the Job does not exist, so a refusal is not repeated.
+                first_error = first_error or error
+                if _is_refused(error):
+                    break
+            else:
+                self._inbox.put(partial(self._record_stored_job, job, stored))
+                return
+        if first_error is None:
+            self._inbox.put(partial(self._forget_job, job))
+        else:
+            self._inbox.put(partial(self._handle_failed_creation, job, first_error))
+
+    def _record_stored_job(self, job: PacedJob, stored: JobFacts) -> None:
+        self._stored[job.name] = stored
+
+    def _forget_job(self, job: PacedJob) -> None:
+        """Remove a Job that certainly does not exist."""
+        self.ledger.held_back.setdefault(job.node, _GRANT_EXPIRED)
+        self.ledger.remove_job(job)
+
+    def _handle_failed_creation(self, job: PacedJob, error: KubeError) -> None:
+        self._close(StepFault(Verdict.UNKNOWN, f"a Job for {job.node} could not be created: {error}"))
+        if _is_refused(error):
+            self.ledger.remove_job(job)
+
+    def _report_nodes_without_jobs(self) -> None:
+        """The controller expects a pod wherever it granted one, and would leave such a node unproven (I5)."""
+        if self._has_reported_no_pods:
+            return
+        self._has_reported_no_pods = True
+        step, nodes_with_jobs = self.ledger.step, {job.node for job in self.ledger.jobs.values()}
+        for node in step.nodes:
+            if node not in nodes_with_jobs:
+                self.context.events.put(
+                    ev.PodsChecked(self.context.clock.now_s(), step.index, node, ev.PodFinding.NO_POD)
+                )
+
+    # --- judging
+
+    def _record_watched_pod(self, at_s: float, pod: PodFacts) -> None:
+        if self.ledger.add_pod(at_s, pod) is None or pod.marked is not False or pod.uid in self._unmarked_uids:
+            return
+        # No list may ever show this pod, because its Job is deleted soon.
+        self._unmarked_uids.add(pod.uid)
+        node, uids = self.ledger.jobs[pod.job].node, (pod.uid,) if is_pod_uid(pod.uid) else ()
+        finding, detail = ev.PodFinding.UNMARKED, describe_unmarked_pod(pod)
+        self.context.events.put(ev.PodsChecked(at_s, self.ledger.step.index, node, finding, uids, detail))
+
+    def _judge_pods(self, at_s: float) -> None:
+        ledger = self.ledger
+        for job in self.pacing.list_stuck_jobs(ledger, at_s):
+            job.abandon()
+        if fault := self.pacing.find_fault(ledger, at_s):
+            self._close(fault)
+        elif self.pacing.is_complete(ledger, at_s):
+            self._close(None)
+        elif self.pacing.needs_node_checks and at_s >= self._next_node_check_s and not self._requests["nodes"]:
+            # One check falls on the end of the hold, and is repeated every second if it fails.
+            hold_end_s = ledger.hold_end_s
+            self._next_node_check_s = min(at_s + NODE_CHECK_PERIOD_S, hold_end_s if at_s < hold_end_s else at_s + 1.0)
+            self._send("nodes", partial(self._list_nodes, at_s))
+
+    def _list_nodes(self, requested_s: float) -> None:
+        """Runs in a request's thread. Without an answer, the kind's rules find that the last check is too old."""
+        try:
+            nodes = self.context.kube.list_nodes(deadline_s=API_DEADLINE_S)
+        except KubeError:
+            return
+        self._inbox.put(partial(self._record_nodes, requested_s, nodes))
+
+    def _record_nodes(self, requested_s: float, nodes: Sequence[NodeFacts]) -> None:
+        self.ledger.nodes_listed_s = requested_s
+        self.ledger.unready_nodes = sorted(self.ready_nodes - {node.name for node in nodes if node.ready})
+
+    def _close(self, fault: StepFault | None) -> None:
+        if self.is_closed:
+            return
+        self.is_closed, self._fault = True, fault
+        if fault is None:
+            return
+        if fault.job is not None:
+            fault.job.abandon()
+        if fault.verdict is Verdict.FAIL:
+            self.context.events.put(ev.LoadMissed(self.context.clock.now_s(), self.ledger.step.index, fault.detail))
+
+    # --- deleting
+
+    def _list_deletable_jobs(self) -> list[JobFacts]:
+        """Return the Jobs that have ended or were given up, and all of them after a fault."""
+        deletable = []
+        open_names = {job.name for job in self.ledger.open_jobs}
+        for name, stored in self._stored.items():
+            job = self.ledger.jobs[name]
+            # Until a list has shown that the node's pods kept their marks, its Jobs are the only evidence (I5).
+            if job.node not in self.ledger.listed_nodes or self._failed_deletions[name] >= DELETE_ATTEMPTS:
+                continue
+            if self._fault is not None or job.is_abandoned or name not in open_names:
+                deletable.append(stored)
+        # The newest go first, because their pods are still queued.
+        return deletable[::-1]
+
+    def _delete_jobs(self, jobs: Sequence[JobFacts]) -> None:
+        """Runs in a request's thread. A Job that stays ends by its deadlines, and the run's cleanup removes it."""
+        for job in jobs:
+            if self.context.halted.is_set():
+                return
+            try:
+                self.context.kube.delete_job(job, deadline_s=API_DEADLINE_S)
+            except KubeError:
+                self._inbox.put(partial(self._record_failed_deletion, job.name))
+                return
+            self._inbox.put(partial(self._record_deletion, job.name, self.context.clock.now_s()))
+
+    def _record_deletion(self, name: str, at_s: float) -> None:
+        self.ledger.jobs[name].deleted_s = at_s
+        del self._stored[name]
+
+    def _record_failed_deletion(self, name: str) -> None:
+        self._failed_deletions[name] += 1
+        self._delete_after_s = self.context.clock.now_s() + DELETE_RETRY_S
+
+    # --- reporting
+
+    def _finish_when_drained(self) -> None:
+        if not self._has_read_events and any(job.is_abandoned for job in self.ledger.jobs.values()):
+            self._has_read_events = True
+            self._send("events", self._list_sandbox_errors)
+        if self.ledger.open_jobs or self._requests["create"] or self._requests["events"]:
+            return
+        self._has_finished = True
+        index = self.ledger.step.index
+        for node in self.ledger.step.nodes:
+            self.context.record_fact(index, PACED_TOPIC, wire.to_dict(self._build_outcome(node)))
+            self.context.events.put(ev.LoadFinished(self.context.clock.now_s(), index, self._build_result(node)))
+
+    def _list_sandbox_errors(self) -> None:
+        """Runs in a request's thread. The permission is optional: without events, a limit merely has no reason."""
+        try:
+            events = self.context.kube.list_events(
+                self.context.plan.namespace, SANDBOX_FAILURE, deadline_s=API_DEADLINE_S
+            )
+        except KubeError:
+            return
+        messages = {event.name: shorten_message(event.message) for event in events}
+        self._inbox.put(partial(self.ledger.sandbox_errors.update, messages))
+
+    def _build_outcome(self, node: str) -> NodeOutcome:
+        ledger = self.ledger
+        pods, shortfall = self.pacing.count_pods(ledger, node), ledger.held_back.get(node, "")
+        obstacles = [find_obstacle(ledger, job) for job in ledger.iter_node_jobs(node) if job.is_abandoned]
+        if not obstacles:
+            return NodeOutcome(node, pods, shortfall)
+        obstacle = max(obstacles, key=lambda candidate: bool(candidate.reason))
+        return NodeOutcome(node, pods, shortfall or "a pod did not start in time", obstacle.component, obstacle.reason)
+
+    def _build_result(self, node: str) -> LoadResult:
+        ledger, fault = self.ledger, self._fault
+        if fault is not None:
+            # The metrics of a step that was cut short say nothing about its level.
+            return LoadResult(node, fault.verdict, {}, (fault.detail,))
+        if not self.pacing.count_pods(ledger, node):
+            return LoadResult(
+                node, Verdict.UNKNOWN, {}, (f"it got no pod: {ledger.held_back.get(node, 'none was due')}",)
+            )
+        return LoadResult(node, Verdict.PASS, self.pacing.build_metrics(ledger, node))
+
+
+def _is_refused(error: KubeError) -> bool:
+    return isinstance(error, KubeRefused) and is_final_refusal(error)

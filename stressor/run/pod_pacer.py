@@ -1,0 +1,147 @@
+"""Begin each step with paced pods, and pass it the controller's grants and the run's pod lists."""
+
+import time
+from collections.abc import Callable, Generator, Mapping, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from functools import partial
+
+from stressor.controller import effects as fx
+from stressor.errors import KubeError
+from stressor.kube.job import Manifest
+from stressor.kube.model import PodFacts
+from stressor.kube.watch import PodEventDecoder
+from stressor.model import Step
+from stressor.run.load_creation import PacedOrder
+from stressor.run.paced_step import API_DEADLINE_S, PacedStep, PacerContext
+from stressor.ssh.dialer import NO_THREAD
+from stressor.workloads.base.paced_pods import count_free_slots
+from stressor.workloads.base.pod_ledger import PodLedger
+from stressor.workloads.pod_startup import compute_free_capacity
+from stressor.workloads.registry import get_workload, schedule_paced_pods
+
+ADVANCE_PERIOD_S = 0.05
+DRAIN_LIMIT_S = 25.0
+"""How long a step waits for the pods of earlier steps to go. Well within the controller's limit for a start."""
+DRAIN_PERIOD_S = 1.0
+WATCH_OPEN_S = 3.0
+
+
+class UnmeasurableStepError(Exception):
+    """The step could give no valid result, so it creates no pod. The message says why."""
+
+
+@dataclass(slots=True)
+class PodPacer:
+    """`start` runs in the launcher's thread, `grant` in the controller's, and `add_list` in the polling thread."""
+
+    context: PacerContext
+    _steps: tuple[PacedStep, ...] = field(default=(), init=False)
+    _free_slots: dict[str, Mapping[str, int]] = field(default_factory=dict, init=False)
+
+    def start(self, step: Step, build_manifest: Callable[[PacedOrder], Manifest]) -> str | None:
+        """Prepare the step, which creates nothing until it is granted. Return an error message, or None."""
+        paced = self.prepare_step(step, build_manifest)
+        return None if self.context.start_thread(partial(self._advance_until_done, paced), "pods") else NO_THREAD
+
+    def prepare_step(self, step: Step, build_manifest: Callable[[PacedOrder], Manifest]) -> PacedStep:
+        """Return the step without a thread to advance it. If it cannot be measured, that becomes its result."""
+        schedule, pacing = schedule_paced_pods(step), get_workload(step.kind).pacing
+        assert schedule is not None
+        assert pacing is not None
+        paced = PacedStep(self.context, PodLedger(step, schedule), pacing, build_manifest)
+        try:
+            self._wait_for_earlier_pods()
+            if pacing.needs_free_slots:
+                paced.ledger.free_slots = self._read_free_slots(step)
+            if pacing.needs_node_checks:
+                paced.ready_nodes = self._list_ready_nodes(step)
+            if pacing.needs_watch:
+                self._open_watch(paced)
+        except (UnmeasurableStepError, KubeError) as error:
+            paced.add_problem(str(error))
+        self._steps = (*(earlier for earlier in self._steps if not earlier.is_done), paced)
+        return paced
+
+    def grant(self, effect: fx.GrantRequests) -> None:
+        for paced in self._steps:
+            if paced.ledger.step.index == effect.step and not paced.is_done:
+                paced.add_grant(effect)
+
+    def add_list(self, at_s: float, pods: Sequence[PodFacts]) -> None:
+        """Add a list of all the run's pods, which arrived at `at_s`."""
+        for paced in self._steps:
+            if not paced.is_done:
+                paced.add_list(at_s, pods)
+
+    def _advance_until_done(self, paced: PacedStep) -> None:
+        while not paced.is_done:
+            paced.advance()
+            time.sleep(ADVANCE_PERIOD_S)
+
+    def _wait_for_earlier_pods(self) -> None:
+        """Their slots, addresses and place in a queue would be blamed on this step's level."""
+        context = self.context
+        until_s = context.clock.now_s() + DRAIN_LIMIT_S
+        while True:
+            pods = context.kube.list_pods(context.plan.run, deadline_s=API_DEADLINE_S)
+            remaining = sum(pod.is_owned_by_job and not pod.finished for pod in pods)
+            # Deleting hundreds of Jobs keeps the Job controller busy, even if their pods have ended.
+            is_deleting = not all(earlier.is_done for earlier in self._steps)
+            is_late = context.clock.now_s() >= until_s
+            if not remaining and (is_late or not is_deleting):
+                return
+            if is_late or context.halted.wait(DRAIN_PERIOD_S):
+                raise UnmeasurableStepError(f"{remaining} pods of earlier steps remained for {DRAIN_LIMIT_S:g} s")
+
+    def _read_free_slots(self, step: Step) -> Mapping[str, int]:
+        """Read them once for each phase, because that lists every pod of the cluster."""
+        if step.phase in self._free_slots:
+            return self._free_slots[step.phase]
+        kube = self.context.kube
+        requests = {node.node: node for node in kube.list_node_requests(deadline_s=API_DEADLINE_S)}
+        nodes = {node.hostname: node for node in kube.list_nodes(deadline_s=API_DEADLINE_S)}
+        free_slots = {}
+        for name in step.nodes:
+            node = nodes.get(self.context.hostname(name))
+            slots = None if node is None else count_free_slots(compute_free_capacity(node, requests.get(node.name)))
+            if slots is None:
+                raise UnmeasurableStepError(f"the free pod slots of {name} cannot be read")
+            free_slots[name] = slots
+        self._free_slots[step.phase] = free_slots
+        return free_slots
+
+    def _list_ready_nodes(self, step: Step) -> frozenset[str]:
+        """Return the Nodes that the step could harm. Others may come and go, as with an autoscaler."""
+        hostnames = {self.context.hostname(node) for node in step.nodes}
+        ready = set()
+        for node in self.context.kube.list_nodes(deadline_s=API_DEADLINE_S):
+            is_loaded = node.hostname in hostnames
+            if is_loaded and not node.ready:
+                raise UnmeasurableStepError(f"node {node.name} was not ready before the step")
+            if node.ready and (is_loaded or node.is_control_plane_or_etcd):
+                ready.add(node.name)
+        return frozenset(ready)
+
+    def _open_watch(self, paced: PacedStep) -> None:
+        plan, step = self.context.plan, paced.ledger.step
+        stream = self.context.kube.watch_pods(
+            plan.run, plan.namespace, step.index, duration_s=step.deadline_s, deadline_s=WATCH_OPEN_S
+        )
+        if not self.context.start_thread(partial(self._read_watch, paced, stream), "pod-watch"):
+            stream.close()
+            raise UnmeasurableStepError(NO_THREAD)
+
+    def _read_watch(self, paced: PacedStep, stream: Generator[bytes]) -> None:
+        decoder, problem = PodEventDecoder(), "the API server ended the watch of the pods"
+        with closing(stream):
+            try:
+                for chunk in stream:
+                    if paced.is_done:
+                        return
+                    at_s = self.context.clock.now_s()
+                    for pod in decoder.decode_chunk(chunk):
+                        paced.add_watched_pod(at_s, pod)
+            except KubeError as error:
+                problem = str(error)
+        paced.add_problem(problem)

@@ -1,0 +1,186 @@
+"""What a kind declares so that its pods are created one after another, and what such kinds share.
+
+`run.pod_pacer` creates, observes and deletes the pods. The kind's pure functions judge them.
+"""
+
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, replace
+
+from stressor import wire
+from stressor.common.results import Finding, PhaseResult
+from stressor.kube import pod_causes
+from stressor.kube.capacity import FreeResources, compute_pod_capacity
+from stressor.kube.job import MIB, LoadRequirements
+from stressor.model import LoadResult, Verdict
+from stressor.workloads.base.analysis import (
+    PhaseEvidence,
+    StepEvidence,
+    decode_record,
+    evaluate_load_only_phase,
+    find_invalid_reasons,
+    format_step_reasons,
+)
+from stressor.workloads.base.pod_ledger import PacedJob, PodLedger
+from stressor.workloads.base.spec import Params
+
+PACED_TOPIC = "paced_pods"
+"""The fact topic of a `NodeOutcome`."""
+SANDBOX_FAILURE = "FailedCreatePodSandBox"
+"""The reason of the kubelet's event when the network plug-in or the runtime cannot set a pod up."""
+SANDBOX_COMPONENT = "network plug-in or container runtime"
+JOB_CONTROLLER = "Job controller"
+STARTUP_ALLOWANCE_S = 75.0
+"""A step first waits for the previous one's pods to go, and its last pod may start late."""
+IDLE_POD = LoadRequirements(
+    # The limit also covers the container's start, which a lower one would slow down.
+    cpu_limit_cores=0.5,
+    cpu_request_cores=0.001,
+    memory_limit_bytes=64 * MIB,
+    # About what the runtime needs for a pod, so that a node's free slots fit into its memory.
+    memory_request_bytes=16 * MIB,
+    scratch_bytes=MIB,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class StepFault:
+    """Why a step ends before its time. `job` is the one concerned, if any.
+
+    FAIL: the cluster missed the kind's objective. UNKNOWN: the step measured nothing.
+    """
+
+    verdict: Verdict
+    detail: str
+    job: PacedJob | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class PodObstacle:
+    """What keeps a pod from starting. `reason` is Kubernetes' own, or empty if it gave none."""
+
+    component: str
+    reason: str = ""
+
+
+@wire.names("node pods shortfall component reason")
+@dataclass(frozen=True, slots=True)
+class NodeOutcome:
+    """One node's part of a step. `pods` count for the answer. `shortfall` says why it got fewer than planned.
+
+    `component` and `reason` are those of the `PodObstacle` of a pod that was late or never started.
+    """
+
+    node: str
+    pods: int
+    shortfall: str = ""
+    component: str = ""
+    reason: str = ""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PodPacing:
+    """The rules of one kind. The last argument of each is the time on the run's clock, unless it is a node."""
+
+    needs_watch: bool
+    """Whether a list of the pods every second is too coarse for its timings."""
+    needs_free_slots: bool
+    needs_node_checks: bool
+    find_hold_back_reason: Callable[[PodLedger, str, int, float], str]
+    """Returns why a granted Job with that node and size must not be created, or ""."""
+    compute_run_s: Callable[[PodLedger, float], float]
+    """Returns how long the pods of a new Job sleep."""
+    compute_end_by_s: Callable[[PodLedger, float], float]
+    """Returns when the pods of a new Job are ended, however late they start."""
+    list_stuck_jobs: Callable[[PodLedger, float], list[PacedJob]] = lambda ledger, at_s: []
+    """Returns the Jobs to abandon while the step goes on."""
+    find_fault: Callable[[PodLedger, float], StepFault | None]
+    is_complete: Callable[[PodLedger, float], bool]
+    """Returns whether a step without a fault has shown all that it must."""
+    count_pods: Callable[[PodLedger, str], int]
+    """Returns the pods of a node that count for the answer."""
+    build_metrics: Callable[[PodLedger, str], Mapping[str, float]]
+
+
+def build_sleep_command(params: Params, run_s: float) -> tuple[str, ...]:
+    return ("sleep", str(max(1, round(run_s))))
+
+
+def parse_sleep_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
+    """Return the result of a single pod. A step's result comes from the ledger instead."""
+    if exit_code == 0:
+        return LoadResult(node, Verdict.PASS)
+    problem = "the exit code is not known" if exit_code is None else f"exited with status {exit_code}"
+    return LoadResult(node, Verdict.UNKNOWN, {}, (problem,))
+
+
+def count_free_slots(free: FreeResources | None) -> int | None:
+    """Return how many more idle pods fit on a node, or None if any of its limits is unknown."""
+    if free is None:
+        return None
+    capacity = compute_pod_capacity(free, IDLE_POD.cpu_request_cores, IDLE_POD.memory_request_bytes)
+    return None if capacity is None or capacity.unknown else capacity.pods
+
+
+def find_image_fault(ledger: PodLedger) -> StepFault | None:
+    """A node that cannot get the image shows nothing about the cluster's capacity."""
+    for job in ledger.open_jobs:
+        for pod in job.pods.values():
+            cause = pod_causes.diagnose_pod(job.node, pod.facts)
+            if cause is not None and pod_causes.is_pull_failure(cause):
+                detail = f"{job.node} cannot get the image ({cause.reason}: {cause.message}). To fix: {cause.remedy}"
+                return StepFault(Verdict.UNKNOWN, detail)
+    return None
+
+
+def find_obstacle(ledger: PodLedger, job: PacedJob) -> PodObstacle:
+    """Return what held up a Job that was given up."""
+    for pod in job.late_pods or ():
+        cause = pod_causes.diagnose_pod(job.node, pod)
+        reason = f"{cause.reason}: {cause.message}" if cause is not None and cause.blocked else ""
+        if cause is not None and pod_causes.is_capacity_shortage(cause):
+            return PodObstacle("node's allocatable resources", reason)
+        if not pod.node:
+            return PodObstacle("scheduler", reason)
+        if message := ledger.sandbox_errors.get(pod.name):
+            return PodObstacle(SANDBOX_COMPONENT, f"{SANDBOX_FAILURE}: {message}")
+        return PodObstacle(f"kubelet, {SANDBOX_COMPONENT}", reason)
+    # A pod that started late no longer shows where it waited.
+    return PodObstacle("" if job.has_started else JOB_CONTROLLER)
+
+
+def list_outcomes(step: StepEvidence) -> list[NodeOutcome]:
+    """Return the recorded outcomes. A damaged record is left out, so it gives no explanation and no pods."""
+    outcomes = []
+    for data in step.get_facts(PACED_TOPIC):
+        try:
+            outcomes.append(decode_record(NodeOutcome, data))
+        except ValueError:
+            continue
+    return outcomes
+
+
+def list_step_outcomes(phase: PhaseEvidence, index: int | None) -> list[NodeOutcome]:
+    return next((list_outcomes(step) for step in phase.steps if step.index == index), [])
+
+
+def evaluate_fixed_levels(
+    phase: PhaseEvidence, code: str, judge_shortfall: Callable[[StepEvidence], Iterator[Finding]]
+) -> PhaseResult:
+    """Evaluate a phase without a ramp. A miss fails it with `code`. `judge_shortfall` gets each valid step."""
+    findings: list[Finding] = []
+    invalid = {}
+    for step in phase.steps:
+        misses = [result for result in step.results if result.verdict is Verdict.FAIL]
+        if misses:
+            advice = "check the node's kubelet, runtime and network plug-in, or find the limit with a `ramp`"
+            findings.append(Finding(Verdict.FAIL, "; ".join(misses[0].problems), advice, code=code))
+        elif reasons := find_invalid_reasons(phase, step):
+            invalid[step.index] = reasons
+        else:
+            findings.extend(judge_shortfall(step))
+    result = replace(evaluate_load_only_phase(phase), findings=tuple(findings), reasons=format_step_reasons(invalid))
+    for finding in findings:
+        if finding.severity is Verdict.FAIL:
+            return replace(result, verdict=Verdict.FAIL, bottleneck=finding.text)
+    reasons = (*result.reasons, *(finding.text for finding in findings))
+    return replace(result, verdict=Verdict.UNKNOWN, reasons=reasons) if findings else result

@@ -1,0 +1,1 @@
+"""The `pod_rate` workload: how many pods start each second."""

@@ -1,0 +1,125 @@
+"""The parameters and the schedule of `pod_rate`: short-lived pods at a steady total rate, on each node in turn."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from stressor.common.search_results import TrialPurpose
+from stressor.controller.pod_schedule import PodSchedule, round_up
+from stressor.controller.trial_limits import compute_trial_s
+from stressor.model import Comparison, Inventory, LoadLimit, ParamValue, Plan, Step
+from stressor.workloads.base.paced_pods import build_sleep_command
+from stressor.workloads.base.scaling import LoadScale
+from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors
+
+KIND = "pod_rate"
+PARAM = "starts_per_s"
+MIN_RATE_PER_S, MAX_RATE_PER_S = 0.5, 20.0
+DEFAULTS: Params = {PARAM: MIN_RATE_PER_S}
+START_LIMIT_S = 5.0
+"""The upstream SLO for pod startup."""
+POD_LIFE_S = 5.0
+"""Several of a guard's scans, which are 1 s apart."""
+START_WITHIN_S = 12.0
+"""A pod that starts later has missed twice over: START_LIMIT_S to be created, and as long to start."""
+MAX_JOBS_PER_S = 2.0
+"""Above this rate, pods share a Job. The Job controller may send 20 requests a second by default, and needs about six
+for each Job and three for each pod."""
+SLOT_SHARE = 0.8
+CONFIRMING_STARTS = 299
+"""With one miss in a hundred, so many starts without a miss have a chance of under 5%."""
+MIN_ACHIEVED_SHARE = 0.9
+RATE_METRIC = "pod_starts_per_s"
+
+
+def parse_rate(value: ParamValue) -> float:
+    if isinstance(value, bool) or not isinstance(value, int | float):
+        raise ValueError(f"is not a number of pods per second: {value!r}")
+    return float(value)
+
+
+def _validate_rate(value: ParamValue) -> str | None:
+    try:
+        rate = parse_rate(value)
+    except ValueError as error:
+        return str(error)
+    if MIN_RATE_PER_S <= rate <= MAX_RATE_PER_S:
+        return None
+    return f"must be {MIN_RATE_PER_S:g} to {MAX_RATE_PER_S:g}: {value!r}"
+
+
+_CHECKS: Mapping[str, ParamValidator] = {PARAM: _validate_rate}
+
+
+def validate_params(params: Params) -> tuple[str, ...]:
+    return tuple(find_param_errors(params, _CHECKS).values())
+
+
+def get_rate(params: Params) -> float:
+    return parse_rate({**DEFAULTS, **params}[PARAM])
+
+
+def build_command(params: Params, run_s: float) -> tuple[str, ...]:
+    """Every pod lives equally long, whatever the step's length."""
+    return build_sleep_command(params, POD_LIFE_S)
+
+
+def build_schedule(step: Step) -> PodSchedule:
+    """A higher rate or a longer step never has fewer Jobs or pods, so the quota of the ceiling covers every level."""
+    rate = get_rate(step.params)
+    jobs_per_s = min(rate, MAX_JOBS_PER_S)
+    return PodSchedule(
+        nodes=step.nodes,
+        jobs=round_up(jobs_per_s * (step.warm_up_s + step.hold_s)),
+        jobs_per_s=jobs_per_s,
+        pods_per_job=rate / jobs_per_s,
+        start_within_s=START_WITHIN_S,
+    )
+
+
+def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
+    """Check that even the smallest step has a pod for every node."""
+    for step in plan.steps:
+        if step.kind != KIND:
+            continue
+        smallest = step
+        if ramp := plan.ramps.get(step.phase):
+            hold_s = compute_trial_s(TrialPurpose.RISE, step.hold_s)
+            smallest = replace(step, params=ramp.levels[0].params, hold_s=hold_s)
+        jobs = build_schedule(smallest).jobs
+        if jobs < len(step.nodes):
+            yield (
+                f"phase {step.phase}: at {get_rate(smallest.params):g} pods a second, a step of {smallest.hold_s:g} s "
+                f"reaches only {jobs} of its {len(step.nodes)} nodes: use fewer nodes, or a longer `hold`"
+            )
+
+
+def describe_step(step: Step) -> Iterator[str]:
+    schedule = build_schedule(step)
+    yield (
+        f"pods: {get_rate(step.params):g} a second in all, {schedule.count_pods()} in {schedule.jobs} Jobs, "
+        f"in at most {SLOT_SHARE:.0%} of a node's free slots"
+    )
+
+
+def count_confirm_steps(rate_per_s: float, hold_s: float) -> int:
+    return round_up(CONFIRMING_STARTS / (rate_per_s * hold_s))
+
+
+def build_limits(params: Params) -> tuple[LoadLimit, ...]:
+    """A late start needs no limit here, because it fails the node's result."""
+    title = "pods started a second in all, as reported"
+    limit = LoadLimit(RATE_METRIC, title, Comparison.BELOW, MIN_ACHIEVED_SHARE, is_share_of_level=True)
+    return (replace(limit, is_shortfall=True),)
+
+
+SCALE = LoadScale(
+    param=PARAM,
+    unit="pods/s",
+    parse_amount=parse_rate,
+    build_params=lambda rate: {PARAM: round(rate, 2)},
+    measure_params=get_rate,
+    format_amount=lambda rate: f"{rate:.3g} pods/s",
+    minimum=MIN_RATE_PER_S,
+    maximum=MAX_RATE_PER_S,
+    default_ceiling=MAX_RATE_PER_S,
+)

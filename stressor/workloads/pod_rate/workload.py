@@ -1,0 +1,36 @@
+"""The definition of the `pod_rate` workload."""
+
+from stressor.controller.traits import KindTraits, LoadOrigin
+from stressor.workloads.base import paced_pods
+from stressor.workloads.base.search_spec import SearchSpec
+from stressor.workloads.base.workload import Workload
+from stressor.workloads.pod_rate import analysis, rules, spec
+
+WORKLOAD = Workload(
+    kind=spec.KIND,
+    defaults=spec.DEFAULTS,
+    validate_params=spec.validate_params,
+    get_requirements=lambda params: paced_pods.IDLE_POD,
+    build_command=spec.build_command,
+    parse_result=paced_pods.parse_sleep_result,
+    pacing=rules.PACING,
+    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True, schedule_pods=spec.build_schedule),
+    touches_storage=False,
+    writes_to_etcd=False,
+    startup_allowance_s=paced_pods.STARTUP_ALLOWANCE_S,
+    scale=spec.SCALE,
+    search=SearchSpec(
+        resource="Pod starts",
+        measurement="capacity_pod_starts_per_s",
+        start=spec.MIN_RATE_PER_S,
+        ceiling=spec.MAX_RATE_PER_S,
+        is_only_ramp=True,
+        build_limits=spec.build_limits,
+        achieved_metric=spec.RATE_METRIC,
+        count_confirm_steps=spec.count_confirm_steps,
+        complete_result=analysis.complete_result,
+    ),
+    validate_plan=spec.validate_plan,
+    describe_step=spec.describe_step,
+    evaluate=analysis.evaluate_pod_rate_phase,
+)

@@ -1,0 +1,1 @@
+"""The `pods_held` workload: how many pods a worker keeps running."""

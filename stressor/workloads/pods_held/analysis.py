@@ -1,0 +1,59 @@
+"""Evaluate a `pods_held` phase.
+
+Too few Ready pods are a limit of the cluster only where Kubernetes gave a reason. Otherwise the node may just be slow
+to start them, and could hold more.
+"""
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+from stressor.common.results import Capacity, Finding, PhaseResult
+from stressor.common.search_results import SearchLimit
+from stressor.common.text import format_name_list
+from stressor.model import Verdict
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
+from stressor.workloads.base.paced_pods import NodeOutcome, evaluate_fixed_levels, list_outcomes, list_step_outcomes
+from stressor.workloads.base.search_result import find_limit_trial, list_confirmations
+
+
+def evaluate_pods_held_phase(phase: PhaseEvidence) -> PhaseResult:
+    return evaluate_fixed_levels(phase, "pods-not-held", _judge_shortfall)
+
+
+def _judge_shortfall(step: StepEvidence) -> Iterator[Finding]:
+    for outcome in list_outcomes(step):
+        if outcome.shortfall:
+            severity = Verdict.FAIL if outcome.reason else Verdict.UNKNOWN
+            advice = "check the node with `kubectl describe node`, or lower `held_pods`"
+            yield Finding(severity, _describe_shortfall(outcome), advice, code="pods-not-started")
+
+
+def _describe_shortfall(outcome: NodeOutcome) -> str:
+    if outcome.reason:
+        return f"{outcome.node} could start no more than {outcome.pods} pods: {outcome.reason}"
+    return f"{outcome.node} got only {outcome.pods} pods: {outcome.shortfall}"
+
+
+def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """Add the scope, and what kept a node from holding more."""
+    assert result.capacity is not None
+    capacity = replace(result.capacity, scope=f"per worker ({format_name_list(phase.steps[0].nodes)})")
+    trial = find_limit_trial(phase)
+    if trial is None or not trial.shortfall or capacity.carried is None:
+        return replace(result, capacity=capacity)
+    outcomes = list_step_outcomes(phase, trial.step)
+    # The answer is the lowest count of any node, so only such a node explains it.
+    limiting = [outcome for outcome in outcomes if outcome.shortfall and outcome.pods == capacity.carried]
+    # A shortfall that the confirmation did not repeat was no limit.
+    if limiting and trial in list_confirmations(phase):
+        capacity = _add_limit(capacity, max(limiting, key=lambda outcome: bool(outcome.reason)))
+    return replace(result, capacity=capacity, measured=f"confirmed {capacity.carried:g} Ready pods per worker")
+
+
+def _add_limit(capacity: Capacity, outcome: NodeOutcome) -> Capacity:
+    capacity = replace(capacity, limited_by=_describe_shortfall(outcome))
+    if not outcome.reason:
+        return capacity
+    assert capacity.search is not None
+    summary = replace(capacity.search, ended_by=SearchLimit.OBJECTIVE, component=outcome.component)
+    return replace(capacity, exceeded=float(outcome.pods + 1), search=summary)

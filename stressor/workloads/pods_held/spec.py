@@ -1,0 +1,86 @@
+"""The parameters and the schedule of `pods_held`: idle pods that are added during the warm-up, and then stay."""
+
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+
+from stressor.controller.pod_schedule import PodSchedule
+from stressor.kube.job import LoadRequirements
+from stressor.model import Comparison, Inventory, LoadLimit, Plan, Step
+from stressor.workloads.base.paced_pods import IDLE_POD, count_free_slots
+from stressor.workloads.base.scaling import LoadScale, allow_relative, is_relative
+from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors, parse_int_param, require_range
+
+KIND = "pods_held"
+PARAM = "held_pods"
+DEFAULTS: Params = {PARAM: 10}
+MIN_PODS, MAX_PODS = 1, 500
+NODE_RATE_PER_S = 0.5
+STUCK_AFTER_S = 20.0
+"""A pod that is not ready this long after its Job was requested is given up. By then a kubelet has tried again."""
+MAX_NODES = 6
+"""Each pod has its own Job. With its default rate limit, the Job controller keeps up with three a second."""
+READY_METRIC = "pods_ready_count"
+
+_CHECKS: Mapping[str, ParamValidator] = {
+    PARAM: allow_relative(require_range(parse_int_param, str(MIN_PODS), str(MAX_PODS)))
+}
+
+
+def validate_params(params: Params) -> tuple[str, ...]:
+    return tuple(find_param_errors(params, _CHECKS).values())
+
+
+def count_held_pods(params: Params) -> int:
+    """An unresolved percentage counts as the smallest load in offline checks. No run starts with one."""
+    value = {**DEFAULTS, **params}[PARAM]
+    return MIN_PODS if is_relative(value) else parse_int_param(value)
+
+
+def get_requirements(params: Params) -> LoadRequirements:
+    return replace(IDLE_POD, pods=count_held_pods(params))
+
+
+def build_schedule(step: Step) -> PodSchedule:
+    return PodSchedule(
+        nodes=step.nodes,
+        jobs=count_held_pods(step.params) * len(step.nodes),
+        jobs_per_s=NODE_RATE_PER_S * len(step.nodes),
+        start_within_s=STUCK_AFTER_S,
+    )
+
+
+def estimate_warm_up_s(pods: float) -> float:
+    """When the hold begins, every pod is either ready or given up."""
+    return pods / NODE_RATE_PER_S + STUCK_AFTER_S
+
+
+def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
+    for step in plan.steps:
+        if step.kind == KIND and len(step.nodes) > MAX_NODES:
+            yield (
+                f"phase {step.phase}: `{KIND}` has {len(step.nodes)} nodes (limit {MAX_NODES}): "
+                f"use --set {step.phase}.placement.max_count={MAX_NODES}"
+            )
+
+
+def describe_step(step: Step) -> Iterator[str]:
+    yield f"adds {NODE_RATE_PER_S:g} pods a second to each node during the warm-up; all end with the hold"
+
+
+def build_limits(params: Params) -> tuple[LoadLimit, ...]:
+    return (LoadLimit(READY_METRIC, "Ready pods", Comparison.BELOW, 1.0, is_share_of_level=True, is_shortfall=True),)
+
+
+SCALE = LoadScale(
+    param=PARAM,
+    unit="pods",
+    parse_amount=parse_int_param,
+    build_params=lambda pods: {PARAM: int(round(pods, 6))},
+    measure_params=count_held_pods,
+    format_amount=lambda pods: f"{pods:g} pods",
+    minimum=MIN_PODS,
+    maximum=MAX_PODS,
+    default_ceiling="80%",
+    get_usable=lambda node, params: count_free_slots(node.free),
+    estimate_warm_up_s=estimate_warm_up_s,
+)

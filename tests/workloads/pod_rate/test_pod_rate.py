@@ -1,0 +1,117 @@
+"""`pod_rate` against planted limits and a healthy control, and its plan."""
+
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.search_results import SearchLimit
+from stressor.controller import events as ev
+from stressor.controller.schedule import validate_plan
+from stressor.errors import ExitCode
+from stressor.model import RampRange, Verdict
+from stressor.preflight.checks.rbac import list_run_permissions
+from stressor.workloads.pod_rate import spec
+from stressor.workloads.registry import POD_WATCH_KINDS, TRAITS_BY_KIND
+from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phase
+
+SEARCH = {"hold_s": 120.0, "deadline_s": 240.0, "ramp_range": RampRange(growth="25%")}
+
+
+def search(model, start, ceiling=None):
+    run = PacedRun("pod_rate", model, **{**SEARCH, "ramp_range": RampRange(start, ceiling, growth="25%")}).run_to_end()
+    result = run.evaluate()
+    assert (run.finish.exit_code, result.verdict) == (0, Verdict.PASS), result.reasons
+    return run, result
+
+
+@pytest.mark.parametrize("truth", [1.0, 3.0])
+def test_search_finds_the_rate_of_a_slow_network_plugin(truth):
+    _, result = search(ClusterModel(setups_per_s=truth / 2), 0.8 * truth)
+    capacity = result.capacity
+    assert 0.85 * truth <= capacity.carried <= 1.05 * truth < 1.1 * capacity.exceeded
+    assert (capacity.scope, capacity.search.ended_by) == ("on 2 workers", SearchLimit.OBJECTIVE)
+    assert "network plug-in" in capacity.search.component
+    assert int(result.measured.split(": ")[1].split()[0]) >= spec.CONFIRMING_STARTS
+
+
+def test_healthy_cluster_reaches_the_ceiling():
+    _, result = search(ClusterModel(), 2.5, 3)
+    assert (result.capacity.carried, result.capacity.search.ended_by) == (3, SearchLimit.CEILING)
+
+
+def test_slow_job_controller_gives_at_least_the_rate_at_which_pods_started():
+    _, result = search(ClusterModel(creations_per_s=3.0), 3)
+    capacity = result.capacity
+    assert 2.5 <= capacity.carried <= 3.0 * 1.02
+    assert (capacity.exceeded, capacity.search.ended_by) == (None, SearchLimit.GENERATOR)
+    assert "--kube-api-qps" in capacity.limited_by
+
+
+def test_pods_never_use_more_than_four_fifths_of_the_free_slots():
+    run = PacedRun("pod_rate", ClusterModel(slots=5), params={"starts_per_s": 2}).run_to_end()
+    result = run.evaluate()
+    assert (run.api.most_on_a_node, result.verdict) == (4, Verdict.UNKNOWN)
+    assert "80% of its free slots" in result.reasons[0]
+
+
+@pytest.mark.parametrize(("start_s", "verdict"), [(4.75, Verdict.PASS), (5.25, Verdict.FAIL)])
+def test_fixed_rate_fails_if_a_start_takes_over_five_seconds(start_s, verdict):
+    run = PacedRun("pod_rate", ClusterModel(start_s=start_s)).run_to_end()
+    assert run.evaluate().verdict is verdict
+
+
+def test_pod_without_an_address_is_a_miss_after_five_seconds_and_no_stop():
+    run = PacedRun("pod_rate", ClusterModel(addresses=0)).run_to_end()
+    (miss,) = run.list_events(ev.LoadMissed)
+    assert miss.at_s - run.api.created_jobs[0][0] == pytest.approx(5.25)
+    assert (run.finish.exit_code, run.state.stop) == (ExitCode.FAILED, None)
+
+
+def test_pod_that_is_created_late_is_a_miss():
+    run = PacedRun("pod_rate", ClusterModel(creations_per_s=0.18)).run_for(12.0)
+    assert "was not created within 5 s" in run.list_events(ev.LoadMissed)[0].detail
+
+
+def test_missing_image_is_no_miss():
+    run = PacedRun("pod_rate", ClusterModel(addresses=0))
+    run.run_until(lambda: run.list_objects("Pod"))
+    run.list_objects("Pod")[0]["status"]["containerStatuses"][0]["state"]["waiting"]["reason"] = "ErrImageNeverPull"
+    result = run.run_to_end().evaluate()
+    assert (result.verdict, run.list_events(ev.LoadMissed)) == (Verdict.UNKNOWN, [])
+    assert "stressor image load" in result.reasons[0]
+
+
+def test_every_level_loads_its_nodes_evenly_and_stays_within_the_quota_of_the_ceiling():
+    plan = plan_paced_phase("pod_rate", **SEARCH)
+    assert validate_plan(plan, TRAITS_BY_KIND) == ()
+    levels, ceiling = plan.ramps["p"].levels, spec.build_schedule(plan.steps[0])
+    assert (levels[0].value, levels[0].confirm_steps, levels[-1].value) == (0.5, 5, 20)
+    for level in levels:
+        schedule = spec.build_schedule(replace(plan.steps[0], params=level.params))
+        pods = Counter()
+        for number in range(schedule.jobs):
+            pods[schedule.get_node(number)] += schedule.count_job_pods(number)
+        assert level.value * 120 - 1e-6 <= pods.total() == schedule.count_pods() <= ceiling.count_pods()
+        assert schedule.jobs <= ceiling.jobs
+        assert abs(pods["n1"] - pods["n2"]) <= 1
+
+
+def test_plan_is_refused_if_a_short_trial_cannot_reach_every_node():
+    nodes = tuple(f"w{number}" for number in range(9))
+    plan = plan_paced_phase("pod_rate", **SEARCH)
+    assert list(spec.validate_plan(plan, None)) == []
+    crowded = replace(plan, steps=(replace(plan.steps[0], nodes=nodes),))
+    assert "only 8 of its 9 nodes" in next(spec.validate_plan(crowded, None))
+
+
+@pytest.mark.parametrize("rate", [0.4, 21, True, "2/s", "50%", float("nan")])
+def test_invalid_rate_names_its_parameter(rate):
+    (error,) = spec.validate_params({"starts_per_s": rate})
+    assert error.startswith("`starts_per_s` ")
+
+
+def test_preflight_requires_the_permission_to_watch_pods():
+    permissions = list_run_permissions("n", storage_class=False, cluster_quotas=False, needs_pod_watch=True)
+    assert [query.is_optional for query in permissions if query.verb == "watch"] == [False]
+    assert {"pod_rate"} == POD_WATCH_KINDS

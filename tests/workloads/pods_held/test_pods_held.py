@@ -1,0 +1,116 @@
+"""`pods_held` against planted limits and a healthy control, and its plan."""
+
+from dataclasses import replace
+
+import pytest
+from click.testing import CliRunner
+
+from stressor.common.search_results import SearchLimit
+from stressor.controller import events as ev
+from stressor.errors import ExitCode
+from stressor.model import RampRange, Verdict
+from stressor.plan.cli import plan as plan_command
+from stressor.workloads.pods_held import spec
+from tests.plan.test_overview import INVENTORY
+from tests.support.fake_kube import ApiFault
+from tests.support.paced_cluster import NO_ADDRESS, ClusterModel, PacedRun, plan_paced_phase
+
+SEARCH = {"ramp_range": RampRange(ceiling="80%", growth="25%")}
+
+
+def search(model, denied=()):
+    run = PacedRun("pods_held", model, **SEARCH)
+    run.api.denied.update(denied)
+    result = run.run_to_end().evaluate()
+    assert (run.finish.exit_code, result.verdict) == (0, Verdict.PASS), result.reasons
+    return run, result.capacity
+
+
+def hold_pods():
+    run = PacedRun("pods_held", params={"held_pods": 3})
+    return run.run_until(lambda: len(run.api.starts_s) == 6).run_for(25.0)
+
+
+def test_healthy_nodes_hold_the_ceiling():
+    run, capacity = search(ClusterModel(slots=10))
+    assert (capacity.carried, capacity.exceeded, capacity.search.ended_by) == (8, None, SearchLimit.CEILING)
+    assert (run.api.most_on_a_node, capacity.scope) == (8, "per worker (n1, n2)")
+
+
+@pytest.mark.parametrize("addresses", [3, 13])
+def test_answer_is_the_ready_count_if_addresses_run_out(addresses):
+    run, capacity = search(ClusterModel(addresses=addresses, slots=110 if addresses == 3 else 40))
+    assert (capacity.carried, capacity.exceeded) == (addresses, addresses + 1)
+    assert capacity.search.ended_by is SearchLimit.OBJECTIVE
+    assert capacity.search.component.startswith("network plug-in")
+    assert capacity.limited_by.endswith(f"FailedCreatePodSandBox: {NO_ADDRESS}")
+    assert run.api.most_on_a_node <= addresses + spec.STUCK_AFTER_S * spec.NODE_RATE_PER_S + 1
+
+
+def test_i12_too_few_pods_without_a_reason_are_only_a_lower_bound():
+    _, capacity = search(ClusterModel(addresses=3, slots=20), denied={("list", "events")})
+    assert (capacity.carried, capacity.exceeded, capacity.search.ended_by) == (3, None, SearchLimit.GENERATOR)
+
+
+@pytest.mark.parametrize("addresses", [0, 2])
+def test_fixed_level_fails_if_pods_cannot_start(addresses):
+    run = PacedRun("pods_held", ClusterModel(addresses=addresses), params={"held_pods": 15}).run_to_end()
+    assert (run.evaluate().verdict, run.state.stop) == (Verdict.FAIL, None)
+
+
+@pytest.mark.parametrize(
+    ("fault", "detail"),
+    [("evicted", "Evicted: low on memory"), ("deleted", "it was deleted"), ("unready", "Ready condition is false")],
+)
+def test_pod_that_does_not_stay_ready_is_a_miss(fault, detail):
+    run = hold_pods()
+    pod = run.api.pods[0]
+    if fault == "evicted":
+        run.api.end_pod(pod, 137, reason="Evicted", message="low on memory")
+    elif fault == "deleted":
+        run.api._remove_pods(pod.job["metadata"]["name"])
+    else:
+        pod.api_object["status"]["conditions"][0]["status"] = "False"
+    assert run.run_for(1.0).list_events(ev.LoadMissed)[0].detail.endswith(detail)
+    assert run.run_to_end().finish.exit_code == ExitCode.FAILED
+
+
+def test_node_that_becomes_unready_is_a_miss():
+    run = hold_pods()
+    run.api.objects["/api/v1/nodes/n2"]["status"]["conditions"][1]["status"] = "Unknown"
+    assert run.run_to_end().evaluate().bottleneck == "node n2 is no longer ready"
+
+
+@pytest.mark.parametrize("missing", ["nodes", "pods"])
+def test_i4_hold_whose_end_was_not_observed_does_not_pass(missing):
+    run = hold_pods()
+    if missing == "nodes":
+        run.api.inject_fault(ApiFault("GET", "/nodes", times=1000))
+    else:
+        run.has_lists = False
+    assert run.run_to_end().finish.exit_code == ExitCode.INCONCLUSIVE
+
+
+def test_warm_up_and_deadline_grow_with_a_fixed_number_of_pods():
+    (step,) = plan_paced_phase("pods_held", params={"held_pods": 50}).steps
+    assert (step.warm_up_s, step.deadline_s) == (120.0, 260.0)
+
+
+def test_too_many_nodes_are_refused():
+    plan = plan_paced_phase("pods_held")
+    crowded = replace(plan, steps=(replace(plan.steps[0], nodes=tuple("abcdefg")),))
+    assert "7 nodes (limit 6)" in next(spec.validate_plan(crowded, None))
+
+
+@pytest.mark.parametrize("options", [(), ("--verbose",), ("-o", "json")])
+def test_both_kinds_can_be_planned_without_the_cluster(tmp_path, monkeypatch, options):
+    shared = "placement: {role: worker}, hold: 120s, deadline: 240s, objective: {within: 1s, share: 99%}"
+    phases = ("name: held, kind: pods_held, ramp: {to: 80%}", "name: starts, kind: pod_rate, ramp: {growth: 25%}")
+    (tmp_path / "s.yaml").write_text("suite: s\nphases:\n" + "".join(f"  - {{{p}, {shared}}}\n" for p in phases))
+    (tmp_path / "inventory.yaml").write_text(INVENTORY)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
+    monkeypatch.setenv("STRESSOR_INVENTORY", "inventory.yaml")
+    outcome = CliRunner().invoke(plan_command, ("s.yaml", *options), catch_exceptions=False)
+    assert outcome.exit_code == 0, outcome.output
+    assert "pod_rate" in outcome.stdout
