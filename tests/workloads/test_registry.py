@@ -36,3 +36,4 @@ def test_traits_agree_with_the_rest_of_the_workload(workload: Workload) -> None:
     assert needs.from_here is (origin is LoadOrigin.API_REQUESTS)
     has_only_search = workload.search is not None and workload.search.is_only_ramp
     assert workload.traits.is_repeatable or workload.scale is None or has_only_search
+    assert (workload.pacing is None) is (workload.traits.schedule_pods is None)
