@@ -15,6 +15,7 @@ from stressor.plan.levels import (
     resolve_levels,
 )
 from stressor.plan.overview import format_span
+from stressor.plan.search_ranges import is_capacity_search
 from stressor.plan.search_time import STEP_OVERHEAD_S
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import get_workload
@@ -43,7 +44,8 @@ def render_level_rows(phases: Sequence[Phase], usable: UsableByHost, *, verbose:
         sizes = [_describe_size(phase, scale, usable) for scale in list_sized_scales(phase)]
         if None in sizes:
             unresolved.append(phase.name)
-        elif sizes:
+        # A search's own row already has its levels as amounts.
+        elif sizes and (verbose or not is_capacity_search(phase)):
             if planned.warm_up_s > phase.warm_up_s:
                 sizes.append(f"the warm-up is raised to {format_number(planned.warm_up_s)} s to fill it")
             yield from format_row("SIZE", f"{phase.name}: {'; '.join(map(str, sizes))}")

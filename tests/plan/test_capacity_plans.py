@@ -66,7 +66,7 @@ def test_an_offline_plan_knows_what_the_inventory_shows(cluster):
 @pytest.fixture
 def saved_plan(cluster):
     cluster.leaders, cluster.isolation = ("cp2",), Isolation.UNKNOWN
-    result = run_plan("capacity", "--dry-run=server", "--out", "saved.plan")
+    result = run_plan("capacity", "--phases", "cpu,api,disk", "--dry-run=server", "--out", "saved.plan")
     assert result.exit_code == 0, result.stdout
     return cluster.folder / "saved.plan"
 

@@ -116,9 +116,9 @@ def test_every_phase_measures_enough_to_reach_a_verdict(name, probe_rate_per_s, 
     suite = replace(load_suite(resolve_phase_file(name), inventory=inventory), probe_rate_per_s=probe_rate_per_s)
     suite = replace(suite, phases=tuple(replace(phase, needs=(), depends_on=()) for phase in suite.phases))
     plan = make_plan(suite, inventory, run="r", image="i", election_timeout_s=1.0)
-    has_unprobed_soak = not plan.probe_rate_per_s and any(phase.name == "soak" for phase in suite.phases)
+    judged = [phase.name for phase in suite.phases if phase.name == "soak" or phase.objective]
     warnings = [text.partition(":")[0] for text in list_verdict_warnings(suite.phases, {}, plan)]
-    assert warnings == (["soak cannot judge its objective"] if has_unprobed_soak else [])
+    assert warnings == ([] if probe_rate_per_s else [f"{name} cannot judge its objective" for name in judged])
 
 
 @pytest.mark.parametrize("file_name", ["smoke", "smoke.yaml"])

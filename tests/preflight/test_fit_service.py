@@ -86,7 +86,7 @@ def test_memory_runs_on_the_smallest_schedulable_worker(cluster, is_cordoned, no
 )
 def test_unsafe_storage_leaves_out_only_disk(cluster, state, command):
     vars(cluster).update(state)
-    fitted = cluster.fit()
+    fitted = cluster.fit(phases="memory,disk")
     assert map_commands(fitted) == {"disk": command}
     assert "disk" in {step.phase for step in fitted.widest_plan.steps}
 
@@ -134,9 +134,9 @@ def test_one_worker_leaves_out_network_and_none_leaves_only_cpu(cluster):
 @pytest.mark.parametrize(("state", "phase"), [({"available_mib": 600}, "memory"), ({"cpu_quota": "unreadable"}, "cpu")])
 def test_a_node_that_is_full_or_unreadable_leaves_out_its_phase_or_refuses_a_required_one(cluster, state, phase):
     vars(cluster).update(state)
-    fitted = cluster.fit()
+    fitted = cluster.fit(phases="cpu,memory")
     assert (list(map_commands(fitted)), fitted.problems) == ([phase], ())
-    assert cluster.fit(f"{phase}.optional=false").problems
+    assert cluster.fit(f"{phase}.optional=false", phases=phase).problems
 
 
 def test_a_policy_against_privileged_pods_leaves_out_disk_and_network(cluster):
@@ -166,7 +166,7 @@ def test_i11_an_api_that_does_not_answer_refuses_the_run_and_drops_no_phase(clus
 )
 def test_api_falls_back_with_a_note(cluster, plant, reason):
     plant(cluster)
-    fitted = cluster.fit()
+    fitted = cluster.fit(phases="cpu,api")
     step, (note,) = get_step(fitted, "api"), fitted.notes
     assert (step.kind, step.nodes, map_commands(fitted)) == ("api", ("cp1",), {})
     assert reason in note
