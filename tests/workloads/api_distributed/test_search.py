@@ -65,7 +65,7 @@ def run_search(phase, capacity_per_s):
     while isinstance(choice := choose_next_trial(ramp, phase.hold_s, trials), NextTrial):
         value = ramp.levels[choice.level].value
         outcome = TrialOutcome.GOOD if value <= capacity_per_s else TrialOutcome.MISSED
-        trials.append(SearchTrial(choice.purpose, choice.level, value, outcome, step=len(trials)))
+        trials.append(SearchTrial(choice.purpose, choice.level, value, outcome, achieved=value, step=len(trials)))
     requests = sum(trial.value * compute_trial_s(trial.purpose, phase.hold_s) for trial in trials)
     trials.append(SearchTrial(TrialPurpose.IDLE_AFTER, IDLE_LEVEL, 0.0, TrialOutcome.GOOD))
     evidence = build_phase(phase.kind, [build_step(0, phase.nodes, plan.steps[0].params)])
