@@ -194,9 +194,16 @@ def show_status(output: str) -> None:
 @click.option("--frozen", is_flag=True, help="Suspend the component (SIGSTOP) instead of killing it.")
 @click.option("--processes", type=click.IntRange(0, 50_000), help="Sleeping processes for `crowd` (default: 2000).")
 @click.option("--mounts", type=click.IntRange(0, 50_000), help="Mounts for `crowd` (default: 1000).")
+@click.option("--limit", type=float, metavar="N", help="Value for `writerate`, `podrate`, `addresses` or `iops`.")
 @_handle_lab_errors
 def break_lab(
-    fault: str, node: str | None, ms: float | None, frozen: bool, processes: int | None, mounts: int | None
+    fault: str,
+    node: str | None,
+    ms: float | None,
+    frozen: bool,
+    processes: int | None,
+    mounts: int | None,
+    limit: float | None,
 ) -> None:
     """Inject FAULT on NODE (`all`: every Kubernetes node) until `lab heal`.
 
@@ -223,6 +230,10 @@ def break_lab(
     errors NODE      5% of its writes fail with HTTP 500
     delay NODE       each of its writes takes 2 s longer, or --ms N
     outage NODE      all its writes fail for 15 s, or --ms N
+    writerate NODE   a webhook serves --limit N writes a second, in total
+    podrate NODE     the node sets up the network of --limit N pods a second
+    addresses NODE   the node has only --limit N pod addresses
+    iops NODE        its scratch directory allows --limit N syncs a second
     quorum-loss      shared-disk load causes a lasting quorum loss (takes 5 s)
     incident-003     the same as quorum-loss
     """
@@ -235,13 +246,16 @@ def break_lab(
     if given_sizes and fault != LabFault.CROWD:
         raise LabRefused(f"--processes and --mounts apply to crowd, not to {fault}")
     crowd_size = CrowdSize(**given_sizes)
+    lab_faults.check_limit(fault, limit, ms)
     paths = resolve_lab_paths()
     with hold_lab_lock(paths.state):
         running_lab = lab_faults.RunningLab(_load_running_lab(paths), paths)
         if fault in INCIDENT_NAMES:
             incident.reproduce_incident(running_lab, _make_progress_printer())
         else:
-            lab_faults.inject_fault(running_lab, LabFault(fault), node, ms, frozen=frozen, crowd_size=crowd_size)
+            lab_faults.inject_fault(
+                running_lab, LabFault(fault), node, ms, frozen=frozen, crowd_size=crowd_size, limit=limit
+            )
     click.echo(f"broken: {fault} {node or ''}{'' if ms is None else f'{ms:g} ms'}".rstrip())
 
 

@@ -31,3 +31,16 @@ class LabFault(StrEnum):
     ERRORS = "errors"
     DELAY = "delay"
     OUTAGE = "outage"
+    WRITERATE = "writerate"
+    PODRATE = "podrate"
+    ADDRESSES = "addresses"
+    IOPS = "iops"
+
+
+LIMIT_UNITS = {
+    LabFault.WRITERATE: "writes a second",
+    LabFault.PODRATE: "pods a second",
+    LabFault.ADDRESSES: "pod addresses",
+    LabFault.IOPS: "synced writes a second",
+}
+"""The faults that plant a known capacity, and what their `--limit` counts."""

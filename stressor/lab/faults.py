@@ -2,6 +2,7 @@
 
 import datetime
 import json
+import math
 import os
 import time
 from collections.abc import Callable, Mapping
@@ -16,11 +17,11 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from stressor import wire
 from stressor.common.polling import poll_while
-from stressor.lab import cgroups, components, crowd, network, slow_disk, write_faults
+from stressor.lab import cgroups, components, crowd, network, pod_network_limits, scratch_volume, slow_disk, write_faults
 from stressor.lab import host as lab_host
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError, LabRefused
-from stressor.lab.fault_names import LabFault
+from stressor.lab.fault_names import LIMIT_UNITS, LabFault
 from stressor.lab.paths import LabHost, LabPaths, select_control_plane
 from stressor.lab.process import run_checked, run_unchecked
 from stressor.lab.state import LabProcess, LabState, write_atomic
@@ -263,6 +264,33 @@ HOST_FAULTS: Mapping[str, HostFault] = MappingProxyType(
 )
 
 
+@dataclass(frozen=True, slots=True)
+class HostLimit:
+    """How to plant a limit on one host, replacing any earlier value, and how to remove it."""
+
+    plant: Callable[[LabNode, float], None]
+    remove: Callable[[LabNode], None]
+
+
+def _get_root(node: LabNode) -> Path:
+    return node.paths.get_root(node.host)
+
+
+HOST_LIMITS: Mapping[LabFault, HostLimit] = MappingProxyType(
+    {
+        LabFault.PODRATE: HostLimit(
+            lambda node, limit: pod_network_limits.limit_pod_rate(_get_root(node), limit),
+            lambda node: pod_network_limits.remove_pod_rate_limit(_get_root(node)),
+        ),
+        LabFault.ADDRESSES: HostLimit(
+            lambda node, limit: pod_network_limits.limit_addresses(_get_root(node), node.host.pod_subnet, int(limit)),
+            lambda node: pod_network_limits.remove_address_limit(_get_root(node)),
+        ),
+        LabFault.IOPS: HostLimit(scratch_volume.add_volume, scratch_volume.remove_volume),
+    }
+)
+
+
 _COMPONENT_FAULTS = frozenset({LabFault.APISERVER, LabFault.ETCD, LabFault.KUBELET, LabFault.CONTAINERD})
 _ANY_HOST_FAULTS = frozenset({LabFault.SSHD, LabFault.FREEZE, LabFault.CUT, LabFault.DISKHANG, LabFault.CROWD})
 """Faults that also apply to a host without Kubernetes."""
@@ -272,21 +300,28 @@ _WORKER_FAULTS = _ANY_HOST_FAULTS | {
     LabFault.PARTITION,
     LabFault.FSFREEZE,
     LabFault.PODSTART,
+    LabFault.PODRATE,
+    LabFault.ADDRESSES,
+    LabFault.IOPS,
 }
 """Faults that need neither an etcd member nor an API server."""
 
 
-@wire.names("fault host processes frozen")
+@wire.names("fault host processes frozen limit?")
 @dataclass(frozen=True, slots=True)
 class ActiveFault:
-    """An injected fault. `frozen` means suspended rather than killed; `processes` are the suspended ones."""
+    """An injected fault. `frozen` means suspended rather than killed; `processes` are the suspended ones. `limit`
+    is the value of a planted limit."""
 
     fault: LabFault
     host: str = ""
     processes: tuple[LabProcess, ...] = ()
     frozen: bool = False
+    limit: float | None = None
 
     def __str__(self) -> str:
+        if self.limit is not None:
+            return f"{self.fault} {self.host} ({self.limit:g} {LIMIT_UNITS[self.fault]})"
         return f"{self.fault} {self.host}{' (frozen)' if self.frozen else ''}".rstrip()
 
 
@@ -317,6 +352,7 @@ def load_active_faults(path: Path) -> tuple[ActiveFault, ...]:
             entry["host"],
             tuple(wire.from_dict(LabProcess, process) for process in entry["processes"]),
             entry["frozen"],
+            entry.get("limit"),
         )
         for entry in entries
     )
@@ -378,6 +414,8 @@ def _revert_fault(lab: RunningLab, entry: ActiveFault) -> None:
         write_faults.remove_webhook(lab.state, lab.paths, entry.fault)
     elif entry.fault is LabFault.CROWD:
         crowd.remove_crowd(_get_node(lab, entry))
+    elif entry.fault in HOST_LIMITS:
+        HOST_LIMITS[entry.fault].remove(_get_node(lab, entry))
     else:
         HOST_FAULTS[entry.fault].revert(_get_node(lab, entry))
 
@@ -400,11 +438,41 @@ def _crowd_hosts(lab: RunningLab, hosts: tuple[LabHost, ...], size: crowd.CrowdS
         crowd.add_crowd(_get_node(lab, entry), size)
 
 
-def _disturb_writes(lab: RunningLab, fault: LabFault, name: str | None, time_ms: float | None) -> None:
-    rule = write_faults.build_rule(fault, select_fault_targets(lab, fault, name), time_ms)
+def check_limit(fault: str, limit: float | None, time_ms: float | None) -> None:
+    """Raise LabRefused unless the fault has a valid `--limit`, or takes none and has none."""
+    if fault not in LIMIT_UNITS:
+        if limit is not None:
+            raise LabRefused(f"--limit applies to {', '.join(LIMIT_UNITS)}, not to {fault}")
+        return
+    if limit is None or time_ms is not None:
+        raise LabRefused(f"{fault} needs --limit, the number of {LIMIT_UNITS[LabFault(fault)]}, and takes no --ms")
+    if not math.isfinite(limit) or limit <= 0:
+        raise LabRefused(f"--limit must be a number above 0: {limit:g}")
+    if fault == LabFault.ADDRESSES and limit != int(limit):
+        raise LabRefused(f"--limit must be a whole number of addresses: {limit:g}")
+
+
+def _limit_hosts(lab: RunningLab, fault: LabFault, name: str | None, limit: float) -> None:
+    path = lab.paths.faults_file
+    for host in select_fault_targets(lab, fault, name):
+        active = load_active_faults(path)
+        others = tuple(entry for entry in active if (entry.fault, entry.host) != (fault, host.name))
+        _save_active_faults(path, (*others, ActiveFault(fault, host.name, limit=limit)))
+        try:
+            HOST_LIMITS[fault].plant(LabNode(lab.state, lab.paths, host), limit)
+        except LabRefused:
+            # A refusal changes nothing on the host, so any earlier limit still holds.
+            _save_active_faults(path, active)
+            raise
+
+
+def _disturb_writes(
+    lab: RunningLab, fault: LabFault, name: str | None, time_ms: float | None, limit: float | None
+) -> None:
+    rule = write_faults.build_rule(fault, select_fault_targets(lab, fault, name), time_ms, limit)
     active = load_active_faults(lab.paths.faults_file)
     others = tuple(entry for entry in active if entry.fault is not fault)
-    _save_active_faults(lab.paths.faults_file, (*others, ActiveFault(fault, name or "")))
+    _save_active_faults(lab.paths.faults_file, (*others, ActiveFault(fault, name or "", limit=limit)))
     if others != active:
         write_faults.remove_webhook(lab.state, lab.paths, fault)
     write_faults.add_webhook(lab.state, lab.paths, fault, rule)
@@ -418,19 +486,24 @@ def inject_fault(
     *,
     frozen: bool = False,
     crowd_size: crowd.CrowdSize | None = None,
+    limit: float | None = None,
 ) -> None:
     """Inject `fault` on the hosts selected by `name`, skipping those that already have it.
 
-    `frozen` suspends a component instead of killing it. A crowd or a write fault replaces an earlier one. Raises
-    LabRefused for bad arguments, or LabError.
+    `frozen` suspends a component instead of killing it. A crowd, a write fault or a limit replaces an earlier one.
+    Raises LabRefused for bad arguments, or LabError.
     """
     if frozen and fault not in _COMPONENT_FAULTS:
         raise LabRefused(f"--frozen applies to {', '.join(sorted(_COMPONENT_FAULTS))}, not to {fault}")
+    check_limit(fault, limit, delay_ms)
+    if fault in HOST_LIMITS and limit is not None:
+        _limit_hosts(lab, fault, name, limit)
+        return
     if fault is LabFault.CROWD:
         _crowd_hosts(lab, select_fault_targets(lab, fault, name), crowd_size or crowd.CrowdSize())
         return
     if fault in write_faults.WRITE_FAULTS:
-        _disturb_writes(lab, fault, name, delay_ms)
+        _disturb_writes(lab, fault, name, delay_ms, limit)
         return
     path = lab.paths.faults_file
     active = load_active_faults(path)

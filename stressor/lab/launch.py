@@ -15,6 +15,7 @@ from stressor.lab.errors import LabError
 from stressor.lab.state import LabProcess, LabState, is_alive, read_start_time
 
 _WAIT_THEN_EXEC = 'read -r word && [ "$word" = go ] && exec "$@" </dev/null'
+_EXIT_LIMIT_S = 20.0
 
 
 def launch_recorded(
@@ -66,6 +67,15 @@ def signal_process(process: LabProcess, number: signal.Signals) -> bool:
         return False
     finally:
         os.close(handle)
+
+
+def kill_recorded(state: LabState, role: str) -> None:
+    """Kill the process recorded with `role`, if any, and forget it. Raises LabError if it does not exit."""
+    if (process := state.find_process(role)) is not None:
+        signal_process(process, signal.SIGKILL)
+        if wait_for_exit([process], _EXIT_LIMIT_S):
+            raise LabError(f"process {process.pid} ({role}) did not exit after SIGKILL")
+    state.update(processes=tuple(entry for entry in state.record.processes if entry.role != role))
 
 
 def _signal_by_pid(process: LabProcess, number: signal.Signals) -> bool:

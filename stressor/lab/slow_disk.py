@@ -39,24 +39,14 @@ def read_delay_ms(path: Path) -> float:
     return value if 0.0 <= value <= MAX_DELAY_MS else DEFAULT_DELAY_MS
 
 
-class SlowDiskOperations:
-    """FUSE operations. Paths are relative to the mount point."""
+class PassThroughOperations:
+    """FUSE operations on a backing directory. Paths are relative to the mount point. Subclasses delay the flushes."""
 
     use_ns = True
 
-    def __init__(
-        self,
-        backing: Path,
-        delay_file: Path,
-        caller: Callable[[], tuple[int, int, int]],
-        sleep: Callable[[float], None] = time.sleep,
-    ) -> None:
+    def __init__(self, backing: Path, caller: Callable[[], tuple[int, int, int]]) -> None:
         self._backing = os.fspath(backing)
-        self._delay_file = delay_file
         self._caller = caller
-        self._sleep = sleep
-        # Not `lock`: FUSE would take that name for its record-locking operation.
-        self._flush_lock = threading.Lock()
 
     def _to_backing_path(self, path: str) -> str:
         return self._backing + path
@@ -65,13 +55,8 @@ class SlowDiskOperations:
         uid, gid, _ = self._caller()
         os.lchown(self._to_backing_path(path), uid, gid)
 
-    def _flush_slowly(self, path: str | None, sync: Callable[[int], None], handle: int) -> int:
-        host = (path or "").strip("/").partition("/")[0]
-        while host and _get_hold_file(self._delay_file, host).exists():
-            self._sleep(HOLD_POLL_S)
-        with self._flush_lock:
-            self._sleep(read_delay_ms(self._delay_file) / 1000.0)
-            sync(handle)
+    def _flush_file(self, path: str | None, sync: Callable[[int], None], handle: int) -> int:
+        sync(handle)
         return 0
 
     def init(self, path: str) -> None:
@@ -182,14 +167,38 @@ class SlowDiskOperations:
         return 0
 
     def fsync(self, path: str, datasync: int, fh: int) -> int:
-        return self._flush_slowly(path, os.fdatasync if datasync else os.fsync, fh)
+        return self._flush_file(path, os.fdatasync if datasync else os.fsync, fh)
 
     def fsyncdir(self, path: str, datasync: int, fh: int) -> int:
         handle = os.open(self._to_backing_path(path), os.O_RDONLY | os.O_DIRECTORY)
         try:
-            return self._flush_slowly(path, os.fsync, handle)
+            return self._flush_file(path, os.fsync, handle)
         finally:
             os.close(handle)
+
+
+class SlowDiskOperations(PassThroughOperations):
+    def __init__(
+        self,
+        backing: Path,
+        delay_file: Path,
+        caller: Callable[[], tuple[int, int, int]],
+        sleep: Callable[[float], None] = time.sleep,
+    ) -> None:
+        super().__init__(backing, caller)
+        self._delay_file = delay_file
+        self._sleep = sleep
+        # Not `lock`: FUSE would take that name for its record-locking operation.
+        self._flush_lock = threading.Lock()
+
+    def _flush_file(self, path: str | None, sync: Callable[[int], None], handle: int) -> int:
+        host = (path or "").strip("/").partition("/")[0]
+        while host and _get_hold_file(self._delay_file, host).exists():
+            self._sleep(HOLD_POLL_S)
+        with self._flush_lock:
+            self._sleep(read_delay_ms(self._delay_file) / 1000.0)
+            sync(handle)
+        return 0
 
 
 def has_libfuse() -> bool:
@@ -200,17 +209,17 @@ def serve_slow_disk(backing: Path, mount: Path, delay_file: Path) -> None:
     """Serve until unmounted or signalled. Needs root."""
     import mfusepy
 
+    serve_filesystem(SlowDiskOperations(backing, delay_file, mfusepy.fuse_get_context), mount, "stressor-spindle")
+
+
+def serve_filesystem(operations: PassThroughOperations, mount: Path, source_name: str) -> None:
+    import mfusepy
+
     os.umask(0)
     options: dict[str, Any] = {"default_permissions": True, "allow_other": True}
     if mfusepy.fuse_version_major >= 3:
         options["max_threads"] = _THREADS
-    mfusepy.FUSE(
-        SlowDiskOperations(backing, delay_file, mfusepy.fuse_get_context),
-        os.fspath(mount),
-        foreground=True,
-        fsname="stressor-spindle",
-        **options,
-    )
+    mfusepy.FUSE(operations, os.fspath(mount), foreground=True, fsname=source_name, **options)
 
 
 def set_delay_ms(path: Path, delay_ms: float) -> None:

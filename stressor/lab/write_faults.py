@@ -2,7 +2,6 @@
 
 import base64
 import json
-import signal
 import sys
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,12 +11,12 @@ from stressor.lab import cluster
 from stressor.lab.access.certificates import create_authority, issue_certificate
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.fault_names import LabFault
-from stressor.lab.launch import launch_recorded, signal_process, wait_for_exit
+from stressor.lab.launch import kill_recorded, launch_recorded
 from stressor.lab.paths import CONTROL_ADDRESS, LabHost, LabPaths
 from stressor.lab.state import LabState, is_alive, write_atomic
 from stressor.lab.write_webhook import WriteRule
 
-WRITE_FAULTS = frozenset({LabFault.WEBHOOK, LabFault.ERRORS, LabFault.DELAY, LabFault.OUTAGE})
+WRITE_FAULTS = frozenset({LabFault.WEBHOOK, LabFault.ERRORS, LabFault.DELAY, LabFault.OUTAGE, LabFault.WRITERATE})
 WEBHOOK_TIMEOUT_S = 10
 """Kubernetes' default."""
 ERROR_EVERY = 20
@@ -26,7 +25,7 @@ _PROCESS_LIMIT_S = 20.0
 _KIND = "ValidatingWebhookConfiguration"
 
 
-def build_rule(fault: LabFault, hosts: Sequence[LabHost], time_ms: float | None) -> WriteRule:
+def build_rule(fault: LabFault, hosts: Sequence[LabHost], time_ms: float | None, limit: float | None) -> WriteRule:
     """Raises LabRefused if the fault takes no time."""
     addresses = [host.address for host in hosts]
     if fault is LabFault.DELAY:
@@ -35,6 +34,8 @@ def build_rule(fault: LabFault, hosts: Sequence[LabHost], time_ms: float | None)
         return WriteRule(addresses, reject_every=1, for_s=(DEFAULT_OUTAGE_MS if time_ms is None else time_ms) / 1000)
     if time_ms is not None:
         raise LabRefused(f"--ms applies to spindle, delay and outage, not to {fault}")
+    if fault is LabFault.WRITERATE:
+        return WriteRule(addresses, writes_per_s=limit)
     if fault is LabFault.ERRORS:
         return WriteRule(addresses, reject_every=ERROR_EVERY)
     return WriteRule(addresses, delay_s=WEBHOOK_TIMEOUT_S + 1)
@@ -63,11 +64,7 @@ def remove_webhook(state: LabState, paths: LabPaths, fault: LabFault) -> None:
     """Idempotent. The registration goes first, because writes fail while it names a dead webhook."""
     name = _get_name(fault)
     cluster.run_kubectl(paths, _get_kubectl(state), "delete", _KIND, name, "--ignore-not-found")
-    if (process := state.find_process(name)) is not None:
-        signal_process(process, signal.SIGKILL)
-        if wait_for_exit([process], _PROCESS_LIMIT_S):
-            raise LabError(f"the webhook with pid {process.pid} did not exit")
-    state.update(processes=tuple(entry for entry in state.record.processes if entry.role != name))
+    kill_recorded(state, name)
 
 
 def _get_name(fault: LabFault) -> str:

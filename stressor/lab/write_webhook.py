@@ -1,10 +1,14 @@
-"""An admission webhook that delays or rejects writes. `lab.write_faults` runs it as a process."""
+"""An admission webhook that delays, queues or rejects writes. `lab.write_faults` runs it as a process."""
 
 import itertools
 import json
+import select
 import ssl
 import sys
+import threading
 import time
+from collections import deque
+from collections.abc import Callable
 from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -16,12 +20,46 @@ class WriteRule(NamedTuple):
     """What happens to writes through the API servers at `addresses`.
 
     Each takes `delay_s` longer, and every `reject_every`th fails (0: none). It ends `for_s` after the first write.
+    With `writes_per_s`, the writes of all those servers wait in one queue that is served at this rate.
     """
 
     addresses: list[str]
     delay_s: float = 0.0
     reject_every: int = 0
     for_s: float | None = None
+    writes_per_s: float | None = None
+
+
+class WriteQueue:
+    """Serves waiting threads in their order of arrival, one in each time slot. A write that finds no queue does not
+    wait."""
+
+    def __init__(self, writes_per_s: float) -> None:
+        self._interval_s = 1 / writes_per_s
+        self._next_slot_s = 0.0
+        self._turns: deque[threading.Event] = deque()
+        self._lock = threading.Lock()
+
+    def wait_for_slot(self, has_client_gone: Callable[[], bool]) -> bool:
+        """Return False if the client gave up. Such a write uses no slot, so the queue drains as soon as load ends."""
+        arrival_s, turn = time.monotonic(), threading.Event()
+        with self._lock:
+            self._turns.append(turn)
+            self._turns[0].set()
+        turn.wait()
+        try:
+            # The slot does not depend on when this thread wakes, so a busy machine does not lower the rate.
+            slot_s = max(arrival_s, self._next_slot_s)
+            time.sleep(max(0.0, slot_s - time.monotonic()))
+            if has_client_gone():
+                return False
+            self._next_slot_s = slot_s + self._interval_s
+            return True
+        finally:
+            with self._lock:
+                self._turns.popleft()
+                if self._turns:
+                    self._turns[0].set()
 
 
 class WebhookServer(ThreadingHTTPServer):
@@ -36,9 +74,10 @@ class WebhookServer(ThreadingHTTPServer):
         self._rule = rule
         self._counters = {source: itertools.count(1) for source in rule.addresses}
         self._first_write_s: float | None = None
+        self._queue = None if rule.writes_per_s is None else WriteQueue(rule.writes_per_s)
 
-    def review_write(self, source: str) -> bool:
-        """Apply the rule's delay, and return whether the write is allowed."""
+    def review_write(self, source: str, has_client_gone: Callable[[], bool]) -> bool:
+        """Apply the rule's queue and delay, and return whether the write is allowed."""
         rule, now_s = self._rule, time.monotonic()
         if source not in rule.addresses:
             return True
@@ -46,6 +85,8 @@ class WebhookServer(ThreadingHTTPServer):
             self._first_write_s = now_s
         if rule.for_s is not None and now_s - self._first_write_s >= rule.for_s:
             return True
+        if self._queue is not None and not self._queue.wait_for_slot(has_client_gone):
+            return False
         time.sleep(rule.delay_s)
         return not rule.reject_every or next(self._counters[source]) % rule.reject_every != 0
 
@@ -60,9 +101,15 @@ class _ReviewHandler(BaseHTTPRequestHandler):
         with suppress(OSError):
             super().handle()
 
+    def _has_client_gone(self) -> bool:
+        """A client that waits for its answer sends nothing, so anything to read is the end of the connection."""
+        poller = select.poll()
+        poller.register(self.connection, select.POLLIN)
+        return bool(poller.poll(0))
+
     def do_POST(self) -> None:
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        is_allowed = self.server.review_write(self.client_address[0])
+        is_allowed = self.server.review_write(self.client_address[0], self._has_client_gone)
         review["response"] = {"uid": review.pop("request")["uid"], "allowed": is_allowed}
         if not is_allowed:
             review["response"]["status"] = {"code": HTTPStatus.INTERNAL_SERVER_ERROR, "message": "lab fault"}
