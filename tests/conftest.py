@@ -61,6 +61,7 @@ def record(request: pytest.FixtureRequest) -> Callable[[object], None]:
 
     def write_evidence(measurements: object) -> None:
         name = request.node.name.removeprefix("test_evidence_").replace("_", "-")
+        name = name.replace("[", "-").removesuffix("]")  # Each parameter has its own file.
         document = {"evidence": name, **collect_provenance(), "figures": measurements}
         folder = ROOT / "docs" / "evidence"
         folder.mkdir(parents=True, exist_ok=True)

@@ -17,7 +17,16 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from stressor import wire
 from stressor.common.polling import poll_while
-from stressor.lab import cgroups, components, crowd, network, pod_network_limits, scratch_volume, slow_disk, write_faults
+from stressor.lab import (
+    cgroups,
+    components,
+    crowd,
+    network,
+    pod_network_limits,
+    scratch_volume,
+    slow_disk,
+    write_faults,
+)
 from stressor.lab import host as lab_host
 from stressor.lab.components import Component, LabNode
 from stressor.lab.errors import LabError, LabRefused

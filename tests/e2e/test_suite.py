@@ -11,8 +11,9 @@ pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
 
 SUITE = "staging-full"
 LIMIT_S = 4500.0
-UNDECIDABLE = ["pulses"]
-"""Only a storage system such as Ceph can prove that disks are separate, and the lab has none."""
+UNDECIDABLE = {"pulses", "cpu-ramp"}
+"""Only a storage system such as Ceph can prove that disks are separate, and the lab has none. On shared cores, latency
+may rise too gradually for a knee."""
 
 
 @pytest.mark.timeout(LIMIT_S + 300)
@@ -25,6 +26,6 @@ def test_evidence_suite(record):
     phases = [{key: phase[key] for key in ("phase", "verdict", "measured", "reasons")} for phase in by_name.values()]
     record({"exit_code": run.exit_code, "took_s": run.took_s, "steal_ratio": run.steal_ratio, "phases": phases})
     assert list(by_name) == [phase.name for phase in load_suite(resolve_phase_file(SUITE), inventory=None).phases]
-    assert [phase["phase"] for phase in phases if phase["verdict"] == "unknown"] == UNDECIDABLE
+    assert {phase["phase"] for phase in phases if phase["verdict"] == "unknown"} <= UNDECIDABLE
     # 7: a phase found the lab too slow, which is an answer.
     assert run.exit_code in (6, 7)

@@ -1,0 +1,139 @@
+"""With nothing planted, capacity searches repeat, and stand-alone vegeta and kubectl confirm their answers."""
+
+from statistics import median
+
+import pytest
+
+from stressor.common.search_results import SearchLimit, TrialOutcome
+from stressor.lab.paths import resolve_lab_paths
+from stressor.lab.state import LabState
+from tests.e2e import paced_kubectl
+from tests.e2e.access import CONTROL_PLANE, WORKERS, Operator, start_profile, start_stock_lab
+from tests.e2e.capacity import limit_cpu
+from tests.e2e.searches import get_api_load, run_search, wait_until_settled
+from tests.e2e.vegeta_alone import SLOW_SECONDS, meets_objective, open_vegeta, summarize_probe
+
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(3600, func_only=True)]
+
+QUOTA_CORES = 0.5
+"""For each control-plane node. The rest of two cores is for the workers and for stressor."""
+API_HOLD_S, POD_HOLD_S, THROUGHPUT_S = 60, 120, 15
+API_SETTINGS = {"hold": f"{API_HOLD_S}s", "ramp.from": 60}
+POD_SETTINGS = {"hold": f"{POD_HOLD_S}s", "ramp.from": 1}
+OVERLOAD, MAX_SPREAD = 1.5, 0.2
+
+
+@pytest.fixture(scope="module")
+def stock():
+    lab = start_stock_lab()
+    with limit_cpu(lab, CONTROL_PLANE, QUOTA_CORES):
+        yield lab
+
+
+@pytest.fixture(scope="module")
+def api_search(stock):
+    return search_directly(stock, "api", API_SETTINGS)
+
+
+def search_directly(lab, phase, settings):
+    wait_until_settled(lab)
+    return check_search(run_search(lab.make_env(), phase, settings))
+
+
+def search_through_bastion(lab, folder):
+    wait_until_settled(lab)
+    try:
+        operator = Operator(start_profile("bastion"), folder)
+        operator.env["STRESSOR_IMAGE"] = lab.inventory.load_image
+        operator.succeed("init", "--no-bystanders", "the stock lab has no other cluster")
+        operator.succeed("preflight", "--prepare")
+        return check_search(run_search(operator.env, "api", API_SETTINGS, folder=folder))
+    finally:
+        start_profile("stock")
+
+
+def check_search(search):
+    """An answer of "at least" could be neither compared nor refuted."""
+    assert search.capacity.search.ended_by in (SearchLimit.OBJECTIVE, SearchLimit.MARGIN), search.summarize()
+    search.check_safety()
+    return search
+
+
+def check_confirmation(search, at_answer, above, record):
+    """Of the safety margins, a stand-alone tool sees only that of slow writes. After another, it must see misses."""
+    record({"quota_cores": QUOTA_CORES, "search": search.summarize(), "at_answer": at_answer, "above": above})
+    assert meets_objective(at_answer)
+    margins = [trial for trial in search.trials if trial.outcome is TrialOutcome.MARGIN]
+    is_slow_margin = search.capacity.search.ended_by is SearchLimit.MARGIN and not margins[-1].margin_signal
+    has_reached_margin = is_slow_margin and above["slow_seconds"] >= SLOW_SECONDS
+    assert has_reached_margin or not meets_objective(above), f"the search ended at: {search.capacity.limited_by}"
+
+
+def compute_spread(values):
+    return round((max(values) - min(values)) / median(values), 3)
+
+
+def test_evidence_api_rate_against_vegeta(stock, api_search, tmp_path, record):
+    servers, write_share = get_api_load(api_search)
+
+    def hold_rate(rate_per_s):
+        wait_until_settled(stock)
+        with open_vegeta(stock, tmp_path) as vegeta:
+            measurements = vegeta.hold_rate(servers, write_share, rate_per_s, API_HOLD_S)
+        print(f"vegeta: {measurements}", flush=True)
+        return measurements
+
+    answer = api_search.capacity.carried
+    at_answer, above = hold_rate(answer), hold_rate(OVERLOAD * answer)
+    check_confirmation(api_search, at_answer, above, record)
+    assert at_answer["sent_per_s"] >= 0.98 * answer
+
+
+def test_evidence_api_rate_repeats(stock, api_search, tmp_path, record):
+    """vegeta's highest rate, measured after each search, shows how much the machine's own speed varies."""
+    servers, write_share = get_api_load(api_search)
+    throughputs_per_s = []
+
+    def measure_throughput():
+        wait_until_settled(stock)
+        with open_vegeta(stock, tmp_path) as vegeta:
+            throughputs_per_s.append(vegeta.measure_throughput(servers, write_share, THROUGHPUT_S))
+        print(f"vegeta without a rate limit: {throughputs_per_s[-1]} requests/s", flush=True)
+
+    measure_throughput()
+    (folder := tmp_path / "operator").mkdir()
+    searches = {"first": api_search, "bastion": search_through_bastion(stock, folder)}
+    measure_throughput()
+    searches["second"] = search_directly(stock, "api", API_SETTINGS)
+    measure_throughput()
+    spread = compute_spread([search.capacity.carried for search in searches.values()])
+    vegeta_spread = compute_spread(throughputs_per_s)
+    record(
+        {
+            "quota_cores": QUOTA_CORES,
+            "searches": {name: search.summarize() for name, search in searches.items()},
+            "spread_ratio": spread,
+            "vegeta_per_s": throughputs_per_s,
+            "vegeta_spread_ratio": vegeta_spread,
+        }
+    )
+    assert spread <= max(MAX_SPREAD, vegeta_spread)
+
+
+def test_evidence_pod_rate_against_kubectl(stock, tmp_path, record):
+    search = search_directly(stock, "pod-starts", POD_SETTINGS)
+    assert sorted(search.first_step["nodes"]) == WORKERS
+    paths = resolve_lab_paths()
+    program = LabState.load(paths.state_file).record.facts["programs"]["kubectl"]
+
+    def hold_rate(rate_per_s):
+        wait_until_settled(stock)
+        with open_vegeta(stock, tmp_path) as vegeta, vegeta.probe(POD_HOLD_S) as probe:
+            kubectl = (program, f"--kubeconfig={paths.kubeconfig}", f"--namespace={vegeta.namespace}")
+            starts = paced_kubectl.start_pods(kubectl, stock.inventory.load_image, WORKERS, rate_per_s, POD_HOLD_S)
+        measurements = starts | summarize_probe(probe)
+        print(f"kubectl: {measurements}", flush=True)
+        return measurements
+
+    answer = search.capacity.carried
+    check_confirmation(search, hold_rate(answer), hold_rate(OVERLOAD * answer), record)
