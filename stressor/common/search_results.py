@@ -32,7 +32,7 @@ class TrialOutcome(StrEnum):
 
 @wire.names(
     "purpose level value outcome detail from_s to_s held_s",
-    "server sent missed p99_s has_stall achieved shortfall step margin_signal",
+    "server sent missed p99_s has_stall achieved shortfall step margin_signal unknown?",
 )
 @dataclass(frozen=True, slots=True)
 class SearchTrial:
@@ -45,7 +45,8 @@ class SearchTrial:
     `p99_s` is None if it falls on a request without an answer. `has_stall`: one second had several misses.
 
     `achieved` is the size that the load reported. `shortfall` says why it stayed below its level, or is empty.
-    `margin_signal` is the signal that reached a safety margin, if one did.
+    `margin_signal` is the signal that reached a safety margin, if one did. `unknown` is the most requests to one
+    server whose result the probe could not measure.
     """
 
     purpose: TrialPurpose
@@ -65,6 +66,7 @@ class SearchTrial:
     shortfall: str = ""
     step: int | None = None
     margin_signal: str = ""
+    unknown: int = 0
 
     @property
     def is_good(self) -> bool:

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TypeVar
 
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
+from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.ramp import MAX_INVALID_STEPS, format_level
 from stressor.controller.trial_limits import STALL_STEPS, TRIES, compute_trial_s
 from stressor.model import Ramp, RampStop, RampStopReason, SearchRules
@@ -18,7 +19,8 @@ from stressor.model import Ramp, RampStop, RampStopReason, SearchRules
 FALLBACK_LEVELS = (0, 1, 3, 7)
 """How far below the highest good level each confirmation is tried. A short trial passes a slowly growing queue."""
 MAX_UNTESTED_LEVELS = 1
-"""Between the answer and the lowest bad level. With the default growth, they are then at most 10% apart."""
+"""Between the answer and the lowest bad level. With the default growth, they are then at most 10% apart. A search
+that does not bisect has far coarser levels, and leaves none untested."""
 _DESCENT_RISES = 3
 """Without a good level, the search goes down by this many rises, which about halves the load."""
 _ROUNDING = 1.02
@@ -87,7 +89,7 @@ def list_rises(ramp: Ramp) -> list[int]:
 @dataclass(slots=True)
 class _Search:
     """`good` is the highest good level so far. `lowest_bad` is the trial that ruled out its level and all above it.
-    `top` is the ceiling, or the level that the load could not reach."""
+    `top` is the ceiling, or the level that the load could not reach. `highest_safe` is lower after an election."""
 
     ramp: Ramp
     rules: SearchRules
@@ -97,14 +99,16 @@ class _Search:
     lowest_bad: SearchTrial | None = None
     confirmed: int | None = None
     top: int = field(init=False)
+    highest_safe: int = field(init=False)
 
     def __post_init__(self) -> None:
-        self.top = len(self.ramp.levels) - 1
+        self.top = self.highest_safe = len(self.ramp.levels) - 1
 
     @property
     def lowest_barred(self) -> int:
         """The lowest level that may not run."""
-        return self.top + 1 if self.lowest_bad is None else min(self.top + 1, self.lowest_bad.level)
+        barred = min(self.top, self.highest_safe) + 1
+        return barred if self.lowest_bad is None else min(barred, self.lowest_bad.level)
 
     def run(self) -> _Trials[RampStop]:
         try:
@@ -145,10 +149,11 @@ class _Search:
 
     def _confirm_at_or_below(self, highest_good: int) -> _Trials[None]:
         for distance in FALLBACK_LEVELS:
-            level = max(0, highest_good - distance)
+            level = min(max(0, highest_good - distance), self.highest_safe)
             if self.confirmed is None and level < self.lowest_barred:
                 yield from self._confirm(level)
-        while self.confirmed is not None and self.lowest_barred - self.confirmed > MAX_UNTESTED_LEVELS + 1:
+        max_untested = MAX_UNTESTED_LEVELS if self.ramp.stride > 1 else 0
+        while self.confirmed is not None and self.lowest_barred - self.confirmed > max_untested + 1:
             yield from self._confirm((self.confirmed + self.lowest_barred) // 2)
 
     def _confirm(self, level: int) -> _Trials[None]:
@@ -174,14 +179,22 @@ class _Search:
 
     def _outlast_stalls(self, level: int) -> _Trials[bool]:
         """A confirmation can fall between two stalls. Hold for longer, and count all misses together."""
-        spent_misses = 0
         for _ in range(STALL_STEPS):
-            trial = yield from self._measure(level, TrialPurpose.OUTLAST_STALLS, spent_misses)
+            trial = yield from self._measure(level, TrialPurpose.OUTLAST_STALLS)
             if not trial.is_good:
                 self._rule_out(trial)
                 return False
-            spent_misses += trial.missed
         return True
+
+    def _count_spent_misses(self, level: int, purpose: TrialPurpose) -> int:
+        """The long hold's steps share one allowance. An unknown request in a step that counts is a miss (I11)."""
+        if purpose is not TrialPurpose.OUTLAST_STALLS:
+            return 0
+        spent = 0
+        for trial in self.trials:
+            if trial.level == level and trial.purpose is purpose:
+                spent += trial.missed + (trial.unknown if trial.is_good else 0)
+        return spent
 
     def _measure_until_good(self, level: int, purpose: TrialPurpose) -> _Trials[bool]:
         """Rule the level out at its second miss with this purpose."""
@@ -195,15 +208,19 @@ class _Search:
                 self._rule_out(trial)
                 return False
 
-    def _measure(self, level: int, purpose: TrialPurpose, spent_misses: int = 0) -> _Trials[SearchTrial]:
+    def _measure(self, level: int, purpose: TrialPurpose) -> _Trials[SearchTrial]:
         """Run one trial, and repeat it if it was invalid."""
         for _ in range(MAX_INVALID_STEPS):
             self._check_budget(level, purpose)
             bad = None if self.lowest_bad is None else self.lowest_bad.level
-            trial = yield NextTrial(level, purpose, spent_misses, self.good, bad)
+            trial = yield NextTrial(level, purpose, self._count_spent_misses(level, purpose), self.good, bad)
             self.trials.append(trial)
             if trial.outcome is not TrialOutcome.INVALID:
                 break
+        if trial.margin_signal == LEADER_CHANGES_SIGNAL:
+            # The next election fires a gate without any warning, so the search keeps well below this level.
+            rises = _DESCENT_RISES if self.good is None else 1
+            self.highest_safe = min(self.highest_safe, max(0, level - rises * self.ramp.stride))
         if trial.is_good:
             self.good = max(level, self.good or 0)
             if trial.shortfall:

@@ -7,11 +7,10 @@ from stressor.common.units import format_duration
 from stressor.controller import effects as fx
 from stressor.controller.capacity_rule import NextTrial, choose_next_trial
 from stressor.controller.capacity_state import QUIET_LIMIT_S, QUIET_S, CapacityState
-from stressor.controller.capacity_trial import judge_step, plan_trial
+from stressor.controller.capacity_trial import describe_probe_silence, judge_step, plan_trial
 from stressor.controller.latency_log import LatencyLog
 from stressor.controller.proving import prepare_next_step
 from stressor.controller.ramp import format_level
-from stressor.controller.search_state import compute_probe_wait_s
 from stressor.controller.spare_steps import drop_steps, list_spare_steps, set_level, shorten_hold
 from stressor.controller.state import RunState
 from stressor.controller.stop import Decision
@@ -57,8 +56,9 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
         detail = f"{QUIET_LIMIT_S:g} s after the load ended, requests still missed or were not measured"
         choice = RampStop(RampStopReason.NOT_RECOVERED, detail, limit_step=trial.step)
     search = replace(state.search, is_pending=False, hold=LatencyLog())
-    # The phase has one verdict, which its last step carries. A level that is not good is a result.
-    verdicts = (*state.verdicts[:-1], Verdict.PASS)
+    # A level that is not good is a result. Load that no guard saw still cannot pass (I4).
+    is_seen = state.seen >= set(state.step.nodes)
+    verdicts = (*state.verdicts[:-1], Verdict.PASS if is_seen else Verdict.UNKNOWN)
     state = replace(state, search=search, verdicts=verdicts, capacity=replace(capacity, trials=trials))
     if isinstance(choice, RampStop):
         state, decision = _end_search(state, ramp, trial, choice)
@@ -75,8 +75,7 @@ def _is_quiet(state: RunState, at_s: float) -> bool:
     if capacity.early_end_s is not None:
         since_s = max(since_s, state.stage_since_s)
     reported_until_s = min(state.search.probe_until_s.values(), default=at_s)
-    is_probe_alive = at_s - reported_until_s <= compute_probe_wait_s(state.plan)
-    return is_probe_alive and reported_until_s - since_s >= QUIET_S
+    return not describe_probe_silence(state, at_s) and reported_until_s - since_s >= QUIET_S
 
 
 def _prepare_trial(state: RunState, ramp: Ramp, index: int, trial: NextTrial) -> RunState:
@@ -99,7 +98,7 @@ def _end_search(state: RunState, ramp: Ramp, trial: SearchTrial, stop: RampStop)
     spare = list_spare_steps(state)
     has_answer = stop.confirmed_level is not None
     capacity = CapacityState(hold_s=state.capacity.hold_s, needs_idle_after=has_answer)
-    verdicts = (*state.verdicts[:-1], Verdict.PASS if has_answer else Verdict.UNKNOWN)
+    verdicts = state.verdicts if has_answer else (*state.verdicts[:-1], Verdict.UNKNOWN)
     state = drop_steps(replace(state, capacity=capacity, verdicts=verdicts), spare)
     text = f"{_describe_trial(ramp, trial)}; the search ends: {stop.detail}"
     return state, fx.RecordDecision(state.step.phase, text, len(spare), stop, trial)

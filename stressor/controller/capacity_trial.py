@@ -10,8 +10,10 @@ from stressor.common.text import format_signal_value
 from stressor.common.units import format_duration
 from stressor.controller import events as ev
 from stressor.controller.capacity_state import CapacityState, RunningTrial
+from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.request_log import SLOW_SECONDS, SLOW_SHARE, RequestLog, ServerLog
 from stressor.controller.search_evidence import is_out_of_memory, list_load_problems
+from stressor.controller.search_state import compute_probe_wait_s
 from stressor.controller.state import RunState, Stage
 from stressor.controller.trial_limits import STEERING_PURPOSES, compute_trial_s, count_allowed_misses
 from stressor.model import PROBE_WRITE_SHARE, Comparison, LoadLimit, Objective, Plan, Ramp, Verdict
@@ -57,7 +59,19 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
     elif state.search.is_pending and math.isinf(capacity.requests.from_s) and state.seen:
         # Misses count from the first load on, so that a warm-up cannot hide them.
         capacity = replace(capacity, requests=open_request_log(state.plan, state.step.phase, event.at_s))
+    elif isinstance(event, ev.Tick) and state.stage is Stage.LOADING and not capacity.probe_silence:
+        silence = describe_probe_silence(state, event.at_s)
+        capacity = replace(capacity, probe_silence=silence) if silence else capacity
     return state if capacity is state.capacity else replace(state, capacity=capacity)
+
+
+def describe_probe_silence(state: RunState, at_s: float) -> str:
+    """Describe a server whose requests are overdue from the probe, or return ""."""
+    limit_s = compute_probe_wait_s(state.plan)
+    for server, until_s in state.search.probe_until_s.items():
+        if at_s - until_s > limit_s:
+            return f"the latency probe reported no request to {server} for over {limit_s:g} s"
+    return ""
 
 
 def _record_probe_windows(state: RunState, running: RunningTrial, event: ev.ProbeMeasured) -> CapacityState:
@@ -82,7 +96,10 @@ def find_early_end_reason(state: RunState) -> str:
         return ""
     margin = _describe_margin(state)
     # A miss is no emergency. Load that has not appeared everywhere could start late, which would delay the proof.
-    return margin or (_describe_miss(state, running) if state.stage is Stage.LOADING else "")
+    if margin or state.stage is not Stage.LOADING:
+        return margin
+    # Without the probe, nothing would end an overload before it fires a gate (I4).
+    return _describe_miss(state, running) or state.capacity.probe_silence
 
 
 def _describe_margin(state: RunState) -> str:
@@ -128,9 +145,15 @@ def judge_step(state: RunState, ramp: Ramp, running: RunningTrial) -> SearchTria
     trial = add_request_counts(state, trial, hold)
     trial = replace(trial, from_s=state.load_since_s or 0.0, achieved=_find_achieved(state, ramp.rules.achieved_metric))
     if margin := _describe_margin(state):
-        return replace(trial, outcome=TrialOutcome.MARGIN, detail=margin, margin_signal=state.search.near_signal)
+        signal = LEADER_CHANGES_SIGNAL if state.search.has_leader_changed else state.search.near_signal
+        return replace(trial, outcome=TrialOutcome.MARGIN, detail=margin, margin_signal=signal)
+    if miss := _describe_miss(state, running):
+        return replace(trial, outcome=TrialOutcome.MISSED, detail=miss)
+    if state.capacity.probe_silence:
+        # The load was killed for this, so its own result says nothing about its level.
+        return replace(trial, outcome=TrialOutcome.INVALID, detail=state.capacity.probe_silence)
     limits = [limit for limit in ramp.rules.limits if not limit.is_shortfall]
-    if miss := _describe_miss(state, running) or next(_list_load_misses(state, limits, value), ""):
+    if miss := next(_list_load_misses(state, limits, value), ""):
         return replace(trial, outcome=TrialOutcome.MISSED, detail=miss)
     gaps = (*list_load_problems(state), *_list_missing_metrics(state, ramp), *list_probe_gaps(state, running, hold))
     if gaps:
@@ -147,12 +170,14 @@ def add_request_counts(state: RunState, trial: SearchTrial, hold: Span) -> Searc
     def rank_server(requests: ServerRequests) -> tuple[int, float]:
         return log.servers.get(requests.server, ServerLog()).missed, requests.p99_s or 0.0
 
-    worst = max(_count_all_servers(state, hold), key=rank_server, default=None)
-    if worst is None:
+    servers = _count_all_servers(state, hold)
+    if not servers:
         return trial
+    worst = max(servers, key=rank_server)
+    unknown = max(requests.unknown for requests in servers)
     missed, _ = rank_server(worst)
     sent = worst.sent + missed - worst.missed
-    return replace(trial, server=worst.server, sent=sent, missed=missed, p99_s=worst.p99_s)
+    return replace(trial, server=worst.server, sent=sent, missed=missed, p99_s=worst.p99_s, unknown=unknown)
 
 
 def _count_all_servers(state: RunState, hold: Span) -> list[ServerRequests]:

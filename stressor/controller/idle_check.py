@@ -23,6 +23,7 @@ from stressor.controller.capacity_trial import (
 from stressor.controller.dependencies import skip_current_phase
 from stressor.controller.probe_grants import MAX_BASELINE_DELAY_S
 from stressor.controller.search_state import compute_probe_wait_s
+from stressor.controller.spare_steps import take_over_cool_down
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision
 from stressor.controller.trial_limits import TRIES
@@ -32,8 +33,22 @@ _SWITCH_S = 1.0
 """The probe's next grant may be its first that allows writes."""
 
 
+def is_idle_check_due(state: RunState, at_s: float) -> bool:
+    """Return whether a check is running, or the one after a search must begin."""
+    if state.capacity.is_checking_idle:
+        return True
+    return state.capacity.needs_idle_after and at_s - state.stage_since_s >= _compute_rest_s(state)
+
+
+def _compute_rest_s(state: RunState) -> float:
+    """Return the part of a search's last cool-down that precedes the check. The remainder follows it, because it is the
+    next phase's baseline, in which the probe may have to send other requests."""
+    baseline_s = state.plan.baseline_s if state.upcoming_steps else 0.0
+    return max(0.0, state.step.cool_down_s - baseline_s)
+
+
 def advance_idle_check(state: RunState, at_s: float) -> tuple[RunState, tuple[fx.Effect, ...], bool]:
-    """Handle a tick of an idle period that could otherwise end. The last value says whether it may."""
+    """Handle a tick on which a check is due, or the idle period could end. The last value says whether it may."""
     capacity = state.capacity
     if capacity.running is not None and capacity.is_checking_idle:
         return *_advance_trial(state, capacity.running, at_s), False
@@ -84,6 +99,9 @@ def _advance_trial(state: RunState, running: RunningTrial, at_s: float) -> Decis
         return state, ()
     trials = (*state.capacity.trials, trial)
     decision = fx.RecordDecision(running.phase, _describe_trial(trial), trial=trial)
+    if running.purpose is TrialPurpose.IDLE_AFTER and state.upcoming_steps:
+        # The check does not count as part of the cool-down.
+        state = replace(state, stage_since_s=at_s - _compute_rest_s(state))
     if trial.is_good:
         return replace(state, capacity=CapacityState(passed_idle=trials, idle_phase=running.phase)), (decision,)
     if len(trials) < TRIES:
@@ -132,6 +150,8 @@ def _skip_search(state: RunState, trials: tuple[SearchTrial, ...], at_s: float) 
         verdicts, skip = (*verdicts[:-1], Verdict.FAIL), replace(skip, has_failed=True)
     state = replace(state, verdicts=verdicts)
     if state.stage is Stage.BASELINE:
+        # The last step's cool-down is the next phase's baseline.
+        state = take_over_cool_down(state, state.plan.steps[len(verdicts) - 1])
         state, skipped = proving.begin_cooldown(state, at_s)
     else:
         state, skipped = proving.prepare_next_step(state, at_s)

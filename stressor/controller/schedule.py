@@ -145,7 +145,8 @@ def _compute_max_extension_s(
     if step.phase in ramps and ramps[step.phase].rules is not None:
         wait_s = QUIET_LIMIT_S
         try_s = QUIET_S + compute_trial_s(TrialPurpose.IDLE_BEFORE, step.hold_s) + IDLE_REPORT_S
-        idle_checks_s = (is_first + is_last) * TRIES * try_s
+        # The last wait for a quiet API precedes the check, and the next phase's baseline follows it.
+        idle_checks_s = (is_first + is_last) * TRIES * try_s + (QUIET_LIMIT_S if is_last else 0.0)
     cool_down_s = max(wait_s, extension.cool_down_s if is_last else 0.0)
     return (extension.baseline_s if is_first else 0.0) + max(0.0, cool_down_s - step.cool_down_s) + idle_checks_s
 

@@ -13,7 +13,7 @@ from stressor.controller import capacity_search
 from stressor.controller import effects as fx
 from stressor.controller.capacity_state import CapacityState
 from stressor.controller.gate_margin import build_margin_monitors
-from stressor.controller.idle_check import advance_idle_check
+from stressor.controller.idle_check import advance_idle_check, is_idle_check_due
 from stressor.controller.latency_log import LatencyLog, Slowdown, measure_slowdown
 from stressor.controller.persistent import MonitorSet
 from stressor.controller.proving import prepare_next_step
@@ -86,7 +86,7 @@ def watch_load(state: RunState) -> RunState:
 
 def advance_idle_period(state: RunState, at_s: float) -> tuple[RunState, tuple[fx.Effect, ...], bool]:
     """Handle a tick in the baseline or a cool-down. The last value says whether the idle period may end."""
-    if state.capacity.is_checking_idle:
+    if is_idle_check_due(state, at_s):
         return advance_idle_check(state, at_s)
     state, decisions, may_end = _advance_cool_down_or_baseline(state, at_s)
     if not may_end:

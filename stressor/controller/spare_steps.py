@@ -31,9 +31,13 @@ def drop_steps(state: RunState, steps: tuple[Step, ...]) -> RunState:
     the next phase's baseline."""
     if not steps:
         return state
-    state = _replace_step(state, replace(state.step, cool_down_s=steps[-1].cool_down_s))
+    state = take_over_cool_down(state, steps[-1])
     verdicts = (*state.verdicts, *(Verdict.PASS,) * len(steps))
     return replace(state, verdicts=verdicts, dropped_steps=state.dropped_steps + len(steps))
+
+
+def take_over_cool_down(state: RunState, skipped: Step) -> RunState:
+    return _replace_step(state, replace(state.step, cool_down_s=skipped.cool_down_s))
 
 
 def _replace_step(state: RunState, step: Step) -> RunState:
