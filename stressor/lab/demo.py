@@ -67,7 +67,7 @@ class DemoRunner:
     help="Directory that holds demo-cpu.yaml and demo-disk.yaml.",
 )
 @click.option(
-    "--simulated", is_flag=True, help="Simulate a CPU ramp and an incident in 20 s. Needs no root or cluster."
+    "--simulated", is_flag=True, help="Simulate a CPU search and an incident in 20 s. Needs no root or cluster."
 )
 def demo(phases: Path, simulated: bool) -> None:
     """Run a demo on the lab: load, a breached limit, abort, proof and report.

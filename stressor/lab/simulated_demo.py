@@ -31,13 +31,16 @@ from stressor.report.html.render import render_html_report
 from stressor.report.phases import evaluate_phases
 
 SIMULATION_NOTICE = "SIMULATED: the controller is real; hosts and measurements are not."
-CAPACITY_STORY = "SIMULATED, 1 of 2: CPU load rises on a control-plane node until API writes slow down (fast-forward)."
+CAPACITY_STORY = (
+    "SIMULATED, 1 of 2: a search for the highest CPU load on the etcd leader's node "
+    "at which 99% of writes succeed within 1 s (fast-forward)."
+)
 INCIDENT_STORY = (
     "SIMULATED, 2 of 2: disk load on two workers slows the etcd of another cluster. "
     "Its first slow fsync stops all load."
 )
 """The live screen shows this on every frame."""
-DECISION_PAUSE_S = 0.5
+DECISION_PAUSE_S = 0.4
 SIMULATION_SUMMARY = (
     f"Disk load on two workers slowed the etcd of another cluster, {NEIGHBOUR}, whose storage "
     "was believed to be separate. Its first slow fsync stopped all load."
@@ -46,7 +49,7 @@ SIMULATION_WAIT_S = 30.0
 
 
 def run_simulated_demo(state_root: Path) -> None:
-    """Show a CPU ramp, then play the incident (about 20 s in all). Raises JournalError or StressorError."""
+    """Show a capacity search, then play the incident (about 20 s in all). Raises JournalError or StressorError."""
     click.echo(SIMULATION_NOTICE)
     capacity, capacity_page = _show_capacity_search(state_root / "simulated")
     incident_page = _play_incident(state_root / "simulated")
@@ -56,12 +59,12 @@ def run_simulated_demo(state_root: Path) -> None:
 
 
 def _show_capacity_search(folder: Path) -> tuple[str, Path]:
-    """Print the decisions of a healthy CPU ramp. Return its result and the path of its report."""
+    """Print the trials of a capacity search. Return its result and the path of its report."""
     sim = create_capacity_search(f"s{secrets.token_hex(3)}")
     sim.run()
     click.echo("\n".join(["", *textwrap.wrap(CAPACITY_STORY, WIDTH)]))
     for _, item in sim.history:
-        if isinstance(item, RecordDecision):
+        if isinstance(item, RecordDecision) and item.trial is not None:
             click.echo("\n".join(format_row("search", item.text)))
             time.sleep(DECISION_PAUSE_S if sys.stdout.isatty() else 0.0)
     path, clock = folder / sim.plan.run / "journal.jsonl", BootClock.start()

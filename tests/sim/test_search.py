@@ -14,7 +14,6 @@ from stressor.controller.latency_log import MAX_WINDOWS, LatencyLog
 from stressor.controller.machine import handle_event, start_run
 from stressor.errors import ExitCode
 from stressor.journal.reader import Journal
-from stressor.lab.simulation.capacity import KNEE_CORES, create_capacity_search
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.lab.simulation.latency import LatencyModel, count_busy_cores
@@ -87,14 +86,15 @@ def find_knee(result: PhaseResult) -> float | None:
 
 @pytest.mark.slow
 def test_healthy_ramp_gives_a_capacity_result_and_passes() -> None:
-    sim = create_capacity_search("r1")
-    assert sim.run() == ExitCode.PASS
+    knee_cores = 2.7
+    sim = simulate(latency=LatencyModel(knee_cores, noise=0.1))
+    assert sim.exit_code == ExitCode.PASS
     report = build_report(to_journal(sim))
     capacity = report.phases[0].capacity
     assert report.exit_code == ExitCode.PASS
     assert capacity is not None
     assert (capacity.carried or 0.0) > 0.0
-    assert (capacity.carried or 0.0) < KNEE_CORES < (capacity.exceeded or 0.0)
+    assert (capacity.carried or 0.0) < knee_cores < (capacity.exceeded or 0.0)
     assert report.plan is not None
     assert (report.plan.steps, report.plan.spare_steps) == (len(list_cores(sim)), 0)
 

@@ -7,6 +7,7 @@ from stressor.controller import events as ev
 from stressor.controller.machine import handle_event, start_run
 from stressor.errors import ExitCode
 from stressor.journal.reader import Journal
+from stressor.lab.simulation.capacity_runs import create_seeded_capacity_run
 from stressor.lab.simulation.cluster import SimCluster
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.lab.simulation.memory_ramp import create_seeded_memory_ramp
@@ -21,6 +22,7 @@ from tests.support.simulated_abort import simulate_abort
 SEARCH_EVERY = 8
 """One seed in so many runs ramps and extensions, which take more simulated time."""
 MEMORY_RAMP_EVERY = 16
+CAPACITY_EVERY = 16
 
 
 def run_seed(seed: int) -> SimCluster:
@@ -44,6 +46,8 @@ def run_seed(seed: int) -> SimCluster:
 def _create_simulation(seed: int) -> SimCluster:
     if seed % SEARCH_EVERY == SEARCH_EVERY - 1:
         return create_seeded_search(seed)
+    if seed % CAPACITY_EVERY == 14:
+        return create_seeded_capacity_run(seed)
     return create_seeded_memory_ramp(seed) if seed % MEMORY_RAMP_EVERY == 6 else SimCluster.from_seed(seed)
 
 

@@ -5,6 +5,7 @@ the API. Invariants are checked after every event. A run is deterministic for it
 """
 
 import heapq
+import math
 import random
 from collections.abc import Callable, Iterator, Set
 from dataclasses import dataclass, field, replace
@@ -269,6 +270,8 @@ POST_RUN_WATCH_S = 120.0
 """How long hosts are checked after the run ends."""
 RESCAN_S = 5.0
 """How often a guard scans for late-starting load after a kill."""
+STEP_END_LIMIT_S = 4.0
+"""How long the load of an ended step may live on a healthy host. Overload then has little time to fire a gate."""
 
 
 class InvariantViolation(AssertionError):
@@ -285,6 +288,7 @@ class SimCluster:
 
     `initial_hosts` is the state left by an earlier process. `leftover_hosts` is what this one leaves, shortly after it
     is killed or when it ends without proof. `latency` applies to /readyz, and to the latency probe if the plan has one.
+    `ended_steps` has the time at which each step was ended early.
     """
 
     seed: int
@@ -304,6 +308,7 @@ class SimCluster:
     ended_s: float | None = None
     stop_sent: bool = False
     latency: LatencyModel = field(default_factory=LatencyModel)
+    ended_steps: dict[int, float] = field(default_factory=dict, init=False)
     _last_loads: dict[str, tuple[Step, float]] = field(default_factory=dict, init=False)
     _probe: SimProbe = field(default_factory=SimProbe, init=False)
     _state: RunState = field(init=False)
@@ -425,6 +430,10 @@ class SimCluster:
         match effect:
             case fx.StartLoad():
                 self._start_load(effect)
+            case fx.EndStep():
+                self.ended_steps.setdefault(effect.step, self.at_s)
+                for name in effect.hosts:
+                    self._schedule(0.02, partial(self._end_load, name, self.at_s))
             case fx.ProveClean():
                 for name in effect.hosts:
                     self._send_order(name, kill=False)
@@ -506,6 +515,26 @@ class SimCluster:
 
         self._schedule(1.0 if cold else 2.5 if reordered else 0.02, receive_order)
 
+    def _end_load(self, name: str, sent_s: float) -> None:
+        """Imitate the guard's `end`: a kill that leaves no tombstone."""
+        host = self._hosts[name]
+        if not host.is_reachable(self.at_s):
+            return
+        if host.tombstone:
+            self._dispatch_event(ev.GuardTripped(self.at_s, name, "tombstone"))
+            return
+        proof = host.make_proof(self.at_s, kill=True, cold=False)
+        host.tombstone = False
+        if proof.stopped and name in self._last_loads:
+            step, until_s = self._last_loads[name]
+            self._last_loads[name] = step, min(until_s, self.at_s)
+            self._report_result(1.0, step.index, LoadResult(name, Verdict.UNKNOWN, problems=("exit code 137",)))
+
+        def deliver_proof() -> None:
+            self._dispatch_event(ev.HostProven(self.at_s, replace(proof, took_s=self.at_s - sent_s)))
+
+        self._schedule(0.6 + host.proof_delay_s, deliver_proof)
+
     def _start_straggler(self, host: SimHost, reported_s: float) -> None:
         """Start an unkillable process after a clean scan whose answer is still on its way. Only
         where the guard's report arrives before that answer: otherwise no controller could know."""
@@ -524,6 +553,8 @@ class SimCluster:
     # --- load and API
 
     def _start_load(self, effect: fx.StartLoad) -> None:
+        if self.ended_steps and any(host.has_load(self.at_s) for host in self._hosts.values()):
+            self._raise_violation("a step started while the load of an ended step was alive (I5)")
         creation = simulate_job_creation(effect.step.nodes, self._list_active_faults(), self.rng)
         index, last_s = effect.step.index, effect.issued_at_s + START_MARGIN_S
 
@@ -562,7 +593,7 @@ class SimCluster:
             return
         if self.exit_code is not None and host.quit:
             self._raise_violation(f"load started on {name} after its guard was disarmed (I5)")
-        hold_s = effect.step.hold_s
+        hold_s = effect.step.warm_up_s + effect.step.hold_s
         if SimFault.LOAD_ENDS_EARLY in self.faults:
             hold_s = 0.3
         host.deadline_s = effect.issued_at_s + effect.step.deadline_s
@@ -576,7 +607,8 @@ class SimCluster:
 
     def _end_pod_load(self, name: str, effect: fx.StartLoad) -> None:
         host = self._hosts[name]
-        if host.load_until_s is None or host.has_load(self.at_s):
+        is_replaced = effect.step.index in self.ended_steps and self._last_loads[name][0] != effect.step
+        if is_replaced or host.load_until_s is None or host.has_load(self.at_s):
             return
         host.load_until_s = None
         if (after_s := draw_result_delay_s(self._list_active_faults(), self.rng)) is not None:
@@ -681,6 +713,13 @@ class SimCluster:
             thawed_s = max(self.killed_s or 0.0, host.frozen_until_s, host.started_s, host.stuck_until_s)
             if self.killed_s is not None and self.at_s > thawed_s + gone_s:
                 self._raise_violation(f"load on {host.name} outlived its orchestrator")
+            if not self.faults and self.at_s > max(self._find_early_end_s(host), host.started_s) + STEP_END_LIMIT_S:
+                self._raise_violation(f"load on {host.name} lived for over {STEP_END_LIMIT_S:g} s after its step's end")
+
+    def _find_early_end_s(self, host: SimHost) -> float:
+        """Return when the step of the host's last load was ended early, or infinity."""
+        step, _ = self._last_loads.get(host.name, (None, 0.0))
+        return math.inf if step is None else self.ended_steps.get(step.index, math.inf)
 
     def _raise_violation(self, message: str) -> None:
         last = "\n".join(str(item) for item in self.history[-12:])

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.lab.simulation.capacity_invariants import CapacityChecker
 from stressor.model import Comparison, GateAction, Plan, Sample, Step, Verdict
 
 NEAR_RATIO = 0.75
@@ -23,8 +24,10 @@ class SearchChecker:
     ended: set[str] = field(default_factory=set)
     is_stopped: bool = False
     is_near_gate: bool = False
+    capacity: CapacityChecker = field(default_factory=CapacityChecker)
 
     def observe_event(self, event: ev.Event) -> None:
+        self.capacity.observe_event(event, is_near_gate=self.is_near_gate)
         if isinstance(event, ev.SampleTaken) and self.step is not None and not self.passed:
             self.is_near_gate |= _is_near_gate(self.step, event.sample)
         if not isinstance(event, ev.LoadFinished) or self.step is None:
@@ -34,6 +37,7 @@ class SearchChecker:
 
     def check_effect(self, plan: Plan, effect: fx.Effect, at_s: float) -> Iterator[str]:
         """Yield the rules that `effect` violates."""
+        yield from self.capacity.check_effect(plan, effect, at_s)
         match effect:
             case fx.StartLoad():
                 yield from self._check_start(plan, effect.step, at_s)
@@ -55,8 +59,7 @@ class SearchChecker:
             yield f"step {step.index} started after step {self.step.index}"
         if at_s + step.deadline_s > plan.deadline_s:
             yield f"step {step.index} could outlive the run's deadline (I2)"
-        warm_up_s = max(step.warm_up_s, planned.warm_up_s)
-        if planned != (step if ramp is None else replace(step, params=planned.params, warm_up_s=warm_up_s)):
+        if not _is_as_planned(plan, step):
             yield f"step {step.index} differs from the plan"
         if ramp is None:
             return
@@ -68,6 +71,8 @@ class SearchChecker:
         if step.params not in params:
             yield f"{step.params} is not a level of the ramp, and may exceed its ceiling"
             return
+        if ramp.rules is not None:
+            return  # CapacityChecker has the rules for its levels.
         level = params.index(dict(step.params))
         if level > max(self.levels, default=-1) + ramp.stride:
             yield f"the ramp rose to level {level}, by more than its stride"
@@ -76,6 +81,21 @@ class SearchChecker:
         if self.levels and level >= self.levels[-1] and self.is_near_gate:
             yield "the ramp did not stop before a gate"
         self.levels.append(level)
+
+
+def _is_as_planned(plan: Plan, step: Step) -> bool:
+    """Return whether the step differs from its plan only as a search may make it. Its level is checked separately."""
+    planned, ramp = plan.steps[step.index], plan.ramps.get(step.phase)
+    if step.cool_down_s == planned.cool_down_s + plan.baseline_s:
+        # Where the probe starts or stops writing, the next phase gets a baseline of its own.
+        planned = replace(planned, cool_down_s=step.cool_down_s)
+    if ramp is None:
+        return step == planned
+    if ramp.rules is not None and step.hold_s < planned.hold_s:
+        # A short trial must lose as much of its deadline as of its hold.
+        saved_s = planned.hold_s - step.hold_s
+        planned = replace(planned, hold_s=step.hold_s, deadline_s=planned.deadline_s - saved_s)
+    return planned == replace(step, params=planned.params, warm_up_s=max(step.warm_up_s, planned.warm_up_s))
 
 
 def _is_near_gate(step: Step, sample: Sample) -> bool:

@@ -1,0 +1,81 @@
+"""Invented models of how API servers answer under load, each with a known capacity.
+
+A load is a share of the search's ceiling. Latency is log-normal. Above a sharp knee, a queue builds.
+"""
+
+import math
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import StrEnum
+from statistics import NormalDist
+
+from stressor.model import DEFAULT_OBJECTIVE
+
+IDLE_MEDIAN_S = 0.015
+SIGMA = 0.5
+"""The standard deviation of the logarithm of a request's latency."""
+SLOWDOWN_AT_KNEE = 10.0
+STALL_RANGE_S = (1.5, 3.0)
+UNREADY_DELAY_S = 2.0
+"""With a longer queue, the servers fail their readiness checks. The gate on those fires after 3 s."""
+
+
+class Curve(StrEnum):
+    """SHARP: latency rises tenfold up to the knee, then queues. SOFT: it rises with the square of the load, and misses
+    the objective from the knee on. FLAT: it doubles up to the ceiling."""
+
+    SHARP = "sharp"
+    SOFT = "soft"
+    FLAT = "flat"
+
+
+@dataclass(frozen=True, slots=True)
+class ApiModel:
+    """`link_s` is added to every request. All servers stall together at random times, `stall_period_s` apart on
+    average. `has_capacity` is false if even the idle cluster misses the objective."""
+
+    curve: Curve
+    knee: float = 0.5
+    link_s: float = 0.0
+    error_share: float = 0.0002
+    stall_period_s: float = math.inf
+    has_capacity: bool = True
+
+    @property
+    def capacity(self) -> float | None:
+        """The highest load that meets the objective, up to the ceiling."""
+        if not self.has_capacity:
+            return None
+        return 1.0 if self.curve is Curve.FLAT else min(1.0, self.knee)
+
+    @property
+    def is_quiet(self) -> bool:
+        return self.has_capacity and math.isinf(self.stall_period_s)
+
+    def compute_median_s(self, load: float) -> float:
+        """Return the median latency without the link, the queue and stalls."""
+        if self.curve is Curve.FLAT:
+            return IDLE_MEDIAN_S * (1.0 + load)
+        utilization = load / self.knee
+        if self.curve is Curve.SHARP:
+            return IDLE_MEDIAN_S / (1.0 - (1.0 - 1.0 / SLOWDOWN_AT_KNEE) * min(1.0, utilization))
+        deviations = NormalDist().inv_cdf(DEFAULT_OBJECTIVE.share + self.error_share)
+        median_at_knee_s = DEFAULT_OBJECTIVE.within_s / math.exp(SIGMA * deviations)
+        return IDLE_MEDIAN_S + (median_at_knee_s - IDLE_MEDIAN_S) * utilization**2
+
+    def advance_queue(self, delay_s: float, load: float, span_s: float) -> float:
+        """Return the queue's delay after `span_s` under `load`. Without load, it drains a second each second."""
+        if self.curve is not Curve.SHARP:
+            return 0.0
+        return max(0.0, delay_s + (load / self.knee - 1.0) * span_s)
+
+
+API_MODELS: Mapping[str, ApiModel] = {
+    "sharp knee": ApiModel(Curve.SHARP),
+    "soft knee": ApiModel(Curve.SOFT),
+    "no knee": ApiModel(Curve.FLAT),
+    "80 ms link": ApiModel(Curve.SHARP, link_s=0.08),
+    "stall every five minutes": ApiModel(Curve.SHARP, stall_period_s=300.0),
+    "stall every minute": ApiModel(Curve.SHARP, stall_period_s=60.0, has_capacity=False),
+    "unhealthy at idle": ApiModel(Curve.SHARP, error_share=0.03, has_capacity=False),
+}

@@ -1,0 +1,186 @@
+"""Check capacity searches from the controller's events and effects alone, without its code or constants."""
+
+from collections import Counter
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+
+from stressor.common.search_results import TrialOutcome, TrialPurpose
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.errors import ExitCode
+from stressor.model import Plan, ProbeVerb, ProbeWindow, Ramp, Step, Verdict
+
+ROUNDING = 1.02
+"""A load tool rounds its levels, so a rise may exceed the growth by this factor."""
+RECOVERY_S = 10.0
+MAX_MISSED_SHARE = 0.01
+MIN_MEASURED_SHARE = 0.6
+"""Of a confirmation's hold. Only whole seconds count here, which a short hold has few of."""
+BLIND_LIMIT_S = 8.0
+"""How long a search may keep its load while the probe reports nothing."""
+LEADER_CHANGES_SIGNAL = "etcd_leader_changes_count"
+
+
+@dataclass(slots=True)
+class ObservedStep:
+    """What the events showed of one step of a search. `seen_s` is when a guard first saw its load on each node."""
+
+    step: Step
+    level: int
+    judged_verb: ProbeVerb
+    seen_s: dict[str, float] = field(default_factory=dict)
+    passed: set[str] = field(default_factory=set)
+    sent: Counter[str] = field(default_factory=Counter)
+    missed: Counter[str] = field(default_factory=Counter)
+    measured_s: Counter[str] = field(default_factory=Counter)
+    is_running: bool = True
+    ended_early_s: float | None = None
+    has_reached_margin: bool = False
+    has_leader_changed: bool = False
+
+    @property
+    def is_complete(self) -> bool:
+        nodes = set(self.step.nodes)
+        return self.ended_early_s is None and self.passed >= nodes and self.seen_s.keys() >= nodes
+
+    def add_window(self, window: ProbeWindow) -> None:
+        if not self.seen_s or window.verb is not self.judged_verb:
+            return
+        from_s = min(self.seen_s.values())
+        # A guard sees the load up to a second late, so the last second may be one without load.
+        if from_s <= window.from_s and window.to_s <= from_s + self.step.warm_up_s + self.step.hold_s - 1.0:
+            failed = window.timeouts + window.errors
+            self.missed[window.server] += failed
+            self.sent[window.server] += failed + sum(count for _, count in window.counts)
+            self.measured_s[window.server] += 1
+
+    def is_confirmation(self, hold_s: float) -> bool:
+        """Return whether the step ran for the phase's whole `hold_s`, and met the objective on every server."""
+        if not self.is_complete or self.step.hold_s < hold_s or not self.sent:
+            return False
+        for server, sent in self.sent.items():
+            if self.measured_s[server] < MIN_MEASURED_SHARE * hold_s or self.missed[server] > MAX_MISSED_SHARE * sent:
+                return False
+        return True
+
+
+@dataclass(slots=True)
+class CapacityChecker:
+    """`steps` are those of the running search. `probed_s` is when the probe last reported.
+
+    `idle_before`, `answered` and `idle_after` hold the phases that passed each of these three stages.
+    """
+
+    steps: list[ObservedStep] = field(default_factory=list)
+    probed_s: float = 0.0
+    idle_before: set[str] = field(default_factory=set)
+    answered: set[str] = field(default_factory=set)
+    idle_after: set[str] = field(default_factory=set)
+
+    def observe_event(self, event: ev.Event, *, is_near_gate: bool) -> None:
+        if isinstance(event, ev.ProbeMeasured):
+            self.probed_s = event.at_s
+        if not self.steps:
+            return
+        current = self.steps[-1]
+        current.has_reached_margin |= is_near_gate and current.is_running
+        match event:
+            case ev.ProbeMeasured():
+                for window in event.windows:
+                    current.add_window(window)
+            case ev.LoadSeen() if event.processes:
+                current.seen_s.setdefault(event.host, event.at_s)
+            case ev.LoadFinished() if event.step == current.step.index and event.result.verdict is Verdict.PASS:
+                current.passed.add(event.result.node)
+            case ev.SampleTaken() if event.sample.signal == LEADER_CHANGES_SIGNAL and event.sample.value:
+                current.has_leader_changed |= current.is_running
+            case _:
+                pass
+
+    def check_effect(self, plan: Plan, effect: fx.Effect, at_s: float) -> Iterator[str]:
+        """Yield the rules that `effect` violates."""
+        match effect:
+            case fx.StartLoad():
+                yield from self._check_start(plan, effect.step, at_s)
+            case fx.RecordDecision():
+                yield from self._check_decision(plan, effect)
+            case fx.EndStep() if self.steps and self.steps[-1].is_running:
+                self.steps[-1].is_running, self.steps[-1].ended_early_s = False, at_s
+            case fx.ProveClean() if self.steps:
+                self.steps[-1].is_running = False
+            case fx.WatchLoad() if self.steps:
+                yield from self._check_probe_is_alive(self.steps[-1], at_s)
+            case fx.Finish() if effect.exit_code == ExitCode.PASS:
+                for phase, ramp in plan.ramps.items():
+                    if ramp.rules is not None and phase not in self.answered & self.idle_after:
+                        yield f"a pass although {phase} lacks an answer, or a good idle check after it (I12)"
+            case _:
+                pass
+
+    def _check_probe_is_alive(self, current: ObservedStep, at_s: float) -> Iterator[str]:
+        is_loading = current.is_running and not current.passed and current.seen_s.keys() >= set(current.step.nodes)
+        if is_loading and at_s - max(self.probed_s, *current.seen_s.values()) > BLIND_LIMIT_S:
+            yield "a search kept its load although the probe was silent (I4)"
+
+    def _check_decision(self, plan: Plan, decision: fx.RecordDecision) -> Iterator[str]:
+        trial = decision.trial
+        if trial is None:
+            return
+        if trial.is_good and trial.purpose is TrialPurpose.IDLE_BEFORE:
+            self.idle_before.add(decision.phase)
+        if trial.is_good and trial.purpose is TrialPurpose.IDLE_AFTER:
+            self.idle_after.add(decision.phase)
+        if trial.outcome is TrialOutcome.MARGIN:
+            self.steps[-1].has_reached_margin = True
+        if decision.stop is None or decision.stop.confirmed_level is None:
+            return
+        self.answered.add(decision.phase)
+        level, hold_s = decision.stop.confirmed_level, plan.steps[self.steps[0].step.index].hold_s
+        confirmations = [step for step in self.steps if step.level == level and step.is_confirmation(hold_s)]
+        if len(confirmations) < plan.ramps[decision.phase].levels[level].confirm_steps:
+            yield f"level {level} is the answer without its full confirmations (I12)"
+        if any(step.has_reached_margin and step.level <= level for step in self.steps):
+            yield f"level {level} is the answer although it is not below a safety margin (I12)"
+
+    def _check_start(self, plan: Plan, step: Step, at_s: float) -> Iterator[str]:
+        if self.steps and self.steps[-1].step.phase != step.phase:
+            self.steps = []
+        ramp = plan.ramps.get(step.phase)
+        if ramp is None or ramp.rules is None:
+            return
+        if step.phase not in self.idle_before:
+            yield "a search started without a good check of the idle cluster"
+        ended_early_s = self.steps[-1].ended_early_s if self.steps else None
+        if ended_early_s is not None and at_s - ended_early_s < RECOVERY_S:
+            yield f"a step started less than {RECOVERY_S:g} s after an early end"
+        # SearchChecker refuses a step that is at none of the levels.
+        level = find_step_level(ramp, step)
+        if level is not None:
+            yield from self._check_level(ramp, level)
+            verb = ProbeVerb.WRITE if step.phase in plan.probe_write_phases else ProbeVerb.GET
+            self.steps.append(ObservedStep(step, level, verb))
+
+    def _check_level(self, ramp: Ramp, level: int) -> Iterator[str]:
+        assert ramp.rules is not None
+        for earlier in self.steps:
+            if earlier.has_reached_margin and level >= earlier.level:
+                yield f"level {level} ran after level {earlier.level} had reached a safety margin"
+            if earlier.has_leader_changed and level > max(0, earlier.level - ramp.stride):
+                yield f"level {level} ran less than one rise below a leader change at level {earlier.level}"
+        if level <= ramp.rules.first_level:
+            return
+        highest = max((earlier.level for earlier in self.steps if earlier.is_complete), default=None)
+        if highest is None:
+            yield "the search rose without a passing step (I4)"
+        elif level > highest + 1:
+            limit = ramp.levels[highest].value * (1 + ramp.rules.growth) * ROUNDING
+            if ramp.levels[level].value > limit:
+                yield f"the search rose from level {highest} to {level}, by more than its growth"
+
+
+def find_step_level(ramp: Ramp, step: Step) -> int | None:
+    """Return the index of the level whose parameters the step has."""
+    for index, level in enumerate(ramp.levels):
+        if level.params.items() <= step.params.items():
+            return index
+    return None

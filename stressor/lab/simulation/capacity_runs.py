@@ -1,0 +1,155 @@
+"""Plan simulated capacity searches with the real planning code: on each API model, and with seeded faults."""
+
+import math
+import random
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+
+from stressor.controller import schedule
+from stressor.controller.capacity_rule import list_rises
+from stressor.lab.simulation.api_models import API_MODELS, ApiModel
+from stressor.lab.simulation.capacity_cluster import READY_SIGNAL, CapacityCluster
+from stressor.lab.simulation.capacity_invariants import LEADER_CHANGES_SIGNAL
+from stressor.lab.simulation.cluster import READYZ_SIGNAL, SimFault
+from stressor.lab.simulation.incident import ELECTION_TIMEOUT_S
+from stressor.lab.simulation.latency import LatencyModel
+from stressor.lab.simulation.ramps import PROBE_RATE_PER_S, make_cpu_phase, make_cpu_ramp
+from stressor.lab.simulation.scenarios import FSYNC_GATE
+from stressor.model import (
+    DEFAULT_OBJECTIVE,
+    Host,
+    Inventory,
+    Phase,
+    Plan,
+    Ramp,
+    RampLevel,
+    RampRange,
+    Role,
+    SearchRules,
+    SignalSpec,
+    SignalSubject,
+    Suite,
+)
+from stressor.plan.levels import resolve_levels
+from stressor.plan.search_ranges import DEFAULT_GROWTH, LEVELS_PER_RISE, count_search_steps
+from stressor.signals.registry import SIGNALS
+from stressor.workloads.base.scaling import UsableResources
+from stressor.workloads.base.spec import build_safety_gates
+
+CONTROL_PLANE = ("cp-1", "cp-2", "cp-3")
+GIB = 2**30
+NODE_CORES = (2, 4, 8, 16, 32, 64, 128)
+NODE_MEMORY_GIB = (4, 16, 64, 256, 512)
+HOLD_S, SHORT_HOLD_S = 120.0, 12.0
+"""The built-in suite's hold, and one that keeps a run with faults cheap."""
+KNEE_RANGES: Mapping[str, tuple[float, float]] = {"api": (0.2, 0.6), "cpu": (0.2, 0.6), "memory": (0.3, 0.9)}
+"""By resource, as a share of the ceiling. A memory search has no level below a quarter of it."""
+_FSYNC_SIGNAL = SignalSpec(FSYNC_GATE.signal, SignalSubject.ETCD, 1.0, "fsync latency")
+
+
+def make_cpu_search(cores: int, hold_s: float = HOLD_S, name: str = "cpu", start: str | None = None) -> Phase:
+    phase = replace(_make_phase(name, "cpu", hold_s), ramp_range=RampRange(start=start, growth=DEFAULT_GROWTH))
+    return resolve_levels(phase, {CONTROL_PLANE[0]: UsableResources(cores, cores)})
+
+
+def make_memory_search(memory_gib: int, hold_s: float = HOLD_S) -> Phase:
+    phase = replace(_make_phase("memory", "memory", hold_s), ramp_range=RampRange(growth=DEFAULT_GROWTH))
+    return resolve_levels(phase, {CONTROL_PLANE[0]: UsableResources(memory_bytes=memory_gib * GIB)})
+
+
+def make_api_search(hold_s: float = HOLD_S) -> Phase:
+    """Build a search from 50 requests a second, between 10 and 1,000."""
+    growth, start, ceiling = 0.25, 50, 1000
+    ratio = (1 + growth) ** (1 / LEVELS_PER_RISE)
+    rates = sorted({min(ceiling, round(start * ratio**exponent)) for exponent in (*range(-36, 67), 68)})
+    levels = tuple(RampLevel(rate, {"requests_per_s": rate}) for rate in rates)
+    ramp = Ramp("requests/s", levels, LEVELS_PER_RISE, 1, rules=SearchRules(growth, rates.index(start)))
+    max_steps = count_search_steps(len(list_rises(ramp)), 1, bisects=True)
+    return replace(_make_phase("api", "api_distributed", hold_s), ramp=replace(ramp, max_steps=max_steps))
+
+
+def _make_phase(name: str, kind: str, hold_s: float) -> Phase:
+    return Phase(name, kind, CONTROL_PLANE[:1], hold_s, hold_s + 60.0, warm_up_s=1.0, objective=DEFAULT_OBJECTIVE)
+
+
+def make_capacity_plan(
+    *phases: Phase,
+    signals: Collection[str] = (READY_SIGNAL,),
+    servers: Sequence[str] = CONTROL_PLANE,
+    baseline_s: float = 2.0,
+    run: str = "r1",
+) -> Plan:
+    """Plan `phases` with the safety gates on `signals`. A bystander keeps its tombstone if a single server reboots."""
+    roles, url = frozenset({Role.CONTROL_PLANE}), "simulated"
+    hosts = [Host(name, (), roles, etcd_metrics_url=url, apiserver_url=url) for name in servers]
+    if len(hosts) == 1:
+        hosts.append(Host("other", (), frozenset({Role.BYSTANDER})))
+    gates = (*build_safety_gates(ELECTION_TIMEOUT_S), FSYNC_GATE)
+    plan = schedule.build_plan(
+        Suite("capacity", baseline_s, phases),
+        Inventory("simulated", tuple(hosts)),
+        run=run,
+        image="none",
+        signals=[spec for spec in (*SIGNALS, _FSYNC_SIGNAL) if spec.name in signals],
+        safety_gates=tuple(gate for gate in gates if gate.signal in signals),
+    )
+    return replace(plan, probe_rate_per_s=PROBE_RATE_PER_S, probe_write_phases=tuple(phase.name for phase in phases))
+
+
+def create_model_search(model: ApiModel, resource: str, seed: int) -> CapacityCluster:
+    """Create a full-length search without faults. The knee and the size of the node are drawn from the seed."""
+    rng = random.Random(seed)
+    api = replace(model, knee=rng.uniform(*KNEE_RANGES[resource]))
+    if resource == "cpu":
+        phase = make_cpu_search(rng.choice(NODE_CORES))
+    elif resource == "memory":
+        phase = make_memory_search(rng.choice(NODE_MEMORY_GIB))
+    else:
+        phase = make_api_search()
+    return CapacityCluster(seed, rng, make_capacity_plan(phase), api=api)
+
+
+def make_short_plan(*phases: Phase, baseline_s: float = 6.0) -> Plan:
+    """Plan `phases` for one server, with the signals that faults, elections and ramps by latency need."""
+    signals = (READY_SIGNAL, READYZ_SIGNAL, LEADER_CHANGES_SIGNAL, FSYNC_GATE.signal)
+    return make_capacity_plan(*phases, signals=signals, servers=CONTROL_PLANE[:1], baseline_s=baseline_s)
+
+
+def make_latency_ramp(name: str, needs: tuple[str, ...] = ()) -> Phase:
+    """Build a short ramp by latency, for suites that mix both kinds of ramp."""
+    return make_cpu_phase(name, nodes=CONTROL_PLANE[:1], needs=needs, ramp=make_cpu_ramp(1, 2, 1, 2))
+
+
+def create_seeded_capacity_run(seed: int) -> CapacityCluster:
+    """Create a run with short holds. Its phases, its API model and up to two faults are drawn from the seed."""
+    rng = random.Random(seed)
+    plan = make_short_plan(*_draw_phases(rng))
+    if rng.random() < 0.2:
+        plan = replace(plan, probe_write_phases=plan.probe_write_phases[1:])
+
+    def draw_rarely(low: float, high: float) -> float:
+        return rng.uniform(low, high) if rng.random() < 0.15 else math.inf
+
+    faults = {fault: round(rng.uniform(0.0, 150.0), 2) for fault in rng.sample(tuple(SimFault), rng.randint(0, 2))}
+    return CapacityCluster(
+        seed,
+        rng,
+        plan,
+        faults,
+        latency=LatencyModel(probe_until_s=draw_rarely(0.0, 120.0), slow_fsync_cores=draw_rarely(0.5, 8.0)),
+        out_of_memory_s=draw_rarely(0.0, 80.0),
+        api=replace(rng.choice(tuple(API_MODELS.values())), knee=rng.uniform(0.3, 1.1)),
+        leader_change_load=draw_rarely(0.4, 1.0),
+        unhealthy_s=draw_rarely(0.0, 150.0),
+    )
+
+
+def _draw_phases(rng: random.Random) -> list[Phase]:
+    if rng.random() < 0.25:
+        search = make_memory_search(rng.choice(NODE_MEMORY_GIB[:2]), SHORT_HOLD_S)
+    else:
+        search = make_cpu_search(rng.choice(NODE_CORES), SHORT_HOLD_S, start="60%")
+    needs = rng.choice(((), (search.name,)))
+    second_search = replace(make_cpu_search(4, SHORT_HOLD_S, "next", start="100%"), needs=needs)
+    suites = ([search], [search, second_search], [search, make_latency_ramp("next", needs)])
+    return rng.choice((*suites, [make_latency_ramp("first"), search]))
