@@ -12,6 +12,18 @@ def _render_sim(data: dict[str, Any]) -> Iterator[str]:
     yield f"The simulation caught {len(data['mutants'])} bugs that were deliberately injected into the controller."
 
 
+def _render_capacity_sim(data: dict[str, Any]) -> Iterator[str]:
+    head = ("Search", "Model", "Answers", "Share of true capacity", "Highest", "Gates fired", "Minutes", "Most steps")
+    rows = []
+    for row in data["rows"]:
+        share, steps = row["share"], row["steps"]
+        shares = [f"{share['median']:.0%}", f"{share['max']:.0%}"] if share else ["", ""]
+        answers, used = f"{row['answers']} of {row['runs']}", f"{steps['most']} of {steps['budget']}"
+        minutes = f"{row['median_minutes']:.0f}"
+        rows.append([row["resource"], row["model"], answers, *shares, str(row["gates"]), minutes, used])
+    yield from render_markdown_table(head, rows)
+
+
 def _render_scale(data: dict[str, Any]) -> Iterator[str]:
     head = ("Hosts", "Duration", "CPU (one core)", "Journal per hour")
     yield from render_markdown_table(head, [_format_cost_row(entry) for entry in data["costs"]])
@@ -148,6 +160,7 @@ RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
     "nodes": _render_nodes,
     "preflight": _render_preflight,
     "sim": _render_sim,
+    "capacity-sim": _render_capacity_sim,
     "report": _render_report,
     "scale": _render_scale,
     "page": _render_page_cost,

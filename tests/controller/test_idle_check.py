@@ -1,0 +1,96 @@
+"""The checks of the idle cluster before and after a capacity search."""
+
+import pytest
+
+from stressor.common.search_results import TrialOutcome, TrialPurpose
+from stressor.controller import effects as fx
+from stressor.controller.state import Stage
+from stressor.errors import ExitCode
+from stressor.lab.simulation.capacity_runs import make_latency_ramp
+from stressor.model import Objective
+from tests.support.capacity_scenario import make_search, start_scenario
+
+BASELINE_S = 6
+
+
+def list_outcomes(scenario, purpose):
+    return [trial.outcome for trial in scenario.list_trials() if trial.purpose is purpose]
+
+
+def count_checks(scenario):
+    return sum(decision.text.startswith("checking") for decision in scenario.list_effects(fx.RecordDecision))
+
+
+def test_healthy_search_passes_between_two_checks():
+    scenario = start_scenario().start_load().finish_load().finish_run()
+    purposes = [trial.purpose for trial in scenario.list_trials()]
+    assert purposes == [TrialPurpose.IDLE_BEFORE, TrialPurpose.CONFIRM, TrialPurpose.IDLE_AFTER]
+    assert scenario.exit_code == ExitCode.PASS
+
+
+@pytest.mark.parametrize(
+    ("probe", "outcome", "code"),
+    [
+        ({"errors": 1}, TrialOutcome.MISSED, ExitCode.FAILED),
+        ({"skipped": 1}, TrialOutcome.INVALID, ExitCode.INCONCLUSIVE),
+        ({"is_probe_alive": False}, TrialOutcome.INVALID, ExitCode.INCONCLUSIVE),
+    ],
+)
+def test_i4_cluster_that_is_not_known_to_be_well_gets_no_load(probe, outcome, code):
+    scenario = start_scenario().finish_run(**probe)
+    assert list_outcomes(scenario, TrialPurpose.IDLE_BEFORE) == [outcome, outcome]
+    assert (scenario.count_effects(fx.StartLoad), scenario.exit_code) == (0, code)
+
+
+def test_one_burst_of_errors_fails_only_the_first_try():
+    scenario = start_scenario().run_seconds(BASELINE_S + 3).run_seconds(5, errors=1).start_load()
+    assert list_outcomes(scenario, TrialPurpose.IDLE_BEFORE) == [TrialOutcome.MISSED, TrialOutcome.GOOD]
+
+
+def test_failed_check_skips_the_phases_that_need_the_search():
+    scenario = start_scenario(make_search(), make_latency_ramp("next", ("cpu",))).finish_run(errors=1)
+    skips = [(skip.phase, skip.has_failed) for skip in scenario.list_effects(fx.SkipPhase)]
+    assert (skips, scenario.exit_code) == ([("cpu", True), ("next", False)], ExitCode.FAILED)
+
+
+def test_phase_after_a_skipped_search_gets_its_whole_baseline():
+    scenario = start_scenario(make_search(), make_latency_ramp("next")).run_until(Stage.COOLING, errors=1)
+    skipped_s = scenario.at_s
+    assert scenario.start_load().at_s - skipped_s >= BASELINE_S
+
+
+def test_i12_cluster_that_is_unwell_afterwards_has_no_answer_for_later_phases():
+    scenario = start_scenario(make_search(), make_latency_ramp("next", ("cpu",))).start_load().finish_load()
+    scenario.run_seconds(2).finish_run(errors=1)
+    assert list_outcomes(scenario, TrialPurpose.IDLE_AFTER) == [TrialOutcome.MISSED] * 2
+    assert [skip.phase for skip in scenario.list_effects(fx.SkipPhase)] == ["next"]
+    assert (scenario.count_effects(fx.StartLoad), scenario.exit_code) == (1, ExitCode.INCONCLUSIVE)
+
+
+@pytest.mark.parametrize(
+    ("objective", "write_phases", "checks"),
+    [
+        (Objective(), ("cpu", "next"), 2),
+        (Objective(), ("cpu",), 2),
+        (Objective(), ("next",), 3),
+        (Objective(0.5, 0.99), ("cpu", "next"), 3),
+    ],
+)
+def test_check_after_a_search_serves_the_next_unless_that_is_stricter(objective, write_phases, checks):
+    phases = make_search(), make_search("next", objective=objective)
+    scenario = start_scenario(*phases, probe_write_phases=write_phases).start_load().finish_load().start_load()
+    assert (scenario.state.step.phase, count_checks(scenario)) == ("next", checks)
+
+
+def test_i10_read_only_phase_after_a_search_gets_a_baseline_without_writes():
+    scenario = start_scenario(make_search(), make_latency_ramp("next"), probe_write_phases=("cpu",))
+    scenario.start_load().finish_load().start_load()
+    assert list_outcomes(scenario, TrialPurpose.IDLE_AFTER) == [TrialOutcome.GOOD]
+    assert not any(grant.may_write for grant in scenario.list_effects(fx.GrantProbe)[-BASELINE_S:])
+
+
+def test_i3_stop_during_the_last_check_is_no_pass():
+    scenario = start_scenario().start_load().finish_load().run_seconds(4)
+    assert scenario.state.capacity.is_checking_idle
+    scenario.request_stop().report_proofs().run_seconds(12).report_cleaned()
+    assert (list_outcomes(scenario, TrialPurpose.IDLE_AFTER), scenario.exit_code) == ([], ExitCode.INTERRUPTED)

@@ -1,0 +1,77 @@
+"""Drive a capacity search event by event, with a probe that reports every second."""
+
+from dataclasses import dataclass, replace
+
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import Stage
+from stressor.lab.simulation.capacity_cluster import READY_SIGNAL
+from stressor.lab.simulation.capacity_runs import make_cpu_search, make_short_plan
+from stressor.lab.simulation.scenarios import ControllerScenario
+from stressor.model import ProbeVerb, ProbeWindow, Sample, Verdict
+from stressor.stats.latency import count_by_bucket
+
+NODE = "cp-1"
+HOLD_S = 16.0
+"""Idle checks and rises then last 8 s, and no trial may have a miss."""
+
+
+@dataclass
+class CapacityScenario(ControllerScenario):
+    """Each second, the probe sends the requests that its last grant allows."""
+
+    def run_seconds(self, seconds, *, latency_s=0.01, is_probe_alive=True, **counts):
+        """`counts` are the errors, timeouts or skipped requests of each second."""
+        for _ in range(seconds):
+            self.at_s += 1.0
+            for host in self.plan.guarded:
+                self.send_events(ev.GuardAcknowledged(self.at_s, host, "beat", 0.01))
+            for signal, sources in self.plan.sources.items():
+                for source in sources:
+                    sample = Sample(self.at_s, signal, source, float(signal == READY_SIGNAL))
+                    self.send_events(ev.SampleTaken(self.at_s, sample))
+            grants = self.list_effects(fx.GrantProbe)
+            if grants and is_probe_alive:
+                verb = ProbeVerb.WRITE if grants[-1].may_write else ProbeVerb.GET
+                window = ProbeWindow(NODE, verb, self.at_s - 1.0, self.at_s, count_by_bucket([latency_s] * 6), **counts)
+                self.send_events(ev.ProbeMeasured(self.at_s, (window,)))
+            self.tick(0.0)
+        return self
+
+    def run_until(self, *stages, **probe):
+        for _ in range(200):
+            if self.stage in stages:
+                return self
+            self.run_seconds(1, **probe)
+        raise AssertionError(f"still {self.stage} after 200 s")
+
+    def start_load(self):
+        self.run_until(Stage.STARTING)
+        return self.report_created(self.state.step.index).report_load_seen(NODE)
+
+    def finish_load(self, verdict=Verdict.PASS, **probe):
+        step = self.state.step
+        self.run_seconds(round(step.warm_up_s + step.hold_s), **probe)
+        return self.report_finished(NODE, index=step.index, verdict=verdict).report_proofs()
+
+    def prove_early_end(self):
+        assert self.stage is Stage.ENDING
+        return self.report_proofs(NODE).report_proofs()
+
+    def finish_run(self, **probe):
+        return self.run_until(Stage.CLEANING, Stage.ENDED, **probe).report_cleaned()
+
+    def list_effects(self, kind):
+        return [effect for effect in self.effects if isinstance(effect, kind)]
+
+    def list_trials(self):
+        return [decision.trial for decision in self.list_effects(fx.RecordDecision) if decision.trial]
+
+
+def make_search(name="cpu", start="100%", **changes):
+    """Build a CPU search. By default it starts at its ceiling, so that one good step ends it."""
+    return replace(make_cpu_search(4, HOLD_S, name, start), **changes)
+
+
+def start_scenario(*phases, **plan_changes):
+    return CapacityScenario(replace(make_short_plan(*phases or (make_search(),)), **plan_changes)).arm_guards()
