@@ -97,12 +97,13 @@ class LatencyPoint:
     p99_s: float | None
 
 
-@wire.names("objective judged servers periods windows latency? has_wide_margin?")
+@wire.names("objective judged servers periods windows latency? has_wide_margin? expected_periods?")
 @dataclass(frozen=True, slots=True)
 class RequestSummary:
     """`servers` and `windows` count the requests of the `judged` type under load. Only a soak has windows.
 
-    `periods` has every miss of either type, from the baseline to the end of the cool-down, in time order.
+    `periods` has every miss of either type, from the baseline to the end of the cool-down, in time order. Only
+    those that a capacity search caused on purpose are in `expected_periods` instead.
     `has_wide_margin`: the judged requests are known to have met the objective by a wide margin in every step. It is
     not evaluated for a soak.
     """
@@ -114,3 +115,4 @@ class RequestSummary:
     windows: tuple[ObjectiveWindow, ...]
     latency: tuple[LatencyPoint, ...] = ()
     has_wide_margin: bool = False
+    expected_periods: tuple[MissPeriod, ...] = ()

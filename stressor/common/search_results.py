@@ -5,6 +5,7 @@ from enum import StrEnum
 
 from stressor import wire
 from stressor.common.request_results import RequestType
+from stressor.model import DEFAULT_OBJECTIVE, Objective, RampStopReason
 
 IDLE_LEVEL = -1
 
@@ -80,7 +81,10 @@ class SearchLimit(StrEnum):
     GENERATOR = "generator"
 
 
-@wire.names("ended_by judged trials confirmed_s sent missed p99_s is_disturbed unconfirmed component")
+@wire.names(
+    "ended_by judged trials confirmed_s sent missed p99_s is_disturbed unconfirmed component",
+    "objective stop_reason last_load",
+)
 @dataclass(frozen=True, slots=True)
 class SearchSummary:
     """How a capacity search reached its answer. `ended_by` is None if it has none.
@@ -88,6 +92,8 @@ class SearchSummary:
     The answer was held for `confirmed_s`, in which `missed` of `sent` requests missed on the worst server.
     `is_disturbed`: the API stalled at or below that load. `unconfirmed` is the highest good level of a search without
     an answer. `component` names what the signals show as the limit, or is empty.
+
+    `stop_reason` is None if the search did not reach its end. `last_load` is the size of the last step that started.
     """
 
     ended_by: SearchLimit | None
@@ -100,3 +106,6 @@ class SearchSummary:
     is_disturbed: bool = False
     unconfirmed: float | None = None
     component: str = ""
+    objective: Objective = DEFAULT_OBJECTIVE
+    stop_reason: RampStopReason | None = None
+    last_load: float | None = None

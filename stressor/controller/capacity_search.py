@@ -40,7 +40,8 @@ def begin_search(state: RunState, ramp: Ramp) -> Decision:
     first = choose_next_trial(ramp, step.hold_s, idle_trials)
     assert isinstance(first, NextTrial), "validate_ramp checks that the budget allows the first trial"
     state = _prepare_trial(state, ramp, step.index, first)
-    return state, (fx.RecordDecision(step.phase, f"starting at {format_level(ramp, first.level)}"),)
+    text = f"starting at {format_level(ramp, first.level)}"
+    return state, (fx.RecordDecision(step.phase, text, next_purpose=first.purpose, next_level=first.level),)
 
 
 def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
@@ -92,7 +93,8 @@ def _continue_search(
     state = _prepare_trial(state, ramp, state.step.index + 1, choice)
     text = f"{_describe_trial(ramp, trial)}; {_ACTIONS[choice.purpose]} {format_level(ramp, choice.level)}"
     good, bad = (None if level is None else ramp.levels[level].value for level in (choice.good, choice.bad))
-    return state, fx.RecordDecision(state.step.phase, text, trial=trial, good=good, bad=bad)
+    decision = fx.RecordDecision(state.step.phase, text, trial=trial, good=good, bad=bad)
+    return state, replace(decision, next_purpose=choice.purpose, next_level=choice.level)
 
 
 def _end_search(state: RunState, ramp: Ramp, trial: SearchTrial, stop: RampStop) -> tuple[RunState, fx.RecordDecision]:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.common.search_results import SearchTrial
+from stressor.common.search_results import SearchTrial, TrialPurpose
 from stressor.model import Breach, RampStop, Step, StopReason
 
 
@@ -91,13 +91,14 @@ class SkipPhase:
     has_failed: bool = False
 
 
-@wire.names("phase text dropped_steps? stop? trial? good? bad?", tag="RecordDecision")
+@wire.names("phase text dropped_steps? stop? trial? good? bad? next_purpose? next_level?", tag="RecordDecision")
 @dataclass(frozen=True, slots=True)
 class RecordDecision:
     """Record how a step of a ramp or an extended hold was evaluated, and what follows.
 
     The next `dropped_steps` planned steps are not needed. `stop` is set if a ramp ends. A capacity search adds the
-    `trial`, and the sizes of its highest `good` and lowest `bad` level so far.
+    `trial`, and the sizes of its highest `good` and lowest `bad` level so far. `next_purpose` and `next_level`
+    describe the trial that follows. An idle check has no level.
     """
 
     phase: str
@@ -107,6 +108,8 @@ class RecordDecision:
     trial: SearchTrial | None = None
     good: float | None = None
     bad: float | None = None
+    next_purpose: TrialPurpose | None = None
+    next_level: int | None = None
 
 
 @wire.names("phase period limit_s reason", tag="ExtendIdle")

@@ -75,7 +75,9 @@ def _begin_check(state: RunState, phase: str, purpose: TrialPurpose, hold_s: flo
     running = plan_trial(state.plan, phase, purpose, hold_s)
     requests = open_request_log(state.plan, phase, at_s + _SWITCH_S)
     state = replace(state, capacity=CapacityState(hold_s=hold_s, running=running, requests=requests))
-    return state, (fx.RecordDecision(phase, f"checking the idle cluster for {running.length_s:g} s"),)
+    return state, (
+        fx.RecordDecision(phase, f"checking the idle cluster for {running.length_s:g} s", next_purpose=purpose),
+    )
 
 
 def _advance_trial(state: RunState, running: RunningTrial, at_s: float) -> Decision:

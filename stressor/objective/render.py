@@ -25,9 +25,12 @@ def format_length(time_s: float) -> str:
     return f"{time_s / 60:.0f} min" if time_s < 7200 else f"{time_s / 3600:.1f} h"
 
 
+def format_objective(objective: Objective, judged: RequestType) -> str:
+    return f"{objective.share * 100:g}% of {judged} succeed within {format_duration(objective.within_s)}"
+
+
 def describe_objective(summary: RequestSummary) -> str:
-    objective = summary.objective
-    text = f"{objective.share * 100:g}% of {summary.judged} succeed within {format_duration(objective.within_s)}"
+    text = format_objective(summary.objective, summary.judged)
     return text if summary.judged is RequestType.WRITES else f"{text} (writes were not tested)"
 
 

@@ -16,6 +16,7 @@ from stressor.model import Step, Verdict
 from stressor.report import records
 from stressor.report.model import RunReport
 from stressor.report.rerun_command import add_inherited_options, build_rerun_command, get_run_args
+from stressor.report.search_text import get_search
 from stressor.workloads.base.spec import Params
 from stressor.workloads.disk.fio import is_out_of_space
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS, get_workload
@@ -93,6 +94,8 @@ def _report_full_storage(phase: PhaseResult, report: RunReport) -> list[Finding]
 
 def _needs_more_time(phase: PhaseResult, report: RunReport) -> bool:
     """More time does not help a phase whose load did not run as planned."""
+    if get_search(phase) is not None:
+        return False
     step_verdicts = {step.verdict for step in report.steps if step.phase == phase.phase}
     is_inconclusive = phase.verdict is Verdict.UNKNOWN and step_verdicts == {Verdict.PASS}
     if any(finding.code in ("soak-host-rebooted", "soak-boot-id-unknown") for finding in phase.findings):

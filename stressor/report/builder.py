@@ -14,6 +14,7 @@ from stressor.report.model import (
     RunReport,
 )
 from stressor.report.phases import evaluate_phases
+from stressor.report.search_advice import add_search_advice
 from stressor.report.stop_evidence import add_stop_evidence
 from stressor.report.summary import summarize_run
 
@@ -41,5 +42,5 @@ def describe_leader_moves(plan: Plan) -> str:
 def build_report(journal: Journal) -> RunReport:
     """Build the report. Records of unknown kinds are listed and otherwise ignored."""
     report = summarize_run(journal, evaluate_phases(journal))
-    report = add_advice_commands(report, journal)
+    report = add_search_advice(add_advice_commands(report, journal), journal)
     return replace(report, stop=report.stop and add_stop_evidence(report.stop, journal))

@@ -80,7 +80,10 @@ def build_capacity_line(phase: PhaseResult) -> CapacityLine:
 
 def build_capacity_lines(phases: Sequence[PhaseResult]) -> tuple[CapacityLine, ...]:
     """Return a line per phase. Phases that measured the same resource are named."""
-    lines = [build_capacity_line(phase) for phase in phases]
+    return name_shared_resources([build_capacity_line(phase) for phase in phases])
+
+
+def name_shared_resources(lines: Sequence[CapacityLine]) -> tuple[CapacityLine, ...]:
     counts = Counter(line.resource for line in lines)
     return tuple(
         replace(line, resource=f"{line.resource} ({line.phase})")

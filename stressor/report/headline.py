@@ -15,6 +15,7 @@ from stressor.report.headline_requests import describe_objectives, describe_phas
 from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems
 from stressor.report.phase_progress import list_inherited_phases
+from stressor.report.search_headline import add_search_answers, is_capacity_run
 from stressor.report.signal_text import describe_breach, describe_breached_component
 from stressor.report.stop_evidence import get_breach
 from stressor.workloads.registry import SOAK_KINDS
@@ -44,13 +45,14 @@ _LEADER_SENTENCES = {
 def build_headline(report: RunReport) -> Headline:
     """Build the headline of a run, including the phases of the runs that it resumes."""
     phases = (*list_inherited_phases(report.continued, report.phases), *report.phases)
-    return replace(
+    headline = replace(
         _build_answers(report, phases),
         objective=describe_objectives(phases),
         misses=describe_phase_misses(phases),
         soak=describe_soaks(phases),
         is_soak=_is_soak(phases),
     )
+    return add_search_answers(headline, report, phases) if is_capacity_run(report, phases) else headline
 
 
 def _is_soak(phases: Sequence[PhaseResult]) -> bool:

@@ -10,9 +10,12 @@ from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.report.headline_requests import describe_objectives, describe_phase_misses, describe_soaks
-from stressor.report.model import RunReport
+from stressor.report.headline_text import format_capacity
+from stressor.report.model import RunReport, UnmeasuredFact
 from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.scorecard import list_all_phases
+from stressor.report.search_headline import NOT_MEASURED, build_resource_line, describe_limit, list_unmeasured
+from stressor.report.search_text import get_search
 
 _JUNIT_ELEMENTS = {Verdict.FAIL: "failure", Verdict.UNKNOWN: "error"}
 _COUNTERS = {"failure": "failures", "error": "errors"}
@@ -21,7 +24,10 @@ _COUNTERS = {"failure": "failures", "error": "errors"}
 def render_junit_report(report: RunReport) -> str:
     """Render one test suite, with a case for the run and for each phase."""
     cases = [_build_run_case(report), *map(_build_phase_case, list_all_phases(report))]
-    return render_test_suite("stressor run", f"{report.cluster or '?'}.{report.suite or '?'}", cases)
+    skipped = [_build_skipped_case(entry) for entry in list_unmeasured(report)]
+    counts = {"skipped": str(len(skipped))} if skipped else {}
+    name = f"{report.cluster or '?'}.{report.suite or '?'}"
+    return render_test_suite("stressor run", name, [*cases, *skipped], **counts)
 
 
 def render_test_suite(title: str, name: str, cases: Sequence[ElementTree.Element], **attributes: str) -> str:
@@ -54,12 +60,26 @@ def _build_run_case(report: RunReport) -> ElementTree.Element:
 
 def _build_phase_case(phase: PhaseResult) -> ElementTree.Element:
     """Many CI systems show only the message, so it has the misses too."""
-    message = "; ".join((phase.measured, *describe_phase_misses([phase])))
+    message = "; ".join((*_describe_answer(phase), *describe_phase_misses([phase])))
     details = [message, *describe_soaks([phase])]
     if objective := describe_objectives([phase]):
         details.append(f"objective: {objective}")
     details += [*phase.reasons, *(finding.text for finding in phase.findings)]
     return _build_case(f"phase {phase.phase}", phase.verdict, message, "; ".join(details))
+
+
+def _describe_answer(phase: PhaseResult) -> list[str]:
+    if get_search(phase) is None:
+        return [phase.measured]
+    line = build_resource_line(phase)
+    return list(filter(None, (format_capacity(line), line.evidence, describe_limit(phase))))
+
+
+def _build_skipped_case(entry: UnmeasuredFact) -> ElementTree.Element:
+    case = ElementTree.Element("testcase", name=escape_to_ascii(f"phase {entry.name}"))
+    message = escape_to_ascii(f"{NOT_MEASURED}: {entry.reason}")
+    ElementTree.SubElement(case, "skipped", message=message).text = escape_to_ascii(entry.command)
+    return case
 
 
 def _build_case(name: str, verdict: Verdict, message: str, text: str) -> ElementTree.Element:

@@ -79,6 +79,14 @@ def _render_headline(headline: Headline) -> Iterator[str]:
         failed = "**FAIL**, " if line.verdict is Verdict.FAIL else ""
         detail = f" ({escape_markdown(line.detail)})" if line.detail else ""
         yield f"- **{escape_markdown(line.resource.strip() or '?')}**: {failed}{escape_markdown(line.amount)}{detail}"
+        if line.evidence:
+            yield f"  - {escape_markdown(line.evidence)}"
+        if line.command:
+            yield f"  - {_format_command(line.command)}"
+    yield from _render_list("Limits", headline.limits)
+    for label, text in (("Search", headline.expected_misses), ("Idle", headline.idle), ("Safety", headline.safety)):
+        if text:
+            yield from ("", f"**{label}:** {escape_markdown(text)}")
     yield from _render_list("Soak", headline.soak)
     if headline.bottleneck and not headline.is_soak:
         yield from ("", f"**First bottleneck:** {escape_markdown(headline.bottleneck)}")

@@ -42,13 +42,13 @@ class ResultFact:
     problems: tuple[str, ...]
 
 
-@wire.names("index phase kind nodes params verdict ordered_s created_s results breaches dropped created")
+@wire.names("index phase kind nodes params verdict ordered_s created_s results breaches dropped created ended_early?")
 @dataclass(frozen=True, slots=True)
 class StepFact:
     """One step, from its start order on.
 
     `breaches` are the gates that fired during it. `dropped` says why its start was abandoned, after `created` Jobs had
-    been created.
+    been created. `ended_early` says why a capacity search ended its load. That is a result, not a failure.
     """
 
     index: int
@@ -63,6 +63,7 @@ class StepFact:
     breaches: tuple[BreachFact, ...] = ()
     dropped: str | None = None
     created: int | None = None
+    ended_early: str = ""
 
     @property
     def never_started(self) -> bool:
@@ -185,9 +186,20 @@ class GateFact:
     action: str
 
 
+@wire.names("name kind reason command")
+@dataclass(frozen=True, slots=True)
+class UnmeasuredFact:
+    """A phase that the plan left out because this cluster cannot run it safely. `command` enables it, or is empty."""
+
+    name: str
+    kind: str
+    reason: str
+    command: str
+
+
 @wire.names(
     "guarded steps deadline_s namespace storage_notes accepted gates workers_only? omitted_gates?",
-    "spare_steps? dropped_before? probe_note?",
+    "spare_steps? dropped_before? probe_note? unmeasured?",
 )
 @dataclass(frozen=True, slots=True)
 class PlanFact:
@@ -206,6 +218,7 @@ class PlanFact:
     spare_steps: int = 0
     dropped_before: int = 0
     probe_note: str = ""
+    unmeasured: tuple[UnmeasuredFact, ...] = ()
 
 
 @wire.names("ok detail")
@@ -241,7 +254,7 @@ class RecoveryFact:
 @wire.names(
     "run cluster suite who host argv reason started_unix_s stage verdict exit_code summary",
     "next_command cut last_s plan steps phases stop warnings proofs guards signals cleanup",
-    "recovery by_hand unknown_kinds continued",
+    "recovery by_hand unknown_kinds continued search_status?",
 )
 @dataclass(frozen=True, slots=True)
 class RunReport:
@@ -249,7 +262,7 @@ class RunReport:
 
     `exit_code` is None if the run was killed or is still running. `phases` includes planned phases that never started.
     `manual_abort_commands` has, for each route, an abort command that needs no files. `continued` is the run that this
-    one resumes.
+    one resumes. `search_status` has a line for each capacity search that an unfinished run has begun.
     """
 
     run: str
@@ -280,6 +293,7 @@ class RunReport:
     manual_abort_commands: tuple[str, ...]
     unknown_kinds: tuple[str, ...]
     continued: ResumedRun | None
+    search_status: tuple[str, ...] = ()
 
 
 class Outcome(StrEnum):
@@ -294,16 +308,22 @@ class Outcome(StrEnum):
     NO_LOAD = "no_load"
 
 
-@wire.names("phase resource verdict amount detail")
+@wire.names("phase resource verdict amount detail evidence? command?")
 @dataclass(frozen=True, slots=True)
 class CapacityLine:
-    """One phase's answer in words. `detail` is the scope and the node's total, the limit, or why it is unknown."""
+    """One phase's answer in words. `detail` is the scope and the node's total, the limit, or why it is unknown.
+
+    In a capacity run, `evidence` is a search's confirmation or why it has no answer, and `command` enables a resource
+    that was not measured.
+    """
 
     phase: str
     resource: str
     verdict: Verdict
     amount: str
     detail: str
+    evidence: str = ""
+    command: str = ""
 
 
 @wire.names("phase problem action command?")
@@ -317,13 +337,19 @@ class Fix:
     command: str = ""
 
 
-@wire.names("outcome title sentences capacities bottleneck fixes operator_stop? objective? misses? soak? is_soak?")
+@wire.names(
+    "outcome title sentences capacities bottleneck fixes operator_stop? objective? misses? soak? is_soak?",
+    "is_capacity? limits? expected_misses? idle? safety? next_command?",
+)
 @dataclass(frozen=True, slots=True)
 class Headline:
     """The answer that a report starts with. `sentences` say how a run ended that did not complete.
 
     `objective` says what the probe's requests were judged by. `misses` are a few sentences on the failed and slow
     requests of all phases. `soak` has each soak's windows, parts and events. `is_soak`: every phase is a soak.
+
+    The other fields are set only in a capacity run. `limits` say what ended each search, and `expected_misses` counts
+    the misses that the searches caused on purpose, which `misses` leaves out.
     """
 
     outcome: Outcome
@@ -337,6 +363,12 @@ class Headline:
     misses: tuple[str, ...] = ()
     soak: tuple[str, ...] = ()
     is_soak: bool = False
+    is_capacity: bool = False
+    limits: tuple[str, ...] = ()
+    expected_misses: str = ""
+    idle: str = ""
+    safety: str = ""
+    next_command: str = ""
 
     @property
     def heading(self) -> str:

@@ -19,6 +19,8 @@ from stressor.report.model import RunReport, StepFact
 from stressor.report.phase_progress import list_phase_results
 from stressor.report.probe_windows import add_probe_evidence
 from stressor.report.ramp_records import parse_ramp_stop, parse_ramps, parse_trial
+from stressor.report.search_phases import complete_search_results
+from stressor.report.search_text import get_search
 from stressor.report.soak_end import find_early_end
 from stressor.report.soak_parts import evaluate_started_phases
 from stressor.report.verdict import OBJECTIVE_RULES, RULES_KIND
@@ -28,7 +30,7 @@ from stressor.workloads.cpu import analysis as cpu_analysis
 from stressor.workloads.memory import spec as memory_spec
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 from stressor.workloads.soak.inherited_levels import CPU, CPU_SHARE, MEMORY
-from stressor.workloads.soak.levels import derive_capacity_share
+from stressor.workloads.soak.levels import derive_capacity_share, derive_search_load
 
 
 def collect_evidence(journal: Journal) -> tuple[PhaseEvidence, ...]:
@@ -296,7 +298,8 @@ def _drop_open_window(step: StepEvidence) -> StepEvidence:
 
 def evaluate_phases(journal: Journal) -> tuple[PhaseResult, ...]:
     """Analyse the phases that started, and return a result for every phase of the suite."""
-    return list_phase_results(journal, evaluate_started_phases(journal, collect_evidence(journal)))
+    results = list_phase_results(journal, evaluate_started_phases(journal, collect_evidence(journal)))
+    return complete_search_results(journal, results)
 
 
 # Wall-clock load times of phases, for Prometheus queries.
@@ -344,6 +347,10 @@ def list_sustained_loads(report: RunReport) -> tuple[SustainedLoad, ...]:
 def _iter_sustained_loads(report: RunReport) -> Iterator[SustainedLoad]:
     for phase in report.phases:
         steps = [step for step in report.steps if step.phase == phase.phase]
+        if get_search(phase) is not None:
+            if load := derive_search_load(report.run, phase, steps[0].nodes if steps else ()):
+                yield load
+            continue
         if not steps or (phase.kind == CPU and not cpu_analysis.is_ramp_result(phase)):
             continue
         identity = (report.run, phase.phase, phase.kind, steps[0].nodes)

@@ -42,6 +42,7 @@ HELP: Mapping[str, str] = MappingProxyType(
         "stressor_run_load_unproven": "1 if the run has ended and its load is not proven dead.",
         "stressor_run_figures": "Measurements by state: valid, void (invalid) or left_out (too many sources).",
         "stressor_phase_verdict": "1 for the phase's verdict, 0 for the others.",
+        "stressor_capacity_lower_bound": "1 if a capacity search found no limit, so that the cluster may carry more.",
         "stressor_regression": "1 for the metric's regression state, compared with earlier runs.",
         "stressor_run_running": "1 while the run is in progress, 0 if it has ended or its process is gone.",
         "stressor_run_deadline_timestamp_seconds": "Time by which all load of the run ends.",

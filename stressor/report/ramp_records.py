@@ -1,6 +1,7 @@
 """Read ramps and their decisions from journal records. Damaged or unknown values are left out."""
 
-from stressor.common.search_results import SearchTrial
+from stressor.common.search_results import SearchTrial, TrialPurpose
+from stressor.controller.effects import RecordDecision
 from stressor.model import Ramp, RampLevel, RampStop, RampStopReason, SearchRules
 from stressor.report.model import RecordData
 from stressor.report.records import get_int, get_mapping, get_mappings, get_number, get_text
@@ -39,6 +40,21 @@ def _parse_rules(data: RecordData) -> SearchRules | None:
     if not data:
         return None
     return SearchRules(get_number(data, "growth") or 0.0, get_int(data, "first_level") or 0)
+
+
+def parse_decision(data: RecordData) -> RecordDecision:
+    purpose = get_text(data, "next_purpose")
+    return RecordDecision(
+        phase=get_text(data, "phase"),
+        text=get_text(data, "text"),
+        dropped_steps=get_int(data, "dropped_steps") or 0,
+        stop=parse_ramp_stop(data),
+        trial=parse_trial(data),
+        good=get_number(data, "good"),
+        bad=get_number(data, "bad"),
+        next_purpose=TrialPurpose(purpose) if purpose in tuple(TrialPurpose) else None,
+        next_level=get_int(data, "next_level"),
+    )
 
 
 def parse_trial(decision: RecordData) -> SearchTrial | None:

@@ -19,6 +19,7 @@ from stressor.common.results import (
     PhaseResult,
     SoakPart,
 )
+from stressor.common.search_results import SearchSummary
 from stressor.common.soak_results import SoakSegment, SoakSummary, TimelineEvent
 from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
@@ -48,6 +49,7 @@ from stressor.report.model import (
     RecordData,
     RecoveryFact,
     ResultFact,
+    UnmeasuredFact,
 )
 from stressor.workloads.base.analysis import decode_record
 
@@ -152,7 +154,12 @@ def parse_plan_summary(data: RecordData) -> PlanFact:
         workers_only=data.get("workers_only") is True,
         omitted_gates=get_texts(data, "omitted_gates"),
         spare_steps=sum(step.get("spare") is True for step in steps),
+        unmeasured=tuple(map(_parse_unmeasured, get_mappings(data, "unmeasured"))),
     )
+
+
+def _parse_unmeasured(data: RecordData) -> UnmeasuredFact:
+    return UnmeasuredFact(*(get_text(data, key) for key in ("name", "kind", "reason", "command")))
 
 
 def parse_recovery_start(data: RecordData) -> RecoveryFact:
@@ -224,6 +231,7 @@ def _parse_capacity(data: RecordData) -> Capacity | None:
         latency=_try_decode(LatencyChange, get_mapping(data, "latency")),
         is_burst=data.get("is_burst") is True,
         paced_at=get_number(data, "paced_at"),
+        search=_try_decode(SearchSummary, get_mapping(data, "search")),
     )
 
 
@@ -253,6 +261,12 @@ def parse_headline(data: RecordData) -> Headline | None:
         misses=get_texts(data, "misses"),
         soak=get_texts(data, "soak"),
         is_soak=data.get("is_soak") is True,
+        is_capacity=data.get("is_capacity") is True,
+        limits=get_texts(data, "limits"),
+        expected_misses=get_text(data, "expected_misses"),
+        idle=get_text(data, "idle"),
+        safety=get_text(data, "safety"),
+        next_command=get_text(data, "next_command"),
     )
 
 
@@ -263,7 +277,8 @@ def parse_operator_stop(value: str | None) -> OperatorStop | None:
 
 def _parse_capacity_line(data: RecordData) -> CapacityLine:
     phase, resource, amount, detail = (get_text(data, key) for key in ("phase", "resource", "amount", "detail"))
-    return CapacityLine(phase, resource, _parse_verdict(get_text(data, "verdict")), amount, detail)
+    verdict = _parse_verdict(get_text(data, "verdict"))
+    return CapacityLine(phase, resource, verdict, amount, detail, get_text(data, "evidence"), get_text(data, "command"))
 
 
 def parse_skipped_phase(data: RecordData) -> SkipPhase:

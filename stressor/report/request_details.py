@@ -1,28 +1,43 @@
-"""For `report --verbose`: every miss period, window, part and event of a phase."""
+"""For `report --verbose`: every trial, miss period, window, part and event of a phase."""
 
 from collections.abc import Iterator, Sequence
 
-from stressor.common.request_results import ObjectiveWindow, ServerRequests
+from stressor.common.request_results import MissPeriod, ObjectiveWindow, ServerRequests
 from stressor.common.results import PhaseResult
 from stressor.common.soak_results import SoakSegment
 from stressor.common.text import format_item, format_row
 from stressor.common.units import format_duration
+from stressor.model import Objective
 from stressor.objective.render import describe_misses, describe_objective, format_time
 from stressor.report.headline_requests import describe_event
+from stressor.report.search_text import describe_trial
+
+
+def render_trials(phase: PhaseResult) -> Iterator[str]:
+    capacity = phase.capacity
+    if capacity is not None and capacity.search is not None:
+        trials = [describe_trial(trial, capacity.unit) for trial in capacity.search.trials]
+        yield from _render_list("TRIALS", phase.phase, trials)
 
 
 def render_request_details(phase: PhaseResult) -> Iterator[str]:
     if (requests := phase.requests) is not None:
         title = f"{phase.phase}: {describe_objective(requests)}"
         yield from _render_list("REQUESTS", title, [_describe_server(server) for server in requests.servers])
-        periods = []
-        for period in requests.periods:
-            periods.extend(describe_misses((period,), requests.objective, 1))
-        yield from _render_list("MISSES", phase.phase, periods)
+        yield from _render_list("MISSES", phase.phase, _describe_periods(requests.periods, requests.objective))
+        expected = _describe_periods(requests.expected_periods, requests.objective)
+        yield from _render_list("EXPECTED", f"{phase.phase}: misses under the trials' load", expected)
         yield from _render_list("WINDOWS", phase.phase, [_describe_window(window) for window in requests.windows])
     if phase.soak is not None:
         yield from _render_list("PARTS", phase.phase, [_describe_part(part) for part in phase.soak.segments])
     yield from _render_list("EVENTS", phase.phase, [describe_event(event) for event in phase.events])
+
+
+def _describe_periods(periods: Sequence[MissPeriod], objective: Objective) -> list[str]:
+    sentences = []
+    for period in periods:
+        sentences.extend(describe_misses((period,), objective, 1))
+    return sentences
 
 
 def _render_list(label: str, title: str, items: Sequence[str]) -> Iterator[str]:

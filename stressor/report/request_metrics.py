@@ -6,7 +6,7 @@ Error texts are never labels, because their number has no bound.
 from collections.abc import Iterable, Mapping
 from operator import attrgetter
 
-from stressor.common.request_results import MissPeriod, ServerRequests
+from stressor.common.request_results import MissPeriod, RequestSummary, ServerRequests
 from stressor.common.results import PhaseResult
 from stressor.model import Verdict
 from stressor.report.live_requests import LiveRequests, RequestTotals
@@ -36,18 +36,29 @@ def add_phase_request_metrics(
         phase_labels = {"phase": phase.phase, **run_labels}
         for requests in summary.servers:
             labels = {"server": requests.server, "type": summary.judged, **phase_labels}
-            _add_results(families, "stressor_phase_requests", labels, requests)
+            _add_results(families, "stressor_phase_requests", labels, _count_results(requests, summary))
         if verdicts := [window.verdict for window in summary.windows]:
             for verdict, result in _WINDOW_RESULTS.items():
                 families.add("stressor_soak_windows", verdicts.count(verdict), result=result, **phase_labels)
     _add_worst_period(families, run_labels, periods)
 
 
-def _add_results(
-    families: MetricFamilies, name: str, labels: Mapping[str, str], totals: RequestTotals | ServerRequests
-) -> None:
-    ok = totals.sent - totals.failed - totals.slow
+def _count_results(requests: ServerRequests, summary: RequestSummary) -> RequestTotals:
+    """In a capacity search, a miss under load is expected unless it belongs to one of the reported periods."""
+    failed, slow = requests.failed, requests.slow
+    if summary.expected_periods:
+        stream = (requests.server, summary.judged)
+        reported = [period for period in summary.periods if (period.server, period.request_type) == stream]
+        failed = min(failed, sum(period.failed for period in reported))
+        slow = min(slow, sum(period.slow for period in reported))
+    return RequestTotals(requests.sent, failed, slow, requests.unknown, expected=requests.missed - failed - slow)
+
+
+def _add_results(families: MetricFamilies, name: str, labels: Mapping[str, str], totals: RequestTotals) -> None:
+    ok = totals.sent - totals.failed - totals.slow - totals.expected - totals.pending
     counts = {"ok": ok, "failed": totals.failed, "slow": totals.slow, "unknown": totals.unknown}
+    if totals.expected:
+        counts["expected"] = totals.expected
     for result, count in counts.items():
         families.add(name, count, result=result, **labels)
 

@@ -59,6 +59,12 @@ def build_rerun_command(run_args: Sequence[str], change: PhaseChange) -> str:
     return shlex.join(("stressor", *args, *operands))
 
 
+def select_phases(run_args: Sequence[str], phases: Sequence[str]) -> tuple[str, ...]:
+    """Return the arguments that run only these phases."""
+    args, operands = _split_operands(run_args)
+    return (*_drop_option(args, "--phases"), "--phases", ",".join(phases), *operands)
+
+
 def add_change(options: Sequence[str], change: PhaseChange) -> list[str]:
     """Add the options for a change, in place of those that it replaces."""
     args = list(options)

@@ -24,7 +24,14 @@ from stressor.objective.render import format_time
 from stressor.report.capacity import rank_fixes
 from stressor.report.headline import build_headline
 from stressor.report.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
-from stressor.report.headline_text import format_capacity, render_fix, render_rows
+from stressor.report.headline_text import (
+    format_capacity,
+    render_fix,
+    render_limits,
+    render_resource,
+    render_rows,
+    render_search_checks,
+)
 from stressor.report.model import CapacityLine, Headline, RunReport
 from stressor.report.recovery import render_recovery_outcome
 from stressor.report.scorecard import (
@@ -34,8 +41,9 @@ from stressor.report.scorecard import (
     summarize_overrides,
     truncate_lines,
 )
+from stressor.report.search_headline import list_advisable_phases
 from stressor.report.signal_text import describe_breach
-from stressor.report.text import render_journal_notes, render_next_step, render_verdict
+from stressor.report.text import is_summary_needed, render_journal_notes, render_next_step, render_verdict
 
 MAX_LINES = 40
 _FEW_HOSTS = 10
@@ -55,6 +63,7 @@ def render_screen_report(report: RunReport) -> str:
     warning_texts = _describe_warnings(report)
     misses = _Section(partial(_render_misses, phases), MAX_MISS_SENTENCES)
     answers = _Section(partial(_render_answers, headline, phases), len(headline.capacities))
+    limits = _Section(partial(render_limits, headline.limits), 2 * len(headline.limits))
     soak = _Section(partial(_render_first, "SOAK", headline.soak), len(headline.soak))
     warnings = _Section(partial(_render_first, "WARNING", warning_texts), min(3, len(warning_texts)))
     fixes = _Section(partial(_render_fixes, headline, phases), len(headline.fixes))
@@ -69,23 +78,27 @@ def render_screen_report(report: RunReport) -> str:
         misses,
         render_rows("OBJECTIVE", [headline.objective], max_lines=MAX_LINES),
         answers,
+        limits,
+        render_search_checks(headline),
         soak,
         warnings,
         fixes,
         *_list_scope_rows(report, phases),
         overrides,
-        _render_safety(report),
+        render_rows("SAFETY", [headline.safety]) or _render_safety(report),
         unproven,
         _render_recovery(report),
         list(render_journal_notes(report)),
         # Only the summary says that a step had no result, or where an interrupted run left etcd's leader.
-        render_rows("summary", [report.summary], max_lines=3),
+        render_rows("summary", [report.summary], max_lines=3) if is_summary_needed(headline, report.verdict) else [],
         resume,
         format_row("DETAILS", f"stressor report {report.run} --verbose") if report.run else [],
         render_next_step(report),
     ]
     # Each entry says how far a list may be shortened before the next one is.
     cuts = [(resume, 0)]
+    if headline.is_capacity:
+        cuts += [(warnings, 1), (limits, len(headline.limits)), (fixes, 1), (misses, 2), (warnings, 0), (limits, 0)]
     cuts += [(warnings, 1), (fixes, 1), (misses, 2), (soak, 2), (answers, 4), (warnings, 0), (soak, 1), (answers, 1)]
     cuts += [(fixes, 0), (answers, 0), (soak, 0), (misses, 0)]
     cuts += [(unproven, _FEW_HOSTS), (overrides, 1), (unproven, 1), (overrides, 0)]
@@ -145,8 +158,19 @@ def _render_first(label: str, texts: Sequence[str], count: int) -> list[str]:
     return render_rows(label, [*texts[:count], *rest], max_lines=3)
 
 
+def _render_resources(headline: Headline, count: int) -> list[str]:
+    """Every resource keeps a line. Those after the first `count` lose the rest."""
+    lines: list[str] = []
+    for index, resource in enumerate(headline.capacities):
+        rendered = render_resource(resource)
+        lines += rendered if index < count else truncate_lines(rendered, 1)
+    return lines
+
+
 def _render_answers(headline: Headline, phases: Sequence[PhaseResult], count: int) -> list[str]:
     """Keep the order of the run. Passed phases are the first to be left out, and failed ones the last."""
+    if headline.is_capacity:
+        return _render_resources(headline, count)
     worst_first = list(SEVERITY_LABELS)
     ranked = sorted(headline.capacities, key=lambda line: worst_first.index(line.verdict))
     shown_names = {line.phase for line in ranked[:count]}
@@ -179,7 +203,7 @@ def _render_fixes(headline: Headline, phases: Sequence[PhaseResult], count: int)
     lines: list[str] = []
     for number, fix in enumerate(headline.fixes[:count], 1):
         lines.extend(render_fix(number, fix))
-    if hidden := len(rank_fixes(phases, headline.fixes)) - count:
+    if hidden := len(rank_fixes(list_advisable_phases(phases), headline.fixes)) - count:
         lines += format_row("" if count else "FIX", f"{hidden} more to fix not shown")
     return lines
 

@@ -31,11 +31,15 @@ def _render_status_lines(report: RunReport, now_s: float, misses: Sequence[str])
     yield from format_row("RUN", f"{report.run or '?'}  cluster {report.cluster or '?'}")
     elapsed_s = now_s if report.exit_code is None else report.last_s
     yield from format_row("stage", f"{report.stage}  elapsed {format_seconds(elapsed_s)}")
+    for text in report.search_status:
+        yield from format_row("search", text)
     if report.steps:
         step = report.steps[-1]
         total = f" of {'at most ' if report.plan.spare_steps else ''}{report.plan.steps}" if report.plan else ""
         since = None if step.ordered_s is None else now_s - step.ordered_s
         number = step.index + 1 - (report.plan.dropped_before if report.plan else 0)
+        if report.search_status:
+            total = ""  # Most of a search's planned steps are never needed.
         yield from format_row("step", f"{number}{total} {step.phase}, ordered {format_seconds(since)} ago")
     for text in misses:
         yield from format_row("MISSED", text)
@@ -106,6 +110,8 @@ def render_status_json(report: RunReport, now_s: float, *, has_anchor: bool = Tr
         "signals": [encode_value(signal) for signal in report.signals],
         "guards": [encode_value(guard) for guard in report.guards],
     }
+    if report.search_status:
+        document["search_status"] = list(report.search_status)
     if misses:
         document["missed_requests"] = list(misses)
     return json.dumps(document, indent=2, allow_nan=False) + "\n"

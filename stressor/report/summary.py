@@ -32,6 +32,7 @@ from stressor.report.model import (
 from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
 from stressor.report.proofs import ProofTracker
 from stressor.report.resume_command import build_resume_command
+from stressor.report.search_progress import SearchTracker
 from stressor.report.verdict import RULES_KIND, VERDICT_KIND, RunVerdict, evaluate_run, prefer_recorded, read_verdict
 
 _AFTER_STOP = frozenset({"cleaning", "ended"})
@@ -79,6 +80,7 @@ class _ReportBuilder:
     continued: ResumedRun | None = None
     ramp_phases: frozenset[str] = frozenset()
     dropped_steps: int = 0
+    searches: SearchTracker = field(default_factory=SearchTracker)
 
     @property
     def exit_code(self) -> int | None:
@@ -87,6 +89,7 @@ class _ReportBuilder:
         return None if end is None else end.exit_code
 
     def apply_record(self, record: JournalRecord) -> None:
+        self.searches.apply_record(record)
         handler = _HANDLERS.get(record.kind)
         if handler is not None:
             handler(self, record)
@@ -194,7 +197,10 @@ class _ReportBuilder:
         step = records.get_int(record.data, "step")
         self._update_step(step, lambda s: replace(s, results=(*s.results, result)))
 
-    def on_step_ended(self, _: JournalRecord) -> None:
+    def on_step_ended(self, record: JournalRecord) -> None:
+        reason = records.get_text(record.data, "reason")
+        if reason and self.searches.current is not None:
+            self._update_step(self.step, lambda s: replace(s, ended_early=reason))
         self._enter_stage("ending")
 
     def on_prove(self, record: JournalRecord) -> None:
@@ -368,12 +374,14 @@ def _finish_report(
         manual_abort_commands=builder.manual_abort_commands,
         unknown_kinds=tuple(builder.unknown_kinds),
         continued=builder.continued,
+        search_status=() if end else builder.searches.describe_status(journal.digest.last_s or 0.0),
     )
 
 
 def _evaluate_step(step: StepFact, builder: _ReportBuilder) -> StepFact:
     """Set the step's verdict from its results (one per node) and from a stop during it."""
-    verdicts = [result.verdict for result in step.results]
+    # A load tool that was killed on purpose reports a failure, which says nothing about the cluster.
+    verdicts = [Verdict.UNKNOWN] if step.ended_early else [result.verdict for result in step.results]
     if {result.node for result in step.results if not is_part_source(result.node)} != set(step.nodes):
         verdicts.append(Verdict.UNKNOWN)
     if builder.stop is not None and step.index == builder.step:

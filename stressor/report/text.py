@@ -43,7 +43,7 @@ from stressor.report.model import (
 from stressor.report.operator_stop import format_run_verdict
 from stressor.report.phase_progress import NOT_RUN
 from stressor.report.recovery import render_recovery_details, render_recovery_outcome
-from stressor.report.request_details import render_request_details
+from stressor.report.request_details import render_request_details, render_trials
 from stressor.report.scorecard import list_all_phases, render_phase_lines, render_scorecard, render_short_scorecard
 from stressor.report.status import UNFINISHED_NOTE
 
@@ -60,6 +60,7 @@ def _render_report_lines(report: RunReport, width: float) -> Iterator[str]:
     yield from _render_steps(report)
     yield from _render_phase_details(report)
     for phase in list_all_phases(report):
+        yield from render_trials(phase)
         yield from render_request_details(phase)
     yield from _render_stop(report.stop)
     yield from _render_hosts(report)
@@ -103,13 +104,16 @@ def _render_header(report: RunReport) -> Iterator[str]:
 def _render_steps(report: RunReport) -> Iterator[str]:
     for step in report.steps:
         yield ""
-        yield from format_row("STEP", f"{step.index} {step.phase}: {step.verdict.upper()}")
+        is_ended_early = step.ended_early and step.verdict is not Verdict.FAIL
+        state = f"ended early: {step.ended_early}" if is_ended_early else step.verdict.upper()
+        yield from format_row("STEP", f"{step.index} {step.phase}: {state}")
         yield from format_item(f"{step.kind} on {', '.join(step.nodes)}{_format_params(step)}")
         yield from format_item(f"ordered {format_seconds(step.ordered_s)}, created {format_seconds(step.created_s)}")
         if step.dropped is not None:
             created = "an unknown number of" if step.created is None else step.created
             yield from format_item(f"start dropped, {created} Jobs created: {step.dropped}")
-        yield from _render_load_results(step)
+        if not is_ended_early:
+            yield from _render_load_results(step)
         for breach in step.breaches:
             yield from format_item(f"{breach.action or 'gate'}: {_format_breach(breach)}")
 
@@ -266,6 +270,11 @@ def _render_report_end(report: RunReport) -> Iterator[str]:
     yield from render_next_step(report)
 
 
+def is_summary_needed(headline: Headline, verdict: Verdict) -> bool:
+    """The controller's summary adds nothing to a capacity run that passed."""
+    return not headline.is_capacity or verdict is not Verdict.PASS
+
+
 def render_verdict(report: RunReport) -> list[str]:
     code = "none" if report.exit_code is None else str(report.exit_code)
     return format_row("VERDICT", f"{format_run_verdict(report)}  exit code {code}")
@@ -285,6 +294,8 @@ def _suggest_command_after_report(report: RunReport) -> str:
 # The final summary does not read the journal, so that a hung disk cannot delay the verdict.
 
 
+_MAX_HEADLINE_LINES = 34
+"""With the rows around it, the summary of a capacity run then has about 40 lines."""
 _ANSI_COLOURS = {Verdict.PASS: 32, Verdict.FAIL: 31, Verdict.UNKNOWN: 33}
 
 
@@ -307,42 +318,63 @@ def render_run_summary(
 ) -> Iterator[str]:
     """Render the headline, the phases, any etcd recovery, the verdict and the next command.
 
+    A capacity run has its verdict first, and its resources in place of the phases.
     `resume_command` runs the phases that the plan deferred, and `soak_resume_command` the rest of a stopped soak.
     `live_misses` were counted during the run. They are shown unless the headline has those of the report (I12).
     """
     # After a stop, `phases` has only those of the run that this one followed.
     misses = (*describe_phase_misses(phases), *live_misses)
-    unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
+    verdict = exit_code_to_verdict(finish.exit_code)
+    verdict_line = _render_final_verdict(finish, headline, colour=colour)
+    is_capacity = headline is not None and headline.is_capacity
     yield RULE
+    if is_capacity:
+        yield verdict_line
     if headline is None:
         yield from render_rows("MISSED", misses)
     else:
-        title, *details = render_headline(replace(headline, misses=headline.misses or misses))
+        title, *details = render_headline(replace(headline, misses=headline.misses or misses), _MAX_HEADLINE_LINES)
         yield _paint(title, get_headline_tone(headline, finish.exit_code)) if colour else title
         yield from details
         if finish.exit_code in (ExitCode.BREACH, ExitCode.INTERRUPTED, ExitCode.TERMINATED):
             yield from format_row("scope", "only this run's load, on the hosts that it guarded")
         yield RULE
-    if phases:
+    if phases and not is_capacity:
         # A headline already has the worst findings.
         yield from render_short_scorecard(phases) if headline is None else render_phase_lines(phases)
         yield RULE
-    yield from format_row("summary", finish.summary)
+    if headline is None or is_summary_needed(headline, verdict):
+        yield from format_row("summary", finish.summary)
     if workers_only:
         yield from format_row("ETCD", ETCD_NOT_WATCHED)
     if recovery is not None:
         yield from render_recovery_outcome(recovery)
     if soak_resume_command:
         yield escape_to_ascii(f"{'RESUME':<9} {soak_resume_command}")
-    verdict = exit_code_to_verdict(finish.exit_code)
-    operator_stop = None if headline is None else headline.operator_stop
-    (verdict_line,) = format_row("VERDICT", f"{format_verdict(verdict, operator_stop)}  exit code {finish.exit_code}")
-    tone = Verdict.FAIL if unproven else get_verdict_tone(verdict, operator_stop)
-    yield _paint(verdict_line, tone) if colour else verdict_line
-    next_command = f"stressor {'abort --run' if unproven else 'report'} {run}"
-    if resume_command and any(phase.measured == NOT_RUN for phase in phases):
-        next_command = resume_command
-    if recovery is not None and recovery.next_command and not unproven:
-        next_command = recovery.next_command
+    if not is_capacity:
+        yield verdict_line
+    has_waiting_phases = any(phase.measured == NOT_RUN for phase in phases)
+    next_command = _choose_next_command(run, finish, headline, recovery, resume_command if has_waiting_phases else "")
     # Not wrapped, so that it can be copied.
     yield escape_to_ascii(f"{'NEXT':<9} {next_command}")
+
+
+def _render_final_verdict(finish: Finish, headline: Headline | None, *, colour: bool) -> str:
+    verdict = exit_code_to_verdict(finish.exit_code)
+    operator_stop = None if headline is None else headline.operator_stop
+    (line,) = format_row("VERDICT", f"{format_verdict(verdict, operator_stop)}  exit code {finish.exit_code}")
+    tone = Verdict.FAIL if finish.exit_code == ExitCode.NOT_PROVEN_DEAD else get_verdict_tone(verdict, operator_stop)
+    return _paint(line, tone) if colour else line
+
+
+def _choose_next_command(
+    run: str, finish: Finish, headline: Headline | None, recovery: RecoveryFact | None, resume_command: str
+) -> str:
+    is_unproven = finish.exit_code == ExitCode.NOT_PROVEN_DEAD
+    if recovery is not None and recovery.next_command and not is_unproven:
+        return recovery.next_command
+    if resume_command:
+        return resume_command
+    if headline is not None and headline.next_command and finish.exit_code in (ExitCode.FAILED, ExitCode.INCONCLUSIVE):
+        return headline.next_command
+    return f"stressor {'abort --run' if is_unproven else 'report'} {run}"

@@ -26,6 +26,8 @@ class MissReporter:
         self._unprinted_from_s = math.inf
 
     def observe_event(self, state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
+        for effect in effects:
+            self._requests.apply_effect(effect, state.plan, event.at_s)
         is_due = any(isinstance(effect, fx.Finish) for effect in effects)
         if isinstance(event, ev.ProbeMeasured) and event.windows:
             self._requests.add_windows(event.windows, state.plan.get_objective(state.step.phase))

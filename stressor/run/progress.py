@@ -14,14 +14,16 @@ from typing import TextIO
 from stressor.abort.console import DRAIN_S, start_stream_writer
 from stressor.common.clock import Clock
 from stressor.common.log import TextStream
+from stressor.common.search_results import TrialPurpose
 from stressor.common.text import escape_to_ascii, format_elapsed, wrap_hanging
 from stressor.common.units import format_duration, format_number
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.parts import expand_parts
-from stressor.controller.state import RunState, Stage, estimate_remaining_time
+from stressor.controller.state import RunState, Stage
 from stressor.controller.thresholds import GateState, evaluate_gate
-from stressor.model import Breach
+from stressor.model import PROVEN, Breach, Verdict
+from stressor.report.search_progress import SearchTracker
 from stressor.workloads.registry import is_podless_step
 
 STATUS_INTERVAL_S = 5.0
@@ -63,6 +65,7 @@ class ProgressPrinter:
     _stage: Stage | None = field(default=None, init=False)
     _status_s: float = field(default=0.0, init=False)
     _printed_trips: set[str] = field(default_factory=set, init=False)
+    _searches: SearchTracker = field(default_factory=SearchTracker, init=False)
 
     def print_line(self, at_s: float, text: str) -> None:
         """Print a line stamped with the wall-clock time of `at_s`."""
@@ -92,14 +95,40 @@ class ProgressPrinter:
 
     def observe_event(self, state: RunState, event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
         """Print what changed with `event`."""
-        text = _format_event(event)
+        if self._stage is None:
+            self._searches.set_plan(state.plan)
+        text = None if self._is_routine_trial_event(state, event) else _format_event(event)
         if text is not None and not self._is_redundant(state, event, text):
             self.print_line(event.at_s, text)
         for effect in effects:
+            self._searches.apply_effect(effect, event.at_s)
             line = _format_effect(effect)
-            if line is not None:
+            if line is not None and not (isinstance(effect, fx.StartLoad) and self._is_later_trial(state)):
                 self.print_line(event.at_s, line)
+            if isinstance(effect, fx.RecordDecision) and effect.phase in self._searches.searches:
+                self._status_s = event.at_s
+                self._print_answer(effect, event.at_s)
         self._print_stage(state, event.at_s)
+
+    def _print_answer(self, decision: fx.RecordDecision, at_s: float) -> None:
+        """The answer is provisional: the report also checks the whole phase for gaps and outages."""
+        trial, search = decision.trial, self._searches.searches[decision.phase]
+        if trial is not None and trial.purpose is TrialPurpose.IDLE_AFTER and trial.is_good:
+            self.print_line(at_s, f"ANSWER {decision.phase} (provisional): {search.describe_answer()}")
+
+    def _is_searching(self, state: RunState) -> bool:
+        return self._searches.current is not None and state.stop is None
+
+    def _is_later_trial(self, state: RunState) -> bool:
+        """After its first step, a search gets one line for each trial, which also names the next."""
+        return self._is_searching(state) and state.step.is_spare
+
+    def _is_routine_trial_event(self, state: RunState, event: ev.Event) -> bool:
+        if not self._is_searching(state):
+            return False
+        if isinstance(event, ev.LoadFinished):
+            return event.result.verdict is Verdict.PASS or state.capacity.early_end_s is not None
+        return isinstance(event, ev.HostProven) and event.proof.state in PROVEN
 
     def _is_redundant(self, state: RunState, event: ev.Event, text: str) -> bool:
         """Whether a line would add nothing. A tripped guard repeats its trip on every heartbeat, and cleanup's extra
@@ -118,6 +147,8 @@ class ProgressPrinter:
         return was_printed
 
     def _is_status_due(self, state: RunState, at_s: float) -> bool:
+        if self._is_searching(state):
+            return at_s - self._status_s > LOG_STATUS_INTERVAL_S
         if at_s - state.stage_since_s > LONG_STAGE_S:
             return at_s - self._status_s > LONG_STATUS_INTERVAL_S
         is_log = not self.wrap_lines and at_s - state.stage_since_s > LOG_STATUS_INTERVAL_S
@@ -127,9 +158,9 @@ class ProgressPrinter:
         if state.stage is not self._stage:
             self._stage = state.stage
             self._status_s = at_s
-            if state.stage is Stage.LOADING:
+            if state.stage is Stage.LOADING and not self._is_later_trial(state):
                 running = f"phase {state.step.phase} runs on {', '.join(state.seen)}"
-                self.print_line(at_s, f"LOAD   {running}{_format_progress(state, at_s)}")
+                self.print_line(at_s, f"LOAD   {running}{_format_progress(state, self._searches, at_s)}")
             if state.stage is Stage.ABORTING and state.arrivals_until_s is not None:
                 wait_s = max(0.0, state.arrivals_until_s - at_s)
                 self.print_line(at_s, f"abort  Jobs may still start: final check in {wait_s:.0f} s")
@@ -140,15 +171,21 @@ class ProgressPrinter:
                 self.print_line(at_s, f"ARMED  all guards; baseline {format_number(state.plan.baseline_s)} s")
         elif self._is_status_due(state, at_s) and state.stop is None and state.stage not in _FINAL_STAGES:
             self._status_s = at_s
-            self.print_line(
-                at_s, f"       {state.stage}: {_describe_worst_gate(state, at_s)}{_format_progress(state, at_s)}"
-            )
+            progress = _format_progress(state, self._searches, at_s)
+            self.print_line(at_s, f"       {state.stage}: {_describe_worst_gate(state, at_s)}{progress}")
 
 
-def _format_progress(state: RunState, at_s: float) -> str:
-    remaining = estimate_remaining_time(state, at_s)
+def _format_progress(state: RunState, searches: SearchTracker, at_s: float) -> str:
+    remaining = searches.estimate_remaining(state, at_s)
     if remaining is None:
         return ""
+    if searches.searches:
+        # Most of a search's planned steps are never needed, so the steps are not counted.
+        search = searches.current
+        activity = "" if search is None else f"; {search.describe_activity()}"
+        phase = state.step.phase if search is None else search.step.phase
+        phase_left = f"about {format_elapsed(remaining.phase_s)} left in {phase}"
+        return f"{activity}; {phase_left}, {format_elapsed(remaining.run_s)} in total"
     steps, step = state.plan.steps, state.step
     later = steps[state.next_step_index :]
     # Steps that were dropped after the current one do not count towards its position.

@@ -9,9 +9,11 @@ from itertools import pairwise
 from stressor.common.results import Capacity, CurveGap, CurvePoint, Measurement, PhaseResult
 from stressor.common.text import format_compact, format_elapsed, format_name_list, format_signal_value
 from stressor.common.units import format_duration, format_number
+from stressor.model import Verdict
 from stressor.report.capacity import describe_capacity, format_amount
 from stressor.report.html.misses import build_miss_marks
 from stressor.report.html.plots import Axis, Bar, BarChart, LineChart, Marker, Point, build_axis, build_time_axis
+from stressor.report.html.search import build_search_charts
 from stressor.report.html.soak import list_loaded_segments
 from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.cpu.analysis import KNEE_CORES, get_ramp_latencies_s, list_unmeasured_cores
@@ -44,6 +46,8 @@ def format_measurement(measurement: Measurement, value: float | None) -> str:
 
 def build_phase_charts(phase: PhaseResult) -> list[LineChart | BarChart]:
     """Return the charts for which the phase has values."""
+    if phase.capacity is not None and phase.capacity.search is not None:
+        return [*build_search_charts(phase.capacity, phase.capacity.search, has_passed=phase.verdict is Verdict.PASS)]
     builders = (_build_curve_chart, _build_placement_chart, _build_startup_chart, _build_network_chart)
     return [chart for build in (*builders, _build_fsync_chart) if (chart := build(phase)) is not None]
 

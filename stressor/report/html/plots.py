@@ -52,7 +52,7 @@ class Marker:
 
 @dataclass(frozen=True, slots=True)
 class LineChart:
-    """Named lines. `limit` is on the y axis and `band` on the x axis.
+    """Named lines. `limit` is on the y axis and `band` and `mark` on the x axis.
 
     Failed and slow requests are `misses` on an axis of time, and `crosses` on an axis of load.
     """
@@ -67,6 +67,7 @@ class LineChart:
     band: Marker | None = None
     misses: tuple[MissMarks, ...] = ()
     crosses: tuple[Marker, ...] = ()
+    mark: Marker | None = None
 
 
 @dataclass(frozen=True, slots=True)

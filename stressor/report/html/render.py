@@ -37,6 +37,7 @@ from stressor.report.html.charts import Timeline
 from stressor.report.json import render_json_report
 from stressor.report.live import LiveRunStatus
 from stressor.report.model import RunReport
+from stressor.report.search_text import describe_trial
 from stressor.report.soak_text import format_loaded_time
 from stressor.report.status import UNFINISHED_NOTE
 from stressor.report.tui.render import Viewport, render_frame
@@ -55,7 +56,7 @@ def render_html_report(journal: Journal) -> str:
     soak_timelines = {}
     for phase in phases:
         if phase.requests is not None:
-            periods += phase.requests.periods
+            periods += (*phase.requests.periods, *phase.requests.expected_periods)
         if (soak_timeline := soak.build_soak_timeline(phase)) is not None:
             soak_timelines[phase.phase] = soak_timeline
     marks = misses.build_miss_marks(periods, report.started_unix_s or 0.0, timeline.end_s)
@@ -127,6 +128,7 @@ def load_environment() -> jinja2.Environment:
         "build_time_axis": plots.build_time_axis,
         "describe_misses": describe_misses,
         "describe_objective": describe_objective,
+        "describe_trial": describe_trial,
         "describe_windows": describe_windows,
         "MISS_COLUMNS": misses.COLUMNS,
         "GRID_WIDTH": soak.GRID_WIDTH,

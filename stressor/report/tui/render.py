@@ -8,13 +8,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from enum import StrEnum
 
-from stressor.common.text import escape_to_ascii, format_elapsed, format_signal_value, format_timestamp
+from stressor.common.text import escape_to_ascii, format_compact, format_elapsed, format_signal_value, format_timestamp
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.controller.machine import SILENCE_LIMIT_S
 from stressor.controller.state import STOPPED_STAGES, Stage
 from stressor.controller.thresholds import GateMonitor, GateState, evaluate_gate
 from stressor.journal.reader import JournalHeader
 from stressor.model import Comparison, Gate, GateAction
+from stressor.report.search_text import format_answer
 from stressor.report.tui.state import SPARKLINE_WINDOW_S, DashboardState, format_step_params
 
 # Gate rows, with the last minute as a sparkline.
@@ -184,7 +185,11 @@ def render_progress_line(header: JournalHeader, dashboard: DashboardState, now_s
     """Summarise the frame as one `key=value` line for logs."""
     stage = "SILENT" if dashboard.is_silent(now_s) else dashboard.stage
     fields = [format_time_of_day(header, now_s), f"stage={stage}"]
-    if dashboard.step is not None:
+    if (search := dashboard.searches.current) is not None:
+        fields += [f"phase={search.step.phase}", f"trial={search.purpose}"]
+        bounds = {"level": search.get_size(search.level), "good": search.good, "bad": search.bad}
+        fields += [f"{name}={format_compact(size)}" for name, size in bounds.items() if size is not None]
+    elif dashboard.step is not None:
         fields += [f"phase={dashboard.step.phase}", f"step={_format_step_position(dashboard)}"]
     if not dashboard.is_silent(now_s) and (remaining := dashboard.estimate_remaining(now_s)) is not None:
         fields.append(f"left={remaining.run_s:.0f}s")
@@ -226,14 +231,29 @@ def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: floa
     yield _render_progress(header, dashboard, now_s, width)
     if dashboard.plan.workers_only:
         yield ScreenLine(ETCD_NOT_WATCHED, LineStyle.WARNING)
-    yield from _render_requests(header, dashboard, now_s, width)
     current = dashboard.step.phase if dashboard.step else None
-    done = [f"{name} {format_elapsed(span_s)}" for name, span_s in dashboard.timings.took_s.items() if name != current]
-    if done:
+    if (search := dashboard.searches.current) is not None:
+        current = search.step.phase
+        yield ScreenLine(f"range {search.describe_range()}")
+    yield from _render_requests(header, dashboard, now_s, width)
+    if done := _describe_done_phases(dashboard, current):
         yield ScreenLine(f"done  {_join_latest(done, width - 6)}")
     upcoming = dict.fromkeys(step.phase for step in dashboard.upcoming if step.phase != current)
     if upcoming and dashboard.stage not in STOPPED_STAGES:
         yield ScreenLine(f"next  {', '.join(upcoming)}")
+
+
+def _describe_done_phases(dashboard: DashboardState, current: str | None) -> list[str]:
+    """Give a search's answer, and the duration of any other phase."""
+    texts = []
+    for phase in dict.fromkeys(step.phase for step in dashboard.plan.steps):
+        search = dashboard.searches.searches.get(phase)
+        if search is not None and search.is_over:
+            answer = search.build_answer()
+            texts.append(f"{phase} {'no answer' if answer is None else format_answer(answer)}")
+        elif phase != current and phase in dashboard.timings.took_s:
+            texts.append(f"{phase} {format_elapsed(dashboard.timings.took_s[phase])}")
+    return texts
 
 
 def _render_requests(
@@ -261,6 +281,9 @@ def _join_latest(items: Sequence[str], width: int) -> str:
 
 def _format_phase(dashboard: DashboardState) -> str:
     phases = list(dict.fromkeys(step.phase for step in dashboard.plan.steps))
+    if (search := dashboard.searches.current) is not None and search.step.phase in phases:
+        phase = search.step.phase
+        return f"PHASE {phases.index(phase) + 1}/{len(phases)} {phase}  {search.describe_activity()}"
     if dashboard.step is None or dashboard.step.phase not in phases:
         return str(dashboard.stage).upper()
     position = f"{phases.index(dashboard.step.phase) + 1}/{len(phases)} {dashboard.step.phase}"
@@ -305,7 +328,8 @@ def _render_progress(header: JournalHeader, dashboard: DashboardState, now_s: fl
         return ScreenLine(elapsed)
     phase_note = f" (phase {format_elapsed(remaining.phase_s)})" if remaining.phase_s < remaining.run_s else ""
     deadline = format_time_of_day(header, dashboard.plan.deadline_s)
-    times = f"{elapsed}  left {format_elapsed(remaining.run_s)}{phase_note}  deadline {deadline}"
+    about = "about " if dashboard.searches.searches else ""
+    times = f"{elapsed}  left {about}{format_elapsed(remaining.run_s)}{phase_note}  deadline {deadline}"
     length = width - len(times) - 3
     done = round(length * max(0.0, now_s) / max(1.0, abs(now_s) + remaining.run_s))
     return ScreenLine(times if length < 10 else f"[{'#' * done:-<{length}}] {times}")

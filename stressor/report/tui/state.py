@@ -15,11 +15,11 @@ from stressor.controller.election_timeout import adjust_gate
 from stressor.controller.events import LeaderMoved
 from stressor.controller.leader_transfer import LEADER_SETTLE_S
 from stressor.controller.machine import ARMING_LIMIT_S
-from stressor.controller.state import STOPPED_STAGES, RemainingTime, RunState, Stage, estimate_remaining_time
+from stressor.controller.state import STOPPED_STAGES, RemainingTime, RunState, Stage
 from stressor.controller.thresholds import GateMonitor, apply_sample, build_monitors
 from stressor.errors import ExitCode
 from stressor.journal.records import JournalRecord
-from stressor.model import Gate, Plan, Sample, Step
+from stressor.model import PROVEN, Gate, Plan, Sample, Step
 from stressor.report.live_requests import LiveRequests
 from stressor.report.model import BreachFact, ProofFact
 from stressor.report.proofs import ProofTracker
@@ -34,6 +34,7 @@ from stressor.report.records import (
     parse_plan,
     parse_step,
 )
+from stressor.report.search_progress import SearchTracker
 from stressor.report.status import JOURNAL_SILENCE_S
 
 
@@ -103,12 +104,14 @@ class DashboardState:
     events: deque[tuple[float, str]] = field(default_factory=lambda: deque(maxlen=MAX_EVENTS))
     event_count: int = 0
     requests: LiveRequests = field(default_factory=LiveRequests)
+    searches: SearchTracker = field(default_factory=SearchTracker)
     _leadership: leader_transfer.LeaderState = field(default_factory=leader_transfer.LeaderState)
 
     def apply_records(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
             self.last_s = record.t
             self.requests.apply_record(record)
+            self.searches.apply_record(record)
             if handler := _HANDLERS.get(record.kind):
                 handler(self, record)
             if self.finish is None and (text := self._describe_event(record)) and self._is_new_event(text):
@@ -143,22 +146,37 @@ class DashboardState:
         """Return the planned remaining time, plus the average overhead so far for each upcoming step."""
         steps = (*(() if self.step is None else (self.step,)), *self.upcoming)
         state = RunState(replace(self.plan, steps=steps), self.stage, self.since_s, traits={})
-        planned = estimate_remaining_time(state, now_s) if steps else None
+        planned = self.searches.estimate_remaining(state, now_s) if steps else None
         if planned is None:
             return None
-        more_s = [(step.phase, self.timings.mean_overhead_s) for step in steps[1:]]
+        fixed_steps = [step for step in steps[1:] if step.phase not in self.searches.searches]
+        more_s = [(step.phase, self.timings.mean_overhead_s) for step in fixed_steps]
         same_s = sum(span_s for phase, span_s in more_s if phase == steps[0].phase)
         return RemainingTime(planned.phase_s + same_s, planned.run_s + sum(s for _, s in more_s))
 
     def _describe_event(self, record: JournalRecord) -> str | None:
         """During cleanup a guard may stop responding; that does not revoke its proof."""
         text = describe_record(record)
+        if self._is_routine_trial_record(record):
+            return None
+        if record.kind == "effect.RecordDecision":
+            search = self.searches.searches.get(get_text(record.data, "phase"))
+            if search is not None and search.is_over and search.build_answer() is not None:
+                return f"ANSWER {search.step.phase}: {search.describe_answer()}"
         if record.kind == "event.HostProven" and self.stage is Stage.CLEANING:
             proof = self.proofs.by_host[get_text(get_mapping(record.data, "proof"), "host")]
             return text if proof.at_s == record.t else None
         if record.kind == "effect.StartLoad" and self.step is not None:
             return f"{text}  {format_step_params(self.plan, self.step, only_varying=True)}".rstrip()
         return text
+
+    def _is_routine_trial_record(self, record: JournalRecord) -> bool:
+        """In a capacity search, the decision after each trial says what these records would."""
+        if self.searches.current is None:
+            return False
+        if record.kind == "event.HostProven":
+            return get_text(get_mapping(record.data, "proof"), "state") in PROVEN
+        return record.kind in ("effect.StartLoad", "event.LoadFinished")
 
     def _is_new_event(self, text: str) -> bool:
         return not self.events or self.events[-1][1] != text

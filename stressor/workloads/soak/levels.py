@@ -1,10 +1,12 @@
 """The load that a soak may take from the capacity that an earlier phase measured. The shares are our own choice."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from stressor.common.request_results import RequestType
 from stressor.common.results import Capacity, PhaseResult
 from stressor.common.units import format_number
+from stressor.controller.dependencies import SustainedLoad
 from stressor.model import Verdict
 from stressor.workloads.base.probe_latency import PROBE_SOURCE
 from stressor.workloads.soak.inherited_levels import API, CPU, DENSITY, DISK, MEMORY, NETWORK
@@ -37,6 +39,8 @@ _RULES: Mapping[tuple[str, str], _Rule] = {
     (DISK, "fsyncs/s"): _Rule(0.1, _SHARED_DISKS, "fsyncs/s", maximum=_MAX_WRITES_PER_S),
 }
 """By the phase's kind and the unit of its capacity."""
+_LEVEL_KINDS = {"api_distributed": API, "pods_held": DENSITY}
+"""The searches whose answer sets the level of another kind."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,8 +70,28 @@ def derive_capacity_share(result: PhaseResult) -> CapacityShare | None:
     return CapacityShare(amount * rule.unit_size if result.kind == MEMORY else amount, fraction, reason)
 
 
+def derive_search_load(run: str, result: PhaseResult, nodes: tuple[str, ...]) -> SustainedLoad | None:
+    """Return the level that a capacity search allows, or why it gives none. None if a soak has no such load."""
+    kind, capacity = _LEVEL_KINDS.get(result.kind, result.kind), result.capacity
+    if capacity is None or capacity.search is None or (kind, capacity.unit) not in _RULES:
+        return None
+    share = derive_capacity_share(replace(result, kind=kind))
+    if share is None:
+        reason = "it failed" if result.verdict is Verdict.FAIL else "it confirmed no level"
+        return SustainedLoad(run, result.phase, kind, nodes, None, reason)
+    amount, reason = share.amount, share.reason
+    server_count = len(result.requests.servers) if result.requests else 1
+    if kind == API and server_count > 1 and capacity.carried:
+        # The search loaded one server, but a soak loads each. They share etcd and the admission webhooks.
+        amount = min(amount, _RULES[kind, capacity.unit].share * capacity.carried / server_count)
+        reason += f"; that share is divided among {server_count} API servers"
+    if capacity.search.judged is RequestType.READS:
+        reason += "; judged on reads"
+    return SustainedLoad(run, result.phase, kind, nodes, amount, reason, share.fraction)
+
+
 def _supersedes_steps(result: PhaseResult, capacity: Capacity) -> bool:
     """CPU and memory phases with written steps and no probe keep the rules of `report.phases`."""
-    if result.kind not in (CPU, MEMORY) or capacity.available is not None:
+    if result.kind not in (CPU, MEMORY) or capacity.available is not None or capacity.search is not None:
         return True
     return any(measurement.source == PROBE_SOURCE for measurement in result.measurements)

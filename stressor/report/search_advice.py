@@ -1,0 +1,114 @@
+"""What to do after a capacity search without an answer, and the command that does it."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from stressor.common.phase_change import PhaseChange
+from stressor.common.results import Finding, PhaseResult
+from stressor.common.search_results import SearchSummary, TrialPurpose
+from stressor.common.units import format_number
+from stressor.journal.reader import Journal
+from stressor.model import Ramp, RampStopReason, Verdict
+from stressor.report.capacity import format_amount
+from stressor.report.model import RunReport
+from stressor.report.ramp_records import parse_ramps
+from stressor.report.rerun_command import build_rerun_command, get_run_args, select_phases
+from stressor.report.search_text import get_search
+from stressor.report.stop_evidence import get_breach
+from stressor.workloads.registry import WORKLOADS_BY_KIND
+
+LOWER_CEILING_CODE, NO_ANSWER_CODE = "capacity-lower-ceiling", "capacity-no-answer"
+_RETRY = "measure again while nothing else loads the cluster"
+_ADVICE_BY_STOP_REASON = {
+    RampStopReason.STEP_LIMIT: _RETRY,
+    RampStopReason.UNCONFIRMED: _RETRY,
+    RampStopReason.NOT_RECOVERED: "wait until `stressor diagnose` finds the cluster healthy, then measure again",
+}
+_OTHER_ADVICE = "find the cause in the trials of `stressor report --verbose`, remove it, and measure again"
+
+
+def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
+    """Return the report with advice on each search that a gate stopped or that was inconclusive."""
+    # More load is never suggested while this run's may be alive.
+    is_over = report.exit_code is not None and all(proof.proven for proof in report.proofs)
+    if journal.header is None or not is_over or not any(map(get_search, report.phases)):
+        return report
+    run_args = get_run_args(journal.header)
+    if report.stop is None:
+        return _advise_after_completion(report, run_args)
+    breach = get_breach(report.stop)
+    if breach is None or breach.stale or not report.steps:
+        return report  # The load is not known to have caused this stop.
+    ramps = {}
+    for record in journal.filter_records(("note.Plan",)):
+        ramps = parse_ramps(record.data)
+    phases = []
+    for phase in report.phases:
+        was_stopped = phase.phase == report.steps[-1].phase and phase.phase in ramps
+        phases.append(_advise_lower_ceiling(phase, ramps[phase.phase], run_args) if was_stopped else phase)
+    return replace(report, phases=tuple(phases))
+
+
+def _advise_after_completion(report: RunReport, run_args: Sequence[str]) -> RunReport:
+    searches = [phase for phase in report.phases if get_search(phase)]
+    unanswered = [phase.phase for phase in searches if phase.verdict is Verdict.UNKNOWN]
+    command = ""
+    if unanswered and run_args:
+        command = build_rerun_command(select_phases(run_args, unanswered), PhaseChange(unanswered[0]))
+    phases = tuple(_advise_retry(phase, command) if phase.phase in unanswered else phase for phase in report.phases)
+    next_command = report.next_command
+    if next_command == f"stressor report {report.run}":
+        if any(phase.verdict is Verdict.FAIL for phase in searches):
+            next_command = "stressor diagnose"
+        elif command:
+            next_command = command
+    return replace(report, phases=phases, next_command=next_command)
+
+
+def _advise_retry(phase: PhaseResult, command: str) -> PhaseResult:
+    search = get_search(phase)
+    assert search is not None
+    advice = _OTHER_ADVICE
+    if _has_bad_idle_check_after(search):
+        advice = _ADVICE_BY_STOP_REASON[RampStopReason.NOT_RECOVERED]
+    elif search.stop_reason is not None:
+        advice = _ADVICE_BY_STOP_REASON.get(search.stop_reason, _OTHER_ADVICE)
+    finding = Finding(Verdict.UNKNOWN, "the search gave no answer", advice, NO_ANSWER_CODE, command=command)
+    return replace(phase, findings=(*phase.findings, finding))
+
+
+def _has_bad_idle_check_after(search: SearchSummary) -> bool:
+    checks = [trial for trial in search.trials if trial.purpose is TrialPurpose.IDLE_AFTER]
+    return bool(checks) and not checks[-1].is_good
+
+
+def _advise_lower_ceiling(phase: PhaseResult, ramp: Ramp, run_args: Sequence[str]) -> PhaseResult:
+    """Advise the highest good level below the one that was stopped, or else half of that one."""
+    search, workload = get_search(phase), WORKLOADS_BY_KIND.get(phase.kind)
+    if search is None or search.last_load is None or ramp.rules is None or not workload or not workload.scale:
+        return phase
+    if search.ended_by is not None:
+        return phase  # The gate fired after the search, while the cluster was idle.
+    scale, stopped_at = workload.scale, search.last_load
+
+    def halve_load(amount: float) -> float:
+        return scale.measure_params(scale.build_params(max(scale.minimum, amount / 2)))
+
+    good = [trial.value for trial in search.trials if trial.is_good and 0 < trial.value <= (search.unconfirmed or 0.0)]
+    ceiling = max((amount for amount in good if amount < stopped_at), default=halve_load(stopped_at))
+    if ceiling >= stopped_at:
+        return phase
+    settings = [f"ramp.to={_format_setting(ceiling, ramp.unit)}"]
+    first_level = min(ramp.rules.first_level, len(ramp.levels) - 1)
+    if first_level > 0 and ceiling < ramp.levels[first_level].value:
+        # The phase may set its own start, which must not be above the ceiling.
+        settings.append(f"ramp.from={_format_setting(halve_load(ceiling), ramp.unit)}")
+    command = build_rerun_command(run_args, PhaseChange(phase.phase, tuple(settings))) if run_args else ""
+    advice = f"when the cluster is healthy again, search up to {format_amount(ceiling, ramp.unit)} in a new run"
+    text = f"a gate stopped the search at {format_amount(stopped_at, ramp.unit)}"
+    finding = Finding(Verdict.FAIL, text, advice, LOWER_CEILING_CODE, tuple(settings), command)
+    return replace(phase, findings=(*phase.findings, finding))
+
+
+def _format_setting(amount: float, unit: str) -> str:
+    return f"{max(1, int(amount) >> 20)}MiB" if unit == "bytes" else format_number(amount)

@@ -1,0 +1,228 @@
+"""The headline of a capacity run: a line per resource, what limited each, and the idle checks."""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from stressor.common.request_results import RequestType
+from stressor.common.results import Capacity, PhaseResult
+from stressor.common.search_results import SearchSummary, TrialOutcome, TrialPurpose
+from stressor.common.text import format_name_list
+from stressor.model import Verdict
+from stressor.objective.render import format_objective
+from stressor.report.capacity import build_capacity_line, format_amount, name_shared_resources, select_fixes
+from stressor.report.model import CapacityLine, Fix, Headline, Outcome, RunReport, UnmeasuredFact
+from stressor.report.phase_progress import NOT_RUN
+from stressor.report.search_advice import LOWER_CEILING_CODE, NO_ANSWER_CODE
+from stressor.report.search_phases import get_resource_name
+from stressor.report.search_text import (
+    describe_confirmation,
+    describe_search_end,
+    describe_unconfirmed,
+    format_answer,
+    get_search,
+)
+from stressor.report.signal_text import describe_breach
+from stressor.report.stop_evidence import get_breach
+from stressor.workloads.registry import SOAK_KINDS
+
+NOT_MEASURED = "not measured"
+_THROUGHPUT_UNIT = "Gbit/s"
+
+
+def is_capacity_run(report: RunReport, phases: Sequence[PhaseResult]) -> bool:
+    return any(map(get_search, phases)) or bool(list_unmeasured(report))
+
+
+def list_unmeasured(report: RunReport) -> tuple[UnmeasuredFact, ...]:
+    return () if report.plan is None else report.plan.unmeasured
+
+
+def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[PhaseResult]) -> Headline:
+    """Return the headline with every resource listed, also those without an answer (I12)."""
+    unmeasured = list_unmeasured(report)
+    lines = [*map(build_resource_line, phases), *map(_build_unmeasured_line, unmeasured)]
+    headline = replace(
+        headline,
+        is_capacity=True,
+        objective=_describe_objective(phases) or headline.objective,
+        capacities=name_shared_resources(lines),
+        limits=tuple(filter(None, map(describe_limit, phases))),
+        expected_misses=_describe_expected_misses(phases),
+        idle=_describe_idle_checks(phases),
+        safety=_describe_safety(report),
+        fixes=_select_fixes(headline, phases),
+        next_command=report.next_command,
+    )
+    if headline.outcome is Outcome.COMPLETED:
+        # Each resource has its own limit. Their sizes cannot be ranked.
+        return replace(headline, title=_describe_scope(phases, len(unmeasured)), bottleneck="")
+    return replace(headline, sentences=_add_stopped_level(headline, report), bottleneck="")
+
+
+def build_resource_line(phase: PhaseResult) -> CapacityLine:
+    """Only a search that passed shows a number as its answer."""
+    capacity, search = phase.capacity, get_search(phase)
+    if phase.measured == NOT_RUN:
+        return CapacityLine(phase.phase, get_resource_name(phase.kind), phase.verdict, NOT_RUN, "")
+    if capacity is None or search is None:
+        return _build_line_without_search(phase)
+    if phase.verdict is Verdict.PASS:
+        detail = "; ".join(filter(None, (capacity.scope, describe_search_end(capacity, search))))
+        amount, evidence = format_answer(capacity), describe_confirmation(search)
+        return CapacityLine(phase.phase, capacity.resource, phase.verdict, amount, detail, evidence)
+    unconfirmed = describe_unconfirmed(capacity, search)
+    if capacity.carried is not None:
+        unconfirmed = f"{format_amount(capacity.carried, capacity.unit)} held {search.confirmed_s:.0f} s"
+    return CapacityLine(phase.phase, capacity.resource, phase.verdict, "no answer", unconfirmed, _find_reason(phase))
+
+
+def _build_line_without_search(phase: PhaseResult) -> CapacityLine:
+    line, capacity = build_capacity_line(phase), phase.capacity
+    if phase.verdict is not Verdict.PASS:
+        return line
+    if capacity is None:
+        return replace(line, detail="")
+    if capacity.carried and capacity.unit == _THROUGHPUT_UNIT:
+        # The load took all the throughput that it could get, so this is no lower bound.
+        return replace(line, amount=format_amount(capacity.carried, capacity.unit))
+    return line
+
+
+def _find_reason(phase: PhaseResult) -> str:
+    failures = [finding.text for finding in phase.findings if finding.severity is Verdict.FAIL]
+    return next(iter((*failures, *phase.reasons)), phase.measured)
+
+
+def _build_unmeasured_line(entry: UnmeasuredFact) -> CapacityLine:
+    resource = get_resource_name(entry.kind)
+    return CapacityLine(entry.name, resource, Verdict.UNKNOWN, NOT_MEASURED, entry.reason, command=entry.command)
+
+
+def describe_limit(phase: PhaseResult) -> str:
+    """Say what happened at the level that ended a search with an answer; "" if that was its ceiling."""
+    capacity, search = phase.capacity, get_search(phase)
+    if capacity is None or search is None or phase.verdict is not Verdict.PASS or not capacity.limited_by:
+        return ""
+    subject = capacity.resource
+    if capacity.exceeded is not None:
+        subject += f" at {format_amount(capacity.exceeded, capacity.unit)}"
+    if search.component:
+        subject += f", limited by {search.component}"
+    return f"{subject}: {capacity.limited_by}"
+
+
+def _list_searches(phases: Sequence[PhaseResult]) -> list[tuple[Capacity, SearchSummary]]:
+    return [(phase.capacity, phase.capacity.search) for phase in phases if phase.capacity and phase.capacity.search]
+
+
+def _describe_objective(phases: Sequence[PhaseResult]) -> str:
+    """Name the objective of most searches, and then the resources that have another."""
+    resources_by_objective: dict[str, list[str]] = {}
+    for capacity, search in _list_searches(phases):
+        objective = format_objective(search.objective, search.judged)
+        resources_by_objective.setdefault(objective, []).append(capacity.resource)
+    clauses: list[str] = []
+    for objective, resources in sorted(resources_by_objective.items(), key=lambda entry: -len(entry[1])):
+        clauses.append(f"{format_name_list(resources)}: {objective}" if clauses else objective)
+    return "; ".join(clauses)
+
+
+def _describe_scope(phases: Sequence[PhaseResult], unmeasured_count: int) -> str:
+    resources = [phase for phase in phases if phase.kind not in SOAK_KINDS]
+    measured, total = sum(phase.verdict is Verdict.PASS for phase in resources), len(resources) + unmeasured_count
+    title = f"{measured} of {total} {'resource' if total == 1 else 'resources'} measured"
+    for verdict, state in ((Verdict.FAIL, "failed"), (Verdict.UNKNOWN, "gave no answer")):
+        if count := sum(phase.verdict is verdict for phase in phases):
+            title += f"; {count} {'phase' if count == 1 else 'phases'} {state}"
+    return title
+
+
+def _describe_expected_misses(phases: Sequence[PhaseResult]) -> str:
+    missed = 0
+    for phase in phases:
+        if phase.requests is not None:
+            missed += sum(period.missed for period in phase.requests.expected_periods)
+    if not missed:
+        return ""
+    return f"{missed:,} {'request' if missed == 1 else 'requests'} missed under the trials' load, as a search expects"
+
+
+def _describe_idle_checks(phases: Sequence[PhaseResult]) -> str:
+    """Claim a healthy idle cluster only where it was checked (I12)."""
+    resources_by_problem: dict[str, list[str]] = {}
+    searches = [(capacity, search) for capacity, search in _list_searches(phases) if search.trials]
+    for capacity, search in searches:
+        if problem := _find_idle_problem(search):
+            resources_by_problem.setdefault(problem, []).append(capacity.resource)
+    if not resources_by_problem:
+        return "met the objective before and after each search" if searches else ""
+    clauses = [f"{problem} {format_name_list(resources)}" for problem, resources in resources_by_problem.items()]
+    if sum(map(len, resources_by_problem.values())) < len(searches):
+        clauses.append("met the objective around the other searches")
+    return "; ".join(clauses)
+
+
+def _find_idle_problem(search: SearchSummary) -> str:
+    for purpose, when in ((TrialPurpose.IDLE_BEFORE, "before"), (TrialPurpose.IDLE_AFTER, "after")):
+        checks = [trial for trial in search.trials if trial.purpose is purpose]
+        if not checks:
+            return f"not checked {when}"
+        if checks[-1].outcome is TrialOutcome.MISSED:
+            return f"MISSED the objective {when}"
+        if not checks[-1].is_good:
+            return f"could not be judged {when}"
+    return ""
+
+
+def _describe_safety(report: RunReport) -> str:
+    if not report.proofs:
+        return "no load was started"
+    clauses = []
+    if report.stop is None and report.exit_code is not None:
+        clauses.append("no gate stopped the run" if report.warnings else "no gate fired")
+    proven = sum(proof.proven for proof in report.proofs)
+    clauses.append(f"this run's load is proven dead on {proven} of {len(report.proofs)} hosts")
+    if report.cleanup is not None and not report.cleanup.ok:
+        clauses.append("cleanup NOT DONE")
+    return "; ".join(clauses)
+
+
+def _select_fixes(headline: Headline, phases: Sequence[PhaseResult]) -> tuple[Fix, ...]:
+    """Keep the advice about a breach first. A resource's line already says what its problem is."""
+    breach_fixes = [fix for fix in headline.fixes if not fix.problem]
+    advisable = list_advisable_phases(phases)
+    shown_problems = {_find_reason(phase) for phase in advisable if phase.verdict is not Verdict.PASS}
+    for phase in advisable:
+        shown_problems.update(f.text for f in phase.findings if f.code in (LOWER_CEILING_CODE, NO_ANSWER_CODE))
+    fixes = []
+    for fix in select_fixes(advisable, breach_fixes):
+        fixes.append(replace(fix, problem="") if fix.action and fix.problem in shown_problems else fix)
+    return tuple(fixes)
+
+
+def list_advisable_phases(phases: Sequence[PhaseResult]) -> list[PhaseResult]:
+    """Leave out the answers that were judged on reads: they say nothing about what writes need."""
+    advisable = []
+    for phase in phases:
+        search = get_search(phase)
+        if search is None or search.judged is RequestType.WRITES or phase.verdict is not Verdict.PASS:
+            advisable.append(phase)
+    return advisable
+
+
+def _add_stopped_level(headline: Headline, report: RunReport) -> tuple[str, ...]:
+    """Replace the sentence about a breach by one that also has the load at which it happened."""
+    sentences, breach = headline.sentences, get_breach(report.stop)
+    if report.stop is None or breach is None or not report.steps:
+        return sentences
+    for capacity, search in _list_searches([phase for phase in report.phases if phase.phase == report.steps[-1].phase]):
+        if search.last_load is None or search.ended_by is not None:
+            continue
+        cause = describe_breach(breach, report.stop.slow_fsync)
+        stopped = f"STOPPED at {format_amount(search.last_load, capacity.unit)}: {cause}."
+        if unconfirmed := describe_unconfirmed(capacity, search):
+            stopped += f" {unconfirmed}."
+        # Where load may be alive, the sentence that says so stays first.
+        position = 1 if headline.outcome is Outcome.NOT_PROVEN_DEAD else 0
+        return (*sentences[:position], stopped, *sentences[position + 1 :])
+    return sentences

@@ -1,0 +1,238 @@
+"""Follow the capacity searches of a run: the current trial, the range so far, the answers and the time left."""
+
+from dataclasses import dataclass, field, replace
+
+from stressor.common.request_results import RequestType
+from stressor.common.results import Capacity
+from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialPurpose
+from stressor.common.text import format_elapsed
+from stressor.controller import effects as fx
+from stressor.controller.capacity_rule import list_rises
+from stressor.controller.capacity_trial import find_capacity_ramp, get_judged_type
+from stressor.controller.state import RemainingTime, RunState, estimate_remaining_time, sum_planned_s
+from stressor.controller.trial_limits import compute_trial_s
+from stressor.journal.records import JournalRecord
+from stressor.model import Objective, Plan, Ramp, RampStop, Step, Verdict
+from stressor.report import records
+from stressor.report.capacity import format_amount
+from stressor.report.ramp_records import parse_decision, parse_ramps
+from stressor.report.search_text import describe_confirmation, describe_search_end, format_answer
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
+from stressor.workloads.base.search_result import evaluate_search
+from stressor.workloads.base.search_spec import SearchSpec
+
+STEP_OVERHEAD_S = 10.0
+"""The usual time to start a step's load, and to prove that it has ended."""
+RECORD_KINDS = ("note.Plan", "effect.RecordDecision", "effect.StartLoad", "effect.SkipPhase")
+"""The journal records that give the searches' plans and trials."""
+_IDLE_CHECKS = (TrialPurpose.IDLE_BEFORE, TrialPurpose.IDLE_AFTER)
+_ACTIVITIES = {
+    TrialPurpose.IDLE_BEFORE: "checking the idle cluster",
+    TrialPurpose.RISE: "rising to",
+    TrialPurpose.BISECT: "trying",
+    TrialPurpose.REPRODUCE: "repeating",
+    TrialPurpose.CONFIRM: "confirming",
+    TrialPurpose.OUTLAST_STALLS: "holding after stalls",
+    TrialPurpose.IDLE_AFTER: "checking the idle cluster again",
+}
+_PLAIN_SPEC = SearchSpec(resource="", measurement="", start=None, ceiling=0)
+"""A kind's own additions to an answer, such as its scope, need the whole journal."""
+
+
+@dataclass(slots=True)
+class SearchProgress:
+    """One search. `step` is its first planned step.
+
+    `purpose` and `level` belong to the trial that runs or comes next, which was chosen at `since_s`. `purpose` is None
+    before the search begins. `loaded_level` is that of the last step that started. `good` and `bad` are the sizes that
+    bound the answer so far.
+    """
+
+    step: Step
+    ramp: Ramp
+    objective: Objective
+    judged: RequestType
+    trials: list[SearchTrial] = field(default_factory=list)
+    stop: RampStop | None = None
+    purpose: TrialPurpose | None = None
+    level: int | None = None
+    since_s: float = 0.0
+    loaded_level: int | None = None
+    good: float | None = None
+    bad: float | None = None
+    is_over: bool = False
+
+    def apply_decision(self, decision: fx.RecordDecision, at_s: float) -> None:
+        trial, self.since_s = decision.trial, at_s
+        if trial is not None:
+            self.trials.append(trial)
+        if decision.next_purpose is not None:
+            self.purpose, self.level = decision.next_purpose, decision.next_level
+        if decision.next_level is not None:
+            self.good, self.bad = decision.good, decision.bad
+        if decision.stop is not None:
+            self.stop, self.purpose, self.level = decision.stop, TrialPurpose.IDLE_AFTER, None
+            self.is_over = decision.stop.confirmed_level is None
+        if trial is not None and trial.purpose is TrialPurpose.IDLE_AFTER and trial.is_good:
+            self.is_over = True
+
+    def get_size(self, level: int | None) -> float | None:
+        """Return None for a level that the ramp lacks, as in a damaged journal."""
+        return self.ramp.levels[level].value if level is not None and 0 <= level < len(self.ramp.levels) else None
+
+    def describe_activity(self) -> str:
+        activity, size = _ACTIVITIES[self.purpose or TrialPurpose.IDLE_BEFORE], self.get_size(self.level)
+        if size is None:
+            return activity
+        number = 1 + sum(trial.level != IDLE_LEVEL for trial in self.trials)
+        return f"trial {number}: {activity} {format_amount(size, self.ramp.unit)}"
+
+    def describe_range(self) -> str:
+        """Say where the answer lies so far. A level that missed once is only suspect, until the miss is repeated."""
+        unit, good = self.ramp.unit, self.good
+        if self.stop is not None and (confirmed := self.get_size(self.stop.confirmed_level)) is not None:
+            return f"confirmed {format_amount(confirmed, unit)}"
+        clauses = ["no good level yet" if good is None else f"good at {format_amount(good, unit)}"]
+        latest = {trial.value: trial for trial in self.trials if trial.level != IDLE_LEVEL}
+        suspects = [size for size, trial in latest.items() if not trial.is_good and size > (good or 0.0)]
+        if suspects and (self.bad is None or min(suspects) < self.bad):
+            clauses.append(f"missed at {format_amount(min(suspects), unit)}")
+        elif self.bad is not None:
+            clauses.append(f"bad at {format_amount(self.bad, unit)}")
+        else:
+            clauses.append(f"ceiling {format_amount(self.ramp.levels[-1].value, unit)}")
+        return ", ".join(clauses)
+
+    def build_answer(self) -> Capacity | None:
+        """Return the answer by the report's own rule, once the idle check after the search has passed."""
+        step = self.step
+        steps = (StepEvidence(step.index, step.nodes, step.params, 0.0, None),)
+        evidence = PhaseEvidence(step.phase, step.kind, steps, {}, ramp=self.ramp, ramp_stop=self.stop)
+        evidence = replace(evidence, trials=tuple(self.trials), has_probe_writes=self.judged is RequestType.WRITES)
+        result = evaluate_search(evidence, _PLAIN_SPEC)
+        return result.capacity if result.verdict is Verdict.PASS else None
+
+    def describe_answer(self) -> str:
+        answer = self.build_answer()
+        if answer is None or answer.search is None:
+            return "no answer"
+        end = describe_search_end(answer, answer.search)
+        return f"{format_answer(answer)}; {end}; {describe_confirmation(answer.search)}"
+
+    def estimate_remaining_s(self, now_s: float) -> float:
+        """Return the time that a search usually still needs. The plan's spare steps are only its worst case."""
+        if self.is_over:
+            return 0.0
+        purpose = self.purpose or TrialPurpose.IDLE_BEFORE
+        elapsed_s = 0.0 if self.purpose is None else now_s - self.since_s
+        later_s = sum(map(self._estimate_trial_s, self._list_later_trials(purpose)))
+        return max(0.0, self._estimate_trial_s(purpose) - elapsed_s) + later_s
+
+    def _list_later_trials(self, purpose: TrialPurpose) -> list[TrialPurpose]:
+        """Until a level misses, expect every rise up to the ceiling. Finding a limit below it takes about as long."""
+        last = [TrialPurpose.CONFIRM, TrialPurpose.IDLE_AFTER]
+        match purpose:
+            case TrialPurpose.IDLE_BEFORE | TrialPurpose.RISE:
+                reached = IDLE_LEVEL if self.level is None else self.level
+                rises = [TrialPurpose.RISE for level in list_rises(self.ramp)[:-1] if level > reached]
+                return [*rises, *last]
+            case TrialPurpose.BISECT:
+                return [TrialPurpose.BISECT, TrialPurpose.REPRODUCE, *last]
+            case TrialPurpose.REPRODUCE:
+                return last
+            case TrialPurpose.CONFIRM | TrialPurpose.OUTLAST_STALLS:
+                return [TrialPurpose.IDLE_AFTER]
+            case TrialPurpose.IDLE_AFTER:
+                return []
+
+    def _estimate_trial_s(self, purpose: TrialPurpose) -> float:
+        length_s = compute_trial_s(purpose, self.step.hold_s)
+        if purpose in _IDLE_CHECKS:
+            return length_s
+        return self.step.warm_up_s + length_s + self.step.cool_down_s + STEP_OVERHEAD_S
+
+
+@dataclass(slots=True)
+class SearchTracker:
+    """The searches by phase, in plan order. It reads journal records, or the plan and the controller's effects."""
+
+    searches: dict[str, SearchProgress] = field(default_factory=dict)
+
+    def set_plan(self, plan: Plan) -> None:
+        for step in plan.steps:
+            ramp = find_capacity_ramp(plan, step.phase)
+            if ramp is not None and step.phase not in self.searches:
+                objective, judged = plan.get_objective(step.phase), get_judged_type(plan, step.phase)
+                self.searches[step.phase] = SearchProgress(step, ramp, objective, judged)
+
+    def apply_record(self, record: JournalRecord) -> None:
+        data = record.data
+        if record.kind == "note.Plan":
+            if ramps := parse_ramps(data):
+                write_phases = records.get_texts(data, "probe_write_phases")
+                self.set_plan(replace(records.parse_plan(data), ramps=ramps, probe_write_phases=write_phases))
+        elif not self.searches:
+            return
+        elif record.kind == "effect.RecordDecision":
+            self.apply_effect(parse_decision(data), record.t)
+        elif record.kind == "effect.StartLoad":
+            self.apply_effect(fx.StartLoad(records.parse_step(records.get_mapping(data, "step")), record.t), record.t)
+        elif record.kind == "effect.SkipPhase":
+            self.apply_effect(records.parse_skipped_phase(data), record.t)
+        elif record.kind in ("effect.StopLoad", "effect.CleanUp"):
+            self._end_current_search()
+
+    def apply_effect(self, effect: fx.Effect, at_s: float) -> None:
+        if isinstance(effect, fx.RecordDecision):
+            if search := self._enter_phase(effect.phase):
+                search.apply_decision(effect, at_s)
+        elif isinstance(effect, fx.StartLoad):
+            if search := self._enter_phase(effect.step.phase):
+                search.loaded_level = search.level
+        elif isinstance(effect, fx.SkipPhase) and effect.phase in self.searches:
+            self.searches[effect.phase].is_over = True
+        elif isinstance(effect, fx.StopLoad | fx.CleanUp):
+            self._end_current_search()
+
+    def _end_current_search(self) -> None:
+        if (current := self.current) is not None:
+            current.is_over = True
+
+    def _enter_phase(self, phase: str) -> SearchProgress | None:
+        """Return the phase's search. An earlier one is over by now, even if its last idle check did not pass."""
+        if (current := self.current) is not None and current.step.phase != phase:
+            current.is_over = True
+        return self.searches.get(phase)
+
+    @property
+    def current(self) -> SearchProgress | None:
+        """The search that has begun and is not over."""
+        for search in self.searches.values():
+            if search.purpose is not None and not search.is_over:
+                return search
+        return None
+
+    def describe_status(self, now_s: float) -> tuple[str, ...]:
+        """Return a line for each search that has begun."""
+        lines = []
+        for phase, search in self.searches.items():
+            if search is self.current:
+                remaining = f"about {format_elapsed(search.estimate_remaining_s(now_s))} left"
+                lines.append(f"{phase}: {search.describe_activity()}; {search.describe_range()}; {remaining}")
+            elif search.is_over:
+                lines.append(f"{phase}: {search.describe_answer()}")
+        return tuple(lines)
+
+    def estimate_remaining(self, state: RunState, now_s: float) -> RemainingTime | None:
+        """Like `estimate_remaining_time`, with each search at its usual length."""
+        planned = estimate_remaining_time(state, now_s)
+        if planned is None or not self.searches:
+            return planned
+        later_steps = state.plan.steps[state.next_step_index :]
+        run_s = sum_planned_s(step for step in later_steps if step.phase not in self.searches)
+        run_s += sum(search.estimate_remaining_s(now_s) for search in self.searches.values())
+        search = self.current or self.searches.get(state.step.phase)
+        if search is not None:
+            return RemainingTime(search.estimate_remaining_s(now_s), run_s)
+        current_step_s = planned.run_s - sum_planned_s(later_steps)
+        return RemainingTime(planned.phase_s, current_step_s + run_s)

@@ -1,0 +1,120 @@
+"""What a capacity search shows while it runs: the live screen, `status`, the progress lines and the live metrics."""
+
+import io
+
+import pytest
+
+from stressor.controller.machine import handle_event, start_run
+from stressor.report.builder import build_report
+from stressor.report.live_requests import LiveRequests
+from stressor.report.prometheus import MetricFamilies
+from stressor.report.request_metrics import add_live_request_metrics, add_phase_request_metrics
+from stressor.report.status import render_status_text
+from stressor.report.tui.render import Viewport, render_frame
+from stressor.report.tui.state import DashboardState
+from stressor.run.miss_progress import MissReporter
+from stressor.run.progress import ProgressPrinter
+from stressor.workloads.registry import TRAITS_BY_KIND
+from tests.support.journals import HEADER
+from tests.support.search_runs import build_search_journal, build_search_report, list_records, simulate
+
+
+def list_records_until(at_s):
+    return [record for record in list_records("limited") if record.t <= at_s]
+
+
+def replay_dashboard(at_s):
+    dashboard = DashboardState()
+    dashboard.apply_records(list_records_until(at_s))
+    return dashboard
+
+
+def render_screen(at_s):
+    return "\n".join(line.text for line in render_frame(HEADER, replay_dashboard(at_s), at_s, Viewport()))
+
+
+def replay_progress(scenario):
+    cluster, output, miss_lines = simulate(scenario), io.StringIO(), []
+    observers = (ProgressPrinter(0.0, screen=output), MissReporter(LiveRequests(), 0.0, miss_lines.append))
+    state, _ = start_run(cluster.plan, TRAITS_BY_KIND)
+    for family, event in cluster.history:
+        if family == "event":
+            state, effects = handle_event(state, event)
+            for observer in observers:
+                observer.observe_event(state, event, effects)
+    return output.getvalue().splitlines(), miss_lines
+
+
+def sum_by_result(families):
+    totals = {}
+    for family in families.collect():
+        for sample in family.samples:
+            result = sample.labels.get("result", "worst period")
+            totals[result] = totals.get(result, 0) + sample.value
+    return totals
+
+
+def test_screen_shows_the_idle_check_the_range_and_earlier_answers():
+    cpu, memory = (phase.capacity for phase in build_search_report("limited").phases)
+    confirmation = cpu.search.trials[-2]
+    assert "PHASE 1/2 cpu  checking the idle cluster" in render_screen(8.0)
+    confirming = render_screen(confirmation.to_s - 1)
+    assert f"confirming {confirmation.value:g} cores" in confirming
+    assert f"bad at {cpu.exceeded:g} cores" in confirming
+    assert "MISSED" not in confirming
+    assert f"done  cpu {cpu.carried:g} cores" in render_screen(memory.search.trials[1].to_s)
+
+
+@pytest.mark.parametrize("at_s", [8.0, 100.0, 300.0])
+def test_remaining_time_is_near_the_real_one_and_far_below_the_plan(at_s):
+    cluster = simulate("limited")
+    estimate_s = replay_dashboard(at_s).estimate_remaining(at_s).run_s
+    assert 0.4 < estimate_s / (cluster.ended_s - at_s) < 2.5
+    assert estimate_s < sum(step.warm_up_s + step.hold_s for step in cluster.plan.steps) / 3
+
+
+def test_status_shows_the_trial_and_not_the_spare_steps():
+    report = build_report(build_search_journal("limited", records=list_records_until(35.0)))
+    text = " ".join(render_status_text(report, 35.0).split())
+    assert "cpu: trial 2: rising to 2.49 cores; good at 2 cores, ceiling 8 cores; about" in text
+    assert "at most" not in text
+    assert not build_search_report("limited").search_status
+
+
+def test_progress_has_few_lines_and_each_answer_before_the_next_search():
+    lines, miss_lines = replay_progress("limited")
+    cpu, memory = (phase.capacity for phase in build_search_report("limited").phases)
+    answer = next(n for n, line in enumerate(lines) if f"ANSWER cpu (provisional): {cpu.carried:g} cores" in line)
+    assert not any("search memory" in line for line in lines[:answer])
+    assert len(lines) < 2.5 * (len(cpu.search.trials) + len(memory.search.trials))
+    assert not miss_lines
+
+
+def test_i12_progress_reports_an_outage_and_the_proofs_of_a_stop():
+    assert replay_progress("outage")[1]
+    lines, _ = replay_progress("gate")
+    assert {line.split()[3] for line in lines if "  proof  " in line} == {"cp-1", "cp-2", "cp-3"}
+    assert not any("ANSWER" in line for line in lines)
+
+
+@pytest.mark.parametrize(("scenario", "is_incident"), [("limited", False), ("outage", True), ("unhealthy", True)])
+def test_live_counters_never_fall_and_count_only_incidents_as_misses(scenario, is_incident):
+    requests, previous = LiveRequests(), {}
+    for record in list_records(scenario):
+        requests.apply_record(record)
+        if record.kind == "event.ProbeMeasured":
+            families = MetricFamilies()
+            add_live_request_metrics(families, {}, requests, 0.0)
+            totals = sum_by_result(families)
+            assert all(totals[name] >= count for name, count in previous.items() if name != "worst period")
+            previous = totals
+    assert (previous["failed"] + previous["slow"] > 0) is is_incident
+    assert ("worst period" in previous) is is_incident
+    assert ("expected" in previous) is not is_incident
+
+
+def test_finished_run_exports_the_searches_misses_as_expected():
+    families = MetricFamilies()
+    add_phase_request_metrics(families, {}, build_search_report("limited").phases)
+    totals = sum_by_result(families)
+    assert totals["expected"] > 0 == totals["failed"] + totals["slow"]
