@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence, Set
 
 from stressor.common.results import PhaseResult
 from stressor.history.model import StoredMeasurement, StoredPhase, StoredRun
+from stressor.history.search_answers import is_lower_bound, is_search_answer
 from stressor.regression.detect import AcknowledgedRegression
 from stressor.report.prometheus import (
     MEASUREMENT_PREFIX,
@@ -83,6 +84,8 @@ def _add_phase(families: MetricFamilies, run_labels: Mapping[str, str], phase: S
     for stored in exported:
         is_unique = shared[stored.measurement.name, stored.source_pattern] == 1
         _add_measurement(families, stored, stored.source_pattern if is_unique else stored.measurement.source, labels)
+        if is_search_answer(stored.measurement.source):
+            families.add("stressor_capacity_lower_bound", is_lower_bound(stored.measurement), **labels)
     invalid = len(phase.measurements) - len(valid)
     return Counter(valid=len(exported), void=invalid, left_out=len(valid) - len(exported))
 

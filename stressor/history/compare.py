@@ -2,14 +2,23 @@
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from math import isfinite
 
 from stressor import wire
 from stressor.cluster.config_snapshot import NO_CONFIG_CHANGES, ConfigDiff, diff_snapshots
 from stressor.common.results import Measurement
-from stressor.history.model import NOT_MEASURED, StoredMeasurement, StoredPhase, StoredRun
+from stressor.history.model import NOT_MEASURED, SearchConditions, StoredMeasurement, StoredPhase, StoredRun
+from stressor.history.search_answers import (
+    REPEAT_SPREAD,
+    find_search_difference,
+    get_search_conditions,
+    is_lower_bound,
+    is_search_answer,
+    list_caveats,
+)
+from stressor.report.capacity import format_amount
 
 MeasurementKey = tuple[str, str, str]
 """Phase, name and source."""
@@ -38,10 +47,13 @@ class ComparedValue:
         return None if self.measurement is None else self.measurement.value
 
 
-@wire.names("phase name source before after change")
+@wire.names("phase name source before after change note?")
 @dataclass(frozen=True, slots=True)
 class MeasurementDifference:
-    """One measurement in both runs. In `source`, `*` stands for any host."""
+    """One measurement in both runs. In `source`, `*` stands for any host.
+
+    `note` has the two answers of a capacity search, and what their difference means.
+    """
 
     phase: str
     name: str
@@ -49,6 +61,7 @@ class MeasurementDifference:
     before: ComparedValue
     after: ComparedValue
     status: DifferenceStatus
+    note: str = ""
 
     @property
     def ratio(self) -> float | None:
@@ -92,7 +105,58 @@ def compare_runs(before: StoredRun, after: StoredRun) -> tuple[MeasurementDiffer
         key: (old.get(key) or _explain_missing(before, key), new.get(key) or _explain_missing(after, key))
         for key in (*old, *new)
     }
-    return tuple(MeasurementDifference(*key, *pair, _classify_difference(*pair)) for key, pair in pairs.items())
+    differences = []
+    for key, pair in pairs.items():
+        difference = MeasurementDifference(*key, *pair, _classify_difference(*pair))
+        if is_search_answer(difference.source):
+            difference = _compare_search_answers(difference, before, after)
+        differences.append(difference)
+    return tuple(differences)
+
+
+def _compare_search_answers(
+    difference: MeasurementDifference, before: StoredRun, after: StoredRun
+) -> MeasurementDifference:
+    old, new = difference.before.measurement, difference.after.measurement
+    old_search, new_search = (get_search_conditions(run, difference.phase) for run in (before, after))
+    answers = f"{_format_answer(difference.before, old_search)} -> {_format_answer(difference.after, new_search)}"
+    if difference.status is DifferenceStatus.UNKNOWN or not (old and new and old_search and new_search):
+        return replace(difference, status=DifferenceStatus.UNKNOWN, note=f"{answers}: not compared")
+    if reason := find_search_difference(old_search, new_search):
+        result = "no limit found in either" if is_lower_bound(old) and is_lower_bound(new) else "not compared"
+        return replace(difference, status=DifferenceStatus.UNKNOWN, note=f"{answers}: {result}; {reason}")
+    status, result = _classify_search_answers(old, new)
+    caveats = list_caveats(old_search, new_search)
+    if caveats and status is DifferenceStatus.PROVEN:
+        status = DifferenceStatus.UNPROVEN
+    return replace(difference, status=status, note="; ".join((f"{answers}: {result}", *caveats)))
+
+
+def _format_answer(side: ComparedValue, search: SearchConditions | None) -> str:
+    if side.measurement is None or side.value is None or side.invalid_reason:
+        return "no answer"
+    amount = format_amount(side.value, search.unit if search else "")
+    return f"at least {amount}" if is_lower_bound(side.measurement) else amount
+
+
+def _classify_search_answers(old: Measurement, new: Measurement) -> tuple[DifferenceStatus, str]:
+    """A lower bound proves a change only if it lies well above the limit that the other search found."""
+    if not old.value or new.value is None:
+        return DifferenceStatus.UNKNOWN, "not compared"
+    change = (new.value - old.value) / old.value
+    is_large = abs(change) > REPEAT_SPREAD
+    if is_lower_bound(old) and is_lower_bound(new):
+        return DifferenceStatus.UNKNOWN if is_large else DifferenceStatus.NONE, "no limit found in either"
+    size = f"{abs(change):.0%} {'lower' if change < 0 else 'higher'}"
+    spread = f"repeated searches differ by up to {REPEAT_SPREAD:.0%}"
+    if is_lower_bound(old) or is_lower_bound(new):
+        higher = old if change < 0 else new
+        if is_large and is_lower_bound(higher):
+            return DifferenceStatus.PROVEN, f"at least {size}; {spread}"
+        return DifferenceStatus.UNKNOWN, f"only {'B' if is_lower_bound(old) else 'A'} found a limit; no change is shown"
+    if is_large:
+        return DifferenceStatus.PROVEN, f"{size}; {spread}"
+    return DifferenceStatus.NONE, f"no change is shown: {size}, but {spread}" if change else "the same answer"
 
 
 def _iter_measurements(run: StoredRun) -> Iterator[tuple[StoredPhase, StoredMeasurement]]:

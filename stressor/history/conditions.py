@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from stressor.history.model import RunConditions, StoredRun
+from stressor.history.search_answers import find_series_break
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,6 +29,7 @@ def select_comparable_runs(runs: Sequence[StoredRun], phase: str, tools: Sequenc
     first, upgrade = _find_changed_load(runs, phase)
     for position, run in enumerate(runs):
         reason = upgrade if position < first else _compare_instruments(run, latest, uses_tools=bool(tools))
+        reason = reason or find_series_break(run, latest, phase)
         if not reason and versions[position] != versions[-1]:
             reason = f"{versions[position]} was replaced by {versions[-1]}"
         if not reason:

@@ -18,13 +18,22 @@ from stressor.history.measurements import (
     list_sound_measurements,
     name_ramp_levels,
 )
-from stressor.history.model import ComponentVersion, RunConditions, StoredMeasurement, StoredPhase, StoredRun
+from stressor.history.model import (
+    ComponentVersion,
+    RunConditions,
+    SearchConditions,
+    StoredMeasurement,
+    StoredPhase,
+    StoredRun,
+)
 from stressor.journal.reader import Journal
 from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.builder import build_report
 from stressor.report.model import RecordData, RunReport
 from stressor.report.operator_stop import classify_operator_stop
+from stressor.report.ramp_records import parse_ramps
+from stressor.report.search_text import get_search
 from stressor.report.verdict import RULES_KIND
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
@@ -39,6 +48,7 @@ RUN_SPECIFIC_KEYS = (
     "levels",
     "probe_note",
     "probe_has_one_object",
+    "unmeasured",
 )
 """Plan keys that differ between runs of the same load."""
 _LOAD_KEYS = ("kind", "params", "warm_up_s", "hold_s")
@@ -72,7 +82,7 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
         versions=tuple(_parse_versions(_get_first_record_data(journal, "note.Versions"))),
         phases=tuple(build_stored_phase(phase, plan, report, mask_hosts, started) for phase in report.phases),
         workers_only=report.plan is not None and report.plan.workers_only,
-        conditions=None if is_first_release else _read_conditions(plan, snapshot),
+        conditions=None if is_first_release else _read_conditions(plan, snapshot, report.phases),
         operator_stop=classify_operator_stop(report),
     )
 
@@ -88,7 +98,7 @@ def hash_plan(plan: RecordData) -> str:
     return hashlib.sha256(json.dumps(stable, sort_keys=True).encode("ascii")).hexdigest()
 
 
-def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot) -> RunConditions:
+def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot, phases: Sequence[PhaseResult]) -> RunConditions:
     loads: dict[str, list[object]] = {}
     for step in records.get_mappings(plan, "steps"):
         phase = records.get_text(step, "phase")
@@ -99,7 +109,31 @@ def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot) -> RunCondition
         image=records.get_text(plan, "image"),
         tools=dict(pair for group in snapshot if group.topic is ConfigTopic.LOAD_TOOLS for pair in group.settings),
         loads={phase: hash_plan({"load": load})[:16] for phase, load in loads.items()},
+        searches=_read_search_conditions(plan, phases),
     )
+
+
+def _read_search_conditions(plan: RecordData, phases: Sequence[PhaseResult]) -> dict[str, SearchConditions]:
+    ramps, by_phase = parse_ramps(plan), {}
+    steps = {records.get_text(step, "phase"): step for step in records.get_mappings(plan, "steps")}
+    for phase in phases:
+        search = get_search(phase)
+        if search is None or phase.phase not in ramps or phase.phase not in steps:
+            continue
+        step, ramp = records.parse_step(steps[phase.phase]), ramps[phase.phase]
+        ceiling = ramp.levels[-1]
+        by_phase[phase.phase] = SearchConditions(
+            kind=step.kind,
+            params={name: str(value) for name, value in step.params.items() if name not in ceiling.params},
+            nodes=step.nodes,
+            unit=ramp.unit,
+            ceiling=ceiling.value,
+            objective=search.objective,
+            judged=search.judged,
+            ended_by=search.ended_by,
+            is_disturbed=search.is_disturbed,
+        )
+    return by_phase
 
 
 def _get_first_record_data(journal: Journal, kind: str) -> RecordData:
@@ -183,6 +217,9 @@ def _get_invalid_reason(phase: PhaseResult, report: RunReport, *, is_sound: bool
             return "the run did not finish"
     if phase.soak is not None and any(segment.run != report.run for segment in phase.soak.segments):
         return "the soak ran in parts, which are not comparable with an unbroken soak"
+    if get_search(phase) is not None and phase.verdict is not Verdict.PASS:
+        failures = [finding.text for finding in phase.findings if finding.severity is Verdict.FAIL]
+        return "; ".join((*failures, *phase.reasons)) or phase.measured or "the search gave no answer"
     if is_sound:
         return ""
     unknown = (finding.text for finding in phase.findings if finding.severity is Verdict.UNKNOWN)

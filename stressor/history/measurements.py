@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from stressor.common.results import MIN_READINGS_RATIO, Measurement, PhaseResult
 from stressor.history.model import CAPACITY_PREFIX
+from stressor.history.search_answers import is_search_answer
 from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.model import RecordData
@@ -45,6 +46,10 @@ def list_sound_measurements(phase: PhaseResult) -> Iterator[Measurement]:
     do those with too few readings."""
     invalid = set(map(find_step, phase.reasons)) - {None}
     for item in phase.measurements:
+        if is_search_answer(item.source) and phase.capacity is not None:
+            # Without a bad level, the interval has no upper end: the answer is only a lower bound.
+            yield replace(item, low=item.value, high=phase.capacity.exceeded)
+            continue
         is_sparse = item.n is not None and item.n < MIN_READINGS_RATIO * (item.expected or 0)
         is_unsound = find_step(item.source) in invalid or (is_sparse and phase.verdict is Verdict.UNKNOWN)
         yield replace(item, value=None, low=None, high=None) if is_unsound else item
@@ -53,7 +58,7 @@ def list_sound_measurements(phase: PhaseResult) -> Iterator[Measurement]:
 
 def _measure_capacity(phase: PhaseResult) -> Iterator[Measurement]:
     """The value is the capacity's lower bound, which is 0 if the first level was too much."""
-    if (capacity := phase.capacity) is None:
+    if (capacity := phase.capacity) is None or capacity.search is not None:
         return
     name = CAPACITY_PREFIX + re.sub(r"\W+", "_", capacity.unit.lower().replace("/", " per "))
     is_unknown = capacity.exceeded is None and (capacity.carried is None or phase.verdict is Verdict.UNKNOWN)

@@ -2,14 +2,16 @@
 
 import math
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from types import MappingProxyType
 
 from stressor import wire
 from stressor.cluster.config_snapshot import ConfigSnapshot
 from stressor.common.ci import CiJob
+from stressor.common.request_results import RequestType
 from stressor.common.results import Measurement
-from stressor.model import OperatorStop, Verdict
+from stressor.common.search_results import SearchLimit
+from stressor.model import Objective, OperatorStop, Verdict
 from stressor.prometheus.query import QueryResult
 from stressor.stats.changepoint import WorseDirection
 
@@ -65,18 +67,36 @@ class StoredPhase:
     measurements: tuple[StoredMeasurement, ...] = ()
 
 
-@wire.names("probe_rate_per_s image tools loads")
+@wire.names("kind params nodes unit ceiling objective judged ended_by is_disturbed")
+@dataclass(frozen=True, slots=True)
+class SearchConditions:
+    """How a capacity search measured. `params` are those of its load that no level changes."""
+
+    kind: str
+    params: Mapping[str, str]
+    nodes: tuple[str, ...]
+    unit: str
+    ceiling: float
+    objective: Objective
+    judged: RequestType
+    ended_by: SearchLimit | None
+    is_disturbed: bool
+
+
+@wire.names("probe_rate_per_s image tools loads searches?")
 @dataclass(frozen=True, slots=True)
 class RunConditions:
     """What stressor itself contributed to a run's measurements.
 
-    `tools` has the known versions of the image's tools, and `loads` a digest of each phase's load.
+    `tools` has the known versions of the image's tools, and `loads` a digest of each phase's load. `searches` are by
+    phase.
     """
 
     probe_rate_per_s: float
     image: str
     tools: Mapping[str, str]
     loads: Mapping[str, str]
+    searches: Mapping[str, SearchConditions] = field(default_factory=dict)
 
 
 @wire.names(

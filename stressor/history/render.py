@@ -23,6 +23,7 @@ from stressor.common.verdict import format_verdict
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.history.compare import DifferenceStatus, MeasurementDifference, VersionChange
 from stressor.history.model import HistoryMetric, HistoryPoint, StoredRun
+from stressor.history.search_answers import is_search_answer
 from stressor.model import OperatorStop
 
 SPARKLINE_LEVELS = "0123456789"
@@ -141,7 +142,8 @@ def _build_summary_row(metric: HistoryMetric, points: Sequence[HistoryPoint], *,
     last = points[-1].valid_value if points else None
     valid = [value for point in points if (value := point.valid_value) is not None]
     span = format_interval(min(valid, default=None), max(valid, default=None))
-    return name, format_compact(last), span, render_sparkline(points[-SPARKLINE_RUNS:])
+    bound = ">=" if points and _is_lower_bound(metric, points[-1]) else ""
+    return name, bound + format_compact(last), span, render_sparkline(points[-SPARKLINE_RUNS:])
 
 
 def _render_single_series(metric: HistoryMetric, points: Sequence[HistoryPoint], width: float) -> Iterator[str]:
@@ -152,7 +154,7 @@ def _render_single_series(metric: HistoryMetric, points: Sequence[HistoryPoint],
     value = f"value, {metric.unit}" if metric.unit else "value"
     yield from render_table(
         ("started", "run", value, "interval", "n", "note"),
-        [_build_point_row(point, plan_changed) for point, plan_changed in zip(points, plan_changes, strict=True)],
+        [_build_point_row(metric, *entry) for entry in zip(points, plan_changes, strict=True)],
         width,
     )
     yield ""
@@ -160,8 +162,14 @@ def _render_single_series(metric: HistoryMetric, points: Sequence[HistoryPoint],
     yield from _render_sparkline_legend()
 
 
-def _build_point_row(point: HistoryPoint, plan_changed: bool) -> tuple[str, ...]:
+def _is_lower_bound(metric: HistoryMetric, point: HistoryPoint) -> bool:
+    return is_search_answer(metric.source) and point.valid_value is not None and point.high is None
+
+
+def _build_point_row(metric: HistoryMetric, point: HistoryPoint, plan_changed: bool) -> tuple[str, ...]:
     notes = ["plan changed"] if plan_changed else []
+    if _is_lower_bound(metric, point):
+        notes.append("no limit found")
     if point.invalid_reason:
         notes.append(textwrap.shorten(escape_to_ascii(point.invalid_reason), MAX_REASON_CHARS, placeholder=" ..."))
     return (
@@ -216,8 +224,13 @@ def render_comparison(
     for line in (*map(format_version_change, version_changes), *config_snapshot.format_config_changes(config_changes)):
         yield from format_row("CHANGED", line)
     yield ""
-    if measurements:
-        yield from render_table(("metric", "A", "B", "difference"), [*map(_build_difference_row, measurements)], width)
+    answers = [difference for difference in measurements if difference.note]
+    for index, answer in enumerate(answers):
+        yield from format_row("" if index else "CAPACITY", f"{answer.phase}: {answer.note}")
+    if answers:
+        yield ""
+    if rows := [_build_difference_row(difference) for difference in measurements if not difference.note]:
+        yield from render_table(("metric", "A", "B", "difference"), rows, width)
         yield ""
     yield from _render_comparison_legend(measurements)
 
@@ -268,7 +281,7 @@ def _render_comparison_legend(measurements: Sequence[MeasurementDifference]) -> 
     """Explain the table's symbols and why values are invalid."""
     if not measurements:
         yield from format_item("neither run has measurements", 0)
-    changes = {difference.status for difference in measurements}
+    changes = {difference.status for difference in measurements if not difference.note}
     if DifferenceStatus.NONE in changes:
         yield from format_item("none: within the uncertainty of the two values", 0)
     if DifferenceStatus.UNPROVEN in changes:

@@ -18,13 +18,14 @@ from stressor.history import store as history_store
 from stressor.history.compare import RunDiff, diff_runs
 from stressor.history.conditions import select_comparable_runs
 from stressor.history.model import CAPACITY_PREFIX, HistoryMetric, StoredPhase, StoredRun
+from stressor.history.search_answers import REPEAT_SPREAD, is_search_answer
 from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore, StoredSeries
 from stressor.model import Verdict
 from stressor.regression import detect
 from stressor.regression.detect import CachedEvaluation
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory, infer_worse_direction, is_spread_measurement
 from stressor.stats import changepoint, edivisive, inference
-from stressor.stats.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation
+from stressor.stats.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation, WorseDirection
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 MIN_CHANGE_RATIO = 0.1
@@ -95,7 +96,10 @@ def read_suite_history(
         if not _is_metric_expected(metric, phases[metric.phase]):
             continue
         is_too_new = _count_values(series.values) < MIN_DATA_POINTS
-        rules = _derive_rules(metric.name, phases[metric.phase].kind, series, defaults)
+        if is_search_answer(metric.source):
+            rules = _derive_search_rules(series, defaults)
+        else:
+            rules = _derive_rules(metric.name, phases[metric.phase].kind, series, defaults)
         (learning if is_too_new else metrics)[name] = MetricSeries(series.values, rules)
         runs_of_phase = comparable[metric.phase]
         if runs_of_phase.difference and len(runs_of_phase.positions) < MIN_DATA_POINTS:
@@ -183,6 +187,12 @@ def _derive_rules(name: str, kind: str, series: StoredSeries, defaults: Detectio
         max(minimum, _round_to_two_digits(median(uncertainties))) if uncertainties else defaults.precision or minimum
     )
     return replace(defaults, worse=infer_worse_direction(name, kind) or defaults.worse, precision=precision)
+
+
+def _derive_search_rules(series: StoredSeries, defaults: DetectionRules) -> DetectionRules:
+    """The distance to the first bad level says how fine a search is, not how well it repeats."""
+    level = median([value for value in series.values if value is not None] or [0.0])
+    return replace(defaults, worse=WorseDirection.LOWER, precision=_round_to_two_digits(REPEAT_SPREAD * level))
 
 
 def _round_to_two_digits(value: float) -> float:
