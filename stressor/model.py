@@ -389,7 +389,7 @@ class SearchRules:
 
     `achieved_metric` is the metric of a node's result that gives the load's real size, or is empty. `margins` are
     safety margins besides those of every search. One that only warns is ignored where it is already exceeded without
-    load. `load_budget` bounds the sum of each step's level times its seconds (None: no bound).
+    load. One that stops ends the search. `load_budget` bounds the sum of each step's level times its seconds.
     """
 
     growth: float

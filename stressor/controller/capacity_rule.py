@@ -14,7 +14,7 @@ from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.ramp import MAX_INVALID_STEPS, format_level
 from stressor.controller.trial_limits import STALL_STEPS, TRIES, compute_trial_s
-from stressor.model import Ramp, RampStop, RampStopReason, SearchRules
+from stressor.model import GateAction, Ramp, RampStop, RampStopReason, SearchRules
 
 FALLBACK_LEVELS = (0, 1, 3, 7)
 """How far below the highest good level each confirmation is tried. A short trial passes a slowly growing queue."""
@@ -217,6 +217,9 @@ class _Search:
             self.trials.append(trial)
             if trial.outcome is not TrialOutcome.INVALID:
                 break
+        if any(gate.signal == trial.margin_signal and gate.action is GateAction.STOP for gate in self.rules.margins):
+            # etcd's database does not shrink when the load ends, so a lower level would only fill it further.
+            raise _BudgetError(trial.detail)
         if trial.margin_signal == LEADER_CHANGES_SIGNAL:
             # The next election fires a gate without any warning, so the search keeps well below this level.
             rises = _DESCENT_RISES if self.good is None else 1

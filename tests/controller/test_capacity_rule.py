@@ -10,7 +10,7 @@ from stressor.controller.capacity_rule import NextTrial, choose_next_trial
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.trial_limits import compute_trial_s
 from stressor.lab.simulation.capacity_runs import make_api_search, make_cpu_search, make_memory_search
-from stressor.model import Ramp, RampLevel, RampStopReason, SearchRules
+from stressor.model import Comparison, Gate, Ramp, RampLevel, RampStopReason, SearchRules
 
 HOLD_S = 120.0
 LEVELS = tuple(RampLevel(100 * 1.25 ** (level / 5), {"level": level}) for level in range(31))
@@ -203,3 +203,12 @@ def test_i12_answer_rests_on_full_confirmations_below_every_margin(searches):
         if any(trial.has_stall and trial.level <= level for trial in trials):
             assert purposes.count(TrialPurpose.OUTLAST_STALLS) == 5
         assert all(trial.level > level for trial in trials if trial.outcome is TrialOutcome.MARGIN)
+
+
+def test_full_database_ends_the_search_instead_of_trying_a_lower_level():
+    margin = Gate("etcd_db_size_bytes", Comparison.ABOVE, 2**30)
+    ramp = replace(RAMP, rules=replace(RAMP.rules, margins=(margin,)))
+    first = choose_next_trial(ramp, HOLD_S, ())
+    trial = make_trial(ramp, first, "margin", 0, margin_signal=margin.signal, detail="the database is too large")
+    stop = choose_next_trial(ramp, HOLD_S, (trial,))
+    assert (stop.reason, stop.confirmed_level, stop.detail) == (RampStopReason.STEP_LIMIT, None, trial.detail)

@@ -16,7 +16,8 @@ WORKLOAD = Workload(
     pacing=rules.PACING,
     traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=True, schedule_pods=spec.build_schedule),
     touches_storage=False,
-    writes_to_etcd=False,
+    # Every start writes a Job, a pod and their events, many times a second.
+    writes_to_etcd=True,
     startup_allowance_s=paced_pods.STARTUP_ALLOWANCE_S,
     scale=spec.SCALE,
     search=SearchSpec(
