@@ -281,7 +281,7 @@ MAX_POINTS = 11_000
 """Per series of a range query. Prometheus has no setting for it; some other servers allow more."""
 _MAX_MESSAGE_CHARS = 300
 """Messages from the server are truncated to this length."""
-_INFO_PREFIX = "PromQL info:"
+INFO_PREFIX = "PromQL info:"
 """Marks a hint about a query. Prometheus 2.47 to 2.53 return these among the warnings (prometheus#14135)."""
 
 _STATUS_HINTS = {
@@ -298,8 +298,8 @@ def parse_query_response(status: int, body: bytes) -> QueryResponse:
     document = parse_json_object(body)
     if document.get("status") == "success" and status == 200:
         messages, infos = (tuple(_read_messages(document.get(key))) for key in ("warnings", "infos"))
-        warnings = tuple(text for text in messages if not text.startswith(_INFO_PREFIX))
-        hints = tuple(text for text in messages if text.startswith(_INFO_PREFIX))
+        warnings = tuple(text for text in messages if not text.startswith(INFO_PREFIX))
+        hints = tuple(text for text in messages if text.startswith(INFO_PREFIX))
         return QueryResponse(tuple(_parse_series(document.get("data"))), warnings, hints + infos)
     if document.get("status") == "error":
         raise ValueError(f"Prometheus error: {str(document.get('error'))[:_MAX_MESSAGE_CHARS]}")

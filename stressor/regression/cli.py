@@ -1,19 +1,21 @@
-"""`stressor changepoints`: find the run in which a metric regressed, from the history or from a file."""
+"""`stressor changepoints`: find the run in which a metric regressed, from the history or from result files."""
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
 from stressor.common.options import output_option
+from stressor.common.parameters import CommandFunction, Duration, combine_options
 from stressor.common.startup import announce_startup
 from stressor.errors import ConfigError
 from stressor.history.options import store_option
 from stressor.regression.options import html_option, rule_options
-from stressor.tables.model import normalize_text
-from stressor.tables.numbers import DecimalMark
+from stressor.tables.model import Aggregate, DecimalMark, ReadOptions, normalize_text
 from stressor.tables.options import decimal_option
 from stressor.tables.times import NAMED_FORMATS
 
@@ -37,9 +39,43 @@ def _write_trends_page(path: Path, result: EvaluatedHistory) -> None:
         raise ConfigError((f"--html {path}: cannot be written: {error.strerror}",)) from error
 
 
+def _column_option(flag: str, name: str, help_text: str) -> Callable[[CommandFunction], CommandFunction]:
+    return click.option(flag, name, multiple=True, metavar="COLUMN", help=f"{help_text} Repeatable.")
+
+
+_read_options = combine_options(
+    click.option("--time", "time_column", metavar="COLUMN", help="The column of PATH that has the time."),
+    click.option(
+        "--time-format",
+        metavar="FORMAT",
+        callback=_check_time_format,
+        help=f"For ambiguous times in PATH: {', '.join(NAMED_FORMATS)}, or a strptime pattern.",
+    ),
+    decimal_option,
+    _column_option("--series", "series", "Evaluate each value of this column or label separately."),
+    _column_option("--label", "labels", "Neither evaluate this column nor split series by it."),
+    _column_option("--value", "values", "Read this column as measurements."),
+    click.option("--run", "run_column", metavar="COLUMN", help="Rows with the same value in this column are one run."),
+    click.option(
+        "--run-gap",
+        "run_gap_s",
+        type=Duration(click.FloatRange(0)),
+        help="Samples at most this far apart are one run. With 0, each time is a run.",
+    ),
+    click.option(
+        "--aggregate",
+        type=click.Choice([aggregate.value for aggregate in Aggregate]),
+        help="How the samples of a run become one value.  [default: mean]",
+    ),
+)
+
+
 @click.command("changepoints")
 @click.argument(
-    "file", required=False, help="CSV or JSON file of measurements; - for standard input. Default: the history."
+    "file",
+    metavar="[PATH]",
+    required=False,
+    help="File or directory of results; - for standard input. Default: the history.",
 )
 @rule_options
 @click.option("--metric", "names", multiple=True, metavar="METRIC", help="Evaluate only this metric. Repeatable.")
@@ -51,20 +87,7 @@ def _write_trends_page(path: Path, result: EvaluatedHistory) -> None:
 @click.option(
     "--ack", metavar="FILE", help="YAML file of acknowledged regressions. With it, improvements are shown only once."
 )
-@click.option(
-    "--time-format",
-    metavar="FORMAT",
-    callback=_check_time_format,
-    help=f"For ambiguous times in FILE: {', '.join(NAMED_FORMATS)}, or a strptime pattern.",
-)
-@decimal_option
-@click.option(
-    "--label",
-    "labels",
-    multiple=True,
-    metavar="COLUMN",
-    help="Read this numeric column of FILE as a label, not as a metric.",
-)
+@_read_options
 @click.option("--cluster", help="Use only stored runs on this cluster.")
 @click.option("--suite", help="Use only stored runs of this suite.")
 @html_option
@@ -78,9 +101,15 @@ def changepoints_command(
     names: tuple[str, ...],
     since: str | None,
     ack: str | None,
+    time_column: str | None,
     time_format: str | None,
     decimal: DecimalMark | None,
+    series: tuple[str, ...],
     labels: tuple[str, ...],
+    values: tuple[str, ...],
+    run_column: str | None,
+    run_gap_s: float | None,
+    aggregate: str | None,
     cluster: str | None,
     suite: str | None,
     html: str | None,
@@ -89,9 +118,8 @@ def changepoints_command(
 ) -> None:
     """Find the runs in which a metric became worse or better.
 
-    Without FILE, evaluates the suite of the latest run in the history (see `stressor history import`). FILE (- for
-    stdin) is CSV or JSON with the columns time, metric and value, or time and one column per metric.
-    See `stressor docs nightly`.
+    Without PATH, evaluates the suite of the latest run in the history (see `stressor history import`). PATH has CSV or
+    JSON tables, or results of kube-burner, ClusterLoader2, Prometheus or Grafana. See `stressor docs result-files`.
 
     Exit codes: 0 no confirmed regression, 8 confirmed regression, 6 some metrics could not be evaluated.
 
@@ -100,26 +128,39 @@ def changepoints_command(
       stressor changepoints --since 14d
     """
     with announce_startup():
-        from stressor.regression.file_source import ReadOptions
         from stressor.regression.overrides import RuleOverrides, load_acks
         from stressor.regression.render import get_history_exit_code, render_changepoints_json, render_changepoints_text
-        from stressor.regression.service import ChangeQuery, evaluate_history_file, evaluate_stored_history
+        from stressor.regression.service import ChangeQuery, evaluate_result_files, evaluate_stored_history
 
-    names, labels = tuple(map(normalize_text, names)), tuple(map(normalize_text, labels))
+    names = tuple(map(normalize_text, names))
+    options = ReadOptions(
+        time_format=time_format,
+        decimal=decimal,
+        labels=tuple(map(normalize_text, labels)),
+        series=tuple(map(normalize_text, series)),
+        values=tuple(map(normalize_text, values)),
+        time=time_column and normalize_text(time_column),
+        run=run_column and normalize_text(run_column),
+        run_gap_s=run_gap_s,
+        aggregate=Aggregate(aggregate) if aggregate else None,
+    )
     overrides = RuleOverrides.from_options(directions, precisions, max_p)
     acks = None if ack is None else load_acks(ack)
-    if file is None and (time_format or decimal or labels):
-        raise click.UsageError("--time-format, --decimal and --label need a FILE")
+    if file is None and options != ReadOptions():
+        flags = "--time, --time-format, --decimal, --series, --label, --value, --run, --run-gap and --aggregate"
+        raise click.UsageError(f"{flags} need a PATH")
+    for column in options.series:
+        if column in options.labels or column in options.values:
+            raise click.UsageError(f"--series {column} contradicts --label or --value. Give each column one role")
     if html and Path(html).resolve() in (Path(name).resolve() for name in (file, ack, store) if name):
         raise click.UsageError(f"--html would overwrite the input {html}")
     if file is not None and (cluster or suite or store):
-        raise click.UsageError("--cluster, --suite and --store cannot be used with FILE")
+        raise click.UsageError("--cluster, --suite and --store cannot be used with PATH")
     query = ChangeQuery(overrides, acks, names, since)
     if file is None:
         result = evaluate_stored_history(query, store, cluster, suite)
     else:
-        options = ReadOptions(time_format, decimal, names, labels)
-        result = evaluate_history_file(query, file, options)
+        result = evaluate_result_files(query, file, replace(options, metrics=names))
     if html:
         _write_trends_page(Path(html), result)
     history, evaluations, first, context = result

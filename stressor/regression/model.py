@@ -1,7 +1,7 @@
 """The history that regression detection evaluates, whatever its source, and each metric's worse direction."""
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stressor.history.model import CAPACITY_PREFIX, PROMETHEUS_PREFIXES
@@ -29,14 +29,17 @@ class HistoryRun:
 class MetricSeries:
     """One value per run of the history; None if missing or invalid.
 
-    Only files set the other two: `labels` has each run's labels, and `infinite` the positions of infinite values, which
-    are None in `values`.
+    Only files set the fields after `rules`. `labels` has each run's labels, and `infinite` the positions of infinite
+    values, which are None in `values`. `family` is the metric's name without the labels of the series. `own_runs` has
+    the positions of the runs that should have measured it; empty for all.
     """
 
     values: tuple[float | None, ...]
     rules: DetectionRules
     labels: tuple[Mapping[str, str], ...] = ()
     infinite: tuple[int, ...] = ()
+    family: str = ""
+    own_runs: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,20 +58,34 @@ def evaluate_history(history: RunHistory) -> dict[str, MetricEvaluation]:
 
 
 def flag_infinite_values(history: RunHistory, results: Mapping[str, MetricEvaluation]) -> dict[str, MetricEvaluation]:
-    """Mark a metric as unknown if its newest value, or more than one recent value, is infinite.
-    A quantile above a histogram's last bucket is infinite, so this may hide a regression."""
+    """Mark the metrics with recent infinite values as unknown."""
     flagged = dict(results)
-    newest = len(history.runs) - 1
     for name, metric in history.metrics.items():
-        recent = [index for index in metric.infinite if index > newest - MIN_DATA_POINTS]
-        if len(recent) > 1 or newest in recent:
-            window = min(MIN_DATA_POINTS, len(history.runs))
-            reason = (
-                f"infinite in {len(recent)} of the last {window} runs. Check the source, for "
-                "example the histogram's highest bucket"
-            )
+        if reason := describe_infinite_values(history, metric):
             flagged[name] = replace(results[name], unknown=reason)
     return flagged
+
+
+def describe_infinite_values(history: RunHistory, metric: MetricSeries) -> str:
+    """Return a reason if the metric's newest value, or more than one recent value, is infinite.
+    A quantile above a histogram's last bucket is infinite, and so is a timeout, so this may hide a regression."""
+    infinite = set(metric.infinite)
+    if not infinite:
+        return ""
+    measured = [index for index in range(len(history.runs)) if metric.values[index] is not None or index in infinite]
+    window = measured[-MIN_DATA_POINTS:]
+    recent = infinite.intersection(window)
+    if len(recent) <= 1 and window[-1] not in recent:
+        return ""
+    return (
+        f"infinite in {len(recent)} of the last {len(window)} runs, or a word such as `timeout`. Check the source, for "
+        "example the histogram's highest bucket"
+    )
+
+
+def list_own_runs(history: RunHistory, metric: MetricSeries) -> Sequence[int]:
+    """Return the positions of the runs that should have measured the metric."""
+    return metric.own_runs or range(len(history.runs))
 
 
 def find_changed_labels(metric: MetricSeries, before: int, after: int) -> dict[str, tuple[str, str]]:
@@ -76,13 +93,14 @@ def find_changed_labels(metric: MetricSeries, before: int, after: int) -> dict[s
     if not metric.labels:
         return {}
     old, new = metric.labels[before], metric.labels[after]
-    return {name: (old[name], new[name]) for name in old if old[name] != new[name]}
+    return {name: (old[name], new[name]) for name in old if name in new and old[name] != new[name]}
 
 
 def get_data_points(history: RunHistory, metric: MetricSeries) -> list[DataPoint]:
-    """Pair the metric's values with the start times of their runs."""
+    """Pair the metric's values with the start times of their runs, up to the newest of its own runs."""
     starts_s = [run.at_s for run in history.runs]
-    return list(map(DataPoint._make, zip(starts_s, metric.values, strict=True)))
+    points = list(map(DataPoint._make, zip(starts_s, metric.values, strict=True)))
+    return points[: metric.own_runs[-1] + 1] if metric.own_runs else points
 
 
 _DIRECTION_BY_UNIT = {"_(?:per_s|iops|bps|cores)": WorseDirection.LOWER, "_(?:s|ratio|count)": WorseDirection.HIGHER}

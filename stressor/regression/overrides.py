@@ -9,10 +9,10 @@ from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
 from stressor.regression.acks import parse_acks
 from stressor.regression.detect import Ack
-from stressor.regression.file_source import parse_precision, parse_worse
 from stressor.regression.model import RunHistory
 from stressor.stats.changepoint import DetectionRules, WorseDirection
 from stressor.tables.model import normalize_text
+from stressor.tables.records import parse_precision, parse_worse
 
 T = TypeVar("T")
 
@@ -34,12 +34,14 @@ class RuleOverrides:
         return cls(defaults, worse, precision)
 
     def apply_to(self, history: RunHistory) -> RunHistory:
-        """Return the history with the per-metric overrides applied."""
+        """Return the history with the per-metric overrides applied. One for a metric applies to all of its series."""
         metrics = dict(history.metrics)
-        for name in metrics.keys() & {*self.worse, *self.precision}:
-            rules = metrics[name].rules
-            worse, precision = self.worse.get(name, rules.worse), self.precision.get(name, rules.precision)
-            metrics[name] = replace(metrics[name], rules=replace(rules, worse=worse, precision=precision))
+        for name, metric in history.metrics.items():
+            rules = metric.rules
+            for key in (metric.family, name):
+                worse, precision = self.worse.get(key, rules.worse), self.precision.get(key, rules.precision)
+                rules = replace(rules, worse=worse, precision=precision)
+            metrics[name] = replace(metric, rules=rules)
         return replace(history, metrics=metrics)
 
 

@@ -26,7 +26,9 @@ from stressor.history.render import COMPARISON_WARNINGS, format_version_change
 from stressor.model import Verdict
 from stressor.profiling import render as profiling_render
 from stressor.regression.detect import AckMismatch, AcknowledgedRegression, RegressionStatus, UnmatchedAck
-from stressor.regression.model import MetricSeries, RunHistory, find_changed_labels
+from stressor.regression.model import MetricSeries, RunHistory, find_changed_labels, list_own_runs
+from stressor.regression.results.model import InputSummary
+from stressor.regression.results.render import describe_input, input_to_dict
 from stressor.stats.changepoint import (
     MIN_BASELINE_RUNS,
     MIN_DATA_POINTS,
@@ -59,9 +61,9 @@ class RegressionContext:
     """What is known about a history besides its values.
 
     `cluster`, `suite` and `causes` are empty for a file. `too_new` maps metrics that are not evaluated yet to their
-    number of runs. `causes` and `profiles` are keyed by metric and the change's first run. `label_columns` are a file's
-    non-metric columns. `learning` has the series of the `too_new` metrics, and `new_series` says by phase why earlier
-    runs do not count. With acks, `all_changes` also has the changes that are no longer reported.
+    number of runs. `causes` and `profiles` are keyed by metric and the change's first run. `input` says how files were
+    read. `learning` has the series of the `too_new` metrics, and `new_series` says by phase why earlier runs do not
+    count. With acks, `all_changes` also has the changes that are no longer reported.
     """
 
     cluster: str = ""
@@ -71,7 +73,7 @@ class RegressionContext:
     expired: Sequence[AcknowledgedRegression] = ()
     causes: Mapping[tuple[str, int], RunDiff] = field(default_factory=dict)
     profiles: Mapping[tuple[str, int], Sequence[profiling_render.ProfileRegression]] = field(default_factory=dict)
-    label_columns: Sequence[str] = ()
+    input: InputSummary | None = None
     unmatched_acks: Sequence[UnmatchedAck] = ()
     learning: Mapping[str, MetricSeries] = field(default_factory=dict)
     new_series: Mapping[str, str] = field(default_factory=dict)
@@ -122,6 +124,10 @@ def render_changepoints_body(
         scope = f"suite {context.suite} on {context.cluster}, {len(history.runs)} runs"
         yield from format_row("HISTORY", f"{scope} up to {format_timestamp(history.runs[-1].at_s)}")
         yield ""
+    if context.input:
+        for label, text in describe_input(history, context.input):
+            yield from format_row(label, text)
+        yield ""
     changed = {name: _list_recent_changes(entry, since) for name, entry in evaluations.items()}
     for name, changes in changed.items():
         if changes:
@@ -143,8 +149,6 @@ def render_changepoints_body(
     for entry in context.unmatched_acks:
         yield from format_row("UNMATCHED", _describe_unmatched_ack(history, entry))
     yield from _list_skipped_values(history, evaluations, since)
-    if context.label_columns:
-        yield from format_row("LABELS", f"columns not read as metrics: {', '.join(context.label_columns)}")
     not_unchanged = {entry.metric for entry in context.acknowledged}
     not_unchanged |= {name for name, changes in changed.items() if changes or evaluations[name].unknown}
     yield from format_row("UNCHANGED", f"{len(evaluations.keys() - not_unchanged)} of {len(evaluations)} metrics")
@@ -228,7 +232,7 @@ def _render_metric(
 ) -> Iterator[str]:
     metric = history.metrics[name]
     measured = sum(value is not None for value in metric.values)
-    runs = f"measured by {measured} of {len(metric.values)} runs"
+    runs = f"measured by {measured} of {len(list_own_runs(history, metric))} runs"
     yield from format_row("METRIC", f"{name}: {DIRECTION_LABELS[metric.rules.worse]}, {runs}")
     marked_runs = list(mark_change_runs(metric, changes))
     rows = [
@@ -237,7 +241,7 @@ def _render_metric(
     ]
     yield from render_table(TABLE_COLUMNS, rows)
     for change in changes:
-        yield from _render_change_details(history, change)
+        yield from _render_change_details(history, metric, change)
         labels = find_changed_labels(metric, change.last_before, change.first_after)
         for label, (old, new) in labels.items():
             yield from format_item(f"changed: {label} {old or '(empty)'} -> {new or '(empty)'}", 4)
@@ -267,11 +271,11 @@ def _select_runs_around(metric: MetricSeries, changes: Sequence[ChangePoint]) ->
     return sorted(indexes)
 
 
-def _render_change_details(history: RunHistory, change: ChangePoint) -> Iterator[str]:
+def _render_change_details(history: RunHistory, metric: MetricSeries, change: ChangePoint) -> Iterator[str]:
     last, first = history.runs[change.last_before], history.runs[change.first_after]
     between = f"between {format_timestamp(last.at_s)} and {format_timestamp(first.at_s)}"
     yield from format_item(f"{format_change_levels(change)} {between}, p {format_p_value(change.p)}")
-    skipped = change.first_after - change.last_before - 1
+    skipped = sum(change.last_before < index < change.first_after for index in list_own_runs(history, metric))
     if skipped:
         yield from format_item(f"runs between them without a valid value: {skipped}", 4)
     if change.resolved_by is not None:
@@ -380,7 +384,8 @@ def changepoints_to_dict(
             {"metric": entry.ack.metric, "run": entry.ack.run, "no_such": entry.mismatch}
             for entry in context.unmatched_acks
         ],
-        "ignored_columns": list(context.label_columns),
+        "ignored_columns": list(context.input.labels) if context.input else [],
+        **({"input": input_to_dict(context.input)} if context.input else {}),
         "metrics": [
             {
                 "metric": name,

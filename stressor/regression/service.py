@@ -1,4 +1,4 @@
-"""Evaluate the history that `stressor changepoints` selects, from the database or from a file."""
+"""Evaluate the history that `stressor changepoints` selects, from the database or from result files."""
 
 import re
 from bisect import bisect_left
@@ -10,16 +10,30 @@ from stressor.common.parameters import parse_option_duration
 from stressor.common.text import format_timestamp
 from stressor.errors import ConfigError
 from stressor.history.service import open_existing_store
+from stressor.model import Verdict
 from stressor.regression import sources
 from stressor.regression.detect import Ack, evaluate_regressions
-from stressor.regression.file_source import ReadOptions, parse_history, parse_time
-from stressor.regression.model import RunHistory, evaluate_history, flag_infinite_values
+from stressor.regression.model import (
+    MetricSeries,
+    RunHistory,
+    describe_infinite_values,
+    evaluate_history,
+    flag_infinite_values,
+)
 from stressor.regression.overrides import RuleOverrides
-from stressor.regression.render import RegressionContext
+from stressor.regression.render import RegressionContext, get_history_verdict
+from stressor.regression.results import ambiguity
+from stressor.regression.results.collector import collect_results
+from stressor.regression.results.history import build_history, reread_results
+from stressor.regression.results.model import LoadedHistory, ResultSet
+from stressor.regression.results.problems import list_recent_problems
 from stressor.stats.changepoint import MetricEvaluation
-from stressor.tables.options import print_warning, read_table_text
+from stressor.tables.model import ReadOptions
+from stressor.tables.options import print_warning
+from stressor.tables.times import parse_time
 
 _DURATION = re.compile(r"([\d.]+(d|h|m|s))+")
+MAX_SHOWN_REASONS = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,28 +76,87 @@ def build_context(stored: sources.SuiteHistory) -> RegressionContext:
     )
 
 
-def evaluate_history_file(query: ChangeQuery, file: str, options: ReadOptions) -> EvaluatedHistory:
-    """Evaluate a file and print its warnings. Raises ConfigError."""
-    name = "stdin" if file == "-" else file
-    loaded = parse_history(read_table_text(file), name, query.overrides.defaults, options)
-    if not loaded.has_dates:
+def evaluate_result_files(query: ChangeQuery, path: str, options: ReadOptions) -> EvaluatedHistory:
+    """Evaluate a file or directory, and print its warnings. Raises ConfigError."""
+    results = collect_results(path, options)
+    loaded = build_history(results, query.overrides.defaults, options)
+    _print_warnings(results.name, loaded, query)
+    result = _evaluate_query(query, loaded.history, RegressionContext(input=loaded.summary))
+    reasons = [
+        *list_recent_problems(result.history, loaded.summary.problems),
+        *ambiguity.list_unread_columns(loaded, options),
+        *_compare_other_readings(query, results, loaded, options, result),
+    ]
+    if not reasons:
+        return result
+    for reason in reasons[:MAX_SHOWN_REASONS]:
+        print_warning(results.name, reason)
+    # These concern the whole input, so no metric may pass. A regression still fails.
+    more = f" (and {len(reasons) - 1} more)" if len(reasons) > 1 else ""
+    evaluations = {
+        name: replace(evaluation, unknown=evaluation.unknown or reasons[0] + more)
+        for name, evaluation in result.evaluations.items()
+    }
+    return result._replace(evaluations=evaluations)
+
+
+def _compare_other_readings(
+    query: ChangeQuery, results: ResultSet, loaded: LoadedHistory, options: ReadOptions, result: EvaluatedHistory
+) -> list[str]:
+    """Return a reason for each other reading of the files that has another result."""
+    history, evaluations, first_run, context = result
+    # A series that has recent infinite values cannot pass as it is, and has them in every reading.
+    if any(describe_infinite_values(history, metric) for metric in history.metrics.values()):
+        return []
+    families = [metric.family for metric in history.metrics.values()] if query.metrics else []
+
+    def load_history(other_options: ReadOptions) -> RunHistory:
+        other = build_history(reread_results(results, other_options), query.overrides.defaults, other_options)
+        return query.overrides.apply_to(_select_metrics(other.history, families))
+
+    changes = context.all_changes or {name: evaluation.changes for name, evaluation in evaluations.items()}
+    regressions = ambiguity.list_regressions(history, changes)
+    since_s = history.runs[first_run].at_s if first_run else 0.0
+    has_failed = get_history_verdict(evaluations, first_run) is Verdict.FAIL
+    reasons = []
+    for reading in ambiguity.list_other_readings(loaded, options):
+        if reason := ambiguity.compare_reading(reading, load_history, regressions, since_s, has_failed):
+            reasons.append(reason)
+    return reasons
+
+
+def _print_warnings(name: str, loaded: LoadedHistory, query: ChangeQuery) -> None:
+    """Raises ConfigError if --since needs dates that the files lack."""
+    if not all(file.has_dates for file in loaded.files):
         problem = f"time {loaded.history.runs[0].at_s:.15g} is not a date"
         advice = "Write dates, or pass --time-format unix if it is seconds since 1970"
         if _DURATION.fullmatch(query.since or ""):
             raise ConfigError((f"{name}: {problem}, so --since cannot count days. {advice}",))
         print_warning(name, f"{problem}; it only orders the runs, and no ack expires. {advice}")
-    for warning in loaded.warnings:
-        print_warning(name, warning)
-    return _evaluate_query(query, loaded.history, RegressionContext(label_columns=loaded.label_columns))
+    for file in loaded.files:
+        for warning in file.warnings:
+            print_warning(file.name, warning)
+
+
+def _select_metrics(history: RunHistory, names: Sequence[str]) -> RunHistory:
+    """Keep the named series, and all series of a named metric. Without names, keep everything."""
+    if not names:
+        return history
+    selected: dict[str, MetricSeries] = {}
+    for wanted in names:
+        selected |= {name: metric for name, metric in history.metrics.items() if wanted in (name, metric.family)}
+    return replace(history, metrics=selected)
 
 
 def _evaluate_query(query: ChangeQuery, history: RunHistory, context: RegressionContext) -> EvaluatedHistory:
     overrides, acks, names = query.overrides, query.acks, query.metrics
-    available = (*history.metrics, *context.too_new)
+    families = (metric.family for metric in history.metrics.values() if metric.family)
+    available = tuple(dict.fromkeys((*history.metrics, *context.too_new, *families)))
     _require_metrics(available, (*overrides.worse, *overrides.precision, *names))
     if names:
-        acks = acks and [ack for ack in acks if ack.metric in names or ack.metric not in available]
-        history = replace(history, metrics={name: history.metrics[name] for name in names if name in history.metrics})
+        history = _select_metrics(history, names)
+        selected = {*names, *history.metrics}
+        acks = acks and [ack for ack in acks if ack.metric in selected or ack.metric not in available]
         too_new = {name: runs for name, runs in context.too_new.items() if name in names}
         context = replace(context, too_new=too_new, learning={name: context.learning[name] for name in too_new})
     history = overrides.apply_to(history)

@@ -5,6 +5,7 @@ from importlib.resources import files
 from stressor.regression import render
 from stressor.regression.model import RunHistory
 from stressor.regression.render import Evaluations, RegressionContext
+from stressor.regression.results.render import describe_input
 from stressor.regression.trends import TrendState, build_trends
 from stressor.report.html.render import hash_for_csp, load_environment, read_asset
 
@@ -22,6 +23,7 @@ def render_trends_page(history: RunHistory, evaluations: Evaluations, since: int
             verdict=render.get_history_verdict(evaluations, since),
             trends={state.name.lower(): [trend for trend in trends if trend.state is state] for state in TrendState},
             new_series=list(render.describe_new_series(context)),
+            input_rows=list(describe_input(history, context.input)) if context.input else [],
             style=style,
             policy=f"style-src '{hash_for_csp(style)}'",
         )

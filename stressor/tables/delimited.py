@@ -8,10 +8,19 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from stressor.tables.model import Row, Table, TableError, TableProblem, check_row_count, count_required
+from stressor.tables.model import (
+    MissingColumnError,
+    Row,
+    Table,
+    TableError,
+    TableProblem,
+    check_row_count,
+    count_required,
+)
 
 DELIMITERS = {",": "commas", ";": "semicolons", "\t": "tabs"}
 MAX_TITLE_LINES = 100
+_MIN_TABLE_ROWS = 2
 MAX_COLUMNS = 20_000
 """A spreadsheet has at most 16,384."""
 _SUMMARY = re.compile(
@@ -45,18 +54,21 @@ def parse_delimited(text: str, required: Sequence[Sequence[str]]) -> Table:
     # In other columns, a leading `#` is data: the run `#12`, or the metric `# of pods`.
     is_key_first = count_required(header[:1], required[:1]) > 0
     rows: list[Row] = []
+    skipped = _list_title_lines(lines[:start], delimiter, required)
     for line, cells in records:
         is_comment = is_key_first and lines[line - 1].lstrip().startswith("#")
         if is_comment or cells == header or (not rows and _is_units_row(cells)):
-            continue
-        if delimiter == "," and len(cells) == len(header) and _is_number_split(cells, width):
+            skipped.append(line)
+        elif delimiter == "," and len(cells) == len(header) and _is_number_split(cells, width):
             problems.append(TableProblem(line, _explain_split(width)))
         elif len(cells) == len(header) or (len(cells) >= width and not any(cells[width:])):
             rows.append(Row(line, dict(zip(names, cells, strict=False))))
-        elif not cells[0].startswith("#"):
+        elif cells[0].startswith("#"):
+            skipped.append(line)
+        else:
             problems.append(TableProblem(line, _explain_width(len(cells), len(header), delimiter)))
     while rows and _is_summary(rows[-1], rows[:-1], required):
-        rows.pop()
+        skipped.append(rows.pop().line)
     unnamed = {name for name, original in zip(names, header, strict=True) if not original}
     empty = {name for name in unnamed if not any(row.cells.get(name) for row in rows)}
     return Table(
@@ -67,7 +79,26 @@ def parse_delimited(text: str, required: Sequence[Sequence[str]]) -> Table:
         delimiter=delimiter,
         repeated=_find_repeated(header),
         unnamed=frozenset(unnamed - empty),
+        skipped_lines=tuple(sorted(skipped)),
     )
+
+
+def _list_title_lines(lines: Sequence[str], delimiter: str, required: Sequence[Sequence[str]]) -> list[int]:
+    """Return the numbers of the lines above the header. Raises TableError if they are a table themselves, as when a
+    column was added later: to skip them would drop the baseline."""
+    split_lines = [_split_line(line, delimiter) for line in lines]
+    for index, names in enumerate(split_lines):
+        following = split_lines[index + 1 : index + 1 + _MIN_TABLE_ROWS]
+        data_rows = [cells for cells in following if len(cells) == len(names) and _has_number_or_time(cells)]
+        is_header = count_required(names, required[:1]) and not _has_number_or_time(names)
+        if is_header and len(names) > 1 and len(data_rows) == _MIN_TABLE_ROWS:
+            message = f"this header differs from the one on line {index + 1}. Give all rows the same columns"
+            raise TableError(len(lines) + 1, message)
+    return [number for number, line in enumerate(lines, 1) if line.strip() and not _SEPARATOR_HINT.fullmatch(line)]
+
+
+def _has_number_or_time(cells: Sequence[str]) -> bool:
+    return any(re.fullmatch(r"\d[\d\s:./,TZ+-]*", cell) for cell in cells)
 
 
 def _find_header(lines: Sequence[str], required: Sequence[Sequence[str]]) -> _Header:
@@ -80,14 +111,14 @@ def _find_header(lines: Sequence[str], required: Sequence[Sequence[str]]) -> _He
             names = _split_line(line, delimiter)
             if names:
                 count = count_required(names, required)
-                has_no_data = not any(re.fullmatch(r"\d[\d\s:./,TZ+-]*", name) for name in names)
+                has_no_data = not _has_number_or_time(names)
                 scores[_Header(index, delimiter)] = (count, has_no_data, len(names))
     if not scores:
         raise TableError(0, "the file is empty. Export the table again")
     best = max(scores, key=scores.__getitem__)
     if not scores[best][0]:
         names_text = ", ".join(f"`{aliases[0]}`" for aliases in required)
-        raise TableError(
+        raise MissingColumnError(
             0,
             f"no header found: no line names any of the columns {names_text}. Add or rename the "
             "header, with commas, semicolons or tabs between the columns",

@@ -4,6 +4,7 @@ import json
 import re
 from collections.abc import Iterator, Mapping
 from itertools import islice
+from typing import NamedTuple
 
 from stressor.common.parse_limits import MAX_DEPTH
 from stressor.common.parse_limits import parse_json as check_depth
@@ -24,15 +25,30 @@ _SPACE = re.compile(r"\s*")
 _SEPARATOR = re.compile(r"[\s,]*")
 
 
-def parse_json(text: str) -> Table:
-    """Parse a sequence of JSON objects or arrays of objects. Raises TableError."""
+class JsonItems(NamedTuple):
+    """The top-level values of a text, or the elements of its top-level arrays, up to the first syntax error."""
+
+    items: list[Cell]
+    problems: list[TableProblem]
+
+
+def read_json_items(text: str) -> JsonItems:
+    """Parse a sequence of JSON values. Raises TableError at a limit."""
     problems: list[TableProblem] = []
     items = list(islice(_read_items(text, problems), MAX_ROWS + 1))
+    check_row_count(len(items))
+    return JsonItems(items, problems)
+
+
+def build_json_table(document: JsonItems) -> Table:
+    """Make a row of each object. Raises TableError."""
+    items, problems = document.items, list(document.problems)
     if len(items) == 1:
         items = _unwrap_rows(items[0])
     check_row_count(len(items))
     spellings: dict[str, str] = {}
     metrics: set[str] = set()
+    nested: set[str] = set()
     rows: list[Row] = []
     for line, item in items:
         if isinstance(item, dict):
@@ -43,7 +59,9 @@ def parse_json(text: str) -> Table:
                 cells.pop("metrics", None)
                 # This is Orion's own result, not a property of the run.
                 cells.pop("is_changepoint", None)
-            rows.append(Row(line, {**cells, **measured}))
+            flat = flatten_object(cells)
+            nested.update(flat.keys() - cells.keys())
+            rows.append(Row(line, {**flat, **measured}))
         else:
             problems.append(TableProblem(line, "expected a JSON object. Write one object per row"))
     return Table(
@@ -52,7 +70,19 @@ def parse_json(text: str) -> Table:
         problems=tuple(problems),
         header_line=rows[0].line if rows else 1,
         metrics=frozenset(metrics),
+        nested=frozenset(nested),
     )
+
+
+def flatten_object(item: Mapping[str, object], prefix: str = "") -> dict[str, object]:
+    """Turn `{"labels": {"node": "a"}}` into `{"labels.node": "a"}`."""
+    flat: dict[str, object] = {}
+    for key, value in item.items():
+        if isinstance(value, dict):
+            flat.update(flatten_object(value, f"{prefix}{key}."))
+        else:
+            flat[prefix + key] = value
+    return flat
 
 
 def _read_items(text: str, problems: list[TableProblem]) -> Iterator[Cell]:

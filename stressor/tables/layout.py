@@ -6,35 +6,24 @@ metric.
 
 import math
 import re
-from collections.abc import Collection
 from dataclasses import dataclass
 from itertools import pairwise
 
-from stressor.tables.model import Cell, Table, TableError, normalize_name, quote_value
-from stressor.tables.numbers import DecimalMark, is_missing, is_numeric, list_readings
+from stressor.tables.columns import has_mostly_numbers, is_identifier, is_metric_column
+from stressor.tables.model import Cell, DecimalMark, MissingColumnError, ReadOptions, Table, TableError, quote_value
+from stressor.tables.numbers import list_readings
 
 TIME_NAMES = ("time", "timestamp", "datetime", "date", "start_time", "started_at")
 METRIC_NAMES = ("metric", "metric_name")
-REQUIRED = (TIME_NAMES, METRIC_NAMES, ("value",))
 
-_LABEL_NAMES = frozenset(
-    "build buildnumber runnumber job jobnumber pipeline commit gitcommit pr pullrequest index row "
-    "attempt iteration n° seed release tag kernel note notes comment comments".split()
-) | {"", *map(normalize_name, TIME_NAMES[1:])}
-_LABEL_SUFFIXES = frozenset("no nr version id uuid sha hash revision branch url timestamp".split())
-_WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+|\d+")
 _PANDAS_INDEX = re.compile(r"Unnamed: \d+(\.\d+)?|level_\d+")
-_QUANTITY = re.compile(r"[<>~]?[+-]?\d[\d\s.,:]*[a-zA-Zµ/%°]{0,12}|(\d[\d.]*[hms]){2,3}")
-"""Such as `12`, `512 MiB`, `0:20:01` and `1m20s`."""
-_MIN_DISTINCT_QUANTITIES = 3
-"""A setting, such as a size of `8Gi` and later `16Gi`, has fewer values than a measurement."""
 _CLOCK_ONLY = re.compile(r"\d\d?:\d\d.*")
 
 
 @dataclass(frozen=True, slots=True)
 class TableLayout:
     """Column names by role; None where the table has no such column. The long form has `metric`,
-    and its one column of values in `values`. `time` has two columns if date and clock are apart."""
+    and its column of values first in `values`. `time` has two columns if date and clock are apart."""
 
     time: tuple[str, ...]
     metric: str | None
@@ -46,24 +35,24 @@ class TableLayout:
     labels: tuple[str, ...]
 
 
-def detect_layout(table: Table, metrics: Collection[str] = (), labels: Collection[str] = ()) -> TableLayout:
-    """Assign a role to each column. `metrics` and `labels` name columns of the wide form whose role
-    the user has chosen. Raises TableError."""
-    for name in labels:
-        if name not in table.columns:
-            message = f"--label {quote_value(name)} matches no column"
-            raise TableError(0, f"{message}. Use one of {', '.join(map(quote_value, table.columns))}")
-    metric, value = _find_long_form(table)
-    time = _find_time(table, is_wide=metric is None)
-    run = table.find_column("run") if metric else table.find_column("run", "uuid", "run_id")
+def list_header_names(options: ReadOptions) -> tuple[tuple[str, ...], ...]:
+    """Return the columns by which the header of a history is recognized, each with its alternative names."""
+    return ((options.time,) if options.time else TIME_NAMES, METRIC_NAMES, ("value",))
+
+
+def detect_layout(table: Table, options: ReadOptions) -> TableLayout:
+    """Assign a role to each column that the options leave open. Raises TableError."""
+    metric, value = _find_long_form(table, options)
+    time = _find_time(table, options, is_wide=metric is None)
+    run = _find_run(table, options, is_wide=metric is None)
     build_url, worse, precision = map(table.find_column, ("build_url", "worse", "precision"))
     used = {*time, metric, value, run, build_url, worse, precision, *_find_row_index(table)}
     others = [name for name in table.columns if name and name not in used]
-    values = [value] if value else [
-        name
-        for name in others
-        if name not in labels and (name in metrics or _is_metric(table, name))
-    ]  # fmt: skip
+    candidates = [name for name in others if not options.is_label(name) and name not in options.series]
+    if value:
+        values = [value, *(name for name in candidates if name in options.values)]
+    else:
+        values = _find_wide_metrics(table, candidates, options)
     if not values:
         raise TableError(
             table.header_line,
@@ -83,46 +72,50 @@ def get_time_cells(table: Table, layout: TableLayout) -> list[Cell]:
     return [Cell(row.line, " ".join(str(row.cells.get(name, "")) for name in layout.time)) for row in table.rows]
 
 
-def list_unread_measurements(table: Table, layout: TableLayout) -> list[str]:
-    """Return the labels of the wide form that look like measurements: numbers with units, numbers
-    among mostly text, or nested JSON. A regression in them would go unnoticed."""
-    if layout.metric or table.metrics:
-        return []
-    return [
-        name
-        for name in layout.labels
-        if not _is_identifier(name)
-        and len({str(cell.value) for cell in table.get_cells(name) if _has_quantity(cell.value)})
-        >= _MIN_DISTINCT_QUANTITIES
-    ]
+def _find_wide_metrics(table: Table, candidates: list[str], options: ReadOptions) -> list[str]:
+    metrics = []
+    for name in candidates:
+        is_chosen = name in options.metrics or name in options.values
+        if is_chosen or (name in table.metrics if table.metrics else is_metric_column(table, name)):
+            metrics.append(name)
+    if metrics:
+        return metrics
+    # Nothing else was measured, so a size that has only one or two values is not a setting.
+    for name in candidates:
+        if not is_identifier(name) and has_mostly_numbers([cell.value for cell in table.get_cells(name)]):
+            metrics.append(name)
+    return metrics
 
 
-def _has_quantity(value: object) -> bool:
-    if isinstance(value, dict):
-        return any(map(is_numeric, value.values()))
-    return bool(_QUANTITY.fullmatch(str(value)))
-
-
-def _find_long_form(table: Table) -> tuple[str | None, str | None]:
+def _find_long_form(table: Table, options: ReadOptions) -> tuple[str | None, str | None]:
     if table.metrics:
         return None, None
     value = table.find_column("value")
     metric = table.find_column(*METRIC_NAMES, *(["name"] if value else []))
-    if metric and not value:
+    if metric and not value and not options.values:
         message = f"there is a column {quote_value(metric)} but no column `value`"
-        raise TableError(table.header_line, f"{message}. Name the column of measurements `value`")
-    return (metric, value) if metric else (None, None)
+        raise TableError(table.header_line, f"{message}. Pass --value for each column of measurements")
+    return (metric, value) if metric and value else (None, None)
 
 
-def _find_time(table: Table, is_wide: bool) -> tuple[str, ...]:
-    time = table.find_column(*TIME_NAMES)
+def _find_run(table: Table, options: ReadOptions, is_wide: bool) -> str | None:
+    if options.run:
+        return table.find_column(options.run)
+    run = table.find_column("run", "uuid", "run_id") if is_wide else table.find_column("run")
+    return None if run is None or options.is_label(run) or run in options.series else run
+
+
+def _find_time(table: Table, options: ReadOptions, is_wide: bool) -> tuple[str, ...]:
+    time = table.find_column(options.time) if options.time else table.find_column(*TIME_NAMES)
     if time is None:
-        message = "there is no column `time`. Name the column with the start of each run `time`"
-        raise TableError(table.header_line, message)
+        message = f"there is no column {quote_value(options.time or 'time')}"
+        raise MissingColumnError(table.header_line, f"{message}. Pass --time with the column that has each run's start")
+    if options.time:
+        return (time,)
     first = str(table.rows[0].cells.get(time))
     is_clock = _CLOCK_ONLY.fullmatch(first)
     # In the wide form, `time` beside `date` can be a measured duration.
-    is_duration = is_wide and re.fullmatch(r"\d{1,7}([.,]\d+)?", first)
+    is_duration = is_wide and re.fullmatch(r"\d{1,7}([.,]\d+)?( ?[a-zµ]+[\d.a-z]*)?", first)
     other = table.find_column(*TIME_NAMES[1:]) if is_clock or is_duration else None
     if other is None or other == time:
         return (time,)
@@ -140,19 +133,3 @@ def _find_row_index(table: Table) -> list[str]:
             if all(map(float.is_integer, numbers)) and (is_counting or name == table.columns[0]):
                 indexes.append(name)
     return indexes
-
-
-def _is_metric(table: Table, name: str) -> bool:
-    """An empty column is a metric that was not measured, and a few bad cells do not make a metric
-    a label: both must be reported."""
-    if table.metrics:
-        return name in table.metrics
-    if _is_identifier(name) or name in table.unnamed:
-        return False
-    values = [cell.value for cell in table.get_cells(name) if not is_missing(cell.value)]
-    return 2 * sum(map(is_numeric, values)) >= len(values)
-
-
-def _is_identifier(name: str) -> bool:
-    last_word = "".join(_WORD.findall(name)[-1:]).lower()
-    return last_word in _LABEL_SUFFIXES or normalize_name(name) in _LABEL_NAMES

@@ -1,15 +1,29 @@
-"""A parsed table, and the lookup of its columns by name."""
+"""A parsed table, the options for reading it, and the records that it becomes."""
 
 import re
 import unicodedata
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from enum import StrEnum
 from functools import lru_cache
 from typing import NamedTuple
 
 MAX_ROWS = 2_000_000
 """A row takes up to 1 KiB of memory, however short it is in the file."""
 MAX_QUOTED_LENGTH = 40
+
+
+class DecimalMark(StrEnum):
+    POINT = "point"
+    COMMA = "comma"
+
+
+class Aggregate(StrEnum):
+    """How the samples of a run become one value."""
+
+    MEAN = "mean"
+    MIN = "min"
+    MAX = "max"
 
 
 class TableProblem(NamedTuple):
@@ -25,6 +39,10 @@ class TableError(Exception):
     def __init__(self, line: int, message: str) -> None:
         super().__init__(message)
         self.problem = TableProblem(line, message)
+
+
+class MissingColumnError(TableError):
+    """The text lacks a required column, so it may not be meant as such a table at all."""
 
 
 class Cell(NamedTuple):
@@ -46,7 +64,8 @@ class Table:
     """`problems` has the rows that could not be read. `delimiter` is empty for JSON.
     `repeated` has the names that occur more than once in the header, and `unnamed` the names that
     were made up for columns without one. `metrics` has the columns that the file itself declares
-    as metrics."""
+    as metrics, and `nested` those from objects within a JSON row. `skipped_lines` are titles, comments,
+    units and totals."""
 
     columns: tuple[str, ...]
     rows: tuple[Row, ...]
@@ -56,6 +75,8 @@ class Table:
     repeated: frozenset[str] = frozenset()
     unnamed: frozenset[str] = frozenset()
     metrics: frozenset[str] = frozenset()
+    nested: frozenset[str] = frozenset()
+    skipped_lines: tuple[int, ...] = ()
 
     def find_column(self, *names: str) -> str | None:
         """Return the column for the first of `names` that the table has, in any spelling.
@@ -78,6 +99,51 @@ class Table:
     def get_cells(self, column: str) -> list[Cell]:
         """Return one cell per row; its value is None where a row lacks the column."""
         return [Cell(row.line, row.cells.get(column)) for row in self.rows]
+
+
+@dataclass(frozen=True, slots=True)
+class ReadOptions:
+    """The user's answers to what a file leaves open.
+
+    `time`, `run`, `metrics`, `values`, `labels` and `series` are names of columns. `metrics` also selects what is
+    evaluated. `run_gap_s` is the longest pause between two samples of a run.
+    """
+
+    time_format: str | None = None
+    decimal: DecimalMark | None = None
+    metrics: tuple[str, ...] = ()
+    labels: tuple[str, ...] = ()
+    series: tuple[str, ...] = ()
+    values: tuple[str, ...] = ()
+    time: str | None = None
+    run: str | None = None
+    run_gap_s: float | None = None
+    aggregate: Aggregate | None = None
+
+    def is_label(self, column: str) -> bool:
+        """Return whether --label names the column, or the JSON object that it is in."""
+        return any(column == name or column.startswith(f"{name}.") for name in self.labels)
+
+
+@dataclass(slots=True)
+class Record:
+    """The values of one row or document, by metric. None: not measured.
+
+    Records with the same `subject` measure the same metrics, and are split into series by the same labels. Records
+    with different `source`s, such as two tests, need not be in the same runs. `run` is the run's name; `run_id` is set
+    only if it is known to be unique. `samples` is the number of samples that each value already stands for.
+    """
+
+    at_s: float
+    values: Mapping[str, float | None]
+    labels: Mapping[str, str]
+    subject: str = ""
+    source: str = ""
+    run: str = ""
+    run_id: str = ""
+    build_url: str = ""
+    line: int = 0
+    samples: int = 1
 
 
 def check_row_count(count: int) -> None:

@@ -7,7 +7,7 @@ import click
 
 from stressor.common import userfile
 from stressor.errors import ConfigError
-from stressor.tables.numbers import DecimalMark
+from stressor.tables.model import DecimalMark
 
 _BINARY_FORMATS = {
     b"PK\x03\x04": "a workbook or a ZIP archive. Save the sheet as CSV",
@@ -19,7 +19,7 @@ decimal_option = click.option(
     "--decimal",
     type=click.Choice([mark.value for mark in DecimalMark]),
     callback=lambda _context, _option, value: value and DecimalMark(value),
-    help="The decimal mark in FILE, if values such as 1,234 leave it open.",
+    help="The decimal mark in the input, if values such as 1,234 leave it open.",
 )
 
 

@@ -65,6 +65,17 @@ def parse_times(cells: Sequence[Cell], time_format: str | None = None) -> Parsed
     return result
 
 
+def parse_time(text: str) -> float:
+    """Return the Unix time of an option's value. Raises ValueError."""
+    try:
+        (at_s,) = parse_times([Cell(0, text)]).values
+    except TableError as error:
+        raise ValueError(f"time {quote_value(text)} is ambiguous. Write it like 2026-03-17") from error
+    if at_s is None:
+        raise ValueError(f"time {quote_value(text)} is not a date. Write it like 2026-03-17")
+    return at_s
+
+
 def _apply_pattern(text: str, pattern: str) -> float | None:
     try:
         return to_unix_time(datetime.strptime(text, pattern))

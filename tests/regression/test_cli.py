@@ -98,7 +98,7 @@ def test_unreadable_file_raises_config_error(tmp_path: Path) -> None:
     workbook = tmp_path / "nights.xlsx"
     workbook.write_bytes(b"PK\x03\x04\x14\x00")
     for path, message in (
-        (tmp_path, "cannot be read"),
+        (tmp_path, "has no readable results"),
         (tmp_path / "missing", "cannot be read"),
         (binary, "is not UTF-16-LE text"),
         (workbook, "Save the sheet as CSV"),
@@ -139,7 +139,7 @@ def test_changed_label_is_shown_with_the_change() -> None:
     rows = (f"{cpu},{'large' if cpu > 30 else 'small'},eu,{3 + (cpu > 30)}" for cpu in CPU)
     text = build_table("time,cpu,cluster,region,nodes", rows)
     output = normalize_output(invoke_changepoints("-", "--label", "nodes", stdin=text))
-    assert "changed: cluster small -> large changed: nodes 3 -> 4 LABELS" in output
+    assert "changed: cluster small -> large changed: nodes 3 -> 4 UNCHANGED" in output
     assert "not read as metrics: cluster, region, nodes" in output
     document = json.loads(invoke_changepoints("-", "--metric", "cpu", "-o", "json", stdin=text).stdout)
     assert document["ignored_columns"] == ["cluster", "region"]

@@ -5,8 +5,8 @@ import json
 import pytest
 
 from stressor.errors import ConfigError
-from stressor.regression.file_source import HistoryFile, ReadOptions, parse_history
-from stressor.stats.changepoint import DetectionRules
+from stressor.regression.results.model import LoadedHistory
+from tests.support.result_files import load_history
 
 RUNS = [(16, 1201.9, 25.63), (17, 1584.3, 25.5), (18, 1590.0, 24.87)]
 LONG = [
@@ -28,8 +28,8 @@ ORION = [
 ]
 
 
-def parse_text(text: str) -> HistoryFile:
-    return parse_history(text, "f", DetectionRules())
+def parse_text(text: str) -> LoadedHistory:
+    return load_history(text)
 
 
 def build_wide(header: str, row: str) -> str:
@@ -74,7 +74,7 @@ FORMS = {
 @pytest.mark.parametrize("form", FORMS)
 def test_form_gives_the_result_of_the_clean_file(form: str) -> None:
     result = parse_text(FORMS[form])
-    assert result == parse_text(CLEAN)
+    assert result.history == parse_text(CLEAN).history
     assert result.history.metrics["ready"].values == (1201.9, 1584.3, 1590.0)
 
 
@@ -83,7 +83,7 @@ def test_wide_form_separates_metrics_from_labels() -> None:
         "time,commit,ocpVersion,Build ID,cluster,etcd_commit,pid,unmeasured\n2026-03-17,1234567,4.18,77,small,2.5,3,\n"
     )
     assert list(result.history.metrics) == ["etcd_commit", "pid", "unmeasured"]
-    assert result.label_columns == ("commit", "ocpVersion", "Build ID", "cluster")
+    assert result.summary.labels == ("commit", "ocpVersion", "Build ID", "cluster")
 
 
 def test_header_may_be_longer_than_the_limit_for_one_cell() -> None:
@@ -110,12 +110,12 @@ def test_rows_without_a_unique_run_name_are_grouped_by_time(name: str) -> None:
 
 
 def test_rows_of_a_named_run_may_be_hours_apart() -> None:
-    assert parse_text(CLEAN.replace("02:00:00Z,cpu", "11:00:00Z,cpu")) == parse_text(CLEAN)
+    assert parse_text(CLEAN.replace("02:00:00Z,cpu", "11:00:00Z,cpu")).history == parse_text(CLEAN).history
 
 
 @pytest.mark.parametrize("name", ["No.", "Nr", "Build No.", "Iteration"])
 def test_counter_is_not_a_metric(name: str) -> None:
-    assert parse_text(f"{name},time,cpu\n7,2026-03-17,2\n").label_columns == (name,)
+    assert parse_text(f"{name},time,cpu\n7,2026-03-17,2\n").summary.labels == (name,)
 
 
 @pytest.mark.parametrize("run", ["#12", "total", "max"])
@@ -130,13 +130,17 @@ def test_unquoted_comma_is_refused_below_a_header_with_a_trailing_comma() -> Non
 
 
 def test_possible_thousands_separator_causes_a_warning() -> None:
-    (warning,) = parse_text("time,ready\n2026-03-17,900\n2026-03-18,1.600\n").warnings
+    (warning,) = parse_text("time,ready\n2026-03-17,900\n2026-03-18,1.600\n").files[0].warnings
     assert warning.startswith("value `1.600` on line 3 is read as 1.6.")
 
 
-@pytest.mark.parametrize("cell", ["{ready} MiB", "0:20:{day}", "1m{day}s"])
-def test_measurement_that_is_read_as_a_label_causes_a_warning(cell: str) -> None:
-    text = build_wide("time,cpu,used,size,commit", f"2026-03-{{day}},1,{cell},8Gi,{{day}}abc")
-    (warning,) = parse_text(text).warnings
-    assert warning.startswith("column `used` is read as a label, and is not evaluated")
-    assert not parse_history(text, "f", DetectionRules(), ReadOptions(labels=("used",))).warnings
+@pytest.mark.parametrize(("cell", "first"), [("{day} MiB", 16 * 2**20), ("0:20:{day}", 1216), ("1m{day}s", 76)])
+def test_column_with_units_is_a_metric_and_a_constant_size_is_a_label(cell: str, first: int) -> None:
+    result = parse_text(build_wide("time,cpu,used,size,commit", f"2026-03-{{day}},1,{cell},8Gi,{{day}}abc"))
+    assert result.history.metrics["used"].values[0] == first
+    assert result.summary.labels == ("size", "commit")
+
+
+def test_skipped_lines_are_reported() -> None:
+    (ignored,) = parse_text(f"Nightly report\n{CLEAN}Total,,4452.2,\n").summary.ignored
+    assert ignored.endswith("on line 1, 9")

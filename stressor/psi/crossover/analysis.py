@@ -7,8 +7,8 @@ observation. The outcomes of a PSI crossover are CPU utilization and benchmarks.
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from enum import StrEnum
 from itertools import combinations, count
 from statistics import fmean
@@ -60,7 +60,8 @@ class CrossoverData:
     """The measurements of a crossover between the named `treatment` and `baseline`.
 
     `incomplete` lists each (host, block) that lacks a period. `values` is the number of measurements, and `ignored`
-    lists the unused columns.
+    lists the unused columns. `unit` is empty unless values were converted. `series` has the pairs for each value of
+    each column that tells series apart.
     """
 
     treatment: str
@@ -69,6 +70,8 @@ class CrossoverData:
     incomplete: tuple[tuple[str, str], ...]
     values: int
     ignored: tuple[str, ...] = ()
+    unit: str = ""
+    series: Mapping[str, Mapping[str, tuple[PeriodPair, ...]]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

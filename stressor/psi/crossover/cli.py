@@ -3,7 +3,7 @@
 import click
 
 from stressor.common.options import output_option
-from stressor.tables.numbers import DecimalMark
+from stressor.tables.model import DecimalMark
 from stressor.tables.options import decimal_option, read_table_text
 
 
@@ -11,9 +11,19 @@ from stressor.tables.options import decimal_option, read_table_text
 @click.argument("file", help="CSV or JSON file of measurements; - for standard input.")
 @click.option("--baseline", metavar="NAME", help="The treatment to compare against.  [default: the first in FILE]")
 @decimal_option
+@click.option(
+    "--label", "labels", multiple=True, metavar="COLUMN", help="Average over the values of this column. Repeatable."
+)
 @output_option
 @click.pass_context
-def crossover(ctx: click.Context, file: str, baseline: str | None, decimal: DecimalMark | None, output: str) -> None:
+def crossover(
+    ctx: click.Context,
+    file: str,
+    baseline: str | None,
+    decimal: DecimalMark | None,
+    labels: tuple[str, ...],
+    output: str,
+) -> None:
     """Analyse an A/B crossover test of a host setting.
 
     FILE (- for standard input) is CSV or JSON with host, period (1 or 2), treatment, value and, for repeated
@@ -28,10 +38,12 @@ def crossover(ctx: click.Context, file: str, baseline: str | None, decimal: Deci
     """
     from stressor.psi.crossover.analysis import analyze_crossover
     from stressor.psi.crossover.render import get_crossover_exit_code, render_crossover_json, render_crossover_text
+    from stressor.psi.crossover.series import check_series
     from stressor.psi.crossover.table import parse_experiment
 
-    experiment = parse_experiment(file, read_table_text(file), baseline, decimal)
+    experiment = parse_experiment(file, read_table_text(file), baseline, decimal, labels)
     result = analyze_crossover(experiment.pairs)
+    check_series(file, experiment, result)
     if output == "json":
         click.echo(render_crossover_json(experiment, result), nl=False)
     else:

@@ -55,6 +55,7 @@ def render_crossover_json(experiment: CrossoverData, result: CrossoverResult | N
         "treatment": experiment.treatment,
         "baseline": experiment.baseline,
         "values": experiment.values,
+        **({"value_unit": experiment.unit} if experiment.unit else {}),
         "result": _describe_result(experiment, result),
         **({} if result is None else _serialize_result(result)),
         "incomplete": [{"host": host, "block": block} for host, block in experiment.incomplete],
@@ -114,9 +115,8 @@ def _format_p(p: float) -> str:
 def _describe_sample(experiment: CrossoverData, result: CrossoverResult | None) -> str:
     pairs = experiment.pairs if result is None else result.pairs
     hosts, blocks = _count_distinct(pair.host for pair in pairs), _count_distinct(pair.block for pair in pairs)
-    return (
-        f"{_format_count(hosts, 'host')}, {_format_count(blocks, 'block')}, {_format_count(experiment.values, 'value')}"
-    )
+    values = _format_count(experiment.values, "value") + (f" in {experiment.unit}" if experiment.unit else "")
+    return f"{_format_count(hosts, 'host')}, {_format_count(blocks, 'block')}, {values}"
 
 
 def _describe_carry_over(result: CrossoverResult) -> str:

@@ -4,22 +4,24 @@
     web1,1,1,psi=1,5.59
     web1,1,2,psi=0,5.23
 
-docs/nightly.md lists the file formats. `block` is optional. An empty value means that nothing was
-measured. Several values of one host in one period are averaged. Other columns are not read.
+docs/result-files.md lists the file formats. `block` is optional. An empty value means that nothing was
+measured. Several values of one host in one period are averaged. Other columns are labels.
 """
 
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from statistics import fmean
 
 from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
 from stressor.psi.crossover.analysis import CrossoverData, PeriodPair
 from stressor.tables.formulas import unescape_formula
-from stressor.tables.model import Table, TableError, quote_value
-from stressor.tables.numbers import DecimalMark, parse_numbers
+from stressor.tables.model import DecimalMark, Record, Table, TableError, quote_value
+from stressor.tables.numbers import parse_numbers
 from stressor.tables.parse import parse_table
+from stressor.tables.records import convert_labelled_units, find_unit_label
+from stressor.tables.series import choose_series_labels
 
 REQUIRED_COLUMNS = ("host", "period", "treatment", "value")
 BLOCK_COLUMN = "block"
@@ -40,6 +42,7 @@ class _Entry:
     period: int
     treatment: str
     value: float | None
+    labels: Mapping[str, str] = field(default_factory=dict)
 
 
 class _InvalidRow(Exception):
@@ -54,23 +57,31 @@ _PeriodEntries = Sequence[_Entry]
 
 
 def parse_experiment(
-    file_name: str, text: str, baseline: str | None = None, decimal: DecimalMark | None = None
+    file_name: str,
+    text: str,
+    baseline: str | None = None,
+    decimal: DecimalMark | None = None,
+    labels: Sequence[str] = (),
 ) -> CrossoverData:
     """Parse the text of `file_name`. The default `baseline` is the first treatment in the file.
 
-    Raises ConfigError with the errors of all lines.
+    The columns in `labels` never tell series apart. Raises ConfigError with the errors of all lines.
     """
     errors: list[FileError] = []
     entries: list[_Entry] = []
     ignored: tuple[str, ...] = ()
+    unit = ""
     try:
         table = parse_table(text, [(name,) for name in REQUIRED_COLUMNS])
         columns = _find_columns(table)
         ignored = tuple(name for name in table.columns if name not in columns.values())
         errors += (FileError(*problem) for problem in table.problems)
-        entries += _read_entries(table, columns, decimal, errors)
+        entries, unit = _read_entries(table, columns, decimal, errors)
     except TableError as error:
         errors.append(FileError(*error.problem))
+    unit_label = None if unit else find_unit_label("value", ignored, is_only_value=True)
+    if unit_label:
+        entries, unit = _convert_units(entries, unit_label)
     entries = _unify_treatments(entries)
     names = list(dict.fromkeys(entry.treatment for entry in entries))
     compared = [name for name, _ in Counter(entry.treatment for entry in entries).most_common(2)]
@@ -90,7 +101,42 @@ def parse_experiment(
         incomplete=tuple(key for key, pair in pairs.items() if pair is None),
         values=sum(entry.value is not None for entry in entries),
         ignored=ignored,
+        unit=unit,
+        series=_split_series(entries, baseline, [*labels, *([unit_label] if unit_label and unit else [])]),
     )
+
+
+def _to_record(entry: _Entry) -> Record:
+    return Record(0.0, {"value": entry.value}, entry.labels, subject="value")
+
+
+def _convert_units(entries: Sequence[_Entry], unit_label: str) -> tuple[list[_Entry], str]:
+    """Return the entries in one unit, and that unit if any value was converted."""
+    records, units = convert_labelled_units([_to_record(entry) for entry in entries], {"value": unit_label})
+    converted = [replace(entry, value=record.values["value"]) for entry, record in zip(entries, records, strict=True)]
+    return converted, units.get("value", "")
+
+
+def _split_series(
+    entries: Sequence[_Entry], baseline: str, excluded: Sequence[str]
+) -> dict[str, dict[str, tuple[PeriodPair, ...]]]:
+    """Return the pairs for each value of each column that tells apart the values of one host in one period."""
+    periods = [(entry.host, entry.block, entry.period) for entry in entries]
+    choice = choose_series_labels([_to_record(entry) for entry in entries], periods, excluded=excluded)
+    series: dict[str, dict[str, tuple[PeriodPair, ...]]] = {}
+    for column in choice.labels:
+        # A property of the host, such as its cluster, is not averaged with anything.
+        labelled_periods = set(zip(periods, (entry.labels[column] for entry in entries), strict=True))
+        if len(labelled_periods) == len(set(periods)):
+            continue
+        entries_by_value: dict[str, list[_Entry]] = {}
+        for entry in entries:
+            entries_by_value.setdefault(entry.labels[column], []).append(entry)
+        series[column] = {}
+        for value, selected in entries_by_value.items():
+            pairs = (_build_pair(key, halves, baseline) for key, halves in _group_entries(selected).items())
+            series[column][value] = tuple(pair for pair in pairs if pair is not None)
+    return series
 
 
 def _find_columns(table: Table) -> dict[str, str]:
@@ -106,16 +152,21 @@ def _find_columns(table: Table) -> dict[str, str]:
 
 def _read_entries(
     table: Table, columns: Mapping[str, str], decimal: DecimalMark | None, errors: list[FileError]
-) -> Iterator[_Entry]:
+) -> tuple[list[_Entry], str]:
+    """Return the valid entries, and the unit that their values were converted to."""
     cells = table.get_cells(columns["value"]) if table.rows and columns else []
     numbers = parse_numbers({"value": cells}, table.delimiter, decimal)
     errors += (FileError(*problem) for problem in numbers.problems)
+    label_columns = [column for column in table.columns if column not in columns.values()]
+    entries = []
     for (line, row), value in zip(table.rows, numbers.values["value"], strict=False):
         fields = {name: row[column] for name, column in columns.items() if column in row}
+        labels = {column: str(row.get(column, "")) for column in label_columns}
         try:
-            yield _parse_entry(line, fields, value)
+            entries.append(replace(_parse_entry(line, fields, value), labels=labels))
         except _InvalidRow as error:
             errors += (FileError(line, message) for message in error.messages)
+    return entries, numbers.units.get("value", "")
 
 
 def _parse_entry(line: int, row: Mapping[str, object], value: float | None) -> _Entry:

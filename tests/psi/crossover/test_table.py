@@ -88,8 +88,7 @@ def test_errors_of_all_lines_are_reported_together() -> None:
     assert collect_errors(bad) == [
         "m.csv:6: `host` is empty",
         "m.csv:6: period `3`: write 1 before the swap, 2 after it",
-        "m.csv:6: value `fast` is not a number. Write a number without a unit, or leave it empty "
-        "if nothing was measured",
+        "m.csv:6: value `fast` is not a number. Write a number, or leave it empty if nothing was measured",
         "m.csv:7: the row has 3 cells, but the header has 4. Write one cell per column, separated by commas",
         "m.csv:8: treatment `psy=1` is a third treatment: only `psi=1` and `psi=0` are compared",
         "m.csv:10: host `e` has `psi=1` in both periods of block `1`: it must be swapped",

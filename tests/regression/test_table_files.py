@@ -8,16 +8,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from stressor.errors import ConfigError
-from stressor.regression import file_source
 from stressor.regression.model import HistoryRun, RunHistory
 from stressor.stats.changepoint import DetectionRules, WorseDirection
+from stressor.tables.times import parse_time
+from tests.support.result_files import load_history
 
 HEAD = "time,metric,value\n"
 DEFAULTS = DetectionRules(5.0, WorseDirection.LOWER)
 
 
 def parse_text(text: str) -> RunHistory:
-    return file_source.parse_history(text, "f", DEFAULTS).history
+    return load_history(text, defaults=DEFAULTS).history
 
 
 def get_errors(text: str) -> tuple[str, ...]:
@@ -61,7 +62,7 @@ def test_json_lines_and_csv_give_same_history() -> None:
 
 @pytest.mark.parametrize("time", ["20250717T070103Z", "2025-07-17 07:01:03", "2025-07-17T09:01:03+02:00", "1752735663"])
 def test_time_formats_parse_to_same_instant(time: str) -> None:
-    assert file_source.parse_time(time) == 1752735663
+    assert parse_time(time) == 1752735663
 
 
 def test_default_rules_apply_without_rule_columns() -> None:
@@ -79,8 +80,6 @@ def test_every_error_is_reported_with_its_line() -> None:
         "100,a,1,,up,\n"
         "100,a,1\n"
         "200,a,1,1,,r1\n"
-        "200,a,2,,,r1\n"
-        "200,b,2,,,r2\n"
         "300,a,2,2,,\n"
     )
     assert [message.split(". ")[0] for message in get_errors(text)] == [
@@ -91,9 +90,7 @@ def test_every_error_is_reported_with_its_line() -> None:
         "f:6: precision `-3` is not valid",
         "f:7: worse `up` is not valid",
         "f:8: the row has 3 cells, but the header has 6",
-        "f:10: `a` already has a value for this time, on line 9",
-        "f:11: line 9 has the same time, but another `run` or `build_url`",
-        "f:12: precision of `a` is 2.0 here and 1.0 in an earlier row",
+        "f:10: precision of `a` is 2.0 here and 1.0 in an earlier row",
     ]
 
 
@@ -128,12 +125,10 @@ def test_missing_header_is_the_only_error() -> None:
         ('{"time": true, "metric": "a", "value": 1}', "f:1: time `True` is not a date"),
         ('{"time": 1, "metric": "a", "value": [1]}', "f:1: value `list` is not a number"),
         (HEAD + "\x1b[2J,a,1\n", r"f:2: time `\x1b[2J` is not a date"),
-        ("time,a,b\n1,12 ms,1\n2,13 ms,1\n", "f:2: value `12 ms` is not a number"),
-        ("time,a,b\n1,1,1\n2,#DIV/0!,1\n3,1,1\n", "f:3: value `#DIV/0!` is not a number"),
-        (
-            "time,cluster,a\n1,x,1\n1,y,2\n",
-            "f:3: `a` already has a value for this time, on line 2, with another `cluster`",
-        ),
+        ("time,a\n1,12 ms\n2,13 ms\n3,14\n", "f:4: value `14` cannot be compared with `12 ms` on line 2"),
+        ("time,a,b\n1,1,1\n2,fast,1\n3,1,1\n", "f:3: value `fast` is not a number"),
+        ("time,a,run\n1,1,r1\n1,2,r2\n", "f:3: line 2 has the same time, but another `run`"),
+        ("time,a\n1,1\n2,1\ntime,a,b\n3,2,2\n", "f:4: this header differs from the one on line 1"),
     ],
 )
 def test_malformed_file_is_rejected_with_message(text: str, message: str) -> None:

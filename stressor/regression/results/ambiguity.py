@@ -1,0 +1,152 @@
+"""Check that a verdict does not rest on a guess (I12): read the input the other way, and compare the results."""
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+from itertools import pairwise
+from shlex import quote
+
+from stressor.errors import ConfigError
+from stressor.regression.model import RunHistory, describe_infinite_values, evaluate_history
+from stressor.regression.results.model import LoadedHistory
+from stressor.stats.changepoint import ChangePoint, is_open_regression
+from stressor.tables.columns import has_embedded_numbers, has_mostly_numbers, is_possible_metric
+from stressor.tables.dates import DateOrder, parse_date
+from stressor.tables.model import Aggregate, Cell, DecimalMark, ReadOptions, TableError, normalize_name, quote_value
+from stressor.tables.times import parse_times
+from stressor.tables.units import find_common_unit
+
+
+@dataclass(frozen=True, slots=True)
+class OtherReading:
+    """`question` says what is unclear. `option` selects this reading, and `current_option` the one that was used."""
+
+    question: str
+    option: str
+    current_option: str
+    options: ReadOptions
+
+
+@dataclass(frozen=True, slots=True)
+class Regression:
+    """An open regression of a metric, in any of its series, that began between two Unix times."""
+
+    metric: str
+    series: str
+    last_before_s: float
+    first_after_s: float
+
+
+def list_other_readings(loaded: LoadedHistory, options: ReadOptions) -> Iterator[OtherReading]:
+    """Yield the readings that neither the files nor the options rule out."""
+    for label in loaded.possible_series:
+        keep = "--label" if label in loaded.summary.labels else "--value"
+        question = f"column {quote_value(label)} may tell series apart"
+        other = replace(options, series=(*options.series, label))
+        yield OtherReading(question, f"--series {quote(label)}", f"{keep} {quote(label)}", other)
+    for label in loaded.guessed_series:
+        question = f"column {quote_value(label)} may not tell series apart"
+        other = replace(options, labels=(*options.labels, label))
+        yield OtherReading(question, f"--label {quote(label)}", f"--series {quote(label)}", other)
+    if loaded.has_parallel_samples and options.aggregate is None:
+        for aggregate in (Aggregate.MAX, Aggregate.MIN):
+            question = "values with the same time were averaged, but may be different series"
+            yield OtherReading(
+                question, f"--aggregate {aggregate}", "--aggregate mean", replace(options, aggregate=aggregate)
+            )
+    if any(file.is_decimal_mark_unclear for file in loaded.files):
+        other = replace(options, decimal=DecimalMark.COMMA)
+        yield OtherReading("a point may separate thousands", "--decimal comma", "--decimal point", other)
+    for label, cells in _list_unclassified_cells(loaded, options).items():
+        if not options.metrics and is_possible_metric(label, cells):
+            question = f"column {quote_value(label)} may be a measurement"
+            other = replace(options, values=(*options.values, label))
+            yield OtherReading(question, f"--value {quote(label)}", f"--label {quote(label)}", other)
+        elif options.time is None and _has_dates_in_another_order(cells):
+            question = f"column {quote_value(label)} may be the time of the runs"
+            yield OtherReading(
+                question, f"--time {quote(label)}", f"--label {quote(label)}", replace(options, time=label)
+            )
+
+
+def list_unread_columns(loaded: LoadedHistory, options: ReadOptions) -> Iterator[str]:
+    """Yield a reason for each label of a wide table that may hide a regression, and that no option can evaluate."""
+    if not any(file.is_wide for file in loaded.files):
+        return
+    unit_labels = {label for file in loaded.files for label in file.unit_labels.values()}
+    for label, cells in _list_unclassified_cells(loaded, options).items():
+        column, units = f"column {quote_value(label)}", set(cells) - {""}
+        if normalize_name(label) in ("unit", "units") and label not in unit_labels:
+            if len(units) > 1 and find_common_unit(units) is not None:
+                advice = f"Name it after its metric, like `latency_unit`, or pass --label {quote(label)}"
+                yield f"{column} changes, and it is not clear which metric it belongs to. {advice}"
+        elif not options.metrics and not has_mostly_numbers(cells) and has_embedded_numbers(label, cells):
+            advice = f"Write one number per cell, or pass --label {quote(label)}"
+            yield f"{column} seems to have measurements, but they cannot be read. {advice}"
+
+
+def list_regressions(history: RunHistory, changes: Mapping[str, Sequence[ChangePoint]]) -> list[Regression]:
+    """Return the open regressions among the changes of each series."""
+    regressions = []
+    for name, series_changes in changes.items():
+        for change in filter(is_open_regression, series_changes):
+            last_before, first_after = history.runs[change.last_before], history.runs[change.first_after]
+            regressions.append(Regression(history.metrics[name].family, name, last_before.at_s, first_after.at_s))
+    return regressions
+
+
+def compare_reading(
+    reading: OtherReading,
+    load: Callable[[ReadOptions], RunHistory],
+    current: Sequence[Regression],
+    since_s: float,
+    has_failed: bool,
+) -> str | None:
+    """Return a reason if the other reading has another result. `current` are the regressions that were found, also
+    those that are acknowledged or began before `since_s`. `has_failed` is the current verdict."""
+    advice = f"Pass {reading.option} or {reading.current_option}"
+    try:
+        history = load(reading.options)
+    except ConfigError as error:
+        # A reading that could not be checked may be the right one.
+        return f"{reading.question}, and that could not be checked ({error.problems[0]}). {advice}"
+    evaluations = evaluate_history(history)
+    regressions = list_regressions(history, {name: evaluation.changes for name, evaluation in evaluations.items()})
+    recent = [regression for regression in regressions if regression.first_after_s >= since_s]
+    if has_failed:
+        would_pass = not recent and not any(evaluation.unknown for evaluation in evaluations.values())
+        return f"{reading.question}: with {reading.option}, nothing regresses. {advice}" if would_pass else None
+    for regression in recent:
+        if not any(_is_same(regression, known) for known in current):
+            return f"{reading.question}: with {reading.option}, {regression.series} regresses. {advice}"
+    for name, metric in history.metrics.items():
+        if describe_infinite_values(history, metric):
+            return f"{reading.question}: with {reading.option}, {name} is infinite. {advice}"
+    return None
+
+
+def _is_same(first: Regression, second: Regression) -> bool:
+    is_overlapping = first.last_before_s <= second.first_after_s and second.last_before_s <= first.first_after_s
+    return first.metric == second.metric and is_overlapping
+
+
+def _list_unclassified_cells(loaded: LoadedHistory, options: ReadOptions) -> dict[str, list[str]]:
+    """Return, in time order, the cells of each table column that is a label only by a guess."""
+    labels = dict.fromkeys(label for file in loaded.files for label in file.unclassified_labels)
+    records = [record for file in loaded.files if file.unclassified_labels for record in file.records]
+    records.sort(key=lambda record: record.at_s)
+    return {
+        label: [record.labels.get(label, "") for record in records]
+        for label in labels
+        if not options.is_label(label) and label not in loaded.summary.series_labels
+    }
+
+
+def _has_dates_in_another_order(cells: Sequence[str]) -> bool:
+    if parse_date(cells[0], DateOrder.DAY_FIRST) is None and parse_date(cells[0], DateOrder.MONTH_FIRST) is None:
+        return False
+    try:
+        times = parse_times([Cell(0, cell) for cell in cells])
+    except TableError:
+        return False
+    known = [at_s for at_s in times.values if at_s is not None]
+    return not times.problems and any(later < earlier for earlier, later in pairwise(known))

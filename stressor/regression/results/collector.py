@@ -1,0 +1,135 @@
+"""Read a result file, or all result files below a directory."""
+
+import os
+import stat
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from stressor.errors import ConfigError
+from stressor.regression.results.model import MAX_ERRORS, ResultFile, ResultSet, UnknownFormatError
+from stressor.regression.results.parse import parse_result_file
+from stressor.regression.results.problems import UnreadPath, classify_unread_paths, find_document_time
+from stressor.tables.model import ReadOptions
+from stressor.tables.options import read_table_text
+
+MAX_PATHS = 200_000
+"""Files and directories: ten years of nightly runs with 50 files each."""
+MAX_DEPTH = 16
+MAX_TOTAL_BYTES = 16 * 2**30
+MAX_RECORDS = 5_000_000
+"""A record takes about 1 KiB of memory."""
+
+_JSON_SUFFIXES = (".json", ".jsonl", ".ndjson")
+_SUFFIXES = (*_JSON_SUFFIXES, ".csv", ".tsv")
+
+
+@dataclass(slots=True)
+class _Listing:
+    """What is below a directory, by relative path."""
+
+    root: Path
+    result_paths: list[str] = field(default_factory=list)
+    folders: list[str] = field(default_factory=list)
+    unread: list[UnreadPath] = field(default_factory=list)
+    seen: set[tuple[int, int]] = field(default_factory=set)
+    path_count: int = 0
+    total_bytes: int = 0
+
+
+def collect_results(path: str, options: ReadOptions) -> ResultSet:
+    """Read a file, a directory, or standard input for `-`. Raises ConfigError."""
+    if path != "-" and os.path.isdir(path):
+        return _collect_directory(path, options)
+    name = "stdin" if path == "-" else path
+    return ResultSet(name, [parse_result_file(name, read_table_text(path), options)])
+
+
+def _collect_directory(path: str, options: ReadOptions) -> ResultSet:
+    # Everything is listed first, so that a limit is reported before any file is read.
+    root = os.stat(path)
+    listing = _Listing(Path(path), seen={(root.st_dev, root.st_ino)})
+    _list_folder(listing, "", depth=0)
+    files: list[ResultFile] = []
+    record_count = 0
+    for name in listing.result_paths:
+        result = _read_file(listing.root, name, options)
+        if isinstance(result, UnreadPath):
+            listing.unread.append(result)
+            continue
+        files.append(result)
+        record_count += len(result.records)
+        if record_count > MAX_RECORDS:
+            raise ConfigError((f"{path}: has more rows than the limit of {MAX_RECORDS:,}. Move old runs elsewhere",))
+    if not record_count:
+        errors = [unread.error for unread in listing.unread if unread.error]
+        errors += (problem.message for file in files for problem in file.problems)
+        advice = "See `stressor docs result-files` for the formats"
+        raise ConfigError((f"{path}: has no readable results. {advice}", *errors[:MAX_ERRORS]))
+    damaged, ignored = classify_unread_paths(files, listing.unread, listing.folders)
+    return ResultSet(path, files, is_directory=True, damaged=damaged, ignored_files=ignored)
+
+
+def _read_file(root: Path, name: str, options: ReadOptions) -> ResultFile | UnreadPath:
+    text, empty = "", UnreadPath(name, f"{name}: has no measurements", is_empty=True)
+    try:
+        text = read_table_text(str(root / name))
+        if text.strip() in ("null", "[]"):
+            return empty
+        if name.lower().endswith(_JSON_SUFFIXES) and not text.lstrip().startswith(("[", "{", "//", "#")):
+            return UnreadPath(name, f"{name}: {'is not JSON' if text.strip() else 'is empty'}", is_damaged=True)
+        file = parse_result_file(name, text, options)
+    except ConfigError as error:
+        is_damaged = not isinstance(error, UnknownFormatError)
+        return UnreadPath(name, error.problems[0], is_damaged, find_document_time(text))
+    return file if file.records or file.problems else empty
+
+
+def _list_folder(listing: _Listing, folder: str, depth: int) -> None:
+    """Raises ConfigError at a limit."""
+    if depth > MAX_DEPTH:
+        problem = f"{listing.root / folder}: is nested too deeply: the limit is {MAX_DEPTH} levels"
+        raise ConfigError((f"{problem}. Name a directory closer to the results",))
+    try:
+        # Links come last, so that `latest` does not take the place of the directory that it points to.
+        entries = sorted(_scan_folder(listing, folder), key=lambda entry: (entry.is_symlink(), entry.name))
+    except OSError as error:
+        listing.unread.append(UnreadPath(folder, f"{folder or '.'}: cannot be read: {error.strerror}", is_damaged=True))
+        return
+    for entry in entries:
+        name = os.path.join(folder, entry.name)
+        try:
+            status = entry.stat()
+        except OSError as error:
+            listing.unread.append(UnreadPath(name, f"{name}: cannot be read: {error.strerror}", is_damaged=True))
+            continue
+        if not stat.S_ISDIR(status.st_mode):
+            _list_file(listing, name, status)
+        elif (status.st_dev, status.st_ino) not in listing.seen:
+            listing.seen.add((status.st_dev, status.st_ino))
+            listing.folders.append(name)
+            _list_folder(listing, name, depth + 1)
+
+
+def _scan_folder(listing: _Listing, folder: str) -> Iterator[os.DirEntry[str]]:
+    with os.scandir(listing.root / folder) as entries:
+        for entry in entries:
+            listing.path_count += 1
+            if listing.path_count > MAX_PATHS:
+                problem = f"{listing.root}: has more files than the limit of {MAX_PATHS:,}"
+                raise ConfigError((f"{problem}. Move old runs elsewhere",))
+            if not entry.name.startswith("."):
+                yield entry
+
+
+def _list_file(listing: _Listing, name: str, status: os.stat_result) -> None:
+    if not name.lower().endswith(_SUFFIXES):
+        listing.unread.append(UnreadPath(name))
+    elif not stat.S_ISREG(status.st_mode):
+        listing.unread.append(UnreadPath(name, f"{name}: is not a regular file", is_damaged=True))
+    else:
+        listing.result_paths.append(name)
+        listing.total_bytes += status.st_size
+        if listing.total_bytes > MAX_TOTAL_BYTES:
+            problem = f"{listing.root}: has more than the limit of {MAX_TOTAL_BYTES >> 30} GiB of results"
+            raise ConfigError((f"{problem}. Move old runs elsewhere",))

@@ -1,0 +1,284 @@
+"""Build a history from result files: split their records into series, and group them into runs."""
+
+import math
+from collections.abc import Hashable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import pairwise
+from pathlib import PurePath
+
+from stressor.common.text import format_name_list, format_timestamp
+from stressor.errors import ConfigError
+from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
+from stressor.regression.results import kube_burner
+from stressor.regression.results.model import (
+    InputSummary,
+    LoadedHistory,
+    ResultFile,
+    ResultFormat,
+    ResultSet,
+    format_problems,
+)
+from stressor.regression.results.paths import get_undated_stem
+from stressor.regression.results.schedule import find_own_runs
+from stressor.stats.changepoint import MAX_VALUE, DetectionRules
+from stressor.tables.model import Aggregate, ReadOptions, Record, TableProblem, normalize_name, quote_value
+from stressor.tables.records import convert_labelled_units
+from stressor.tables.runs import MetricCell, RunRows, aggregate_samples, group_samples, merge_runs
+from stressor.tables.series import SeriesChoice, choose_series_labels
+
+MAX_VALUES = 20_000_000
+"""Runs times series. A small file with a new run and metric in each row would exhaust memory."""
+
+SeriesKey = tuple[tuple[str, str], ...]
+"""The labels, with their values, that tell a series from the others of its metric."""
+
+
+def build_history(results: ResultSet, defaults: DetectionRules, options: ReadOptions) -> LoadedHistory:
+    """`defaults` apply to metrics without rules in the files. Raises ConfigError."""
+    files = kube_burner.join_files(results.files)
+    if results.is_directory:
+        files = [_add_path_labels(file) for file in files]
+    unit_labels = {metric: label for file in files for metric, label in file.unit_labels.items()}
+    file_records = [record for file in files for record in file.records]
+    if not file_records:
+        reasons = [problem.message for file in files for problem in file.problems]
+        raise ConfigError(tuple(reasons) or (f"{results.name}: has no measurements. Pass the directory of all runs",))
+    _check_option_names(results.name, files, options)
+    file_records, converted_units = convert_labelled_units(file_records, unit_labels)
+    records = sorted(file_records, key=lambda record: record.at_s)
+    grouping = options
+    if options.run_gap_s is None and not options.run and not all(file.has_dates for file in files):
+        grouping = replace(options, run_gap_s=0.0)  # The distance between two build numbers is no duration.
+    choices = _choose_series(records, files, grouping, excluded={unit_labels[metric] for metric in converted_units})
+    series_labels = sorted({label for choice in choices.values() for label in choice.labels})
+    parameters = [label for label in series_labels if any(label in record.values for record in records)]
+    if new_parameters := [label for label in parameters if label not in options.series]:
+        options = replace(options, series=(*options.series, *new_parameters))
+        return build_history(reread_results(results, options), defaults, options)
+    builder = _HistoryBuilder(choices, options.aggregate)
+    builder.name_series(file_records)
+    keys = [builder.get_key(record) for record in records]
+    if not results.is_directory:
+        _check_run_times(results.name, records, keys)
+    runs = merge_runs(
+        builder.build_part([records[position] for position in positions])
+        for positions in group_samples(records, keys, grouping)
+    )
+    if len(runs) * len(builder.metrics) > MAX_VALUES:
+        size = f"{len(runs)} runs of {len(builder.metrics)} series"
+        raise ConfigError((f"{results.name}: has {size}; the limit is {MAX_VALUES:,} values. Split the input",))
+    history = RunHistory(_name_runs(runs, files), builder.build_series(runs, files, defaults))
+    labels = _list_unique(label for record in file_records for label in record.labels)
+    summary = InputSummary(
+        formats=_list_unique(file.format for file in files),
+        files=len(files),
+        runs=len(runs),
+        series=len(history.metrics),
+        samples=sum(record.samples * len(record.values) for record in records),
+        aggregate=(options.aggregate or Aggregate.MEAN) if builder.has_several_samples else None,
+        time_fields=_list_unique(file.time_field for file in files),
+        run_fields=_list_unique(file.run_field for file in files if file.run_field),
+        series_labels=tuple(series_labels),
+        labels=tuple(label for label in labels if label not in series_labels),
+        units={**_merge_units(files), **converted_units},
+        ignored=(*_list_unique(text for file in files for text in file.ignored), *results.ignored_files),
+        problems=(*results.damaged, *(problem for file in files for problem in file.problems)),
+    )
+    return LoadedHistory(
+        history,
+        summary,
+        files,
+        guessed_series=_list_unique(label for choice in choices.values() for label in choice.guessed),
+        possible_series=_list_unique(label for choice in choices.values() for label in choice.possible),
+        has_parallel_samples=builder.has_parallel_samples,
+    )
+
+
+def reread_results(results: ResultSet, options: ReadOptions) -> ResultSet:
+    """Read the tables again with other options. Raises ConfigError."""
+    return replace(results, files=[file.reread(options) if file.reread else file for file in results.files])
+
+
+def _list_unique(texts: Iterable[str]) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(texts))
+
+
+def _add_path_labels(file: ResultFile) -> ResultFile:
+    """The results of two clusters or two queries may differ only in their directory or file."""
+    path_labels = {}
+    for depth, folder in enumerate(PurePath(file.name).parent.parts, 1):
+        path_labels["directory" if depth == 1 else f"directory{depth}"] = folder
+    if file.format not in (ResultFormat.KUBE_BURNER, ResultFormat.CLUSTERLOADER2):
+        path_labels["file"] = get_undated_stem(file.name)
+    return replace(file, records=[replace(record, labels={**path_labels, **record.labels}) for record in file.records])
+
+
+def _check_option_names(name: str, files: Sequence[ResultFile], options: ReadOptions) -> None:
+    """Raise ConfigError if an option names something that no file has."""
+    columns = _list_unique(column for file in files for column in file.columns)
+    labels = _list_unique(label for file in files for record in file.records for label in record.labels)
+    objects = [column.partition(".")[0] for column in (*columns, *labels)]
+    for option, names, available in (
+        ("--label", options.labels, (*columns, *labels, *objects)),
+        ("--series", options.series, labels),
+        ("--value", options.values, columns),
+        ("--time", _match_spelling(options.time, columns), columns),
+        ("--run", _match_spelling(options.run, columns), columns),
+    ):
+        for column in names:
+            if column not in available:
+                choices = format_name_list(map(quote_value, _list_unique(available)), limit=30)
+                advice = f"Use one of {choices}" if choices else "Remove the option"
+                raise ConfigError((f"{name}: {option} {quote_value(column)} matches no column. {advice}",))
+
+
+def _match_spelling(name: str | None, columns: Sequence[str]) -> list[str]:
+    if name is None:
+        return []
+    return [column for column in columns if normalize_name(column) == normalize_name(name)] or [name]
+
+
+def _choose_series(
+    records: Sequence[Record], files: Sequence[ResultFile], options: ReadOptions, excluded: set[str]
+) -> dict[str, SeriesChoice]:
+    """Choose the labels that split each subject."""
+    slots = [0.0] * len(records)
+    for positions in group_samples(records, [()] * len(records), options):
+        for position in positions:
+            slots[position] = records[positions[0]].at_s
+    labels = {label for record in records for label in record.labels}
+    excluded = {*excluded, *filter(options.is_label, labels), *options.values, *options.metrics}
+    required = set(options.series)
+    jobs = {record.labels[kube_burner.JOB_LABEL] for record in records if record.source == ResultFormat.KUBE_BURNER}
+    if len(jobs) > 1 and kube_burner.JOB_LABEL not in excluded:
+        required.add(kube_burner.JOB_LABEL)
+    declared = {label for file in files for label in file.declared_labels}
+    subjects: dict[str, list[int]] = {}
+    for position, record in enumerate(records):
+        subjects.setdefault(record.subject, []).append(position)
+    return {
+        subject: choose_series_labels(
+            [records[position] for position in positions],
+            [slots[position] for position in positions],
+            required=required,
+            excluded=excluded,
+            declared=declared,
+        )
+        for subject, positions in subjects.items()
+    }
+
+
+def _check_run_times(name: str, records: Sequence[Record], keys: Sequence[SeriesKey]) -> None:
+    """Raise ConfigError if two runs of a table's series have the same time, because their order is then unknown."""
+    first_rows: dict[Hashable, Record] = {}
+    problems = []
+    for record, key in zip(records, keys, strict=True):
+        first = first_rows.setdefault((record.at_s, key), record)
+        if record.line and (first.run, first.build_url) != (record.run, record.build_url):
+            message = f"line {first.line} has the same time, but another `run` or `build_url`"
+            problems.append(TableProblem(record.line, f"{message}. Give each run its own time"))
+    if problems:
+        raise ConfigError(format_problems(name, problems))
+
+
+def _merge_units(files: Sequence[ResultFile]) -> dict[str, str]:
+    """Return the unit of each metric that has one. Raises ConfigError if two files disagree."""
+    first_files: dict[str, ResultFile] = {}
+    for file in files:
+        for metric in {metric for record in file.records for metric, value in record.values.items() if value}:
+            first = first_files.setdefault(metric, file)
+            expected, actual = (candidate.units.get(metric, "no unit") for candidate in (first, file))
+            if actual != expected and any(
+                math.isfinite(record.values.get(metric) or math.inf) for record in file.records
+            ):
+                problem = f"{quote_value(metric)} has {actual} here, and {expected} in {first.name}"
+                raise ConfigError((f"{file.name}: {problem}. Export all files with the same units",))
+    return {metric: unit for file in files for metric, unit in file.units.items()}
+
+
+def _name_runs(runs: Sequence[RunRows], files: Sequence[ResultFile]) -> tuple[HistoryRun, ...]:
+    """Where a format has no names for runs, their times serve as names, so that acks can refer to them."""
+    is_named_by_time = all(file.format in (ResultFormat.CLUSTERLOADER2, ResultFormat.PROMETHEUS) for file in files)
+    return tuple(
+        HistoryRun(run.at_s, format_timestamp(run.at_s) if is_named_by_time else run.name, run.build_url)
+        for run in runs
+    )
+
+
+@dataclass(slots=True)
+class _HistoryBuilder:
+    """Names the series and aggregates their samples. `metrics` and `groups` are by series; the series of a group are
+    measured by the same runs."""
+
+    choices: Mapping[str, SeriesChoice]
+    aggregate: Aggregate | None
+    metrics: dict[str, str] = field(default_factory=dict)
+    groups: dict[str, Hashable] = field(default_factory=dict)
+    has_several_samples: bool = False
+    has_parallel_samples: bool = False
+
+    def get_key(self, record: Record) -> SeriesKey:
+        labels = self.choices[record.subject].labels
+        return tuple((label, record.labels[label]) for label in labels if record.labels.get(label))
+
+    def name_series(self, records: Sequence[Record]) -> None:
+        """List the series in the order of the files."""
+        for record in records:
+            key = self.get_key(record)
+            for metric in record.values:
+                name = _format_series_name(metric, key)
+                self.metrics[name], self.groups[name] = metric, (record.source, key)
+
+    def build_part(self, records: Sequence[Record]) -> RunRows:
+        """Aggregate the samples of one run, which have the same series key."""
+        first, key = records[0], self.get_key(records[0])
+        part = RunRows(first.at_s, records[-1].at_s, first.run, first.build_url)
+        samples: dict[str, list[Record]] = {}
+        for record in records:
+            for metric in record.values:
+                samples.setdefault(metric, []).append(record)
+        for metric, rows in samples.items():
+            value = aggregate_samples([(row.values[metric], row.samples) for row in rows], self.aggregate)
+            part.measurements[_format_series_name(metric, key)] = MetricCell(value, _find_common_labels(rows))
+            self.has_several_samples |= len(rows) > 1 or rows[0].samples > 1
+            self.has_parallel_samples |= any(earlier.at_s == later.at_s for earlier, later in pairwise(rows))
+        return part
+
+    def build_series(
+        self, runs: Sequence[RunRows], files: Sequence[ResultFile], defaults: DetectionRules
+    ) -> dict[str, MetricSeries]:
+        precisions = {metric: precision for file in files for metric, precision in file.precisions.items()}
+        directions = {metric: direction for file in files for metric, direction in file.directions.items()}
+        own_runs = find_own_runs(runs, self.groups)
+        absent = MetricCell(None, {})
+        series = {}
+        for name, metric in self.metrics.items():
+            cells = [run.measurements.get(name, absent) for run in runs]
+            values = [math.nan if cell.value is None else cell.value for cell in cells]
+            series[name] = MetricSeries(
+                values=tuple(value if abs(value) <= MAX_VALUE else None for value in values),
+                rules=replace(
+                    defaults,
+                    precision=precisions.get(metric, defaults.precision),
+                    worse=directions.get(metric, defaults.worse),
+                ),
+                labels=tuple(cell.labels for cell in cells) if any(cell.labels for cell in cells) else (),
+                infinite=tuple(index for index, value in enumerate(values) if abs(value) > MAX_VALUE),
+                family=metric,
+                own_runs=own_runs[self.groups[name]],
+            )
+        return series
+
+
+def _format_series_name(metric: str, key: SeriesKey) -> str:
+    labels = ",".join(f"{label}={text}" for label, text in key)
+    return f"{metric}{{{labels}}}" if key else metric
+
+
+def _find_common_labels(records: Sequence[Record]) -> Mapping[str, str]:
+    """Return the labels that describe the whole run, and not one of its samples."""
+    common = records[0].labels
+    for record in records[1:]:
+        if record.labels is not common:
+            common = {label: text for label, text in common.items() if record.labels.get(label) == text}
+    return common

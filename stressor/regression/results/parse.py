@@ -1,0 +1,51 @@
+"""Recognize the format of a result file, and read it with that format's module."""
+
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+
+from stressor.errors import ConfigError
+from stressor.regression.results import clusterloader2, grafana, kube_burner, prometheus
+from stressor.regression.results.model import ResultFile, UnknownFormatError, format_problems
+from stressor.regression.results.table import read_table
+from stressor.tables.delimited import parse_delimited
+from stressor.tables.json_rows import JsonItems, build_json_table
+from stressor.tables.layout import list_header_names
+from stressor.tables.model import MissingColumnError, ReadOptions, Table, TableError
+from stressor.tables.parse import parse_document
+
+TableReader = Callable[[str, Table, ReadOptions], ResultFile]
+
+
+def parse_result_file(name: str, text: str, options: ReadOptions) -> ResultFile:
+    """Parse the text of the file `name`. Raises ConfigError, which is UnknownFormatError if it is no result file."""
+    try:
+        document = parse_document(text)
+        if isinstance(document, JsonItems):
+            return _read_json(name, document, options)
+        reader = grafana.read_export if grafana.is_export(name, document) else read_table
+        return _read_table(reader, name, parse_delimited(document, list_header_names(options)), options)
+    except MissingColumnError as error:
+        raise UnknownFormatError(format_problems(name, [error.problem])) from error
+    except TableError as error:
+        raise ConfigError(format_problems(name, [error.problem])) from error
+
+
+def _read_json(name: str, document: JsonItems, options: ReadOptions) -> ResultFile:
+    first = document.items[0].value if document.items else None
+    if kube_burner.is_document(first):
+        file = kube_burner.read_documents(name, document.items, options)
+    elif clusterloader2.is_summary(first):
+        file = clusterloader2.read_summary(name, document.items)
+    elif prometheus.is_response(first):
+        file = prometheus.read_responses(name, document.items)
+    else:
+        return _read_table(read_table, name, build_json_table(document), options)
+    # The part before a syntax error may lack the values that matter.
+    if document.problems:
+        raise ConfigError(format_problems(name, document.problems))
+    return file
+
+
+def _read_table(reader: TableReader, name: str, table: Table, options: ReadOptions) -> ResultFile:
+    return replace(reader(name, table, options), reread=partial(_read_table, reader, name, table))

@@ -1,0 +1,113 @@
+"""Decide which unread files of a directory are damaged results, and which of those may belong to the newest run."""
+
+import math
+import re
+from collections.abc import Mapping, Sequence
+from pathlib import PurePath
+from typing import NamedTuple
+
+from stressor.regression.model import RunHistory, list_own_runs
+from stressor.regression.results.model import FileProblem, ResultFile, ResultFormat
+from stressor.regression.results.paths import find_path_time, get_name_pattern, remove_archive_suffix
+from stressor.tables.dates import DateOrder, parse_date
+from stressor.tables.runs import MAX_PAUSE_S
+from stressor.tables.times import DAY_S
+
+_TIMESTAMP = re.compile(r'"timestamp":\s*"([^"]{20,40})"')
+_UUID = re.compile(r'"uuid":\s*"([^"]+)"')
+
+
+class UnreadPath(NamedTuple):
+    """A path that gave no records. `error` is empty if no result was expected. `at_s` is a time in its content.
+    `is_empty` says that it is valid, but has no measurement."""
+
+    name: str
+    error: str = ""
+    is_damaged: bool = False
+    at_s: float | None = None
+    is_empty: bool = False
+
+
+def find_document_time(text: str) -> float | None:
+    """Return the latest time in what remains of a kube-burner file, if all of it is from one run."""
+    if len(set(_UUID.findall(text))) != 1:
+        return None
+    times = (parse_date(timestamp, DateOrder.YEAR_FIRST) for timestamp in set(_TIMESTAMP.findall(text)))
+    return max((at_s for at_s in times if at_s is not None), default=None)
+
+
+def classify_unread_paths(
+    files: Sequence[ResultFile], unread: Sequence[UnreadPath], folders: Sequence[str]
+) -> tuple[list[FileProblem], list[str]]:
+    """Return the damaged results, and the names of the files that are something else.
+
+    A file or directory that is named like those of other runs is a result, even if nothing in it can be read.
+    """
+    folder_times = _find_folder_times(files)
+    used_folders = {parent for file in files for parent in PurePath(file.name).parents}
+    file_patterns = {get_name_pattern(file.name) for file in files}
+    folder_patterns = {get_name_pattern(str(folder)) for folder in used_folders if folder.name}
+    unpacked = used_folders | {PurePath(file.name) for file in files}
+    # kube-burner writes an empty file for a query without a result. If that is new, its metric becomes unknown.
+    has_kube_burner = any(file.format is ResultFormat.KUBE_BURNER for file in files)
+    damaged: list[FileProblem] = []
+    ignored: list[str] = []
+    for path in unread:
+        pattern = get_name_pattern(path.name)
+        # An archive beside its unpacked content is a copy.
+        is_copy = PurePath(remove_archive_suffix(path.name)) in unpacked
+        is_named_like_result = pattern in file_patterns or pattern in folder_patterns
+        is_harmless = is_copy or (path.is_empty and has_kube_burner)
+        if path.is_damaged or (is_named_like_result and not is_harmless):
+            message = path.error or f"{path.name}: is named like other runs' results, but is not read. Unpack it"
+            damaged.append(FileProblem(message, _estimate_time(path, folder_times)))
+        else:
+            ignored.append(path.name)
+    reported_folders = {parent for path in unread if path.is_damaged for parent in PurePath(path.name).parents}
+    for folder in folders:
+        is_accounted_for = PurePath(folder) in used_folders or PurePath(folder) in reported_folders
+        if not is_accounted_for and get_name_pattern(folder) in folder_patterns:
+            damaged.append(FileProblem(f"{folder}: has no results", _estimate_time(UnreadPath(folder), {})))
+    return damaged, ignored
+
+
+def list_recent_problems(history: RunHistory, problems: Sequence[FileProblem]) -> list[str]:
+    """Return a reason for each problem that may affect the newest run of a series, or a later run."""
+    cutoff_s = math.inf
+    for metric in history.metrics.values():
+        times_s = [history.runs[index].at_s for index in list_own_runs(history, metric)[-2:]]
+        # The files of a run have different times, so one from shortly before the newest run may belong to it.
+        margin_s = min((times_s[-1] - times_s[0]) / 2, MAX_PAUSE_S)
+        cutoff_s = min(cutoff_s, times_s[-1] - margin_s)
+    reasons = []
+    for problem in problems:
+        # Without a time, nothing shows that the run is an old one.
+        if problem.at_s is None:
+            reasons.append(f"the newest run may be incomplete: {problem.message}")
+        elif problem.at_s >= cutoff_s:
+            reasons.append(f"the newest run is incomplete: {problem.message}")
+    return reasons
+
+
+def _find_folder_times(files: Sequence[ResultFile]) -> dict[PurePath, float]:
+    """Return the latest time in each directory whose results are all from one run."""
+    runs: dict[PurePath, set[str]] = {}
+    times: dict[PurePath, float] = {}
+    for file in files:
+        folder = PurePath(file.name).parent
+        for record in file.records:
+            runs.setdefault(folder, set()).add(record.run_id or str(record.at_s))
+            times[folder] = max(times.get(folder, 0.0), record.at_s)
+    return {folder: at_s for folder, at_s in times.items() if len(runs[folder]) == 1 and folder.name}
+
+
+def _estimate_time(path: UnreadPath, folder_times: Mapping[PurePath, float]) -> float | None:
+    """Return the latest time that the path's run can have. A file's modification time is not used: copies change it."""
+    path_time = find_path_time(path.name)
+    candidates = [path.at_s, folder_times.get(PurePath(path.name).parent)]
+    if path_time and path_time.has_clock:
+        candidates.append(path_time.at_s)
+    known = [at_s for at_s in candidates if at_s is not None]
+    if known:
+        return max(known)
+    return path_time.at_s + DAY_S if path_time else None

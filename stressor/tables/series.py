@@ -1,0 +1,222 @@
+"""Find the labels that tell series apart, such as `branch` or `node`.
+
+Such a label has values that exist side by side. One that changes once, such as a version, or in every row, such as a
+commit, only describes a run. Where the rows do not show which it is, the caller must try both readings.
+"""
+
+import math
+from collections import Counter
+from collections.abc import Collection, Hashable, Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum, auto
+from itertools import pairwise
+from statistics import median
+
+from stressor.tables.columns import is_identifier
+from stressor.tables.model import Record, normalize_name
+from stressor.tables.times import DAY_S
+
+MIN_ALTERNATIONS = 3
+"""A value must return this often before a name or a level decides. A rollback returns once."""
+MIN_LEVEL_RATIO = 4
+"""Series are at different levels if they are this many times as far apart as their own successive values."""
+MAX_PARAMETER_VALUES = 50
+"""A numeric column with more values is a measurement."""
+
+_SERIES_NAMES = frozenset(
+    "branch gitbranch test testname scenario workload benchmark suite series name metric metricname "
+    "node nodename instance cluster".split()
+)
+_SAMPLE_NAMES = frozenset(
+    "sample iteration iter attempt trial repeat repetition rep seed index row n° minute hour day weekday".split()
+)
+_OUTCOME_NAMES = frozenset("status state result verdict outcome passed success error note notes comment".split())
+"""These follow the values: to split by them would put a regression into a series of its own."""
+
+
+class Evidence(Enum):
+    """What the rows say about a label."""
+
+    NONE = auto()
+    ALTERNATES = auto()
+    """Its values return, as those of a CI runner do, but nothing else suggests several series."""
+    LEVELS = auto()
+    """Its values return, and the measurements follow them."""
+    CERTAIN = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class SeriesChoice:
+    """`labels` split the records; `guessed` are those among them that may not. `possible` do not, but may."""
+
+    labels: tuple[str, ...]
+    guessed: tuple[str, ...]
+    possible: tuple[str, ...]
+
+
+def choose_series_labels(
+    records: Sequence[Record],
+    slots: Sequence[Hashable],
+    *,
+    required: Collection[str] = (),
+    excluded: Collection[str] = (),
+    declared: Collection[str] = (),
+) -> SeriesChoice:
+    """Choose the labels that split records of one subject, which are in time order.
+
+    `slots` has the run that each record would be in without any split. `declared` labels identify series according to
+    the format. A metric is chosen too if it is a parameter, such as the number of nodes.
+    """
+    finder = _SeriesFinder(records, slots, declared)
+    candidates = [name for name in finder.list_candidates() if name not in excluded and name not in required]
+    chosen: dict[str, Evidence] = {}
+    for name in candidates:
+        evidence = finder.find_evidence(name, [*required, *chosen])
+        if evidence in (Evidence.CERTAIN, Evidence.LEVELS):
+            chosen[name] = evidence
+    # `zone` is chosen before `node`, and then adds nothing to it.
+    for name in reversed(list(chosen)):
+        others = [other for other in (*required, *chosen) if other != name]
+        if finder.find_evidence(name, others) not in (Evidence.CERTAIN, Evidence.LEVELS):
+            del chosen[name]
+    labels = sorted({*required, *chosen})
+    possible = [name for name in candidates if finder.find_evidence(name, labels) is not Evidence.NONE]
+    guessed = [name for name, evidence in chosen.items() if evidence is Evidence.LEVELS]
+    return SeriesChoice(tuple(labels), tuple(guessed), tuple(possible))
+
+
+class _SeriesFinder:
+    """Examines one label at a time, within the groups that other labels form."""
+
+    def __init__(self, records: Sequence[Record], slots: Sequence[Hashable], declared: Collection[str]) -> None:
+        self._records, self._slots, self._declared = records, slots, declared
+        self._days = [record.at_s // DAY_S for record in records]
+        self._columns: dict[str, Sequence[Hashable]] = {}
+        for name in sorted({name for record in records for name in record.labels}):
+            column = [record.labels.get(name, "") for record in records]
+            if len(set(column)) > 1:
+                self._columns[name] = column
+        self._parameters = _find_possible_parameters(records)
+        self._columns.update(self._parameters)
+
+    def list_candidates(self) -> list[str]:
+        """Return the labels that vary, the likeliest first."""
+        names = [name for name in self._columns if normalize_name(name) not in _SAMPLE_NAMES]
+        return sorted(names, key=self._rank_candidate)
+
+    def _rank_candidate(self, name: str) -> tuple[bool, int, bool, bool, bool]:
+        return (
+            name in self._parameters,
+            len(set(self._columns[name])),
+            name not in self._declared,
+            not is_series_name(name),
+            is_identifier(name),
+        )
+
+    def find_evidence(self, name: str, others: Collection[str]) -> Evidence:
+        """Return whether `name` tells series apart that the labels `others` do not."""
+        if name in others:
+            return Evidence.NONE
+        other_columns = [self._columns[other] for other in others if other in self._columns]
+        groups = list(zip(*other_columns, strict=True)) or [()] * len(self._records)
+        column = self._columns[name]
+        runs = _count_by_slot(groups, self._slots, column)
+        shared_runs = sum(len(counts) > 1 for counts in runs.values())
+        returns = _count_returns(groups, column)
+        if not shared_runs and not returns:
+            return Evidence.NONE
+        is_single_run = len(set(self._slots)) == 1
+        series_count = len(set(zip(groups, column, strict=True)))
+        # The name of a pod differs within a run, but no other run has it.
+        is_lasting = sum(map(len, runs.values())) >= 1.5 * series_count
+        is_repeated_daily = _is_repeated(_count_by_slot(groups, self._days, column))
+        if name in self._parameters or normalize_name(name) in _OUTCOME_NAMES:
+            if _is_repeated(runs) or is_repeated_daily:
+                return Evidence.CERTAIN
+            is_plausible = name not in self._parameters or self._has_levels(name, groups)
+            return Evidence.ALTERNATES if returns >= MIN_ALTERNATIONS and is_plausible else Evidence.NONE
+        if is_single_run or (is_lasting and (shared_runs > 1 or name in self._declared or is_repeated_daily)):
+            return Evidence.CERTAIN
+        if is_lasting and returns >= MIN_ALTERNATIONS:
+            if is_series_name(name):
+                return Evidence.CERTAIN
+            if self._has_levels(name, groups):
+                return Evidence.LEVELS
+        return Evidence.ALTERNATES if returns else Evidence.NONE
+
+    def _has_levels(self, name: str, groups: Sequence[Hashable]) -> bool:
+        metrics = {metric for record in self._records for metric in record.values} - {name}
+        return any(self._is_metric_following(metric, self._columns[name], groups) for metric in metrics)
+
+    def _is_metric_following(self, metric: str, column: Sequence[Hashable], groups: Sequence[Hashable]) -> bool:
+        """Compare the steps where the label changes with those between successive values of the same label."""
+        previous: dict[Hashable, tuple[Hashable, float]] = {}
+        previous_by_label: dict[Hashable, float] = {}
+        steps_across: list[float] = []
+        steps_within: list[float] = []
+        for record, group, label in zip(self._records, groups, column, strict=True):
+            value = record.values.get(metric)
+            if value is None or not math.isfinite(value):
+                continue
+            if group in previous and previous[group][0] != label:
+                steps_across.append(abs(value - previous[group][1]))
+            if (group, label) in previous_by_label:
+                steps_within.append(abs(value - previous_by_label[group, label]))
+            previous[group] = (label, value)
+            previous_by_label[group, label] = value
+        if min(len(steps_across), len(steps_within)) < 2 * MIN_ALTERNATIONS:
+            return False
+        return median(steps_across) > MIN_LEVEL_RATIO * sum(steps_within) / len(steps_within)
+
+
+def is_series_name(name: str) -> bool:
+    """Return whether a label's name says that its values are different things to measure."""
+    return normalize_name(name.rpartition(".")[2]) in _SERIES_NAMES
+
+
+def _find_possible_parameters(records: Sequence[Record]) -> dict[str, Sequence[Hashable]]:
+    """Return the metrics of a wide table that have few values. The last metric left is always a measurement."""
+    if records[0].subject or len(records[0].values) < 2:
+        return {}
+    parameters: dict[str, Sequence[Hashable]] = {}
+    for name in records[0].values:
+        column = [record.values.get(name) for record in records]
+        values = set(column)
+        if None not in values and 1 < len(values) <= min(MAX_PARAMETER_VALUES, len(records) / MIN_ALTERNATIONS):
+            parameters[name] = column
+    if len(parameters) == len(records[0].values):
+        parameters.popitem()
+    return parameters
+
+
+def _count_by_slot(
+    groups: Sequence[Hashable], slots: Sequence[Hashable], column: Sequence[Hashable]
+) -> dict[tuple[Hashable, Hashable], dict[Hashable, int]]:
+    """Count each value of a column by group and slot."""
+    counts: dict[tuple[Hashable, Hashable], dict[Hashable, int]] = {}
+    for (group, slot, value), count in Counter(zip(groups, slots, column, strict=True)).items():
+        counts.setdefault((group, slot), {})[value] = count
+    return counts
+
+
+def _count_returns(groups: Sequence[Hashable], column: Sequence[Hashable]) -> int:
+    """Count how often a value comes back after another one."""
+    previous: dict[Hashable, Hashable] = {}
+    seen: set[Hashable] = set()
+    returns = 0
+    for group, value in zip(groups, column, strict=True):
+        if (group, value) in seen and previous[group] != value:
+            returns += 1
+        previous[group] = value
+        seen.add((group, value))
+    return returns
+
+
+def _is_repeated(counts: Mapping[tuple[Hashable, Hashable], Mapping[Hashable, int]]) -> bool:
+    """Return whether three in four slots have the same several values as the one before, as a test matrix has."""
+    by_group: dict[Hashable, list[Mapping[Hashable, int]]] = {}
+    for (group, _), slot_counts in counts.items():
+        by_group.setdefault(group, []).append(slot_counts)
+    pairs = [pair for slots in by_group.values() for pair in pairwise(slots)]
+    repeated = sum(len(later) > 1 and earlier == later for earlier, later in pairs)
+    return repeated >= max(MIN_ALTERNATIONS, 0.75 * len(pairs))

@@ -1,0 +1,241 @@
+"""Tables whose rows are several series or several samples of a run, and tables with more than one reading."""
+
+import json
+import random
+from collections.abc import Iterable
+
+import pytest
+
+from stressor.errors import ConfigError
+from tests.support.result_files import (
+    NIGHTS,
+    STEP_DATE,
+    STEP_NIGHT,
+    evaluate,
+    format_night,
+    invoke_changepoints,
+    make_values,
+)
+
+SLOWER, STEADY, OTHER = make_values(400, 1.4), make_values(400, seed=1), make_values(1200)
+
+
+def evaluate_rows(header: str, rows: Iterable[Iterable[object]], *args: str) -> dict:
+    text = "\n".join([header, *(",".join(map(str, row)) for row in rows)])
+    return evaluate("-", "--worse", "higher", *args, stdin=text)
+
+
+def interleave(offset_s: int, first: object = "a", second: object = "b", values: list[float] = SLOWER) -> list[tuple]:
+    rows = []
+    for night in range(NIGHTS):
+        rows.append((format_night(night), f"c{night}a", first, values[night]))
+        rows.append((format_night(night, offset_s), f"c{night}b", second, OTHER[night]))
+    return rows
+
+
+@pytest.mark.parametrize("offset_s", [0, 5, 1800, 9000, 12 * 3600])
+@pytest.mark.parametrize(
+    ("column", "first", "second"), [("flavour", "a", "b"), ("nodes", 10, 100), ("io", "4k", "64k")]
+)
+def test_column_with_values_side_by_side_splits_the_metric(offset_s: int, column: str, first, second) -> None:
+    header = f"time,commit,{column},ms"
+    result = evaluate_rows(header, interleave(offset_s, first, second))
+    assert result["regressions"] == {f"ms{{{column}={first}}}": STEP_DATE}
+    assert result["input"]["series_labels"] == [column]
+    assert evaluate_rows(header, interleave(offset_s, first, second, STEADY))["exit_code"] == 0
+
+
+def test_series_may_have_their_own_run_names_at_the_same_time() -> None:
+    result = evaluate_rows("time,run,branch,ms", interleave(0))
+    (change,) = result["metrics"][0]["changes"]
+    assert change["first_after"]["uuid"] == f"c{STEP_NIGHT}a"
+
+
+@pytest.mark.parametrize("offset_s", [0, 5, 9000])
+@pytest.mark.parametrize("missing", [-1, -2])
+def test_i12_series_that_the_newest_night_lacks_is_unknown(offset_s: int, missing: int) -> None:
+    rows = interleave(offset_s, values=STEADY)
+    del rows[missing]
+    # The later series is not due yet when the earlier one ends.
+    is_due = missing == -2 or offset_s < 9000
+    assert evaluate_rows("time,commit,branch,ms", rows)["exit_code"] == (6 if is_due else 0)
+
+
+def test_only_the_labels_that_are_needed_name_a_series() -> None:
+    rows = [
+        (format_night(night), f"z{node % 2}", "new" if night > 5 + node else "old", f"n{node}", STEADY[night])
+        for night in range(NIGHTS)
+        for node in range(3)
+    ]
+    result = evaluate_rows("time,zone,kubelet,machine,ms", rows)
+    assert result["names"] == ["ms{machine=n0}", "ms{machine=n1}", "ms{machine=n2}"]
+
+
+def test_matrix_of_two_numeric_parameters_is_split_by_both() -> None:
+    rows = [
+        (
+            format_night(night, 4000 * (2 * size + threads)),
+            size,
+            threads,
+            (SLOWER if size == threads == 1 else OTHER)[night],
+        )
+        for night in range(NIGHTS)
+        for size in (1, 2)
+        for threads in (1, 2)
+    ]
+    assert evaluate_rows("time,size,threads,ms", rows)["regressions"] == {"ms{size=1,threads=1}": STEP_DATE}
+
+
+@pytest.mark.parametrize(
+    "labels",
+    [
+        ["small"] * 9 + ["large"] * 11,
+        ["v1"] * 5 + ["v2"] * 5 + ["v1"] * 10,
+        [f"c{night}" for night in range(NIGHTS)],
+        random.Random(1).choices(["r1", "r2", "r3"], k=NIGHTS),
+        ["r1", "r2"] * 10,
+    ],
+)
+@pytest.mark.parametrize(("values", "code"), [(STEADY, 0), (SLOWER, 8)])
+def test_label_that_only_describes_a_run_does_not_split(labels: list[str], values: list[float], code: int) -> None:
+    result = evaluate_rows("time,runner,ms", zip(map(format_night, range(NIGHTS)), labels, values, strict=True))
+    assert (result["names"], result["exit_code"]) == (["ms"], code)
+
+
+def alternate_nights(second_level: float) -> list[tuple]:
+    first, second = make_values(400, 1.4), make_values(second_level, 0.6, seed=2)
+    rows = [(format_night(2 * night), "x", first[night]) for night in range(STEP_NIGHT + 3)]
+    return rows + [(format_night(2 * night + 1), "y", second[night]) for night in range(STEP_NIGHT + 3)]
+
+
+def test_label_on_alternate_nights_splits_if_the_levels_differ() -> None:
+    assert list(evaluate_rows("time,rig,ms", alternate_nights(1200))["regressions"]) == ["ms{rig=x}"]
+
+
+def test_i12_regression_in_a_possible_series_names_the_column_and_does_not_pass() -> None:
+    rows = alternate_nights(400)
+    result = evaluate_rows("time,rig,ms", rows)
+    assert result["exit_code"] == 6
+    assert "ms{rig=x} regresses. Pass --series rig or --label rig" in result["reasons"]
+    assert evaluate_rows("time,rig,ms", rows, "--series", "rig")["exit_code"] == 8
+    assert evaluate_rows("time,rig,ms", rows, "--label", "rig")["exit_code"] == 0
+
+
+def test_i12_acknowledged_regression_is_no_other_reading(tmp_path) -> None:
+    acks = tmp_path / "acks.yaml"
+    acks.write_text(f"- {{metric: ms, run: r{STEP_NIGHT}, reason: known, expires: 2027-01-31}}")
+    values = make_values(400, 1.4, nights=30)
+    rows = [(format_night(night), f"r{night}", "xy"[night % 2], value) for night, value in enumerate(values)]
+    assert evaluate_rows("time,run,runner,ms", rows, "--ack", str(acks))["exit_code"] == 0
+
+
+def test_option_for_a_metric_applies_to_all_of_its_series() -> None:
+    result = evaluate_rows("time,commit,branch,ms", interleave(0), "--metric", "ms", "--worse", "ms=lower")
+    assert (len(result["names"]), result["exit_code"]) == (2, 0)
+
+
+@pytest.mark.parametrize(
+    ("column", "gap_s", "args"),
+    [
+        ("run", 30, ()),
+        ("run", 3600, ()),
+        ("build_id", 3600, ()),
+        ("note", 30, ()),
+        ("note", 0, ("--aggregate", "mean")),
+        ("batch", 3600, ("--run", "batch")),
+        ("note", 3600, ("--run-gap", "2h")),
+    ],
+)
+def test_samples_of_one_bad_night_do_not_confirm_it(column: str, gap_s: int, args: tuple[str, ...]) -> None:
+    rows = [
+        (format_night(night, gap_s * sample), f"n{night}", sample, SLOWER[night] + sample)
+        for night in range(STEP_NIGHT + 1)
+        for sample in range(5)
+    ]
+    result = evaluate_rows(f"time,{column},iteration,ms", rows, *args)
+    (change,) = result["metrics"][0]["changes"]
+    assert (result["input"]["runs"], result["exit_code"], change["standing"]) == (STEP_NIGHT + 1, 0, "suspect")
+    assert change["first_after"]["value"] == pytest.approx(SLOWER[STEP_NIGHT] + 2)
+
+
+@pytest.mark.parametrize(("column", "gap_s"), [("run", 86400), ("uuid", 86400), ("run", 3600), ("note", 60)])
+def test_regular_rows_that_share_a_name_are_separate_runs(column: str, gap_s: int) -> None:
+    rows = [(format_night(0, gap_s * index), "nightly", value) for index, value in enumerate(SLOWER)]
+    assert evaluate_rows(f"time,{column},ms", rows)["input"]["runs"] == NIGHTS
+
+
+def test_i12_average_of_unlabelled_series_does_not_hide_a_regression() -> None:
+    small, large = make_values(10, 1.4), make_values(50_000)
+    rows = [(format_night(night), values[night]) for night in range(NIGHTS) for values in (small, large)]
+    result = evaluate_rows("time,ms", rows)
+    assert (result["exit_code"], "--aggregate min" in result["reasons"]) == (6, True)
+
+
+def build_nights(*columns: Iterable[object]) -> list[tuple]:
+    return list(zip(map(format_night, range(NIGHTS)), *columns, strict=True))
+
+
+@pytest.mark.parametrize("header", ["time,value,unit,metric", "time,ready,unit,note", "time,ready,ready_unit,note"])
+def test_unit_column_that_changes_is_applied(header: str) -> None:
+    values = make_values(800, 1.5)
+    cells = [f"{value},ms" if value < 1000 else f"{value / 1000:.4f},s" for value in values]
+    assert evaluate_rows(header, build_nights(cells, ["ready"] * NIGHTS))["regressions"] == {"ready": STEP_DATE}
+
+
+@pytest.mark.parametrize(
+    ("column", "cells", "option"),
+    [
+        ("latency", [f"{value} ± 3" for value in SLOWER], "--label latency"),
+        ("latency", [f"p99={value}ms" for value in SLOWER], "--label latency"),
+        ("memory", ["760 MiB"] * STEP_NIGHT + ["1.2 GiB"] * 6, "--value memory"),
+        ("latency", SLOWER[:STEP_NIGHT] + ["timeout"] * 6, "timeout"),
+        ("latency", SLOWER[:5] + ["skipped"] * 15, "measured by 5 runs"),
+        ("latency", SLOWER[:5] + ["too slow"] * 15, "--label latency"),
+        ("latency", [*map(round, make_values(900)[:STEP_NIGHT]), *["1.604"] * 6], "--decimal comma"),
+    ],
+)
+def test_i12_measurement_that_is_not_evaluated_prevents_a_pass(column: str, cells: list[object], option: str) -> None:
+    result = evaluate_rows(f"time,pids,{column}", build_nights([30] * NIGHTS, cells))
+    assert (result["exit_code"], option in result["reasons"]) == (6, True)
+
+
+def test_i12_second_number_in_the_long_form_prevents_a_pass_if_it_regresses() -> None:
+    rows = build_nights(["ready"] * NIGHTS, STEADY, SLOWER)
+    assert "Pass --value p99 or --label p99" in evaluate_rows("time,metric,value,p99", rows)["reasons"]
+    assert evaluate_rows("time,metric,value,p99", rows, "--value", "p99")["regressions"] == {"ready/p99": STEP_DATE}
+
+
+def test_measurement_that_is_named_like_an_identifier_is_evaluated() -> None:
+    assert evaluate_rows("time,test,build", build_nights(STEADY, SLOWER))["regressions"] == {"build": STEP_DATE}
+
+
+def test_nested_json_measurement_is_evaluated() -> None:
+    rows = [{"time": at, "pids": 3, "ready": {"p99": value}, "env": {"nodes": 3}} for at, value in build_nights(SLOWER)]
+    result = evaluate("-", stdin=json.dumps(rows))
+    assert (result["regressions"], result["input"]["labels"]) == ({"ready.p99": STEP_DATE}, ["env.nodes"])
+
+
+def test_i12_duration_named_time_does_not_order_the_runs_silently() -> None:
+    rows = build_nights(make_values(60)[::-1], SLOWER)
+    rows = [(at, 100 - night + duration / 1000, value) for night, (at, duration, value) in enumerate(rows)]
+    assert "Pass --time created" in evaluate_rows("created,time,ms", rows)["reasons"]
+    assert evaluate_rows("created,time,ms", rows, "--time", "created")["regressions"] == {"ms": STEP_DATE}
+
+
+@pytest.mark.parametrize("option", ["--series", "--label", "--value", "--run"])
+def test_option_with_an_unknown_column_is_refused(option: str) -> None:
+    with pytest.raises(ConfigError, match=f"{option} `brnch` matches no column. Use one of .*`branch`"):
+        evaluate_rows("time,commit,branch,ms", interleave(0), option, "brnch")
+
+
+def test_output_starts_with_how_the_input_was_read() -> None:
+    text = "Nightly\ntime,commit,branch,ready\n" + "".join(",".join(map(str, row)) + " ms\n" for row in interleave(5))
+    assert invoke_changepoints("-", stdin=text).stdout.splitlines()[:7] == [
+        "INPUT     table: 20 runs up to 2026-05-20T02:00:00Z, 2 series",
+        "TIME      from time",
+        "RUNS      by time",
+        "SERIES    split by branch (--label keeps one together)",
+        "UNIT      s: ready",
+        "LABELS    not read as metrics: commit (--series splits by one)",
+        "IGNORED   titles, comments, units or totals on line 1",
+    ]
