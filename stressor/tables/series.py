@@ -20,6 +20,10 @@ MIN_ALTERNATIONS = 3
 """A value must return this often before a name or a level decides. A rollback returns once."""
 MIN_LEVEL_RATIO = 4
 """Series are at different levels if they are this many times as far apart as their own successive values."""
+MIN_LEVEL_VALUES = 6
+"""A metric with fewer distinct values, such as a count of restarts, follows a label by chance."""
+MAX_LEVEL_METRICS, MAX_LEVEL_RECORDS = 50, 200
+"""Levels are compared for the first metrics and the newest records, to bound the time for a wide table."""
 MAX_PARAMETER_VALUES = 50
 """A numeric column with more values is a measurement."""
 
@@ -98,6 +102,7 @@ class _SeriesFinder:
                 self._columns[name] = column
         self._parameters = _find_possible_parameters(records)
         self._columns.update(self._parameters)
+        self._level_metrics = _list_level_metrics(records[-MAX_LEVEL_RECORDS:])
 
     def list_candidates(self) -> list[str]:
         """Return the labels that vary, the likeliest first."""
@@ -133,7 +138,7 @@ class _SeriesFinder:
         if name in self._parameters or normalize_name(name) in _OUTCOME_NAMES:
             if _is_repeated(runs) or is_repeated_daily:
                 return Evidence.CERTAIN
-            is_plausible = name not in self._parameters or self._has_levels(name, groups)
+            is_plausible = name not in self._parameters or _is_cyclic(column) or self._has_levels(name, groups)
             return Evidence.ALTERNATES if returns >= MIN_ALTERNATIONS and is_plausible else Evidence.NONE
         if is_single_run or (is_lasting and (shared_runs > 1 or name in self._declared or is_repeated_daily)):
             return Evidence.CERTAIN
@@ -145,7 +150,7 @@ class _SeriesFinder:
         return Evidence.ALTERNATES if returns else Evidence.NONE
 
     def _has_levels(self, name: str, groups: Sequence[Hashable]) -> bool:
-        metrics = {metric for record in self._records for metric in record.values} - {name}
+        metrics = (metric for metric in self._level_metrics if metric != name)
         return any(self._is_metric_following(metric, self._columns[name], groups) for metric in metrics)
 
     def _is_metric_following(self, metric: str, column: Sequence[Hashable], groups: Sequence[Hashable]) -> bool:
@@ -154,7 +159,8 @@ class _SeriesFinder:
         previous_by_label: dict[Hashable, float] = {}
         steps_across: list[float] = []
         steps_within: list[float] = []
-        for record, group, label in zip(self._records, groups, column, strict=True):
+        recent = slice(-MAX_LEVEL_RECORDS, None)
+        for record, group, label in zip(self._records[recent], groups[recent], column[recent], strict=True):
             value = record.values.get(metric)
             if value is None or not math.isfinite(value):
                 continue
@@ -187,6 +193,23 @@ def _find_possible_parameters(records: Sequence[Record]) -> dict[str, Sequence[H
     if len(parameters) == len(records[0].values):
         parameters.popitem()
     return parameters
+
+
+def _list_level_metrics(records: Sequence[Record]) -> list[str]:
+    values: dict[str, set[float | None]] = {}
+    for record in records:
+        for metric, value in record.values.items():
+            values.setdefault(metric, set()).add(value)
+    return [metric for metric, distinct in values.items() if len(distinct) >= MIN_LEVEL_VALUES][:MAX_LEVEL_METRICS]
+
+
+def _is_cyclic(column: Sequence[Hashable]) -> bool:
+    """Return whether a value is mostly followed by the same other value, as in a loop over parameters."""
+    usual_successors: dict[Hashable, int] = {}
+    for (earlier, later), count in Counter(pairwise(column)).items():
+        if earlier != later:
+            usual_successors[earlier] = max(count, usual_successors.get(earlier, 0))
+    return sum(usual_successors.values()) >= 2 / 3 * len(column)
 
 
 def _count_by_slot(

@@ -180,7 +180,9 @@ def test_clusterloader2_request_counts_do_not_identify_a_series(tmp_path: Path) 
     for night, value in enumerate(SLOWER):
         write_summary(tmp_path, "API", format_night(night), value, Verb="LIST", Subresource="", Count=str(night))
         write_summary(tmp_path, "Network", format_night(night, 3), value, "kbytes/sec", Metric="Throughput")
+        write_json(tmp_path / f"ResourceUsage_load_{format_night(night)}.json", {"50": [{"a": 1}], "99": [{"a": 2}]})
     result = evaluate(tmp_path)
+    assert (result["input"]["problems"], result["reasons"].strip()) == ([], "")
     assert result["regressions"] == {"API_load/Verb=LIST/Perc99": STEP_DATE}
     assert (result["input"]["runs"], [metric["worse"] for metric in result["metrics"]]) == (NIGHTS, ["higher", "lower"])
 
@@ -273,6 +275,14 @@ def test_grafana_series_with_different_times_are_evaluated_separately(missing_ro
     rows = [f"{format_night(night, 9000)},undefined,{value}" for night, value in enumerate(STEADY)]
     rows += (f"{format_night(night)},{STEADY[night]}," for night in range(NIGHTS - missing_rows))
     assert evaluate("-", stdin="\n".join(['"Time","a","b"', *rows]))["exit_code"] == code
+
+
+@pytest.mark.parametrize(("name", "text"), [("disk.csv", "when,ms\n1,2"), ("disk.json", '{"time": "x", "ms": 1}')])
+def test_i12_unreadable_table_among_tables_prevents_a_pass(tmp_path: Path, name: str, text: str) -> None:
+    rows = (f"{format_night(night)},{value}" for night, value in enumerate(STEADY))
+    (tmp_path / "cpu.csv").write_text("\n".join(["time,cpu", *rows]))
+    (tmp_path / name).write_text(text)
+    assert f"the newest run may be incomplete: {name}" in evaluate(tmp_path)["reasons"]
 
 
 def test_files_with_different_units_are_refused(tmp_path: Path) -> None:

@@ -121,6 +121,11 @@ def test_i12_regression_in_a_possible_series_names_the_column_and_does_not_pass(
     assert evaluate_rows("time,rig,ms", rows, "--label", "rig")["exit_code"] == 0
 
 
+def test_i12_numeric_parameter_that_alternates_may_tell_series_apart() -> None:
+    rows = [(time, {"x": 10, "y": 100}[rig], value) for time, rig, value in alternate_nights(400)]
+    assert "Pass --series nodes or --value nodes" in evaluate_rows("time,nodes,ms", rows)["reasons"]
+
+
 def test_i12_acknowledged_regression_is_no_other_reading(tmp_path) -> None:
     acks = tmp_path / "acks.yaml"
     acks.write_text(f"- {{metric: ms, run: r{STEP_NIGHT}, reason: known, expires: 2027-01-31}}")

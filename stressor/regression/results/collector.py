@@ -7,9 +7,15 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from stressor.errors import ConfigError
-from stressor.regression.results.model import MAX_ERRORS, ResultFile, ResultSet, UnknownFormatError
+from stressor.regression.results.model import (
+    MAX_ERRORS,
+    InvalidJsonTableError,
+    ResultFile,
+    ResultSet,
+    UnknownFormatError,
+)
 from stressor.regression.results.parse import parse_result_file
-from stressor.regression.results.problems import UnreadPath, classify_unread_paths, find_document_time
+from stressor.regression.results.problems import UnreadKind, UnreadPath, classify_unread_paths, find_document_time
 from stressor.tables.model import ReadOptions
 from stressor.tables.options import read_table_text
 
@@ -71,17 +77,23 @@ def _collect_directory(path: str, options: ReadOptions) -> ResultSet:
 
 
 def _read_file(root: Path, name: str, options: ReadOptions) -> ResultFile | UnreadPath:
-    text, empty = "", UnreadPath(name, f"{name}: has no measurements", is_empty=True)
+    is_json = name.lower().endswith(_JSON_SUFFIXES)
+    empty = UnreadPath(name, UnreadKind.EMPTY, f"{name}: has no measurements")
+    text = ""
     try:
         text = read_table_text(str(root / name))
         if text.strip() in ("null", "[]"):
             return empty
-        if name.lower().endswith(_JSON_SUFFIXES) and not text.lstrip().startswith(("[", "{", "//", "#")):
-            return UnreadPath(name, f"{name}: {'is not JSON' if text.strip() else 'is empty'}", is_damaged=True)
+        if is_json and not text.lstrip().startswith(("[", "{", "//", "#")):
+            return UnreadPath(name, UnreadKind.DAMAGED, f"{name}: {'is not JSON' if text.strip() else 'is empty'}")
         file = parse_result_file(name, text, options)
+    except UnknownFormatError as error:
+        return UnreadPath(name, UnreadKind.OTHER if is_json else UnreadKind.INVALID_TABLE, error.problems[0])
+    except InvalidJsonTableError as error:
+        return UnreadPath(name, UnreadKind.INVALID_TABLE, error.problems[0])
     except ConfigError as error:
-        is_damaged = not isinstance(error, UnknownFormatError)
-        return UnreadPath(name, error.problems[0], is_damaged, find_document_time(text))
+        message = error.problems[0].replace(str(root / name), name, 1)
+        return UnreadPath(name, UnreadKind.DAMAGED, message, find_document_time(text))
     return file if file.records or file.problems else empty
 
 
@@ -94,14 +106,16 @@ def _list_folder(listing: _Listing, folder: str, depth: int) -> None:
         # Links come last, so that `latest` does not take the place of the directory that it points to.
         entries = sorted(_scan_folder(listing, folder), key=lambda entry: (entry.is_symlink(), entry.name))
     except OSError as error:
-        listing.unread.append(UnreadPath(folder, f"{folder or '.'}: cannot be read: {error.strerror}", is_damaged=True))
+        listing.unread.append(
+            UnreadPath(folder, UnreadKind.DAMAGED, f"{folder or '.'}: cannot be read: {error.strerror}")
+        )
         return
     for entry in entries:
         name = os.path.join(folder, entry.name)
         try:
             status = entry.stat()
         except OSError as error:
-            listing.unread.append(UnreadPath(name, f"{name}: cannot be read: {error.strerror}", is_damaged=True))
+            listing.unread.append(UnreadPath(name, UnreadKind.DAMAGED, f"{name}: cannot be read: {error.strerror}"))
             continue
         if not stat.S_ISDIR(status.st_mode):
             _list_file(listing, name, status)
@@ -124,9 +138,9 @@ def _scan_folder(listing: _Listing, folder: str) -> Iterator[os.DirEntry[str]]:
 
 def _list_file(listing: _Listing, name: str, status: os.stat_result) -> None:
     if not name.lower().endswith(_SUFFIXES):
-        listing.unread.append(UnreadPath(name))
+        listing.unread.append(UnreadPath(name, UnreadKind.OTHER))
     elif not stat.S_ISREG(status.st_mode):
-        listing.unread.append(UnreadPath(name, f"{name}: is not a regular file", is_damaged=True))
+        listing.unread.append(UnreadPath(name, UnreadKind.DAMAGED, f"{name}: is not a regular file"))
     else:
         listing.result_paths.append(name)
         listing.total_bytes += status.st_size

@@ -6,12 +6,13 @@ from typing import Any
 
 from stressor.tables.dates import DateOrder, parse_date
 from stressor.tables.model import TableError, quote_value
+from stressor.tables.numbers import is_missing
 from stressor.tables.times import YEAR_10000_S
 
 
 def require_number(value: object, field: str, line: int) -> float | None:
-    """Return a number, which may be written as text; None for null. Raises TableError."""
-    if value is None:
+    """Return a number, which may be written as text; None if not measured. Raises TableError."""
+    if is_missing(value):
         return None
     try:
         if isinstance(value, int | float | str) and not isinstance(value, bool):

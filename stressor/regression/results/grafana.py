@@ -36,7 +36,12 @@ def read_export(name: str, table: Table, options: ReadOptions) -> ResultFile:
     if table.find_column("value") is None:
         options = replace(options, values=(*options.values, *_list_plotted_columns(table)))
     file = read_table(name, table, options)
-    return replace(file, format=ResultFormat.GRAFANA, records=_separate_joined_series(file.records))
+    # The series of a panel need not have their points at the same times.
+    if file.is_wide:
+        records = _separate_joined_series(file.records)
+    else:
+        records = [replace(record, source=record.subject) for record in file.records]
+    return replace(file, format=ResultFormat.GRAFANA, records=records)
 
 
 def _unescape_cells(table: Table) -> Table:
@@ -70,7 +75,7 @@ def _separate_joined_series(records: Sequence[Record]) -> list[Record]:
     # A series without any point must still be reported.
     measured = {record.subject for record in separated}
     for metric in records[-1].values:
-        if metric not in measured and not records[-1].subject:
+        if metric not in measured:
             separated.append(replace(records[-1], values={metric: None}, subject=metric, source=metric))
     order = {metric: position for position, metric in enumerate(records[0].values)}
     return sorted(separated, key=lambda record: order.get(record.subject, 0))

@@ -11,6 +11,7 @@ from stressor.errors import ConfigError
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
 from stressor.regression.results import kube_burner
 from stressor.regression.results.model import (
+    RUN_DIRECTORY_FORMATS,
     InputSummary,
     LoadedHistory,
     ResultFile,
@@ -108,7 +109,7 @@ def _add_path_labels(file: ResultFile) -> ResultFile:
     path_labels = {}
     for depth, folder in enumerate(PurePath(file.name).parent.parts, 1):
         path_labels["directory" if depth == 1 else f"directory{depth}"] = folder
-    if file.format not in (ResultFormat.KUBE_BURNER, ResultFormat.CLUSTERLOADER2):
+    if file.format not in RUN_DIRECTORY_FORMATS:
         path_labels["file"] = get_undated_stem(file.name)
     return replace(file, records=[replace(record, labels={**path_labels, **record.labels}) for record in file.records])
 

@@ -21,8 +21,16 @@ class ResultFormat(StrEnum):
     GRAFANA = "Grafana"
 
 
+RUN_DIRECTORY_FORMATS = (ResultFormat.KUBE_BURNER, ResultFormat.CLUSTERLOADER2)
+"""These tools write several files per run, and not all of them are measurements."""
+
+
 class UnknownFormatError(ConfigError):
     """A file that is in no supported format. In a directory, it may be something other than a result."""
+
+
+class InvalidJsonTableError(ConfigError):
+    """Valid JSON that is not a valid table. Beside another tool's results, it is usually not meant as one."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,7 +6,7 @@ from functools import partial
 
 from stressor.errors import ConfigError
 from stressor.regression.results import clusterloader2, grafana, kube_burner, prometheus
-from stressor.regression.results.model import ResultFile, UnknownFormatError, format_problems
+from stressor.regression.results.model import InvalidJsonTableError, ResultFile, UnknownFormatError, format_problems
 from stressor.regression.results.table import read_table
 from stressor.tables.delimited import parse_delimited
 from stressor.tables.json_rows import JsonItems, build_json_table
@@ -40,11 +40,23 @@ def _read_json(name: str, document: JsonItems, options: ReadOptions) -> ResultFi
     elif prometheus.is_response(first):
         file = prometheus.read_responses(name, document.items)
     else:
-        return _read_table(read_table, name, build_json_table(document), options)
+        return _read_json_table(name, document, options)
     # The part before a syntax error may lack the values that matter.
     if document.problems:
         raise ConfigError(format_problems(name, document.problems))
     return file
+
+
+def _read_json_table(name: str, document: JsonItems, options: ReadOptions) -> ResultFile:
+    error_type = ConfigError if document.problems else InvalidJsonTableError
+    try:
+        return _read_table(read_table, name, build_json_table(document), options)
+    except TableError as error:
+        raise error_type(format_problems(name, [*document.problems, error.problem])) from error
+    except ConfigError as error:
+        if isinstance(error, UnknownFormatError) and not document.problems:
+            raise
+        raise error_type(error.problems) from error
 
 
 def _read_table(reader: TableReader, name: str, table: Table, options: ReadOptions) -> ResultFile:

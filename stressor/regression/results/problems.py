@@ -3,11 +3,12 @@
 import math
 import re
 from collections.abc import Mapping, Sequence
+from enum import Enum, auto
 from pathlib import PurePath
 from typing import NamedTuple
 
 from stressor.regression.model import RunHistory, list_own_runs
-from stressor.regression.results.model import FileProblem, ResultFile, ResultFormat
+from stressor.regression.results.model import RUN_DIRECTORY_FORMATS, FileProblem, ResultFile, ResultFormat
 from stressor.regression.results.paths import find_path_time, get_name_pattern, remove_archive_suffix
 from stressor.tables.dates import DateOrder, parse_date
 from stressor.tables.runs import MAX_PAUSE_S
@@ -17,15 +18,22 @@ _TIMESTAMP = re.compile(r'"timestamp":\s*"([^"]{20,40})"')
 _UUID = re.compile(r'"uuid":\s*"([^"]+)"')
 
 
+class UnreadKind(Enum):
+    """EMPTY: valid, but without a measurement. OTHER: in no known format."""
+
+    DAMAGED = auto()
+    INVALID_TABLE = auto()
+    EMPTY = auto()
+    OTHER = auto()
+
+
 class UnreadPath(NamedTuple):
-    """A path that gave no records. `error` is empty if no result was expected. `at_s` is a time in its content.
-    `is_empty` says that it is valid, but has no measurement."""
+    """A path that gave no records. `error` is empty if it was not opened. `at_s` is a time in its content."""
 
     name: str
+    kind: UnreadKind
     error: str = ""
-    is_damaged: bool = False
     at_s: float | None = None
-    is_empty: bool = False
 
 
 def find_document_time(text: str) -> float | None:
@@ -48,26 +56,25 @@ def classify_unread_paths(
     file_patterns = {get_name_pattern(file.name) for file in files}
     folder_patterns = {get_name_pattern(str(folder)) for folder in used_folders if folder.name}
     unpacked = used_folders | {PurePath(file.name) for file in files}
-    # kube-burner writes an empty file for a query without a result. If that is new, its metric becomes unknown.
-    has_kube_burner = any(file.format is ResultFormat.KUBE_BURNER for file in files)
+    formats = {file.format for file in files}
     damaged: list[FileProblem] = []
     ignored: list[str] = []
+    reported_folders: set[PurePath] = set()
     for path in unread:
         pattern = get_name_pattern(path.name)
+        is_named_like_result = pattern in file_patterns or pattern in folder_patterns
         # An archive beside its unpacked content is a copy.
         is_copy = PurePath(remove_archive_suffix(path.name)) in unpacked
-        is_named_like_result = pattern in file_patterns or pattern in folder_patterns
-        is_harmless = is_copy or (path.is_empty and has_kube_burner)
-        if path.is_damaged or (is_named_like_result and not is_harmless):
+        if _is_damaged(path.kind, is_named_like_result and not is_copy, formats):
             message = path.error or f"{path.name}: is named like other runs' results, but is not read. Unpack it"
-            damaged.append(FileProblem(message, _estimate_time(path, folder_times)))
+            damaged.append(FileProblem(message, _estimate_time(path.name, path.at_s, folder_times)))
+            reported_folders.update(PurePath(path.name).parents)
         else:
             ignored.append(path.name)
-    reported_folders = {parent for path in unread if path.is_damaged for parent in PurePath(path.name).parents}
     for folder in folders:
         is_accounted_for = PurePath(folder) in used_folders or PurePath(folder) in reported_folders
         if not is_accounted_for and get_name_pattern(folder) in folder_patterns:
-            damaged.append(FileProblem(f"{folder}: has no results", _estimate_time(UnreadPath(folder), {})))
+            damaged.append(FileProblem(f"{folder}: has no results", _estimate_time(folder, None, {})))
     return damaged, ignored
 
 
@@ -89,6 +96,17 @@ def list_recent_problems(history: RunHistory, problems: Sequence[FileProblem]) -
     return reasons
 
 
+def _is_damaged(kind: UnreadKind, is_named_like_result: bool, formats: set[ResultFormat]) -> bool:
+    if kind is UnreadKind.DAMAGED:
+        return True
+    if kind is UnreadKind.INVALID_TABLE and formats.isdisjoint(RUN_DIRECTORY_FORMATS):
+        return True
+    # kube-burner writes such a file for a query without a result. If that is new, its metric becomes unknown.
+    if kind is UnreadKind.EMPTY and ResultFormat.KUBE_BURNER in formats:
+        return False
+    return is_named_like_result
+
+
 def _find_folder_times(files: Sequence[ResultFile]) -> dict[PurePath, float]:
     """Return the latest time in each directory whose results are all from one run."""
     runs: dict[PurePath, set[str]] = {}
@@ -101,10 +119,10 @@ def _find_folder_times(files: Sequence[ResultFile]) -> dict[PurePath, float]:
     return {folder: at_s for folder, at_s in times.items() if len(runs[folder]) == 1 and folder.name}
 
 
-def _estimate_time(path: UnreadPath, folder_times: Mapping[PurePath, float]) -> float | None:
+def _estimate_time(name: str, content_time_s: float | None, folder_times: Mapping[PurePath, float]) -> float | None:
     """Return the latest time that the path's run can have. A file's modification time is not used: copies change it."""
-    path_time = find_path_time(path.name)
-    candidates = [path.at_s, folder_times.get(PurePath(path.name).parent)]
+    path_time = find_path_time(name)
+    candidates = [content_time_s, folder_times.get(PurePath(name).parent)]
     if path_time and path_time.has_clock:
         candidates.append(path_time.at_s)
     known = [at_s for at_s in candidates if at_s is not None]

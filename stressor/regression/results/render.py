@@ -32,7 +32,7 @@ def describe_input(history: RunHistory, summary: InputSummary) -> Iterator[tuple
         labels = format_name_list(summary.labels, MAX_SHOWN_NAMES)
         yield "LABELS", f"not read as metrics: {labels} (--series splits by one)"
     if summary.ignored:
-        yield "IGNORED", format_name_list(summary.ignored, MAX_SHOWN_NAMES)
+        yield "IGNORED", format_name_list(summary.ignored)
     for problem in summary.problems[:MAX_SHOWN_PROBLEMS]:
         yield "PROBLEM", problem.message
     if len(summary.problems) > MAX_SHOWN_PROBLEMS:

@@ -20,9 +20,7 @@ def read_table(name: str, table: Table, options: ReadOptions) -> ResultFile:
     try:
         content = read_records(table, options, problems)
     except TableError as error:
-        # A JSON file that is cut off may have lost its time too.
-        is_unknown = isinstance(error, MissingColumnError) and (table.delimiter or not problems)
-        error_type = UnknownFormatError if is_unknown else ConfigError
+        error_type = UnknownFormatError if isinstance(error, MissingColumnError) else ConfigError
         raise error_type(format_problems(name, [*problems, error.problem])) from error
     if problems:
         raise ConfigError(format_problems(name, problems))
