@@ -49,6 +49,12 @@ _KUBESPRAY_CONTROL_PLANE = ("kube_control_plane", "kube_master")
 _ALL_NODES_GROUP = "nodes"
 """In openshift-ansible this group also holds the masters, which run no ordinary pods."""
 _PATH_VARIABLES = ("ansible_ssh_private_key_file", "stressor_known_hosts", "stressor_kubeconfig", "stressor_ceph_conf")
+_OLD_NAMES = {
+    "ansible_ssh_host": "ansible_host",
+    "ansible_ssh_user": "ansible_user",
+    "ansible_ssh_port": "ansible_port",
+}
+"""Ansible's SSH connection prefers each of these to the name that the draft uses, wherever either is set."""
 _MAX_LISTED_OWNERS = 3
 _HOP_PATH_KEYS = ("key", "known_hosts")
 
@@ -144,7 +150,7 @@ class _InventoryImporter:
         return tuple(name for name in self.groups.groups if name.replace("-", "_") in _ETCD_GROUPS)
 
     def import_host(self, name: str, groups: Mapping[Role, tuple[str, ...]]) -> HostEntry:
-        variables = self.groups.merge_variables(name)
+        variables = _rename_old_variables(self.groups.merge_variables(name))
         roles = self._resolve_roles(name, groups)
         raw_address = variables.get("ansible_host", InventoryVariable(name, 0)).value
         self._record_unsupported(name, variables)
@@ -248,6 +254,14 @@ class _InventoryImporter:
             return path
         folder = self.path if self.path.is_dir() else self.path.parent
         return os.path.abspath(folder / path)
+
+
+def _rename_old_variables(variables: Mapping[str, InventoryVariable]) -> dict[str, InventoryVariable]:
+    renamed = dict(variables)
+    for old_name, name in _OLD_NAMES.items():
+        if old_name in renamed:
+            renamed[name] = renamed.pop(old_name)
+    return renamed
 
 
 def _try_parse_ip(name: str) -> str | None:

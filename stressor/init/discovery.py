@@ -14,7 +14,7 @@ from stressor.config.values import parse_cluster_uid
 from stressor.errors import ConfigError, KubeError
 from stressor.init.adoption import GroupOverrides, import_ansible_inventory
 from stressor.init.distros import API_PORT
-from stressor.init.hosts import HostEntry, describe_ambiguous_users, parse_hosts
+from stressor.init.hosts import HostEntry, describe_ambiguous_users, describe_host_format, parse_hosts
 from stressor.init.matching import DraftHost, KnownHostsFile, parse_as_variables
 from stressor.inventory.loader import AnsibleRunner, read_foreign_groups
 from stressor.kube.kubeconfig import Kubeconfig, build_login, load_kubeconfig
@@ -122,8 +122,10 @@ def read_host_source(options: InitOptions, env: Mapping[str, str], run_ansible: 
     if overrides != GroupOverrides() and options.from_ansible is None:
         raise ConfigError(("--control-plane-group and --worker-group need --from-ansible FILE",))
     if options.hosts is not None:
-        hosts = parse_hosts(str(options.hosts), userfile.load_text(options.hosts))
-        return HostSource(hosts, notes=describe_ambiguous_users(hosts), labels=(str(options.hosts),))
+        text = userfile.load_text(options.hosts)
+        hosts = parse_hosts(str(options.hosts), text)
+        notes = (*describe_host_format(text), *describe_ambiguous_users(hosts))
+        return HostSource(hosts, notes=notes, labels=(str(options.hosts),))
     if options.from_ansible is not None:
         return _import_ansible_source(options.from_ansible, run_ansible, overrides)
     if options.from_lab:

@@ -7,8 +7,8 @@
     cp5  ops@cp5.example.com
     w1   192.0.2.21  group=workers  stressor_host_key="ssh-ed25519 AAAA..."
 
-`key=value` sets a scalar inventory variable, and `group=` the group. Ranges are not expanded. See
-docs/reference/inventory.md.
+`key=value` sets a scalar inventory variable, and `group=` the group. Ranges are not expanded. /etc/hosts and
+the output of `kubectl get nodes` are accepted too. See docs/reference/inventory.md.
 """
 
 import re
@@ -18,6 +18,7 @@ from dataclasses import dataclass, field, replace
 from stressor.common.addresses import SshDestination, is_ip_address, parse_ssh_destination
 from stressor.config.values import HOST_VARIABLES, UNSUPPORTED_VARIABLES, MultipleValueErrors, parse_host_address
 from stressor.config.yaml_loader import FileError, did_you_mean, raise_if_errors
+from stressor.init.host_formats import convert_host_lines
 from stressor.inventory.outline import MAX_HOSTS
 from stressor.inventory.parse import describe_unsafe_name, has_port, is_range
 from stressor.inventory.schema import ROLES
@@ -71,7 +72,7 @@ def parse_hosts(display_path: str, text: str) -> tuple[HostEntry, ...]:
     """Parse a host list. Raises ConfigError with every error, or if the list is empty."""
     errors: list[FileError] = []
     entries: list[tuple[int, HostEntry]] = []
-    for number, line in enumerate(re.split(r"\r\n?|\n", text), start=1):
+    for number, line in enumerate(convert_host_lines(_split_lines(text)).lines, start=1):
         if max(len(entries), len(errors)) > MAX_HOSTS or len(line) > _MAX_LINE_LENGTH:
             limits = f"{MAX_HOSTS:,} hosts, and {_MAX_LINE_LENGTH:,} characters in a line"
             raise_if_errors(display_path, (FileError(number, f"the list exceeds a limit: {limits}"),))
@@ -88,6 +89,12 @@ def parse_hosts(display_path: str, text: str) -> tuple[HostEntry, ...]:
     return tuple(host for _, host in entries)
 
 
+def describe_host_format(text: str) -> tuple[str, ...]:
+    """Return a note if the text is read as another format than a host list."""
+    note = convert_host_lines(_split_lines(text)).note
+    return (note,) if note else ()
+
+
 def describe_ambiguous_users(hosts: Iterable[HostEntry]) -> tuple[str, ...]:
     """Return a note if lines have the form `address word`, which may be meant as in /etc/hosts."""
     users = list(dict.fromkeys(host.ambiguous_user for host in hosts if host.ambiguous_user))
@@ -98,6 +105,10 @@ def describe_ambiguous_users(hosts: Iterable[HostEntry]) -> tuple[str, ...]:
         f"the word after an address is read as the SSH user, not the host name: {examples}; "
         "for host names, write `name address`",
     )
+
+
+def _split_lines(text: str) -> list[str]:
+    return re.split(r"\r\n?|\n", text)
 
 
 def _split_tokens(line: str) -> Iterator[str]:

@@ -3,6 +3,7 @@
 import ast
 import re
 from collections.abc import Iterator
+from dataclasses import replace
 from difflib import get_close_matches
 from pathlib import Path
 
@@ -48,6 +49,17 @@ def find_misspellings(outline: InventoryOutline) -> Iterator[FileError]:
             message = describe_misspelling(item.name, item.value)
             if message is not None:
                 yield _make_error(item, message)
+
+
+def remove_reported_mistakes(groups: InventoryGroups) -> None:
+    """Remove misspelled variables and inline comments from what Ansible has read. They are reported with their lines,
+    and validation would repeat each of them for every host."""
+    for variables in (*groups.host_vars.values(), *(group.variables for group in groups.groups.values())):
+        for name, variable in list(variables.items()):
+            if describe_misspelling(name, variable.value) is not None:
+                del variables[name]
+            elif isinstance(variable.value, str) and name in KNOWN_VARIABLES and name not in _FREE_TEXT:
+                variables[name] = replace(variable, value=INLINE_COMMENT.split(variable.value)[0].rstrip())
 
 
 def find_ignored_protection(path: Path, outline: InventoryOutline, groups: InventoryGroups) -> Iterator[FileError]:

@@ -20,7 +20,12 @@ from stressor.errors import ConfigError
 from stressor.inventory.ansible_features import RESOLVED_VARIABLES, find_ansible_requirements, is_unresolved
 from stressor.inventory.discovered import apply_discovered
 from stressor.inventory.host_routes import InventorySshSettings
-from stressor.inventory.lint import find_ignored_protection, find_inline_comments, find_misspellings
+from stressor.inventory.lint import (
+    find_ignored_protection,
+    find_inline_comments,
+    find_misspellings,
+    remove_reported_mistakes,
+)
 from stressor.inventory.outline import InventoryOutline, outline_inventory
 from stressor.inventory.parse import InventoryGroup, InventoryGroups, InventoryVariable, read_groups
 from stressor.inventory.resolution import DEFAULT_RESOLVE_OPTIONS, ResolveOptions, resolve_inventory
@@ -69,14 +74,14 @@ def _read_inventory(
     path: Path, run_ansible: AnsibleRunner | None, working_folder: Path | None
 ) -> tuple[Inventory, InventorySshSettings]:
     outline, groups, is_plain = _read_sources(path, run_ansible, working_folder)
-    misspellings = [
-        replace(error, path="") if error.path == str(path) else error for error in find_misspellings(outline)
+    lint_errors = [
+        replace(error, path="") if error.path == str(path) else error
+        for error in (*find_inline_comments(outline), *find_misspellings(outline))
     ]
-    if not is_plain:
-        # Ansible reports no lines, and would repeat each of these for every host.
-        raise_if_errors(str(path), misspellings)
+    if lint_errors and not is_plain:
+        remove_reported_mistakes(groups)
     unread = find_unread_variables(path) if is_plain else ()
-    inventory, settings = build_inventory_with_ssh_settings(path, groups, (*misspellings, *unread))
+    inventory, settings = build_inventory_with_ssh_settings(path, groups, (*lint_errors, *unread))
     raise_if_errors(str(path), find_ignored_protection(path, outline, groups))
     return inventory, settings
 
@@ -84,6 +89,7 @@ def _read_inventory(
 def read_foreign_groups(path: Path, run_ansible: AnsibleRunner | None) -> InventoryGroups:
     """Read the groups of another tool's inventory. Only the `protected` variable is validated."""
     outline, groups, _ = _read_sources(path, run_ansible, None)
+    raise_if_errors(str(path), find_inline_comments(outline))
     raise_if_errors(str(path), find_ignored_protection(path, outline, groups))
     return groups
 
@@ -94,14 +100,20 @@ def _read_sources(
     """Return the outline, the groups, and whether they were read without Ansible."""
     folders = (path if os.path.isdir(path) else path.parent, working_folder or Path())
     outline = outline_inventory(path, folders)
-    raise_if_errors(str(path), find_inline_comments(outline))
     reasons = find_ansible_requirements(path, folders)
     if not reasons:
         return outline, read_groups(read_yaml(path)), True
+    # If Ansible is missing or fails, the comments are still reported. They may be why it fails.
+    comments = tuple(find_inline_comments(outline))
     if run_ansible is None:
-        raise_if_errors(str(path), (FileError(r.line, f"{r.message}: {_ANSIBLE_REQUIRED}") for r in reasons))
+        missing = (FileError(reason.line, f"{reason.message}: {_ANSIBLE_REQUIRED}") for reason in reasons)
+        raise_if_errors(str(path), (*comments, *missing))
         raise AssertionError("unreachable: every reason is raised as an error")
-    return outline, read_groups_with_ansible(path, run_ansible), False
+    try:
+        return outline, read_groups_with_ansible(path, run_ansible), False
+    except ConfigError:
+        raise_if_errors(str(path), comments)
+        raise
 
 
 def read_groups_with_ansible(path: Path, run_ansible: AnsibleRunner) -> InventoryGroups:

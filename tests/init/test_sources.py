@@ -107,6 +107,36 @@ def test_a_word_after_a_leading_address_is_reported_as_the_user(tmp_path):
     assert "read as the SSH user, not the host name: cp1;" in notes
 
 
+def list_hosts(inventory):
+    return [(host.name, host.routes[0].address, host.routes[0].user, *sorted(host.roles)) for host in inventory.hosts]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "192.0.2.11 cp1.example.com cp1 group=control_plane\n192.0.2.21 w1 group=workers # rack 2\n",
+        "127.0.0.1 localhost\nfe00::0 ip6-localnet\n192.0.2.11 cp1 group=control_plane\n192.0.2.21 w1 group=workers\n",
+        "NAME STATUS ROLES AGE VERSION INTERNAL-IP EXTERNAL-IP OS-IMAGE\n"
+        "cp1 Ready control-plane,etcd,master 4d v1.33.2 192.0.2.11 <none> Debian GNU/Linux 12 (bookworm)\n"
+        "w1 Ready,SchedulingDisabled <none> 4d v1.33.2 192.0.2.21 <none> Ubuntu 24.04 LTS\n",
+    ],
+)
+def test_etc_hosts_and_kubectl_output_give_names_addresses_and_groups(tmp_path, text):
+    inventory, notes = draft(tmp_path, text, "hosts")
+    assert list_hosts(inventory) == [
+        ("cp1", "192.0.2.11", "root", "control_plane"),
+        ("w1", "192.0.2.21", "root", "worker"),
+    ]
+    assert "read as " in notes
+
+
+def test_old_ansible_names_are_imported_under_the_current_ones(tmp_path):
+    host = "{ansible_ssh_host: 192.0.2.11, ansible_user: other, ansible_ssh_port: 2201}"
+    inventory, notes = draft(tmp_path, f"masters: {{hosts: {{cp1: {host}}}, vars: {{ansible_ssh_user: deploy}}}}\n")
+    route = inventory.get_host("cp1").routes[0]
+    assert (route.address, route.user, route.port, "left out" in notes) == ("192.0.2.11", "deploy", 2201, False)
+
+
 def test_a_certificate_authority_is_trusted(tmp_path):
     known_hosts = tmp_path / ".ssh/known_hosts"
     known_hosts.parent.mkdir()

@@ -136,6 +136,15 @@ def test_comment_in_an_ini_vars_value_is_refused(tmp_path, line, message):
         load_files(tmp_path, {"inv.ini": INI % line})
 
 
+def test_mistakes_of_an_ini_inventory_are_reported_together_and_once(tmp_path):
+    lines = "ansible_become=yes # sudo\nstressor_contxt=lab"
+    listed = {"ansible_become": "yes # sudo", "stressor_contxt": "lab", "ansible_port": 220022}
+    with pytest.raises(ConfigError) as caught:
+        load_files(tmp_path, {"inv.ini": INI % lines}, **listed)
+    for problem, name in zip(caught.value.problems, ("ansible_port", "ansible_become", "stressor_contxt"), strict=True):
+        assert name in problem
+
+
 def test_comment_that_ansible_drops_is_accepted(tmp_path):
     lines = 'ansible_port=22 # ssh\nansible_user="ops" # ours\nstressor_bystanders_none=ticket #7'
     inventory = load_files(tmp_path, {"inv.ini": INI % lines}, ansible_user="CORP\\ops team")
