@@ -1,4 +1,7 @@
-"""`python -m bench.changepoint run` measures and writes the page; `table` only rewrites the page."""
+"""`python -m bench.changepoint run` measures and writes the page; `table` only rewrites the page.
+
+`night`, `again` and `reading` measure one part. The exit code is 1 if reading does not scale within its limit.
+"""
 
 import argparse
 import json
@@ -9,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.abort.results import ROOT, make_stamp
-from bench.changepoint import again, measure
+from bench.changepoint import again, measure, reading
 from bench.changepoint.night import measure_nightly_cost
 from bench.changepoint.page import render
 from bench.changepoint.series import KINDS, LEVEL
@@ -21,7 +24,7 @@ PAGE = ROOT / "docs" / "benchmarks.md"
 STEPS = ((0.1, 0.02), (0.1, 0.05), (0.2, 0.05), (0.3, 0.05), (0.3, 0.1), (0.5, 0.1))
 METRICS, RUNS = 60, 5000
 """The size of the history in which one more run is evaluated."""
-PARTS = ("night", "again")
+PARTS = ("night", "again", "reading")
 """Parts that can be measured separately, each with its own date."""
 
 
@@ -44,11 +47,18 @@ def main(argv: Sequence[str]) -> int:
     if page is None:
         return 1
     PAGE.write_text(page)
+    if options.verb in ("run", "reading") and max(reading.compute_ratios(document["reading"])) > reading.MAX_RATIO:
+        return 1
     return 0
 
 
 def measure_part(name: str, series: int) -> dict[str, Any]:
-    result = measure_nightly_cost(METRICS, RUNS) if name == "night" else again.measure_all_reruns(series)
+    if name == "night":
+        result = measure_nightly_cost(METRICS, RUNS)
+    elif name == "reading":
+        result = reading.measure_reading()
+    else:
+        result = again.measure_all_reruns(series)
     return {"made": make_stamp(), **result}
 
 

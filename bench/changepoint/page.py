@@ -4,6 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from bench.changepoint.again import CASES
+from bench.changepoint.reading import MAX_RATIO, compute_ratios
 from bench.changepoint.series import KINDS
 
 WITHIN = (2, 4, 8, 16)
@@ -21,6 +22,7 @@ def render(document: Document) -> str:
         "",
         *(_render_reruns(document["again"]) if "again" in document else ()),
         *_render_cost(document),
+        *(_render_reading(document["reading"]) if "reading" in document else ()),
         "",
         f"Measured by `make bench-changepoint` on {_format_stamp(document)}.",
         f"Machine: {machine['cpu']}, Python {machine['python']}.",
@@ -79,6 +81,15 @@ def _render_cost(document: Document) -> Iterator[str]:
     if night:
         total_s = night["read_s"] + night["judge_s"] + night["keep_s"]
         yield f"Adding one night takes {total_s:.1f} s and {night['memory_mib']:.0f} MiB ({_format_stamp(night)})."
+
+
+def _render_reading(results: Document) -> Iterator[str]:
+    small, large = results["small"], results["large"]
+    cpu_ratio, memory_ratio = compute_ratios(dict(results))
+    cost = f"{large['cpu_s']:.1f} s of CPU and {large['memory_mib']:.0f} MiB"
+    yield f"Reading {large['runs']:,} kube-burner runs of {large['series']} series takes {cost}: {cpu_ratio:.1f} and"
+    comparison = f"times as much as {small['runs']} runs, with a limit of {MAX_RATIO}"
+    yield f"{memory_ratio:.1f} {comparison} ({_format_stamp(results)})."
 
 
 def _format_stamp(results: Document) -> str:

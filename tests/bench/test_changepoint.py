@@ -4,6 +4,7 @@ import json
 
 from bench.changepoint.measure import count_alarms, measure_false_alarms, measure_power
 from bench.changepoint.page import render
+from bench.changepoint.reading import read_runs, write_runs
 from bench.changepoint.series import generate_stable
 from bench.section import read_section
 from stressor.stats.changepoint import DetectionRules
@@ -25,6 +26,12 @@ def test_page_omits_otava_when_it_was_not_measured() -> None:
 
 def test_repeated_change_counts_as_one_alarm_even_if_it_moves() -> None:
     assert count_alarms([[], [20], [20], [21, 40], [18, 41], []]) == 2
+
+
+def test_reading_benchmark_reads_every_run_that_it_writes(tmp_path) -> None:
+    write_runs(tmp_path, 12)
+    result = read_runs(str(tmp_path))
+    assert (result["runs"], result["series"]) == (12, 28)
 
 
 def test_series_are_the_same_for_the_same_seed() -> None:
