@@ -30,6 +30,7 @@ nav:
       - etcd-recovery.md
   - Track:
       - nightly.md
+      - result-files.md
       - monitoring.md
       - profiling.md
       - psi.md

@@ -27,8 +27,8 @@ def crossover(
     """Analyse an A/B crossover test of a host setting.
 
     FILE (- for standard input) is CSV or JSON with host, period (1 or 2), treatment, value and, for repeated
-    experiments, block (`stressor docs nightly`). This command only reads the file. `stressor psi crossover` runs the
-    experiment for PSI; see `stressor docs psi` for other settings.
+    experiments, block (`stressor docs result-files`). This command only reads the file. `stressor psi crossover` runs
+    the experiment for PSI; see `stressor docs psi` for other settings.
 
     Exits with 0 if the experiment could detect an effect (the result says whether it did), else with 6.
 
