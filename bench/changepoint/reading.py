@@ -10,6 +10,7 @@ import sys
 import tempfile
 import time
 from datetime import UTC, datetime
+from operator import itemgetter
 from pathlib import Path
 from uuid import UUID
 
@@ -22,7 +23,7 @@ from stressor.tables.model import ReadOptions
 SMALL_RUNS, LARGE_RUNS = 365, 3650
 MAX_RATIO = 12
 TRIES = 3
-"""The fastest try counts, because other work on the machine evicts caches."""
+"""The median counts. The fastest would favour the short measurement, which can fall into a quiet moment."""
 
 _CONDITIONS = ("PodScheduled", "Initialized", "ContainersReady", "Ready")
 _STATISTICS = ("P99", "P95", "P50", "min", "max", "avg")
@@ -40,8 +41,8 @@ def measure_reading() -> BenchResults:
         tries = [(_measure_in_subprocess(small), _measure_in_subprocess(large)) for _ in range(TRIES)]
     small_tries, large_tries = zip(*tries, strict=True)
     return {
-        "small": min(small_tries, key=lambda result: result["cpu_s"]),
-        "large": min(large_tries, key=lambda result: result["cpu_s"]),
+        "small": sorted(small_tries, key=itemgetter("cpu_s"))[TRIES // 2],
+        "large": sorted(large_tries, key=itemgetter("cpu_s"))[TRIES // 2],
     }
 
 

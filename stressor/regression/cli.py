@@ -118,8 +118,9 @@ def changepoints_command(
 ) -> None:
     """Find the runs in which a metric became worse or better.
 
-    Without PATH, evaluates the suite of the latest run in the history (see `stressor history import`). PATH has CSV or
-    JSON tables, or results of kube-burner, ClusterLoader2, Prometheus or Grafana. See `stressor docs result-files`.
+    PATH has CSV or JSON tables, or the results of kube-burner, ClusterLoader2, Prometheus or Grafana. See
+    `stressor docs result-files`. Without PATH, evaluates the suite of the latest run in the history (see
+    `stressor history import`).
 
     Exit codes: 0 no confirmed regression, 8 confirmed regression, 6 some metrics could not be evaluated.
 

@@ -7,11 +7,13 @@ from itertools import pairwise
 
 from stressor.tables.dates import DateOrder, parse_date
 from stressor.tables.model import Row, Table, normalize_name
-from stressor.tables.numbers import estimate_number, is_missing, is_placeholder, read_quantity
+from stressor.tables.numbers import estimate_number, is_failure, is_missing, is_placeholder, read_quantity
 from stressor.tables.units import find_common_unit
 
 MIN_DISTINCT_VALUES = 3
 """A setting, such as a size of `8Gi` and later `16Gi`, has fewer values than a measurement."""
+OUTCOME_WORDS = frozenset("status state result verdict outcome passed success error reason note notes comment".split())
+"""Names of columns that say how a run ended."""
 
 _LABEL_NAMES = frozenset(
     "build buildnumber runnumber job jobnumber pipeline commit gitcommit pr pullrequest index row "
@@ -51,6 +53,8 @@ def is_metric_column(table: Table, name: str) -> bool:
         return has_fractions and is_scattered(cells) and 2 * len(set(map(str, cells))) > len(cells)
     if not cells:
         return not is_nested
+    if all(map(is_failure, cells)):
+        return OUTCOME_WORDS.isdisjoint(list_words(name))
     if not has_mostly_numbers(cells) or _is_time_of_day(name, cells):
         return False
     quantities = [quantity for quantity in map(read_quantity, cells) if quantity]

@@ -68,6 +68,11 @@ def is_placeholder(value: object) -> bool:
     return isinstance(value, str) and bool(_NOT_MEASURED.fullmatch(value) or _FAILED.fullmatch(value))
 
 
+def is_failure(value: object) -> bool:
+    """Return whether a cell says that measuring failed, such as `timeout`."""
+    return isinstance(value, str) and bool(_FAILED.fullmatch(value))
+
+
 def read_quantity(value: object) -> Quantity | None:
     """Return the number and unit of a cell, or None if it has no number. `<1 ms` is read as 1 ms."""
     if isinstance(value, bool) or not isinstance(value, int | float | str):
@@ -156,7 +161,7 @@ def _remove_units(name: str, cells: Sequence[Cell], result: ParsedNumbers) -> _C
 def _replace_placeholder(value: object) -> object:
     if not is_placeholder(value):
         return value
-    return math.inf if _FAILED.fullmatch(str(value)) else None
+    return math.inf if is_failure(value) else None
 
 
 def _explain_mixed_units(

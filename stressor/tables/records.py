@@ -12,7 +12,7 @@ from stressor.tables.model import Cell, ReadOptions, Record, Row, Table, TablePr
 from stressor.tables.numbers import is_missing, list_readings, parse_numbers
 from stressor.tables.runs import MAX_PAUSE_S
 from stressor.tables.times import parse_times
-from stressor.tables.units import find_common_unit, list_scales
+from stressor.tables.units import BYTES, SECONDS, find_common_unit, list_scales
 
 T = TypeVar("T")
 
@@ -88,7 +88,7 @@ def convert_labelled_units(
     records: Sequence[Record], unit_labels: Mapping[str, str]
 ) -> tuple[list[Record], dict[str, str]]:
     """Convert the metrics whose unit is in a label and changes; `unit_labels` has that label by metric.
-    Return the records, and the unit of each converted metric."""
+    Return the records, and the unit of each converted metric. Raises ValueError if units cannot be compared."""
     units: dict[str, set[str]] = {}
     for record in records:
         for metric, value in record.values.items():
@@ -96,8 +96,18 @@ def convert_labelled_units(
                 units.setdefault(metric, set()).add(record.labels.get(unit_labels[metric], ""))
     targets: dict[str, str] = {}
     for metric, metric_units in units.items():
-        if len(metric_units) > 1 and (target := find_common_unit(metric_units)) is not None:
+        if len(metric_units) == 1:
+            continue
+        target = find_common_unit(metric_units)
+        if target is not None:
             targets[metric] = target
+        # Otherwise, the label may name a systemd unit.
+        elif any(SECONDS in list_scales(unit) or BYTES in list_scales(unit) for unit in metric_units):
+            label, listed = unit_labels[metric], " and ".join(map(quote_value, sorted(metric_units)[:3]))
+            raise ValueError(
+                f"{quote_value(metric)} has the units {listed} in {quote_value(label)}, which cannot be compared. "
+                f"Correct them, or pass --label {label}"
+            )
     if not targets:
         return list(records), {}
     converted = []

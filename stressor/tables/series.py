@@ -12,7 +12,7 @@ from enum import Enum, auto
 from itertools import pairwise
 from statistics import median
 
-from stressor.tables.columns import is_identifier
+from stressor.tables.columns import OUTCOME_WORDS, is_identifier
 from stressor.tables.model import Record, normalize_name
 from stressor.tables.times import DAY_S
 
@@ -34,8 +34,6 @@ _SERIES_NAMES = frozenset(
 _SAMPLE_NAMES = frozenset(
     "sample iteration iter attempt trial repeat repetition rep seed index row n° minute hour day weekday".split()
 )
-_OUTCOME_NAMES = frozenset("status state result verdict outcome passed success error note notes comment".split())
-"""These follow the values: to split by them would put a regression into a series of its own."""
 
 
 class Evidence(Enum):
@@ -114,7 +112,7 @@ class _SeriesFinder:
             name in self._parameters,
             len(set(self._columns[name])),
             name not in self._declared,
-            not is_series_name(name),
+            not _is_series_name(name),
             is_identifier(name),
         )
 
@@ -135,7 +133,8 @@ class _SeriesFinder:
         # The name of a pod differs within a run, but no other run has it.
         is_lasting = sum(map(len, runs.values())) >= 1.5 * series_count
         is_repeated_daily = _is_repeated(_count_by_slot(groups, self._days, column))
-        if name in self._parameters or normalize_name(name) in _OUTCOME_NAMES:
+        # An outcome follows the values: to split by it would put a regression into a series of its own.
+        if name in self._parameters or normalize_name(name) in OUTCOME_WORDS:
             if _is_repeated(runs) or is_repeated_daily:
                 return Evidence.CERTAIN
             is_plausible = name not in self._parameters or _is_cyclic(column) or self._has_levels(name, groups)
@@ -143,7 +142,7 @@ class _SeriesFinder:
         if is_single_run or (is_lasting and (shared_runs > 1 or name in self._declared or is_repeated_daily)):
             return Evidence.CERTAIN
         if is_lasting and returns >= MIN_ALTERNATIONS:
-            if is_series_name(name):
+            if _is_series_name(name):
                 return Evidence.CERTAIN
             if self._has_levels(name, groups):
                 return Evidence.LEVELS
@@ -175,7 +174,7 @@ class _SeriesFinder:
         return median(steps_across) > MIN_LEVEL_RATIO * sum(steps_within) / len(steps_within)
 
 
-def is_series_name(name: str) -> bool:
+def _is_series_name(name: str) -> bool:
     """Return whether a label's name says that its values are different things to measure."""
     return normalize_name(name.rpartition(".")[2]) in _SERIES_NAMES
 

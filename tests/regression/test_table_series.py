@@ -169,9 +169,14 @@ def test_regular_rows_that_share_a_name_are_separate_runs(column: str, gap_s: in
     assert evaluate_rows(f"time,{column},ms", rows)["input"]["runs"] == NIGHTS
 
 
-def test_i12_average_of_unlabelled_series_does_not_hide_a_regression() -> None:
+@pytest.mark.parametrize("gap_s", [0, 5])
+def test_i12_average_of_unlabelled_series_does_not_hide_a_regression(gap_s: int) -> None:
     small, large = make_values(10, 1.4), make_values(50_000)
-    rows = [(format_night(night), values[night]) for night in range(NIGHTS) for values in (small, large)]
+    rows = [
+        (format_night(night, offset_s), values[night])
+        for night in range(NIGHTS)
+        for offset_s, values in ((0, small), (gap_s, large))
+    ]
     result = evaluate_rows("time,ms", rows)
     assert (result["exit_code"], "--aggregate min" in result["reasons"]) == (6, True)
 
@@ -194,6 +199,7 @@ def test_unit_column_that_changes_is_applied(header: str) -> None:
         ("latency", [f"p99={value}ms" for value in SLOWER], "--label latency"),
         ("memory", ["760 MiB"] * STEP_NIGHT + ["1.2 GiB"] * 6, "--value memory"),
         ("latency", SLOWER[:STEP_NIGHT] + ["timeout"] * 6, "timeout"),
+        ("latency", ["timeout"] * NIGHTS, "timeout"),
         ("latency", SLOWER[:5] + ["skipped"] * 15, "measured by 5 runs"),
         ("latency", SLOWER[:5] + ["too slow"] * 15, "--label latency"),
         ("latency", [*map(round, make_values(900)[:STEP_NIGHT]), *["1.604"] * 6], "--decimal comma"),
@@ -202,6 +208,12 @@ def test_unit_column_that_changes_is_applied(header: str) -> None:
 def test_i12_measurement_that_is_not_evaluated_prevents_a_pass(column: str, cells: list[object], option: str) -> None:
     result = evaluate_rows(f"time,pids,{column}", build_nights([30] * NIGHTS, cells))
     assert (result["exit_code"], option in result["reasons"]) == (6, True)
+
+
+def test_i12_unit_column_that_is_empty_for_old_runs_is_refused() -> None:
+    cells = ["780,"] * STEP_NIGHT + ["1.25,s"] * 6
+    with pytest.raises(ConfigError, match="`ready` has the units `` and `s` in `unit`"):
+        evaluate_rows("time,ready,unit", build_nights(cells))
 
 
 def test_i12_second_number_in_the_long_form_prevents_a_pass_if_it_regresses() -> None:

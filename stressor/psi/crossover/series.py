@@ -3,15 +3,17 @@
 from stressor.errors import ConfigError
 from stressor.psi.crossover.analysis import CrossoverData, CrossoverResult, analyze_crossover
 from stressor.stats.inference import ALPHA
-from stressor.tables.model import quote_value
-from stressor.tables.series import is_series_name
+from stressor.tables.model import normalize_name, quote_value
+
+_MEASUREMENT_NAMES = ("metric", "metricname", "measurement", "test", "benchmark", "workload")
+"""The average over such a column means nothing, even if all of its series agree."""
 
 
 def check_series(file_name: str, experiment: CrossoverData, result: CrossoverResult | None) -> None:
     """Raise ConfigError if a column names different measurements, or one of its values has another result."""
     for column, pairs_by_value in experiment.series.items():
         advice = f"Use one file for each of its values, or pass --label {column} to average them"
-        if is_series_name(column):
+        if normalize_name(column) in _MEASUREMENT_NAMES:
             raise ConfigError((f"{file_name}: column {quote_value(column)} tells series apart. {advice}",))
         # Among many series, some would differ by chance.
         max_p = ALPHA / len(pairs_by_value)

@@ -80,8 +80,11 @@ def parse_experiment(
     except TableError as error:
         errors.append(FileError(*error.problem))
     unit_label = None if unit else find_unit_label("value", ignored, is_only_value=True)
-    if unit_label:
-        entries, unit = _convert_units(entries, unit_label)
+    if unit_label and unit_label not in labels:
+        try:
+            entries, unit = _convert_units(entries, unit_label)
+        except ValueError as error:
+            errors.append(FileError(0, str(error)))
     entries = _unify_treatments(entries)
     names = list(dict.fromkeys(entry.treatment for entry in entries))
     compared = [name for name, _ in Counter(entry.treatment for entry in entries).most_common(2)]
@@ -111,7 +114,7 @@ def _to_record(entry: _Entry) -> Record:
 
 
 def _convert_units(entries: Sequence[_Entry], unit_label: str) -> tuple[list[_Entry], str]:
-    """Return the entries in one unit, and that unit if any value was converted."""
+    """Return the entries in one unit, and that unit if any value was converted. Raises ValueError."""
     records, units = convert_labelled_units([_to_record(entry) for entry in entries], {"value": unit_label})
     converted = [replace(entry, value=record.values["value"]) for entry, record in zip(entries, records, strict=True)]
     return converted, units.get("value", "")

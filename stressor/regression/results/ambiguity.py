@@ -47,9 +47,9 @@ def list_other_readings(loaded: LoadedHistory, options: ReadOptions) -> Iterator
         question = f"column {quote_value(label)} may not tell series apart"
         other = replace(options, labels=(*options.labels, label))
         yield OtherReading(question, f"--label {quote(label)}", f"--series {quote(label)}", other)
-    if loaded.has_parallel_samples and options.aggregate is None:
+    if loaded.has_mixed_samples and options.aggregate is None:
         for aggregate in (Aggregate.MAX, Aggregate.MIN):
-            question = "values with the same time were averaged, but may be different series"
+            question = "the samples of a run were averaged, but may be different series"
             yield OtherReading(
                 question, f"--aggregate {aggregate}", "--aggregate mean", replace(options, aggregate=aggregate)
             )

@@ -29,6 +29,8 @@ from stressor.tables.series import SeriesChoice, choose_series_labels
 
 MAX_VALUES = 20_000_000
 """Runs times series. A small file with a new run and metric in each row would exhaust memory."""
+MAX_SAMPLE_RATIO = 2
+"""In the mean of values that differ more, a regression of the smallest one can disappear."""
 
 SeriesKey = tuple[tuple[str, str], ...]
 """The labels, with their values, that tell a series from the others of its metric."""
@@ -39,13 +41,21 @@ def build_history(results: ResultSet, defaults: DetectionRules, options: ReadOpt
     files = kube_burner.join_files(results.files)
     if results.is_directory:
         files = [_add_path_labels(file) for file in files]
-    unit_labels = {metric: label for file in files for metric, label in file.unit_labels.items()}
+    unit_labels = {
+        metric: label
+        for file in files
+        for metric, label in file.unit_labels.items()
+        if not options.is_label(label) and label not in options.series
+    }
     file_records = [record for file in files for record in file.records]
     if not file_records:
         reasons = [problem.message for file in files for problem in file.problems]
         raise ConfigError(tuple(reasons) or (f"{results.name}: has no measurements. Pass the directory of all runs",))
     _check_option_names(results.name, files, options)
-    file_records, converted_units = convert_labelled_units(file_records, unit_labels)
+    try:
+        file_records, converted_units = convert_labelled_units(file_records, unit_labels)
+    except ValueError as error:
+        raise ConfigError((f"{results.name}: {error}",)) from error
     records = sorted(file_records, key=lambda record: record.at_s)
     grouping = options
     if options.run_gap_s is None and not options.run and not all(file.has_dates for file in files):
@@ -91,7 +101,7 @@ def build_history(results: ResultSet, defaults: DetectionRules, options: ReadOpt
         files,
         guessed_series=_list_unique(label for choice in choices.values() for label in choice.guessed),
         possible_series=_list_unique(label for choice in choices.values() for label in choice.possible),
-        has_parallel_samples=builder.has_parallel_samples,
+        has_mixed_samples=builder.has_mixed_samples,
     )
 
 
@@ -186,12 +196,14 @@ def _merge_units(files: Sequence[ResultFile]) -> dict[str, str]:
     """Return the unit of each metric that has one. Raises ConfigError if two files disagree."""
     first_files: dict[str, ResultFile] = {}
     for file in files:
-        for metric in {metric for record in file.records for metric, value in record.values.items() if value}:
+        metrics: set[str] = set()
+        for record in file.records:
+            # Zero and infinity are the same in every unit.
+            metrics.update(metric for metric, value in record.values.items() if value and math.isfinite(value))
+        for metric in sorted(metrics):
             first = first_files.setdefault(metric, file)
             expected, actual = (candidate.units.get(metric, "no unit") for candidate in (first, file))
-            if actual != expected and any(
-                math.isfinite(record.values.get(metric) or math.inf) for record in file.records
-            ):
+            if actual != expected:
                 problem = f"{quote_value(metric)} has {actual} here, and {expected} in {first.name}"
                 raise ConfigError((f"{file.name}: {problem}. Export all files with the same units",))
     return {metric: unit for file in files for metric, unit in file.units.items()}
@@ -216,7 +228,7 @@ class _HistoryBuilder:
     metrics: dict[str, str] = field(default_factory=dict)
     groups: dict[str, Hashable] = field(default_factory=dict)
     has_several_samples: bool = False
-    has_parallel_samples: bool = False
+    has_mixed_samples: bool = False
 
     def get_key(self, record: Record) -> SeriesKey:
         labels = self.choices[record.subject].labels
@@ -242,7 +254,7 @@ class _HistoryBuilder:
             value = aggregate_samples([(row.values[metric], row.samples) for row in rows], self.aggregate)
             part.measurements[_format_series_name(metric, key)] = MetricCell(value, _find_common_labels(rows))
             self.has_several_samples |= len(rows) > 1 or rows[0].samples > 1
-            self.has_parallel_samples |= any(earlier.at_s == later.at_s for earlier, later in pairwise(rows))
+            self.has_mixed_samples |= _may_be_several_series(rows, metric)
         return part
 
     def build_series(
@@ -274,6 +286,14 @@ class _HistoryBuilder:
 def _format_series_name(metric: str, key: SeriesKey) -> str:
     labels = ",".join(f"{label}={text}" for label, text in key)
     return f"{metric}{{{labels}}}" if key else metric
+
+
+def _may_be_several_series(records: Sequence[Record], metric: str) -> bool:
+    """Return whether samples have the same time, or are rows of a table, which may lack a label, and far apart."""
+    if any(earlier.at_s == later.at_s for earlier, later in pairwise(records)):
+        return True
+    values = [abs(value) for record in records if record.line and (value := record.values[metric])]
+    return bool(values) and max(values) > MAX_SAMPLE_RATIO * min(values)
 
 
 def _find_common_labels(records: Sequence[Record]) -> Mapping[str, str]:

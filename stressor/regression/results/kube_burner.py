@@ -1,8 +1,8 @@
 """Read the documents of kube-burner's local indexer.
 
-Sources, in kube-burner/kube-burner: docs/observability/indexing.md and metrics.md, docs/measurements/index.md,
-pkg/burner/metadata.go and pkg/prometheus/prometheus.go. Each file is an array of documents. `uuid` identifies the run,
-and `metricName` the kind of document.
+Sources, in kube-burner/kube-burner: the pages Indexing, Metric profile and Measurements, pkg/burner/metadata.go and
+pkg/prometheus/prometheus.go. Each file is an array of documents. `uuid` identifies the run, and `metricName` the kind
+of document.
 """
 
 from collections.abc import Hashable, Mapping, Sequence
@@ -33,6 +33,8 @@ Document = Mapping[str, Any]
 def is_document(item: object) -> bool:
     """Return whether a JSON value was written by kube-burner."""
     if not isinstance(item, dict) or "uuid" not in item or not isinstance(item.get("metricName"), str):
+        return False
+    if not isinstance(item.get("timestamp"), str):
         return False
     kind = item["metricName"]
     return "query" in item or "quantileName" in item or kind in (_SUMMARY, _ALERT) or kind.endswith(_PER_OBJECT_SUFFIX)

@@ -109,7 +109,7 @@ class LoadedHistory:
     """A history, and what was guessed to build it.
 
     `guessed_series` are labels that split it on weak evidence, and `possible_series` are columns that do not, but may.
-    `has_parallel_samples` says that values of the same time were aggregated, although they may be different series.
+    `has_mixed_samples` says that samples were aggregated although they may be different series.
     """
 
     history: RunHistory
@@ -117,7 +117,7 @@ class LoadedHistory:
     files: Sequence[ResultFile]
     guessed_series: tuple[str, ...]
     possible_series: tuple[str, ...]
-    has_parallel_samples: bool
+    has_mixed_samples: bool
 
 
 def format_problems(name: str, problems: Sequence[TableProblem]) -> tuple[str, ...]:
