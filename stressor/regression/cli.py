@@ -55,7 +55,9 @@ _read_options = combine_options(
     _column_option("--series", "series", "Evaluate each value of this column or label separately."),
     _column_option("--label", "labels", "Neither evaluate this column nor split series by it."),
     _column_option("--value", "values", "Read this column as measurements."),
-    click.option("--run", "run_column", metavar="COLUMN", help="Rows with the same value in this column are one run."),
+    click.option(
+        "--run-column", "run_column", metavar="COLUMN", help="Rows with the same value in this column are one run."
+    ),
     click.option(
         "--run-gap",
         "run_gap_s",
@@ -148,8 +150,7 @@ def changepoints_command(
     overrides = RuleOverrides.from_options(directions, precisions, max_p)
     acks = None if ack is None else load_acks(ack)
     if file is None and options != ReadOptions():
-        flags = "--time, --time-format, --decimal, --series, --label, --value, --run, --run-gap and --aggregate"
-        raise click.UsageError(f"{flags} need a PATH")
+        raise click.UsageError("the options that say how to read a file, such as --label and --decimal, need a PATH")
     for column in options.series:
         if column in options.labels or column in options.values:
             raise click.UsageError(f"--series {column} contradicts --label or --value. Give each column one role")

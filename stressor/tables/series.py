@@ -8,7 +8,7 @@ import math
 from collections import Counter
 from collections.abc import Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass
-from enum import Enum, auto
+from enum import Enum
 from itertools import pairwise
 from statistics import median
 
@@ -39,12 +39,12 @@ _SAMPLE_NAMES = frozenset(
 class Evidence(Enum):
     """What the rows say about a label."""
 
-    NONE = auto()
-    ALTERNATES = auto()
+    NONE = "none"
+    ALTERNATES = "alternates"
     """Its values return, as those of a CI runner do, but nothing else suggests several series."""
-    LEVELS = auto()
+    LEVELS = "levels"
     """Its values return, and the measurements follow them."""
-    CERTAIN = auto()
+    CERTAIN = "certain"
 
 
 @dataclass(frozen=True, slots=True)

@@ -147,7 +147,7 @@ def test_option_for_a_metric_applies_to_all_of_its_series() -> None:
         ("build_id", 3600, ()),
         ("note", 30, ()),
         ("note", 0, ("--aggregate", "mean")),
-        ("batch", 3600, ("--run", "batch")),
+        ("batch", 3600, ("--run-column", "batch")),
         ("note", 3600, ("--run-gap", "2h")),
     ],
 )
@@ -239,7 +239,7 @@ def test_i12_duration_named_time_does_not_order_the_runs_silently() -> None:
     assert evaluate_rows("created,time,ms", rows, "--time", "created")["regressions"] == {"ms": STEP_DATE}
 
 
-@pytest.mark.parametrize("option", ["--series", "--label", "--value", "--run"])
+@pytest.mark.parametrize("option", ["--series", "--label", "--value", "--run-column"])
 def test_option_with_an_unknown_column_is_refused(option: str) -> None:
     with pytest.raises(ConfigError, match=f"{option} `brnch` matches no column. Use one of .*`branch`"):
         evaluate_rows("time,commit,branch,ms", interleave(0), option, "brnch")

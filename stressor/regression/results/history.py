@@ -134,7 +134,7 @@ def _check_option_names(name: str, files: Sequence[ResultFile], options: ReadOpt
         ("--series", options.series, labels),
         ("--value", options.values, columns),
         ("--time", _match_spelling(options.time, columns), columns),
-        ("--run", _match_spelling(options.run, columns), columns),
+        ("--run-column", _match_spelling(options.run, columns), columns),
     ):
         for column in names:
             if column not in available:

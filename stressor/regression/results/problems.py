@@ -3,7 +3,7 @@
 import math
 import re
 from collections.abc import Mapping, Sequence
-from enum import Enum, auto
+from enum import Enum
 from pathlib import PurePath
 from typing import NamedTuple
 
@@ -21,10 +21,10 @@ _UUID = re.compile(r'"uuid":\s*"([^"]+)"')
 class UnreadKind(Enum):
     """EMPTY: valid, but without a measurement. OTHER: in no known format."""
 
-    DAMAGED = auto()
-    INVALID_TABLE = auto()
-    EMPTY = auto()
-    OTHER = auto()
+    DAMAGED = "damaged"
+    INVALID_TABLE = "invalid_table"
+    EMPTY = "empty"
+    OTHER = "other"
 
 
 class UnreadPath(NamedTuple):

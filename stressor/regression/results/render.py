@@ -20,7 +20,7 @@ def describe_input(history: RunHistory, summary: InputSummary) -> Iterator[tuple
     yield "TIME", f"from {', '.join(summary.time_fields)}"
     grouping = f"by {', '.join(summary.run_fields) or 'time'}"
     if summary.aggregate:
-        options = "--run, --run-gap, --aggregate"
+        options = "--run-column, --run-gap, --aggregate"
         grouping += f"; {summary.samples} samples, of which each run has the {summary.aggregate} ({options})"
     yield "RUNS", grouping
     if summary.series_labels:
