@@ -14,6 +14,7 @@ NAMES = "|".join(WORKLOADS_BY_KIND)
 CANDIDATE = re.compile(rf'"({NAMES})"|\b(KIND|{NAMES.upper()})\b')
 """Parsing only the modules that match saves seconds."""
 EXCEPTIONS = {
+    "lab/simulation/capacity_runs.py": "builds a simulated phase of each kind, as a phase file does",
     "preflight/checks/capacity.py": "limits the rate of the disk kind's fsync probe",
     "preflight/checks/image_tools.py": "checks iperf3's version for parallel streams",
     "preflight/cluster_collector.py": "asks for the permission that the network collector needs",

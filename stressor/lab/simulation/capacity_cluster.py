@@ -8,7 +8,7 @@ from stressor.lab.simulation.api_models import SIGMA, STALL_RANGE_S, UNREADY_DEL
 from stressor.lab.simulation.capacity_invariants import LEADER_CHANGES_SIGNAL, find_step_level
 from stressor.lab.simulation.cluster import SimCluster, SimFault
 from stressor.lab.simulation.memory_ramp import MemoryRampCluster
-from stressor.model import DEFAULT_OBJECTIVE, PROBE_WRITE_SHARE, ProbeVerb, ProbeWindow
+from stressor.model import DEFAULT_OBJECTIVE, PROBE_WRITE_SHARE, LoadResult, ProbeVerb, ProbeWindow, Step, Verdict
 from stressor.stats.latency import count_by_bucket
 
 READY_SIGNAL = "apiserver_ready"
@@ -49,6 +49,14 @@ class CapacityCluster(MemoryRampCluster):
         if signal == LEADER_CHANGES_SIGNAL:
             return float(self.at_s in self._election_s.values())
         return SimCluster.read_signal(self, signal, source)
+
+    def _build_load_result(self, node: str, step: Step) -> LoadResult:
+        """The simulated load always reaches its level."""
+        ramp = self.plan.ramps.get(step.phase)
+        if ramp is None or ramp.rules is None or not ramp.rules.achieved_metric:
+            return LoadResult(node, Verdict.PASS)
+        level = ramp.levels[find_step_level(ramp, step) or 0]
+        return LoadResult(node, Verdict.PASS, metrics={ramp.rules.achieved_metric: level.value})
 
     def _take_samples(self) -> None:
         self._simulate_last_second()

@@ -612,7 +612,10 @@ class SimCluster:
             return
         host.load_until_s = None
         if (after_s := draw_result_delay_s(self._list_active_faults(), self.rng)) is not None:
-            self._report_result(after_s, effect.step.index, LoadResult(name, Verdict.PASS))
+            self._report_result(after_s, effect.step.index, self._build_load_result(name, effect.step))
+
+    def _build_load_result(self, node: str, step: Step) -> LoadResult:
+        return LoadResult(node, Verdict.PASS)
 
     def _report_result(self, after_s: float, index: int, result: LoadResult) -> None:
         self._schedule(after_s, lambda: self._dispatch_event(ev.LoadFinished(self.at_s, index, result)))
