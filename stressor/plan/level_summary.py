@@ -5,6 +5,7 @@ from itertools import pairwise
 
 from stressor.common.text import format_name_list, format_row
 from stressor.common.units import format_number
+from stressor.controller.search_time import STEP_OVERHEAD_S
 from stressor.model import Extension, Phase, Ramp, SearchRules
 from stressor.plan.levels import (
     PERCENT_UNIT,
@@ -16,7 +17,6 @@ from stressor.plan.levels import (
 )
 from stressor.plan.overview import format_span
 from stressor.plan.search_ranges import is_capacity_search
-from stressor.plan.search_time import STEP_OVERHEAD_S
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import get_workload
 

@@ -4,9 +4,9 @@ from collections.abc import Iterator
 
 from stressor.common.text import format_row
 from stressor.common.units import format_duration
+from stressor.controller.search_time import estimate_search_s
 from stressor.model import Inventory, Plan
 from stressor.plan.search_ranges import has_search
-from stressor.plan.search_time import estimate_search_s
 from stressor.probe.planning import list_probe_hosts
 from stressor.probe.spec import WRITE_SHARE
 from stressor.workloads.registry import SOAK_KINDS, get_workload
@@ -60,6 +60,6 @@ def _estimate_history_bytes(plan: Plan, inventory: Inventory) -> float:
         if not has_search(plan, step.phase):
             writing_s += step.warm_up_s + step.hold_s
         elif not step.is_spare:
-            writing_s += estimate_search_s(plan.ramps[step.phase], step.warm_up_s, step.hold_s)
+            writing_s += estimate_search_s(plan.ramps[step.phase], step)
     servers = max(1, len(list_probe_hosts(inventory)))
     return writing_s * plan.probe_rate_per_s * WRITE_SHARE * servers * _REVISION_BYTES

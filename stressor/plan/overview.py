@@ -7,10 +7,10 @@ from itertools import groupby
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
 from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
+from stressor.controller.search_time import STEP_OVERHEAD_S, estimate_search_s
 from stressor.controller.state import sum_planned_s
 from stressor.model import Inventory, Plan, Role, Step, UnmeasuredPhase
 from stressor.plan.objective_rows import render_objectives
-from stressor.plan.search_time import STEP_OVERHEAD_S, estimate_search_s
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
 from stressor.workloads.base.scaling import count_typical_steps
@@ -52,7 +52,7 @@ def _estimate_typical_s(plan: Plan, steps: Sequence[Step]) -> float:
     """Return the expected time of a phase's steps if none is repeated. The last cool-down always counts."""
     ramp = plan.ramps.get(steps[0].phase)
     if ramp is not None and ramp.rules is not None:
-        return estimate_search_s(ramp, steps[0].warm_up_s, steps[0].hold_s) + steps[-1].cool_down_s
+        return estimate_search_s(ramp, steps[0]) + steps[-1].cool_down_s
     used = [step for step in steps if not step.is_spare]
     if ramp is not None:
         used = list(steps[: count_typical_steps(len(ramp.levels), ramp.stride)])

@@ -17,9 +17,7 @@ def parse_ramps(plan: RecordData) -> dict[str, Ramp]:
 
 def _parse_ramp(data: RecordData) -> Ramp:
     levels = tuple(
-        RampLevel(
-            value, {name: p for name, p in get_mapping(level, "params").items() if isinstance(p, str | int | float)}
-        )
+        _parse_level(level, value)
         for level in get_mappings(data, "levels")
         if (value := get_number(level, "value")) is not None
     )
@@ -33,6 +31,12 @@ def _parse_ramp(data: RecordData) -> Ramp:
         limits={name: limit for name in limits if (limit := get_number(limits, name)) is not None},
         rules=_parse_rules(get_mapping(data, "rules")),
     )
+
+
+def _parse_level(data: RecordData, value: float) -> RampLevel:
+    params = {name: p for name, p in get_mapping(data, "params").items() if isinstance(p, str | int | float)}
+    confirm_steps = get_int(data, "confirm_steps") or 1
+    return RampLevel(value, params, warm_up_s=get_number(data, "warm_up_s"), confirm_steps=confirm_steps)
 
 
 def _parse_rules(data: RecordData) -> SearchRules | None:

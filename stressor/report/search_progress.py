@@ -7,10 +7,9 @@ from stressor.common.results import Capacity
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialPurpose
 from stressor.common.text import format_elapsed
 from stressor.controller import effects as fx
-from stressor.controller.capacity_rule import list_rises
 from stressor.controller.capacity_trial import find_capacity_ramp, get_judged_type
+from stressor.controller.search_time import estimate_later_s, estimate_trial_s
 from stressor.controller.state import RemainingTime, RunState, estimate_remaining_time, sum_planned_s
-from stressor.controller.trial_limits import compute_trial_s
 from stressor.journal.records import JournalRecord
 from stressor.model import Objective, Plan, Ramp, RampStop, Step, Verdict
 from stressor.report import records
@@ -21,11 +20,8 @@ from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.workloads.base.search_result import evaluate_search
 from stressor.workloads.base.search_spec import SearchSpec
 
-STEP_OVERHEAD_S = 10.0
-"""The usual time to start a step's load, and to prove that it has ended."""
 RECORD_KINDS = ("note.Plan", "effect.RecordDecision", "effect.StartLoad", "effect.SkipPhase")
 """The journal records that give the searches' plans and trials."""
-_IDLE_CHECKS = (TrialPurpose.IDLE_BEFORE, TrialPurpose.IDLE_AFTER)
 _ACTIVITIES = {
     TrialPurpose.IDLE_BEFORE: "checking the idle cluster",
     TrialPurpose.RISE: "rising to",
@@ -124,32 +120,10 @@ class SearchProgress:
         if self.is_over:
             return 0.0
         purpose = self.purpose or TrialPurpose.IDLE_BEFORE
+        level = IDLE_LEVEL if self.level is None or self.get_size(self.level) is None else self.level
         elapsed_s = 0.0 if self.purpose is None else now_s - self.since_s
-        later_s = sum(map(self._estimate_trial_s, self._list_later_trials(purpose)))
-        return max(0.0, self._estimate_trial_s(purpose) - elapsed_s) + later_s
-
-    def _list_later_trials(self, purpose: TrialPurpose) -> list[TrialPurpose]:
-        """Until a level misses, expect every rise up to the ceiling. Finding a limit below it takes about as long."""
-        last = [TrialPurpose.CONFIRM, TrialPurpose.IDLE_AFTER]
-        match purpose:
-            case TrialPurpose.IDLE_BEFORE | TrialPurpose.RISE:
-                reached = IDLE_LEVEL if self.level is None else self.level
-                rises = [TrialPurpose.RISE for level in list_rises(self.ramp)[:-1] if level > reached]
-                return [*rises, *last]
-            case TrialPurpose.BISECT:
-                return [TrialPurpose.BISECT, TrialPurpose.REPRODUCE, *last]
-            case TrialPurpose.REPRODUCE:
-                return last
-            case TrialPurpose.CONFIRM | TrialPurpose.OUTLAST_STALLS:
-                return [TrialPurpose.IDLE_AFTER]
-            case TrialPurpose.IDLE_AFTER:
-                return []
-
-    def _estimate_trial_s(self, purpose: TrialPurpose) -> float:
-        length_s = compute_trial_s(purpose, self.step.hold_s)
-        if purpose in _IDLE_CHECKS:
-            return length_s
-        return self.step.warm_up_s + length_s + self.step.cool_down_s + STEP_OVERHEAD_S
+        current_s = max(0.0, estimate_trial_s(self.ramp, self.step, purpose, level) - elapsed_s)
+        return current_s + estimate_later_s(self.ramp, self.step, purpose, level)
 
 
 @dataclass(slots=True)

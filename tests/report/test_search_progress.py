@@ -5,6 +5,7 @@ import io
 import pytest
 
 from stressor.controller.machine import handle_event, start_run
+from stressor.controller.search_time import estimate_search_s
 from stressor.report.builder import build_report
 from stressor.report.live_requests import LiveRequests
 from stressor.report.prometheus import MetricFamilies
@@ -71,6 +72,13 @@ def test_remaining_time_is_near_the_real_one_and_far_below_the_plan(at_s):
     estimate_s = replay_dashboard(at_s).estimate_remaining(at_s).run_s
     assert 0.4 < estimate_s / (cluster.ended_s - at_s) < 2.5
     assert estimate_s < sum(step.warm_up_s + step.hold_s for step in cluster.plan.steps) / 3
+
+
+def test_time_left_before_a_search_begins_is_the_plans_estimate():
+    plan = simulate("limited").plan
+    for phase, search in replay_dashboard(0.0).searches.searches.items():
+        first = next(step for step in plan.steps if step.phase == phase)
+        assert search.estimate_remaining_s(0.0) == pytest.approx(estimate_search_s(plan.ramps[phase], first))
 
 
 def test_status_shows_the_trial_and_not_the_spare_steps():

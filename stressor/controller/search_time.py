@@ -1,0 +1,55 @@
+"""Estimate how long a capacity search usually takes. Its planned steps are the worst case, and most never run."""
+
+from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
+from stressor.controller.capacity_rule import list_rises
+from stressor.controller.capacity_state import QUIET_S
+from stressor.controller.trial_limits import TRIES, compute_trial_s
+from stressor.model import Phase, Ramp, Step
+
+STEP_OVERHEAD_S = 4.0
+"""What a step takes on the lab beyond its planned time: starting its pods, and proving that they have ended."""
+_BISECTIONS = 3
+_PURPOSES_IN_ORDER = tuple(TrialPurpose)
+
+
+def estimate_search_s(ramp: Ramp, planned: Phase | Step) -> float:
+    """Return the time of a whole search. `planned` gives its warm-up, hold and cool-down."""
+    first = TrialPurpose.IDLE_BEFORE
+    return estimate_trial_s(ramp, planned, first, IDLE_LEVEL) + estimate_later_s(ramp, planned, first, IDLE_LEVEL)
+
+
+def estimate_later_s(ramp: Ramp, planned: Phase | Step, purpose: TrialPurpose, level: int) -> float:
+    """Return the time of the trials that usually follow the one with this purpose and level."""
+    total_s = 0.0
+    for other_purpose, other_level in _list_usual_trials(ramp):
+        is_higher_rise = other_purpose is purpose is TrialPurpose.RISE and other_level > level
+        if is_higher_rise or _PURPOSES_IN_ORDER.index(other_purpose) > _PURPOSES_IN_ORDER.index(purpose):
+            total_s += estimate_trial_s(ramp, planned, other_purpose, other_level)
+    return total_s
+
+
+def estimate_trial_s(ramp: Ramp, planned: Phase | Step, purpose: TrialPurpose, level: int) -> float:
+    """Return the time of one trial, with the wait for a quiet API that usually goes with it."""
+    length_s = compute_trial_s(purpose, planned.hold_s)
+    if level == IDLE_LEVEL:
+        return QUIET_S + length_s
+    level_warm_up_s = ramp.levels[level].warm_up_s
+    warm_up_s = planned.warm_up_s if level_warm_up_s is None else level_warm_up_s
+    wait_s = QUIET_S if purpose in (TrialPurpose.BISECT, TrialPurpose.REPRODUCE) else 0.0
+    return warm_up_s + length_s + STEP_OVERHEAD_S + max(wait_s, planned.cool_down_s)
+
+
+def _list_usual_trials(ramp: Ramp) -> list[tuple[TrialPurpose, int]]:
+    """List the trials of a search that rises to its ceiling, and finds a limit there if it can bisect."""
+    rises = list_rises(ramp)
+    ceiling = rises[-1]
+    trials = [(TrialPurpose.IDLE_BEFORE, IDLE_LEVEL)]
+    trials += [(TrialPurpose.RISE, level) for level in rises[:-1]]
+    if ramp.stride > 1:
+        trials += [(TrialPurpose.BISECT, ceiling)] * _BISECTIONS
+        trials += [(TrialPurpose.REPRODUCE, ceiling)] * TRIES
+    # A low level may need several confirmations, and the answer is not known yet.
+    middle_level = rises[len(rises) // 2]
+    trials += [(TrialPurpose.CONFIRM, ceiling)] * ramp.levels[middle_level].confirm_steps
+    trials.append((TrialPurpose.IDLE_AFTER, IDLE_LEVEL))
+    return trials
