@@ -382,7 +382,7 @@ class LoadLimit:
     is_shortfall: bool = False
 
 
-@wire.names("growth first_level limits achieved_metric margins load_budget")
+@wire.names("growth first_level limits achieved_metric margins load_budget time_budget_s?")
 @dataclass(frozen=True, slots=True)
 class SearchRules:
     """What makes a ramp a capacity search. It starts at `first_level`, and each rise adds the share `growth`.
@@ -390,6 +390,7 @@ class SearchRules:
     `achieved_metric` is the metric of a node's result that gives the load's real size, or is empty. `margins` are
     safety margins besides those of every search. One that only warns is ignored where it is already exceeded without
     load. One that stops ends the search. `load_budget` bounds the sum of each step's level times its seconds.
+    No trial is chosen later than `time_budget_s` after the first one started. The run's deadline relies on that (I2).
     """
 
     growth: float
@@ -398,6 +399,7 @@ class SearchRules:
     achieved_metric: str = ""
     margins: tuple[Gate, ...] = ()
     load_budget: float | None = None
+    time_budget_s: float | None = None
 
 
 @wire.names("unit levels stride max_steps available limits fills_memory? rules?")

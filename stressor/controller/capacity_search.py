@@ -1,8 +1,9 @@
 """Run a capacity search within its planned steps: record each trial, and prepare the one that the rule chooses."""
 
+from collections.abc import Sequence
 from dataclasses import replace
 
-from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
+from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.common.units import format_duration
 from stressor.controller import effects as fx
 from stressor.controller.capacity_rule import NextTrial, choose_next_trial
@@ -53,6 +54,8 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
     trial = judge_step(state, ramp, capacity.running)
     trials = (*capacity.trials, trial)
     choice = choose_next_trial(ramp, capacity.hold_s, trials)
+    if isinstance(choice, NextTrial):
+        choice = _find_time_budget_stop(ramp, capacity.hold_s, trials, at_s) or choice
     if not is_quiet:
         detail = f"{QUIET_LIMIT_S:g} s after the load ended, requests still missed or were not measured"
         choice = RampStop(RampStopReason.NOT_RECOVERED, detail, limit_step=trial.step)
@@ -67,6 +70,23 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
         state, decision = _continue_search(state, ramp, trial, choice)
     state, skipped = prepare_next_step(state, at_s)
     return state, (decision, *skipped)
+
+
+def _find_time_budget_stop(ramp: Ramp, hold_s: float, trials: Sequence[SearchTrial], at_s: float) -> RampStop | None:
+    """End a search that has used its time. The run's deadline does not allow for another step (I2)."""
+    assert ramp.rules is not None
+    budget_s = ramp.rules.time_budget_s
+    loaded = [trial for trial in trials if trial.level != IDLE_LEVEL]
+    elapsed_s = at_s - loaded[0].from_s
+    if budget_s is None or elapsed_s < budget_s:
+        return None
+    # Conclude as if no planned step were left, so that a level that is already confirmed stays the answer.
+    stop = choose_next_trial(replace(ramp, max_steps=len(loaded)), hold_s, trials)
+    assert isinstance(stop, RampStop)
+    if stop.confirmed_level is not None:
+        return stop
+    detail = f"no level was confirmed within {elapsed_s / 60:.1f} min (limit {budget_s / 60:.1f} min)"
+    return replace(stop, detail=detail)
 
 
 def _is_quiet(state: RunState, at_s: float) -> bool:

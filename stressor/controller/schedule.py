@@ -47,6 +47,7 @@ STEP_OVERHEAD_S = 60.0
 """Worst case per step for arming, appearing and proving (see the limits in `controller.machine`)."""
 IDLE_REPORT_S = 20.0
 """Worst case for the probe to report the end of an idle check, with the longest time that an objective may allow."""
+_NO_RAMPS: Mapping[str, Ramp] = MappingProxyType({})
 
 
 def build_plan(
@@ -86,7 +87,7 @@ def build_plan(
         guarded=guarded,
         sources=sources,
         periods_s={spec.name: spec.period_s for spec in specs},
-        deadline_s=compute_run_deadline_s(suite.baseline_s, steps),
+        deadline_s=compute_run_deadline_s(suite.baseline_s, steps, ramps),
         namespace=f"stressor-{run}",
         image=image,
         storage_notes=storage_notes,
@@ -181,25 +182,38 @@ def map_signal_sources(
     }
 
 
-def compute_run_deadline_s(baseline_s: float, steps: Iterable[Step]) -> float:
+def compute_run_deadline_s(baseline_s: float, steps: Iterable[Step], ramps: Mapping[str, Ramp] = _NO_RAMPS) -> float:
     """Return the latest time at which load can end. Guards and host timers are armed for it (I2)."""
     all_steps = tuple(steps)
-    spans = (step.deadline_s + step.cool_down_s for step in all_steps)
-    restore_s = leader_transfer.MAX_TRANSFER_S if all_steps and all_steps[-1].leader else 0.0
-    return (
-        STEP_OVERHEAD_S + baseline_s + sum(_list_step_overheads_s(all_steps)) + sum(spans) + restore_s + ABORT_BUDGET_S
-    )
+    if not all_steps:
+        return STEP_OVERHEAD_S + baseline_s + ABORT_BUDGET_S
+    last = all_steps[-1]
+    last_end_s = compute_step_deadlines_s(baseline_s, all_steps, ramps)[-1]
+    restore_s = leader_transfer.MAX_TRANSFER_S if last.leader else 0.0
+    return last_end_s + last.cool_down_s + restore_s + ABORT_BUDGET_S
 
 
-def compute_step_deadlines_s(baseline_s: float, steps: Sequence[Step]) -> tuple[float, ...]:
+def compute_step_deadlines_s(baseline_s: float, steps: Sequence[Step], ramps: Mapping[str, Ramp]) -> tuple[float, ...]:
     """Return the latest time at which each step's load ends. The run's deadline adds the abort budget to the last."""
     ends_s = []
     at_s = STEP_OVERHEAD_S + baseline_s
+    latest_spare_start_s = math.inf
     for step, before_s in zip(steps, _list_step_overheads_s(steps), strict=True):
+        if step.is_spare:
+            at_s = min(at_s, latest_spare_start_s)
+        else:
+            # A search chooses no step after its time budget, and the last one that it chose waits for one cool-down.
+            latest_spare_start_s = at_s + before_s + _get_time_budget_s(ramps.get(step.phase)) + step.cool_down_s
         at_s += before_s + step.deadline_s
         ends_s.append(at_s)
         at_s += step.cool_down_s
     return tuple(ends_s)
+
+
+def _get_time_budget_s(ramp: Ramp | None) -> float:
+    if ramp is None or ramp.rules is None or ramp.rules.time_budget_s is None:
+        return math.inf
+    return ramp.rules.time_budget_s
 
 
 def _list_step_overheads_s(steps: Sequence[Step]) -> Iterator[float]:
@@ -272,7 +286,8 @@ def _validate_searches(plan: Plan, traits: TraitsByKind) -> Iterator[str]:
         ):
             yield f"the extension of phase {phase}: its durations must be finite and not negative"
     if plan.is_adaptive:
-        needed_s = compute_run_deadline_s(plan.baseline_s, _add_max_extensions(plan.steps, plan.ramps, plan.extensions))
+        extended_steps = _add_max_extensions(plan.steps, plan.ramps, plan.extensions)
+        needed_s = compute_run_deadline_s(plan.baseline_s, extended_steps, plan.ramps)
         if plan.deadline_s < needed_s - 1.0:
             yield (
                 f"the deadline of {format_number(plan.deadline_s)} s does not cover the worst case of"

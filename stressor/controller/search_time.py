@@ -1,4 +1,4 @@
-"""Estimate how long a capacity search usually takes. Its planned steps are the worst case, and most never run."""
+"""How long a capacity search usually takes, and how long it may take. Most of its planned steps never run."""
 
 from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.controller.capacity_rule import list_rises
@@ -8,8 +8,17 @@ from stressor.model import Phase, Ramp, Step
 
 STEP_OVERHEAD_S = 4.0
 """What a step takes on the lab beyond its planned time: starting its pods, and proving that they have ended."""
+MIN_TIME_BUDGET_S = 50 * 60.0
+"""Twice the longest usual search. With this, the six built-in searches end within a credential's common 8 hours."""
+_BUDGET_HOLDS, _BUDGET_USUAL_TIMES = 25, 2
 _BISECTIONS = 3
 _PURPOSES_IN_ORDER = tuple(TrialPurpose)
+
+
+def compute_time_budget_s(ramp: Ramp, phase: Phase) -> float:
+    """Return how long a search may go on choosing trials. Long holds, and nodes that fill slowly, get more time."""
+    usual_s = estimate_search_s(ramp, phase)
+    return max(MIN_TIME_BUDGET_S, _BUDGET_HOLDS * phase.hold_s, _BUDGET_USUAL_TIMES * usual_s)
 
 
 def estimate_search_s(ramp: Ramp, planned: Phase | Step) -> float:

@@ -10,6 +10,7 @@ from dataclasses import replace
 from types import MappingProxyType
 
 from stressor.controller.capacity_rule import list_rises
+from stressor.controller.search_time import compute_time_budget_s
 from stressor.model import DEFAULT_OBJECTIVE, Phase, Ramp, RampLevel, RampRange, SearchRules
 from stressor.plan.ramps import RampGrid, build_grid, count_max_steps
 from stressor.plan.search_ranges import LEVELS_PER_RISE, count_search_steps, get_ceiling, list_search_amounts
@@ -212,7 +213,8 @@ def _resolve_search(phase: Phase, written: RampRange, usable: UsableByHost) -> P
     ramp = Ramp(unit, levels, stride, 1, available, fills_memory=scale.fills_memory, rules=rules)
     most_confirm_steps = max(level.confirm_steps for level in levels)
     max_steps = count_search_steps(len(list_rises(ramp)), most_confirm_steps, bisects=stride > 1)
-    return replace(phase, ramp=replace(ramp, max_steps=max_steps))
+    rules = replace(rules, time_budget_s=compute_time_budget_s(ramp, phase))
+    return replace(phase, ramp=replace(ramp, max_steps=max_steps, rules=rules))
 
 
 def _add_warm_ups(phase: Phase, scale: LoadScale, levels: tuple[RampLevel, ...]) -> tuple[Phase, tuple[RampLevel, ...]]:

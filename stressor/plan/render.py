@@ -168,7 +168,7 @@ def _suggest_next_step(preview: PlanPreview) -> NextStep:
 def render_plan_json(preview: PlanPreview) -> str:
     """Render one JSON object with a trailing newline."""
     plan = preview.plan
-    ends_s = compute_step_deadlines_s(plan.baseline_s, add_probe_baselines(plan).steps)
+    ends_s = compute_step_deadlines_s(plan.baseline_s, add_probe_baselines(plan).steps, plan.ramps)
     failures = (finding.code for finding in preview.findings if finding.level is CheckLevel.FAIL)
     facts = {
         "code": preview.error_code or next(failures, None),
@@ -282,9 +282,8 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
 
 def _render_steps(preview: PlanPreview) -> Iterator[str]:
     plan = preview.plan
-    for step, end_s in zip(
-        plan.steps, compute_step_deadlines_s(plan.baseline_s, add_probe_baselines(plan).steps), strict=True
-    ):
+    ends_s = compute_step_deadlines_s(plan.baseline_s, add_probe_baselines(plan).steps, plan.ramps)
+    for step, end_s in zip(plan.steps, ends_s, strict=True):
         if _is_spare_search_step(plan, step):
             yield from _render_spare_search_steps(plan, step, end_s)
             continue

@@ -8,10 +8,14 @@ import pytest
 from click.testing import CliRunner
 
 from stressor.errors import ConfigError
+from stressor.kube.capacity import FreeResources
 from stressor.model import Comparison, Gate
 from stressor.plan.cli import plan
 from stressor.plan.plan_file import read_plan, write_plan
+from stressor.plan.service import apply_usable_resources
+from stressor.preflight.checks.credentials import CLEANUP_MARGIN_S
 from stressor.storage.isolation import Isolation
+from stressor.workloads.base.scaling import UsableResources
 from tests.plan.test_overview import INVENTORY
 from tests.support.fitting_cluster import FittingCluster
 
@@ -38,6 +42,20 @@ def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
     assert len(minutes) == 6
     assert 5 <= min(minutes) <= max(minutes) <= 25
     assert len(result.stdout.splitlines()) <= 44
+
+
+def test_the_whole_suite_fits_a_credential_of_eight_hours(cluster):
+    fitted_plan = cluster.fit().source.plan
+    assert len(fitted_plan.ramps) == 6
+    assert fitted_plan.deadline_s + CLEANUP_MARGIN_S < 7 * 3600
+
+
+def test_the_whole_suite_fits_a_credential_of_eight_hours_on_large_nodes(cluster):
+    source = cluster.fit().unfitted
+    large = UsableResources(128, 128, memory_bytes=512 * 2**30, free=FreeResources(128, 512 * 2**30, 250))
+    large_plan = apply_usable_resources(source, {host.name: large for host in source.inventory.hosts}).plan
+    assert large_plan.ramps["memory"].levels[-1].value > 300 * 2**30
+    assert large_plan.deadline_s + CLEANUP_MARGIN_S < 8 * 3600
 
 
 def test_the_verbose_plan_does_not_list_spare_steps(cluster):

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from stressor.controller import schedule
 from stressor.controller.capacity_rule import list_rises
+from stressor.controller.search_time import compute_time_budget_s
 from stressor.lab.simulation.api_models import API_MODELS, ApiModel
 from stressor.lab.simulation.capacity_cluster import READY_SIGNAL, CapacityCluster
 from stressor.lab.simulation.capacity_invariants import LEADER_CHANGES_SIGNAL
@@ -63,9 +64,12 @@ def make_api_search(hold_s: float = HOLD_S) -> Phase:
     ratio = (1 + growth) ** (1 / LEVELS_PER_RISE)
     rates = sorted({min(ceiling, round(start * ratio**exponent)) for exponent in (*range(-36, 67), 68)})
     levels = tuple(RampLevel(rate, {"requests_per_s": rate}) for rate in rates)
-    ramp = Ramp("requests/s", levels, LEVELS_PER_RISE, 1, rules=SearchRules(growth, rates.index(start)))
+    rules = SearchRules(growth, rates.index(start))
+    ramp = Ramp("requests/s", levels, LEVELS_PER_RISE, 1, rules=rules)
     max_steps = count_search_steps(len(list_rises(ramp)), 1, bisects=True)
-    return replace(_make_phase("api", "api_distributed", hold_s), ramp=replace(ramp, max_steps=max_steps))
+    phase = _make_phase("api", "api_distributed", hold_s)
+    rules = replace(rules, time_budget_s=compute_time_budget_s(ramp, phase))
+    return replace(phase, ramp=replace(ramp, max_steps=max_steps, rules=rules))
 
 
 def _make_phase(name: str, kind: str, hold_s: float) -> Phase:
