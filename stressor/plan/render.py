@@ -443,10 +443,11 @@ def _format_io(needs: LoadRequirements, touches_storage: bool) -> str:
 def _format_privileges(needs: LoadRequirements) -> str:
     path = "no hostPath" if needs.host_path is None else f"hostPath {needs.host_path}"
     network = "host network" if needs.host_network else "no host network"
-    return (
-        f"uid 65534, no capabilities, {path}; read-only root, seccomp RuntimeDefault, no service "
-        f"account token, {network}"
-    )
+    token = "no service account token"
+    if needs.reads_api:
+        access = "read and write" if needs.writes_api else "read"
+        token = f"a service account token that may {access} the namespace's ConfigMaps"
+    return f"uid 65534, no capabilities, {path}; read-only root, seccomp RuntimeDefault, {token}, {network}"
 
 
 def _format_volumes(needs: LoadRequirements) -> str:

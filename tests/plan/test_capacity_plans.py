@@ -64,6 +64,18 @@ def test_the_verbose_plan_does_not_list_spare_steps(cluster):
     assert sum("Job stressor-RUN/" in line for line in lines) == 2
 
 
+@pytest.mark.parametrize(
+    ("args", "token"),
+    [
+        (("capacity", "--phases", "api"), "a service account token that may read and write the"),
+        (("api-distributed",), "a service account token that may read the"),
+        (("capacity", "--phases", "disk"), "no service account token"),
+    ],
+)
+def test_the_verbose_plan_says_what_a_pods_token_allows(cluster, args, token):
+    assert f"seccomp RuntimeDefault, {token}" in join_lines(run_plan(*args, "--verbose"))
+
+
 @pytest.mark.parametrize(("hold", "is_warned"), [("49s", True), ("50s", False)])
 def test_a_hold_with_fewer_than_299_requests_gets_a_warning(cluster, hold, is_warned):
     output = join_lines(run_plan("capacity", "--phases", "cpu", "--set", f"cpu.hold={hold}"))
