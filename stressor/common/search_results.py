@@ -75,12 +75,16 @@ class SearchTrial:
 
 
 class SearchLimit(StrEnum):
-    """What kept a search from going higher. After CEILING or GENERATOR, the cluster may carry more."""
+    """What kept a search from going higher. Except after OBJECTIVE and MARGIN, the cluster may carry more.
+
+    NOT_MEASURED: a higher level ran twice without a valid result from the latency probe or from the load.
+    """
 
     OBJECTIVE = "objective"
     MARGIN = "margin"
     CEILING = "ceiling"
     GENERATOR = "generator"
+    NOT_MEASURED = "not_measured"
 
 
 @wire.names(

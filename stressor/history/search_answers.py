@@ -58,6 +58,8 @@ def find_series_break(run: StoredRun, latest: StoredRun, phase: str) -> str:
         return ""
     if new.ended_by is SearchLimit.GENERATOR and old.ended_by is not SearchLimit.GENERATOR:
         return "the load generator ended the latest search, so a lower answer is not the cluster's"
+    if new.ended_by is SearchLimit.NOT_MEASURED and old.ended_by is not SearchLimit.NOT_MEASURED:
+        return "the latest search could not measure a higher level, so a lower answer is not the cluster's"
     return find_search_difference(old, new)
 
 

@@ -40,6 +40,8 @@ def describe_search_end(capacity: Capacity, search: SearchSummary) -> str:
     """Say what kept a search with an answer from going higher."""
     if search.ended_by is SearchLimit.CEILING:
         return "ended at the ceiling"
+    if search.ended_by is SearchLimit.NOT_MEASURED:
+        return "a higher level could not be measured"
     if capacity.exceeded is None:
         return "ended at the generator's limit"
     level = format_amount(capacity.exceeded, capacity.unit)

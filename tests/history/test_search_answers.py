@@ -93,7 +93,13 @@ def test_unlike_searches_are_not_compared_as_alike(change, status, words):
 
 @pytest.mark.parametrize(
     ("latest", "change", "is_regression"),
-    [(2.5, {}, True), (3.4, {}, False), (6.0, {}, False), (2.5, {"ended_by": SearchLimit.GENERATOR}, False)],
+    [
+        (2.5, {}, True),
+        (3.4, {}, False),
+        (6.0, {}, False),
+        (2.5, {"ended_by": SearchLimit.GENERATOR}, False),
+        (2.5, {"ended_by": SearchLimit.NOT_MEASURED}, False),
+    ],
 )
 def test_nightly_counts_only_a_large_loss_in_the_cluster(tmp_path, latest, change, is_regression):
     runs = [build_run(4.0 + 0.02 * (day % 3), day=day) for day in range(12)]

@@ -105,6 +105,17 @@ def test_ceiling_on_reads_is_a_labelled_lower_bound_without_advice():
     assert "tune it" in render_screen_report(replace(report, phases=(on_writes,)))
 
 
+def test_level_that_was_not_measured_is_not_blamed_on_the_generator():
+    report = build_search_report("limited")
+    cpu = replace_search(report.phases[0], ended_by=SearchLimit.NOT_MEASURED)
+    cause = "the probe measured only 3 of 90 writes to cp-1"
+    cpu = replace(cpu, capacity=replace(cpu.capacity, exceeded=None, limited_by=cause))
+    text = flatten(render_screen_report(replace(report, phases=(cpu,))))
+    assert "a higher level could not be measured" in text
+    assert cause in text
+    assert "generator" not in text
+
+
 def test_generator_component_and_stalls_are_named():
     report = build_search_report("limited")
     cpu, memory = report.phases

@@ -24,7 +24,7 @@ _LIMITS = {
     RampStopReason.NEAR_GATE: SearchLimit.MARGIN,
     RampStopReason.CEILING: SearchLimit.CEILING,
     RampStopReason.SHORTFALL: SearchLimit.GENERATOR,
-    RampStopReason.INVALID_STEP: SearchLimit.GENERATOR,
+    RampStopReason.INVALID_STEP: SearchLimit.NOT_MEASURED,
 }
 _FAILURE_CODES = {
     RampStopReason.BRACKETED: BELOW_LOWEST_LEVEL,

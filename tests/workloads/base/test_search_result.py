@@ -41,7 +41,7 @@ def test_answer_is_above_neither_the_level_nor_the_achieved_load(achieved, carri
     [
         (RampStop(RampStopReason.CEILING, "ceiling", 1), SearchLimit.CEILING, None),
         (RampStop(RampStopReason.SHORTFALL, "short", 1, CONFIRM_STEP), SearchLimit.GENERATOR, None),
-        (RampStop(RampStopReason.INVALID_STEP, "invalid", 1, LIMIT_STEP), SearchLimit.GENERATOR, None),
+        (RampStop(RampStopReason.INVALID_STEP, "invalid", 1, LIMIT_STEP), SearchLimit.NOT_MEASURED, None),
         (RampStop(RampStopReason.NEAR_GATE, "margin", 1, LIMIT_STEP), SearchLimit.MARGIN, 300),
     ],
 )
