@@ -1,5 +1,6 @@
 """Follow the capacity searches of a run: the current trial, the range so far, the answers and the time left."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
 from stressor.common.request_results import RequestType
@@ -16,9 +17,8 @@ from stressor.report import records
 from stressor.report.capacity import format_amount
 from stressor.report.ramp_records import parse_decision, parse_ramps
 from stressor.report.search_text import describe_confirmation, describe_search_end, format_answer
-from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, StepFact
 from stressor.workloads.base.search_result import evaluate_search
-from stressor.workloads.base.search_spec import SearchSpec
 
 RECORD_KINDS = ("note.Plan", "effect.RecordDecision", "effect.StartLoad", "effect.SkipPhase")
 """The journal records that give the searches' plans and trials."""
@@ -31,8 +31,6 @@ _ACTIVITIES = {
     TrialPurpose.OUTLAST_STALLS: "holding after stalls",
     TrialPurpose.IDLE_AFTER: "checking the idle cluster again",
 }
-_PLAIN_SPEC = SearchSpec(resource="", measurement="", start=None, ceiling=0)
-"""A kind's own additions to an answer, such as its scope, need the whole journal."""
 
 
 @dataclass(slots=True)
@@ -41,7 +39,7 @@ class SearchProgress:
 
     `purpose` and `level` belong to the trial that runs or comes next, which was chosen at `since_s`. `purpose` is None
     before the search begins. `loaded_level` is that of the last step that started. `good` and `bad` are the sizes that
-    bound the answer so far.
+    bound the answer so far. `started_steps` ran, and `facts` has what was recorded about each, by its index.
     """
 
     step: Step
@@ -57,6 +55,8 @@ class SearchProgress:
     good: float | None = None
     bad: float | None = None
     is_over: bool = False
+    started_steps: list[Step] = field(default_factory=list)
+    facts: dict[int, list[StepFact]] = field(default_factory=dict)
 
     def apply_decision(self, decision: fx.RecordDecision, at_s: float) -> None:
         trial, self.since_s = decision.trial, at_s
@@ -101,11 +101,19 @@ class SearchProgress:
 
     def build_answer(self) -> Capacity | None:
         """Return the answer by the report's own rule, once the idle check after the search has passed."""
-        step = self.step
-        steps = (StepEvidence(step.index, step.nodes, step.params, 0.0, None),)
-        evidence = PhaseEvidence(step.phase, step.kind, steps, {}, ramp=self.ramp, ramp_stop=self.stop)
+        # Not at the top: `status` rarely needs the workloads, and they take half of its import time.
+        from stressor.workloads.registry import WORKLOADS_BY_KIND
+
+        workload = WORKLOADS_BY_KIND.get(self.step.kind)
+        if workload is None or workload.search is None or not self.started_steps:
+            return None
+        steps = []
+        for step in self.started_steps:
+            facts = tuple(self.facts[step.index])
+            steps.append(StepEvidence(step.index, step.nodes, step.params, 0.0, None, facts=facts))
+        evidence = PhaseEvidence(self.step.phase, self.step.kind, tuple(steps), {}, ramp=self.ramp, ramp_stop=self.stop)
         evidence = replace(evidence, trials=tuple(self.trials), has_probe_writes=self.judged is RequestType.WRITES)
-        result = evaluate_search(evidence, _PLAIN_SPEC)
+        result = evaluate_search(evidence, workload.search)
         return result.capacity if result.verdict is Verdict.PASS else None
 
     def describe_answer(self) -> str:
@@ -151,6 +159,8 @@ class SearchTracker:
             self.apply_effect(parse_decision(data), record.t)
         elif record.kind == "effect.StartLoad":
             self.apply_effect(fx.StartLoad(records.parse_step(records.get_mapping(data, "step")), record.t), record.t)
+        elif record.kind == "note.Fact" and (step := records.get_int(data, "step")) is not None:
+            self.add_fact(step, records.get_text(data, "topic"), records.get_mapping(data, "data"), record.t)
         elif record.kind == "effect.SkipPhase":
             self.apply_effect(records.parse_skipped_phase(data), record.t)
         elif record.kind in ("effect.StopLoad", "effect.CleanUp"):
@@ -163,10 +173,18 @@ class SearchTracker:
         elif isinstance(effect, fx.StartLoad):
             if search := self._enter_phase(effect.step.phase):
                 search.loaded_level = search.level
+                search.started_steps.append(effect.step)
+                search.facts[effect.step.index] = []
         elif isinstance(effect, fx.SkipPhase) and effect.phase in self.searches:
             self.searches[effect.phase].is_over = True
         elif isinstance(effect, fx.StopLoad | fx.CleanUp):
             self._end_current_search()
+
+    def add_fact(self, step: int, topic: str, data: Mapping[str, object], at_s: float) -> None:
+        """Keep a fact about a search's step, which may explain its end. Any thread may call this."""
+        for search in tuple(self.searches.values()):
+            if step in search.facts:
+                search.facts[step].append(StepFact(at_s, topic, data))
 
     def _end_current_search(self) -> None:
         if (current := self.current) is not None:

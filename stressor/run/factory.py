@@ -336,7 +336,7 @@ def _run_event_loop(
         pull_secret=request.pull_secret,
         notify=partial(note_and_print, "admission"),
     )
-    record_fact = _build_fact_recorder(clock, journal)
+    record_fact = _build_fact_recorder(clock, journal, printer)
     requesting = build_api_driver(plan, request.api.servers, clock, events, record_fact)
     launcher.api_load = requesting
     launcher.etcd_write_load = GatewayLoadDriver(
@@ -472,9 +472,13 @@ def _build_leader_mover(
     return EtcdLeaderMover(clock, events, journal, members, connect_with_fallback, launcher.halted)
 
 
-def _build_fact_recorder(clock: BootClock, journal: JournalWriter) -> FactRecorder:
+def _build_fact_recorder(
+    clock: BootClock, journal: JournalWriter, printer: ProgressPrinter | None = None
+) -> FactRecorder:
     def record_fact(step: int, topic: str, data: Mapping[str, object]) -> None:
         journal.append("note.Fact", clock.now_s(), {"step": step, "topic": topic, "data": data})
+        if printer is not None:
+            printer.observe_fact(step, topic, data, clock.now_s())
 
     return record_fact
 

@@ -110,6 +110,10 @@ class ProgressPrinter:
                 self._print_answer(effect, event.at_s)
         self._print_stage(state, event.at_s)
 
+    def observe_fact(self, step: int, topic: str, data: Mapping[str, object], at_s: float) -> None:
+        """Keep what a search's answer needs. Any thread may call this."""
+        self._searches.add_fact(step, topic, data, at_s)
+
     def _print_answer(self, decision: fx.RecordDecision, at_s: float) -> None:
         """The answer is provisional: the report also checks the whole phase for gaps and outages."""
         trial, search = decision.trial, self._searches.searches[decision.phase]

@@ -4,18 +4,25 @@ import io
 
 import pytest
 
+from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
+from stressor.controller import effects as fx
 from stressor.controller.machine import handle_event, start_run
 from stressor.controller.search_time import estimate_search_s
+from stressor.journal.records import JournalRecord
+from stressor.journal.writer import encode_value
+from stressor.model import RampStop, RampStopReason
 from stressor.report.builder import build_report
 from stressor.report.live_requests import LiveRequests
 from stressor.report.prometheus import MetricFamilies
 from stressor.report.request_metrics import add_live_request_metrics, add_phase_request_metrics
+from stressor.report.search_progress import SearchTracker
 from stressor.report.status import render_status_text
 from stressor.report.tui.render import Viewport, render_frame
 from stressor.report.tui.state import DashboardState
 from stressor.run.miss_progress import MissReporter
 from stressor.run.progress import ProgressPrinter
 from stressor.workloads.registry import TRAITS_BY_KIND
+from tests.support.fitting_cluster import FittingCluster
 from tests.support.journals import HEADER
 from tests.support.search_runs import build_search_journal, build_search_report, list_records, simulate
 
@@ -79,6 +86,26 @@ def test_time_left_before_a_search_begins_is_the_plans_estimate():
     for phase, search in replay_dashboard(0.0).searches.searches.items():
         first = next(step for step in plan.steps if step.phase == phase)
         assert search.estimate_remaining_s(0.0) == pytest.approx(estimate_search_s(plan.ramps[phase], first))
+
+
+@pytest.mark.parametrize("has_vegeta", [True, False])
+def test_every_kind_has_a_provisional_answer_from_its_journal_records(tmp_path, monkeypatch, has_vegeta):
+    cluster = FittingCluster(tmp_path).install(monkeypatch)
+    if not has_vegeta:
+        del cluster.tools["vegeta"]
+    plan, tracker = cluster.fit().source.plan, SearchTracker()
+    tracker.set_plan(plan)
+    for phase, search in tracker.searches.items():
+        level, step = len(search.ramp.levels) - 1, search.step
+        value = search.ramp.levels[level].value
+        trial = SearchTrial(TrialPurpose.CONFIRM, level, value, TrialOutcome.GOOD, achieved=value, step=step.index)
+        idle = SearchTrial(TrialPurpose.IDLE_AFTER, IDLE_LEVEL, 0.0, TrialOutcome.GOOD)
+        tracker.apply_record(JournalRecord(0.0, "effect.StartLoad", {"step": encode_value(step)}))
+        stop = RampStop(RampStopReason.CEILING, "it reached its ceiling", level)
+        tracker.apply_effect(fx.RecordDecision(phase, "", stop=stop, trial=trial), 1.0)
+        tracker.apply_effect(fx.RecordDecision(phase, "", trial=idle), 2.0)
+        is_capped = phase == "api" and not has_vegeta
+        assert ("generator's limit" if is_capped else "ended at the ceiling") in search.describe_answer()
 
 
 def test_status_shows_the_trial_and_not_the_spare_steps():

@@ -1,5 +1,6 @@
 """`pods_held` against planted limits and a healthy control, and its plan."""
 
+import io
 from dataclasses import replace
 
 import pytest
@@ -7,12 +8,18 @@ from click.testing import CliRunner
 
 from stressor.common.search_results import SearchLimit
 from stressor.controller import events as ev
+from stressor.controller.machine import start_run
 from stressor.errors import ExitCode
 from stressor.model import RampRange, Verdict
 from stressor.plan.cli import plan as plan_command
+from stressor.report.search_progress import SearchTracker
+from stressor.report.search_text import describe_search_end
+from stressor.run.progress import ProgressPrinter
 from stressor.workloads.pods_held import spec
+from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.plan.test_overview import INVENTORY
 from tests.support.fake_kube import ApiFault
+from tests.support.journals import build_journal
 from tests.support.paced_cluster import NO_ADDRESS, ClusterModel, PacedRun, plan_paced_phase
 
 SEARCH = {"ramp_range": RampRange(ceiling="80%", growth="25%")}
@@ -45,6 +52,30 @@ def test_answer_is_the_ready_count_if_addresses_run_out(addresses):
     assert capacity.search.component.startswith("network plug-in")
     assert capacity.limited_by.endswith(f"FailedCreatePodSandBox: {NO_ADDRESS}")
     assert run.api.most_on_a_node <= addresses + spec.STUCK_AFTER_S * spec.NODE_RATE_PER_S + 1
+
+
+def test_provisional_answer_is_that_of_the_report():
+    run, capacity = search(ClusterModel(addresses=3, slots=20))
+    tracker = SearchTracker()
+    for record in build_journal(run.items).digest.records:
+        tracker.apply_record(record)
+    answer = tracker.searches["p"].describe_answer()
+    assert answer.startswith(f"3 pods; {describe_search_end(capacity, capacity.search)};")
+    assert "4 missed the objective" in answer
+
+
+def test_progress_line_has_the_answer_of_the_report():
+    run, _ = search(ClusterModel(addresses=3, slots=20))
+    output = io.StringIO()
+    printer = ProgressPrinter(0.0, screen=output)
+    facts = [(at_s, data) for at_s, kind, data in run.items if kind == "note.Fact"]
+    state, _ = start_run(run.plan, TRAITS_BY_KIND)
+    for effect_s, effect in run.effects:
+        while facts and facts[0][0] < effect_s:
+            at_s, fact = facts.pop(0)
+            printer.observe_fact(fact["step"], fact["topic"], fact["data"], at_s)
+        printer.observe_event(state, ev.Tick(effect_s, 0.0), (effect,))
+    assert "ANSWER p (provisional): 3 pods; 4 missed the objective" in output.getvalue()
 
 
 def test_i12_too_few_pods_without_a_reason_are_only_a_lower_bound():
