@@ -51,9 +51,11 @@ def test_answer_has_its_limit_and_confirmation_and_no_incident(render):
     text = render(report)
     rows = [line.split()[0] for line in text.splitlines() if line[0].isalpha()]
     assert 4.0 < cpu.carried <= 4.8 < cpu.exceeded
-    assert [row for row in rows if row not in ("RUN", "DETAILS")] == [
+    assert [row for row in rows if row not in ("RUN", "DETAILS", "FIX")] == [
         *("VERDICT", "Result:", "OBJECTIVE", "CPU", "Memory", "LIMIT", "SEARCH", "IDLE", "SAFETY", "NEXT")
     ]
+    assert rows.count("FIX") == 1
+    assert f"keep pod CPU usage there below {cpu.carried:g} cores" in flatten(text)
     assert f"CPU {cpu.carried:g} cores on " in flatten(text)
     assert re.search(r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms", text)
     assert f"CPU at {cpu.exceeded:g} cores: {cpu.limited_by}" in flatten(text)
