@@ -13,7 +13,7 @@ from typing import TypeVar
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.ramp import MAX_INVALID_STEPS, format_level
-from stressor.controller.trial_limits import STALL_STEPS, TRIES, compute_trial_s
+from stressor.controller.trial_limits import STALL_STEPS, STEERING_PURPOSES, TRIES, compute_trial_s
 from stressor.model import GateAction, Ramp, RampStop, RampStopReason, SearchRules
 
 FALLBACK_LEVELS = (0, 1, 3, 7)
@@ -98,6 +98,7 @@ class _Search:
     good: int | None = None
     lowest_bad: SearchTrial | None = None
     confirmed: int | None = None
+    shortfalls: list[SearchTrial] = field(default_factory=list)
     top: int = field(init=False)
     highest_safe: int = field(init=False)
 
@@ -209,13 +210,15 @@ class _Search:
                 return False
 
     def _measure(self, level: int, purpose: TrialPurpose) -> _Trials[SearchTrial]:
-        """Run one trial, and repeat it if it was invalid."""
+        """Run one trial. Repeat it if it was invalid, or if a short one did not reach its level."""
         for _ in range(MAX_INVALID_STEPS):
             self._check_budget(level, purpose)
             bad = None if self.lowest_bad is None else self.lowest_bad.level
             trial = yield NextTrial(level, purpose, self._count_spent_misses(level, purpose), self.good, bad)
             self.trials.append(trial)
-            if trial.outcome is not TrialOutcome.INVALID:
+            # One late pod is a large share of a short trial, and a shortfall ends the rise for good.
+            is_doubtful = trial.is_good and bool(trial.shortfall) and purpose in STEERING_PURPOSES
+            if trial.outcome is not TrialOutcome.INVALID and not is_doubtful:
                 break
         if any(gate.signal == trial.margin_signal and gate.action is GateAction.STOP for gate in self.rules.margins):
             # etcd's database does not shrink when the load ends, so a lower level would only fill it further.
@@ -228,6 +231,7 @@ class _Search:
             self.good = max(level, self.good or 0)
             if trial.shortfall:
                 self.top = min(self.top, level)
+                self.shortfalls.append(trial)
         elif trial.outcome is not TrialOutcome.MISSED:
             # After a margin, a repeat could fire the gate. Above a level that cannot be measured, nothing is safe (I4).
             self._rule_out(trial)
@@ -257,8 +261,8 @@ class _Search:
             if bad.level > 0:
                 return RampStop(RampStopReason.UNCONFIRMED, f"no level could be confirmed; {detail}", None, bad.step)
             return RampStop(_STOP_REASONS[bad.outcome], f"the lowest level is not good: {detail}", None, bad.step)
-        for trial in reversed(self.trials):
-            if trial.is_good and trial.shortfall and self.confirmed >= trial.level:
+        for trial in reversed(self.shortfalls):
+            if self.confirmed >= trial.level:
                 return RampStop(RampStopReason.SHORTFALL, trial.shortfall, self.confirmed, trial.step)
         if bad is None:
             return RampStop(RampStopReason.CEILING, "it reached its ceiling", self.confirmed)

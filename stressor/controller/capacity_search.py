@@ -100,6 +100,8 @@ def _end_search(state: RunState, ramp: Ramp, trial: SearchTrial, stop: RampStop)
     spare = list_spare_steps(state)
     has_answer = stop.confirmed_level is not None
     capacity = CapacityState(hold_s=state.capacity.hold_s, needs_idle_after=has_answer)
+    if stop.reason is RampStopReason.NOT_RECOVERED:
+        capacity = replace(capacity, idle_problem=stop.detail)
     verdicts = state.verdicts if has_answer else (*state.verdicts[:-1], Verdict.UNKNOWN)
     state = drop_steps(replace(state, capacity=capacity, verdicts=verdicts), spare)
     text = f"{_describe_trial(ramp, trial)}; the search ends: {stop.detail}"

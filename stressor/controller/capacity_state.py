@@ -27,10 +27,11 @@ class CapacityState:
     """`trials` belong to the phase of `running`. `hold_s` is that phase's `hold`, which its steps no longer show.
 
     `requests`: those of the running trial. `load_miss`: how its load reported that it missed its own objective.
-    `probe_silence`: how the probe fell silent under that load.
+    `load_margin`: how it reported that it did harm. `probe_silence`: how the probe fell silent under that load.
     `early_end_s`: when its load was ended early. `last_miss_s`: when the API was last known to be unwell.
     `needs_idle_after`: a level is confirmed, but the idle cluster is not yet checked again.
     `passed_idle`: the trials of the check that the cluster passed since the last load, and `idle_phase` its phase.
+    `idle_problem`: how the cluster was last found unwell without load.
     """
 
     trials: tuple[SearchTrial, ...] = ()
@@ -38,12 +39,14 @@ class CapacityState:
     running: RunningTrial | None = None
     requests: RequestLog = field(default_factory=RequestLog)
     load_miss: str = ""
+    load_margin: str = ""
     probe_silence: str = ""
     early_end_s: float | None = None
     last_miss_s: float = -math.inf
     needs_idle_after: bool = False
     passed_idle: tuple[SearchTrial, ...] = ()
     idle_phase: str = ""
+    idle_problem: str = ""
 
     @property
     def is_checking_idle(self) -> bool:

@@ -56,6 +56,8 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
         capacity = _record_probe_windows(state, capacity.running, event)
     elif isinstance(event, ev.LoadMissed) and event.step == state.step.index and state.search.is_pending:
         capacity = replace(capacity, load_miss=capacity.load_miss or event.detail)
+        if event.is_margin:
+            capacity = replace(capacity, load_margin=event.detail)
     elif state.search.is_pending and math.isinf(capacity.requests.from_s) and state.seen:
         # Misses count from the first load on, so that a warm-up cannot hide them.
         capacity = replace(capacity, requests=open_request_log(state.plan, state.step.phase, event.at_s))
@@ -109,6 +111,8 @@ def _describe_margin(state: RunState) -> str:
         return "etcd's leader changed"
     if state.search.near_gate:
         return state.search.near_gate
+    if state.capacity.load_margin:
+        return state.capacity.load_margin
     if server := requests.find_slow_server():
         slow = format_duration(SLOW_SHARE * requests.objective.within_s)
         return f"most {requests.judged} to {server} took over {slow} for {SLOW_SECONDS} s"

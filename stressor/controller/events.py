@@ -187,14 +187,18 @@ class MemoryChecked:
     is_final: bool = False
 
 
-@wire.names("at_s step detail", tag="LoadMissed")
+@wire.names("at_s step detail is_margin?", tag="LoadMissed")
 @dataclass(frozen=True, slots=True)
 class LoadMissed:
-    """The load of a capacity search has missed its own objective while it still runs, so its step can end early."""
+    """The load of a capacity search has missed its own objective while it still runs, so its step can end early.
+
+    `is_margin`: it did harm, so only lower levels may follow.
+    """
 
     at_s: float
     step: int
     detail: str
+    is_margin: bool = False
 
 
 @wire.names("at_s to was now problem", tag="LeaderMoved")

@@ -55,6 +55,8 @@ def advance_idle_check(state: RunState, at_s: float) -> tuple[RunState, tuple[fx
     if capacity.needs_idle_after:
         return *_begin_check(state, state.step.phase, TrialPurpose.IDLE_AFTER, capacity.hold_s, at_s), False
     first = _find_next_search_step(state)
+    if first is None and capacity.idle_problem and state.upcoming_steps:
+        return *_skip_unchecked_phase(state, at_s), False
     if first is None or capacity.idle_phase == first.phase:
         return state, (), True
     if _can_reuse_check(state, first.phase):
@@ -110,7 +112,7 @@ def _advance_trial(state: RunState, running: RunningTrial, at_s: float) -> Decis
         # The pause keeps one stall from failing both tries.
         requests = open_request_log(state.plan, running.phase, at_s + QUIET_S)
         return replace(state, capacity=replace(state.capacity, trials=trials, requests=requests)), (decision,)
-    state = replace(state, capacity=CapacityState())
+    state = replace(state, capacity=CapacityState(idle_problem=trial.detail))
     if running.purpose is TrialPurpose.IDLE_AFTER:
         state, skipped = _withdraw_answer(state, at_s)
     else:
@@ -137,7 +139,7 @@ def _judge_if_over(state: RunState, running: RunningTrial, at_s: float) -> Searc
 
 
 def _withdraw_answer(state: RunState, at_s: float) -> Decision:
-    """Phases that need the search are skipped. A following search checks the idle cluster itself."""
+    """Phases that need the search are skipped."""
     verdicts = list(state.verdicts)
     verdicts[state.step.index] = Verdict.UNKNOWN
     return proving.prepare_next_step(replace(state, verdicts=tuple(verdicts)), at_s)
@@ -157,6 +159,14 @@ def _skip_search(state: RunState, trials: tuple[SearchTrial, ...], at_s: float) 
         state, skipped = proving.begin_cooldown(state, at_s)
     else:
         state, skipped = proving.prepare_next_step(state, at_s)
+    return state, (skip, *skipped)
+
+
+def _skip_unchecked_phase(state: RunState, at_s: float) -> Decision:
+    """Only a search checks the idle cluster itself. Other load would add to a known problem, and be blamed for it."""
+    reason = f"the cluster was not well without load: {state.capacity.idle_problem}"
+    verdicts, skip = skip_current_phase(state.plan, state.verdicts, reason)
+    state, skipped = proving.prepare_next_step(replace(state, verdicts=verdicts), at_s)
     return state, (skip, *skipped)
 
 

@@ -15,12 +15,13 @@ def needs_etcd_budget(phase: Phase) -> bool:
 
 
 def apply_etcd_budget(phase: Phase, usage_by_host: Mapping[str, DbUsage], options: FitOptions) -> Phase | Obstacle:
-    """Limit the phase by the member with the least free quota. One that cannot be read may be that member (I11).
+    """Limit the phase by the largest database and the smallest quota. A member that cannot be read may have them (I11).
 
     A saved plan already has a ceiling and a budget. Both can only fall, so it never writes more than was reviewed.
     """
-    fit_to_etcd_space, ramp = get_workload(phase.kind).fit_to_etcd_space, phase.ramp_range
-    assert fit_to_etcd_space is not None
+    workload, ramp = get_workload(phase.kind), phase.ramp_range
+    assert workload.fit_to_etcd_space is not None
+    assert workload.search is not None
     assert ramp is not None
     members = []
     for host, usage in usage_by_host.items():
@@ -28,11 +29,15 @@ def apply_etcd_budget(phase: Phase, usage_by_host: Mapping[str, DbUsage], option
             return _report_unknown_space(f"the etcd on {host} does not report both its size and a quota", options)
         members.append((usage.quota - usage.size, host, usage.size, usage.quota))
     if not members:
-        return _report_unknown_space("no etcd member is watched", options)
-    _, host, size_bytes, quota_bytes = min(members)
+        # On a managed cluster, the operator has to accept load on an unwatched etcd. That covers no budget of writes.
+        needs_budget = workload.search.compute_default_budget(phase.params) is not None
+        return _report_unknown_space("no etcd member is watched", options) if needs_budget else phase
+    _, host, _, _ = min(members)
+    size_bytes = max(size for _, _, size, _ in members)
+    quota_bytes = min(quota for _, _, _, quota in members)
 
     unlimited = replace(phase, ramp_range=replace(ramp, margins=(), load_budget=None))
-    fitted = fit_to_etcd_space(unlimited, size_bytes, quota_bytes)
+    fitted = workload.fit_to_etcd_space(unlimited, size_bytes, quota_bytes)
     if fitted is None:
         reason = f"the etcd on {host} has too little space for its writes ({format_db_usage(usage_by_host[host])})"
         commands = (options.format_command("etcd", "compact"), options.format_command("etcd", "defrag"))

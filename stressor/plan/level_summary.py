@@ -65,7 +65,7 @@ def _describe_search(phase: Phase, ramp: Ramp, rules: SearchRules) -> str:
         text = f"from {scale.format_amount(start)} to a ceiling of {scale.format_amount(ceiling)}"
     if workload.fit_to_etcd_space is None:
         return text
-    if phase.ramp_range is None or phase.ramp_range.load_budget is None:
+    if phase.ramp_range is None or not phase.ramp_range.margins:
         return f"{text}, or less if etcd's free quota requires it"
     return f"{text}, within etcd's free quota"
 

@@ -68,6 +68,8 @@ def _advise_after_completion(report: RunReport, run_args: Sequence[str]) -> RunR
 def _advise_retry(phase: PhaseResult, command: str) -> PhaseResult:
     search = get_search(phase)
     assert search is not None
+    if any(finding.settings for finding in phase.findings):
+        return phase  # The same search would end in the same way.
     advice = _OTHER_ADVICE
     if _has_bad_idle_check_after(search):
         advice = _ADVICE_BY_STOP_REASON[RampStopReason.NOT_RECOVERED]

@@ -280,7 +280,8 @@ class PacedStep:
         if fault.job is not None:
             fault.job.abandon()
         if fault.verdict is Verdict.FAIL:
-            self.context.events.put(ev.LoadMissed(self.context.clock.now_s(), self.ledger.step.index, fault.detail))
+            at_s = self.context.clock.now_s()
+            self.context.events.put(ev.LoadMissed(at_s, self.ledger.step.index, fault.detail, fault.is_margin))
 
     # --- deleting
 

@@ -88,7 +88,8 @@ SCRIPTS = {
         RampStopReason.INVALID_STEP,
         None,
     ),
-    "generator falls behind": ("rise 15, rise 20 short, confirm 20 short", RampStopReason.SHORTFALL, 20),
+    "generator falls behind": ("rise 15, rise 20 short, rise 20 short, confirm 20 short", RampStopReason.SHORTFALL, 20),
+    "stray shortfall": ("rise 15, rise 20 short, rise 20, rise 25, confirm 30", RampStopReason.CEILING, 30),
     "stall below the answer": (
         "rise 15 stalled, bisect 0, bisect 5, bisect 10, bisect 12, bisect 13, bisect 14, reproduce 15, "
         "rise 20, rise 25, confirm 30" + ", outlast 30" * 5,

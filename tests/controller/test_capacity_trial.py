@@ -37,6 +37,11 @@ EARLY_ENDS = {
         TrialOutcome.MISSED,
         "a pod took 6 s",
     ),
+    "harm by the load": (
+        lambda run: run.send_events(ev.LoadMissed(run.at_s, 0, "a node is not ready", is_margin=True)).tick(),
+        TrialOutcome.MARGIN,
+        "a node is not ready",
+    ),
 }
 
 

@@ -53,10 +53,20 @@ def test_failed_check_skips_the_phases_that_need_the_search():
     assert (skips, scenario.exit_code) == ([("cpu", True), ("next", False)], ExitCode.FAILED)
 
 
-def test_phase_after_a_skipped_search_gets_its_whole_baseline():
-    scenario = start_scenario(make_search(), make_latency_ramp("next")).run_until(Stage.COOLING, errors=1)
-    skipped_s = scenario.at_s
-    assert scenario.start_load().at_s - skipped_s >= BASELINE_S
+@pytest.mark.parametrize("loaded_steps", [0, 1])
+def test_phase_without_an_idle_check_gets_no_load_after_a_failed_one(loaded_steps):
+    scenario = start_scenario(make_search(), make_latency_ramp("next"))
+    if loaded_steps:
+        scenario.start_load().finish_load().run_seconds(2)
+    skip = scenario.finish_run(errors=1).list_effects(fx.SkipPhase)[-1]
+    assert (skip.phase, scenario.count_effects(fx.StartLoad)) == ("next", loaded_steps)
+    assert "not well without load" in skip.reason
+
+
+def test_search_that_finds_the_cluster_well_again_lets_later_phases_run():
+    scenario = start_scenario(make_search(), make_search("second"), make_latency_ramp("next"))
+    scenario.run_until(Stage.COOLING, errors=1).start_load().finish_load().start_load()
+    assert scenario.state.step.phase == "next"
 
 
 def test_i12_cluster_that_is_unwell_afterwards_has_no_answer_for_later_phases():

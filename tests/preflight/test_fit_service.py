@@ -119,7 +119,7 @@ def test_undeclared_bystanders_leave_out_the_writers_with_the_init_command(clust
     cluster.write_inventory(NO_BYSTANDERS)
     fitted = cluster.fit()
     commands = map_commands(fitted)
-    assert {"api", "disk"} <= set(commands) <= set(PHASES) - {"cpu", "memory", "network"}
+    assert set(commands) == {"api", "pod-starts", "disk"}
     assert all("--no-bystanders REASON && stressor run capacity" in command for command in commands.values())
     assert fitted.notes == ()
 
@@ -180,6 +180,15 @@ def test_the_fullest_member_sets_the_budget_and_a_full_one_allows_no_fallback(cl
     cluster.db_mib["cp2"] = 2047
     assert map_commands(cluster.fit())["api"].startswith("stressor etcd compact")
     assert [failure.code for failure in cluster.fit("api.optional=false").failures] == ["etcd-space-insufficient"]
+
+
+@pytest.mark.parametrize("phase", ["api", "pod-starts"])
+def test_searches_that_write_end_at_half_of_the_free_quota(cluster, phase):
+    cluster.db_mib["cp2"] = 1024
+    (margin,) = cluster.fit(phases=phase).source.plan.ramps[phase].rules.margins
+    assert (margin.signal, margin.limit) == ("etcd_db_size_bytes", 1536 * 2**20)
+    cluster.db_mib["cp2"] = 2040
+    assert map_commands(cluster.fit())[phase].startswith("stressor etcd compact")
 
 
 def test_servers_that_the_operator_sets_are_kept(cluster):

@@ -217,6 +217,7 @@ def _compute_search_metrics(step: Step, stats: ClientStats) -> dict[str, float]:
     if writes := stats.write_latencies_s.total():
         metrics[api_rate.WRITE_ERROR_RATIO] = stats.write_errors / writes
         metrics[api_rate.WRITE_P99] = _compute_quantile(stats.write_latencies_s, 0.99)
+        metrics[api_rate.WRITE_P999] = _compute_quantile(stats.write_latencies_s, 0.999)
     return metrics
 
 

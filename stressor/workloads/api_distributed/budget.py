@@ -8,16 +8,15 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.model import Comparison, Gate, Phase, Plan, RampRange
-from stressor.signals.etcd import DB_SIZE_SIGNAL
+from stressor.model import Phase, Plan, RampRange
 from stressor.workloads.api import spec as api_spec
 from stressor.workloads.api_distributed import spec
 from stressor.workloads.base.api_rate import START_PER_S
+from stressor.workloads.base.etcd_space import add_size_margin, compute_usable_bytes, remove_size_margin
 from stressor.workloads.base.spec import Params, parse_int_param
 
 BYTES_PER_WRITE = 2048
 """An upper estimate for one version of a ConfigMap of the load, with its key, encryption and etcd's page overhead."""
-FREE_QUOTA_SHARE = 0.5
 DEFAULT_MAX_WRITES = 25_000
 """The limit while etcd's size is unknown. Preflight requires 5% of the quota to be free, and these writes take half of
 that with the default quota of 2 GiB."""
@@ -35,19 +34,14 @@ def fit_to_etcd_space(phase: Phase, size_bytes: int, quota_bytes: int) -> Phase 
     written, write_percent = phase.ramp_range, spec.get_write_percent(phase.params)
     if written is None or not write_percent:
         return phase
-    usable_bytes = FREE_QUOTA_SHARE * (quota_bytes - size_bytes)
+    usable_bytes = compute_usable_bytes(size_bytes, quota_bytes)
     requests = _count_requests(usable_bytes / BYTES_PER_WRITE, write_percent)
     affordable_per_s = math.floor(requests / (TYPICAL_SEARCH_HOLDS * phase.hold_s))
     if affordable_per_s < min(START_PER_S, _get_ceiling_per_s(written)):
         return None
     # The budget rests on an estimate, and other clients write too, so the real size is watched as well.
-    margin = Gate(DB_SIZE_SIGNAL, Comparison.ABOVE, size_bytes + usable_bytes)
-    fitted = replace(
-        _lower_ceiling(written, affordable_per_s),
-        load_budget=requests,
-        margins=(*_list_other_margins(written), margin),
-    )
-    return replace(phase, ramp_range=fitted)
+    watched = add_size_margin(_lower_ceiling(written, affordable_per_s), size_bytes, quota_bytes)
+    return replace(phase, ramp_range=replace(watched, load_budget=requests))
 
 
 def build_fallback_phase(phase: Phase) -> Phase:
@@ -63,7 +57,7 @@ def build_fallback_phase(phase: Phase) -> Phase:
         steps = tuple({"requests_per_s": min(rate_per_s, api_spec.MAX_RATE_PER_S)} for rate_per_s in rates_per_s)
         return replace(fallback, steps=steps)
     capped = _lower_ceiling(phase.ramp_range, api_spec.MAX_RATE_PER_S)
-    return replace(fallback, ramp_range=replace(capped, load_budget=None, margins=_list_other_margins(capped)))
+    return replace(fallback, ramp_range=replace(remove_size_margin(capped), load_budget=None))
 
 
 def compute_default_budget(params: Params) -> float | None:
@@ -103,7 +97,3 @@ def _lower_ceiling(ramp: RampRange, highest_per_s: int) -> RampRange:
         return ramp
     is_start_too_high = ramp.start is not None and parse_int_param(ramp.start) > highest_per_s
     return replace(ramp, start=None if is_start_too_high else ramp.start, ceiling=highest_per_s)
-
-
-def _list_other_margins(ramp: RampRange) -> tuple[Gate, ...]:
-    return tuple(gate for gate in ramp.margins if gate.signal != DB_SIZE_SIGNAL)

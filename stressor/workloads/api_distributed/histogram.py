@@ -23,13 +23,13 @@ def find_quantile_bounds_s(counts: Mapping[int, float], quantile: float) -> tupl
     return None
 
 
-def estimate_p99_s(counts: Mapping[int, float], failed: float = 0) -> float:
-    """Return the upper bound of the bucket with the 99th percentile. `counts` must not be empty.
+def estimate_quantile_s(counts: Mapping[int, float], quantile: float, failed: float = 0) -> float:
+    """Return the upper bound of the bucket with that quantile. `counts` must not be empty.
 
     The histogram includes `failed` requests. They may have failed at once, so each counts as one more slow request.
     """
     total = sum(counts.values())
-    rank = min(total, math.ceil(0.99 * total) + failed)
+    rank = min(total, math.ceil(quantile * total) + failed)
     seen = 0.0
     for low_us, high_us in pairwise(BOUNDS_US):
         seen += counts.get(low_us, 0)

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from stressor.model import LoadResult, Verdict
-from stressor.workloads.api_distributed.histogram import BOUNDS_US, estimate_p99_s
+from stressor.workloads.api_distributed.histogram import BOUNDS_US, estimate_quantile_s
 from stressor.workloads.base import api_rate
 from stressor.workloads.base.tool_output import (
     describe_early_end,
@@ -61,13 +61,14 @@ class _Report:
 def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: str) -> LoadResult:
     """PASS if the pod sent its requests for the whole time, even if the servers failed some of them.
 
-    The report of the reads comes first. That of the writes follows, if the pod wrote.
+    The report of the reads comes first. That of the writes follows with their planned share, if the pod wrote.
     """
     documents = list(iter_json_objects(stdout))
     problems = list(describe_exit_code("vegeta", exit_code, {}))
     reads = _parse_report(documents[0]) if documents else None
     writes = _parse_report(documents[1].get("writes")) if len(documents) > 1 else None
-    if reads is None or (writes is None and len(documents) > 1):
+    write_share = get_json_number(documents[1], "percent", scale=0.01) if len(documents) > 1 else None
+    if reads is None or (len(documents) > 1 and (writes is None or not write_share)):
         first_line = "" if documents else stdout.strip().partition("\n")[0][:_ERROR_CHARACTERS]
         text = ": ".join(filter(None, ("vegeta printed no complete report", first_line)))
         return LoadResult(node, Verdict.UNKNOWN, {}, (*problems, text))
@@ -89,8 +90,10 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
         if report.failed:
             notes.append(f"first error: {_get_first_error(report.document)}")
     metrics[OFFERED] = metrics[MADE] / requested_s
-    if writes is not None:
+    if writes is not None and write_share:
         metrics[WRITES_MADE], metrics[WRITE_ERRORS] = writes.made, writes.failed + writes.refused
+        # Reads are far cheaper, so they must not make up for writes that were not sent.
+        metrics[OFFERED] = min(metrics[OFFERED], writes.made / write_share / requested_s)
     return LoadResult(node, Verdict.UNKNOWN if problems else Verdict.PASS, dict(metrics), (*problems, *notes[:1]))
 
 
@@ -121,10 +124,11 @@ def add_up_pods(results: Collection[LoadResult]) -> PodTotals:
     facts = {HISTOGRAM_TOPIC: {str(bound): count for bound, count in reads.items()}}
     if reads:
         totals[api_rate.ERROR_RATIO] = (totals[FAILED] + totals[REFUSED]) / totals[MADE]
-        totals[READ_P99] = estimate_p99_s(reads)
+        totals[READ_P99] = estimate_quantile_s(reads, 0.99)
     if writes:
         totals[api_rate.WRITE_ERROR_RATIO] = totals[WRITE_ERRORS] / totals[WRITES_MADE]
-        totals[api_rate.WRITE_P99] = estimate_p99_s(writes, totals[WRITE_ERRORS])
+        totals[api_rate.WRITE_P99] = estimate_quantile_s(writes, 0.99, totals[WRITE_ERRORS])
+        totals[api_rate.WRITE_P999] = estimate_quantile_s(writes, 0.999, totals[WRITE_ERRORS])
         facts[WRITE_HISTOGRAM_TOPIC] = {str(bound): count for bound, count in writes.items()}
     return PodTotals(dict(totals), facts)
 

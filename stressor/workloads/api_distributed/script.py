@@ -13,8 +13,8 @@ A step that writes lists the namespace's one ResourceQuota. A list of its Config
 """
 
 GENERATOR_SCRIPT = r"""set -euf
-servers=$1 lists=$2 buckets=$3 cores=$4 read_options=$5 write_options=$6 objects=$7
-shift 7
+servers=$1 lists=$2 buckets=$3 cores=$4 read_options=$5 write_options=$6 objects=$7 write_percent=$8
+shift 8
 account=/var/run/secrets/kubernetes.io/serviceaccount
 token=$(cat $account/token)
 path=/api/v1/namespaces/$(cat $account/namespace)
@@ -64,5 +64,5 @@ folder=$(mktemp -d /dev/shm/stressor.XXXXXX)
 print_writes | send_requests -lazy $write_options "$@" >"$folder/report" &
 print_reads resourcequotas | send_requests $read_options "$@"
 wait $!
-printf '{"writes":%s}\n' "$(cat "$folder/report")"
+printf '{"percent":%s,"writes":%s}\n' "$write_percent" "$(cat "$folder/report")"
 """

@@ -136,6 +136,7 @@ def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
         _format_rate_options(params, 100 - write_percent),
         _format_rate_options(params, write_percent) if write_percent else "",
         str(count_objects(params)),
+        str(write_percent),
     )
     shared_options = (
         f"-duration={round(hold_s * 1000)}ms",

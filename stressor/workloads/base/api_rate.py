@@ -14,13 +14,18 @@ ERROR_RATIO = "requests_error_ratio"
 WRITE_ERROR_RATIO = "writes_error_ratio"
 WRITE_P99 = "writes_p99_s"
 """A failed write counts as slow, so that failed and slow writes together stay within 1%."""
+WRITE_P999 = "writes_p999_s"
+"""Judges an objective of over 99%."""
 
 
 def build_request_limits(objective: Objective, *, has_writes: bool) -> tuple[LoadLimit, ...]:
-    limits = [LoadLimit(ERROR_RATIO, "the load's failed requests", Comparison.ABOVE, MAX_ERROR_RATIO)]
+    """A stricter objective applies to the load too. A laxer one does not, because failed requests are no load."""
+    error_ratio = min(MAX_ERROR_RATIO, round(1 - objective.share, 6))
+    limits = [LoadLimit(ERROR_RATIO, "the load's failed requests", Comparison.ABOVE, error_ratio)]
     if has_writes:
-        limits.append(LoadLimit(WRITE_ERROR_RATIO, "the load's failed writes", Comparison.ABOVE, MAX_ERROR_RATIO))
-        limits.append(LoadLimit(WRITE_P99, "the load's write p99", Comparison.ABOVE, objective.within_s))
+        metric, quantile = (WRITE_P999, "p99.9") if error_ratio < MAX_ERROR_RATIO else (WRITE_P99, "p99")
+        limits.append(LoadLimit(WRITE_ERROR_RATIO, "the load's failed writes", Comparison.ABOVE, error_ratio))
+        limits.append(LoadLimit(metric, f"the load's write {quantile}", Comparison.ABOVE, objective.within_s))
     shortfall = LoadLimit(
         OFFERED,
         "requests sent per second",

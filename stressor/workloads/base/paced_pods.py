@@ -46,12 +46,14 @@ IDLE_POD = LoadRequirements(
 class StepFault:
     """Why a step ends before its time. `job` is the one concerned, if any.
 
-    FAIL: the cluster missed the kind's objective. UNKNOWN: the step measured nothing.
+    FAIL: the cluster missed the kind's objective. UNKNOWN: the step measured nothing. `is_margin`: the load did harm,
+    so a search must not repeat its level.
     """
 
     verdict: Verdict
     detail: str
     job: PacedJob | None = None
+    is_margin: bool = False
 
 
 @dataclass(frozen=True, slots=True)

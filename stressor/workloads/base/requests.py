@@ -160,6 +160,12 @@ def describe_first_outage(phase: PhaseEvidence, steps: Sequence[StepEvidence]) -
     return ""
 
 
+def describe_outage_during(phase: PhaseEvidence, span: Span) -> str:
+    """Describe the longest outage in that time, or return ""."""
+    outages = _find_outages(phase, span)
+    return _describe_longest(outages) if outages else ""
+
+
 def _describe_longest(outages: Sequence[MissPeriod]) -> str:
     longest = max(outages, key=lambda period: period.outage_s)
     together = []

@@ -14,7 +14,7 @@ from stressor.controller.ramp import format_level
 from stressor.model import Ramp, RampStop, RampStopReason, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.base.limiting_component import find_limiting_component
-from stressor.workloads.base.requests import describe_first_outage
+from stressor.workloads.base.requests import describe_first_outage, describe_outage_during
 from stressor.workloads.base.search_spec import SearchSpec
 
 SEARCH_SOURCE = "capacity search"
@@ -116,14 +116,18 @@ def _describe_refutation(phase: PhaseEvidence) -> str:
     covered = {trial.step for trial in phase.trials if trial.level <= phase.ramp_stop.confirmed_level}
     # An outage may begin after its step was judged, and end before the idle cluster's second try (I12).
     outage = describe_first_outage(phase, [step for step in phase.steps if step.index in covered])
-    return _describe_idle_problem(phase.trials) or outage
+    return outage or _describe_idle_problem(phase)
 
 
-def _describe_idle_problem(trials: Sequence[SearchTrial]) -> str:
-    checks = [trial for trial in trials if trial.purpose is TrialPurpose.IDLE_AFTER]
+def _describe_idle_problem(phase: PhaseEvidence) -> str:
+    checks = [trial for trial in phase.trials if trial.purpose is TrialPurpose.IDLE_AFTER]
     if not checks:
         return "the idle cluster was not checked after the search"
-    return "" if checks[-1].is_good else f"after the search, the idle cluster was not good: {checks[-1].detail}"
+    # A second try forgives a few misses, but not an outage, whichever level ran last.
+    problem = describe_outage_during(phase, (checks[0].from_s, checks[-1].to_s))
+    if checks[-1].is_good and not problem:
+        return ""
+    return f"after the search, the idle cluster was not good: {problem or checks[-1].detail}"
 
 
 def list_confirmations(phase: PhaseEvidence) -> list[SearchTrial]:

@@ -16,7 +16,7 @@ from stressor.workloads.base.analysis import (
     describe_missing_readings,
 )
 from stressor.workloads.base.scaling import UsableResources
-from stressor.workloads.base.search_result import list_confirmations, set_scope
+from stressor.workloads.base.search_result import list_confirmations, set_scope, withdraw_answer
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import Params
 from stressor.workloads.cpu import spec
@@ -66,6 +66,8 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     locations = format_name_list(_describe_node(phase, node) for node in nodes)
     result = set_scope(result, f"on {locations}, with a request of {_format_request(phase)}")
     capacity = result.capacity
+    if capacity is not None and capacity.carried is not None and (node := _find_former_leader(phase)):
+        return _withdraw_followers_answer(result, node, capacity.carried)
     # The objective is about writes, and reads say little about etcd's write path.
     if capacity is None or capacity.carried is None or capacity.exceeded is None or not phase.has_probe_writes:
         return result
@@ -75,6 +77,28 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
         "with CPU limits, a quota or a taint"
     )
     return replace(result, findings=(*result.findings, Finding(Verdict.PASS, text, advice, code="cpu-limit-found")))
+
+
+def _find_former_leader(phase: PhaseEvidence) -> str:
+    """Return a loaded node that led etcd during the search, but not throughout the confirmation; or else ""."""
+    holds = [TimeWindow(trial.from_s, trial.to_s) for trial in list_confirmations(phase)]
+    since_idle_check = TimeWindow(phase.trials[0].from_s, holds[-1].to_s)
+    for node in phase.steps[0].nodes:
+        series = phase.series.get(("etcd_is_leader", node))
+        if series is None or 1.0 not in series.get_values(since_idle_check):
+            continue
+        if any(0.0 in series.get_values(hold) for hold in holds):
+            return node
+    return ""
+
+
+def _withdraw_followers_answer(result: PhaseResult, node: str, cores: float) -> PhaseResult:
+    """A busy follower slows no write, so its load says nothing about the leader's node (I12)."""
+    ceiling = format_number(cores, 3)
+    text = f"etcd's leader moved away from {node}, so {ceiling} cores were confirmed only on a follower"
+    advice = "search on the new leader, below the load at which the leader moved"
+    finding = Finding(Verdict.UNKNOWN, text, advice, "cpu-leader-moved", settings=(f"ramp.to={ceiling}",))
+    return replace(withdraw_answer(result, text), findings=(*result.findings, finding))
 
 
 def _describe_node(phase: PhaseEvidence, node: str) -> str:

@@ -6,7 +6,9 @@ from dataclasses import replace
 from stressor.common.search_results import TrialPurpose
 from stressor.controller.pod_schedule import PodSchedule, round_up
 from stressor.controller.trial_limits import compute_trial_s
-from stressor.model import Comparison, Inventory, LoadLimit, Objective, ParamValue, Plan, Step
+from stressor.model import Comparison, Inventory, LoadLimit, Objective, ParamValue, Phase, Plan, Step
+from stressor.storage.isolation import check_bystanders_declared
+from stressor.workloads.base.etcd_space import add_size_margin, compute_usable_bytes
 from stressor.workloads.base.paced_pods import build_sleep_command
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors
@@ -29,6 +31,8 @@ CONFIRMING_STARTS = 299
 """With one miss in a hundred, so many starts without a miss have a chance of under 5%."""
 MIN_ACHIEVED_SHARE = 0.9
 RATE_METRIC = "pod_starts_per_s"
+MIN_ETCD_SPACE_BYTES = 32 * 2**20
+"""As much again stays free at the margin. That is half a minute of the highest rate, at 50 KiB for each start."""
 
 
 def parse_rate(value: ParamValue) -> float:
@@ -76,11 +80,21 @@ def build_schedule(step: Step) -> PodSchedule:
     )
 
 
+def fit_to_etcd_space(phase: Phase, size_bytes: int, quota_bytes: int) -> Phase | None:
+    """Watch the database's size. A pod's writes depend on the cluster's controllers, so they have no budget."""
+    assert phase.ramp_range is not None
+    if compute_usable_bytes(size_bytes, quota_bytes) < MIN_ETCD_SPACE_BYTES:
+        return None
+    return replace(phase, ramp_range=add_size_margin(phase.ramp_range, size_bytes, quota_bytes))
+
+
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    """Check that even the smallest step has a pod for every node."""
-    for step in plan.steps:
-        if step.kind != KIND:
-            continue
+    """Check the bystanders, and that even the smallest step has a pod for every node."""
+    steps = [step for step in plan.steps if step.kind == KIND]
+    if steps:
+        # Every start is synced many times to a disk that another cluster's etcd may share.
+        yield from check_bystanders_declared(inventory)
+    for step in steps:
         smallest = step
         if ramp := plan.ramps.get(step.phase):
             hold_s = compute_trial_s(TrialPurpose.RISE, step.hold_s)

@@ -31,6 +31,7 @@ WORKLOAD = Workload(
         count_confirm_steps=spec.count_confirm_steps,
         complete_result=analysis.complete_result,
     ),
+    fit_to_etcd_space=spec.fit_to_etcd_space,
     validate_plan=spec.validate_plan,
     describe_step=spec.describe_step,
     evaluate=analysis.evaluate_pod_rate_phase,

@@ -1,6 +1,7 @@
 """Judge the pods of a `pods_held` step while it runs.
 
-A pod that cannot start lowers its node's count. A pod that stops being ready is a miss, and so is an unready node.
+A pod that cannot start lowers its node's count. A pod that stops being ready is a miss. An unready node, or an
+evicted or killed pod, is a safety margin.
 """
 
 from collections.abc import Mapping
@@ -36,7 +37,7 @@ def list_stuck_jobs(ledger: PodLedger, at_s: float) -> list[PacedJob]:
 
 def find_fault(ledger: PodLedger, at_s: float) -> StepFault | None:
     if ledger.unready_nodes:
-        return StepFault(Verdict.FAIL, f"node {ledger.unready_nodes[0]} is no longer ready")
+        return StepFault(Verdict.FAIL, f"node {ledger.unready_nodes[0]} is no longer ready", is_margin=True)
     if fault := find_image_fault(ledger) or _find_empty_node(ledger):
         return fault
     hold_end_s = ledger.hold_end_s
@@ -48,7 +49,10 @@ def find_fault(ledger: PodLedger, at_s: float) -> StepFault | None:
                 continue
             has_slept_to_end = pod.facts.exit_code in _NORMAL_EXIT_CODES and ledger.listed_s >= hold_end_s
             if not has_slept_to_end and (loss := _describe_loss(pod)):
-                return StepFault(Verdict.FAIL, f"a pod on {job.node} did not stay ready: {loss}")
+                # What evicted or killed this pod could take another team's next time.
+                was_killed = bool(pod.facts.ended_by) or pod.facts.container_state == "terminated"
+                detail = f"a pod on {job.node} did not stay ready: {loss}"
+                return StepFault(Verdict.FAIL, detail, is_margin=was_killed)
     return None
 
 

@@ -1,5 +1,6 @@
 """The API rate search: its plan, its limits, its budget of writes and its fallback."""
 
+import json
 from dataclasses import replace
 
 import pytest
@@ -34,7 +35,7 @@ from stressor.workloads.api.driver import build_api_result
 from stressor.workloads.api.spec import build_verb_sequence
 from stressor.workloads.api_distributed import budget, parse, search, spec
 from stressor.workloads.api_distributed.analysis import evaluate_phase
-from stressor.workloads.api_distributed.histogram import BOUNDS_US, estimate_p99_s
+from stressor.workloads.api_distributed.histogram import BOUNDS_US, estimate_quantile_s
 from stressor.workloads.base.search_result import evaluate_search
 from stressor.workloads.registry import TRAITS_BY_KIND, get_workload, list_unmet_requirements
 from tests.run.test_launcher import LauncherHarness
@@ -86,7 +87,7 @@ def judge(limits, metrics, level):
 
 
 def build_output(reads, writes):
-    return f'{reads}\n{{"writes":{writes}}}\n'
+    return f'{reads}\n{{"percent":30,"writes":{writes}}}\n'
 
 
 def test_suites_phase_plans_an_open_loop_from_10_to_2000_requests(tmp_path):
@@ -168,7 +169,25 @@ def test_load_is_judged_by_its_own_requests(reads, writes, outcome):
 
 def test_failed_and_slow_writes_share_one_allowance():
     counts = {FAST_US: 992, OVER_1_S_US: 8}
-    assert estimate_p99_s(counts) < 1.0 < estimate_p99_s(counts, failed=8)
+    assert estimate_quantile_s(counts, 0.99) < 1.0 < estimate_quantile_s(counts, 0.99, failed=8)
+
+
+def test_reads_do_not_make_up_for_missing_writes():
+    output = build_output(build_report({"200": 1400}), build_report({"200": 540}))
+    metrics = parse.add_up_pods([parse.parse_result(output, 0, HOLD_S, "n")]).metrics
+    assert metrics[search.SEARCH.achieved_metric] == pytest.approx(90)
+    assert judge(search.build_limits(PARAMS, DEFAULT_OBJECTIVE), metrics, 100) == "shortfall"
+
+
+@pytest.mark.parametrize(("share", "outcome"), [(0.9, "good"), (0.99, "good"), (0.999, "miss")])
+@pytest.mark.parametrize("fault", ["failed", "slow"])
+def test_stricter_objective_applies_to_the_loads_writes(share, outcome, fault):
+    writes = json.loads(build_report({"200": 597, "500": 3} if fault == "failed" else {"200": 600}))
+    if fault == "slow":
+        writes["buckets"] |= {str(FAST_US * 1000): 597, str(OVER_1_S_US * 1000): 3}
+    result = parse.parse_result(build_output(build_report({"200": 1400}), json.dumps(writes)), 0, HOLD_S, "n")
+    limits = search.build_limits(PARAMS, Objective(1.0, share))
+    assert judge(limits, parse.add_up_pods([result]).metrics, 100) == outcome
 
 
 @pytest.mark.parametrize("writes", ["{}", build_report({"403": 600}), build_report({"200": 60}, ran_s=2.0)])

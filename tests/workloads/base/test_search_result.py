@@ -86,6 +86,16 @@ def test_i12_outage_during_or_after_the_confirmation_fails(from_s):
     assert result.findings[0].code == "api-outage"
 
 
+def test_i12_outage_in_the_last_idle_check_counts_after_a_bad_level_too():
+    before, rise, missed, confirmed, after = SEARCH.trials
+    trials = (before, rise, replace(confirmed, step=LIMIT_STEP), replace(missed, step=CONFIRM_STEP), after)
+    phase = replace(SEARCH, trials=trials, ramp_stop=replace(BRACKETED, limit_step=CONFIRM_STEP))
+    assert evaluate_phase(phase).verdict is Verdict.PASS
+    result = evaluate_phase(add_outage(phase, after.from_s))
+    assert result.verdict is not Verdict.PASS
+    assert result.capacity.carried is None
+
+
 def test_i4_silent_probe_prevents_a_pass():
     assert evaluate_phase(replace(SEARCH, probe=())).verdict is Verdict.UNKNOWN
 

@@ -39,6 +39,14 @@ def test_scope_names_the_role_that_the_node_had(phase, location):
     assert evaluate_phase(phase).capacity.scope == f"on {location}, with a request of 50m"
 
 
+@pytest.mark.parametrize(("idle", "confirmed", "carried"), [(1.0, 1.0, 200), (0.0, 0.0, 200), (1.0, 0.0, None)])
+def test_i12_answer_for_the_leader_is_not_confirmed_on_a_follower(idle, confirmed, carried):
+    result = evaluate_phase(add_series(SEARCH, IS_LEADER, "cp-a", idle, confirmed=confirmed))
+    assert result.capacity.carried == carried
+    settings = [finding.settings for finding in result.findings if finding.code == "cpu-leader-moved"]
+    assert settings == ([] if carried else [("ramp.to=200",)])
+
+
 def test_scope_names_a_larger_request():
     params = {"workers": 2, "load": "75%", "request_level": True, "max_request": "1800m"}
     assert evaluate_phase(build_search(params=params)).capacity.scope.endswith("a request of 1500m")

@@ -14,6 +14,7 @@ from stressor.preflight.checks.rbac import list_run_permissions
 from stressor.workloads.pod_rate import spec
 from stressor.workloads.registry import POD_WATCH_KINDS, TRAITS_BY_KIND
 from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phase
+from tests.support.plan_inputs import INVENTORY
 
 SEARCH = {"hold_s": 120.0, "deadline_s": 240.0, "ramp_range": RampRange(growth="25%")}
 
@@ -100,9 +101,9 @@ def test_every_level_loads_its_nodes_evenly_and_stays_within_the_quota_of_the_ce
 def test_plan_is_refused_if_a_short_trial_cannot_reach_every_node():
     nodes = tuple(f"w{number}" for number in range(9))
     plan = plan_paced_phase("pod_rate", **SEARCH)
-    assert list(spec.validate_plan(plan, None)) == []
+    assert list(spec.validate_plan(plan, INVENTORY)) == []
     crowded = replace(plan, steps=(replace(plan.steps[0], nodes=nodes),))
-    assert "only 8 of its 9 nodes" in next(spec.validate_plan(crowded, None))
+    assert "only 8 of its 9 nodes" in next(spec.validate_plan(crowded, INVENTORY))
 
 
 @pytest.mark.parametrize("rate", [0.4, 21, True, "2/s", "50%", float("nan")])

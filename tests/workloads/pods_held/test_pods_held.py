@@ -71,14 +71,16 @@ def test_pod_that_does_not_stay_ready_is_a_miss(fault, detail):
         run.api._remove_pods(pod.job["metadata"]["name"])
     else:
         pod.api_object["status"]["conditions"][0]["status"] = "False"
-    assert run.run_for(1.0).list_events(ev.LoadMissed)[0].detail.endswith(detail)
+    miss = run.run_for(1.0).list_events(ev.LoadMissed)[0]
+    assert (miss.detail.endswith(detail), miss.is_margin) == (True, fault == "evicted")
     assert run.run_to_end().finish.exit_code == ExitCode.FAILED
 
 
-def test_node_that_becomes_unready_is_a_miss():
+def test_node_that_becomes_unready_is_a_margin():
     run = hold_pods()
     run.api.objects["/api/v1/nodes/n2"]["status"]["conditions"][1]["status"] = "Unknown"
     assert run.run_to_end().evaluate().bottleneck == "node n2 is no longer ready"
+    assert run.list_events(ev.LoadMissed)[0].is_margin
 
 
 @pytest.mark.parametrize("missing", ["nodes", "pods"])

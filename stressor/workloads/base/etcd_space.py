@@ -1,0 +1,22 @@
+"""The safety margin on the size of etcd's database, for searches whose load writes to it."""
+
+from dataclasses import replace
+
+from stressor.model import Comparison, Gate, RampRange
+from stressor.signals.etcd import DB_SIZE_SIGNAL
+
+FREE_QUOTA_SHARE = 0.5
+
+
+def compute_usable_bytes(size_bytes: int, quota_bytes: int) -> float:
+    """Return by how much a search may grow the database."""
+    return FREE_QUOTA_SHARE * (quota_bytes - size_bytes)
+
+
+def add_size_margin(ramp: RampRange, size_bytes: int, quota_bytes: int) -> RampRange:
+    margin = Gate(DB_SIZE_SIGNAL, Comparison.ABOVE, size_bytes + compute_usable_bytes(size_bytes, quota_bytes))
+    return replace(ramp, margins=(*remove_size_margin(ramp).margins, margin))
+
+
+def remove_size_margin(ramp: RampRange) -> RampRange:
+    return replace(ramp, margins=tuple(gate for gate in ramp.margins if gate.signal != DB_SIZE_SIGNAL))
