@@ -156,7 +156,7 @@ def load(
         from stressor.discovery.service import refresh_discovery
         from stressor.image.build import require_tagged_name
         from stressor.image.load import ImageLoader
-        from stressor.image.service import fetch_load_nodes, list_load_hosts
+        from stressor.image.service import fetch_load_nodes, list_load_hosts, list_suite_hosts
         from stressor.inventory.loader import open_inventory
         from stressor.plan.service import PlanOptions, load_plan_source
         from stressor.ssh.connect import connect_with_fallback
@@ -165,21 +165,21 @@ def load(
     if phasefile is not None and host:
         raise click.UsageError("PHASEFILE and --host cannot be used together")
     settings = load_settings(os.environ, inventory_flag=inventory, flags={"image": image})
-    if phasefile is None:
+    source = None if phasefile is None else load_plan_source(phasefile, PlanOptions(inventory, image), os.environ)
+    if source is None:
         cluster, plan, timeout_s = open_inventory(settings.inventory_path), None, settings.election_timeout_s
     else:
-        source = load_plan_source(phasefile, PlanOptions(inventory, image), os.environ)
         cluster, plan, timeout_s = source.inventory, source.plan, source.election_timeout_s
     # `stressor abort` needs the lifeline file to stop the import.
     publish_inventory(settings.state_dir, cluster)
     refuse_protected(cluster.cluster, cluster.hosts)
     name = select_load_image(settings.image, cluster) if plan is None else plan.image
     require_tagged_name(name)
-    hosts = host or list_load_hosts(cluster, plan)
-    if not hosts and plan is None:
+    if source is None and not (host or list_load_hosts(cluster, None)):
         raise Refused("REFUSED: the inventory has no worker; name nodes with --host", code="no-worker-nodes")
     kube = open_cluster(cluster)
     verify_cluster_identity(settings.state_dir, cluster, kube)
+    hosts = (host or list_load_hosts(cluster, None)) if source is None else list_suite_hosts(source, kube)
     nodes = fetch_load_nodes(cluster, hosts, kube)
     discovery = refresh_discovery(cluster, settings.state_dir, lambda h, route: connect_with_fallback(h, route=route))
     loader = ImageLoader(discovery.inventory, kube, nodes, name, timeout_s, print_stderr, builder, rate * MIB)

@@ -13,6 +13,9 @@ from stressor.kube.images import has_image, is_local_image
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
 from stressor.model import Inventory, Plan, Role
+from stressor.plan.fitting import replace_phases
+from stressor.plan.node_choice import add_standby_hosts, choose_node
+from stressor.plan.service import PlanSource
 from stressor.state.protection import refuse_protected
 from stressor.workloads.registry import is_podless_step
 
@@ -23,6 +26,17 @@ def list_load_hosts(inventory: Inventory, plan: Plan | None) -> tuple[str, ...]:
         return tuple(host.name for host in inventory.list_hosts_with_role(Role.WORKER))
     names = {name for step in plan.steps if not is_podless_step(step) for name in step.nodes}
     return tuple(host.name for host in inventory.hosts if host.name in names)
+
+
+def list_suite_hosts(source: PlanSource, kube: Kube) -> tuple[str, ...]:
+    """Return the load hosts of a suite, with every host that a run may choose. Raises KubeError."""
+    inventory, phases = source.inventory, source.planned_phases
+    if source.is_saved_plan or not any(phase.node_choice for phase in phases):
+        return list_load_hosts(inventory, source.plan)
+    nodes = match_nodes(inventory.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
+    # etcd's leader is not read: it can move before the run, so all of its possible hosts are added.
+    placed = [choose_node(phase, inventory, (), nodes)[0] for phase in phases]
+    return list_load_hosts(inventory, add_standby_hosts(replace_phases(source, placed).plan, placed))
 
 
 def fetch_load_nodes(inventory: Inventory, hosts: Sequence[str], kube: Kube) -> dict[str, NodeFacts]:

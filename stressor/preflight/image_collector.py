@@ -11,7 +11,7 @@ from stressor.cluster.pull_secret import load_pull_secret
 from stressor.common.checks import Check, CheckFinding
 from stressor.errors import ConfigError
 from stressor.image.load import open_runtime, query_runtimes
-from stressor.image.model import RuntimeState, RuntimeUnknown
+from stressor.image.model import OPTIONAL_TOOL, RuntimeState, RuntimeUnknown
 from stressor.image.tools import read_tool_versions
 from stressor.kube.images import has_image, is_valid_image_name, select_pull_policy
 from stressor.kube.model import AccessQuery, Kube, NodeFacts
@@ -21,7 +21,7 @@ from stressor.preflight.checks.images import IMAGES_CHECK, check_images
 
 QUERY_DEADLINE_S = 5.0
 MAX_TOOL_HOSTS = 2
-"""The tools are read on one node. The second is a fallback."""
+"""The tools are read on one node for each build. The second is a fallback."""
 _IMAGES = Check(IMAGES_CHECK)
 
 
@@ -40,7 +40,24 @@ class RuntimeInspector:
         return {host: bool(state.image_id) for host, state in states.items() if isinstance(state, RuntimeState)}
 
     def check_tools(self, image: str, nodes: Mapping[str, NodeFacts], plan: Plan | None) -> tuple[CheckFinding, ...]:
-        """Check and record the tool versions. `nodes` have the image."""
+        """Check and record the tool versions. `nodes` have the image.
+
+        Two builds of one name can differ in the optional tool, so each build is read on a node that will run that tool.
+        """
+        users = image_tools.list_hosts_using_tool(plan, OPTIONAL_TOOL)
+        using_nodes = {host: node for host, node in nodes.items() if host in users and node.runtime}
+        nodes_by_image_id: dict[str, dict[str, NodeFacts]] = {}
+        for host, state in query_runtimes(self.inventory, using_nodes, image, QUERY_DEADLINE_S).items():
+            image_id = state.image_id if isinstance(state, RuntimeState) else ""
+            nodes_by_image_id.setdefault(image_id, {})[host] = nodes[host]
+        findings: list[CheckFinding] = []
+        for same_build in nodes_by_image_id.values() or (nodes,):
+            findings += self._check_one_build(image, same_build, plan)
+        return tuple(dict.fromkeys(findings))
+
+    def _check_one_build(
+        self, image: str, nodes: Mapping[str, NodeFacts], plan: Plan | None
+    ) -> tuple[CheckFinding, ...]:
         is_protected, reasons = any(host.protected for host in self.inventory.hosts), list[str]()
         for host in [host for host, node in nodes.items() if node.runtime][:MAX_TOOL_HOSTS]:
             with open_runtime(self.inventory, host, nodes[host], QUERY_DEADLINE_S) as runtime:

@@ -31,6 +31,14 @@ def check_tool_versions(lines: Mapping[str, str], plan: Plan | None) -> tuple[Ch
     return tuple(_find_problems(versions, plan)) or (_IMAGES.ok(f"the image has {text}"),)
 
 
+def list_hosts_using_tool(plan: Plan | None, tool: str) -> set[str]:
+    hosts: set[str] = set()
+    for step in () if plan is None else expand_parts(plan.steps):
+        if not step.is_spare and not is_podless_step(step) and _uses_tool(step, tool):
+            hosts.update(step.nodes)
+    return hosts
+
+
 def report_unknown_versions(reason: str) -> CheckFinding:
     remedy = "check the node's container runtime; stressor pull tests whether the image starts"
     return _IMAGES.warn_unknown(f"the image's tool versions: {reason}", remedy, code="image-tools-unknown")
