@@ -11,7 +11,7 @@ from stressor import wire
 from stressor.common.results import PhaseResult, SoakPart
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.effects import SkipPhase
-from stressor.model import DeferredPhase, Phase, Plan, Verdict
+from stressor.model import DeferredPhase, Phase, Plan, UnmeasuredPhase, Verdict
 
 _VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 
@@ -35,17 +35,19 @@ class SustainedLoad:
     fraction: float | None = None
 
 
-@wire.names("run phases skipped borne soak_parts?")
+@wire.names("run phases skipped borne soak_parts? unmeasured?")
 @dataclass(frozen=True, slots=True)
 class ResumedRun:
     """The earlier run that a run continues: its phase results, the remaining phases that those results rule out, and
-    the loads that it sustained. `soak_parts` are all earlier parts of the soak that this run continues."""
+    the loads that it sustained. `soak_parts` are all earlier parts of the soak that this run continues.
+    `unmeasured` are the phases that the earlier runs left out."""
 
     run: str
     phases: tuple[PhaseResult, ...]
     skipped: tuple[SkipPhase, ...] = ()
     sustained: tuple[SustainedLoad, ...] = ()
     soak_parts: tuple[SoakPart, ...] = ()
+    unmeasured: tuple[UnmeasuredPhase, ...] = ()
 
 
 def describe_unmet_needs(needs: Iterable[str], verdicts_by_phase: Mapping[str, Verdict]) -> str:

@@ -16,6 +16,7 @@ from stressor.controller.dependencies import (
 )
 from stressor.errors import ConfigError, Refused
 from stressor.journal.reader import read_journal
+from stressor.model import UnmeasuredPhase
 from stressor.plan.service import PlanSource, build_plan_args, restrict_to_phases
 from stressor.plan.soak_remainder import plan_remainder
 from stressor.plan.soak_runs import SoakRun
@@ -23,6 +24,7 @@ from stressor.report.builder import build_report
 from stressor.report.model import RunReport
 from stressor.report.phases import collect_evidence, list_sustained_loads
 from stressor.report.scorecard import list_all_phases
+from stressor.report.search_headline import list_unmeasured
 from stressor.report.soak_parts import list_soak_parts
 from stressor.state.lookup import find_journal
 from stressor.workloads.registry import SOAK_KINDS
@@ -70,7 +72,8 @@ def resume_from_report(
         skip_reasons = "; ".join(f"{skip.phase} is skipped: {skip.reason}" for skip in skipped)
         reason = skip_reasons or "its last phase already started"
         raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}", code="nothing-to-resume")
-    continued = ResumedRun(report.run, results, skipped, list_sustained_loads(report), soak_parts)
+    unmeasured = tuple(UnmeasuredPhase(e.name, e.kind, e.reason, e.command) for e in list_unmeasured(report))
+    continued = ResumedRun(report.run, results, skipped, list_sustained_loads(report), soak_parts, unmeasured)
     if source.is_saved_plan:
         return _restrict_to_saved_steps(report.run, source, remaining), continued
     return restrict_to_phases(_apply_soak_levels(source, continued.sustained), remaining), continued

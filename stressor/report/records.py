@@ -35,6 +35,7 @@ from stressor.model import (
     Plan,
     Step,
     StepPart,
+    UnmeasuredPhase,
     Verdict,
 )
 from stressor.report.model import (
@@ -289,9 +290,11 @@ def parse_skipped_phase(data: RecordData) -> SkipPhase:
 def parse_resumed_run(data: RecordData) -> ResumedRun:
     phases = tuple(parse_phase_result(item) for item in get_mappings(data, "phases"))
     skipped_phases = tuple(map(parse_skipped_phase, get_mappings(data, "skipped")))
-    return ResumedRun(
-        get_text(data, "run"), phases, skipped_phases, tuple(map(_parse_sustained_load, get_mappings(data, "borne")))
-    )
+    sustained = tuple(map(_parse_sustained_load, get_mappings(data, "borne")))
+    unmeasured = []
+    for fact in map(_parse_unmeasured, get_mappings(data, "unmeasured")):
+        unmeasured.append(UnmeasuredPhase(fact.name, fact.kind, fact.reason, fact.command))
+    return ResumedRun(get_text(data, "run"), phases, skipped_phases, sustained, unmeasured=tuple(unmeasured))
 
 
 def parse_soak_parts(data: RecordData) -> tuple[SoakPart, ...]:

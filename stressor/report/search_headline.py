@@ -34,7 +34,10 @@ def is_capacity_run(report: RunReport, phases: Sequence[PhaseResult]) -> bool:
 
 
 def list_unmeasured(report: RunReport) -> tuple[UnmeasuredFact, ...]:
-    return () if report.plan is None else report.plan.unmeasured
+    """List what this run left out, and what the runs that it resumes did (I12)."""
+    earlier = () if report.continued is None else report.continued.unmeasured
+    inherited = tuple(UnmeasuredFact(phase.name, phase.kind, phase.reason, phase.command) for phase in earlier)
+    return inherited if report.plan is None else (*inherited, *report.plan.unmeasured)
 
 
 def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[PhaseResult]) -> Headline:

@@ -8,11 +8,15 @@ import pytest
 
 from stressor.common.results import PhaseResult
 from stressor.errors import ConfigError, Refused
+from stressor.journal.writer import encode_value
 from stressor.model import Verdict
 from stressor.plan.resume import resume_from_report
 from stressor.plan.service import PlanOptions, PlanSource, load_plan_source
 from stressor.report.builder import build_report
-from stressor.report.model import RunReport, StepFact
+from stressor.report.junit import render_junit_report
+from stressor.report.model import RunReport, StepFact, UnmeasuredFact
+from stressor.report.records import parse_resumed_run
+from stressor.report.search_headline import list_unmeasured
 from tests.plan.test_cli import make_inventory_without_bystanders
 from tests.support.child_process import run_isolated
 from tests.support.journals import build_aborted_run, build_journal
@@ -57,6 +61,18 @@ def test_phases_after_the_last_started_one_are_planned(source: PlanSource) -> No
     assert resumed_source.plan.deadline_s < source.plan.deadline_s
     assert (continued.run, continued.skipped) == ("r1", ())
     assert [phase.phase for phase in continued.phases] == ["a", "b"]
+
+
+def test_i12_resumed_run_still_lists_what_was_not_measured(source: PlanSource) -> None:
+    disk = UnmeasuredFact("disk", "disk", "storage separation is not proven", "stressor init")
+    first = make_report("ab", a=Verdict.PASS)
+    _, continued = resume_from_report(replace(first, plan=replace(first.plan, unmeasured=(disk,))), source)
+    second = replace(
+        make_report("abc", a=Verdict.PASS, c=Verdict.PASS), continued=parse_resumed_run(encode_value(continued))
+    )
+    assert list_unmeasured(second) == (disk,)
+    assert "storage separation is not proven" in render_junit_report(second)
+    assert resume_from_report(second, source)[1].unmeasured == continued.unmeasured
 
 
 def test_phases_that_need_a_failed_phase_are_skipped(source: PlanSource) -> None:
