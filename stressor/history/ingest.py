@@ -30,6 +30,7 @@ from stressor.journal.reader import Journal
 from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.builder import build_report
+from stressor.report.capacity import was_stopped
 from stressor.report.model import RecordData, RunReport
 from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.ramp_records import parse_ramps
@@ -211,7 +212,7 @@ def _is_beyond_doubt(phase: PhaseResult, steps: int) -> bool:
 def _get_invalid_reason(phase: PhaseResult, report: RunReport, *, is_sound: bool) -> str:
     """Return why all measurements of the phase are invalid, or "". They are if it ended early, even with FAIL."""
     if report.steps and report.steps[-1].phase == phase.phase:
-        if report.stop is not None:
+        if report.stop is not None and was_stopped(phase):
             return f"load was stopped: {report.stop.detail}"
         if report.exit_code is None:
             return "the run did not finish"

@@ -62,6 +62,11 @@ def describe_answer(capacity: Capacity) -> str:
     return describe_latency_bounds(lower, upper, has_risen=capacity.latency.has_risen)
 
 
+def was_stopped(phase: PhaseResult) -> bool:
+    """Return whether the run's stop belongs to this phase. A stop between two phases belongs to none."""
+    return any(finding.code == STOP_FINDING for finding in phase.findings)
+
+
 def build_capacity_line(phase: PhaseResult) -> CapacityLine:
     """A phase without a capacity shows what it measured. An inconclusive phase shows no number as its answer."""
     capacity = phase.capacity

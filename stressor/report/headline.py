@@ -10,7 +10,12 @@ from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.model import OperatorStop, StopReason, Verdict
-from stressor.report.capacity import STOP_FINDING, build_capacity_lines, find_first_bottleneck, select_fixes
+from stressor.report.capacity import (
+    build_capacity_lines,
+    find_first_bottleneck,
+    select_fixes,
+    was_stopped,
+)
 from stressor.report.headline_requests import describe_objectives, describe_phase_misses, describe_soaks, has_light_load
 from stressor.report.model import Fix, Headline, LeaderOutcome, Outcome, RunReport, StopFact
 from stressor.report.operator_stop import classify_operator_stop, describe_earlier_problems
@@ -136,8 +141,7 @@ def _has_result(phase: PhaseResult) -> bool:
     """The phase that was stopped has a result only if it carried a lower level first."""
     if phase.verdict is Verdict.UNKNOWN:
         return False
-    was_stopped = any(finding.code == STOP_FINDING for finding in phase.findings)
-    return not was_stopped or (phase.capacity is not None and bool(phase.capacity.carried))
+    return not was_stopped(phase) or (phase.capacity is not None and bool(phase.capacity.carried))
 
 
 def _explain_breach(report: RunReport) -> tuple[str, tuple[Fix, ...]]:
@@ -146,7 +150,9 @@ def _explain_breach(report: RunReport) -> tuple[str, tuple[Fix, ...]]:
     if breach is None or breach.stale or not report.steps:
         return "", ()
     phase, (component, advice) = report.steps[-1].phase, describe_breached_component(breach)
-    return f"{component} (phase {phase})", (Fix(phase, "", advice),) if advice else ()
+    has_finished = any(other.phase == phase and not was_stopped(other) for other in report.phases)
+    when = f"after phase {phase}" if has_finished else f"phase {phase}"
+    return f"{component} ({when})", (Fix(phase, "", advice),) if advice else ()
 
 
 def _describe_end(report: RunReport, outcome: Outcome) -> Iterator[str]:

@@ -4,12 +4,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from stressor.common.results import Finding, PhaseResult
+from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.dependencies import ResumedRun, select_runnable_phases
 from stressor.journal.reader import Journal
 from stressor.model import DeferredPhase, Verdict
 from stressor.report import records
 from stressor.report.model import RecordData
+from stressor.report.ramp_records import parse_decision
 
 NOT_RUN = "not run"
 _SKIPPED_PREFIX = "skipped: "
@@ -43,8 +45,8 @@ class _PlanProgress:
     """How far each phase got.
 
     `steps` and `begun` count planned and started steps. `skipped` has the reason for skipping all or part of a phase.
-    `last` is the phase that started last, and `stopped` what ended its load. `inherited` has the verdicts of resumed
-    runs.
+    `last` is the phase that started last, until it is known to be over, and `stopped` what ended its load.
+    `is_next_checking_idle`: the next phase has begun its idle check. `inherited` has the verdicts of resumed runs.
     """
 
     steps: dict[str, int] = field(default_factory=dict)
@@ -53,6 +55,7 @@ class _PlanProgress:
     skipped: dict[str, str] = field(default_factory=dict)
     failed_at_idle: set[str] = field(default_factory=set)
     last: str = ""
+    is_next_checking_idle: bool = False
     stopped: Finding | None = None
     deferred: tuple[DeferredPhase, ...] = ()
     levels: dict[str, tuple[str, ...]] = field(default_factory=dict)
@@ -74,19 +77,27 @@ class _PlanProgress:
     def on_start(self, data: RecordData) -> None:
         phase = records.get_text(records.get_mapping(data, "step"), "phase")
         self.begun[phase] = self.begun.get(phase, 0) + 1
-        self.last = phase
+        self.last, self.is_next_checking_idle = phase, False
 
     def on_stop(self, data: RecordData) -> None:
         """A breached limit is FAIL; a stale signal or a manual stop is UNKNOWN."""
         breach = records.parse_breach(records.get_mapping(data, "breach"))
         is_breach = breach is not None and not breach.stale
+        # Until the idle cluster has passed a check, a breach may still come from the last load (I12).
+        if self.is_next_checking_idle and not is_breach:
+            self.last = ""
         severity = Verdict.FAIL if is_breach else Verdict.UNKNOWN
         self.stopped = Finding(severity, f"load was stopped: {records.get_text(data, 'detail')}", code="load-stopped")
 
     def on_decision(self, data: RecordData) -> None:
-        """Spare steps that were not needed are not missing."""
-        if (phase := records.get_text(data, "phase")) in self.steps:
-            self.steps[phase] -= records.get_int(data, "dropped_steps") or 0
+        """Spare steps that were not needed are not missing. A good idle check ends the phase before it."""
+        decision = parse_decision(data)
+        if decision.phase in self.steps:
+            self.steps[decision.phase] -= decision.dropped_steps
+        if decision.next_purpose is TrialPurpose.IDLE_BEFORE:
+            self.is_next_checking_idle = True
+        if decision.trial is not None and decision.trial.level == IDLE_LEVEL and decision.trial.is_good:
+            self.last = ""
 
     def on_skip(self, data: RecordData) -> None:
         skip = records.parse_skipped_phase(data)

@@ -9,7 +9,7 @@ from stressor.common.search_results import SearchSummary, TrialPurpose
 from stressor.common.units import format_number
 from stressor.journal.reader import Journal
 from stressor.model import Ramp, RampStopReason, Verdict
-from stressor.report.capacity import format_amount
+from stressor.report.capacity import format_amount, was_stopped
 from stressor.report.model import RunReport
 from stressor.report.ramp_records import parse_ramps
 from stressor.report.rerun_command import build_rerun_command, get_run_args, select_phases
@@ -44,8 +44,8 @@ def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
         ramps = parse_ramps(record.data)
     phases = []
     for phase in report.phases:
-        was_stopped = phase.phase == report.steps[-1].phase and phase.phase in ramps
-        phases.append(_advise_lower_ceiling(phase, ramps[phase.phase], run_args) if was_stopped else phase)
+        is_stopped_search = was_stopped(phase) and phase.phase in ramps
+        phases.append(_advise_lower_ceiling(phase, ramps[phase.phase], run_args) if is_stopped_search else phase)
     return replace(report, phases=tuple(phases))
 
 

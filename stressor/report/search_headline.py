@@ -9,7 +9,13 @@ from stressor.common.search_results import SearchSummary, TrialOutcome, TrialPur
 from stressor.common.text import format_name_list
 from stressor.model import Verdict
 from stressor.objective.render import format_objective
-from stressor.report.capacity import build_capacity_line, format_amount, name_shared_resources, select_fixes
+from stressor.report.capacity import (
+    build_capacity_line,
+    format_amount,
+    name_shared_resources,
+    select_fixes,
+    was_stopped,
+)
 from stressor.report.model import CapacityLine, Fix, Headline, Outcome, RunReport, UnmeasuredFact
 from stressor.report.phase_progress import NOT_RUN
 from stressor.report.search_advice import LOWER_CEILING_CODE, NO_ANSWER_CODE
@@ -218,7 +224,7 @@ def _add_stopped_level(headline: Headline, report: RunReport) -> tuple[str, ...]
     sentences, breach = headline.sentences, get_breach(report.stop)
     if report.stop is None or breach is None or not report.steps:
         return sentences
-    for capacity, search in _list_searches([phase for phase in report.phases if phase.phase == report.steps[-1].phase]):
+    for capacity, search in _list_searches([phase for phase in report.phases if was_stopped(phase)]):
         if search.last_load is None or search.ended_by is not None:
             continue
         cause = describe_breach(breach, report.stop.slow_fsync)
