@@ -15,6 +15,7 @@ from stressor.journal.records import JournalRecord
 from stressor.model import Objective, Plan, Ramp, RampStop, Step, Verdict
 from stressor.report import records
 from stressor.report.capacity import format_amount
+from stressor.report.model import RecordData
 from stressor.report.ramp_records import parse_decision, parse_ramps
 from stressor.report.search_text import describe_confirmation, describe_search_end, format_answer
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, StepFact
@@ -134,6 +135,15 @@ class SearchProgress:
         return current_s + estimate_later_s(self.ramp, self.step, purpose, level)
 
 
+def _parse_started_step(data: RecordData) -> Step:
+    """Keep the types of the parameters, because the kind's evaluation reads them."""
+    params = {}
+    for name, value in records.get_mapping(data, "params").items():
+        if isinstance(value, str | int | float):
+            params[name] = value
+    return replace(records.parse_step(data), params=params)
+
+
 @dataclass(slots=True)
 class SearchTracker:
     """The searches by phase, in plan order. It reads journal records, or the plan and the controller's effects."""
@@ -158,7 +168,7 @@ class SearchTracker:
         elif record.kind == "effect.RecordDecision":
             self.apply_effect(parse_decision(data), record.t)
         elif record.kind == "effect.StartLoad":
-            self.apply_effect(fx.StartLoad(records.parse_step(records.get_mapping(data, "step")), record.t), record.t)
+            self.apply_effect(fx.StartLoad(_parse_started_step(records.get_mapping(data, "step")), record.t), record.t)
         elif record.kind == "note.Fact" and (step := records.get_int(data, "step")) is not None:
             self.add_fact(step, records.get_text(data, "topic"), records.get_mapping(data, "data"), record.t)
         elif record.kind == "effect.SkipPhase":

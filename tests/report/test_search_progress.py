@@ -101,6 +101,7 @@ def test_every_kind_has_a_provisional_answer_from_its_journal_records(tmp_path, 
         trial = SearchTrial(TrialPurpose.CONFIRM, level, value, TrialOutcome.GOOD, achieved=value, step=step.index)
         idle = SearchTrial(TrialPurpose.IDLE_AFTER, IDLE_LEVEL, 0.0, TrialOutcome.GOOD)
         tracker.apply_record(JournalRecord(0.0, "effect.StartLoad", {"step": encode_value(step)}))
+        assert search.started_steps[0].params == step.params
         stop = RampStop(RampStopReason.CEILING, "it reached its ceiling", level)
         tracker.apply_effect(fx.RecordDecision(phase, "", stop=stop, trial=trial), 1.0)
         tracker.apply_effect(fx.RecordDecision(phase, "", trial=idle), 2.0)
