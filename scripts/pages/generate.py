@@ -6,7 +6,7 @@ from typing import Any
 
 from bench.section import replace_section
 from scripts import ROOT
-from scripts.pages import abort, capacity, diagnosis, nightly, recovery, sections, stop_times
+from scripts.pages import abort, capacity, diagnosis, nightly, recovery, searches, sections, stop_times
 from scripts.pages.results import FOLDER, format_provenance, load_result
 
 PAGE = ROOT / "docs" / "benchmarks.md"
@@ -25,8 +25,9 @@ RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
 def render_result_pages() -> Iterator[tuple[Path, str]]:
     """Yield the path and up-to-date text of the benchmarks page and of each chart."""
     text = PAGE.read_text()
-    for name in RENDERERS:
-        updated = replace_section(text, f"experiment-{name}", _render_section(name))
+    rendered = [(name, _render_section(name)) for name in RENDERERS]
+    for name, section in (*rendered, *searches.render_sections()):
+        updated = replace_section(text, f"experiment-{name}", section)
         if updated is None:
             raise ValueError(f"{PAGE} has no markers for the section experiment-{name}")
         text = updated
