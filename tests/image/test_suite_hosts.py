@@ -31,8 +31,6 @@ def test_image_goes_to_the_smallest_worker_and_not_to_the_first(cluster):
 @pytest.mark.parametrize(("old_host", "is_missing"), [("w1", True), ("w2", False), ("cp1", False)])
 def test_vegeta_is_looked_for_on_the_nodes_that_run_it(cluster, monkeypatch, old_host, is_missing):
     source = cluster.fit(phases="cpu,api").source
-        phases="cpu,api"
-    ).notes
     listed = fetch_load_nodes(source.inventory, ("cp1", "w1", "w2"), cluster.kube)
     nodes = {host: replace(node, runtime="containerd://2.0") for host, node in listed.items()}
     old_tools = {tool: version for tool, version in OLDEST_TESTED.items() if tool != "vegeta"}
