@@ -15,6 +15,7 @@ from stressor.journal.writer import encode_value
 from stressor.model import HostState, Verdict
 from stressor.report import records
 from stressor.report.builder import build_report
+from stressor.report.capacity import STOP_FINDING
 from stressor.report.headline import build_headline
 from stressor.report.html.figures import build_phase_charts
 from stressor.report.html.render import render_html_report
@@ -160,7 +161,9 @@ def test_gate_names_the_level_and_a_run_with_a_lower_ceiling(render):
 def test_no_new_load_is_suggested_while_a_host_is_unproven():
     report = build_search_report("gate")
     proofs = (replace(report.proofs[0], state=HostState.UNVERIFIED), *report.proofs[1:])
-    phases = tuple(replace(phase, findings=()) for phase in report.phases)
+    phases = tuple(
+        replace(phase, findings=tuple(f for f in phase.findings if f.code == STOP_FINDING)) for phase in report.phases
+    )
     unproven = add_search_advice(
         replace(report, exit_code=98, proofs=proofs, phases=phases), build_search_journal("gate")
     )
