@@ -53,6 +53,8 @@ def is_constant(script: ast.expr) -> bool:
             return is_constant(left) and is_constant(right)
         case ast.Call(ast.Name("load_scripts")):
             return True
+        case ast.Attribute(ast.Name(module), name) if module != "self":
+            return name.isupper()
         case _:
             return isinstance(script, ast.Constant) or getattr(script, "id", "").isupper()
 
