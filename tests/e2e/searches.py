@@ -17,7 +17,12 @@ from tests.e2e.harness import wait_for
 
 SEARCH_LIMIT_S = 1800.0
 STOP_LIMIT_S = 4.0
-STOP_KINDS = ("effect.StopLoad", "event.GuardTripped")
+
+
+def list_stops(journal):
+    """Every run's cleanup leaves a tombstone, which the guards report too."""
+    records = journal.filter_records(("effect.StopLoad", "event.GuardTripped"))
+    return [record for record in records if record.data.get("tombstone_reason") != "cleanup"]
 
 
 @dataclass(frozen=True)
@@ -65,7 +70,7 @@ class Search:
 
     def check_safety(self):
         """No gate fired, and the load of every bad level was gone in time."""
-        assert list(self.journal.filter_records(STOP_KINDS)) == []
+        assert list_stops(self.journal) == []
         assert [end for end in measure_early_ends(self.journal, self.trials) if end.took_s > STOP_LIMIT_S] == []
 
 
@@ -111,7 +116,7 @@ def run_search(env, phase, settings, *options, folder=None) -> Search:
         pytest.fail(f"{phase} did not search (exit {exit_code}): {result.measured} {result.reasons}")
     search = Search(journal, result)
     search.print_trials()
-    assert exit_code == 0, (result.measured, result.reasons, list(journal.filter_records(STOP_KINDS)))
+    assert exit_code == 0, (result.measured, result.reasons, list_stops(journal))
     assert result.capacity.carried is not None
     return search
 

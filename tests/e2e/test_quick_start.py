@@ -11,7 +11,7 @@ from stressor.lab.access import home
 from stressor.report.builder import build_report
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from tests.e2e.access import Operator, start_profile
-from tests.e2e.searches import STOP_KINDS, Search, run_to_end
+from tests.e2e.searches import Search, list_stops, run_to_end
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
 
@@ -69,7 +69,7 @@ def test_evidence_quick_start(operator, record):
     times_s = {"took_s": took_s, "first_answer_s": first_answer_s}
     record({"exit_code": exit_code, **times_s, "report_lines": len(lines), "answers": answers})
 
-    assert list(journal.filter_records(STOP_KINDS)) == []
+    assert list_stops(journal) == []
     assert exit_code == 0
     assert len(lines) <= MAX_REPORT_LINES
     judged = {name: get_judged_type(phase) for name, phase in answered.items()}
