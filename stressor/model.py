@@ -443,7 +443,8 @@ class RampRange:
 
 class RampStopReason(StrEnum):
     """Why a ramp ended. BRACKETED: a bad level lies directly above the highest good one, or is the lowest level.
-    SHORTFALL: the load could not reach a level. UNCONFIRMED: levels were good in short trials, but not in long ones."""
+    SHORTFALL: the load could not reach a level. UNCONFIRMED: levels were good in short trials, but not in long ones.
+    ETCD_SPACE: etcd's database reached its safety margin."""
 
     BRACKETED = "bracketed"
     CEILING = "ceiling"
@@ -454,6 +455,7 @@ class RampStopReason(StrEnum):
     OUT_OF_MEMORY = "out_of_memory"
     SHORTFALL = "shortfall"
     UNCONFIRMED = "unconfirmed"
+    ETCD_SPACE = "etcd_space"
 
 
 @wire.names("reason detail confirmed_level? limit_step?")

@@ -50,6 +50,12 @@ _Trials = Generator[NextTrial, SearchTrial, _T]
 class _BudgetError(Exception):
     """The plan allows no further trial. The message says why."""
 
+    reason = RampStopReason.STEP_LIMIT
+
+
+class _EtcdSpaceError(_BudgetError):
+    reason = RampStopReason.ETCD_SPACE
+
 
 def choose_next_trial(ramp: Ramp, hold_s: float, trials: Sequence[SearchTrial]) -> NextTrial | RampStop:
     """Return the trial that follows `trials`, or the end of the search. `hold_s` is the phase's."""
@@ -118,7 +124,7 @@ class _Search:
                 yield from self._confirm_at_or_below(self.good)
         except _BudgetError as error:
             if self.confirmed is None:
-                return RampStop(RampStopReason.STEP_LIMIT, str(error))
+                return RampStop(error.reason, str(error))
         return self._conclude()
 
     def _find_highest_good_level(self) -> _Trials[None]:
@@ -222,7 +228,7 @@ class _Search:
                 break
         if any(gate.signal == trial.margin_signal and gate.action is GateAction.STOP for gate in self.rules.margins):
             # etcd's database does not shrink when the load ends, so a lower level would only fill it further.
-            raise _BudgetError(trial.detail)
+            raise _EtcdSpaceError(trial.detail)
         if trial.margin_signal == LEADER_CHANGES_SIGNAL:
             # The next election fires a gate without any warning, so the search keeps well below this level.
             rises = _DESCENT_RISES if self.good is None else 1

@@ -22,6 +22,7 @@ _RETRY = "measure again while nothing else loads the cluster"
 _ADVICE_BY_STOP_REASON = {
     RampStopReason.STEP_LIMIT: _RETRY,
     RampStopReason.UNCONFIRMED: _RETRY,
+    RampStopReason.ETCD_SPACE: "run `stressor etcd compact` and `stressor etcd defrag` before you measure again",
     RampStopReason.NOT_RECOVERED: "wait until `stressor diagnose` finds the cluster healthy, then measure again",
 }
 _OTHER_ADVICE = "find the cause in the trials of `stressor report --verbose`, remove it, and measure again"

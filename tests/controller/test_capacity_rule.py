@@ -212,4 +212,4 @@ def test_full_database_ends_the_search_instead_of_trying_a_lower_level():
     first = choose_next_trial(ramp, HOLD_S, ())
     trial = make_trial(ramp, first, "margin", 0, margin_signal=margin.signal, detail="the database is too large")
     stop = choose_next_trial(ramp, HOLD_S, (trial,))
-    assert (stop.reason, stop.confirmed_level, stop.detail) == (RampStopReason.STEP_LIMIT, None, trial.detail)
+    assert (stop.reason, stop.confirmed_level, stop.detail) == (RampStopReason.ETCD_SPACE, None, trial.detail)
