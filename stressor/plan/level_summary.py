@@ -5,6 +5,7 @@ from itertools import pairwise
 
 from stressor.common.text import format_name_list, format_row
 from stressor.common.units import format_number
+from stressor.controller.search_time import STEP_OVERHEAD_S
 from stressor.model import Extension, Phase, Ramp, SearchRules
 from stressor.plan.levels import (
     PERCENT_UNIT,
@@ -16,7 +17,6 @@ from stressor.plan.levels import (
 )
 from stressor.plan.overview import format_span
 from stressor.plan.search_ranges import is_capacity_search
-from stressor.plan.search_time import STEP_OVERHEAD_S
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import get_workload
 
@@ -65,7 +65,7 @@ def _describe_search(phase: Phase, ramp: Ramp, rules: SearchRules) -> str:
         text = f"from {scale.format_amount(start)} to a ceiling of {scale.format_amount(ceiling)}"
     if workload.fit_to_etcd_space is None:
         return text
-    if phase.ramp_range is None or phase.ramp_range.load_budget is None:
+    if phase.ramp_range is None or not phase.ramp_range.margins:
         return f"{text}, or less if etcd's free quota requires it"
     return f"{text}, within etcd's free quota"
 

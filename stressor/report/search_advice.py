@@ -9,7 +9,7 @@ from stressor.common.search_results import SearchSummary, TrialPurpose
 from stressor.common.units import format_number
 from stressor.journal.reader import Journal
 from stressor.model import Ramp, RampStopReason, Verdict
-from stressor.report.capacity import format_amount
+from stressor.report.capacity import format_amount, was_stopped
 from stressor.report.model import RunReport
 from stressor.report.ramp_records import parse_ramps
 from stressor.report.rerun_command import build_rerun_command, get_run_args, select_phases
@@ -22,6 +22,7 @@ _RETRY = "measure again while nothing else loads the cluster"
 _ADVICE_BY_STOP_REASON = {
     RampStopReason.STEP_LIMIT: _RETRY,
     RampStopReason.UNCONFIRMED: _RETRY,
+    RampStopReason.ETCD_SPACE: "run `stressor etcd compact` and `stressor etcd defrag` before you measure again",
     RampStopReason.NOT_RECOVERED: "wait until `stressor diagnose` finds the cluster healthy, then measure again",
 }
 _OTHER_ADVICE = "find the cause in the trials of `stressor report --verbose`, remove it, and measure again"
@@ -44,8 +45,8 @@ def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
         ramps = parse_ramps(record.data)
     phases = []
     for phase in report.phases:
-        was_stopped = phase.phase == report.steps[-1].phase and phase.phase in ramps
-        phases.append(_advise_lower_ceiling(phase, ramps[phase.phase], run_args) if was_stopped else phase)
+        is_stopped_search = was_stopped(phase) and phase.phase in ramps
+        phases.append(_advise_lower_ceiling(phase, ramps[phase.phase], run_args) if is_stopped_search else phase)
     return replace(report, phases=tuple(phases))
 
 
@@ -68,6 +69,8 @@ def _advise_after_completion(report: RunReport, run_args: Sequence[str]) -> RunR
 def _advise_retry(phase: PhaseResult, command: str) -> PhaseResult:
     search = get_search(phase)
     assert search is not None
+    if any(finding.settings for finding in phase.findings):
+        return phase  # The same search would end in the same way.
     advice = _OTHER_ADVICE
     if _has_bad_idle_check_after(search):
         advice = _ADVICE_BY_STOP_REASON[RampStopReason.NOT_RECOVERED]

@@ -88,7 +88,8 @@ SCRIPTS = {
         RampStopReason.INVALID_STEP,
         None,
     ),
-    "generator falls behind": ("rise 15, rise 20 short, confirm 20 short", RampStopReason.SHORTFALL, 20),
+    "generator falls behind": ("rise 15, rise 20 short, rise 20 short, confirm 20 short", RampStopReason.SHORTFALL, 20),
+    "stray shortfall": ("rise 15, rise 20 short, rise 20, rise 25, confirm 30", RampStopReason.CEILING, 30),
     "stall below the answer": (
         "rise 15 stalled, bisect 0, bisect 5, bisect 10, bisect 12, bisect 13, bisect 14, reproduce 15, "
         "rise 20, rise 25, confirm 30" + ", outlast 30" * 5,
@@ -211,4 +212,4 @@ def test_full_database_ends_the_search_instead_of_trying_a_lower_level():
     first = choose_next_trial(ramp, HOLD_S, ())
     trial = make_trial(ramp, first, "margin", 0, margin_signal=margin.signal, detail="the database is too large")
     stop = choose_next_trial(ramp, HOLD_S, (trial,))
-    assert (stop.reason, stop.confirmed_level, stop.detail) == (RampStopReason.STEP_LIMIT, None, trial.detail)
+    assert (stop.reason, stop.confirmed_level, stop.detail) == (RampStopReason.ETCD_SPACE, None, trial.detail)

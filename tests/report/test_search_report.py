@@ -15,6 +15,7 @@ from stressor.journal.writer import encode_value
 from stressor.model import HostState, Verdict
 from stressor.report import records
 from stressor.report.builder import build_report
+from stressor.report.capacity import STOP_FINDING
 from stressor.report.headline import build_headline
 from stressor.report.html.figures import build_phase_charts
 from stressor.report.html.render import render_html_report
@@ -51,9 +52,11 @@ def test_answer_has_its_limit_and_confirmation_and_no_incident(render):
     text = render(report)
     rows = [line.split()[0] for line in text.splitlines() if line[0].isalpha()]
     assert 4.0 < cpu.carried <= 4.8 < cpu.exceeded
-    assert [row for row in rows if row not in ("RUN", "DETAILS")] == [
+    assert [row for row in rows if row not in ("RUN", "DETAILS", "FIX")] == [
         *("VERDICT", "Result:", "OBJECTIVE", "CPU", "Memory", "LIMIT", "SEARCH", "IDLE", "SAFETY", "NEXT")
     ]
+    assert rows.count("FIX") == 1
+    assert f"keep pod CPU usage there below {cpu.carried:g} cores" in flatten(text)
     assert f"CPU {cpu.carried:g} cores on " in flatten(text)
     assert re.search(r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms", text)
     assert f"CPU at {cpu.exceeded:g} cores: {cpu.limited_by}" in flatten(text)
@@ -105,6 +108,17 @@ def test_ceiling_on_reads_is_a_labelled_lower_bound_without_advice():
     assert "tune it" in render_screen_report(replace(report, phases=(on_writes,)))
 
 
+def test_level_that_was_not_measured_is_not_blamed_on_the_generator():
+    report = build_search_report("limited")
+    cpu = replace_search(report.phases[0], ended_by=SearchLimit.NOT_MEASURED)
+    cause = "the probe measured only 3 of 90 writes to cp-1"
+    cpu = replace(cpu, capacity=replace(cpu.capacity, exceeded=None, limited_by=cause))
+    text = flatten(render_screen_report(replace(report, phases=(cpu,))))
+    assert "a higher level could not be measured" in text
+    assert cause in text
+    assert "generator" not in text
+
+
 def test_generator_component_and_stalls_are_named():
     report = build_search_report("limited")
     cpu, memory = report.phases
@@ -147,7 +161,9 @@ def test_gate_names_the_level_and_a_run_with_a_lower_ceiling(render):
 def test_no_new_load_is_suggested_while_a_host_is_unproven():
     report = build_search_report("gate")
     proofs = (replace(report.proofs[0], state=HostState.UNVERIFIED), *report.proofs[1:])
-    phases = tuple(replace(phase, findings=()) for phase in report.phases)
+    phases = tuple(
+        replace(phase, findings=tuple(f for f in phase.findings if f.code == STOP_FINDING)) for phase in report.phases
+    )
     unproven = add_search_advice(
         replace(report, exit_code=98, proofs=proofs, phases=phases), build_search_journal("gate")
     )

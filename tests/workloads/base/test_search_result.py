@@ -41,7 +41,7 @@ def test_answer_is_above_neither_the_level_nor_the_achieved_load(achieved, carri
     [
         (RampStop(RampStopReason.CEILING, "ceiling", 1), SearchLimit.CEILING, None),
         (RampStop(RampStopReason.SHORTFALL, "short", 1, CONFIRM_STEP), SearchLimit.GENERATOR, None),
-        (RampStop(RampStopReason.INVALID_STEP, "invalid", 1, LIMIT_STEP), SearchLimit.GENERATOR, None),
+        (RampStop(RampStopReason.INVALID_STEP, "invalid", 1, LIMIT_STEP), SearchLimit.NOT_MEASURED, None),
         (RampStop(RampStopReason.NEAR_GATE, "margin", 1, LIMIT_STEP), SearchLimit.MARGIN, 300),
     ],
 )
@@ -84,6 +84,16 @@ def test_i12_outage_during_or_after_the_confirmation_fails(from_s):
     result = evaluate_phase(add_outage(SEARCH, from_s))
     assert_no_answer(result, Verdict.FAIL)
     assert result.findings[0].code == "api-outage"
+
+
+def test_i12_outage_in_the_last_idle_check_counts_after_a_bad_level_too():
+    before, rise, missed, confirmed, after = SEARCH.trials
+    trials = (before, rise, replace(confirmed, step=LIMIT_STEP), replace(missed, step=CONFIRM_STEP), after)
+    phase = replace(SEARCH, trials=trials, ramp_stop=replace(BRACKETED, limit_step=CONFIRM_STEP))
+    assert evaluate_phase(phase).verdict is Verdict.PASS
+    result = evaluate_phase(add_outage(phase, after.from_s))
+    assert result.verdict is not Verdict.PASS
+    assert result.capacity.carried is None
 
 
 def test_i4_silent_probe_prevents_a_pass():
