@@ -85,6 +85,7 @@ def evaluate_result_files(query: ChangeQuery, path: str, options: ReadOptions) -
     reasons = [
         *list_recent_problems(result.history, loaded.summary.problems),
         *ambiguity.list_unread_columns(loaded, options),
+        *ambiguity.list_merged_runs(loaded, result.evaluations, options),
         *_compare_other_readings(query, results, loaded, options, result),
     ]
     if not reasons:
@@ -122,6 +123,8 @@ def _compare_other_readings(
     for reading in ambiguity.list_other_readings(loaded, options):
         if reason := ambiguity.compare_reading(reading, load_history, regressions, since_s, has_failed):
             reasons.append(reason)
+    if not reasons and not has_failed:
+        reasons += ambiguity.list_alternating_series(history, options, regressions, since_s)
     return reasons
 
 

@@ -29,6 +29,10 @@ _PLAIN_UNITS = frozenset({"", "%", "s", "ms", "us", "µs", "μs", "ns"})
 _PAIR_SEPARATOR = " / "
 _EMBEDDED_NUMBER = re.compile(r"(?:\W{0,2}|\w+(?:=|: ))(\d+(?:[.,]\d+)?) ?[a-zA-Zµ%]{0,12}(?:[\s(±+,;/\]].*)?")
 """Such as `12 ± 3`, `12ms (ok)`, `p99=12ms` and `[12, 14]`."""
+_NUMBER_IN_OBJECTS = re.compile(r"\[\{.*?': -?\d")
+"""The text of a JSON array of objects that have numbers."""
+_DURATION_NAMES = frozenset("build job pipeline commit gitcommit index release kernel iteration".split())
+"""These usually identify something, but may also say how long it took."""
 
 
 def list_words(name: str) -> list[str]:
@@ -94,6 +98,11 @@ def is_possible_metric(name: str, cells: Sequence[str]) -> bool:
     return is_scattered(cells) or (has_unit and len(quantities) > 1 and not is_setting)
 
 
+def is_possible_duration(name: str, cells: Sequence[str]) -> bool:
+    """Return whether a label such as `build` goes up and down within one series, which a build number does not."""
+    return normalize_name(name) in _DURATION_NAMES and has_mostly_numbers(cells) and is_scattered(cells)
+
+
 def has_embedded_numbers(name: str, cells: Sequence[str]) -> bool:
     """Return whether a label seems to have measurements within other text, or among it."""
     if is_identifier(name) or _is_time_of_day(name, cells):
@@ -102,7 +111,9 @@ def has_embedded_numbers(name: str, cells: Sequence[str]) -> bool:
     other_texts: set[str] = set()
     for cell in set(cells):
         match = _EMBEDDED_NUMBER.fullmatch(cell)
-        if match and parse_date(cell, DateOrder.DAY_FIRST) is None and parse_date(cell, DateOrder.MONTH_FIRST) is None:
+        if _NUMBER_IN_OBJECTS.match(cell):
+            numbers.add(" ".join(re.findall(r"': (-?[\d.]+)", cell)))
+        elif match and not _is_date(cell):
             numbers.add(match[1])
         else:
             other_texts.add(cell)
@@ -131,6 +142,10 @@ def _split_column(table: Table, name: str) -> Table:
     position = table.columns.index(name)
     columns = (*table.columns[:position], first, second, *table.columns[position + 1 :])
     return replace(table, columns=columns, rows=tuple(rows))
+
+
+def _is_date(cell: str) -> bool:
+    return any(parse_date(cell, order) is not None for order in (DateOrder.DAY_FIRST, DateOrder.MONTH_FIRST))
 
 
 def _list_numbers(cells: Sequence[object]) -> list[float]:

@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -19,6 +19,8 @@ from stressor.tables.model import (
     normalize_name,
     quote_value,
 )
+
+MAX_ABSENT_CELLS = 20_000_000
 
 _DECODER = json.JSONDecoder()
 _SPACE = re.compile(r"\s*")
@@ -64,14 +66,24 @@ def build_json_table(document: JsonItems) -> Table:
             rows.append(Row(line, {**flat, **measured}))
         else:
             problems.append(TableProblem(line, "expected a JSON object. Write one object per row"))
+    columns = tuple(dict.fromkeys(name for row in rows for name in row.cells))
+    _check_absent_cells(columns, rows)
     return Table(
-        columns=tuple(dict.fromkeys(name for row in rows for name in row.cells)),
+        columns=columns,
         rows=tuple(rows),
         problems=tuple(problems),
         header_line=rows[0].line if rows else 1,
         metrics=frozenset(metrics),
         nested=frozenset(nested),
     )
+
+
+def _check_absent_cells(columns: Sequence[str], rows: Sequence[Row]) -> None:
+    """Raise TableError if most rows have keys of their own: each column is read for every row."""
+    absent = len(columns) * len(rows) - sum(len(row.cells) for row in rows)
+    if absent > MAX_ABSENT_CELLS:
+        size = f"{len(rows):,} rows with {len(columns):,} different keys leave {absent:,} cells empty"
+        raise TableError(0, f"{size}; the limit is {MAX_ABSENT_CELLS:,}. Use the keys `time`, `metric` and `value`")
 
 
 def flatten_object(item: Mapping[str, object], prefix: str = "") -> dict[str, object]:

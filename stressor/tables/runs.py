@@ -111,11 +111,12 @@ def _split_at_gaps(
 
 
 def _is_another_build(previous: Record, record: Record) -> bool:
-    return any(_is_build_label(name) and previous.labels.get(name) != text for name, text in record.labels.items())
+    return any(is_build_label(name) and previous.labels.get(name) != text for name, text in record.labels.items())
 
 
 @lru_cache(maxsize=1024)
-def _is_build_label(name: str) -> bool:
+def is_build_label(name: str) -> bool:
+    """Return whether a label names what was built or tested, such as `commit`."""
     return bool(_BUILD_LABEL.fullmatch(normalize_name(name)))
 
 

@@ -12,7 +12,8 @@ from enum import Enum
 from itertools import pairwise
 from statistics import median
 
-from stressor.tables.columns import OUTCOME_WORDS, is_identifier
+from stressor.stats.changepoint import MIN_DATA_POINTS
+from stressor.tables.columns import OUTCOME_WORDS, is_identifier, list_words
 from stressor.tables.model import Record, normalize_name
 from stressor.tables.times import DAY_S
 
@@ -27,12 +28,16 @@ MAX_LEVEL_METRICS, MAX_LEVEL_RECORDS = 50, 200
 MAX_PARAMETER_VALUES = 50
 """A numeric column with more values is a measurement."""
 
-_SERIES_NAMES = frozenset(
-    "branch gitbranch test testname scenario workload benchmark suite series name metric metricname "
-    "node nodename instance cluster".split()
+_PLACEMENT_NAMES = frozenset("node nodename instance cluster".split())
+"""These may also say where a run happened to be scheduled."""
+_SERIES_NAMES = _PLACEMENT_NAMES | frozenset(
+    "branch gitbranch test testname scenario workload benchmark suite series name metric metricname".split()
 )
 _SAMPLE_NAMES = frozenset(
     "sample iteration iter attempt trial repeat repetition rep seed index row n° minute hour day weekday".split()
+)
+_PARAMETER_WORDS = frozenset(
+    "nodes pods replicas workers threads clients users connections concurrency qps size scale batch iterations".split()
 )
 
 
@@ -125,7 +130,7 @@ class _SeriesFinder:
         column = self._columns[name]
         runs = _count_by_slot(groups, self._slots, column)
         shared_runs = sum(len(counts) > 1 for counts in runs.values())
-        returns = _count_returns(groups, column)
+        returns = count_returns(groups, column)
         if not shared_runs and not returns:
             return Evidence.NONE
         is_single_run = len(set(self._slots)) == 1
@@ -137,12 +142,20 @@ class _SeriesFinder:
         if name in self._parameters or normalize_name(name) in OUTCOME_WORDS:
             if _is_repeated(runs) or is_repeated_daily:
                 return Evidence.CERTAIN
-            is_plausible = name not in self._parameters or _is_cyclic(column) or self._has_levels(name, groups)
+            is_plausible = (
+                name not in self._parameters
+                or not _PARAMETER_WORDS.isdisjoint(list_words(name))
+                or _is_cyclic(column)
+                or self._has_levels(name, groups)
+            )
             return Evidence.ALTERNATES if returns >= MIN_ALTERNATIONS and is_plausible else Evidence.NONE
+        if shared_runs and not is_single_run and _is_succession(runs):
+            return Evidence.ALTERNATES
         if is_single_run or (is_lasting and (shared_runs > 1 or name in self._declared or is_repeated_daily)):
             return Evidence.CERTAIN
         if is_lasting and returns >= MIN_ALTERNATIONS:
-            if _is_series_name(name):
+            has_regular_series = _is_cyclic(column) and len(runs) >= MIN_DATA_POINTS * series_count
+            if _is_series_name(name) and (has_regular_series or normalize_name(name) not in _PLACEMENT_NAMES):
                 return Evidence.CERTAIN
             if self._has_levels(name, groups):
                 return Evidence.LEVELS
@@ -221,7 +234,7 @@ def _count_by_slot(
     return counts
 
 
-def _count_returns(groups: Sequence[Hashable], column: Sequence[Hashable]) -> int:
+def count_returns(groups: Sequence[Hashable], column: Sequence[Hashable]) -> int:
     """Count how often a value comes back after another one."""
     previous: dict[Hashable, Hashable] = {}
     seen: set[Hashable] = set()
@@ -232,6 +245,24 @@ def _count_returns(groups: Sequence[Hashable], column: Sequence[Hashable]) -> in
         previous[group] = value
         seen.add((group, value))
     return returns
+
+
+def _is_succession(counts: Mapping[tuple[Hashable, Hashable], Mapping[Hashable, int]]) -> bool:
+    """Return whether values share a slot only where one replaces the other, as pods do in a rolling update."""
+    by_group: dict[Hashable, list[set[Hashable]]] = {}
+    for (group, _), slot_counts in counts.items():
+        by_group.setdefault(group, []).append(set(slot_counts))
+    for slots in by_group.values():
+        # Several values at either end exist side by side, and one at both ends was never replaced.
+        first, last = slots[0], slots[-1]
+        if len(first) > 1 or len(last) > 1 or (first == last and any(slot != first for slot in slots)):
+            return False
+        replaced: set[Hashable] = set()
+        for earlier, later in pairwise(slots):
+            replaced |= earlier - later
+            if len(earlier & later) > 1 or not replaced.isdisjoint(later):
+                return False
+    return True
 
 
 def _is_repeated(counts: Mapping[tuple[Hashable, Hashable], Mapping[Hashable, int]]) -> bool:

@@ -290,3 +290,63 @@ def test_files_with_different_units_are_refused(tmp_path: Path) -> None:
     (tmp_path / "may.csv").write_text('"Time","p99"\n2026-05-01,1.2 s\n')
     with pytest.raises(ConfigError, match=r"may.csv: `p99` has s here, and no unit in april.csv"):
         evaluate(tmp_path)
+
+
+@pytest.mark.parametrize(
+    "folder", ["{setup}-{date}", "{date}_{setup}", "runs/{setup}-{build}", "{date}/{build}-{setup}"]
+)
+@pytest.mark.parametrize(("values", "code"), [(SLOWER, 8), (STEADY, 0)])
+def test_setups_that_differ_only_in_a_part_of_their_path_are_separate_series(tmp_path, folder, values, code) -> None:
+    for night in range(NIGHTS):
+        for setup, offset_s, value in (("10nodes", 0, values[night]), ("50nodes", 7200, 9000)):
+            name = folder.format(setup=setup, date=format_night(night)[:10], build=night + offset_s)
+            write_kube_burner_run(tmp_path / name, night, value, offset_s=offset_s)
+    result = evaluate(tmp_path)
+    assert result["exit_code"] == code
+    assert [name.endswith(".stem=10nodes}") for name in result["regressions"]] == [True] * (code == 8)
+
+
+@pytest.mark.parametrize(("damaged_night", "code"), [(5, 0), (NIGHTS - 1, 6), (0, 6)])
+def test_i12_build_number_shows_that_a_run_without_a_time_is_old(tmp_path: Path, damaged_night: int, code: int) -> None:
+    for night, value in enumerate(STEADY):
+        write_kube_burner_run(tmp_path / f"build-{night + 1}", night, value)
+    for path in (tmp_path / f"build-{damaged_night + 1}").iterdir():
+        path.write_text("")
+    result = evaluate(tmp_path)
+    assert (result["exit_code"], len(result["input"]["problems"])) == (code, 2)
+
+
+@pytest.mark.parametrize("reset_nights", [(), (6, 12)])
+@pytest.mark.parametrize(("increases", "regressions"), [(SLOWER, {"cpu_total": STEP_DATE}), (STEADY, {})])
+def test_prometheus_counter_is_read_as_its_rate(reset_nights, increases: list[float], regressions: dict) -> None:
+    totals = [1e6]
+    for night in range(1, NIGHTS):
+        totals.append(10 if night in reset_nights else totals[-1] + increases[night])
+    result = evaluate("-", stdin=json.dumps(build_response(totals, __name__="cpu_total")))
+    assert (result["regressions"], result["reasons"]) == (regressions, "")
+    assert result["input"]["units"] == {"cpu_total": "increase per second"}
+
+
+def test_prometheus_gauge_that_is_named_like_a_counter_keeps_its_values() -> None:
+    noisy = json.dumps(build_response(SLOWER, __name__="keys_total"))
+    assert load_history(noisy).history.metrics["keys_total"].values == tuple(SLOWER)
+    rising = json.dumps(build_response(sorted(SLOWER), __name__="keys_total"))
+    assert evaluate("-", "--value", "keys_total", stdin=rising)["input"]["units"] == {}
+
+
+@pytest.mark.parametrize(("values", "code"), [(SLOWER, 8), (STEADY, 0)])
+def test_prometheus_series_continues_across_a_rolling_update(values: list[float], code: int) -> None:
+    responses = [build_response(values[first : first + 9], first, pod=f"api-{first}") for first in (0, 8, 16)]
+    result = evaluate("-", stdin="\n".join(map(json.dumps, responses)))
+    assert (result["names"], result["exit_code"]) == (["value"], code)
+
+
+def test_i12_average_of_pods_with_new_names_in_each_run_does_not_hide_a_regression() -> None:
+    responses = []
+    for night in range(NIGHTS):
+        for workload, value in (("proxy", 10), ("coredns", SLOWER[night]), ("api", make_values(1e6)[night])):
+            responses.append(build_response([value], night, pod=f"{workload}-x{night}"))
+    text = "\n".join(map(json.dumps, responses))
+    assert "Pass --series pod.stem or --label pod.stem" in evaluate("-", stdin=text)["reasons"]
+    assert evaluate("-", "--series", "pod.stem", stdin=text)["regressions"] == {"value{pod.stem=coredns}": STEP_DATE}
+    assert evaluate("-", "--label", "pod.stem", stdin=text)["exit_code"] == 0

@@ -256,3 +256,65 @@ def test_output_starts_with_how_the_input_was_read() -> None:
         "LABELS    not read as metrics: commit (--series splits by one)",
         "IGNORED   titles, comments, units or totals on line 1",
     ]
+
+
+@pytest.mark.parametrize("column", ["run", "build_url", "job"])
+def test_i12_series_that_only_the_stem_of_a_name_tells_apart_does_not_pass(column: str) -> None:
+    rows = [(time, f"{rig}-{number}", value) for number, (time, rig, value) in enumerate(alternate_nights(400))]
+    assert f"Pass --series {column}.stem" in evaluate_rows(f"time,{column},ms", rows)["reasons"]
+    result = evaluate_rows(f"time,{column},ms", rows, "--series", f"{column}.stem")
+    assert list(result["regressions"]) == [f"ms{{{column}.stem=x}}"]
+
+
+@pytest.mark.parametrize(("other_level", "is_regular"), [(1200, True), (600, True), (1500, False)])
+@pytest.mark.parametrize(("values", "code"), [(SLOWER, 6), (STEADY, 0)])
+def test_i12_regression_in_one_of_two_levels_without_a_label_does_not_pass(other_level, is_regular, values, code):
+    rng = random.Random(1)
+    cells = []
+    for night, other in enumerate(make_values(other_level)):
+        cells += [values[night], other] if is_regular or rng.random() < 0.5 else [other, values[night]]
+    result = evaluate_rows("time,ms", [(format_night(night), cell) for night, cell in enumerate(cells)])
+    assert (result["exit_code"], "alternate between levels" in result["reasons"]) == (code, code == 6)
+
+
+def test_i12_parameter_in_random_order_among_noisy_values_may_tell_series_apart() -> None:
+    rng = random.Random(3)
+    rows = []
+    for night, nodes in enumerate([rng.choice((10, 20)) for _ in range(60)]):
+        level = 560 if nodes == 20 or night > 44 else 400
+        rows.append((format_night(night), nodes, round(level * rng.gauss(1, 0.08), 1)))
+    assert "Pass --series nodes" in evaluate_rows("time,nodes,ms", rows)["reasons"]
+
+
+@pytest.mark.parametrize("nodes", [random.Random(1).choices("abc", k=NIGHTS), list("abcd") * 5])
+@pytest.mark.parametrize(("values", "code"), [(STEADY, 0), (SLOWER, 8)])
+def test_node_on_which_a_run_was_scheduled_does_not_split(nodes: list[str], values: list[float], code: int) -> None:
+    result = evaluate_rows("time,node,ms", build_nights(nodes, values))
+    assert (result["names"], result["exit_code"]) == (["ms"], code)
+
+
+def test_i12_whole_seconds_in_a_column_named_build_may_be_a_measurement() -> None:
+    assert "Pass --value build" in evaluate_rows("time,test,build", build_nights(STEADY, map(round, SLOWER)))["reasons"]
+    rows = [(time, branch, {"a": 100, "b": 900}[branch] + int(commit[1:-1]), value)
+            for time, commit, branch, value in interleave(9000, values=STEADY)]  # fmt: skip
+    assert evaluate_rows("time,branch,build,ms", rows)["exit_code"] == 0
+
+
+@pytest.mark.parametrize(("values", "code"), [(SLOWER, 6), (STEADY, 0)])
+def test_i12_builds_of_one_day_may_be_separate_runs(values: list[float], code: int) -> None:
+    rows = [(format_night(min(build, STEP_NIGHT))[:10], build, value) for build, value in enumerate(values)]
+    assert evaluate_rows("date,build,ms", rows)["exit_code"] == code
+    assert evaluate_rows("date,build,ms", rows, "--label", "build")["exit_code"] == 0
+
+
+def test_i12_json_measurements_beside_the_metrics_object_or_in_an_array_prevent_a_pass() -> None:
+    beside = [{"time": at, "metrics": {"pids": 3}, "p99": value} for at, value in build_nights(SLOWER)]
+    assert "Pass --value p99" in evaluate("-", stdin=json.dumps(beside))["reasons"]
+    listed = [{"time": at, "pids": 3, "tests": [{"name": "a", "p99": value}]} for at, value in build_nights(SLOWER)]
+    assert "--label tests" in evaluate("-", stdin=json.dumps(listed))["reasons"]
+
+
+def test_json_with_a_new_key_in_each_row_is_refused_before_its_columns_are_read() -> None:
+    rows = [{"time": number, f"m{number}": 1} for number in range(4500)]
+    with pytest.raises(ConfigError, match="4,501 different keys"):
+        evaluate("-", stdin=json.dumps(rows))

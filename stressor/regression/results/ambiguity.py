@@ -6,12 +6,14 @@ from itertools import pairwise
 from shlex import quote
 
 from stressor.errors import ConfigError
-from stressor.regression.model import RunHistory, describe_infinite_values, evaluate_history
+from stressor.regression.model import MetricSeries, RunHistory, describe_infinite_values, evaluate_history
+from stressor.regression.results.alternation import split_alternating_runs
 from stressor.regression.results.model import LoadedHistory
-from stressor.stats.changepoint import ChangePoint, is_open_regression
-from stressor.tables.columns import has_embedded_numbers, has_mostly_numbers, is_possible_metric
+from stressor.stats.changepoint import ChangePoint, ChangeStatus, MetricEvaluation, is_open_regression
+from stressor.tables.columns import has_embedded_numbers, has_mostly_numbers, is_possible_duration, is_possible_metric
 from stressor.tables.dates import DateOrder, parse_date
 from stressor.tables.model import Aggregate, Cell, DecimalMark, ReadOptions, TableError, normalize_name, quote_value
+from stressor.tables.stems import STEM_SUFFIX
 from stressor.tables.times import parse_times
 from stressor.tables.units import find_common_unit
 
@@ -39,7 +41,7 @@ class Regression:
 def list_other_readings(loaded: LoadedHistory, options: ReadOptions) -> Iterator[OtherReading]:
     """Yield the readings that neither the files nor the options rule out."""
     for label in loaded.possible_series:
-        keep = "--label" if label in loaded.summary.labels else "--value"
+        keep = "--label" if label in loaded.summary.labels or label.endswith(STEM_SUFFIX) else "--value"
         question = f"column {quote_value(label)} may tell series apart"
         other = replace(options, series=(*options.series, label))
         yield OtherReading(question, f"--series {quote(label)}", f"{keep} {quote(label)}", other)
@@ -57,7 +59,8 @@ def list_other_readings(loaded: LoadedHistory, options: ReadOptions) -> Iterator
         other = replace(options, decimal=DecimalMark.COMMA)
         yield OtherReading("a point may separate thousands", "--decimal comma", "--decimal point", other)
     for label, cells in _list_unclassified_cells(loaded, options).items():
-        if not options.metrics and is_possible_metric(label, cells):
+        is_measurement = is_possible_metric(label, cells) or _is_duration_in_a_series(loaded.history, label)
+        if not options.metrics and is_measurement:
             question = f"column {quote_value(label)} may be a measurement"
             other = replace(options, values=(*options.values, label))
             yield OtherReading(question, f"--value {quote(label)}", f"--label {quote(label)}", other)
@@ -82,6 +85,41 @@ def list_unread_columns(loaded: LoadedHistory, options: ReadOptions) -> Iterator
         elif not options.metrics and not has_mostly_numbers(cells) and has_embedded_numbers(label, cells):
             advice = f"Write one number per cell, or pass --label {quote(label)}"
             yield f"{column} seems to have measurements, but they cannot be read. {advice}"
+
+
+def list_merged_runs(
+    loaded: LoadedHistory, evaluations: Mapping[str, MetricEvaluation], options: ReadOptions
+) -> Iterator[str]:
+    """Yield a reason if rows that were averaged by day may be runs, and could then confirm a suspected regression."""
+    suspects = []
+    for name, evaluation in evaluations.items():
+        if any(change.regression and change.status is ChangeStatus.SUSPECT for change in evaluation.changes):
+            suspects.append(name)
+    for label in loaded.same_day_builds:
+        if suspects and not options.is_label(label):
+            yield (
+                f"rows of one day differ in column {quote_value(label)}. If they are separate runs, {suspects[0]} may "
+                f"have regressed. Add the time of day, or pass --label {quote(label)}"
+            )
+
+
+def list_alternating_series(
+    history: RunHistory, options: ReadOptions, current: Sequence[Regression], since_s: float
+) -> Iterator[str]:
+    """Yield a reason for each series whose runs alternate between levels, of which one has a new regression."""
+    for name, metric in history.metrics.items():
+        if _has_repeating_label_option(metric, options):
+            continue
+        regressions = []
+        for level in split_alternating_runs(history, name):
+            regressions += list_regressions(level, {name: evaluate_history(level)[name].changes})
+        for regression in regressions:
+            if regression.first_after_s >= since_s and not any(_is_same(regression, known) for known in current):
+                yield (
+                    f"the runs of {name} alternate between levels, and one level regresses. Pass --series with the "
+                    "column that tells them apart, or add such a column"
+                )
+                break
 
 
 def list_regressions(history: RunHistory, changes: Mapping[str, Sequence[ChangePoint]]) -> list[Regression]:
@@ -127,6 +165,23 @@ def compare_reading(
 def _is_same(first: Regression, second: Regression) -> bool:
     is_overlapping = first.last_before_s <= second.first_after_s and second.last_before_s <= first.first_after_s
     return first.metric == second.metric and is_overlapping
+
+
+def _has_repeating_label_option(metric: MetricSeries, options: ReadOptions) -> bool:
+    """Return whether --label keeps the values of a column together that could have been series."""
+    for label in options.labels:
+        cells = [labels[label] for labels in metric.labels if label in labels]
+        if 1 < len(set(cells)) <= len(cells) / 2:
+            return True
+    return any(label.endswith(STEM_SUFFIX) for label in options.labels)
+
+
+def _is_duration_in_a_series(history: RunHistory, label: str) -> bool:
+    """Each series is checked alone, because the build numbers of two jobs go up and down too."""
+    for metric in history.metrics.values():
+        if is_possible_duration(label, [labels[label] for labels in metric.labels if label in labels]):
+            return True
+    return False
 
 
 def _list_unclassified_cells(loaded: LoadedHistory, options: ReadOptions) -> dict[str, list[str]]:

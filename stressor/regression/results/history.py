@@ -5,11 +5,12 @@ from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from pathlib import PurePath
+from string import digits
 
 from stressor.common.text import format_name_list, format_timestamp
 from stressor.errors import ConfigError
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory
-from stressor.regression.results import kube_burner
+from stressor.regression.results import kube_burner, prometheus
 from stressor.regression.results.model import (
     RUN_DIRECTORY_FORMATS,
     InputSummary,
@@ -24,8 +25,10 @@ from stressor.regression.results.schedule import find_own_runs
 from stressor.stats.changepoint import MAX_VALUE, DetectionRules
 from stressor.tables.model import Aggregate, ReadOptions, Record, TableProblem, normalize_name, quote_value
 from stressor.tables.records import convert_labelled_units
-from stressor.tables.runs import MetricCell, RunRows, aggregate_samples, group_samples, merge_runs
+from stressor.tables.runs import MetricCell, RunRows, aggregate_samples, group_samples, is_build_label, merge_runs
 from stressor.tables.series import SeriesChoice, choose_series_labels
+from stressor.tables.stems import STEM_SUFFIX, add_stem_labels, find_label_stems
+from stressor.tables.times import DAY_S
 
 MAX_VALUES = 20_000_000
 """Runs times series. A small file with a new run and metric in each row would exhaust memory."""
@@ -38,7 +41,7 @@ SeriesKey = tuple[tuple[str, str], ...]
 
 def build_history(results: ResultSet, defaults: DetectionRules, options: ReadOptions) -> LoadedHistory:
     """`defaults` apply to metrics without rules in the files. Raises ConfigError."""
-    files = kube_burner.join_files(results.files)
+    files = prometheus.convert_counters(kube_burner.join_files(results.files), options)
     if results.is_directory:
         files = [_add_path_labels(file) for file in files]
     unit_labels = {
@@ -51,7 +54,8 @@ def build_history(results: ResultSet, defaults: DetectionRules, options: ReadOpt
     if not file_records:
         reasons = [problem.message for file in files for problem in file.problems]
         raise ConfigError(tuple(reasons) or (f"{results.name}: has no measurements. Pass the directory of all runs",))
-    _check_option_names(results.name, files, options)
+    file_records, unused_stems = _apply_stems(file_records, results.is_directory, options)
+    _check_option_names(results.name, files, file_records, options)
     try:
         file_records, converted_units = convert_labelled_units(file_records, unit_labels)
     except ValueError as error:
@@ -95,13 +99,15 @@ def build_history(results: ResultSet, defaults: DetectionRules, options: ReadOpt
         ignored=(*_list_unique(text for file in files for text in file.ignored), *results.ignored_files),
         problems=(*results.damaged, *(problem for file in files for problem in file.problems)),
     )
+    possible_series = [label for choice in choices.values() for label in choice.possible]
     return LoadedHistory(
         history,
         summary,
         files,
         guessed_series=_list_unique(label for choice in choices.values() for label in choice.guessed),
-        possible_series=_list_unique(label for choice in choices.values() for label in choice.possible),
+        possible_series=_list_unique((*possible_series, *unused_stems)),
         has_mixed_samples=builder.has_mixed_samples,
+        same_day_builds=tuple(sorted(builder.same_day_builds)),
     )
 
 
@@ -124,10 +130,28 @@ def _add_path_labels(file: ResultFile) -> ResultFile:
     return replace(file, records=[replace(record, labels={**path_labels, **record.labels}) for record in file.records])
 
 
-def _check_option_names(name: str, files: Sequence[ResultFile], options: ReadOptions) -> None:
+def _apply_stems(records: Sequence[Record], is_directory: bool, options: ReadOptions) -> tuple[list[Record], list[str]]:
+    """Add the stems of paths, and those that --series names. Return the records, and the labels of the other stems.
+
+    Those are only tried as another reading: a pod's name may lose a word of its stem with any new release.
+    """
+    used, unused = {}, []
+    for label, stems in find_label_stems(sorted(records, key=lambda record: record.at_s)).items():
+        stem_label = label + STEM_SUFFIX
+        is_path = is_directory and label.rstrip(digits) in ("directory", "file")
+        if is_path or stem_label in options.series:
+            used[label] = stems
+        elif not options.is_label(stem_label):
+            unused.append(stem_label)
+    return add_stem_labels(records, used), unused
+
+
+def _check_option_names(
+    name: str, files: Sequence[ResultFile], records: Sequence[Record], options: ReadOptions
+) -> None:
     """Raise ConfigError if an option names something that no file has."""
     columns = _list_unique(column for file in files for column in file.columns)
-    labels = _list_unique(label for file in files for record in file.records for label in record.labels)
+    labels = _list_unique(label for record in records for label in record.labels)
     objects = [column.partition(".")[0] for column in (*columns, *labels)]
     for option, names, available in (
         ("--label", options.labels, (*columns, *labels, *objects)),
@@ -137,7 +161,9 @@ def _check_option_names(name: str, files: Sequence[ResultFile], options: ReadOpt
         ("--run-column", _match_spelling(options.run, columns), columns),
     ):
         for column in names:
-            if column not in available:
+            # A stem is a label only while it is in use.
+            is_stem = option == "--label" and column.endswith(STEM_SUFFIX)
+            if column not in available and not is_stem:
                 choices = format_name_list(map(quote_value, _list_unique(available)), limit=30)
                 advice = f"Use one of {choices}" if choices else "Remove the option"
                 raise ConfigError((f"{name}: {option} {quote_value(column)} matches no column. {advice}",))
@@ -229,6 +255,7 @@ class _HistoryBuilder:
     groups: dict[str, Hashable] = field(default_factory=dict)
     has_several_samples: bool = False
     has_mixed_samples: bool = False
+    same_day_builds: set[str] = field(default_factory=set)
 
     def get_key(self, record: Record) -> SeriesKey:
         labels = self.choices[record.subject].labels
@@ -255,6 +282,7 @@ class _HistoryBuilder:
             part.measurements[_format_series_name(metric, key)] = MetricCell(value, _find_common_labels(rows))
             self.has_several_samples |= len(rows) > 1 or rows[0].samples > 1
             self.has_mixed_samples |= _may_be_several_series(rows, metric)
+        self.same_day_builds.update(_list_same_day_builds(records))
         return part
 
     def build_series(
@@ -294,6 +322,14 @@ def _may_be_several_series(records: Sequence[Record], metric: str) -> bool:
         return True
     values = [abs(value) for record in records if record.line and (value := record.values[metric])]
     return bool(values) and max(values) > MAX_SAMPLE_RATIO * min(values)
+
+
+def _list_same_day_builds(records: Sequence[Record]) -> list[str]:
+    """Return the labels by which the samples of a run seem to be the runs of a day."""
+    if len(records) == 1 or any(record.at_s % DAY_S for record in records):
+        return []
+    common = _find_common_labels(records)
+    return [label for label in records[0].labels if is_build_label(label) and label not in common]
 
 
 def _find_common_labels(records: Sequence[Record]) -> Mapping[str, str]:

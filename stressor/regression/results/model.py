@@ -110,6 +110,7 @@ class LoadedHistory:
 
     `guessed_series` are labels that split it on weak evidence, and `possible_series` are columns that do not, but may.
     `has_mixed_samples` says that samples were aggregated although they may be different series.
+    `same_day_builds` are labels such as `commit` that differ between rows which have a date but no time of day.
     """
 
     history: RunHistory
@@ -118,6 +119,7 @@ class LoadedHistory:
     guessed_series: tuple[str, ...]
     possible_series: tuple[str, ...]
     has_mixed_samples: bool
+    same_day_builds: tuple[str, ...]
 
 
 def format_problems(name: str, problems: Sequence[TableProblem]) -> tuple[str, ...]:

@@ -2,8 +2,10 @@
 
 import math
 import re
+from bisect import bisect_right
 from collections.abc import Mapping, Sequence
 from enum import Enum
+from itertools import pairwise
 from pathlib import PurePath
 from typing import NamedTuple
 
@@ -16,6 +18,12 @@ from stressor.tables.times import DAY_S
 
 _TIMESTAMP = re.compile(r'"timestamp":\s*"([^"]{20,40})"')
 _UUID = re.compile(r'"uuid":\s*"([^"]+)"')
+_NUMBER = re.compile(r"(?<!\d)\d{1,30}(?!\d)")
+_MIN_NUMBERED_RUNS = 5
+"""Fewer random IDs may be in time order by chance."""
+
+_NumberedRuns = Mapping[str, Sequence[tuple[int, float]]]
+"""The number and latest time of each run, in order, by the text around the number."""
 
 
 class UnreadKind(Enum):
@@ -52,6 +60,7 @@ def classify_unread_paths(
     A file or directory that is named like those of other runs is a result, even if nothing in it can be read.
     """
     folder_times = _find_folder_times(files)
+    numbered_runs = _find_numbered_runs(files)
     used_folders = {parent for file in files for parent in PurePath(file.name).parents}
     file_patterns = {get_name_pattern(file.name) for file in files}
     folder_patterns = {get_name_pattern(str(folder)) for folder in used_folders if folder.name}
@@ -67,14 +76,16 @@ def classify_unread_paths(
         is_copy = PurePath(remove_archive_suffix(path.name)) in unpacked
         if _is_damaged(path.kind, is_named_like_result and not is_copy, formats):
             message = path.error or f"{path.name}: is named like other runs' results, but is not read. Unpack it"
-            damaged.append(FileProblem(message, _estimate_time(path.name, path.at_s, folder_times)))
+            at_s = _estimate_time(path.name, path.at_s, folder_times) or _find_next_run_time(path.name, numbered_runs)
+            damaged.append(FileProblem(message, at_s))
             reported_folders.update(PurePath(path.name).parents)
         else:
             ignored.append(path.name)
     for folder in folders:
         is_accounted_for = PurePath(folder) in used_folders or PurePath(folder) in reported_folders
         if not is_accounted_for and get_name_pattern(folder) in folder_patterns:
-            damaged.append(FileProblem(f"{folder}: has no results", _estimate_time(folder, None, {})))
+            at_s = _estimate_time(folder, None, {}) or _find_next_run_time(folder, numbered_runs)
+            damaged.append(FileProblem(f"{folder}: has no results", at_s))
     return damaged, ignored
 
 
@@ -117,6 +128,46 @@ def _find_folder_times(files: Sequence[ResultFile]) -> dict[PurePath, float]:
             runs.setdefault(folder, set()).add(record.run_id or str(record.at_s))
             times[folder] = max(times.get(folder, 0.0), record.at_s)
     return {folder: at_s for folder, at_s in times.items() if len(runs[folder]) == 1 and folder.name}
+
+
+def _split_run_number(path: str) -> tuple[str, int] | None:
+    """Return `ci/run-#` and 12 for `ci/run-12/cpu.json`; None if the path has no number."""
+    parts = PurePath(path).parts
+    for depth in range(1, len(parts) + 1):
+        start = "/".join(parts[:depth])
+        if number := _NUMBER.search(start):
+            return f"{start[: number.start()]}#{start[number.end() :]}", int(number[0])
+    return None
+
+
+def _find_numbered_runs(files: Sequence[ResultFile]) -> _NumberedRuns:
+    """Return the runs whose paths have a number that rises with time, as a build number does."""
+    times: dict[str, dict[int, float]] = {}
+    for file in files:
+        numbered = _split_run_number(file.name)
+        if numbered and file.records:
+            pattern, number = numbered
+            run_times = times.setdefault(pattern, {})
+            run_times[number] = max(run_times.get(number, 0.0), *(record.at_s for record in file.records))
+    numbered_runs = {}
+    for pattern, run_times in times.items():
+        runs = sorted(run_times.items())
+        is_in_time_order = all(earlier_s < later_s for (_, earlier_s), (_, later_s) in pairwise(runs))
+        if is_in_time_order and len(runs) >= _MIN_NUMBERED_RUNS:
+            numbered_runs[pattern] = runs
+    return numbered_runs
+
+
+def _find_next_run_time(path: str, numbered_runs: _NumberedRuns) -> float | None:
+    """Return the time of the next run by number, which the path's run cannot be later than; None if there is none."""
+    numbered = _split_run_number(path)
+    if numbered is None:
+        return None
+    pattern, number = numbered
+    runs = numbered_runs.get(pattern, ())
+    position = bisect_right(runs, (number, math.inf))
+    # A number below all others may be the first run of a job that has begun to count again.
+    return runs[position][1] if 0 < position < len(runs) else None
 
 
 def _estimate_time(name: str, content_time_s: float | None, folder_times: Mapping[PurePath, float]) -> float | None:

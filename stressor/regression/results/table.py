@@ -34,8 +34,7 @@ def read_table(name: str, table: Table, options: ReadOptions) -> ResultFile:
         has_dates=content.has_dates,
         is_wide=layout.metric is None,
         columns=table.columns,
-        # A file that declares its metrics has no others.
-        unclassified_labels=() if table.metrics else layout.labels,
+        unclassified_labels=layout.labels,
         units=content.units,
         unit_labels=_find_unit_labels(content),
         precisions=content.precisions,
