@@ -5,10 +5,11 @@ from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise
 
+from stressor.stats.changepoint import MIN_DATA_POINTS
 from stressor.tables.dates import DateOrder, parse_date
 from stressor.tables.model import Row, Table, normalize_name
 from stressor.tables.numbers import estimate_number, is_failure, is_missing, is_placeholder, read_quantity
-from stressor.tables.units import find_common_unit
+from stressor.tables.units import Quantity, find_common_unit
 
 MIN_DISTINCT_VALUES = 3
 """A setting, such as a size of `8Gi` and later `16Gi`, has fewer values than a measurement."""
@@ -17,22 +18,23 @@ OUTCOME_WORDS = frozenset("status state result verdict outcome passed success er
 
 _LABEL_NAMES = frozenset(
     "build buildnumber runnumber job jobnumber pipeline commit gitcommit pr pullrequest index row "
-    "attempt iteration n° seed release tag kernel note notes comment comments "
+    "attempt iteration n° seed release tag kernel note notes comment comments message description title "
     "timestamp datetime date starttime startedat".split()
 ) | {""}
 _LABEL_SUFFIXES = frozenset("no nr version id uuid sha hash revision branch url timestamp".split())
 _SETTING_WORDS = frozenset("limit limits request requests quota timeout interval".split())
-_CLOCK_WORDS = frozenset("start started end ended finish finished clock at".split())
+_CLOCK_WORDS = frozenset("begin began start started end ended finish finished clock at".split())
 _WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+|\d+")
 _PLAIN_UNITS = frozenset({"", "%", "s", "ms", "us", "µs", "μs", "ns"})
 """A column in these units is a metric even if it never changes."""
 _PAIR_SEPARATOR = " / "
-_EMBEDDED_NUMBER = re.compile(r"(?:\W{0,2}|\w+(?:=|: ))(\d+(?:[.,]\d+)?) ?[a-zA-Zµ%]{0,12}(?:[\s(±+,;/\]].*)?")
-"""Such as `12 ± 3`, `12ms (ok)`, `p99=12ms` and `[12, 14]`."""
+_EMBEDDED_NUMBER = re.compile(
+    r"(?!\d+xlarge)(?:\W{0,2}|\w+(?:=|: ))(\d+(?:[.,]\d+)?) ?[a-zA-Zµ%]{0,12}(?:[\s(±+,;/\]].*)?"
+)
+"""Such as `12 ± 3`, `12ms (ok)`, `p99=12ms` and `[12, 14]`, but not the instance type `2xlarge`."""
 _NUMBER_IN_OBJECTS = re.compile(r"\[\{.*?': -?\d")
 """The text of a JSON array of objects that have numbers."""
 _DURATION_NAMES = frozenset("build job pipeline commit gitcommit index release kernel iteration".split())
-"""These usually identify something, but may also say how long it took."""
 
 
 def list_words(name: str) -> list[str]:
@@ -65,6 +67,8 @@ def is_metric_column(table: Table, name: str) -> bool:
     plain_count = sum(quantity.unit in _PLAIN_UNITS for quantity in quantities)
     if 2 * plain_count >= len(quantities) and not is_nested:
         return True
+    if is_nested and _is_counting(cells):
+        return False
     units = {quantity.unit for quantity in quantities}
     return len(set(quantities)) >= MIN_DISTINCT_VALUES and find_common_unit(units - {""}) is not None
 
@@ -94,13 +98,13 @@ def is_possible_metric(name: str, cells: Sequence[str]) -> bool:
         return False
     quantities = {quantity for quantity in map(read_quantity, set(cells)) if quantity}
     has_unit = any(quantity.unit for quantity in quantities)
-    is_setting = not _SETTING_WORDS.isdisjoint(list_words(name))
+    is_setting = not _SETTING_WORDS.isdisjoint(list_words(name)) or all(map(_is_provisioned_size, quantities))
     return is_scattered(cells) or (has_unit and len(quantities) > 1 and not is_setting)
 
 
-def is_possible_duration(name: str, cells: Sequence[str]) -> bool:
-    """Return whether a label such as `build` goes up and down within one series, which a build number does not."""
-    return normalize_name(name) in _DURATION_NAMES and has_mostly_numbers(cells) and is_scattered(cells)
+def is_duration_name(name: str) -> bool:
+    """Return whether a label such as `build` may also say how long something took."""
+    return normalize_name(name) in _DURATION_NAMES
 
 
 def has_embedded_numbers(name: str, cells: Sequence[str]) -> bool:
@@ -142,6 +146,18 @@ def _split_column(table: Table, name: str) -> Table:
     position = table.columns.index(name)
     columns = (*table.columns[:position], first, second, *table.columns[position + 1 :])
     return replace(table, columns=columns, rows=tuple(rows))
+
+
+def _is_counting(cells: Sequence[object]) -> bool:
+    """Return whether many numbers all move in one direction, as Unix times and sequence numbers do."""
+    numbers = _list_numbers(cells)
+    return len(set(numbers)) >= MIN_DATA_POINTS and numbers in (sorted(numbers), sorted(numbers, reverse=True))
+
+
+def _is_provisioned_size(quantity: Quantity) -> bool:
+    """Return whether a quantity is a power of two in Kubernetes' notation, such as `8Gi`."""
+    number = str(quantity.number)
+    return quantity.unit in ("Mi", "Gi", "Ti") and number.isdecimal() and int(number).bit_count() == 1
 
 
 def _is_date(cell: str) -> bool:

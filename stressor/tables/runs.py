@@ -25,7 +25,9 @@ MAX_RARE_SAMPLE_GAP_S = 120.0
 MIN_RUN_GAP_RATIO = 20
 """Samples are grouped by time only if the pauses between groups are this many times as long as those within."""
 
-_BUILD_LABEL = re.compile(r"(build|job|pipeline|run)(id|number|no)?|pr|.*(commit|sha|revision|version|uuid)")
+_BUILD_LABEL = re.compile(
+    r"(build|job|pipeline|run)(id|number|no)?|pr|rev|author|.*(commit|sha|hash|revision|version|uuid)"
+)
 
 
 @dataclass(slots=True)

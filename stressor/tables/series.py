@@ -40,6 +40,9 @@ _PARAMETER_WORDS = frozenset(
     "nodes pods replicas workers threads clients users connections concurrency qps size scale batch iterations".split()
 )
 
+_SlotCounts = Mapping[tuple[Hashable, Hashable], Mapping[Hashable, int]]
+"""How often a column has each value, by group and slot."""
+
 
 class Evidence(Enum):
     """What the rows say about a label."""
@@ -154,8 +157,10 @@ class _SeriesFinder:
         if is_single_run or (is_lasting and (shared_runs > 1 or name in self._declared or is_repeated_daily)):
             return Evidence.CERTAIN
         if is_lasting and returns >= MIN_ALTERNATIONS:
-            has_regular_series = _is_cyclic(column) and len(runs) >= MIN_DATA_POINTS * series_count
-            if _is_series_name(name) and (has_regular_series or normalize_name(name) not in _PLACEMENT_NAMES):
+            if normalize_name(name) in _PLACEMENT_NAMES:
+                if _is_cyclic(column) and len(runs) >= MIN_DATA_POINTS * series_count:
+                    return Evidence.CERTAIN
+            elif _is_series_name(name) and _count_recurring_values(runs) > 1:
                 return Evidence.CERTAIN
             if self._has_levels(name, groups):
                 return Evidence.LEVELS
@@ -247,7 +252,15 @@ def count_returns(groups: Sequence[Hashable], column: Sequence[Hashable]) -> int
     return returns
 
 
-def _is_succession(counts: Mapping[tuple[Hashable, Hashable], Mapping[Hashable, int]]) -> bool:
+def _count_recurring_values(counts: _SlotCounts) -> int:
+    """Count the values that several slots have. A branch that was tested once or twice is no series."""
+    slots_per_value: Counter[Hashable] = Counter()
+    for slot_counts in counts.values():
+        slots_per_value.update(slot_counts.keys())
+    return sum(slots >= MIN_ALTERNATIONS for slots in slots_per_value.values())
+
+
+def _is_succession(counts: _SlotCounts) -> bool:
     """Return whether values share a slot only where one replaces the other, as pods do in a rolling update."""
     by_group: dict[Hashable, list[set[Hashable]]] = {}
     for (group, _), slot_counts in counts.items():
@@ -265,7 +278,7 @@ def _is_succession(counts: Mapping[tuple[Hashable, Hashable], Mapping[Hashable, 
     return True
 
 
-def _is_repeated(counts: Mapping[tuple[Hashable, Hashable], Mapping[Hashable, int]]) -> bool:
+def _is_repeated(counts: _SlotCounts) -> bool:
     """Return whether three in four slots have the same several values as the one before, as a test matrix has."""
     by_group: dict[Hashable, list[Mapping[Hashable, int]]] = {}
     for (group, _), slot_counts in counts.items():

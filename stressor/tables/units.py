@@ -49,7 +49,8 @@ class Quantity(NamedTuple):
 
 def split_quantity(text: str) -> Quantity | None:
     """Return the number and unit of `1.25 s`, `1m20s`, `0:20:01` or `$3.50`; None for other text."""
-    if len(text) > _MAX_LENGTH:
+    # `2xlarge` is an instance type.
+    if len(text) > _MAX_LENGTH or text.endswith("xlarge"):
         return None
     if quantity := _QUANTITY.fullmatch(text):
         return Quantity(quantity["number"], quantity["unit"])

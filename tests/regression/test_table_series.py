@@ -318,3 +318,29 @@ def test_json_with_a_new_key_in_each_row_is_refused_before_its_columns_are_read(
     rows = [{"time": number, f"m{number}": 1} for number in range(4500)]
     with pytest.raises(ConfigError, match="4,501 different keys"):
         evaluate("-", stdin=json.dumps(rows))
+
+
+@pytest.mark.parametrize(
+    ("column", "cells"),
+    [
+        ("branch", ["main" if night % 5 else f"fix-{night}" for night in range(NIGHTS)]),
+        ("disk", ["8Gi"] * 10 + ["16Gi"] * 10),
+        ("message", random.Random(1).choices(["3 tests skipped", "12 retries", "7 warnings"], k=NIGHTS)),
+        ("begin", [f"02:{7 * night % 60:02}" for night in range(NIGHTS)]),
+        ("machine", random.Random(1).choices(["2xlarge", "4xlarge", "8xlarge"], k=NIGHTS)),
+    ],
+)
+def test_description_of_a_run_is_neither_a_metric_nor_a_series(column: str, cells: list[str]) -> None:
+    result = evaluate_rows(f"time,{column},ms", build_nights(cells, STEADY))
+    assert (result["names"], result["exit_code"]) == (["ms"], 0)
+
+
+def test_nested_unix_time_is_not_a_metric() -> None:
+    rows = [{"time": at, "ms": 3, "env": {"started": 1e9 + night}} for at, night in build_nights(range(NIGHTS))]
+    assert evaluate("-", stdin=json.dumps(rows))["names"] == ["ms"]
+
+
+@pytest.mark.parametrize("column", ["git_hash", "rev", "author"])
+def test_commits_that_are_tested_minutes_apart_are_separate_runs(column: str) -> None:
+    rows = [(format_night(index // 4, index % 4 * 600), f"c{index}", value) for index, value in enumerate(STEADY)]
+    assert evaluate_rows(f"time,{column},ms", rows)["input"]["runs"] == NIGHTS

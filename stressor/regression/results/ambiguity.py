@@ -10,7 +10,13 @@ from stressor.regression.model import MetricSeries, RunHistory, describe_infinit
 from stressor.regression.results.alternation import split_alternating_runs
 from stressor.regression.results.model import LoadedHistory
 from stressor.stats.changepoint import ChangePoint, ChangeStatus, MetricEvaluation, is_open_regression
-from stressor.tables.columns import has_embedded_numbers, has_mostly_numbers, is_possible_duration, is_possible_metric
+from stressor.tables.columns import (
+    has_embedded_numbers,
+    has_mostly_numbers,
+    is_duration_name,
+    is_possible_metric,
+    is_scattered,
+)
 from stressor.tables.dates import DateOrder, parse_date
 from stressor.tables.model import Aggregate, Cell, DecimalMark, ReadOptions, TableError, normalize_name, quote_value
 from stressor.tables.stems import STEM_SUFFIX
@@ -177,9 +183,12 @@ def _has_repeating_label_option(metric: MetricSeries, options: ReadOptions) -> b
 
 
 def _is_duration_in_a_series(history: RunHistory, label: str) -> bool:
-    """Each series is checked alone, because the build numbers of two jobs go up and down too."""
+    """A duration goes up and down. Each series is checked alone, because the build numbers of two jobs do too."""
+    if not is_duration_name(label):
+        return False
     for metric in history.metrics.values():
-        if is_possible_duration(label, [labels[label] for labels in metric.labels if label in labels]):
+        cells = [labels[label] for labels in metric.labels if label in labels]
+        if has_mostly_numbers(cells) and is_scattered(cells):
             return True
     return False
 
