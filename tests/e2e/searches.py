@@ -98,9 +98,9 @@ def run_to_end(argv, env, folder, limit_s):
     return process.returncode, stdout.decode()
 
 
-def run_search(env, phase, settings, *options, folder=None) -> Search:
+def run_search(env, phase, settings, *options, folder=None, suite="capacity") -> Search:
     """Run one phase, and fail unless it gives an answer."""
-    argv = ("run", "capacity", *build_search_options(phase, settings), *options, "-o", "json")
+    argv = ("run", suite, *build_search_options(phase, settings), *options, "-o", "json")
     exit_code, stdout = run_to_end(argv, env, folder, SEARCH_LIMIT_S)
     document = json.loads(stdout or "{}")
     assert document.get("phases"), f"nothing was measured (exit {exit_code}): {stdout[-3000:]}"

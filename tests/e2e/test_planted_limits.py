@@ -27,6 +27,14 @@ START_SHARE, CEILING_SHARE = 0.78, 1.17
 """Of the true value. Both are outside the tolerance, so a search that stays at either fails."""
 USUAL_PROBE_WRITES_PER_S, USUAL_WRITE_SHARE = 18, 0.3
 """These only choose where an API search starts. The true value comes from the run's plan."""
+LIGHT_PROBE_SUITE = """\
+suite: pods
+baseline: 2s
+probe: {requests_per_s: 2}
+phases:
+  - {from: capacity, phases: [pod-starts]}
+"""
+"""The full probe keeps one of the lab's two cores busy. CPU then limits pod starts before a planted rate does."""
 WAITING_ABORT = """\
 import sys
 import stressor.abort.cli, stressor.abort.service
@@ -100,14 +108,16 @@ def test_evidence_planted_write_rate(stock, record, writes_per_s):
 
 
 @pytest.mark.evidence
-@pytest.mark.parametrize("pods_per_s", [0.5, 0.75])
-def test_evidence_planted_pod_rate(stock, record, pods_per_s):
+@pytest.mark.parametrize("pods_per_s", [0.35, 0.5])
+def test_evidence_planted_pod_rate(stock, record, tmp_path, pods_per_s):
     """The limit is per node. The built-in hold stays, because a shorter one hides a queue of up to 5 s."""
+    suite = tmp_path / "pods.yaml"
+    suite.write_text(LIGHT_PROBE_SUITE)
     wait_until_settled(stock)
     plant_limit(stock, "podrate", WORKERS, pods_per_s)
     truth = pods_per_s * len(WORKERS)
     settings = {"ramp.from": round(START_SHARE * truth, 2), "ramp.to": round(CEILING_SHARE * truth, 2)}
-    search = run_search(stock.make_env(), "pod-starts", settings)
+    search = run_search(stock.make_env(), "pod-starts", settings, suite=str(suite))
     assert sorted(search.first_step["nodes"]) == WORKERS
     check_answer(search, truth, record)
 
