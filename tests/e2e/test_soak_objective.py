@@ -1,6 +1,7 @@
 """A soak's objective on the stock lab, against write faults whose server, start and length are known."""
 
 import json
+import socket
 import subprocess
 import time
 from contextlib import contextmanager
@@ -9,6 +10,7 @@ import pytest
 
 from stressor.lab.paths import SWITCH_NAMESPACE
 from tests.e2e.access import start_stock_lab
+from tests.e2e.harness import wait_for
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(400, func_only=True)]
 
@@ -120,11 +122,24 @@ def cut_off_operator():
         subprocess.run((*uplink, "up"), check=True)
 
 
+def wait_until_reachable(lab):
+    """After a cut, the kernel still fails the connections that wait for its unanswered ARP requests."""
+
+    def accepts_connection(host):
+        route = host.routes[0]
+        with socket.socket() as connection:
+            connection.settimeout(1.0)
+            return connection.connect_ex((route.address, route.port)) == 0
+
+    wait_for(lambda: all(map(accepts_connection, lab.inventory.hosts)) or None, 15.0, lambda: "a host is unreachable")
+
+
 def test_i3_soak_that_lost_its_network_continues_as_a_new_run(stock, tmp_path):
     with run_soak(stock, tmp_path, 90) as first:
         time.sleep(20)
         with cut_off_operator():
             assert first.wait_for_exit(120.0) == 98, first.read_output()
+        wait_until_reachable(stock)
         assert f"--resume {first.name}" in first.read_output()
         assert [stock.list_marked_processes(host, first.name) for host in WORKERS] == [(), ()]
         second = stock.start("soak", "--resume", first.name, log=tmp_path / "resumed.log", nodes=WORKERS)
