@@ -7,7 +7,7 @@ from typing import Any
 from bench.section import replace_section
 from scripts import ROOT
 from scripts.pages import abort, capacity, diagnosis, nightly, recovery, searches, sections, stop_times
-from scripts.pages.results import FOLDER, format_provenance, load_result
+from scripts.pages.results import load_result, render_result
 
 PAGE = ROOT / "docs" / "benchmarks.md"
 RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
@@ -37,13 +37,8 @@ def render_result_pages() -> Iterator[tuple[Path, str]]:
 
 
 def _render_section(name: str) -> str:
-    if not (FOLDER / f"{name}.json").exists():
-        return f"Not measured: `make experiment NAME={name}` has no recorded result.\n"
-    result = load_result(name)
-    paragraphs = ["\n".join(RENDERERS[name](result["figures"]))]
-    if name in sections.CHARTS:
-        paragraphs.append(f"![Chart of the table above]({_get_chart_path(name)})")
-    return "\n\n".join((*paragraphs, format_provenance(name, result))) + "\n"
+    charts = [f"![Chart of the table above]({_get_chart_path(name)})"] if name in sections.CHARTS else []
+    return render_result(name, name, RENDERERS[name], *charts)
 
 
 def _get_chart_path(name: str) -> str:

@@ -1,9 +1,9 @@
 """Render the lab's checks of the capacity searches for docs/benchmarks.md. Each case has its own evidence file."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
-from scripts.pages.results import FOLDER, format_provenance, load_result
+from scripts.pages.results import FOLDER, load_result, render_result
 from stressor.report.markdown import render_markdown_table
 
 _PLANTED = (
@@ -67,13 +67,6 @@ def _render_quick_start(data: Mapping[str, Any]) -> Iterator[str]:
     yield from render_markdown_table(("Phase", "Answer"), [list(answer) for answer in data["answers"].items()])
 
 
-def _render_case(experiment: str, name: str, render: Callable[[Any], Iterator[str]]) -> str:
-    if not (FOLDER / f"{name}.json").exists():
-        return f"Not measured: `make experiment NAME={experiment}` has no recorded result.\n"
-    result = load_result(name)
-    return "\n".join((*render(result["figures"]), "", format_provenance(experiment, result), ""))
-
-
 def render_sections() -> Iterator[tuple[str, str]]:
     """Yield the name and the text of each section."""
     yield "planted-limits", "\n".join((*_render_planted_limits(), ""))
@@ -84,4 +77,4 @@ def render_sections() -> Iterator[tuple[str, str]]:
         ("quick-start", "quick-start", _render_quick_start),
     )
     for experiment, name, render in cases:
-        yield name, _render_case(experiment, name, render)
+        yield name, render_result(experiment, name, render)
