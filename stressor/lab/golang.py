@@ -5,9 +5,9 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.image.model import VEGETA_VERSION
@@ -19,7 +19,7 @@ from stressor.lab.process import run_checked, run_unchecked
 _PINS_DIR = Path(__file__).with_name("golang")
 _BUILD_LIMIT_S = 3600.0
 """The longest single build took 326 s on 2 cores; a slow machine may need ten times that."""
-_VERSIONS = {"kubernetes": KUBERNETES_VERSION, "etcd": ETCD_VERSION, "vegeta": VEGETA_VERSION}
+_VERSIONS = {"kubernetes": KUBERNETES_VERSION, "etcd": ETCD_VERSION, "etcd-3.5": "3.5.37", "vegeta": VEGETA_VERSION}
 _VERSION_PACKAGE = "k8s.io/component-base/version"
 
 
@@ -61,6 +61,8 @@ PROGRAMS = (
     _define_etcd_program("etcdutl", "etcdutl", "version"),
     VEGETA,
 )
+OLDER_ETCD_PROGRAMS = tuple(replace(program, module="etcd-3.5") for program in PROGRAMS if program.module == "etcd")
+"""The version that most clusters run. It is built only for the tests that need it."""
 
 
 def _build_link_flags(program: GoProgram) -> str:
@@ -85,8 +87,8 @@ def get_binary_path(paths: LabPaths, program: GoProgram) -> Path:
     return paths.cache / "lab" / compute_cache_key(program.module) / program.name
 
 
-def find_missing_programs(paths: LabPaths) -> tuple[GoProgram, ...]:
-    return tuple(program for program in PROGRAMS if not get_binary_path(paths, program).exists())
+def find_missing_programs(paths: LabPaths, programs: Sequence[GoProgram] = PROGRAMS) -> tuple[GoProgram, ...]:
+    return tuple(program for program in programs if not get_binary_path(paths, program).exists())
 
 
 def read_min_go_version() -> tuple[int, int]:
@@ -177,13 +179,15 @@ def _compile_program(paths: LabPaths, program: GoProgram, go: str, target: Path)
     )
 
 
-def build_programs(paths: LabPaths, progress: Callable[[str], None]) -> Iterator[Path]:
+def build_programs(
+    paths: LabPaths, progress: Callable[[str], None], programs: Sequence[GoProgram] = PROGRAMS
+) -> Iterator[Path]:
     """Build each missing program and publish it atomically. Raises LabError with the compiler's output."""
     go = ""
-    for program in find_missing_programs(paths):
+    for program in find_missing_programs(paths, programs):
         target = get_binary_path(paths, program)
         target.parent.mkdir(parents=True, exist_ok=True)
-        partial = target.with_name(f".{target.name}.part")
+        partial = target.with_name(f".{target.name}.{os.urandom(4).hex()}.part")
         if prebuilt := _find_prebuilt(program):
             progress(f"{program.name} {program.version}: taken from {prebuilt}")
             shutil.copyfile(prebuilt, partial)
