@@ -35,7 +35,7 @@ COMMAND_GROUPS: Mapping[str, Mapping[str, tuple[str, str]]] = {
         "abort": ("stressor.abort.cli:abort", "Stop all load over SSH and verify that it is gone"),
         "diagnose": ("stressor.etcd.cli.diagnose:diagnose", "Diagnose etcd over SSH, without the Kubernetes API"),
         "recover": ("stressor.etcd.cli.recover:recover", "Restore etcd quorum over SSH"),
-        "etcd": ("stressor.etcd.cli.maintenance:etcd", "Check, snapshot, compact or defragment etcd"),
+        "etcd": ("stressor.etcd.cli.maintenance:etcd", "Check, snapshot, restore or defragment etcd"),
         "unlock": ("stressor.run.unlock.cli:unlock", "Release the cluster lock of a finished run"),
     },
     "Track results": {

@@ -15,6 +15,7 @@ RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
     "diagnosis": diagnosis.render,
     "nightly": nightly.render,
     "recovery": recovery.render,
+    "restore": recovery.render_restore,
     **capacity.RENDERERS,
     **sections.RENDERERS,
     **stop_times.RENDERERS,

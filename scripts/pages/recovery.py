@@ -1,4 +1,4 @@
-"""Render the results of the `recovery` experiment for docs/benchmarks.md."""
+"""Render the results of the `recovery` and `restore` experiments for docs/benchmarks.md."""
 
 from collections.abc import Iterator, Mapping
 from statistics import median
@@ -29,3 +29,14 @@ def render(data: Mapping[str, Any]) -> Iterator[str]:
 
 def _format_time(quorum_s: float | None) -> str:
     return "no quorum" if quorum_s is None else f"{quorum_s:.0f} s"
+
+
+def render_restore(data: Mapping[str, Any]) -> Iterator[str]:
+    """Yield one row per method, and their ratio."""
+    yield "| Method | Runs | Median | Range |"
+    yield "|---|---|---|---|"
+    for method, label in (("stressor", "`stressor etcd restore`"), ("script", "Plain script")):
+        times_s = data["times_s"][method]
+        yield f"| {label} | {len(times_s)} | {median(times_s):.0f} s | {min(times_s):.0f} to {max(times_s):.0f} s |"
+    yield ""
+    yield f"The ratio is {data['ratio']:.2f}, with a snapshot of {data['snapshot_bytes'] / 2**20:.1f} MiB."

@@ -26,8 +26,7 @@ ALLOWED_SCRIPTS = {
     ("kubelet/parse.py", "prelude + load_scripts('stressor.kubelet', 'node_config')"): "a constant, and a file",
     ("image/runtime.py", "text"): "a constant, and two files of the package",
     ("lab/crowd.py", "script"): "a file of the package",
-    ("etcd/recover/restore/etcdutl.py", "wait_script"): "a literal in the same function",
-    ("etcd/recover/restore/commands.py", "script"): "a literal of each caller",
+    ("etcd/recover/restore_steps/commands.py", "script"): "a literal of each caller",
     ("inventory/proxy_command.py", "f'exec {command}'"): "the operator's ProxyCommand; tokens have no shell syntax",
 }
 """Scripts that the lint cannot prove constant, and what each consists of."""

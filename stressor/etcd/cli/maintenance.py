@@ -10,6 +10,7 @@ import click
 
 from stressor.common.options import output_option
 from stressor.common.parameters import combine_options
+from stressor.etcd.cli.restore import restore
 from stressor.etcd.cli.target import (
     cluster_option,
     confirm_option,
@@ -27,13 +28,16 @@ _target_options = combine_options(cluster_option, inventory_option, host_options
 
 @click.group()
 def etcd() -> None:
-    """Check, snapshot, compact or defragment etcd over SSH.
+    """Check, snapshot, restore, compact or defragment etcd over SSH.
 
     \b
     Example:
       stressor etcd status
       stressor etcd defrag --confirm staging
     """
+
+
+etcd.add_command(restore)
 
 
 @etcd.command()

@@ -18,6 +18,7 @@ from stressor.etcd.cli.target import (
     confirm_option,
     get_named_inventory,
     host_options,
+    parse_accepted_reason,
     resolve_etcd_target,
     transport_options,
 )
@@ -142,7 +143,4 @@ def _parse_snapshot_waiver(option: str | None, *, uses_playbooks: bool) -> str:
     """Return the reason given with `--accept snapshot=REASON`, or an empty string. Raises ConfigError."""
     if option is not None and uses_playbooks:
         raise ConfigError(("--accept cannot be used with playbooks: a member can only be replaced with --via ssh",))
-    name, _, reason = (option or "").partition("=")
-    if option is not None and (name != "snapshot" or not reason.strip()):
-        raise ConfigError((f"--accept {option} is invalid. Give a reason: --accept 'snapshot=REASON'",))
-    return reason.strip()
+    return parse_accepted_reason(option, "snapshot")

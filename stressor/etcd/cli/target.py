@@ -54,6 +54,14 @@ def get_named_inventory(inventory: str | None) -> str | None:
     return inventory if source is ParameterSource.COMMANDLINE else None
 
 
+def parse_accepted_reason(option: str | None, check: str) -> str:
+    """Return the reason of `--accept CHECK=REASON`, or an empty string without the option. Raises ConfigError."""
+    name, _, reason = (option or "").partition("=")
+    if option is not None and (name != check or not reason.strip()):
+        raise ConfigError((f"--accept {option} is invalid. Give a reason: --accept '{check}=REASON'",))
+    return reason.strip()
+
+
 def resolve_etcd_target(cluster: str | None, ssh_options: SshOptions, inventory: str | None = None) -> EtcdTarget:
     """Return the members given with `--host`, or else those of the selected cluster. Raises ConfigError."""
     if ssh_options.hosts:
@@ -72,7 +80,16 @@ def resolve_etcd_target(cluster: str | None, ssh_options: SshOptions, inventory:
     inventory_args = () if inventory is None else ("--inventory", inventory)
     hosts = require_etcd_hosts(lifeline)
     control_plane = tuple(host.name for host in lifeline.hosts if Role.CONTROL_PLANE in host.roles)
-    return EtcdTarget(lifeline.cluster, hosts, (*cli_args, *inventory_args), may_have_load, control_plane)
+    nodes = [host for host in lifeline.hosts if host.roles & {Role.CONTROL_PLANE, Role.WORKER}]
+    return EtcdTarget(
+        lifeline.cluster,
+        hosts,
+        (*cli_args, *inventory_args),
+        may_have_load,
+        control_plane,
+        other_hosts=tuple(node for node in nodes if node not in hosts),
+        cluster_uid=lifeline.cluster_uid,
+    )
 
 
 def resolve_diagnosis_target(

@@ -112,7 +112,7 @@ def _describe_unstarted_voter(
         survivor = max(facts, key=lambda member: (bool(member.status) and not member.is_learner, member.raft_index))
         step = (
             f"no restart can help. Either {start}; or reset {survivor.host} to a cluster of one, "
-            "which drops all other members (`stressor docs etcd-recovery`)"
+            "which drops all other members (`stressor docs etcd-restore`)"
         )
         kind, message = CauseKind.MEMBER_ADD_TOOK_QUORUM, f"{message}, and took the quorum"
         return Cause(kind, message, hosts, entry.member_id, step)

@@ -169,7 +169,7 @@ def _describe_restore(diagnosis: Diagnosis) -> tuple[str, NextStepCode] | None:
     if not damaged_hosts or voter_count - len(damaged_hosts) > voter_count // 2:
         return None
     problem = f"the data of {', '.join(damaged_hosts)} is damaged, and no member can be replaced without a quorum"
-    remedy = "restore etcd from a surviving member or a snapshot (`stressor docs etcd-recovery`)"
+    remedy = "restore etcd from a surviving member or a snapshot (`stressor docs etcd-restore`)"
     if diagnosis.voters is None:
         # With --host, the members that were not examined may have a quorum.
         return f"{problem}. If the cluster has no other members, {remedy}", NextStepCode.MANUAL
@@ -229,6 +229,6 @@ def _describe_step_without_leader(diagnosis: Diagnosis) -> tuple[str, NextStepCo
     if missing or any(c.kind is CauseKind.VOTER_NOT_QUERIED for c in diagnosis.cause_details):
         return (
             f"bring back {', '.join(missing) or 'the other voters'}, then: stressor diagnose. "
-            "If the majority is permanently lost, see `stressor docs etcd-recovery`"
+            "If the majority is permanently lost, see `stressor docs etcd-restore`"
         ), NextStepCode.MANUAL
     return "check the network between the members, then: stressor diagnose", NextStepCode.MANUAL

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import BinaryIO
+from typing import Any, BinaryIO
 
 from stressor import wire
 from stressor.common.fs import path_exists
@@ -250,12 +250,29 @@ def record_snapshot(folder: Path, snapshot: EtcdSnapshot) -> None:
     replace_file(folder / name, f"{text}\n".encode())
 
 
-def find_latest_snapshot_time(folder: Path) -> float | None:
-    """Return the time of the newest snapshot that still exists with its full size. Unreadable records are skipped."""
-    times = []
+def _read_intact_records(folder: Path) -> Iterator[dict[str, Any]]:
+    """Yield the records whose snapshot still exists with its full size. Unreadable records are skipped."""
     for path in folder.glob("*.json"):
-        with contextlib.suppress(OSError, *_RECORD_ERRORS):
+        try:
             record = json.loads(path.read_text())
-            if Path(record["path"]).stat().st_size == int(record["size_bytes"]):
-                times.append(float(record["at_unix_s"]))
-    return max(times, default=None)
+            record["at_unix_s"] = float(record["at_unix_s"])
+            is_intact = Path(record["path"]).stat().st_size == int(record["size_bytes"])
+        except (OSError, *_RECORD_ERRORS):
+            continue
+        if is_intact:
+            yield record
+
+
+def find_latest_snapshot_time(folder: Path) -> float | None:
+    """Return the time of the newest snapshot that still exists."""
+    return max((record["at_unix_s"] for record in _read_intact_records(folder)), default=None)
+
+
+def list_recorded_snapshots(folder: Path) -> list[EtcdSnapshot]:
+    """Return the snapshots that still exist, newest first."""
+    snapshots = []
+    for record in _read_intact_records(folder):
+        record.pop("schema_version", None)
+        with contextlib.suppress(TypeError):
+            snapshots.append(wire.from_dict(EtcdSnapshot, record))
+    return sorted(snapshots, key=lambda snapshot: snapshot.at_unix_s, reverse=True)

@@ -12,12 +12,13 @@ from stressor.etcd.recover.cluster_view import ClusterView
 from stressor.etcd.recover.distros import VENDOR_COMMANDS
 from stressor.etcd.recover.kill_target import is_kill_allowed, verify_kill_target
 from stressor.etcd.recover.model import ManualCommand, RecoveryRefusal
-from stressor.etcd.recover.restore import planner as restore
-from stressor.etcd.recover.restore.render import INSTRUCTIONS, format_restore_steps
+from stressor.etcd.recover.restore_steps import planner as restore
+from stressor.etcd.recover.restore_steps.render import INSTRUCTIONS, format_restore_steps
 
 _RECOVER = "stressor recover"
-_RESTORE_REQUIRED = "restore-required"
+RESTORE_REQUIRED = "restore-required"
 _DIAGNOSE = "stressor diagnose"
+_RESTORE = "stressor etcd restore"
 _NEEDS_NEW_MEMBER = frozenset({CauseKind.MEMBER_REMOVED, CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA})
 
 
@@ -121,13 +122,19 @@ def refuse_lost_majority(view: ClusterView, reasons: tuple[str, ...], code: str)
         next_step = cluster_view.describe_safe_start_step(view, unsafe[0])
     elif steps and is_requested:
         return RecoveryRefusal(
-            (*reasons, restore.describe_survivor(survivor), INSTRUCTIONS), manual_steps=steps, code=_RESTORE_REQUIRED
+            (*reasons, restore.describe_survivor(survivor), INSTRUCTIONS), manual_steps=steps, code=RESTORE_REQUIRED
         )
     elif steps:
         flags = f"--majority-gone --confirm {options.cluster}"
-        reasons += (f"if the majority is permanently lost, {flags} prints the restore procedure",)
+        reason = f"if the majority is permanently lost, {flags} prints the restore procedure"
+        if any(member.facts.distro in VENDOR_COMMANDS for member in view.members):
+            command = f"{_RECOVER} {flags}"
+        else:
+            command = _RESTORE
+            reason += f", and `{_RESTORE}` plans and checks it"
+        reasons += (reason,)
         if view.diagnosis.next_code is NextStepCode.RESTORE:
-            next_step = f"too few members have readable data. For the restore procedure: {_RECOVER} {flags}"
+            next_step = f"too few members have readable data. For the restore procedure: {command}"
     return RecoveryRefusal(reasons, next_step, cluster_view.build_manual_restart_steps(view), code=code)
 
 
@@ -139,7 +146,7 @@ def refuse_vendor_managed(view: ClusterView, distro: Distro) -> RecoveryRefusal:
         *view.diagnosis.causes,
     )
     refusal = refuse_lost_majority(view, reasons, "vendor-managed")
-    if refusal.code == _RESTORE_REQUIRED:
+    if refusal.code == RESTORE_REQUIRED:
         return replace(refusal, manual_steps=(*VENDOR_COMMANDS[distro], *refusal.manual_steps))
     return replace(refusal, next_command=VENDOR_COMMANDS[distro][0].command, manual_steps=VENDOR_COMMANDS[distro])
 

@@ -59,7 +59,7 @@ def format_recovery_next_step(decision: RecoveryDecision, options: RecoveryOptio
 
     def add_options(match: re.Match[str]) -> str:
         args = extra_args if match[1] == "recover" else ()
-        return shlex.join(("stressor", match[1], *options.target_args, *args))
+        return shlex.join(("stressor", *match[1].split(), *options.target_args, *args))
 
     match decision:
         case RecoveryPlan():
@@ -92,7 +92,7 @@ def render_decision(decision: RecoveryDecision) -> Iterator[str]:
             yield "Refused. No automatic action is taken:"
             for reason in reasons:
                 yield from wrap_line("    ", reason)
-            yield from _render_manual_steps(manual_steps)
+            yield from render_manual_steps(manual_steps)
         case NoActionNeeded(reasons=explanation):
             yield from wrap_line("", f"Nothing to do: {explanation}")
 
@@ -119,7 +119,7 @@ def _render_stage(number: int, stage: RecoveryStage) -> Iterator[str]:
         yield from wrap_line("     until ", f"{condition}, for {stage.wait_s:.0f} s at most")
 
 
-def _render_manual_steps(steps: Sequence[ManualCommand]) -> Iterator[str]:
+def render_manual_steps(steps: Sequence[ManualCommand]) -> Iterator[str]:
     if steps:
         yield "Manual steps. Review each command before you run it:"
     for step in steps:
@@ -140,9 +140,22 @@ def _wrap_shell_words(quoted_args: Sequence[str], indent: str) -> tuple[str, ...
         if line.strip() and (arg == "&&" or len(line) + len(arg) + 3 > WIDTH):
             lines.append(f"{line}\\")
             line = indent
-        while len(line) + len(arg) + 3 > WIDTH and "'" not in arg:
-            cut = WIDTH - 1 - len(line)
-            lines.append(f"{line}{arg[:cut]}\\")
-            line, arg = "", arg[cut:]
+        while len(line) + len(arg) + 3 > WIDTH:
+            start, arg = _split_shell_word(arg, WIDTH - 1 - len(line))
+            lines.append(f"{line}{start}\\")
+            line = ""
         line += f"{arg} "
     return (*lines, line.rstrip())
+
+
+def _split_shell_word(word: str, width: int) -> tuple[str, str]:
+    """Return a start that fits in `width`, and the rest. A shell joins them again after a line continuation."""
+    if "'" not in word:
+        return word[:width], word[width:]
+    # A continuation inside quotes would become part of the value, so each part gets its own quotes.
+    (value,) = shlex.split(word)
+    cut = width
+    while len(shlex.quote(value[:cut])) > width:
+        cut -= 1
+    cut = value.rfind(" ", 0, cut) + 1 or cut
+    return shlex.quote(value[:cut]), shlex.quote(value[cut:])

@@ -35,8 +35,8 @@ from stressor.etcd.recover.model import (
     RecoveryStep,
     StepAction,
 )
-from stressor.etcd.recover.restore.cluster_reset import format_join_setting
-from stressor.etcd.recover.restore.commands import build_move_contents
+from stressor.etcd.recover.restore_steps.cluster_reset import format_join_setting
+from stressor.etcd.recover.restore_steps.commands import build_move_contents
 from stressor.etcd.recover.steps import START_S, StepBuilder, build_gateway_args, build_serving_stage, plan_abort
 
 SNAPSHOT_S = 1800.0
@@ -407,7 +407,8 @@ def _build_join_steps(view: ClusterView, member: MemberView, entry: ListedMember
             f"{member.host}, in /etc/rancher/{facts.distro}/config.yaml or config.yaml.d, with the "
             "cluster's `token:`; else it starts a new cluster"
         )
-        return [ManualCommand(where, format_join_setting(facts, next(addresses, "A_HEALTHY_HOST")))]
+        setting = format_join_setting(facts.distro, facts.api_port, next(addresses, "A_HEALTHY_HOST"))
+        return [ManualCommand(where, setting)]
     name = facts.member_name or (entry.name if entry else "") or member.host
     urls = ",".join(entry.peer_urls) if entry else "URL"
     # A learner does not raise the quorum while it has not started.

@@ -18,7 +18,7 @@ class EtcdTarget:
     """All members of one etcd cluster.
 
     `cli_args` selects them on a command line. `may_have_load` is True if a run may be loading the cluster.
-    `control_plane_hosts` is empty if they are not known.
+    `control_plane_hosts` is empty if they are not known, and so is `other_hosts`: the nodes that run no member.
     """
 
     cluster: str
@@ -26,6 +26,8 @@ class EtcdTarget:
     cli_args: tuple[str, ...]
     may_have_load: bool = False
     control_plane_hosts: tuple[str, ...] = ()
+    other_hosts: tuple[Host, ...] = ()
+    cluster_uid: str | None = None
 
     @property
     def named_inventory(self) -> str | None:

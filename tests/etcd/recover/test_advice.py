@@ -26,6 +26,7 @@ from stressor.etcd.recover.advice import check_next_steps
 from stressor.etcd.recover.model import RecoveryLevel, RecoveryPlan, RecoveryRefusal, StepAction
 from stressor.etcd.recover.planner import plan_recovery, preview_recovery
 from stressor.etcd.recover.render import format_recovery_next_step
+from stressor.etcd.restore.refusals import require_lost_majority
 from tests.support import etcd_clusters
 from tests.support.etcd_clusters import decide, diagnose_facts, down, healthy, leaderless, stopped, unreachable
 from tests.support.etcd_members import MEMBER_LIST, NOW_UNIX_S, make_status
@@ -33,7 +34,7 @@ from tests.support.etcd_members import MEMBER_LIST, NOW_UNIX_S, make_status
 OPTIONS = replace(etcd_clusters.OPTIONS, snapshot=("stressor", "etcd", "snapshot"))
 FLAG = {"reset_flags": (ResetFlag("force-new-cluster", "/etc/etcd.env"),)}
 UNREAD = {"is_start_config_unread": True}
-RESTORE = "stressor recover --majority-gone --confirm prod"
+RESTORE = "stressor etcd restore"
 with_bad_wal = partial(down, log_tail=("fatal: walpb: crc mismatch",))
 
 
@@ -111,6 +112,8 @@ def parse_recover_options(text, options):
 
 def assert_not_refused(text, facts, options):
     diagnosis, suggested = diagnose_facts(*facts), parse_recover_options(text, options)
+    if RESTORE in text:
+        require_lost_majority(facts, diagnosis, options)
     if suggested is None:
         return
     is_unproven = any(finding.state is MemberState.WEDGED_UNPROVEN for finding in diagnosis.members)

@@ -10,8 +10,8 @@ from stressor.etcd.model import Distro, FilesystemSpace
 from stressor.etcd.recover.model import NoActionNeeded, RecoveryLevel
 from stressor.etcd.recover.planner import build_cluster_view
 from stressor.etcd.recover.render import WIDTH, render_decisions
-from stressor.etcd.recover.restore import commands as restore_commands
-from stressor.etcd.recover.restore.planner import choose_survivor, plan_restore
+from stressor.etcd.recover.restore_steps import control_plane
+from stressor.etcd.recover.restore_steps.planner import choose_survivor, plan_restore
 from stressor.kube.job import RUN_LABEL
 from tests.support import etcd_clusters
 from tests.support.etcd_members import make_status
@@ -91,10 +91,11 @@ def test_load_is_stopped_before_vendor_commands_are_printed(distro):
 def test_api_servers_stop_first_and_all_members_are_staged_before_a_swap(distro):
     steps = plan_steps(*make_damaged_majority(distro))
     assert list_actions(steps) == (
-        "stop_load check_host cancel_timers stop_control_plane stop_etcd copy_data save_snapshot copy_snapshot "
-        "check_snapshot stage swap start_etcd verify start_api_servers suspend_jobs start_controllers restart_kubelets"
+        "stop_load claim check_host cancel_timers stop_control_plane stop_etcd copy_data save_snapshot copy_snapshot "
+        "check_snapshot stage swap start_etcd verify start_api_servers suspend_jobs start_controllers restart_kubelets "
+        "release check_write check_nodes"
     )
-    restores = {step.hosts: step.commands[1] for step in steps if step.action == "stage"}
+    restores = {step.hosts: step.commands[2] for step in steps if step.action == "stage"}
     assert restores["n3",][5:] == (
         "--name=n3",
         "--initial-advertise-peer-urls=https://10.0.0.3:2380",
@@ -109,7 +110,7 @@ def test_lost_hosts_are_powered_off_and_get_no_vote():
     steps = plan_steps(etcd_clusters.leaderless("n1"), etcd_clusters.unreachable("n2"))
     assert "keep them off: n2, the host of member n3." in steps[1].description
     (stage,) = (step for step in steps if step.action == "stage")
-    assert "--initial-cluster=n1=https://10.0.0.1:2380" in stage.commands[1]
+    assert "--initial-cluster=n1=https://10.0.0.1:2380" in stage.commands[2]
 
 
 @pytest.mark.parametrize("distro", [Distro.SYSTEMD, Distro.RKE2])
@@ -120,7 +121,7 @@ def test_api_servers_on_hosts_without_etcd_are_stopped(distro):
 
 
 def test_restored_jobs_are_found_by_the_label_that_runs_set():
-    assert restore_commands.RUN_LABEL == RUN_LABEL
+    assert control_plane.RUN_LABEL == RUN_LABEL
 
 
 @pytest.mark.parametrize("distro", [Distro.RKE2, Distro.K3S])
@@ -129,7 +130,7 @@ def test_survivor_is_reset_before_any_snapshot_and_the_others_join_singly(distro
     steps, reset = plan_steps(*facts), f"{distro} server --cluster-reset"
     assert list_actions(steps) == (
         "stop_load check_host cancel_timers stop_etcd copy_data configure reset start_etcd suspend_jobs rejoin "
-        "verify restart_kubelets"
+        "restart_kubelets verify"
     )
     assert list_resets(*facts) == [reset, f"{reset} --cluster-reset-restore-path=SNAPSHOT --etcd-s3=false"]
     hosts = [step.hosts for step in steps if step.action in ("reset", "rejoin")]

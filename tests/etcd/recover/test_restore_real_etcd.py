@@ -1,11 +1,8 @@
 """The printed restore procedure, pasted into a shell, on real etcd members whose data directories are mount points."""
 
-import base64
 import contextlib
-import os
 import signal
 import subprocess
-import time
 from dataclasses import replace
 
 import pytest
@@ -13,18 +10,22 @@ import pytest
 from stressor.etcd.diagnose.collector import EtcdDiagnoser
 from stressor.etcd.model import Distro
 from stressor.etcd.recover.render import render_decisions
-from stressor.etcd.recover.restore.etcdutl import REVISION_BUMP
-from stressor.lab.paths import resolve_lab_paths
+from stressor.etcd.recover.restore_steps.model import REVISION_BUMP
 from stressor.ssh.connect import connect
 from tests.support import etcd_clusters
-from tests.support.etcd_cluster import find_etcd_binary, running_etcds
-from tests.support.faulty_disks import mount_tmpfs
 from tests.support.recovery_cluster import RecoveryCluster
-from tests.support.restore_hosts import MANIFESTS, RestoreHosts, parse_printed_steps
+from tests.support.restore_cluster import (
+    ETCD_UID,
+    assert_old_member_is_rejected,
+    put_key,
+    read_keys,
+    save_snapshot,
+    start_cluster,
+)
+from tests.support.restore_hosts import parse_printed_steps
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(240)]
 
-ETCD_UID = 4321
 FLAG_FACTS = ("member_name", "data_dir", "peer_urls", "client_urls", "wal_dir", "server_files")
 
 
@@ -32,19 +33,6 @@ FLAG_FACTS = ("member_name", "data_dir", "peer_urls", "client_urls", "wal_dir", 
 def stack():
     with contextlib.ExitStack() as exit_stack:
         yield exit_stack
-
-
-def start_cluster(stack, tmp_path, distro, *options, names=etcd_clusters.HOSTS):
-    folder = tmp_path / "the cluster's  $data"
-    for name in names:
-        stack.enter_context(mount_tmpfs(folder / name))
-        os.chown(folder / name, ETCD_UID, ETCD_UID)
-    program = find_etcd_binary(resolve_lab_paths().cache)
-    etcds = stack.enter_context(running_etcds(program, folder, *options, names=names))
-    hosts = RestoreHosts(etcds, tmp_path / "hosts", distro)
-    for member in etcds.members:
-        stack.enter_context(hosts.supervise(member))
-    return etcds, hosts
 
 
 def print_procedure(hosts, **states):
@@ -61,38 +49,8 @@ def print_procedure(hosts, **states):
     return parse_printed_steps(render_decisions(decisions[-1:]))
 
 
-def put_key(etcds, key):
-    return etcds.request(etcds.members[0], "/v3/kv/put", {"key": base64.b64encode(key).decode()})["header"]
-
-
-def read_keys(etcds):
-    """Return all keys, after checking that the members' hashes agree."""
-    return [base64.b64decode(pair["key"]) for pair in etcds.fingerprint_data()[1]]
-
-
-def save_snapshot(etcds, path):
-    tls = (f"--cacert={etcds.ca.cert}", f"--cert={etcds.key_pair.cert}", f"--key={etcds.key_pair.key}")
-    endpoint = f"--endpoints=https://127.0.0.1:{etcds.members[0].client_port}"
-    subprocess.run((etcds.program.with_name("etcdctl"), endpoint, *tls, "snapshot", "save", path), check=True)
-
-
 def find_step(steps, text):
     return next(step for step in steps if text in step.text)
-
-
-def assert_old_member_is_rejected(etcds, member):
-    member.signal(signal.SIGKILL)
-    (member.data / "member").rename(member.data / "restored")
-    (member.data / "stressor-r1/old-member").rename(member.data / "member")
-    log = member.log.with_name("returned.log")
-    log.touch()
-    with etcds.restarted(member, f"--log-outputs={log}"):
-        deadline_s = time.monotonic() + 30
-        while "cluster ID mismatch" not in log.read_text():
-            assert time.monotonic() < deadline_s, "the old member was not rejected"
-            time.sleep(0.1)
-        with pytest.raises(OSError, match=r"timed out|50\d|refused"):
-            etcds.request(member, "/v3/kv/range", {"key": "AA=="})
 
 
 @pytest.mark.parametrize(
@@ -105,6 +63,7 @@ def assert_old_member_is_rejected(etcds, member):
 def test_restored_members_agree_and_reject_an_old_member(stack, tmp_path, distro, first_state, keys):
     etcds, hosts = start_cluster(stack, tmp_path, distro)
     steps = print_procedure(hosts, n1=first_state, n2=etcd_clusters.damaged, n3=etcd_clusters.damaged)
+    running = hosts.list_running("n1")
     put_key(etcds, b"early")
     save_snapshot(etcds, hosts.snapshot)
     before = put_key(etcds, b"late")
@@ -118,7 +77,7 @@ def test_restored_members_agree_and_reject_an_old_member(stack, tmp_path, distro
     assert int(after["revision"]) > REVISION_BUMP
     for member in etcds.members:
         assert (member.data / "member/snap/db").stat().st_uid == ETCD_UID
-        assert sorted(os.listdir(hosts.folder / member.name / "kubernetes/manifests")) == list(MANIFESTS)
+        assert hosts.list_running(member.name) == running
     with pytest.raises(subprocess.CalledProcessError):
         hosts.run_step(find_step(steps, "move the old data aside"))
     assert_old_member_is_rejected(etcds, etcds.members[2])

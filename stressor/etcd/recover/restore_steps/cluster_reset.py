@@ -4,19 +4,21 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from stressor.common.framing import format_host_port
-from stressor.etcd.model import Distro, MemberFacts
-from stressor.etcd.recover.restore.commands import (
+from stressor.etcd.model import Distro
+from stressor.etcd.recover.restore_steps.commands import (
+    build_copy_step,
     build_lock_wait,
     build_move_aside,
     build_move_contents,
     build_shell_command,
-    build_suspend_step,
     build_timer_step,
 )
-from stressor.etcd.recover.restore.model import (
+from stressor.etcd.recover.restore_steps.control_plane import build_suspend_steps
+from stressor.etcd.recover.restore_steps.model import (
     SNAPSHOT_PLACEHOLDER,
     SNAPSHOT_WARNING,
     Argv,
+    FileLocation,
     HostGroup,
     RestoreAction,
     RestoreInputs,
@@ -26,9 +28,9 @@ from stressor.etcd.recover.restore.model import (
 )
 
 
-def format_join_setting(facts: MemberFacts, address: str) -> str:
+def format_join_setting(distro: Distro | None, api_port: int | None, address: str) -> str:
     """Return the line of config.yaml that makes an RKE2 or k3s server join the one at `address`."""
-    port = 9345 if facts.distro is Distro.RKE2 else facts.api_port or 6443
+    port = 9345 if distro is Distro.RKE2 else api_port or 6443
     return f"server: https://{format_host_port(address, port)}"
 
 
@@ -42,24 +44,25 @@ def build_cluster_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     yield RestoreStep(RestoreAction.START_ETCD, (first.host,), "start the server, without the reset flags", (start,))
     if api_only_hosts := _list_api_only_hosts(inputs):
         yield RestoreStep(RestoreAction.START_API_SERVERS, api_only_hosts, "start the server", (start,))
-    yield build_suspend_step()
+    started_hosts = (first.host, *api_only_hosts)
+    yield from build_suspend_steps([api_host for api_host in inputs.api_hosts if api_host.host in started_hosts][:1])
     for member in others:
         yield _build_rejoin_step(inputs, member)
+    restart = ("systemctl", "restart", f"{first.distro}-agent.service")
+    yield RestoreStep(RestoreAction.RESTART_KUBELETS, (HostGroup.AGENTS,), "restart the kubelet", (restart,))
     hosts = ", ".join(member.host for member in inputs.members)
-    description = f"check that the voters are {hosts}, healthy and with compared hashes. The cluster ID may be the same"
-    yield RestoreStep(RestoreAction.VERIFY, HostGroup.OPERATOR, description, (inputs.diagnose_command,))
-    restart = ("systemctl", "restart", f"{first.facts.distro}-agent.service")
-    yield RestoreStep(RestoreAction.RESTART_KUBELETS, HostGroup.AGENTS, "restart the kubelet", (restart,))
+    description = f"check the members on {hosts}, the API servers and the nodes. The cluster ID may be the same"
+    yield RestoreStep(RestoreAction.VERIFY, (HostGroup.OPERATOR,), description, (inputs.verify_command,))
     for member in (*inputs.dropped, *inputs.lost):
         yield _build_late_rejoin_step(inputs, member)
 
 
 def _get_unit(member: RestoreMember) -> str:
-    return member.facts.unit or ("rke2-server" if member.facts.distro is Distro.RKE2 else "k3s")
+    return member.unit or ("rke2-server" if member.distro is Distro.RKE2 else "k3s")
 
 
 def _get_config_path(member: RestoreMember) -> str:
-    return f"/etc/rancher/{member.facts.distro}/config.yaml"
+    return f"/etc/rancher/{member.distro}/config.yaml"
 
 
 def _get_root_dir(member: RestoreMember) -> str:
@@ -69,10 +72,18 @@ def _get_root_dir(member: RestoreMember) -> str:
 
 def _list_api_only_hosts(inputs: RestoreInputs) -> tuple[str, ...]:
     """Return the known servers that run no etcd."""
-    if isinstance(inputs.api_hosts, HostGroup):
-        return ()
-    etcd_hosts = {member.host for member in (*inputs.members, *inputs.dropped)}
-    return tuple(host for host in inputs.api_hosts if host not in etcd_hosts)
+    skipped = {HostGroup.CONTROL_PLANE, *(member.host for member in (*inputs.members, *inputs.dropped))}
+    return tuple(api_host.host for api_host in inputs.api_hosts if api_host.host not in skipped)
+
+
+def _get_snapshot_path(inputs: RestoreInputs, snapshot: FileLocation) -> str:
+    """Return where the snapshot is on the first server, once it has been copied there."""
+    first = inputs.members[0]
+    if snapshot.host == first.host or snapshot.path == SNAPSHOT_PLACEHOLDER:
+        return snapshot.path
+    # The server recognizes a compressed snapshot by its name.
+    suffix = ".zip" if snapshot.path.endswith(".zip") else ""
+    return f"{_get_root_dir(first)}/server/{inputs.restore_id}.db{suffix}"
 
 
 def _build_check_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
@@ -89,17 +100,22 @@ def _build_check_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
         RestoreAction.CHECK_HOST,
         (first.host,),
         "check that there is free space for two copies of the data",
-        ((str(first.facts.distro), "--version"), ("du", "-sh", f"{server_dir}/db/"), ("df", "-h", server_dir)),
+        ((str(first.distro), "--version"), ("du", "-sh", f"{server_dir}/db/"), ("df", "-h", server_dir)),
     )
-    if not inputs.has_survivor:
+    if inputs.has_survivor or inputs.snapshot is None:
+        return
+    path = _get_snapshot_path(inputs, inputs.snapshot)
+    if path == SNAPSHOT_PLACEHOLDER:
         description = "copy the snapshot to this host. Check its date, and that it is from this cluster"
-        commands = (("ls", "-l", SNAPSHOT_PLACEHOLDER),)
-        yield RestoreStep(RestoreAction.CHECK_SNAPSHOT, (first.host,), description, commands)
+        yield RestoreStep(RestoreAction.CHECK_SNAPSHOT, (first.host,), description, (("ls", "-l", path),))
+    elif inputs.snapshot.host != first.host:
+        yield build_copy_step(inputs, inputs.snapshot, (FileLocation(first.host, path),))
+        yield RestoreStep(RestoreAction.CHECK_SNAPSHOT, (first.host,), "keep it private", (("chmod", "0600", path),))
 
 
 def _build_stop_commands(member: RestoreMember) -> tuple[Argv, ...]:
     stop = ("systemctl", "stop", _get_unit(member))
-    if member.facts.distro is Distro.RKE2:
+    if member.distro is Distro.RKE2:
         # etcd and the API server are containers that outlive the unit.
         return (stop, ("rke2-killall.sh",))
     return (stop,)
@@ -119,7 +135,7 @@ def _build_stop_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
 
 def _build_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     first = inputs.members[0]
-    hosts, program, root_dir = (first.host,), str(first.facts.distro), _get_root_dir(first)
+    hosts, program, root_dir = (first.host,), str(first.distro), _get_root_dir(first)
     db_dir, config = f"{root_dir}/server/db", _get_config_path(first)
     backup_dir = f"{db_dir}.{inputs.restore_id}"
     # mkdir fails on a second attempt, which would overwrite the copy with data that was already reset.
@@ -140,10 +156,11 @@ def _build_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     if inputs.has_survivor:
         description = f"reset to one member, with its data. {advice}"
         yield RestoreStep(RestoreAction.RESET, hosts, description, (clear_flag, reset))
-    if inputs.has_snapshot_fallback or not inputs.has_survivor:
-        restore = (*reset, f"--cluster-reset-restore-path={SNAPSHOT_PLACEHOLDER}", "--etcd-s3=false")
+    if inputs.snapshot is not None:
+        path = _get_snapshot_path(inputs, inputs.snapshot)
+        restore = (*reset, f"--cluster-reset-restore-path={path}", "--etcd-s3=false")
         description = (
-            f"restore {SNAPSHOT_PLACEHOLDER}, the full path of a local file. {SNAPSHOT_WARNING}. Unless "
+            f"restore the snapshot, given as the full path of a local file. {SNAPSHOT_WARNING}. Unless "
             f"{root_dir}/server/token is the token from the time of the snapshot, pass that one with --token. {advice}"
         )
         condition = StepCondition.PREVIOUS_FAILED if inputs.has_survivor else None
@@ -152,11 +169,12 @@ def _build_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
 
 def _build_rejoin_step(inputs: RestoreInputs, member: RestoreMember) -> RestoreStep:
     first, config = inputs.members[0], _get_config_path(member)
-    setting = format_join_setting(first.facts, next(iter(first.facts.addresses), first.host))
+    setting = format_join_setting(first.distro, first.api_port, first.address)
     backup_dir = f"{_get_root_dir(member)}/server/etcd.{inputs.restore_id}"
     description = (
         f"first set `{setting}` in {config}, and in any file of {config}.d that sets `server:`, with `token:` from "
-        f"{_get_root_dir(first)}/server/token of {first.host}. Then move the old data aside and join"
+        f"{_get_root_dir(first)}/server/token of {first.host}. Remove any --server or --cluster-init from the unit. "
+        "Then move the old data aside and join"
     )
     commands = (
         # A server that starts without data and without `server:` creates a second cluster.
@@ -171,9 +189,9 @@ def _build_rejoin_step(inputs: RestoreInputs, member: RestoreMember) -> RestoreS
 
 
 def _build_late_rejoin_step(inputs: RestoreInputs, member: RestoreMember) -> RestoreStep:
-    if member.facts.distro is None:
+    if member.distro is None:
         # The host could not be read, so the paths of the first server are assumed.
-        member = replace(member, facts=replace(inputs.members[0].facts, host=member.host))
+        member = replace(inputs.members[0], host=member.host)
     step = _build_rejoin_step(inputs, member)
     description = f"keep it off the network until its server and etcd are stopped. To bring it back, {step.description}"
     return replace(step, description=description, condition=StepCondition.HOST_REPAIRED)

@@ -1,11 +1,20 @@
 """Commands and steps that the restore procedures of all distributions share."""
 
-from stressor.etcd.recover.restore.model import Argv, HostGroup, RestoreAction, RestoreMember, RestoreStep
+from collections.abc import Sequence
+
+from stressor.etcd.recover.restore_steps.model import (
+    Argv,
+    FileCopy,
+    FileLocation,
+    HostGroup,
+    RestoreAction,
+    RestoreInputs,
+    RestoreMember,
+    RestoreStep,
+)
 
 WAIT_LIMIT_S = 120
-"""Time for a process to stop or start. The kubelet reads manifests every 20 s, and a pod has 30 s to exit."""
-RUN_LABEL = "stressor.dev/run"
-"""The label of stressor's Jobs. Emergency commands may not import it from `stressor.kube` (I6)."""
+"""Time for a process to stop or start."""
 
 
 def build_shell_command(script: str, *args: str) -> Argv:
@@ -40,12 +49,22 @@ def build_timer_step(members: tuple[RestoreMember, ...]) -> RestoreStep:
     )
 
 
-def build_suspend_step() -> RestoreStep:
-    script = 'kubectl get jobs -A -l "$1" -o json | kubectl patch -f - -p "$2"'
-    return RestoreStep(
-        RestoreAction.SUSPEND_JOBS,
-        HostGroup.OPERATOR,
-        "once this cluster's API answers, suspend the stressor Jobs that the restore brought back. "
-        'If there are none, the only error is "no objects passed to patch"',
-        (build_shell_command(script, RUN_LABEL, '{"spec":{"suspend":true}}'),),
-    )
+def build_copy_step(inputs: RestoreInputs, source: FileLocation, targets: Sequence[FileLocation]) -> RestoreStep:
+    """Return the step that copies a snapshot to `targets`."""
+    scp = ("scp", "-3") if source.host else ("scp",)
+    commands = []
+    for target in targets:
+        commands.append((*scp, _format_scp_location(inputs, source), _format_scp_location(inputs, target)))
+    description = "copy the snapshot, with scp or otherwise. It contains every Secret"
+    copy = FileCopy(source, tuple(targets))
+    return RestoreStep(RestoreAction.COPY_SNAPSHOT, (HostGroup.OPERATOR,), description, tuple(commands), copy=copy)
+
+
+def _format_scp_location(inputs: RestoreInputs, location: FileLocation) -> str:
+    if not location.host:
+        return location.path
+    addresses = {member.host: member.address for member in (*inputs.members, *inputs.dropped)}
+    address = addresses.get(location.host, location.host)
+    if ":" in address:
+        address = f"[{address}]"
+    return f"root@{address}:{location.path}"

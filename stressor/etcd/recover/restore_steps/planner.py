@@ -10,13 +10,15 @@ from dataclasses import replace
 from stressor.etcd.diagnose import symptoms
 from stressor.etcd.diagnose.diagnosis import SERVING_STATES
 from stressor.etcd.diagnose.membership import match_members
-from stressor.etcd.model import CauseKind, Distro, MemberFacts, MemberState
+from stressor.etcd.model import CauseKind, Distro, ListedMember, MemberFacts, MemberState
 from stressor.etcd.recover.cluster_view import WAITING_STATES, ClusterView, MemberView
-from stressor.etcd.recover.restore.cluster_reset import build_cluster_reset_steps
-from stressor.etcd.recover.restore.etcdutl import build_etcdutl_steps
-from stressor.etcd.recover.restore.model import (
+from stressor.etcd.recover.restore_steps.cluster_reset import build_cluster_reset_steps
+from stressor.etcd.recover.restore_steps.etcdutl import build_etcdutl_steps
+from stressor.etcd.recover.restore_steps.model import (
     SNAPSHOT_PLACEHOLDER,
     SNAPSHOT_WARNING,
+    ApiHost,
+    FileLocation,
     HostGroup,
     RestoreAction,
     RestoreInputs,
@@ -43,19 +45,23 @@ def list_viable_voters(view: ClusterView) -> list[str]:
     ]
 
 
-def choose_survivor(view: ClusterView) -> MemberView | None:
-    """The reachable voter with the newest usable data, or None if there is none.
+def list_survivors(view: ClusterView) -> list[MemberView]:
+    """Return the reachable voters whose data is not known to be unusable.
 
     etcd that starts without a quorum serves no client, so an unresponsive or stopped member counts too.
     """
-    candidates = [
+    return [
         member
         for member in view.list_included_voters()
         if member.finding.state not in _UNUSABLE_STATES
         and member.facts.has_db is not False
         and not view.get_blocker_kinds(member) & _UNUSABLE_CAUSES
     ]
-    return max(candidates, key=lambda member: _get_log_position(member.facts), default=None)
+
+
+def choose_survivor(view: ClusterView) -> MemberView | None:
+    """Return the survivor with the newest data, or None if there is none."""
+    return max(list_survivors(view), key=lambda member: _get_log_position(member.facts), default=None)
 
 
 def _get_log_position(facts: MemberFacts) -> tuple[int, bool]:
@@ -75,16 +81,24 @@ def describe_survivor(survivor: MemberView | None) -> str:
 def plan_restore(
     view: ClusterView, survivor: MemberView | None, *, survivor_only: bool = False
 ) -> tuple[RestoreStep, ...]:
-    """Return the distribution's procedure; empty if no usable host has a known distribution.
+    """Return the procedure for hosts that were only diagnosed. Values that need more are placeholders.
 
     With `survivor_only`, the survivor becomes a cluster of one, and no snapshot is offered in its place.
     """
-    inputs = _build_inputs(view, survivor, survivor_only=survivor_only)
+    inputs = build_restore_inputs(view, None if survivor is None else survivor.host)
+    if survivor_only:
+        dropped = (*inputs.members[1:], *inputs.dropped)
+        inputs = replace(inputs, members=inputs.members[:1], dropped=dropped, snapshot=None)
+    return build_restore_steps(inputs)
+
+
+def build_restore_steps(inputs: RestoreInputs) -> tuple[RestoreStep, ...]:
+    """Return the distribution's procedure; empty if no usable host has a known distribution."""
     if not inputs.members:
         return ()
     first = inputs.members[0]
-    steps = list(_build_safety_steps(view, inputs))
-    match first.facts.distro:
+    steps = list(_build_safety_steps(inputs))
+    match first.distro:
         case Distro.KUBEADM | Distro.SYSTEMD:
             steps += build_etcdutl_steps(inputs)
         case Distro.RKE2 | Distro.K3S:
@@ -92,46 +106,96 @@ def plan_restore(
         case Distro.OPENSHIFT:
             steps += _build_openshift_steps(inputs)
         case Distro.TALOS:
-            address = next(iter(first.facts.addresses), "IP")
-            command = ("talosctl", "-n", address, "bootstrap", f"--recover-from={SNAPSHOT_PLACEHOLDER}")
+            command = ("talosctl", "-n", first.address, "bootstrap", f"--recover-from={SNAPSHOT_PLACEHOLDER}")
             description = f"restore a snapshot. {SNAPSHOT_WARNING}"
-            steps.append(RestoreStep(RestoreAction.RESET, HostGroup.OPERATOR, description, (command,)))
+            steps.append(RestoreStep(RestoreAction.RESET, (HostGroup.OPERATOR,), description, (command,)))
         case None:
             return ()
     return _merge_equal_steps(steps)
 
 
-def _build_inputs(view: ClusterView, survivor: MemberView | None, *, survivor_only: bool) -> RestoreInputs:
-    entries = match_members([member.facts for member in view.members])
+def build_restore_inputs(
+    view: ClusterView, survivor_host: str | None, stored_members: tuple[ListedMember, ...] = ()
+) -> RestoreInputs:
+    """Sort the hosts into members of the new cluster and the rest.
+
+    `stored_members` is the member list in the source's database. It counts only if no member reports one.
+    """
+    facts = [member.facts for member in view.members]
+    reported_members = symptoms.get_member_list(facts)
+    listed_members = reported_members or stored_members
+    entries = match_members([replace(member, members=listed_members) for member in facts])
     members, dropped, lost = list[RestoreMember](), list[RestoreMember](), list[RestoreMember]()
     for member in view.members:
-        restore_member = RestoreMember(_add_default_data_dir(member.facts), entries.get(member.host))
-        if member is survivor:
+        entry = entries.get(member.host)
+        restore_member = _describe_member(member.facts, entry, is_entry_current=bool(reported_members))
+        if member.host == survivor_host:
             members.insert(0, restore_member)
         elif is_lost(view, member):
             # As voters of the new cluster, the lost hosts would leave it without a quorum too.
             lost.append(restore_member)
-        elif survivor_only or member.host in view.non_voters:
+        elif member.host in view.non_voters:
             dropped.append(restore_member)
         else:
             members.append(restore_member)
+
+    options, lost_hosts = view.options, [member.host for member in lost]
+    # The etcd hosts alone do not show all API servers.
+    api_hosts = [ApiHost(host) for host in options.control_plane_hosts if host not in lost_hosts]
+    verify_command = ["stressor", "etcd", "restore", *options.target_args, "--verify"]
+    for host in lost_hosts:
+        verify_command += ["--powered-off", host]
     return RestoreInputs(
-        restore_id=f"stressor-{view.options.recovery_id}",
+        restore_id=f"stressor-{options.recovery_id}",
         members=tuple(members),
         dropped=tuple(dropped),
         lost=tuple(lost),
-        has_survivor=survivor is not None,
-        has_snapshot_fallback=not survivor_only,
-        api_hosts=_list_api_hosts(view, {member.host for member in lost}),
-        diagnose_command=("stressor", "diagnose", *view.options.target_args),
+        hostless_members=tuple(entry.name for entry in listed_members if entry.name and entry not in entries.values()),
+        has_survivor=survivor_host is not None,
+        snapshot=FileLocation("", SNAPSHOT_PLACEHOLDER),
+        api_hosts=tuple(api_hosts or [ApiHost(HostGroup.CONTROL_PLANE)]),
+        node_hosts=(HostGroup.NODES,),
+        old_cluster_id=min(symptoms.list_cluster_ids(facts), default=None),
+        abort_command=options.abort or ("stressor", "abort", *options.target_args),
+        verify_command=tuple(verify_command),
     )
 
 
-def _add_default_data_dir(facts: MemberFacts) -> MemberFacts:
-    """Return the facts with a data directory. A stopped RKE2 or k3s server has no process or manifest that names it."""
-    if facts.data_dir is None and facts.distro in (Distro.RKE2, Distro.K3S):
-        return replace(facts, data_dir=f"/var/lib/rancher/{facts.distro}/server/db/etcd")
-    return facts
+def _describe_member(facts: MemberFacts, entry: ListedMember | None, *, is_entry_current: bool) -> RestoreMember:
+    entry = entry or ListedMember("", "", ())
+    name = facts.member_name or entry.name
+    # `etcdctl member update` changes the list and leaves the flag as it was. But a snapshot's list may be older.
+    peer_urls = facts.peer_urls or entry.peer_urls
+    if is_entry_current and entry.peer_urls:
+        peer_urls = entry.peer_urls
+    client_urls = facts.client_urls or entry.client_urls
+    data_dir = get_data_dir(facts)
+    values = {"name": name, "peer URL": peer_urls, "client URL": client_urls, "data directory": data_dir}
+    peer_urls = peer_urls or (f"PEER_URL_OF_{facts.host}",)
+    return RestoreMember(
+        host=facts.host,
+        address=facts.addresses[0] if facts.addresses else facts.host,
+        distro=facts.distro,
+        name=name or f"NAME_OF_{facts.host}",
+        peer_urls=peer_urls,
+        advertised_peer_url=(facts.peer_urls or peer_urls)[0],
+        client_url=client_urls[0] if client_urls else f"CLIENT_URL_OF_{facts.host}",
+        data_dir=data_dir or "DATA_DIR",
+        wal_dir=facts.wal_dir,
+        unit=facts.unit,
+        client_files=facts.client_files or facts.server_files,
+        api_port=facts.api_port,
+        unknown_values=tuple(label for label, value in values.items() if not value),
+    )
+
+
+def get_data_dir(facts: MemberFacts) -> str | None:
+    """Return the member's data directory. A stopped RKE2 or k3s server has no process or manifest that names it."""
+    if facts.data_dir is not None:
+        return facts.data_dir.rstrip("/")
+    if facts.distro in (Distro.RKE2, Distro.K3S):
+        return f"/var/lib/rancher/{facts.distro}/server/db/etcd"
+    return None
 
 
 def is_lost(view: ClusterView, member: MemberView) -> bool:
@@ -141,27 +205,17 @@ def is_lost(view: ClusterView, member: MemberView) -> bool:
     return member.facts.distro is None or member.finding.state is MemberState.WEDGED_DISK
 
 
-def _list_api_hosts(view: ClusterView, lost_hosts: set[str]) -> tuple[str, ...] | HostGroup:
-    """Return the remaining hosts with an API server. The etcd hosts alone do not show all of them."""
-    hosts = tuple(host for host in view.options.control_plane_hosts if host not in lost_hosts)
-    return hosts or HostGroup.CONTROL_PLANE
-
-
-def _build_safety_steps(view: ClusterView, inputs: RestoreInputs) -> Iterator[RestoreStep]:
-    abort = view.options.abort or ("stressor", "abort", *view.options.target_args)
+def _build_safety_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     description = "stop all load. Only hosts that are powered off may stay unverified"
-    yield RestoreStep(RestoreAction.STOP_LOAD, HostGroup.OPERATOR, description, (abort,))
+    yield RestoreStep(RestoreAction.STOP_LOAD, (HostGroup.OPERATOR,), description, (inputs.abort_command,))
     lost_names = [member.host for member in inputs.lost]
-    matched_entries = [member.entry for member in (*inputs.members, *inputs.dropped, *inputs.lost)]
-    for entry in symptoms.get_member_list(member.facts for member in view.members) or ():
-        if entry.name and entry not in matched_entries:
-            lost_names.append(f"the host of member {entry.name}")
+    lost_names += [f"the host of member {name}" for name in inputs.hostless_members]
     if lost_names:
         description = (
             f"confirm that these are powered off, and keep them off: {', '.join(lost_names)}. "
             "Old members that reach each other could serve as a second cluster"
         )
-        yield RestoreStep(RestoreAction.POWER_OFF, HostGroup.OPERATOR, description)
+        yield RestoreStep(RestoreAction.POWER_OFF, (HostGroup.OPERATOR,), description)
 
 
 def _build_openshift_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:

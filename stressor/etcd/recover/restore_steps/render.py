@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Sequence
 
 from stressor.etcd.recover.model import ManualCommand
-from stressor.etcd.recover.restore.model import HostGroup, RestoreStep
+from stressor.etcd.recover.restore_steps.model import RestoreStep
 
 INSTRUCTIONS = (
     "save this output and use it for all hosts: each printout has its own ID. Run the steps in order, as root on the "
@@ -16,7 +16,7 @@ def format_restore_steps(steps: Sequence[RestoreStep]) -> tuple[ManualCommand, .
     """Return one numbered shell command for each step."""
     manual_commands = []
     for number, step in enumerate(steps, 1):
-        hosts = step.hosts.value if isinstance(step.hosts, HostGroup) else ", ".join(step.hosts)
+        hosts = ", ".join(step.hosts)
         condition = f", {step.condition}" if step.condition else ""
         command = " && ".join(shlex.join(argv) for argv in step.commands)
         if step.background:

@@ -1,0 +1,175 @@
+"""`stressor etcd restore`: rebuild etcd from a snapshot or from a surviving member.
+
+An emergency command (I6): it uses the lifeline file or `--host`, and SSH. It needs no API server, DNS or prompt.
+"""
+
+import os
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from stressor.common.options import output_option
+from stressor.errors import ConfigError
+from stressor.etcd.cli.target import (
+    cluster_option,
+    confirm_option,
+    get_named_inventory,
+    host_options,
+    inventory_option,
+    parse_accepted_reason,
+    resolve_etcd_target,
+)
+from stressor.etcd.output import exit_with
+from stressor.etcd.recover.target import EtcdTarget
+from stressor.ssh.options import SshOptions
+from stressor.state.lifeline import get_state_dir
+
+if TYPE_CHECKING:
+    from stressor.etcd.recover.restore_steps.model import FileLocation
+    from stressor.etcd.restore.render import RestoreResult
+
+_ALLOWED_OPTIONS = {
+    "--rehearse": {"--snapshot", "--work-dir"},
+    "--verify": {"--powered-off"},
+    "--abandon": {"--confirm"},
+    "a restore": {"--snapshot", "--from-member", "--powered-off", "--accept", "--confirm", "--show-commands"},
+}
+
+
+@click.command()
+@click.option("--snapshot", metavar="[HOST:]FILE", help="Restore this snapshot, from this machine or from a host.")
+@click.option("--from-member", metavar="HOST", help="Restore the data of this surviving member.")
+@click.option(
+    "--powered-off",
+    multiple=True,
+    metavar="NAME",
+    help="Declare an unreachable host or member powered off. Repeatable.",
+)
+@click.option("--accept", metavar="origin=REASON", help="Restore a snapshot whose origin cannot be proven.")
+@confirm_option
+@click.option("--show-commands", is_flag=True, help="Print the commands of the plan.")
+@click.option("--rehearse", is_flag=True, help="Restore a snapshot into a temporary etcd on this machine.")
+@click.option(
+    "--work-dir",
+    type=click.Path(exists=True, file_okay=False, writable=True, resolve_path=True, path_type=Path),
+    help="Directory for --rehearse. Default: memory, in /dev/shm.",
+)
+@click.option("--verify", is_flag=True, help="Check a cluster that was restored with the printed steps.")
+@click.option("--abandon", is_flag=True, help="Forget an unfinished restore. Needs --confirm.")
+@cluster_option
+@inventory_option
+@host_options
+@output_option
+def restore(
+    snapshot: str | None,
+    from_member: str | None,
+    powered_off: tuple[str, ...],
+    accept: str | None,
+    confirm: str | None,
+    show_commands: bool,
+    rehearse: bool,
+    work_dir: Path | None,
+    verify: bool,
+    abandon: bool,
+    cluster: str | None,
+    inventory: str | None,
+    output: str,
+    **login: Any,
+) -> None:
+    """Restore etcd over SSH when its majority is gone. Shows the plan; --confirm CLUSTER applies it.
+
+    Writes that the source lacks are lost. No data is deleted. If it is interrupted, the same command continues it.
+
+    \b
+    Exit codes:
+      0    restored, rehearsed or verified, or a plan was shown
+      3    refused
+      4    etcd is restored, but an API server or a node is not verified
+      5    a recovery or another restore is running on this machine
+      7    a step failed
+
+    \b
+    Example:
+      stressor etcd restore             # list the sources, and show the plan
+      stressor etcd restore --from-member cp1 --confirm staging
+      stressor etcd restore --rehearse  # test the newest snapshot
+    """
+    # Imported late to keep --help fast.
+    from stressor.etcd.restore import manual_restore, render, service
+    from stressor.etcd.restore.model import RestoreChoice
+    from stressor.etcd.restore.survey import RestoreRequest
+
+    _check_options(click.get_current_context())
+    ssh_options, named_inventory = SshOptions(**login, command="etcd restore"), get_named_inventory(inventory)
+    target: EtcdTarget | None
+    try:
+        target = resolve_etcd_target(cluster, ssh_options, named_inventory)
+    except ConfigError:
+        # A file can be rehearsed on a machine that knows no cluster.
+        if not (rehearse and snapshot) or cluster or named_inventory or ssh_options.hosts:
+            raise
+        target = None
+
+    location = None if snapshot is None else _parse_location(snapshot, target)
+    if rehearse or target is None:
+        result = _rehearse(target, location, work_dir)
+    else:
+        reason = parse_accepted_reason(accept, "origin")
+        choice = RestoreChoice(location, from_member, tuple(dict.fromkeys(powered_off)), reason)
+        request = RestoreRequest(target, target.create_recovery_options(), choice, get_state_dir(os.environ))
+        if confirm is not None or verify:
+            target.authorize_change(confirm)
+        if verify:
+            result = manual_restore.verify_restore(request)
+        elif abandon:
+            result = service.abandon_restore(request)
+        elif confirm is not None:
+            result = service.run_restore(request)
+        else:
+            result = service.show_restore_plan(request, show_commands)
+    if output == "json":
+        sys.stdout.write(render.render_result_json(result, None if target is None else target.cluster))
+    else:
+        sys.stdout.write(render.render_result_text(result))
+    exit_with(result.exit_code)
+
+
+def _check_options(context: click.Context) -> None:
+    """Raise ConfigError for an option that would be ignored, or that contradicts another."""
+    given = {f"--{name.replace('_', '-')}" for name, value in context.params.items() if value not in (None, False, ())}
+    modes = [mode for mode in _ALLOWED_OPTIONS if mode in given] or ["a restore"]
+    own_options = set(_ALLOWED_OPTIONS).union(*_ALLOWED_OPTIONS.values())
+    for option in sorted(given & own_options):
+        if option != modes[0] and option not in _ALLOWED_OPTIONS[modes[0]]:
+            raise ConfigError((f"{option} cannot be used with {modes[0]}. Remove it.",))
+    for first, second in (("--snapshot", "--from-member"), ("--show-commands", "--confirm")):
+        if first in given and second in given:
+            raise ConfigError((f"{first} and {second} cannot be used together. Remove one of them.",))
+    if "--abandon" in given and "--confirm" not in given:
+        raise ConfigError(("--abandon needs --confirm CLUSTER",))
+
+
+def _parse_location(text: str, target: EtcdTarget | None) -> "FileLocation":
+    from stressor.etcd.recover.restore_steps.model import FileLocation
+
+    hosts = () if target is None else (*target.hosts, *target.other_hosts)
+    for host in hosts:
+        if text.startswith(f"{host.name}:/"):
+            return FileLocation(host.name, text.removeprefix(f"{host.name}:"))
+    return FileLocation("", str(Path(text).absolute()))
+
+
+def _rehearse(target: EtcdTarget | None, location: "FileLocation | None", work_dir: Path | None) -> "RestoreResult":
+    from stressor.etcd.diagnose.collector import connect_host
+    from stressor.etcd.maintenance.snapshot import get_snapshot_dir
+    from stressor.etcd.restore.connections import HostConnections
+    from stressor.etcd.restore.rehearsal import rehearse_restore
+    from stressor.etcd.restore.sources import SourceFinder
+
+    if target is None:
+        return rehearse_restore(SourceFinder(HostConnections((), connect_host), None), location, None, work_dir)
+    connections = HostConnections((*target.hosts, *target.other_hosts), connect_host)
+    finder = SourceFinder(connections, get_snapshot_dir(get_state_dir(os.environ), target.cluster))
+    return rehearse_restore(finder, location, target.cluster_uid, work_dir)

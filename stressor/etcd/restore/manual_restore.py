@@ -1,0 +1,66 @@
+"""`stressor etcd restore --verify`: check a cluster that the operator has restored with the printed steps."""
+
+import shlex
+import time
+from contextlib import closing
+from dataclasses import replace
+
+from stressor.errors import ExitCode
+from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.model import ClusterState
+from stressor.etcd.output import print_progress
+from stressor.etcd.recover.cluster_view import has_quorum
+from stressor.etcd.recover.restore_steps.control_plane import build_kubernetes_check_steps
+from stressor.etcd.recover.restore_steps.services import KUBELET_UNIT
+from stressor.etcd.restore.executor import StageChecker, list_stages
+from stressor.etcd.restore.host_checks import PERFORMED_DISTROS
+from stressor.etcd.restore.planner import list_api_hosts
+from stressor.etcd.restore.render import RestoreResult, describe_checks
+from stressor.etcd.restore.survey import RestoreRequest, inspect_hosts, list_answering_hosts
+from stressor.etcd.restore.verification import list_unverified_etcd
+
+_SCOPE = ("which revision was restored, and whether restored stressor Jobs are suspended, is not checked",)
+
+
+def verify_restore(request: RestoreRequest) -> RestoreResult:
+    """Check the members' hashes, a write through each API server, and the reachable nodes."""
+    target, powered_off = request.target, request.choice.powered_off
+    hosts = [host for host in target.hosts if host.name not in powered_off]
+    print_progress(f"VERIFY    {target.cluster}  {len(hosts)} hosts over SSH")
+    # Only the longer diagnosis compares the hashes of a large database.
+    facts = request.collect_facts(hosts, True)
+    diagnosis = diagnose_cluster(facts, now_unix_s=time.time())
+    if problems := list_unverified_etcd(diagnosis, facts):
+        is_broken = not has_quorum(facts) or diagnosis.cluster in (ClusterState.SPLIT, ClusterState.CORRUPT)
+        exit_code = ExitCode.FAILED if is_broken else ExitCode.UNVERIFIED_HOSTS
+        next_step = shlex.join(("stressor", "diagnose", *target.cli_args))
+        return RestoreResult(exit_code, "etcd is not verified", next_step, "verify", problems)
+
+    others = [host.name for host in target.other_hosts if host.name not in powered_off]
+    api_only_hosts = [host for host in others if host in target.control_plane_hosts]
+    is_performed = facts[0].distro in PERFORMED_DISTROS
+    with closing(request.open_connections()) as connections:
+        serving = [member for member in facts if is_performed or member.serves_api is not False]
+        inspections, failures = inspect_hosts(connections, serving, api_only_hosts)
+        api_hosts = list_api_hosts(inspections, is_performed=is_performed)
+        api_names = [api_host.host for api_host in api_hosts]
+        problems = [f"{host} could not be inspected: {failure}" for host, failure in failures.items()]
+        problems += [f"{api_host.host} has no kubectl or kubeconfig" for api_host in api_hosts if not api_host.kubectl]
+        for host in target.control_plane_hosts:
+            if host in inspections and host not in api_names:
+                problems.append(f"{host} has no API server. Its manifest may still be parked")
+        if problems or not api_hosts:
+            verdict = "etcd is healthy, but the API servers are not verified"
+            return RestoreResult(ExitCode.UNVERIFIED_HOSTS, verdict, problems=problems or ["no API server was found"])
+
+        nodes = [host for host in api_names if not is_performed or KUBELET_UNIT in inspections[host].units]
+        nodes += list_answering_hosts(connections, [host for host in others if host not in api_only_hosts])
+        checker, warnings = StageChecker(connections, request.start_limit_s), list[str]()
+        write_stage, node_stage = list_stages(build_kubernetes_check_steps(api_hosts))
+        problems = checker.check_writes(write_stage) or checker.check_nodes(node_stage, nodes, warnings.append)
+    verdict = f"verified: {describe_checks([member.host for member in facts], len(api_hosts), len(nodes))}"
+    result = RestoreResult(ExitCode.PASS, verdict, warnings=warnings, scope=_SCOPE)
+    if problems:
+        verdict = "etcd is healthy, but an API server or a node is not"
+        return replace(result, exit_code=ExitCode.UNVERIFIED_HOSTS, verdict=verdict, problems=problems)
+    return result

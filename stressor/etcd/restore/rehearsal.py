@@ -1,0 +1,87 @@
+"""`stressor etcd restore --rehearse`: restore a snapshot into a temporary etcd on this machine."""
+
+import json
+import shutil
+from contextlib import closing
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from stressor.common.host_scripts import load_scripts
+from stressor.errors import ExitCode
+from stressor.etcd.diagnose.causes import MIN_FREE_BYTES
+from stressor.etcd.output import print_progress
+from stressor.etcd.recover.restore_steps.model import FileLocation
+from stressor.etcd.recover.step_runner import LOCAL_HOST
+from stressor.etcd.restore import refusals
+from stressor.etcd.restore.connections import describe_failure
+from stressor.etcd.restore.executor import DATA_LIMIT_S
+from stressor.etcd.restore.model import RestoreRefused
+from stressor.etcd.restore.render import RestoreResult
+from stressor.etcd.restore.scratch import ScratchSpace
+from stressor.etcd.restore.sources import SourceFinder, VerifiedSnapshot
+from stressor.ssh.base import Completed
+from stressor.ssh.local import LocalRemote
+
+_OTHER_DIR = "choose a directory on a disk that no etcd uses, with --work-dir DIR"
+
+
+def rehearse_restore(
+    finder: SourceFinder, location: FileLocation | None, cluster_uid: str | None, work_dir: Path | None
+) -> RestoreResult:
+    """Rehearse `location`, or else the newest snapshot that stressor took. The cluster is left alone."""
+    try:
+        tools = _find_tools()
+        # Any disk may share its storage with a live etcd, even if none runs on this machine.
+        scratch = ScratchSpace.in_memory(_OTHER_DIR) if work_dir is None else ScratchSpace(work_dir, _OTHER_DIR)
+        location = location or _find_newest_snapshot(finder)
+        print_progress(f"REHEARSE  {location} in {scratch.folder}")
+        with closing(finder.connections), finder.open_snapshot(location, scratch) as snapshot:
+            refusals.require_usable_source(snapshot.source, cluster_uid)
+            scratch.require_space(snapshot.source.size_bytes + MIN_FREE_BYTES)
+            with TemporaryDirectory(prefix="stressor-rehearsal-", dir=scratch.folder) as folder:
+                return _run_temporary_etcd(folder, snapshot, tools, cluster_uid)
+    except RestoreRefused as refusal:
+        return RestoreResult(ExitCode.REFUSED, "not rehearsed", refusal.next_step, refusal.code, refusal.reasons)
+
+
+def _find_tools() -> list[str]:
+    paths = {name: shutil.which(name) for name in ("etcd", "etcdctl", "etcdutl")}
+    if missing := [name for name, path in paths.items() if path is None]:
+        reason = f"not found on this machine's PATH: {', '.join(missing)}"
+        raise RestoreRefused("tool-missing", reason, next_step="install the etcd release that the cluster runs")
+    return [str(Path(str(path)).absolute()) for path in paths.values()]
+
+
+def _find_newest_snapshot(finder: SourceFinder) -> FileLocation:
+    records = finder.list_records()
+    if not records:
+        next_step = "take one with `stressor etcd snapshot`, or name one with --snapshot FILE"
+        raise RestoreRefused("no-source", "this machine has no snapshot of the cluster", next_step=next_step)
+    return FileLocation("", records[0].path)
+
+
+def _run_temporary_etcd(
+    folder: str, snapshot: VerifiedSnapshot, tools: list[str], cluster_uid: str | None
+) -> RestoreResult:
+    # An ETCD_ variable of the operator's shell could add a listener or a data directory.
+    clean_env = ("env", "-i", "PATH=/usr/bin:/bin")
+    shell = ("sh", "-c", load_scripts("stressor.etcd.restore", "rehearse"), "stressor-rehearsal")
+    argv = (*clean_env, *shell, folder, str(snapshot.path.absolute()), *tools)
+    outcome = LocalRemote(LOCAL_HOST).run(argv, deadline_s=DATA_LIMIT_S)
+    source = snapshot.source
+    if not isinstance(outcome, Completed) or outcome.returncode != 0:
+        verdict, problems = "the snapshot could not be restored", (describe_failure(outcome),)
+        return RestoreResult(ExitCode.FAILED, verdict, code="rehearsal-failed", problems=problems, sources=(source,))
+    response = json.loads(outcome.stdout)
+    revision, key_count = int(response["header"]["revision"]), int(response.get("count", 0))
+    scope = ["one member on this machine: the time on the cluster's disks will differ"]
+    if not refusals.is_origin_proven(source, cluster_uid):
+        scope.append("nothing proves which cluster the snapshot is from")
+    return RestoreResult(
+        ExitCode.PASS,
+        f"rehearsed: revision {revision}, {key_count} keys, restored and served in {outcome.took_s:.1f} s",
+        warnings=refusals.describe_quota_alarm(source),
+        scope=scope,
+        sources=(source,),
+        details={"revision": revision, "keys": key_count, "took_s": round(outcome.took_s, 2)},
+    )

@@ -1,0 +1,145 @@
+"""Find what etcd can be restored from, and verify a snapshot."""
+
+import os
+import shutil
+import time
+import zipfile
+import zlib
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+from stressor.errors import NoSnapshot, RemoteError
+from stressor.etcd.maintenance.snapshot import EtcdSnapshot, list_recorded_snapshots, verify_snapshot
+from stressor.etcd.recover.restore_steps.model import FileLocation
+from stressor.etcd.restore.connections import CHUNK_LIMIT_S, HostConnections, map_in_parallel
+from stressor.etcd.restore.database import DatabaseError, read_database
+from stressor.etcd.restore.model import DatabaseSummary, HostFile, HostInspection, RestoreRefused, RestoreSource
+from stressor.etcd.restore.scratch import ScratchSpace
+
+MAX_LISTED_SNAPSHOTS = 5
+"""For each host, and for this machine. RKE2 and k3s keep five by default."""
+QUICK_LEAVES = 16
+"""The pages that a listing searches for the cluster's UID. The namespace is usually among the oldest keys."""
+
+
+@dataclass(frozen=True, slots=True)
+class VerifiedSnapshot:
+    """A snapshot whose checksum matches. `path` is the file, or a temporary copy on this machine."""
+
+    source: RestoreSource
+    path: Path
+
+
+@dataclass(frozen=True, slots=True)
+class SourceFinder:
+    """Reads sources on the hosts and on this machine. `records_dir` holds the records of `stressor etcd snapshot`."""
+
+    connections: HostConnections
+    records_dir: Path | None
+
+    def list_sources(self, survivors: Iterable[str], inspections: Mapping[str, HostInspection]) -> list[RestoreSource]:
+        """Return the survivors' databases, the snapshots on the hosts, and the recorded snapshots."""
+        hosts = list(inspections)
+        read_host = partial(self._read_host_sources, inspections, frozenset(survivors))
+        sources = []
+        for host_sources in map_in_parallel(read_host, hosts):
+            sources += host_sources
+        for record in self.list_records()[:MAX_LISTED_SNAPSHOTS]:
+            age_s = max(0.0, time.time() - record.at_unix_s)
+            source = RestoreSource(FileLocation("", record.path), False, record.size_bytes, age_s)
+            try:
+                sources.append(replace(source, database=_read_local_database(Path(record.path), QUICK_LEAVES)))
+            except (OSError, DatabaseError) as error:
+                sources.append(replace(source, problem=str(error)))
+        return sources
+
+    def list_records(self) -> list[EtcdSnapshot]:
+        """Return the snapshots that were taken from these hosts, newest first.
+
+        All clusters that are selected with `--host` share one directory of records.
+        """
+        records = [] if self.records_dir is None else list_recorded_snapshots(self.records_dir)
+        return [record for record in records if record.host in self.connections.hosts]
+
+    def _read_host_sources(
+        self, inspections: Mapping[str, HostInspection], survivors: frozenset[str], host: str
+    ) -> list[RestoreSource]:
+        inspection, sources = inspections[host], []
+        if host in survivors and inspection.database is not None:
+            sources.append(self._read_host_file(host, inspection.database, is_member=True))
+        newest_first = sorted(inspection.snapshots, key=lambda file: file.age_s)
+        for file in newest_first[:MAX_LISTED_SNAPSHOTS]:
+            sources.append(self._read_host_file(host, file, is_member=False))
+        return sources
+
+    def _read_host_file(self, host: str, file: HostFile, *, is_member: bool) -> RestoreSource:
+        source = RestoreSource(FileLocation(host, file.path), is_member, file.size_bytes, file.age_s)
+        if file.path.endswith(".zip"):
+            # It is read once it is chosen.
+            return source
+        try:
+            database = read_database(self.connections.open_reader(source.location), file.size_bytes, QUICK_LEAVES)
+        except (RemoteError, DatabaseError) as error:
+            return replace(source, problem=str(error))
+        return replace(source, database=database)
+
+    @contextmanager
+    def open_snapshot(self, location: FileLocation, scratch: ScratchSpace) -> Iterator[VerifiedSnapshot]:
+        """Verify a snapshot. One that is on a host, or compressed, is copied to `scratch`. Raises RestoreRefused."""
+        with ExitStack() as copies:
+            try:
+                snapshot = self._verify_snapshot(location, lambda size: copies.enter_context(scratch.create_file(size)))
+            except (NoSnapshot, DatabaseError, zipfile.BadZipFile, zlib.error, EOFError) as error:
+                reason = f"{location} cannot be restored: {error}"
+                raise RestoreRefused("snapshot-damaged", reason, next_step="choose another source") from error
+            except (OSError, RemoteError) as error:
+                reason = f"{location} cannot be read: {getattr(error, 'strerror', None) or error}"
+                raise RestoreRefused("snapshot-unreadable", reason, next_step="check the path") from error
+            yield snapshot
+
+    def _verify_snapshot(self, location: FileLocation, create_file: Callable[[int], Path]) -> VerifiedSnapshot:
+        if location.host:
+            size_bytes, age_s = self._read_size_and_age(location)
+            path = create_file(size_bytes)
+            with path.open("wb") as file:
+                file.writelines(self.connections.read_chunks(location))
+        else:
+            path = Path(location.path)
+            age_s = time.time() - path.stat().st_mtime
+        if location.path.endswith(".zip"):
+            path = _unpack_snapshot(path, create_file)
+        size_bytes, digest = verify_snapshot(path)
+        records = [record for record in self.list_records() if record.sha256 == digest]
+        if records:
+            # A file's own time may be that of a copy.
+            age_s = time.time() - records[0].at_unix_s
+        database = _read_local_database(path, None)
+        source = RestoreSource(location, False, size_bytes, max(0.0, age_s), database, "", digest, bool(records))
+        return VerifiedSnapshot(source, path)
+
+    def _read_size_and_age(self, location: FileLocation) -> tuple[int, float]:
+        argv = ("sh", "-c", 'stat -L -c "%s %Y" -- "$1" && date +%s', "sh", location.path)
+        output = self.connections.read_output(location.host, argv, CHUNK_LIMIT_S)
+        size_bytes, written_unix_s, now_unix_s = map(int, output.split())
+        return size_bytes, now_unix_s - written_unix_s
+
+
+def _unpack_snapshot(archive_path: Path, create_file: Callable[[int], Path]) -> Path:
+    """RKE2 and k3s compress a snapshot into an archive of one file."""
+    with zipfile.ZipFile(archive_path) as archive:
+        entries = archive.infolist()
+        if len(entries) != 1:
+            raise NoSnapshot(f"the archive holds {len(entries)} files, and a compressed snapshot holds one")
+        target = create_file(entries[0].file_size)
+        with archive.open(entries[0]) as packed, target.open("wb") as file:
+            shutil.copyfileobj(packed, file)
+    return target
+
+
+def _read_local_database(path: Path, max_leaves: int | None) -> DatabaseSummary:
+    with path.open("rb") as file:
+        size_bytes = os.fstat(file.fileno()).st_size
+        return read_database(lambda offset, length: os.pread(file.fileno(), length, offset), size_bytes, max_leaves)

@@ -1,0 +1,141 @@
+"""Decide from the output of a restore's checks whether they passed. Output that cannot be read is a problem (I4)."""
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from stressor.etcd.diagnose import symptoms
+from stressor.etcd.model import CauseKind, ClusterState, Diagnosis, MemberFacts
+from stressor.etcd.restore.model import RestorePlan
+from stressor.model import HostState
+
+REQUIRED_RENEWALS = 2
+"""A kubelet renews its lease every 10 s. By the second time, it has also replaced the restored status of its node."""
+_UNREADABLE = (ValueError, KeyError, TypeError, IndexError)
+
+
+def _parse_json_lines(output: str) -> list[Any]:
+    return [json.loads(line) for line in output.splitlines() if line.startswith(("{", "["))]
+
+
+def evaluate_abort(exit_code: int, output: str, powered_off: Sequence[str]) -> tuple[list[str], list[str]]:
+    """Return the problems and the warnings of `stressor abort --output json`."""
+    if exit_code == 0:
+        return [], []
+    problems, warnings, is_explained = [], [], False
+    try:
+        document = json.loads(output)
+        for host in document["hosts"]:
+            name, is_unreachable = host["host"], host["state"] == HostState.UNREACHABLE
+            if host["proven"]:
+                continue
+            is_explained = True
+            if name in powered_off and host["state"] in (HostState.UNREACHABLE, HostState.KEY_CHANGED):
+                continue
+            if is_unreachable and name in document["scope"]["hosts_without_known_run"]:
+                warnings.append(f"{name} is unreachable, so it was not checked for load. It is in no known run")
+            else:
+                problems.append(f"{name}: load is not proven dead ({host['state']}). Stop it, or use --powered-off")
+    except _UNREADABLE:
+        is_explained = False
+    if not is_explained:
+        problems.append(f"`stressor abort` exited with {exit_code}. Run it to see why")
+    return problems, warnings
+
+
+def find_snapshot_problems(outputs: Mapping[str, str], plan: RestorePlan) -> list[str]:
+    """Check each member's copy of the snapshot. `outputs` has sha256sum's line, then etcdutl's status."""
+    problems, checksums = [], set()
+    for host, output in outputs.items():
+        try:
+            checksums.add(output.split()[0].lstrip("\\"))
+            revision = int(_parse_json_lines(output)[0]["revision"])
+        except _UNREADABLE:
+            problems.append(f"{host}: the snapshot's status cannot be read")
+            continue
+        # A survivor's WAL may add revisions to its database.
+        is_expected = revision >= plan.revision if plan.inputs.has_survivor else revision == plan.revision
+        if not is_expected:
+            problems.append(f"{host}: the snapshot has revision {revision}, and its source has {plan.revision}")
+    if len(checksums) > 1:
+        problems.append("the members' copies of the snapshot differ")
+    return problems
+
+
+def find_member_problems(output: str, plan: RestorePlan) -> list[str]:
+    """Check the restored cluster. `output` has etcdctl's member list, then each member's hash."""
+    try:
+        member_list, endpoints = _parse_json_lines(output)
+        names = sorted(member.get("name", "") for member in member_list["members"])
+        results = [endpoint["HashKV"] for endpoint in endpoints]
+        member_ids = {result["header"]["member_id"] for result in results}
+        cluster_ids = {str(result["header"]["cluster_id"]) for result in results}
+        revisions = {int(result["header"]["revision"]) for result in results}
+        hashes = {result["hash"] for result in results}
+    except _UNREADABLE:
+        return ["the member list or the hashes cannot be read"]
+    expected_names = sorted(member.name for member in plan.inputs.members)
+    if names != expected_names or len(member_ids) != len(expected_names):
+        return [f"the members are {', '.join(names)}, of which {len(member_ids)} answered. Expected: {expected_names}"]
+    if len(cluster_ids) != 1 or plan.inputs.old_cluster_id in cluster_ids:
+        return [f"the cluster IDs are {', '.join(sorted(cluster_ids))}. Expected: one new ID"]
+    # A member that started on an empty directory, or on its old data, lacks the bump.
+    if min(revisions) < plan.first_revision:
+        return [f"a member has revision {min(revisions)}. The restored data has {plan.first_revision}"]
+    if len(revisions) > 1:
+        return ["the members are at different revisions, so their hashes cannot be compared"]
+    if len(hashes) > 1:
+        return [f"the members' hashes differ at revision {min(revisions)}"]
+    return []
+
+
+def list_unverified_etcd(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> list[str]:
+    """Return what a diagnosis leaves open, after a restore that the operator performed."""
+    if diagnosis.cluster is not ClusterState.HEALTHY:
+        return [f"etcd is not healthy: {diagnosis.cluster}", *diagnosis.causes]
+    problems = [cause.message for cause in diagnosis.cause_details if cause.kind is CauseKind.VOTER_NOT_QUERIED]
+    if symptoms.get_member_list(facts) is None:
+        problems.append("the member list could not be read")
+    hashes = {member.hashes[-1] if member.hashes else None for member in facts}
+    if len(facts) > 1 and (None in hashes or len(hashes) > 1):
+        problems.append("the members' hashes could not be compared at one revision")
+    return problems
+
+
+@dataclass(slots=True)
+class NodeWatch:
+    """Follows the nodes after a restore. Each is Ready in the restored data, whether or not its kubelet lives."""
+
+    ready_nodes: set[str] = field(default_factory=set)
+    addresses: dict[str, list[str]] = field(default_factory=dict)
+    renew_times: dict[str, set[str]] = field(default_factory=dict)
+
+    def observe(self, output: str) -> None:
+        """Add one listing of the nodes and their leases."""
+        self.ready_nodes, self.addresses = set(), {}
+        for line in output.splitlines():
+            match line.split():
+                case ["node", name, ready, *addresses]:
+                    self.addresses[name] = addresses
+                    if ready == "ready=True":
+                        self.ready_nodes.add(name)
+                case ["lease", name, renew_time]:
+                    self.renew_times.setdefault(name, set()).add(renew_time)
+                case _:
+                    continue
+
+    def find_node(self, host: str, host_addresses: Iterable[str]) -> str | None:
+        """Return the name of the host's node. Hosts that were given with `--host` are named by address."""
+        if host in self.addresses:
+            return host
+        wanted = set(host_addresses)
+        return next((name for name, addresses in self.addresses.items() if wanted.intersection(addresses)), None)
+
+    def describe_problem(self, node: str | None) -> str:
+        """Return why the node does not count as Ready, or an empty string."""
+        if node is None:
+            return "it is not a node of the restored cluster"
+        if len(self.renew_times.get(node, ())) <= REQUIRED_RENEWALS:
+            return "its kubelet does not renew its lease"
+        return "" if node in self.ready_nodes else "its node is not Ready"

@@ -1,0 +1,274 @@
+"""When `stressor etcd restore` refuses, what it plans, and how it reads its checks."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from stressor.errors import JournalError
+from stressor.etcd.model import Alarm, Distro, FilesystemSpace, ListedMember, MemberFacts, ResetFlag
+from stressor.etcd.recover.restore_steps.model import REVISION_BUMP, FileLocation, RestoreAction
+from stressor.etcd.recover.restore_steps.planner import build_restore_steps, is_lost
+from stressor.etcd.restore import continuation, host_checks, planner, refusals, verification
+from stressor.etcd.restore.checkpoint import RestoreJournal
+from stressor.etcd.restore.executor import list_stages
+from stressor.etcd.restore.model import (
+    DatabaseSummary,
+    HostInspection,
+    InstalledTool,
+    RestoreChoice,
+    RestoreProgress,
+    RestoreRefused,
+    RestoreSource,
+)
+from stressor.etcd.restore.render import ACTION_TITLES
+from tests.support.etcd_clusters import HOSTS, OPTIONS, diagnose_facts, down, healthy, leaderless, stopped, unreachable
+
+STORED_MEMBERS = tuple(ListedMember(host[1], host, (f"https://10.0.0.{host[1]}:2380",)) for host in HOSTS)
+DATABASE = DatabaseSummary(500, "3.6.0", STORED_MEMBERS, "uid")
+SNAPSHOT = RestoreSource(FileLocation("", "/backup.db"), False, 2**20, 60.0, DATABASE)
+TOOLS = {name: InstalledTool(f"/usr/bin/{name}", "3.6.5", name == "etcdutl") for name in ("etcd", "etcdctl", "etcdutl")}
+INSPECTION = HostInspection(
+    tools=TOOLS,
+    image="example.test:5000/etcd:3.6.5-0",
+    has_data_dir=True,
+    is_data_dir_in_manifest=True,
+    free_bytes=2**30,
+    has_api_manifest=True,
+    units=("kubelet.service",),
+    kubectl=("kubectl",),
+)
+
+
+def emptied(host, distro=Distro.KUBEADM, **changes):
+    urls = {"peer_urls": (f"https://10.0.0.{host[1]}:2380",), "client_urls": (f"https://10.0.0.{host[1]}:2379",)}
+    return down(host, distro, **{"has_db": False, "member_name": host, **urls, **changes})
+
+
+ALL_EMPTY = tuple(map(emptied, HOSTS))
+
+
+def plan(facts=ALL_EMPTY, source=SNAPSHOT, inspection=INSPECTION, cluster_uid="uid", failures=(), known=(), **choice):
+    view = refusals.require_lost_majority(facts, diagnose_facts(*facts), OPTIONS)
+    inspections = {member.host: inspection for member in view.members if not is_lost(view, member)}
+    survey = planner.ClusterSurvey(view, cluster_uid, inspections, dict(failures), ("w1", "w2"), (source,))
+    survey = replace(survey, **dict(known))
+    return planner.plan_restore(survey, source, RestoreChoice(snapshot=source.location, **choice))
+
+
+def get_refusal(*args, **options):
+    with pytest.raises(RestoreRefused) as caught:
+        plan(*args, **options)
+    return caught.value
+
+
+def change_database(**changes):
+    return replace(SNAPSHOT, database=replace(DATABASE, **changes))
+
+
+def disk_full(host):
+    return down(host, log_tail=("no space left on device",), storage=FilesystemSpace(0))
+
+
+@pytest.mark.parametrize(
+    ("facts", "code"),
+    [
+        ((healthy("n1"), healthy("n2"), emptied("n3")), "quorum-holds"),
+        (tuple(map(down, HOSTS)), "recovery-possible"),
+        ((leaderless("n1"), stopped("n2"), emptied("n3")), "recovery-possible"),
+        ((leaderless("n1"), down("n2"), unreachable("n3")), "recovery-possible"),
+        (tuple(map(leaderless, HOSTS)), "no-step-left"),
+        (tuple(map(disk_full, HOSTS)), "quorum-unattainable"),
+        (
+            (emptied("n1", reset_flags=(ResetFlag("force-new-cluster", "etcd.yaml"),)), *ALL_EMPTY[1:]),
+            "quorum-unattainable",
+        ),
+        ((emptied("n1", is_start_config_unread=True), *ALL_EMPTY[1:]), "quorum-unattainable"),
+        (tuple(emptied(host, Distro.TALOS) for host in HOSTS), "vendor-managed"),
+    ],
+)
+def test_i11_restore_is_refused_while_anything_gentler_could_work_or_a_start_is_unsafe(facts, code):
+    assert get_refusal(facts, powered_off=("n3",)).code == code
+
+
+def test_every_absent_host_and_member_must_be_declared_off_by_name():
+    facts, failures = (emptied("n1"), unreachable("n2")), {"cp1": "unreachable"}
+    refusal = get_refusal(facts, failures=failures)
+    assert refusal.next_step.endswith("--powered-off n2 --powered-off cp1 --powered-off n3")
+    restore = plan(facts, failures=failures, powered_off=("n2", "n3", "cp1", "w2"))
+    assert ([member.host for member in restore.inputs.members], restore.nodes) == (["n1"], ("n1", "w1"))
+
+
+@pytest.mark.parametrize(
+    ("third", "name", "code"),
+    [
+        (emptied("n3"), "n3", "host-is-on"),
+        (MemberFacts("n3", problem="timed out", is_scan_missing=True), "n3", "host-is-on"),
+        (emptied("n3"), "n33", "unknown-host"),
+    ],
+)
+def test_wrong_declaration_is_refused(third, name, code):
+    assert get_refusal((*ALL_EMPTY[:2], third), powered_off=(name,)).code == code
+
+
+@pytest.mark.parametrize(
+    ("source", "cluster_uid", "code"),
+    [
+        (change_database(cluster_uid="other"), "uid", "other-cluster"),
+        (replace(change_database(cluster_uid="other"), is_recorded=True), "uid", "other-cluster"),
+        (change_database(cluster_uid=None, lacks_namespace=True), "uid", "other-cluster"),
+        (change_database(members=(ListedMember("9", "n1", ("https://10.9.9.9:2380",)),)), None, "other-cluster"),
+        (change_database(alarms=frozenset({Alarm.CORRUPT})), "uid", "source-unusable"),
+        (change_database(revision=0), "uid", "source-unusable"),
+        (change_database(version="3.7.0"), "uid", "source-too-new"),
+    ],
+)
+def test_no_reason_overrides_a_foreign_or_unusable_snapshot(source, cluster_uid, code):
+    assert get_refusal(source=source, cluster_uid=cluster_uid, origin_reason="I am sure").code == code
+
+
+@pytest.mark.parametrize(("stored_uid", "cluster_uid"), [("uid", None), (None, "uid"), (None, None)])
+def test_unknown_origin_needs_a_reason_or_a_record(stored_uid, cluster_uid):
+    source = change_database(cluster_uid=stored_uid)
+    assert get_refusal(source=source, cluster_uid=cluster_uid).code == "origin-unknown"
+    assert plan(source=source, cluster_uid=cluster_uid, origin_reason="ticket 7").warnings[-1].endswith("ticket 7")
+    assert plan(source=replace(source, is_recorded=True), cluster_uid=cluster_uid).revision == 500
+
+
+@pytest.mark.parametrize(
+    ("changes", "text"),
+    [
+        ({"free_bytes": 100 * 2**20}, "100 MiB free, and the restore needs 130 MiB"),
+        ({"free_bytes": None}, "could not be read"),
+        ({"tools": {}}, "lacks etcd, etcdctl and etcdutl"),
+        ({"image": "example.test/etcd:3.5.21-0"}, "Found: etcd 3.6.5"),
+        ({"has_data_dir": False}, "has no directory /var/lib/etcd"),
+        ({"is_data_dir_in_manifest": False}, "does not mount"),
+        ({"has_api_manifest": False}, "no API server was found"),
+        ({"kubectl": ()}, "needs kubectl"),
+        ({"missing_programs": ("pgrep",)}, "lacks pgrep"),
+    ],
+)
+def test_host_that_is_not_ready_is_refused(changes, text):
+    refusal = get_refusal(inspection=replace(INSPECTION, **changes))
+    assert (refusal.code, text in str(refusal)) == ("host-not-ready", True), refusal
+
+
+def test_tools_come_from_the_host_then_from_the_image():
+    old_tools = {"etcd": InstalledTool("/e", "3.5.21"), "etcdctl": InstalledTool("/c", "3.5.21", True)}
+    assert host_checks.choose_tools(HostInspection(tools=old_tools)).etcdutl == "/c"
+    restore = plan(inspection=replace(INSPECTION, tools=old_tools, is_image_cached=True))
+    assert {member.tools.image for member in restore.inputs.members} == {INSPECTION.image}
+
+
+def test_each_action_is_one_stage_with_a_title():
+    """The journal records progress by action."""
+    inputs = plan(inspection=replace(INSPECTION, tools={}, is_image_cached=True)).inputs
+    for variant in (inputs, replace(inputs, has_survivor=True, snapshot=None)):
+        actions = [stage[0].action for stage in list_stages(build_restore_steps(variant))]
+        assert len(set(actions)) == len(actions)
+        assert set(actions) <= ACTION_TITLES.keys()
+
+
+def test_copied_file_does_not_look_newer_than_its_data():
+    copied = replace(change_database(revision=100), age_s=1.0)
+    unreadable = replace(SNAPSHOT, database=None, problem="damaged", age_s=0.0)
+    assert planner.sort_sources((unreadable, copied, SNAPSHOT)) == (SNAPSHOT, copied, unreadable)
+
+
+def test_journal_keeps_the_whole_plan_and_a_damaged_one_is_not_ignored(tmp_path):
+    journal = RestoreJournal(tmp_path)
+    progress = RestoreProgress(plan((*ALL_EMPTY[:2], unreachable("n3")), powered_off=("n3",)), [RestoreAction.CLAIM])
+    journal.save(progress)
+    assert journal.load() == progress
+    journal.path.write_text(journal.path.read_text()[:-20])
+    with pytest.raises(JournalError, match="unfinished restore cannot be read"):
+        journal.load()
+
+
+def test_second_restore_starts_above_the_revisions_of_the_first(tmp_path):
+    journal, first = RestoreJournal(tmp_path), plan()
+    journal.save(RestoreProgress(first, [RestoreAction.START_ETCD]))
+    journal.close("first")
+    second = plan(known={"restored_revision": journal.find_restored_revision()})
+    assert (first.first_revision, second.first_revision) == (500 + REVISION_BUMP, 500 + 2 * REVISION_BUMP)
+
+
+def test_host_that_rejects_the_login_or_lacks_its_manifest_is_not_taken_for_lost():
+    rejecting = (*ALL_EMPTY[:2], MemberFacts("n3", problem="permission denied", has_login_error=True))
+    assert get_refusal(rejecting, known={"answering_hosts": ("n3",)}, powered_off=("n3",)).code == "host-is-on"
+    assert get_refusal((*ALL_EMPTY[:2], replace(ALL_EMPTY[2], distro=None))).code == "etcd-not-installed"
+
+
+def test_i11_old_journal_gives_no_stale_copy_and_no_stale_success():
+    restore = plan()
+    restore = replace(restore, inputs=replace(restore.inputs, has_survivor=True, snapshot=None))
+    actions = [stage[0].action for stage in list_stages(build_restore_steps(restore.inputs))]
+
+    def stop_after(action):
+        done = actions[: actions.index(action) + 1]
+        return RestoreProgress(restore, done, done)
+
+    assert continuation.list_lasting_actions(stop_after(RestoreAction.STAGE), ALL_EMPTY) == [RestoreAction.CHECK_HOST]
+    assert RestoreAction.VERIFY not in continuation.list_lasting_actions(stop_after(RestoreAction.VERIFY), ALL_EMPTY)
+    assert continuation.is_outdated(stop_after(RestoreAction.RELEASE), ALL_EMPTY)
+    assert not continuation.is_outdated(stop_after(RestoreAction.RELEASE), [healthy("n1")])
+
+
+def print_members(names=HOSTS, **third):
+    """Return etcdctl's output, with other values for the third member."""
+    values = [{"cluster_id": 7, "member_id": n, "revision": REVISION_BUMP + 500, "hash": 9} for n in range(3)]
+    values[2] |= third
+    hashes = [{"HashKV": {"header": value, "hash": value["hash"]}} for value in values]
+    return f"is healthy\n{json.dumps({'members': [{'name': name} for name in names]})}\n{json.dumps(hashes)}\n"
+
+
+@pytest.mark.parametrize(
+    ("output", "text"),
+    [
+        (print_members(hash=8), "hashes differ"),
+        (print_members(revision=REVISION_BUMP + 501), "different revisions"),
+        (print_members(revision=500), "a member has revision 500"),
+        (print_members(cluster_id=8), "Expected: one new ID"),
+        (print_members(member_id=0), "2 answered"),
+        (print_members(names=("n1", "n2")), "the members are n1, n2"),
+        ("", "cannot be read"),
+    ],
+)
+def test_i4_members_pass_only_with_the_restored_data(output, text):
+    assert verification.find_member_problems(print_members(), plan()) == []
+    assert text in verification.find_member_problems(output, plan())[0]
+
+
+def test_copies_of_the_snapshot_must_match_each_other_and_the_source():
+    good = 'ab  snapshot.db\n{"revision":500}\n'
+    assert verification.find_snapshot_problems({"n1": good, "n2": good}, plan()) == []
+    for bad in (good.replace("ab", "cd"), good.replace("500", "499"), ""):
+        assert verification.find_snapshot_problems({"n1": good, "n2": bad}, plan())
+
+
+@pytest.mark.parametrize(
+    ("state", "powered_off", "hosts_without_run", "counts"),
+    [
+        ("UNREACHABLE", ["w1"], [], (0, 0)),
+        ("UNREACHABLE", [], ["w1"], (0, 1)),
+        ("UNREACHABLE", [], [], (1, 0)),
+        ("SURVIVORS", ["w1"], ["w1"], (1, 0)),
+    ],
+)
+def test_i5_only_an_absent_host_may_stay_unproven(state, powered_off, hosts_without_run, counts):
+    hosts = [{"host": "n1", "state": "CLEAN", "proven": True}, {"host": "w1", "state": state, "proven": False}]
+    output = json.dumps({"hosts": hosts, "scope": {"hosts_without_known_run": hosts_without_run}})
+    assert tuple(map(len, verification.evaluate_abort(4, output, powered_off))) == counts
+    assert verification.evaluate_abort(2, "", powered_off)[0]
+
+
+def test_i12_restored_node_status_alone_is_not_ready():
+    watch = verification.NodeWatch()
+    for second in range(3):
+        watch.observe(
+            "node alive ready=True 10.0.0.1\nnode dead ready=True\nnode broken ready=False\n"
+            f"lease alive {second}\nlease dead 0\nlease broken {second}\n"
+        )
+    nodes = [watch.find_node(host, [host]) for host in ("10.0.0.1", "dead", "broken", "new")]
+    assert [bool(watch.describe_problem(node)) for node in nodes] == [False, True, True, True]
