@@ -28,6 +28,7 @@ nav:
       - abort.md
       - etcd-diagnosis.md
       - etcd-recovery.md
+      - etcd-restore.md
   - Track:
       - nightly.md
       - result-files.md
