@@ -12,8 +12,8 @@ from types import MappingProxyType
 
 from stressor.common.metrics_url import DEFAULT_URL
 from stressor.etcd.model import Distro
-from stressor.init.providers import is_windows_node
 from stressor.kube.model import NodeFacts
+from stressor.kube.nodes import is_windows_node
 
 API_PORT = 6443
 """The default kube-apiserver port of kubeadm, RKE2 and k3s."""

@@ -16,9 +16,10 @@ from stressor.errors import ConfigError
 from stressor.etcd.model import Distro
 from stressor.init.control_plane import decide_workers_only
 from stressor.init.hosts import HostEntry, validate_host_name
-from stressor.init.providers import UnsupportedPlatform, detect_unsupported_platform, find_instance_id, is_windows_node
+from stressor.init.providers import UnsupportedPlatform, detect_unsupported_platform, find_instance_id
 from stressor.inventory.routes import ALL_HOST_VARIABLES
 from stressor.kube.model import NodeFacts
+from stressor.kube.nodes import is_windows_node
 from stressor.kube.taints import find_blocking_taints
 from stressor.model import Role, Route, Transport
 from stressor.ssh.host_keys import TrustedKeys, parse_known_hosts

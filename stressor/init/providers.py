@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from stressor.kube.model import NodeFacts
+from stressor.kube.nodes import is_windows_node
 
 _PROVIDER_BY_MARKER = {
     "eks.amazonaws.com/": "EKS",
@@ -69,10 +70,6 @@ def detect_unsupported_platform(node: NodeFacts) -> UnsupportedPlatform | None:
         if node.os_image.startswith(name):
             return UnsupportedPlatform(name)
     return None
-
-
-def is_windows_node(node: NodeFacts) -> bool:
-    return node.labels.get("kubernetes.io/os") == "windows" or node.os_image.startswith(WINDOWS.name)
 
 
 def find_instance_id(node: NodeFacts) -> str | None:

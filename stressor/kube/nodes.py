@@ -46,6 +46,10 @@ def has_node_role(host: Host) -> bool:
     return bool(host.roles & {Role.CONTROL_PLANE, Role.WORKER})
 
 
+def is_windows_node(node: NodeFacts) -> bool:
+    return node.labels.get("kubernetes.io/os") == "windows" or node.os_image.startswith("Windows")
+
+
 def map_node_boot_ids(hosts: Iterable[Host], nodes: Iterable[NodeFacts]) -> dict[str, str]:
     """Map each host that must be a node to that node's boot ID. It is empty if the node or its boot ID is missing."""
     node_hosts = [host for host in hosts if has_node_role(host)]
