@@ -83,13 +83,13 @@ class SearchConditions:
     is_disturbed: bool
 
 
-@wire.names("probe_rate_per_s image tools loads searches?")
+@wire.names("probe_rate_per_s image tools loads searches? nodes?")
 @dataclass(frozen=True, slots=True)
 class RunConditions:
     """What stressor itself contributed to a run's measurements.
 
-    `tools` has the known versions of the image's tools, and `loads` a digest of each phase's load. `searches` are by
-    phase.
+    `tools` has the known versions of the image's tools, and `loads` a digest of each phase's load. `searches` and
+    the loaded `nodes` (sorted) are by phase. Earlier releases did not record the nodes.
     """
 
     probe_rate_per_s: float
@@ -97,6 +97,7 @@ class RunConditions:
     tools: Mapping[str, str]
     loads: Mapping[str, str]
     searches: Mapping[str, SearchConditions] = field(default_factory=dict)
+    nodes: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
 
 
 @wire.names(

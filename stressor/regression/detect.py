@@ -10,6 +10,7 @@ from types import MappingProxyType
 
 from stressor import wire
 from stressor.regression.model import RunHistory, get_data_points, select_metrics
+from stressor.regression.node_changes import flag_node_changes, is_seen_only_on_other_nodes
 from stressor.stats.changepoint import (
     ChangePoint,
     ChangeStatus,
@@ -130,11 +131,16 @@ class RegressionStatus:
 
 
 def evaluate_regressions(
-    history: RunHistory, acks: Sequence[Ack], cache: Mapping[str, CachedEvaluation] = MappingProxyType({})
+    history: RunHistory,
+    acks: Sequence[Ack],
+    cache: Mapping[str, CachedEvaluation] = MappingProxyType({}),
+    *,
+    since: int = 0,
 ) -> RegressionStatus:
     """Return unacknowledged regressions, and the changes first seen in the latest run.
 
-    Acks expire by the latest run's start time. `cache` saves time and never changes the result.
+    Acks expire by the latest run's start time. `cache` saves time and never changes the result. An undecided
+    change before the run `since` does not make its metric unknown.
     """
     evaluations: dict[str, MetricEvaluation] = {}
     acknowledged: list[AcknowledgedRegression] = []
@@ -156,11 +162,13 @@ def evaluate_regressions(
             for index, entry in enumerate(current.changes)
             if _is_reportable(entry, previous.changes) and not _is_ack_active(matched_acks.get(index), history)
         )
-        evaluations[name] = replace(current, changes=reportable)
+        evaluations[name] = flag_node_changes(history, metric, replace(current, changes=reportable), since)
+        # A change that was undecided until now has not been notified yet.
+        notified = [c for c in previous.changes if not is_seen_only_on_other_nodes(metric, c, len(points) - 1)]
         new_regressions += (
             RegressionUpdate(name, entry)
-            for entry in reportable
-            if entry.regression and _is_new_change(entry, previous.changes)
+            for entry in evaluations[name].changes
+            if entry.regression and _is_new_change(entry, notified)
         )
     active = tuple(entry for entry in acknowledged if _is_ack_active(entry.ack, history))
     expired = tuple(entry for entry in acknowledged if not _is_ack_active(entry.ack, history))

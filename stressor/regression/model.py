@@ -29,10 +29,11 @@ class HistoryRun:
 class MetricSeries:
     """One value per run of the history; None if missing or invalid.
 
-    Only files set the fields after `rules`. `labels` has each run's labels, and `infinite` the positions of infinite
+    Only files set `labels` to `mixed_samples`. `labels` has each run's labels, and `infinite` the positions of infinite
     values, which are None in `values`. `family` is the metric's name without the labels of the series. `own_runs` has
     the positions of the runs that should have measured it; empty for all. `mixed_samples` has each run's samples in
-    ascending order, if they may be different series.
+    ascending order, if they may be different series. Only the history database sets `nodes`: each run's loaded nodes,
+    which are empty if they were not recorded.
     """
 
     values: tuple[float | None, ...]
@@ -42,6 +43,7 @@ class MetricSeries:
     family: str = ""
     own_runs: tuple[int, ...] = ()
     mixed_samples: tuple[tuple[float, ...], ...] = ()
+    nodes: tuple[tuple[str, ...], ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -63,7 +63,8 @@ class RegressionContext:
     `cluster`, `suite` and `causes` are empty for a file. `too_new` maps metrics that are not evaluated yet to their
     number of runs. `causes` and `profiles` are keyed by metric and the change's first run. `input` says how files were
     read. `learning` has the series of the `too_new` metrics, and `new_series` says by phase why earlier runs do not
-    count. With acks, `all_changes` also has the changes that are no longer reported.
+    count. With acks, `all_changes` also has the changes that are no longer reported. `lost_baselines` are the
+    `too_new` metrics that had a baseline on other nodes.
     """
 
     cluster: str = ""
@@ -78,6 +79,7 @@ class RegressionContext:
     learning: Mapping[str, MetricSeries] = field(default_factory=dict)
     new_series: Mapping[str, str] = field(default_factory=dict)
     all_changes: Mapping[str, Sequence[ChangePoint]] = field(default_factory=dict)
+    lost_baselines: Sequence[str] = ()
 
     def with_acks(self, status: RegressionStatus) -> "RegressionContext":
         """Add the state of the acks. One for a metric that is too new to evaluate does not count as unmatched."""

@@ -21,6 +21,7 @@ from stressor.regression.model import (
     flag_infinite_values,
     select_metrics,
 )
+from stressor.regression.node_changes import flag_node_changes
 from stressor.regression.overrides import RuleOverrides
 from stressor.regression.render import RegressionContext, get_history_verdict
 from stressor.regression.results import ambiguity
@@ -73,7 +74,12 @@ def build_context(stored: sources.SuiteHistory) -> RegressionContext:
     """Describe a stored history. The causes and acks are added after its evaluation."""
     last = stored.stored_runs[-1]
     return RegressionContext(
-        last.cluster, last.suite, stored.too_new, learning=stored.learning, new_series=stored.new_series
+        last.cluster,
+        last.suite,
+        stored.too_new,
+        learning=stored.learning,
+        new_series=stored.new_series,
+        lost_baselines=stored.lost_baselines,
     )
 
 
@@ -165,8 +171,12 @@ def _evaluate_query(query: ChangeQuery, history: RunHistory, context: Regression
     history = overrides.apply_to(history)
     first_run = _find_first_run(history, query.since)
     if acks is None:
-        return EvaluatedHistory(history, flag_infinite_values(history, evaluate_history(history)), first_run, context)
-    status = evaluate_regressions(history, acks)
+        evaluations = {
+            name: flag_node_changes(history, history.metrics[name], evaluation, first_run)
+            for name, evaluation in evaluate_history(history).items()
+        }
+        return EvaluatedHistory(history, flag_infinite_values(history, evaluations), first_run, context)
+    status = evaluate_regressions(history, acks, since=first_run)
     evaluations = flag_infinite_values(history, status.evaluations)
     return EvaluatedHistory(history, evaluations, first_run, context.with_acks(status))
 

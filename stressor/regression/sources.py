@@ -24,6 +24,7 @@ from stressor.model import Verdict
 from stressor.regression import detect
 from stressor.regression.detect import CachedEvaluation
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory, infer_worse_direction, is_spread_measurement
+from stressor.regression.node_changes import describe_node_change
 from stressor.stats import changepoint, edivisive, inference
 from stressor.stats.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation, WorseDirection
 from stressor.workloads.registry import WORKLOADS_BY_KIND
@@ -41,6 +42,7 @@ class SuiteHistory:
 
     `stored_runs` have no phases. `too_new` maps metrics that are not evaluated yet to their number of runs, and
     `learning` has their series. `new_series` says, by phase, why earlier runs do not count for them.
+    `lost_baselines` are the `too_new` metrics that had a baseline on other nodes.
     """
 
     stored_runs: tuple[StoredRun, ...]
@@ -49,6 +51,7 @@ class SuiteHistory:
     column_cache: ColumnCache = EMPTY_COLUMN_CACHE
     learning: Mapping[str, MetricSeries] = field(default_factory=dict)
     new_series: Mapping[str, str] = field(default_factory=dict)
+    lost_baselines: tuple[str, ...] = ()
 
 
 def find_latest_run(store: HistoryStore, cluster: str | None, suite: str | None) -> StoredRun:
@@ -86,6 +89,8 @@ def read_suite_history(
     learning: dict[str, MetricSeries] = {}
     new_series: dict[str, str] = {}
     comparable = {name: select_comparable_runs(runs, name, _get_tools(phase.kind)) for name, phase in phases.items()}
+    nodes_by_phase = {name: tuple(_get_loaded_nodes(run, name) for run in runs) for name in phases}
+    stored_series, lost_baselines = all_series, []
     all_series = {
         metric: kept
         for metric, series in all_series.items()
@@ -100,7 +105,12 @@ def read_suite_history(
             rules = _derive_search_rules(series, defaults)
         else:
             rules = _derive_rules(metric.name, phases[metric.phase].kind, series, defaults)
-        (learning if is_too_new else metrics)[name] = MetricSeries(series.values, rules)
+        (learning if is_too_new else metrics)[name] = MetricSeries(
+            series.values, rules, nodes=nodes_by_phase[metric.phase]
+        )
+        if is_too_new and (reason := _describe_lost_baseline(metric, learning[name], stored_series)):
+            lost_baselines.append(name)
+            new_series.setdefault(metric.phase, reason)
         runs_of_phase = comparable[metric.phase]
         if runs_of_phase.difference and len(runs_of_phase.positions) < MIN_DATA_POINTS:
             new_series[metric.phase] = runs_of_phase.difference
@@ -109,7 +119,31 @@ def read_suite_history(
         learning.pop(name, None)
     too_new = {name: _count_values(series.values) for name, series in learning.items()}
     history_runs = tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs)
-    return SuiteHistory(runs, RunHistory(history_runs, metrics), too_new, column_cache, learning, new_series)
+    lost = tuple(name for name in lost_baselines if name in learning)
+    return SuiteHistory(runs, RunHistory(history_runs, metrics), too_new, column_cache, learning, new_series, lost)
+
+
+def _get_loaded_nodes(run: StoredRun, phase: str) -> tuple[str, ...]:
+    return () if run.conditions is None else run.conditions.nodes.get(phase, ())
+
+
+def _describe_lost_baseline(
+    metric: HistoryMetric, series: MetricSeries, stored_series: Mapping[HistoryMetric, StoredSeries]
+) -> str:
+    """Return the change of nodes with which a new series began, if its measurement had a baseline before; or "".
+
+    That is the series of a new host, or that of a capacity search on another number or size of nodes.
+    """
+    measured = [index for index, value in enumerate(series.values) if value is not None]
+    if not measured:
+        return ""
+    earlier_runs = set[int]()
+    for other, stored in stored_series.items():
+        if (other.phase, other.name) == (metric.phase, metric.name):
+            earlier_runs.update(index for index, value in enumerate(stored.values[: measured[0]]) if value is not None)
+    if len(earlier_runs) < MIN_DATA_POINTS:
+        return ""
+    return describe_node_change((series.nodes[max(earlier_runs)], series.nodes[measured[0]]))
 
 
 def _list_replaced_metrics(metrics: Mapping[str, MetricSeries], phases: Iterable[StoredPhase]) -> list[str]:
