@@ -64,11 +64,15 @@ class ConfigError(StressorError):
 
 
 class RefusalError(StressorError):
-    """Base class of refusals. `code` identifies the condition in JSON output and, unlike the message, is stable."""
+    """Base class of refusals. `code` identifies the condition in JSON output and, unlike the message, is stable.
 
-    def __init__(self, message: str, *, code: str) -> None:
+    `fields` are added to the JSON output.
+    """
+
+    def __init__(self, message: str, *, code: str, fields: dict[str, object] | None = None) -> None:
         super().__init__(message)
         self.code = code
+        self.fields = fields or {}
 
 
 class Refused(RefusalError):

@@ -140,10 +140,32 @@ class Host:
         return self.roles == {Role.ETCD}
 
 
+class ExclusionReason(StrEnum):
+    """Why placement by role passes over a node. NODE_CONDITION: it has a taint such as disk-pressure. DEPARTED: the API
+    does not list it. UNKNOWN: a journal has a reason that this version does not know."""
+
+    OPERATOR = "operator"
+    DEPARTED = "departed"
+    WINDOWS = "windows"
+    NOT_READY = "not_ready"
+    CORDONED = "cordoned"
+    NODE_CONDITION = "node_condition"
+    UNKNOWN = "unknown"
+
+
+@wire.names("name reason")
+@dataclass(frozen=True, slots=True)
+class ExcludedNode:
+    """A node that placement by role passes over. `name` is its inventory name, if it has one."""
+
+    name: str
+    reason: ExclusionReason
+
+
 @wire.names(
     "cluster hosts kubeconfig_path context cluster_uid load_image disposable recover_unattended",
     "bystanders_none_reason ceph_conf_path ceph_user ceph_cluster_id source_path",
-    "workers_only? pull_secret?",
+    "workers_only? pull_secret? excluded_nodes?",
 )
 @dataclass(frozen=True, slots=True)
 class Inventory:
@@ -156,6 +178,7 @@ class Inventory:
     `ceph_conf_path` and `ceph_user` give access to Ceph (None: do not query it), and `ceph_cluster_id` is its ID in
     StorageClasses. `workers_only` declares a managed cluster, whose control plane and etcd cannot be reached.
     `pull_secret` names a Secret (NAMESPACE/NAME) or a docker config file, and never holds its contents.
+    `excluded_nodes` come from --exclude-node and from the API, not from the file. Their hosts stay in `hosts`.
     """
 
     cluster: str
@@ -173,6 +196,7 @@ class Inventory:
     source_path: str = ""
     workers_only: bool = False
     pull_secret: str | None = None
+    excluded_nodes: tuple[ExcludedNode, ...] = ()
 
     def list_hosts_with_role(self, role: Role) -> tuple[Host, ...]:
         """Return the hosts with `role`, in inventory order."""
@@ -706,7 +730,7 @@ class Step:
     "levels workers_only? omitted_gates?",
     "election_timeout_s? member_timeouts_s?",
     "probe_rate_per_s? ramps? extensions? probe_write_phases? probe_note? probe_has_one_object?",
-    "objectives? soak_for_s? unmeasured?",
+    "objectives? soak_for_s? unmeasured? excluded_nodes?",
     tag="Plan",
 )
 @dataclass(frozen=True, slots=True)
@@ -735,6 +759,7 @@ class Plan:
     `objectives`: by phase, for those that set one.
     `soak_for_s`: the loaded time that `--for` asked of each soak phase, over this run and those that it resumes.
     `unmeasured`: the optional phases that were left out.
+    `excluded_nodes`: the nodes that placement by role passed over.
     """
 
     run: str
@@ -771,6 +796,7 @@ class Plan:
     objectives: Mapping[str, Objective] = field(default_factory=dict)
     soak_for_s: float | None = None
     unmeasured: tuple[UnmeasuredPhase, ...] = ()
+    excluded_nodes: tuple[ExcludedNode, ...] = ()
 
     def get_objective(self, phase: str) -> Objective:
         return self.objectives.get(phase, DEFAULT_OBJECTIVE)

@@ -4,13 +4,14 @@ Context names and addresses get reused, but the UID of the kube-system namespace
 it in the inventory prevents a wrong context from sending load to another cluster.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
 from stressor.common.bystanders import describe_bystander_remedy
 from stressor.common.checks import CheckFinding, CheckLevel, make_unknown_finding
 from stressor.controller.etcd_coverage import is_watched, suggest_variables
-from stressor.kube.nodes import is_same_node
+from stressor.kube.model import NodeFacts
+from stressor.kube.nodes import is_same_node, is_windows_node, match_nodes
 from stressor.model import Host, Inventory, Role
 
 PIN_CHECK = "pin"
@@ -62,14 +63,21 @@ class ClusterNode:
     addresses: tuple[str, ...]
     control_plane: bool
     ready: bool | None
+    is_windows: bool = False
 
 
-def check_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> tuple[CheckFinding, ...]:
+def to_cluster_node(node: NodeFacts) -> ClusterNode:
+    return ClusterNode(node.name, node.addresses, node.is_control_plane_or_etcd, node.ready, is_windows_node(node))
+
+
+def check_nodes(
+    inventory: Inventory, nodes: Sequence[ClusterNode], unused_workers: Collection[str] = ()
+) -> tuple[CheckFinding, ...]:
     """Compare the cluster's nodes with the inventory.
 
     An unlisted control-plane node fails, because it is not monitored and abort cannot reach it. A listed node that is
-    not in the cluster fails, because load would never start on it. An unlisted worker only warns. In workers-only mode,
-    any control-plane or etcd node fails: an etcd that can be watched must be watched.
+    not in the cluster or not Ready fails, because load would never start on it. Unlisted workers and `unused_workers`
+    only warn. In workers-only mode, any control-plane or etcd node fails: an etcd that can be watched must be watched.
     """
     if not nodes:
         reason, remedy = "the API lists no nodes", "kubectl get nodes"
@@ -80,10 +88,11 @@ def check_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> tuple[Che
         return (CheckFinding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="workers-only-has-control-plane"),)
     findings = (
         *_find_unlisted_nodes(inventory, nodes),
-        *_find_hosts_not_in_cluster(inventory, nodes),
-        *_find_unready_nodes(nodes),
+        *_find_hosts_not_in_cluster(inventory, nodes, unused_workers),
+        *_find_unusable_nodes(inventory, nodes, unused_workers),
     )
-    text = f"all {len(nodes)} nodes are in the inventory and Ready"
+    linux_count = sum(not node.is_windows for node in nodes)
+    text = f"all {linux_count} {'' if linux_count == len(nodes) else 'Linux '}nodes are in the inventory and Ready"
     return findings or (CheckFinding(NODES_CHECK, "", CheckLevel.PASS, text),)
 
 
@@ -95,29 +104,46 @@ def _find_unlisted_nodes(inventory: Inventory, nodes: Sequence[ClusterNode]) -> 
             text = f"control-plane node {node.name} is not in {where}"
             remedy = f"add {node.name} to the group control_plane"
             yield CheckFinding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="control-plane-node-not-listed")
-        elif not hosts:
+        elif not hosts and not node.is_windows:
             text, remedy = f"node {node.name} is not in the inventory", f"add {node.name} to the group workers"
             yield CheckFinding(NODES_CHECK, "", CheckLevel.WARN, text, remedy, code="node-not-listed")
 
 
-def _find_hosts_not_in_cluster(inventory: Inventory, nodes: Sequence[ClusterNode]) -> Iterator[CheckFinding]:
+def _find_hosts_not_in_cluster(
+    inventory: Inventory, nodes: Sequence[ClusterNode], unused_workers: Collection[str]
+) -> Iterator[CheckFinding]:
     for host in inventory.hosts:
         node_roles = host.roles & {Role.CONTROL_PLANE, Role.WORKER}
         if node_roles and not any(is_same_node(host, m.name, m.addresses) for m in nodes):
             text = "no node in this cluster has this host's name or address"
             remedy = "move it to the group bystanders (another cluster's host) or etcd (not a node)"
-            yield CheckFinding(NODES_CHECK, host.name, CheckLevel.FAIL, text, remedy, code="host-not-a-node")
+            if host.roles == {Role.WORKER}:
+                remedy = f"if it has left the cluster, run stressor init --refresh; otherwise {remedy}"
+            level = CheckLevel.WARN if host.name in unused_workers else CheckLevel.FAIL
+            yield CheckFinding(NODES_CHECK, host.name, level, text, remedy, code="host-not-a-node")
 
 
-def _find_unready_nodes(nodes: Sequence[ClusterNode]) -> Iterator[CheckFinding]:
+def _find_unusable_nodes(
+    inventory: Inventory, nodes: Sequence[ClusterNode], unused_workers: Collection[str]
+) -> Iterator[CheckFinding]:
+    used_hosts = [host for host in inventory.hosts if host.name not in unused_workers]
+    used_names = {node.name for node in match_nodes(used_hosts, nodes).values()}
     for node in nodes:
+        is_used = node.control_plane or node.name in used_names
+        level = CheckLevel.FAIL if is_used else CheckLevel.WARN
         remedy = f"kubectl describe node {node.name}"
-        if node.ready is None:
+        if node.is_windows:
+            if is_used:
+                text = f"node {node.name} runs Windows, which can run neither a guard nor the load image"
+                yield CheckFinding(
+                    NODES_CHECK, "", level, text, "place the load on Linux nodes", code="node-is-windows"
+                )
+        elif node.ready is None:
             text = f"readiness of node {node.name}"
-            yield make_unknown_finding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="node-readiness-unknown")
+            yield make_unknown_finding(NODES_CHECK, "", level, text, remedy, code="node-readiness-unknown")
         elif not node.ready:
             text = f"node {node.name} is not ready"
-            yield CheckFinding(NODES_CHECK, "", CheckLevel.FAIL, text, remedy, code="node-not-ready")
+            yield CheckFinding(NODES_CHECK, "", level, text, remedy, code="node-not-ready")
 
 
 def check_bystanders(inventory: Inventory, *, required: bool = False) -> tuple[CheckFinding, ...]:

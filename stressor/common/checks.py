@@ -29,13 +29,14 @@ class CheckLevel(StrEnum):
 _SEVERITY = (CheckLevel.PASS, CheckLevel.SKIP, CheckLevel.WARN, CheckLevel.FAIL)
 
 
-@wire.names("check host level text remedy unknown code? setting? max_value? settings?")
+@wire.names("check host level text remedy unknown code? setting? max_value? settings? unused_worker?")
 @dataclass(frozen=True, slots=True)
 class CheckFinding:
     """One preflight result. `host` is empty for cluster-wide findings; `code` is a stable condition name.
 
     If `setting` (PHASE.KEY, as for --set) is given, lowering it to `max_value` fixes the finding.
     `settings` (PHASE.KEY=VALUE) are other changes that fix it. A value in capitals is for the operator to choose.
+    A warning that `is_on_unused_worker` would be a failure if the plan loaded its host.
     Raises ValueError for a WARN or FAIL without a remedy, and if `unknown` is set but the level is not WARN or FAIL or
     the text lacks the word "unknown".
     """
@@ -50,6 +51,7 @@ class CheckFinding:
     setting: str = ""
     max_value: int = 0
     settings: tuple[str, ...] = ()
+    is_on_unused_worker: bool = False
 
     def __post_init__(self) -> None:
         is_problem = self.level in (CheckLevel.WARN, CheckLevel.FAIL)

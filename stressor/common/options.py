@@ -37,6 +37,13 @@ pull_secret_option = click.option(
 soak_for_option = click.option(
     "--for", "soak_for", metavar="DURATION", help="Hold the load of each soak for this long, like 8h."
 )
+exclude_node_option = click.option(
+    "--exclude-node",
+    "exclude_nodes",
+    multiple=True,
+    metavar="HOST",
+    help="Place no load on this inventory host. Repeatable.",
+)
 overrides_option = click.option(
     "--set",
     "overrides",
@@ -91,7 +98,7 @@ def _print_refusal_as_json() -> Iterator[None]:
     except RefusalError as refusal:
         from stressor.common.text import render_json_document
 
-        fields = {"code": refusal.code, "message": str(refusal)}
+        fields = {"code": refusal.code, "message": str(refusal), **refusal.fields}
         with suppress(OSError):
             click.echo(render_json_document("refused", refusal.exit_code, None, fields), nl=False)
         raise

@@ -11,7 +11,7 @@ from stressor import wire
 from stressor.common.results import PhaseResult, SoakPart
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.effects import SkipPhase
-from stressor.model import DeferredPhase, Phase, Plan, UnmeasuredPhase, Verdict
+from stressor.model import DeferredPhase, ExcludedNode, Phase, Plan, UnmeasuredPhase, Verdict
 
 _VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 
@@ -35,12 +35,12 @@ class SustainedLoad:
     fraction: float | None = None
 
 
-@wire.names("run phases skipped borne soak_parts? unmeasured?")
+@wire.names("run phases skipped borne soak_parts? unmeasured? excluded_nodes?")
 @dataclass(frozen=True, slots=True)
 class ResumedRun:
     """The earlier run that a run continues: its phase results, the remaining phases that those results rule out, and
     the loads that it sustained. `soak_parts` are all earlier parts of the soak that this run continues.
-    `unmeasured` are the phases that the earlier runs left out."""
+    `unmeasured` are the phases that the earlier runs left out, and `excluded_nodes` the nodes."""
 
     run: str
     phases: tuple[PhaseResult, ...]
@@ -48,6 +48,7 @@ class ResumedRun:
     sustained: tuple[SustainedLoad, ...] = ()
     soak_parts: tuple[SoakPart, ...] = ()
     unmeasured: tuple[UnmeasuredPhase, ...] = ()
+    excluded_nodes: tuple[ExcludedNode, ...] = ()
 
 
 def describe_unmet_needs(needs: Iterable[str], verdicts_by_phase: Mapping[str, Verdict]) -> str:

@@ -50,6 +50,7 @@ RUN_SPECIFIC_KEYS = (
     "probe_note",
     "probe_has_one_object",
     "unmeasured",
+    "excluded_nodes",
 )
 """Plan keys that differ between runs of the same load."""
 _LOAD_KEYS = ("kind", "params", "warm_up_s", "hold_s")
@@ -101,16 +102,19 @@ def hash_plan(plan: RecordData) -> str:
 
 def _read_conditions(plan: RecordData, snapshot: ConfigSnapshot, phases: Sequence[PhaseResult]) -> RunConditions:
     loads: dict[str, list[object]] = {}
+    nodes: dict[str, set[str]] = {}
     for step in records.get_mappings(plan, "steps"):
         phase = records.get_text(step, "phase")
         load = loads.setdefault(phase, [records.get_mapping(plan, "ramps").get(phase)])
         load.append([len(records.get_texts(step, "nodes")), *map(step.get, _LOAD_KEYS)])
+        nodes.setdefault(phase, set()).update(records.get_texts(step, "nodes"))
     return RunConditions(
         probe_rate_per_s=records.get_number(plan, "probe_rate_per_s") or 0.0,
         image=records.get_text(plan, "image"),
         tools=dict(pair for group in snapshot if group.topic is ConfigTopic.LOAD_TOOLS for pair in group.settings),
         loads={phase: hash_plan({"load": load})[:16] for phase, load in loads.items()},
         searches=_read_search_conditions(plan, phases),
+        nodes={phase: tuple(sorted(names)) for phase, names in nodes.items()},
     )
 
 

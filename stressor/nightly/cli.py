@@ -67,9 +67,9 @@ def nightly_command(
 ) -> None:
     """Run PHASEFILE, store the results, and report regressions.
 
-    Options that are not listed here are passed to `stressor run`. If the run does not complete, its exit code is
-    kept (98, 99, 3, ...). Otherwise: 8 confirmed regression, 7 failed run, 6 inconclusive (for example, fewer than
-    10 runs in the history), 0 pass.
+    Options that are not listed here, such as --exclude-node, are passed to `stressor run`. If the run does not
+    complete, its exit code is kept (98, 99, 3, ...). Otherwise: 8 confirmed regression, 7 failed run, 6 inconclusive
+    (for example, fewer than 10 runs in the history), 0 pass.
 
     Each host needs an SSH route that works without an agent. Otherwise give a reason, which the report shows:
     --accept 'ssh-agent=REASON'.

@@ -152,6 +152,11 @@ def _render_markdown_lines(nightly: NightlyResult) -> Iterator[str]:
     if suggest_next_command(nightly):
         yield ""
         yield f"Next: {escape_markdown(suggest_next_command(nightly))}"
+    if nightly.other_phases_command:
+        yield from (
+            "",
+            f"Or run only the phases that were not refused: {escape_markdown(nightly.other_phases_command)}",
+        )
     if missed := describe_missed_requests(nightly):
         yield from ("", "Failed and slow requests:", "")
         yield from (f"- {escape_markdown(description)}" for description in missed)

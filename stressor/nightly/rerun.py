@@ -109,6 +109,7 @@ def list_plan_args(run_args: Sequence[str]) -> tuple[str, ...]:
     if params.get("soak_for"):
         options.append(("--for", params["soak_for"]))
     options += [("--set", text) for text in params.get("overrides") or ()]
+    options += [("--exclude-node", name) for name in params.get("exclude_nodes") or ()]
     return (*([format_phase_file_argument(path)] if isinstance(path, Path) else ()), *chain.from_iterable(options))
 
 

@@ -5,13 +5,23 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from stressor import wire
-from stressor.common.text import RULE, NextStep, format_compact, format_next_step, format_row, render_json_document
+from stressor.common.excluded_nodes import describe_excluded_nodes
+from stressor.common.text import (
+    RULE,
+    NextStep,
+    format_compact,
+    format_name_list,
+    format_next_step,
+    format_row,
+    render_json_document,
+)
 from stressor.common.verdict import exit_code_to_verdict, format_verdict
 from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, SIGNAL_EXIT_BASE, ExitCode
 from stressor.history.model import StoredRun
 from stressor.history.render import count_valid_measurements
 from stressor.model import Verdict
 from stressor.nightly import run_details
+from stressor.plan.advised_options import render_other_phases_command
 from stressor.regression import render as regression_render
 from stressor.regression.detect import RegressionUpdate, RerunOutcome
 from stressor.regression.model import RunHistory
@@ -55,6 +65,7 @@ class NightlyResult:
     and notifications only format them. `rerun` has no history. `unmeasured` maps each Prometheus metric without a
     value to the reason. `report` is the JSON document of the run, and `plan_args` select its phases and inventory.
     With `pass_while_learning`, a history that is too short to evaluate is not inconclusive.
+    `other_phases_command` runs the phases that a refusal does not concern.
     """
 
     run_exit_code: int
@@ -73,6 +84,7 @@ class NightlyResult:
     report: Mapping[str, object] = field(default_factory=dict)
     plan_args: Sequence[str] = ()
     pass_while_learning: bool = False
+    other_phases_command: str = ""
 
     @property
     def is_learning(self) -> bool:
@@ -104,7 +116,10 @@ class NightlyResult:
         history_code = regression_render.get_history_exit_code(self.evaluations, 0)
         if self.pass_while_learning and self.is_learning:
             history_code = ExitCode.PASS
-        codes = (self.run_exit_code, history_code, queries_code)
+        # The other metrics cannot vouch for one that has lost its baseline with its nodes (I12).
+        has_lost_baselines = bool(self.context.lost_baselines) and not self.pass_while_learning
+        baselines_code = ExitCode.INCONCLUSIVE if has_lost_baselines else ExitCode.PASS
+        codes = (self.run_exit_code, history_code, queries_code, baselines_code)
         return next(code for code in _WORST_FIRST if code in codes)
 
 
@@ -156,9 +171,13 @@ def describe_missed_requests(nightly: NightlyResult) -> list[str]:
 
 def describe_learning(nightly: NightlyResult) -> str:
     """Return how far the baseline is, or "" once there is one."""
-    if not nightly.is_learning:
+    context = nightly.context
+    if nightly.is_learning:
+        progress = f"the baseline has {max(context.too_new.values())} of {MIN_DATA_POINTS} runs"
+    elif context.lost_baselines:
+        progress = f"{format_name_list(context.lost_baselines)}: fewer than {MIN_DATA_POINTS} runs on the new nodes"
+    else:
         return ""
-    progress = f"the baseline has {max(nightly.context.too_new.values())} of {MIN_DATA_POINTS} runs"
     hint = "" if nightly.pass_while_learning else "; use --pass-while-learning to exit 0 until then"
     return f"{progress}, so regressions are not detected yet{hint}"
 
@@ -184,6 +203,8 @@ def format_run_headline(nightly: NightlyResult) -> str:
     summary = f"{valid} of {total} measurements valid" if valid else "nothing measured"
     if nightly.run is not None and nightly.run.workers_only:
         summary += ", etcd not watched (workers-only mode)"
+    if exclusions := describe_excluded_nodes(run_details.list_excluded_nodes(nightly.report)):
+        summary += f", {exclusions}"
     return _format_headline(nightly, summary)
 
 
@@ -234,6 +255,8 @@ def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
     )
     if suggest_next_command(nightly):
         yield from format_next_step(NextStep(suggest_next_command(nightly)))
+    if nightly.other_phases_command:
+        yield from render_other_phases_command(nightly.other_phases_command)
 
 
 def suggest_next_command(nightly: NightlyResult) -> str:
@@ -273,6 +296,12 @@ def render_nightly_json(nightly: NightlyResult) -> str:
     }
     if missed := describe_missed_requests(nightly):
         payload["missed_requests"] = missed
+    if excluded_nodes := run_details.list_excluded_nodes(nightly.report):
+        payload["excluded_nodes"] = [wire.to_dict(node) for node in excluded_nodes]
+    if nightly.context.lost_baselines:
+        payload["lost_baselines"] = list(nightly.context.lost_baselines)
+    if nightly.other_phases_command:
+        payload["other_phases_command"] = nightly.other_phases_command
     return render_json_document(exit_code_to_verdict(code), code, suggest_next_command(nightly) or None, payload)
 
 

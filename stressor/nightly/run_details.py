@@ -7,8 +7,9 @@ from stressor.common.results import PhaseResult
 from stressor.common.text import format_name_list
 from stressor.controller.quorum import QuorumStatus
 from stressor.errors import ExitCode
-from stressor.model import PROVEN, OperatorStop, StopReason
+from stressor.model import PROVEN, ExcludedNode, OperatorStop, StopReason
 from stressor.report import records
+from stressor.report.rerun_command import replace_option
 
 MAX_REFUSAL_LINES = 6
 
@@ -29,6 +30,25 @@ def suggest_after_refusal(report: Mapping[str, object], plan_args: Sequence[str]
         if has_command and not command.startswith("run "):
             return f"stressor {command}"
     return shlex.join(("stressor", "plan" if code == "max-duration-exceeded" else "preflight", *plan_args))
+
+
+def build_other_phases_command(report: Mapping[str, object], argv: Sequence[str], run_args: Sequence[str]) -> str:
+    """Return the `nightly` command for the phases that a refusal does not concern, or "".
+
+    The run's own command would store nothing in the history. `argv` is this process's command line.
+    """
+    phases = records.get_texts(report, "other_phases")
+    if not phases:
+        return ""
+    args = argv[1:] if "nightly" in argv[1:] else ("nightly", *run_args)
+    return shlex.join(("stressor", *replace_option(args, "--phases", ",".join(phases))))
+
+
+def list_excluded_nodes(report: Mapping[str, object]) -> tuple[ExcludedNode, ...]:
+    """Return the nodes that the run, or the one that it follows, passed over."""
+    earlier = records.parse_excluded_nodes(records.get_mapping(report, "continued"))
+    latest = records.parse_excluded_nodes(records.get_mapping(report, "plan"))
+    return tuple(dict.fromkeys((*earlier, *latest)))
 
 
 def describe_stop(report: Mapping[str, object]) -> Iterator[str]:

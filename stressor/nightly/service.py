@@ -1,6 +1,7 @@
 """The nightly run: run a suite, store and evaluate its results, write the reports, and only then exit."""
 
 import os
+import sys
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
@@ -19,7 +20,7 @@ from stressor.errors import COMPLETED_CODES, NOT_STARTED_CODES, ExitCode, Stress
 from stressor.history.model import StoredRun
 from stressor.history.service import load_run_from_journal
 from stressor.history.store import open_store
-from stressor.nightly import render
+from stressor.nightly import render, run_details
 from stressor.nightly.metrics import NightlyMetricsOptions, query_run_metrics
 from stressor.nightly.notifier import Notifier
 from stressor.nightly.profiles import NightlyProfileOptions, add_profile_diffs, record_profiles
@@ -88,7 +89,8 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
         first = evaluate_nightly_run(outcome, location, request.overrides, request.acks, os.environ)
         first = replace(first, unmeasured=unmeasured, pass_while_learning=request.pass_while_learning)
         if outcome.exit_code in NOT_STARTED_CODES:
-            first = replace(first, plan_args=list_plan_args(request.run_args))
+            command = run_details.build_other_phases_command(outcome.report, sys.argv, request.run_args)
+            first = replace(first, plan_args=list_plan_args(request.run_args), other_phases_command=command)
         first = add_profile_diffs(first, request.profiles, outcome, env)
         rerun = None if outcome.was_signalled else request.rerun
         with rerun_suspects(first, rerun, location, env, notifier.silence_alerts, query_metrics) as nightly:
@@ -137,7 +139,11 @@ def _load_chain(outcome: ChildRunResult, state_dir: Path) -> StoredRun:
     phases = tuple({phase.phase: phase for phase in (*earlier.phases, *run.phases)}.values())
     conditions = run.conditions
     if conditions is not None and earlier.conditions is not None:
-        conditions = replace(conditions, loads={**earlier.conditions.loads, **conditions.loads})
+        loads, nodes = (
+            {**earlier.conditions.loads, **conditions.loads},
+            {**earlier.conditions.nodes, **conditions.nodes},
+        )
+        conditions = replace(conditions, loads=loads, nodes=nodes)
     return replace(run, phases=phases, conditions=conditions)
 
 

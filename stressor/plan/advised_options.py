@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from stressor.common.phase_change import PhaseChange
-from stressor.common.text import NextStep, format_next_step
+from stressor.common.text import NextStep, escape_to_ascii, format_next_step, format_row
 from stressor.errors import ConfigError, Refused
 from stressor.report.rerun_command import add_change
 
@@ -19,16 +19,26 @@ class PlacementError(ConfigError):
 
 
 class FixableRefusal(Refused):
-    """A refusal that `changes` would fix. The caller knows the command line, and adds the whole command."""
+    """A refusal that `changes` would fix. The caller knows the command line, and adds the whole command.
 
-    def __init__(self, message: str, changes: Iterable[PhaseChange], *, code: str) -> None:
+    `phases` are set if the refusal concerns only those. `other_phases` can then run without them.
+    """
+
+    def __init__(self, message: str, changes: Iterable[PhaseChange], *, code: str, phases: Iterable[str] = ()) -> None:
         super().__init__(message, code=code)
         self.changes = tuple(changes)
+        self.phases = tuple(phases)
+        self.other_phases: tuple[str, ...] = ()
 
 
 def render_advised_command(command: str) -> list[str]:
     """Render the command that follows the advice above it. Unlike NEXT, it is optional."""
     return format_next_step(NextStep(command, f"to follow the advice above, {CHECK_SETTINGS}"), label="CHANGE")
+
+
+def render_other_phases_command(command: str) -> list[str]:
+    """Render the last lines of a refusal. The command is never wrapped, so that it can be copied."""
+    return [*format_row("OR", "run only the phases that were not refused:"), escape_to_ascii(f"{'':<9} {command}")]
 
 
 def add_changes(options: Sequence[str], changes: Iterable[PhaseChange]) -> tuple[str, ...]:

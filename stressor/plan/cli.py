@@ -2,11 +2,12 @@
 
 import os
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import click
 
-from stressor.common.options import output_option, overrides_option, soak_for_option
+from stressor.common.options import exclude_node_option, output_option, overrides_option, soak_for_option
 from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
 from stressor.config.settings import ELECTION_TIMEOUT_S
@@ -26,6 +27,7 @@ from stressor.plan.suites import PHASE_FILE
 )
 @soak_for_option
 @overrides_option
+@exclude_node_option
 @click.option("--phases", metavar="NAME,NAME", help="Plan only these phases, in file order.")
 @click.option("--max-duration", metavar="DURATION", help="Refuse a plan whose worst case is longer than this, like 2h.")
 @click.option("--levels-from", multiple=True, metavar="RUN", help="Set the soak load from the results of RUN.")
@@ -41,6 +43,7 @@ def plan(
     election_timeout: float | None,
     soak_for: str | None,
     overrides: tuple[str, ...],
+    exclude_nodes: tuple[str, ...],
     phases: str | None,
     max_duration: str | None,
     levels_from: tuple[str, ...],
@@ -68,13 +71,16 @@ def plan(
     options = PlanOptions(
         inventory, image, election_timeout, phases, max_duration, levels_from, soak_for=soak_for, overrides=overrides
     )
+    options = replace(options, exclude_nodes=exclude_nodes)
     source = load_plan_source(phasefile, options, os.environ)
     if dry_run is None:
         preview = preview_plan(source, options, fit_to_cluster=None, out=out, force=force)
     else:
         # Imported here because urllib3 opens a socket on import, and an offline plan must open none.
-        from stressor.preflight.fit_service import fit_to_cluster
+        from stressor.preflight.fit_service import fetch_unavailable_workers, fit_to_cluster
 
+        if not source.is_saved_plan and (unavailable := fetch_unavailable_workers(source.inventory)):
+            source = load_plan_source(phasefile, replace(options, unavailable_nodes=unavailable), os.environ)
         preview = preview_plan(source, options, fit_to_cluster=fit_to_cluster, out=out, force=force)
     render_text = render_plan_text if verbose else render_plan_summary
     click.echo((render_plan_json if output == "json" else render_text)(preview), nl=False)

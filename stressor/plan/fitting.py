@@ -18,6 +18,7 @@ from stressor.plan.obstacles import (
     join_reasons,
     list_inventory_obstacles,
 )
+from stressor.plan.placement import list_available_hosts
 from stressor.plan.search_ranges import is_capacity_search
 from stressor.plan.service import PlanSource, make_plan, replace_suite
 from stressor.workloads.registry import get_workload
@@ -185,5 +186,5 @@ class _PhaseFitter:
 def _list_request_targets(inventory: Inventory) -> tuple[str, ...]:
     """In workers-only mode a worker only stands in: the requests go to the kubeconfig's endpoint."""
     if inventory.workers_only:
-        return tuple(host.name for host in inventory.list_hosts_with_role(Role.WORKER))
-    return tuple(host.name for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE) if host.apiserver_url)
+        return tuple(host.name for host in list_available_hosts(Role.WORKER, inventory))
+    return tuple(host.name for host in list_available_hosts(Role.CONTROL_PLANE, inventory) if host.apiserver_url)

@@ -68,8 +68,9 @@ def refuse_unresolved_levels(source: PlanSource, problems: Sequence[str]) -> Non
     if problems:
         lines = "".join(f"\n  {text}" for text in problems)
         message = f"REFUSED: the load cannot be sized. Nothing was started.{lines}"
-        changes = list_placement_changes(source.planned_phases, source.inputs.usable)
-        raise FixableRefusal(message, changes, code="level-unresolved")
+        changes = tuple(list_placement_changes(source.planned_phases, source.inputs.usable))
+        phases = (change.phase for change in changes)
+        raise FixableRefusal(message, changes, code="level-unresolved", phases=phases)
 
 
 def fetch_usable_resources(

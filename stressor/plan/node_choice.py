@@ -24,6 +24,8 @@ def choose_node(
         # During an election, two members can claim to lead.
         matches = [host for host in choice.candidates if host in leaders and len(leaders) == 1]
         problem = "the leader is unknown" if len(leaders) != 1 else "etcd runs outside the control plane"
+        if any(node.name in leaders for node in inventory.excluded_nodes):
+            problem = "that host is excluded"
     else:
         matches = _sort_by_memory(phase, choice.candidates, nodes)
         problem = "no schedulable node reports its memory"

@@ -1,8 +1,9 @@
 """Decide whether an inventory has the hosts that an optional phase needs."""
 
+from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.config.schema import PlacementEntry
 from stressor.model import Inventory, Role
-from stressor.plan.placement import PLACEMENT_ROLES, get_node_selection, list_hosts
+from stressor.plan.placement import PLACEMENT_ROLES, get_node_selection, list_available_hosts, list_hosts
 from stressor.plan.workers_only import describe_unsupported_phase
 
 
@@ -14,9 +15,13 @@ def describe_missing_hosts(kind: str, placement: PlacementEntry, inventory: Inve
         return "it needs the control plane, which the provider runs (workers-only mode)"
     if selection.role is None or selection.role not in PLACEMENT_ROLES:
         return ""
-    available, needed = len(list_hosts(selection.role, inventory)), selection.count or 1
+    available = len(list_available_hosts(selection.role, inventory, avoid_etcd=selection.avoid_etcd))
+    listed, needed = len(list_hosts(selection.role, inventory)), selection.count or 1
     if available >= needed:
         return ""
     group = "control_plane" if selection.role == Role.CONTROL_PLANE else "workers"
     hosts = "1 host" if needed == 1 else f"{needed} hosts"
-    return f"it needs {hosts} in the inventory's group `{group}`, which has {available}: add a node there"
+    if listed >= needed:
+        excluded = describe_excluded_nodes(inventory.excluded_nodes)
+        return f"it needs {hosts} of the group `{group}`, and {available} can take load: {excluded}"
+    return f"it needs {hosts} in the inventory's group `{group}`, which has {listed}: add a node there"

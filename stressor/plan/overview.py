@@ -4,6 +4,7 @@ import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
+from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
 from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
@@ -69,7 +70,9 @@ def _fit_nodes(nodes: Sequence[str], width: int) -> str:
 
 
 def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
-    """Render what the load does beyond unprivileged pods on workers."""
+    """Render the nodes that were passed over, and what the load does beyond unprivileged pods on workers."""
+    if plan.excluded_nodes:
+        yield from format_row("EXCLUDED", describe_excluded_nodes(plan.excluded_nodes))
     etcd_roles = {Role.CONTROL_PLANE, Role.ETCD}
     if nodes := [name for name in _list_nodes(plan.steps) if inventory.get_host(name).roles & etcd_roles]:
         yield from format_row("CAUTION", f"load runs on the control plane: {format_name_list(nodes)}")

@@ -63,6 +63,7 @@ from stressor.plan.placement import (
     build_node_choice,
     get_node_selection,
     limit_to_one_etcd_host,
+    list_available_hosts,
     list_hosts,
     select_control_plane_nodes,
     select_nodes,
@@ -382,7 +383,7 @@ class _SuiteValidator:
         if isinstance(nodes, list):
             yield from self._validate_nodes((*location, "nodes"), nodes)
         if isinstance(role, str):
-            yield from self._validate_role(location, role, placement.get("count"), name)
+            yield from self._validate_role(location, role, placement, name)
 
     def _validate_node_rule(self, location: YamlPath, placement: dict[str, object]) -> Iterator[FileError]:
         rules = [rule.value for rule in NodeRule if placement.get(rule.value) is True]
@@ -410,16 +411,22 @@ class _SuiteValidator:
                     (*location, index), f"cannot place load on `{name}`: not a control-plane or worker host"
                 )
 
-    def _validate_role(self, location: YamlPath, role: str, count: object, name: object) -> Iterator[FileError]:
+    def _validate_role(
+        self, location: YamlPath, role: str, placement: dict[str, object], name: object
+    ) -> Iterator[FileError]:
         if role not in PLACEMENT_ROLES:
             valid_roles = ", ".join(PLACEMENT_ROLES)
             hint = did_you_mean(role, PLACEMENT_ROLES) or f": use one of {valid_roles}"
             yield self._make_error((*location, "role"), f"cannot place load on role `{role}`{hint}")
         elif self.inventory is not None:
-            available = len(list_hosts(role, self.inventory))
+            count, avoid_etcd = placement.get("count"), placement.get("avoid_etcd") is True
+            listed = len(list_hosts(role, self.inventory))
+            available = len(list_available_hosts(role, self.inventory, avoid_etcd=avoid_etcd))
             needed = count if isinstance(count, int) else 1
             if available < needed:
-                message = f"the phase needs {needed} of role `{role}`, but the inventory has {available}"
+                message = f"the phase needs {needed} of role `{role}`, but the inventory has {listed}"
+                if available < listed:
+                    message += f", of which {available} can take load"
                 group = "control_plane" if role == Role.CONTROL_PLANE else "workers"
                 remedies = [f"add hosts to the inventory's `{group}` group"]
                 if others := self._list_other_phases(name):

@@ -19,6 +19,18 @@ def list_hosts(role: str, inventory: Inventory) -> tuple[Host, ...]:
     return tuple(host for host in inventory.hosts if host.roles.intersection(roles))
 
 
+def list_available_hosts(role: str, inventory: Inventory, *, avoid_etcd: bool = False) -> tuple[Host, ...]:
+    """The hosts of a role that are not excluded."""
+    hosts = list_hosts(role, inventory)
+    excluded = {node.name for node in inventory.excluded_nodes}
+    available = tuple(host for host in hosts if host.name not in excluded)
+    has_only_etcd_hosts_left = all(map(_is_possible_etcd_host, available)) and not all(
+        map(_is_possible_etcd_host, hosts)
+    )
+    # Load that is meant for workers must not move to the etcd hosts because the workers are broken (I11).
+    return () if avoid_etcd and has_only_etcd_hosts_left else available
+
+
 def get_node_selection(placement: PlacementEntry, inventory: Inventory | None) -> NodeSelectionEntry:
     """Return the selection that applies to this cluster."""
     is_workers_only = inventory is not None and inventory.workers_only
@@ -31,7 +43,7 @@ def select_nodes(placement: NodeSelectionEntry, inventory: Inventory | None) -> 
         return tuple(placement.nodes)
     if inventory is None or placement.role is None:
         return ()
-    hosts = list_hosts(placement.role, inventory)
+    hosts = list_available_hosts(placement.role, inventory, avoid_etcd=placement.avoid_etcd)
     if placement.avoid_etcd:
         hosts = _prefer_hosts_without_etcd(hosts, placement.count)
     return tuple(host.name for host in hosts[: placement.count or placement.max_count])

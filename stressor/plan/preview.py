@@ -8,7 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from stressor.cluster import checks
-from stressor.cluster.checks import ClusterNode, check_nodes
+from stressor.cluster.checks import check_nodes, to_cluster_node
 from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.controller import schedule
 from stressor.controller.etcd_coverage import list_coverage_gaps
@@ -18,10 +18,8 @@ from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.scheduling import SCHEDULING_CHECK
 from stressor.model import Host, Inventory, Plan, Step
 from stressor.plan.advised_options import add_changes, add_settings
-from stressor.plan.drift import (
-    PlannedCluster,
-    detect_cluster_drift,
-)
+from stressor.plan.drift import PlannedCluster
+from stressor.plan.excluded_nodes import list_unused_workers
 from stressor.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite, fit_offline
 from stressor.plan.level_checks import list_placement_changes
 from stressor.plan.obstacles import FitOptions
@@ -31,6 +29,7 @@ from stressor.plan.service import (
     API_DEADLINE_S,
     PlanOptions,
     PlanSource,
+    detect_used_node_drift,
     fetch_cluster_state,
     has_soak_phase,
     list_pod_placements,
@@ -82,7 +81,7 @@ def preview_plan(
         error_code=next(iter(errors.values()), None),
         argument=format_phase_file_argument(Path(source.path)),
         inventory_option=options.inventory,
-        needs_drill=_has_undrilled_host(source.inventory),
+        needs_drill=_has_undrilled_host(source),
         phase_gates=tuple(gate for phase in source.suite.phases for gate in phase.gates),
         phases=source.planned_phases,
         usable=source.inputs.usable,
@@ -116,14 +115,17 @@ def _list_settings(findings: Iterable[CheckFinding], level: CheckLevel) -> Itera
             yield from finding.settings
 
 
-def _has_undrilled_host(inventory: Inventory) -> bool:
-    """Return whether a host lacks a drill with its current SSH settings. Only preflight evaluates a drill's age."""
+def _has_undrilled_host(source: PlanSource) -> bool:
+    """Return whether a used host lacks a drill with its current SSH settings. Only preflight evaluates its age."""
+    inventory = source.inventory
+    unused = list_unused_workers(inventory, source.plan, source.suite)
+    hosts = [host for host in inventory.hosts if host.name not in unused]
     try:
         drills = read_lifeline(get_lifeline_path(get_state_dir(os.environ), inventory.cluster)).drills
     except ConfigError:
         return True
     drilled = {(drill.host, drill.access) for drill in drills}
-    return any((host.name, compute_access_digest(host)) not in drilled for host in inventory.hosts)
+    return any((host.name, compute_access_digest(host)) not in drilled for host in hosts)
 
 
 def _find_errors(source: PlanSource, cluster: PlannedCluster | None) -> dict[str, str]:
@@ -137,7 +139,7 @@ def _find_errors(source: PlanSource, cluster: PlannedCluster | None) -> dict[str
         "workload-requirement-not-met": list_unmet_requirements(plan, inventory),
         "max-duration-exceeded": source.duration_errors,
         "bystanders-not-configured": isolation.check_bystanders_declared(inventory) if needs_bystanders else (),
-        "plan-out-of-date": () if cluster is None else detect_cluster_drift(source.planned_cluster, cluster),
+        "plan-out-of-date": () if cluster is None else detect_used_node_drift(source, cluster),
     }
     return {str(error): code for code, errors in errors_by_code.items() for error in errors}
 
@@ -194,8 +196,7 @@ def _check_nodes(plan: Plan, inventory: Inventory, kube: Kube) -> Iterator[Check
     except KubeError as error:
         yield Check(SCHEDULING_CHECK).fail_unknown(str(error), "kubectl get nodes", code="nodes-unknown")
         return
-    members = (ClusterNode(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
-    yield from check_nodes(inventory, tuple(members))
+    yield from check_nodes(inventory, tuple(map(to_cluster_node, nodes)), list_unused_workers(inventory, plan))
     for host, node, steps in list_pod_placements(plan, inventory, nodes):
         yield from _check_placement(host, node, steps)
 

@@ -21,6 +21,7 @@ from stressor.plan.service import PlanSource, build_plan_args, restrict_to_phase
 from stressor.plan.soak_remainder import plan_remainder
 from stressor.plan.soak_runs import SoakRun
 from stressor.report.builder import build_report
+from stressor.report.excluded_nodes import list_excluded_nodes
 from stressor.report.model import RunReport
 from stressor.report.phases import collect_evidence, list_sustained_loads
 from stressor.report.scorecard import list_all_phases
@@ -74,6 +75,7 @@ def resume_from_report(
         raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}", code="nothing-to-resume")
     unmeasured = tuple(UnmeasuredPhase(e.name, e.kind, e.reason, e.command) for e in list_unmeasured(report))
     continued = ResumedRun(report.run, results, skipped, list_sustained_loads(report), soak_parts, unmeasured)
+    continued = replace(continued, excluded_nodes=list_excluded_nodes(report))
     if source.is_saved_plan:
         return _restrict_to_saved_steps(report.run, source, remaining), continued
     return restrict_to_phases(_apply_soak_levels(source, continued.sustained), remaining), continued

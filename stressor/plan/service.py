@@ -11,6 +11,7 @@ from pathlib import Path
 
 from stressor import __version__
 from stressor.common.discovered import strip_discovered_hosts
+from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.common.text import escape_to_ascii
 from stressor.common.units import format_duration_literal, format_number, parse_duration
 from stressor.config.load_image import select_load_image
@@ -28,7 +29,7 @@ from stressor.inventory.resolution import DEFAULT_RESOLVE_OPTIONS, ResolveOption
 from stressor.journal.reader import read_journal
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
-from stressor.model import Host, Inventory, Phase, Plan, Route, Step, Suite
+from stressor.model import ExcludedNode, Host, Inventory, Phase, Plan, Route, Step, Suite
 from stressor.plan.advised_options import FixableRefusal, PlacementError, add_settings
 from stressor.plan.drift import (
     PlanDifference,
@@ -39,7 +40,15 @@ from stressor.plan.drift import (
     detect_drift,
     detect_suite_drift,
 )
+from stressor.plan.excluded_nodes import (
+    exclude_nodes,
+    list_operator_exclusions,
+    list_passed_over_nodes,
+    list_unused_workers,
+    reject_excluded_placements,
+)
 from stressor.plan.levels import NO_NODES, UsableByHost, resolve_levels
+from stressor.plan.other_phases import list_other_phases
 from stressor.plan.overrides import SuiteOverrides, parse_overrides
 from stressor.plan.phase_file import load_suite
 from stressor.plan.placement import LOAD_ROLES
@@ -100,6 +109,7 @@ def make_plan(
         election_timeout_s=election_timeout_s,
         member_timeouts_s=timeouts_s,
         unmeasured=suite.unmeasured,
+        excluded_nodes=list_passed_over_nodes(inventory, {node for phase in suite.phases for node in phase.nodes}),
     )
 
 
@@ -284,7 +294,10 @@ FIXED_OPTION_MESSAGE = "cannot be changed in a saved plan: create a new plan wit
 
 @dataclass(frozen=True, slots=True)
 class PlanOptions:
-    """Command-line options that determine the plan; None if not given."""
+    """Command-line options that determine the plan; None if not given.
+
+    `unavailable_nodes` is not an option: the API reported them, or a resumed soak has stored them.
+    """
 
     inventory: str | None = None
     image: str | None = None
@@ -295,6 +308,8 @@ class PlanOptions:
     resolve: ResolveOptions = DEFAULT_RESOLVE_OPTIONS
     soak_for: str | None = None
     overrides: tuple[str, ...] = ()
+    exclude_nodes: tuple[str, ...] = ()
+    unavailable_nodes: tuple[ExcludedNode, ...] = ()
 
     @property
     def has_overrides(self) -> bool:
@@ -311,9 +326,10 @@ class PlanOptions:
         }
         runs = (("--levels-from", run) for run in self.levels_from)
         overrides = (("--set", text) for text in self.overrides)
+        exclusions = (("--exclude-node", name) for name in self.exclude_nodes)
         return tuple(
             arg
-            for name, value in (*given.items(), *overrides, *runs)
+            for name, value in (*given.items(), *overrides, *exclusions, *runs)
             if value is not None
             for arg in (name, value if isinstance(value, str) else format_number(value, 15))
         )
@@ -375,13 +391,47 @@ def load_plan_source(
     """Load a phase file or plan file, detected by content.
 
     `on_inventory` is called as soon as the inventory is loaded, so that an invalid phase file cannot suppress it.
-    Raises ConfigError for invalid input, and Refused for a plan whose inputs have drifted.
+    Raises ConfigError for invalid input, and Refused for a plan whose inputs have drifted or if too few nodes remain.
     """
     if is_plan_file(path):
         return _load_saved_plan(path, options, env, on_inventory)
     config = _load_plan_settings(options, env)
     inventory = open_inventory(config.inventory_path, options.resolve)
     on_inventory(inventory)
+    inventory = exclude_nodes(inventory, options.exclude_nodes, options.unavailable_nodes)
+    try:
+        source = _load_phase_file(path, options, config, inventory)
+    except ConfigError as error:
+        if not inventory.excluded_nodes:
+            raise
+        # This raises if the file is invalid on any nodes.
+        on_all_nodes = _load_phase_file(path, options, config, replace(inventory, excluded_nodes=()))
+        raise _build_too_few_nodes_refusal(on_all_nodes, options, config, inventory, error) from error
+    reject_excluded_placements(source.suite, inventory)
+    return source
+
+
+def _build_too_few_nodes_refusal(
+    on_all_nodes: PlanSource, options: PlanOptions, config: Settings, inventory: Inventory, error: ConfigError
+) -> FixableRefusal:
+    refused = []
+    for phase in on_all_nodes.suite.phases:
+        try:
+            _load_phase_file(Path(on_all_nodes.path), replace(options, phases=phase.name), config, inventory)
+        except ConfigError:
+            refused.append(phase.name)
+    lines = (
+        f"REFUSED: too few nodes remain for {', '.join(refused)}. Nothing was started.",
+        describe_excluded_nodes(inventory.excluded_nodes),
+        *error.problems,
+        "-> repair or uncordon those nodes; if nodes have joined or left, run stressor init --refresh",
+    )
+    refusal = FixableRefusal("\n  ".join(lines), (), code="too-few-nodes", phases=refused)
+    refusal.other_phases = list_other_phases(on_all_nodes.suite, refused)
+    return refusal
+
+
+def _load_phase_file(path: Path, options: PlanOptions, config: Settings, inventory: Inventory) -> PlanSource:
     phase_names = parse_phase_names(options.phases)
     overrides = parse_overrides(options.soak_for, options.overrides)
     suite = select_phases(load_suite(path, inventory=inventory, selected=phase_names, overrides=overrides), phase_names)
@@ -464,11 +514,12 @@ def enforce_max_duration(source: PlanSource) -> None:
         )
 
 
-def refuse_unmet_requirements(plan: Plan, inventory: Inventory) -> None:
-    """Raise Refused if a workload cannot run its steps as planned."""
+def refuse_unmet_requirements(plan: Plan, inventory: Inventory, phases: Iterable[str] = ()) -> None:
+    """Raise Refused if a workload cannot run its steps as planned. `phases` are those that cannot run alone either."""
     if errors := list_unmet_requirements(plan, inventory):
         lines = ("REFUSED: some steps cannot run as planned. Nothing was started.", *(f"  {e}" for e in errors))
-        raise FixableRefusal("\n".join(lines), list_timing_changes(plan), code="workload-requirement-not-met")
+        changes = list_timing_changes(plan)
+        raise FixableRefusal("\n".join(lines), changes, code="workload-requirement-not-met", phases=phases)
 
 
 def refuse_cluster_drift(source: PlanSource, kube: Kube, deadline_s: float) -> None:
@@ -480,7 +531,21 @@ def refuse_cluster_drift(source: PlanSource, kube: Kube, deadline_s: float) -> N
     except KubeError as error:
         text = f"REFUSED: {source.path} records the cluster state, but the current state cannot be read: "
         raise Refused(f"{text}{error}. Nothing was started.", code="plan-cluster-unreadable") from error
-    refuse_differences(source, detect_cluster_drift(source.planned_cluster, current))
+    refuse_differences(source, detect_used_node_drift(source, current))
+
+
+def detect_used_node_drift(source: PlanSource, current: PlannedCluster) -> tuple[PlanDifference, ...]:
+    """Compare the cluster with the plan file's record, apart from the workers that the plan does not use."""
+    if source.planned_cluster is None:
+        return ()
+    unused = list_unused_workers(source.inventory, source.plan)
+    used_hosts = [host for host in source.inventory.hosts if host.name not in unused]
+
+    def keep_used_nodes(cluster: PlannedCluster) -> PlannedCluster:
+        names = {node.name for node in match_nodes(used_hosts, cluster.nodes).values()}
+        return replace(cluster, nodes=tuple(node for node in cluster.nodes if node.control_plane or node.name in names))
+
+    return detect_cluster_drift(keep_used_nodes(source.planned_cluster), keep_used_nodes(current))
 
 
 def refuse_differences(source: PlanSource, differences: tuple[PlanDifference, ...]) -> None:
@@ -535,6 +600,8 @@ def _load_saved_plan(
     # A saved plan is self-contained, so no config file is read.
     inventory = open_inventory(Path(options.inventory or plan.inventory_path), options.resolve)
     on_inventory(inventory)
+    # The plan keeps the nodes that were reviewed, so it also keeps those that were passed over.
+    inventory = replace(inventory, excluded_nodes=planned.inventory.excluded_nodes)
     limits = (parse_max_duration(options.max_duration), plan.max_duration_s)
     lowest_s = min((limit for limit in limits if limit is not None), default=None)
     source = _build_source(
@@ -567,6 +634,7 @@ def _reject_fixed_options(path: Path, options: PlanOptions) -> None:
         "--levels-from": options.levels_from or None,
         "--for": options.soak_for,
         "--set": options.overrides or None,
+        "--exclude-node": options.exclude_nodes or None,
     }
     errors = tuple(f"{path}: {name} {FIXED_OPTION_MESSAGE}" for name, value in given.items() if value is not None)
     if errors:
@@ -628,5 +696,6 @@ def build_plan_args(source: PlanSource) -> tuple[str, ...]:
         levels_from=source.levels_from,
         soak_for=None if source.soak_for_s is None else format_duration_literal(source.soak_for_s),
         overrides=source.overrides,
+        exclude_nodes=list_operator_exclusions(source.inventory.excluded_nodes),
     )
     return ("--inventory", source.inventory_path, *options.to_args())

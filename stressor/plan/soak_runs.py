@@ -9,7 +9,8 @@ from stressor import wire
 from stressor.common.units import format_duration_literal
 from stressor.errors import ConfigError, JournalError
 from stressor.journal.reader import JournalHeader, open_journal, parse_journal, read_journal
-from stressor.model import Phase
+from stressor.model import ExcludedNode, Phase
+from stressor.plan.excluded_nodes import list_operator_exclusions
 from stressor.plan.levels import resolve_levels
 from stressor.plan.service import PlanOptions, PlanSource
 from stressor.state.lifeline import get_runs_dir, get_state_dir
@@ -31,12 +32,13 @@ class SoakPhase:
     resolved: Phase
 
 
-@wire.names("first_run number cluster_uid for_s overrides levels_from selected phases")
+@wire.names("first_run number cluster_uid for_s overrides levels_from selected phases excluded_nodes?")
 @dataclass(frozen=True, slots=True)
 class SoakInputs:
     """What all runs of a soak share. `first_run` identifies the soak, and `number` orders its runs without a clock.
 
-    `overrides`, `levels_from` and `selected` are the values of --set, --levels-from and --phases.
+    `overrides`, `levels_from` and `selected` are the values of --set, --levels-from and --phases. `excluded_nodes`
+    were passed over when the soak was placed.
     """
 
     first_run: str
@@ -47,6 +49,7 @@ class SoakInputs:
     levels_from: tuple[str, ...]
     selected: str | None
     phases: dict[str, SoakPhase]
+    excluded_nodes: tuple[ExcludedNode, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,12 +103,16 @@ def select_latest_part(runs: tuple[SoakRun, ...]) -> SoakRun:
 
 def inherit_options(options: PlanOptions, inputs: SoakInputs) -> PlanOptions:
     """Fill in the options that the soak was started with. What is given again is compared once it is planned."""
+    # A soak that has begun stays on its nodes, even if one that was passed over has recovered.
+    by_operator = list_operator_exclusions(inputs.excluded_nodes)
+    excluded = tuple(node for node in inputs.excluded_nodes if inputs.phases or node.name in by_operator)
     return replace(
         options,
         soak_for=options.soak_for or format_duration_literal(inputs.for_s),
         overrides=(*inputs.overrides, *(text for text in options.overrides if text not in inputs.overrides)),
         levels_from=options.levels_from or inputs.levels_from,
         phases=options.phases or inputs.selected,
+        unavailable_nodes=excluded,
     )
 
 
@@ -116,4 +123,5 @@ def collect_soak_inputs(source: PlanSource, run: str, cluster_uid: str, selected
     for phase in source.planned_phases:
         if phase.kind in SOAK_KINDS:
             phases[phase.name] = SoakPhase(phase, resolve_levels(phase, source.inputs.usable))
-    return SoakInputs(run, 1, cluster_uid, source.soak_for_s, source.overrides, source.levels_from, selected, phases)
+    inputs = SoakInputs(run, 1, cluster_uid, source.soak_for_s, source.overrides, source.levels_from, selected, phases)
+    return replace(inputs, excluded_nodes=source.inventory.excluded_nodes)

@@ -13,7 +13,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from stressor.common.options import output_option_with, overrides_option, pull_secret_option, soak_for_option
+from stressor.common.options import (
+    exclude_node_option,
+    output_option_with,
+    overrides_option,
+    pull_secret_option,
+    soak_for_option,
+)
 from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
 from stressor.common.text import format_row
@@ -54,6 +60,7 @@ _print_note = partial(click.echo, err=True)
 @pull_secret_option
 @soak_for_option
 @overrides_option
+@exclude_node_option
 @click.option("--phases", metavar="NAME,NAME", help="Check only these phases of PHASEFILE.")
 @click.option("--only", multiple=True, metavar="NAME", help="Run only this check. Can be repeated.")
 @click.option(
@@ -75,6 +82,7 @@ def preflight(
     pull_secret: str | None,
     soak_for: str | None,
     overrides: tuple[str, ...],
+    exclude_nodes: tuple[str, ...],
     phases: str | None,
     only: tuple[str, ...],
     election_timeout: float | None,
@@ -122,6 +130,7 @@ def preflight(
     options = PlanOptions(
         inventory, image, election_timeout, phases, resolve=resolve, soak_for=soak_for, overrides=overrides
     )
+    options = replace(options, exclude_nodes=exclude_nodes)
     argument = None if phasefile is None else format_phase_file_argument(phasefile)
     secret_args = ("--pull-secret", pull_secret) if pull_secret else ()
     invocation = Invocation(

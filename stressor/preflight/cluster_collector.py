@@ -84,6 +84,7 @@ class ClusterChecker:
     known_uid: str | None = None
     runtimes: RuntimeInspector | None = None
     standby_hosts: tuple[str, ...] = ()
+    unused_workers: frozenset[str] = frozenset()
 
     def run(self) -> tuple[CheckFinding, ...]:
         """Connect and run the selected checks. API errors become findings."""
@@ -140,8 +141,8 @@ class ClusterChecker:
 
     def _check_nodes(self, kube: Kube) -> tuple[CheckFinding, ...]:
         nodes = kube.list_nodes(deadline_s=API_DEADLINE_S)
-        members = (cluster_checks.ClusterNode(n.name, n.addresses, n.is_control_plane_or_etcd, n.ready) for n in nodes)
-        return cluster_checks.check_nodes(self.inventory, tuple(members))
+        members = tuple(map(cluster_checks.to_cluster_node, nodes))
+        return cluster_checks.check_nodes(self.inventory, members, self.unused_workers)
 
     def _check_scheduling(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Check the plan's nodes or, without a plan, the workers."""

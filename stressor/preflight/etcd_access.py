@@ -197,4 +197,6 @@ def _refuse_if_any(problems: Iterable[EtcdAccessProblem], plan: Plan) -> None:
             changes.append(PhaseChange(phase, (_USE_GATEWAY,)))
     if lines:
         message = "\n".join(("REFUSED: the plan needs etcd access that is not available. Nothing was started.", *lines))
-        raise FixableRefusal(message, changes, code="etcd-access-missing")
+        steps = (*list_etcd_write_steps(plan), *(step for step in plan.steps if step.leader))
+        phases = dict.fromkeys(step.phase for step in steps)
+        raise FixableRefusal(message, changes, code="etcd-access-missing", phases=phases)

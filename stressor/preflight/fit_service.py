@@ -3,6 +3,7 @@
 The order is: choose nodes, budget the writes to etcd, size the load, then find what keeps each phase from running.
 """
 
+import os
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -14,8 +15,9 @@ from stressor.etcd.model import MemberCounters, get_db_usage
 from stressor.etcd.probes.api import parse_counters
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
-from stressor.model import Host, Phase
+from stressor.model import ExcludedNode, Host, Inventory, Phase
 from stressor.plan.etcd_budget import apply_etcd_budget, needs_etcd_budget
+from stressor.plan.excluded_nodes import find_unavailable_workers
 from stressor.plan.fitting import (
     FittedSuite,
     ObstaclesByPhase,
@@ -37,8 +39,26 @@ from stressor.plan.obstacles import FitOptions, Obstacle
 from stressor.plan.service import API_DEADLINE_S, PlanSource
 from stressor.preflight.phase_obstacles import ObstacleFinder
 from stressor.signals.sampler import build_etcd_scraper
+from stressor.state.known_clusters import read_stored_uid
+from stressor.state.lifeline import get_state_dir
 
 CountersByHost = Mapping[str, MemberCounters | None]
+
+
+def fetch_unavailable_workers(inventory: Inventory) -> tuple[ExcludedNode, ...]:
+    """Return the workers that placement by role must pass over now.
+
+    If the API fails or is another cluster's, no worker is excused: preflight then checks them all, and says why (I11).
+    """
+    try:
+        kube = open_cluster(inventory)
+        unavailable = find_unavailable_workers(inventory, kube.list_nodes(deadline_s=API_DEADLINE_S))
+        if not unavailable:
+            return ()
+        expected_uid = inventory.cluster_uid or read_stored_uid(get_state_dir(os.environ), inventory)
+        return unavailable if expected_uid in (None, kube.get_cluster_uid(deadline_s=API_DEADLINE_S)) else ()
+    except (ConfigError, KubeError):
+        return ()
 
 
 def fit_to_cluster(source: PlanSource, options: FitOptions, connect: Connect = connect_by_route) -> FittedSuite:

@@ -5,7 +5,7 @@ the host as clean.
 """
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 from stressor.cluster.connect import API_DEADLINE_S
 from stressor.common.checks import Check, CheckFinding
@@ -31,14 +31,18 @@ def check_boot_ids(
     boot_ids: Mapping[str, RouteBootIds],
     kube: Kube,
     *,
+    unused_workers: Collection[str] = (),
     now_s: Callable[[], float] = time.monotonic,
     sleep: Callable[[float], None] = time.sleep,
 ) -> tuple[CheckFinding, ...]:
-    """Compare hosts with nodes, and repeat while a reboot could explain a difference. Raises KubeError."""
+    """Compare hosts with nodes, and repeat while a reboot could explain a difference. Raises KubeError.
+
+    The kubelets of `unused_workers` are not waited for: a broken one would delay every run.
+    """
     deadline_s = now_s() + KUBELET_REPORT_S
     return poll_until(
         lambda: _compare_hosts(hosts, boot_ids, kube.list_nodes(deadline_s=API_DEADLINE_S)),
-        lambda findings: all(finding.code != _MISMATCH_CODE for finding in findings),
+        lambda findings: all(f.code != _MISMATCH_CODE or f.host in unused_workers for f in findings),
         is_expired=lambda: now_s() >= deadline_s,
         interval_s=POLL_INTERVAL_S,
         sleep=sleep,

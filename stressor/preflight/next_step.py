@@ -74,13 +74,17 @@ def is_preparable(finding: CheckFinding) -> bool:
 
 def list_preparation_blockers(findings: Iterable[CheckFinding]) -> tuple[CheckFinding, ...]:
     """Return the failures that make a drill or an image import unsafe or pointless: all but the known harmless ones."""
-    return tuple(
-        finding
-        for finding in findings
-        if finding.level is CheckLevel.FAIL
-        and get_area(finding) not in _AREAS_UNRELATED_TO_PREPARATION
-        and finding.check not in _CHECKS_UNRELATED_TO_PREPARATION
-    )
+    return tuple(finding for finding in findings if finding.level is CheckLevel.FAIL and _affects_preparation(finding))
+
+
+def list_unpreparable_workers(findings: Iterable[CheckFinding]) -> frozenset[str]:
+    """Return the unused workers with such a failure. It keeps `--prepare` away from that host only."""
+    return frozenset(f.host for f in findings if f.is_on_unused_worker and _affects_preparation(f))
+
+
+def _affects_preparation(finding: CheckFinding) -> bool:
+    is_unrelated_area = get_area(finding) in _AREAS_UNRELATED_TO_PREPARATION
+    return not is_unrelated_area and finding.check not in _CHECKS_UNRELATED_TO_PREPARATION
 
 
 def _apply_settings(invocation: Invocation, findings: Iterable[CheckFinding]) -> Invocation:

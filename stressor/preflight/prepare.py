@@ -3,7 +3,7 @@
 import os
 import signal
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -23,9 +23,10 @@ from stressor.preflight.checks.guard import DRILL_CHECK
 from stressor.preflight.checks.images import IMAGES_CHECK
 from stressor.preflight.checks.selinux import map_host_paths
 from stressor.preflight.checks.storage import ISOLATION_CHECK
-from stressor.preflight.next_step import lacks_image, list_preparation_blockers, needs_drill
+from stressor.preflight.next_step import lacks_image, list_preparation_blockers, list_unpreparable_workers, needs_drill
 from stressor.preflight.render import PreflightResult
 from stressor.preflight.service import ACCEPTABLE_CHECKS, PreflightRequest, refit_suite, reload_lifeline
+from stressor.preflight.unused_workers import downgrade_failures
 from stressor.state.lifeline import get_state_dir
 from stressor.state.protection import refuse_protected
 from stressor.storage.scratch import (
@@ -70,12 +71,14 @@ def prepare_cluster(
         if all(finding.check in ACCEPTABLE_CHECKS for finding in blockers):
             _announce(echo, "to go on with `run --accept` instead, first run stressor drill and stressor image load")
         return before
-    undrilled = tuple(dict.fromkeys(finding.host for finding in before.findings if needs_drill(finding)))
+    excluded = request.unused_workers & {node.name for node in request.inventory.excluded_nodes}
+    skipped = excluded | list_unpreparable_workers(before.findings)
+    undrilled = _list_undrilled_hosts(before.findings, skipped)
     failures = _run_drill(request.inventory, undrilled, echo) if undrilled else ()
-    lacked_scratch, scratch_failures = _create_scratch(request, echo, for_builtin_suites=for_builtin_suites)
+    lacked_scratch, scratch_failures = _create_scratch(request, skipped, echo, for_builtin_suites=for_builtin_suites)
     failures += scratch_failures
     try:
-        has_loaded = _load_image(request, echo, for_builtin_suites=for_builtin_suites)
+        has_loaded = _load_image(request, skipped, echo, for_builtin_suites=for_builtin_suites)
     except LockHeld:
         raise
     except StressorError as error:
@@ -91,8 +94,19 @@ def prepare_cluster(
         elif not undrilled and not lacked_scratch:
             _announce(echo, "nothing is missing")
             return before
-    after = run_checks(refit_suite(reload_lifeline(request)))
-    return replace(after, findings=(*after.findings, *failures))
+    prepared = refit_suite(reload_lifeline(request))
+    after = run_checks(prepared)
+    return replace(after, findings=(*after.findings, *downgrade_failures(failures, prepared.unused_workers)))
+
+
+def _list_undrilled_hosts(findings: Sequence[CheckFinding], skipped: Collection[str]) -> tuple[str, ...]:
+    """Unused workers are drilled too, because another suite, or this one after a node has left, will load them."""
+    hosts = []
+    for finding in findings:
+        is_undrilled_worker = finding.is_on_unused_worker and finding.check == DRILL_CHECK
+        if needs_drill(finding) or (is_undrilled_worker and finding.host not in skipped):
+            hosts.append(finding.host)
+    return tuple(dict.fromkeys(hosts))
 
 
 def _get_widest_plan(request: PreflightRequest) -> Plan | None:
@@ -136,7 +150,7 @@ def _run_drill(inventory: Inventory, names: Sequence[str], echo: Echo) -> tuple[
 
 
 def _create_scratch(
-    request: PreflightRequest, echo: Echo, *, for_builtin_suites: bool
+    request: PreflightRequest, skipped: Collection[str], echo: Echo, *, for_builtin_suites: bool
 ) -> tuple[bool, tuple[CheckFinding, ...]]:
     """Create the scratch directories. Return whether any was missing, and a failure for each that the plan lacks."""
     planned = list_planned_directories(request.inventory, map_host_paths(_get_widest_plan(request)))
@@ -146,6 +160,7 @@ def _create_scratch(
         directories += [
             directory for directory in list_worker_directories(request.inventory) if directory not in planned
         ]
+    directories = [directory for directory in directories if directory.host.name not in skipped]
     hosts_by_outcome: dict[tuple[str, str], list[str]] = {}
     failures: list[CheckFinding] = []
     for result in create_scratch_directories(directories, request.discovery.connect):
@@ -166,7 +181,7 @@ def _create_scratch(
     return bool(hosts_by_outcome), tuple(failures)
 
 
-def _load_image(request: PreflightRequest, echo: Echo, *, for_builtin_suites: bool) -> bool:
+def _load_image(request: PreflightRequest, skipped: Collection[str], echo: Echo, *, for_builtin_suites: bool) -> bool:
     """Deliver the image to the load nodes that lack it, and return whether any did."""
     inventory, plan = request.inventory, _get_widest_plan(request)
     image = select_load_image(None, inventory) if plan is None else plan.image
@@ -175,6 +190,7 @@ def _load_image(request: PreflightRequest, echo: Echo, *, for_builtin_suites: bo
     missing = tuple(
         dict.fromkeys(host for scope in plans for host in list_hosts_missing_image(inventory, image, scope))
     )
+    missing = tuple(host for host in missing if host not in skipped)
     if not missing:
         return False
     _announce(echo, f"image {image} is missing on {format_name_list(missing)}: loading it, one node at a time")

@@ -18,16 +18,18 @@ from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.config_collector import ConfigCollector
 from stressor.cluster.config_snapshot import ConfigTopic
 from stressor.cluster.connect import load_inventory_kubeconfig, open_cluster
+from stressor.cluster.host_merge import list_logins
 from stressor.cluster.identity import WrongCluster, store_cluster_uid
 from stressor.cluster.lifeline_update import list_findings, publish_inventory, update_lifeline
 from stressor.common.checks import Check, CheckFinding, CheckLevel, sort_by_host
+from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.controller.election_timeout import compute_slow_fsync_s, resolve_slow_fsync_s
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.controller.schedule import resolve_trip_limits
 from stressor.drill.records import list_expected_backstops
-from stressor.errors import ConfigError, KubeError, Refused, RemoteError
+from stressor.errors import ConfigError, KubeError, RemoteError
 from stressor.etcd.maintenance.snapshot import find_latest_snapshot_time, get_snapshot_dir
 from stressor.etcd.model import DbUsage, get_db_usage
 from stressor.etcd.probes import api as probes_api
@@ -37,6 +39,8 @@ from stressor.kubelet import audit
 from stressor.kubelet.audit import KubeletConfig
 from stressor.kubelet.collector import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
 from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
+from stressor.plan.advised_options import FixableRefusal
+from stressor.plan.excluded_nodes import exclude_nodes, is_plain_worker, list_unused_workers
 from stressor.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite
 from stressor.plan.obstacles import FitOptions
 from stressor.plan.service import (
@@ -74,7 +78,7 @@ from stressor.preflight.cluster_collector import (
     query_storage_isolation,
 )
 from stressor.preflight.etcd_baseline import BaselineSampler
-from stressor.preflight.fit_service import fit_to_cluster
+from stressor.preflight.fit_service import fetch_unavailable_workers, fit_to_cluster
 from stressor.preflight.host_collector import (
     EtcdMetricsCheck,
     HostInspector,
@@ -86,8 +90,10 @@ from stressor.preflight.host_discovery import DiscoverySession
 from stressor.preflight.image_collector import RuntimeInspector
 from stressor.preflight.login_collector import LoginCollector
 from stressor.preflight.next_step import Invocation
+from stressor.preflight.refused_phases import list_refused_phases
 from stressor.preflight.render import PreflightResult, format_host_line, render_refusal, render_run_notice
 from stressor.preflight.summary import Topic
+from stressor.preflight.unused_workers import downgrade_failures
 from stressor.report.recovery import describe_recovery_policy
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.state.known_clusters import read_stored_uid
@@ -178,6 +184,11 @@ class PreflightRequest:
         """The callback that records configuration, if any."""
         return None if self.config_collector is None else self.config_collector.record_settings
 
+    @property
+    def unused_workers(self) -> frozenset[str]:
+        """The workers whose failures are only warnings."""
+        return list_unused_workers(self.inventory, self.plan, self.suite)
+
     def is_selected(self, name: str) -> bool:
         return not self.only or name in self.only
 
@@ -217,6 +228,7 @@ def load_request(
             settings.notes,
         )
         inventory = replace(inventory, load_image=settings.image or inventory.load_image)
+        inventory = exclude_nodes(inventory, options.exclude_nodes)
     # From here on `stressor abort` works for this cluster, whatever preflight finds. Stored routes are replaced only
     # after the checks.
     slow_fsync_s = compute_slow_fsync_s(timeout_s)
@@ -227,12 +239,15 @@ def load_request(
         return PreflightRequest(inventory, no_lifeline, slow_fsync_s, only, name_conflict=refusal.finding)
     if will_prepare:
         refuse_protected(inventory.cluster, inventory.hosts)
-    discovery = DiscoverySession()
+    discovery, stored = DiscoverySession(), inventory
     if not only or only & NEEDS_DISCOVERY:
-        stored, inventory = inventory, discovery.refresh(inventory, get_state_dir(os.environ))
-        if phasefile is not None and inventory != stored:
-            source = load_plan_source(phasefile, options, os.environ)
-            inventory, notes = source.inventory, source.notes
+        inventory = discovery.refresh(inventory, get_state_dir(os.environ))
+    if source is None or not source.is_saved_plan:
+        options = replace(options, unavailable_nodes=fetch_unavailable_workers(inventory))
+        inventory = exclude_nodes(inventory, options.exclude_nodes, options.unavailable_nodes)
+    if phasefile is not None and inventory != stored:
+        source = load_plan_source(phasefile, options, os.environ)
+        inventory, notes = source.inventory, source.notes
     suite, plan = (None, None) if source is None or not source.plan.steps else (source.suite, source.plan)
     request = PreflightRequest(
         inventory,
@@ -293,6 +308,9 @@ def collect_result(request: PreflightRequest, echo: Callable[[str], None]) -> Pr
 
 def _build_result(request: PreflightRequest, findings: Sequence[CheckFinding], took_s: float) -> PreflightResult:
     hosts, plan = request.inventory.hosts, request.plan
+    notes = () if request.fitted is None else request.fitted.notes
+    if excluded := request.inventory.excluded_nodes if plan is None else plan.excluded_nodes:
+        notes = (describe_excluded_nodes(excluded), *notes)
     return PreflightResult(
         request.inventory.cluster,
         tuple(dict.fromkeys((*(host.name for host in hosts), *(f.host for f in findings if f.host)))),
@@ -307,7 +325,7 @@ def _build_result(request: PreflightRequest, findings: Sequence[CheckFinding], t
         is_protected=any(host.protected for host in hosts),
         workers_only=request.inventory.workers_only,
         unmeasured=() if request.fitted is None else request.fitted.source.plan.unmeasured,
-        notes=() if request.fitted is None else request.fitted.notes,
+        notes=notes,
     )
 
 
@@ -320,6 +338,22 @@ def _list_topics(suite: Suite | None) -> frozenset[Topic]:
 
 def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFinding, ...]]]:
     """Yield each host's name and findings as they arrive, then the cluster's under an empty name."""
+    unused_workers = request.unused_workers
+    for name, findings in _run_checks(request):
+        downgraded = downgrade_failures(findings, unused_workers)
+        yield name, tuple(_advise_exclusion(finding, request.inventory) for finding in downgraded)
+
+
+def _advise_exclusion(finding: CheckFinding, inventory: Inventory) -> CheckFinding:
+    """A Ready worker without SSH is not passed over by itself, because the fault may be on the operator's side."""
+    if finding.check != ssh.LOGIN_CHECK or finding.level is not CheckLevel.FAIL:
+        return finding
+    if not any(host.name == finding.host and is_plain_worker(host) for host in inventory.hosts):
+        return finding
+    return replace(finding, remedy=f"{finding.remedy}; to go on without this host, add --exclude-node {finding.host}")
+
+
+def _run_checks(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckFinding, ...]]]:
     if request.name_conflict is not None:
         yield "", (request.name_conflict,)
         return
@@ -360,7 +394,7 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
             checker = ClusterChecker(
                 inventory, request.plan, request.is_selected, collector, known_uid, runtimes, standby
             )
-            futures.append(pool.submit(checker.run))
+            futures.append(pool.submit(replace(checker, unused_workers=request.unused_workers).run))
         host_findings = list[CheckFinding]()
         for host, findings in inspector.inspect_hosts(request.inventory.hosts):
             host_findings += findings
@@ -372,9 +406,14 @@ def run_preflight(request: PreflightRequest) -> Iterator[tuple[str, tuple[CheckF
             identity_findings, verified_uid = _identify_hosts(request, inspector.route_boot_ids)
             cluster_findings = (*cluster_findings, *identity_findings)
         # A route that may lead to another machine must not replace one that leads to the node (I11).
-        has_wrong_routes = _is_other_cluster(cluster_findings) or _has_failed(host_identity.NAME, cluster_findings)
+        misidentified = _list_failed_hosts(host_identity.NAME, cluster_findings)
+        has_wrong_routes = _is_other_cluster(cluster_findings) or not misidentified <= request.unused_workers
         if request.updates_lifeline and not has_wrong_routes:
-            update = update_lifeline(get_state_dir(os.environ), request.inventory, inspector.failed_logins)
+            # The run goes on without such a worker, so the other hosts' routes are stored, and its own count as failed.
+            failed_logins = set(inspector.failed_logins)
+            for name in misidentified:
+                failed_logins.update(list_logins(request.inventory.get_host(name)))
+            update = update_lifeline(get_state_dir(os.environ), request.inventory, failed_logins)
             if verified_uid is not None:
                 store_cluster_uid(get_state_dir(os.environ), request.inventory, verified_uid)
             passed = (stored_routes.LIFELINE_UP_TO_DATE,) if request.is_selected(stored_routes.LIFELINE_CHECK) else ()
@@ -389,7 +428,7 @@ def _identify_hosts(
     inventory = request.inventory
     try:
         kube = open_cluster(inventory)
-        findings = host_identity.check_boot_ids(inventory.hosts, boot_ids, kube)
+        findings = host_identity.check_boot_ids(inventory.hosts, boot_ids, kube, unused_workers=request.unused_workers)
         uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
     except (ConfigError, KubeError) as error:
         return (Check(host_identity.NAME).fail_unknown(str(error), checks.PIN_REMEDY, code="api-request-failed"),), None
@@ -399,6 +438,11 @@ def _identify_hosts(
 
 def _has_failed(check: str, findings: Iterable[CheckFinding]) -> bool:
     return any(finding.check == check and finding.level is CheckLevel.FAIL for finding in findings)
+
+
+def _list_failed_hosts(check: str, findings: Iterable[CheckFinding]) -> set[str]:
+    """A failure of the whole cluster has the host ""."""
+    return {finding.host for finding in findings if finding.check == check and finding.level is CheckLevel.FAIL}
 
 
 def _is_other_cluster(findings: Iterable[CheckFinding]) -> bool:
@@ -478,20 +522,24 @@ def require_preflight(
     failed = sort_by_host((f for f in findings if f.level is CheckLevel.FAIL), ())
     unaccepted = [finding for finding in failed if finding.check not in reasons]
     if unaccepted:
-        raise Refused(render_refusal(_build_result(request, unaccepted, 0.0)), code="preflight-failed")
+        message = render_refusal(_build_result(request, unaccepted, 0.0))
+        phases = list_refused_phases(unaccepted, request.suite)
+        raise FixableRefusal(message, (), code="preflight-failed", phases=phases)
     return tuple(f"{f.host or 'cluster'}: {f.check}: {f.text}; accepted: {reasons[f.check]}" for f in failed)
 
 
 def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterCheck]:
     inventory, state = request.inventory, get_state_dir(os.environ)
     remote = [host for host in inventory.hosts if host.transport is not Transport.LOCAL]
+    unused_workers = request.unused_workers
+    used = [host for host in remote if host.name not in unused_workers]
     logins, is_nightly = LoginCollector(os.environ), cold_abort.NIGHTLY_VARIABLE in os.environ
     return {
         routes.ROUTES_CHECK: lambda: _check_routes(request, logins),
         cold_abort.NAME: lambda: cold_abort.describe_dependencies(
             [v for h in remote for v in logins.read_validities(h)]
         ),
-        cold_abort.AGENT_CHECK: lambda: cold_abort.check_agent_use(remote, is_nightly=is_nightly),
+        cold_abort.AGENT_CHECK: lambda: cold_abort.check_agent_use(used, is_nightly=is_nightly),
         routes.ORCHESTRATOR_CHECK: lambda: _check_orchestrator(inventory),
         capacity.JOURNAL_CHECK: lambda: capacity.check_journal_space(request.plan, read_free_bytes(state)),
         guard.DRILL_CHECK: lambda: _check_drills(request),

@@ -141,7 +141,7 @@ def _summarize_area(area: Area, findings: Sequence[CheckFinding]) -> AreaSummary
     evaluated = [finding for finding in findings if finding.level is not CheckLevel.SKIP]
     failures = [finding for finding in evaluated if finding.level is CheckLevel.FAIL]
     hosts = {finding.host for finding in evaluated if finding.host} | unchecked
-    failed_hosts = {finding.host for finding in failures if finding.host} - unchecked
+    failed_hosts = {f.host for f in evaluated if f.host and _is_failure_on_its_host(f)} - unchecked
     # A host count would hide a failure of the whole cluster.
     counts_hosts = bool(hosts) and area not in (Area.CLUSTER, Area.WORKLOAD, Area.STORAGE)
     counts_hosts = counts_hosts and (bool(failed_hosts or unchecked) or not failures)
@@ -179,7 +179,7 @@ def group_problems(findings: Iterable[CheckFinding], jump_hosts: Mapping[str, Se
     `jump_hosts` names the jump hosts in front of each host.
     """
     problems = sorted((f for f in findings if f.level in (CheckLevel.FAIL, CheckLevel.WARN)), key=_get_sort_key)
-    causes = [f for f in problems if f.level is CheckLevel.FAIL and _is_possible_cause(f)]
+    causes = [f for f in problems if _is_failure_on_its_host(f) and _is_possible_cause(f)]
     groups: dict[tuple[str, ...], tuple[list[CheckFinding], list[CheckFinding]]] = {}
     for finding in problems:
         root = finding
@@ -201,12 +201,19 @@ def _get_sort_key(finding: CheckFinding) -> tuple[bool, int, bool, bool]:
     return is_warning, list(Area).index(get_area(finding)), not _is_possible_cause(finding), finding.unknown
 
 
+def _is_failure_on_its_host(finding: CheckFinding) -> bool:
+    return finding.level is CheckLevel.FAIL or finding.is_on_unused_worker
+
+
 def _is_possible_cause(finding: CheckFinding) -> bool:
     return finding.check in (_LOGIN_CHECK, _PIN_CHECK) or finding.code in PREPARATION_FAILURE_CODES
 
 
 def _is_consequence(finding: CheckFinding, cause: CheckFinding, jump_hosts: Mapping[str, Sequence[str]]) -> bool:
     """Return whether `cause` explains `finding`. A measured failure is never the consequence of another."""
+    if cause.level is CheckLevel.WARN and finding.level is CheckLevel.FAIL:
+        # A failure must not disappear under a warning.
+        return False
     if cause.code in PREPARATION_FAILURE_CODES:
         is_same_subject = finding.check == cause.check and cause.host in ("", finding.host)
         return is_same_subject and finding.code not in PREPARATION_FAILURE_CODES

@@ -9,6 +9,7 @@ from stressor.common.verdict import format_verdict
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.errors import ExitCode
 from stressor.model import Verdict
+from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline_requests import describe_objectives, describe_phase_misses, describe_soaks
 from stressor.report.headline_text import format_capacity
 from stressor.report.model import RunReport, UnmeasuredFact
@@ -55,6 +56,8 @@ def _build_run_case(report: RunReport) -> ElementTree.Element:
     if operator_stop is not None:
         message = f"{format_verdict(verdict, operator_stop)}; {message}"
     note = f"{ETCD_NOT_WATCHED}; " if report.plan is not None and report.plan.workers_only else ""
+    if exclusions := describe_exclusions(report):
+        note += f"{exclusions}; "
     return _build_case("run", verdict, message, f"run {report.run}; {note}next: {report.next_command}")
 
 

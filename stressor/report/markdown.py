@@ -7,6 +7,7 @@ from stressor.common.results import Measurement, PhaseResult
 from stressor.common.text import escape_to_ascii, format_compact, format_sample_count, format_timestamp
 from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
+from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline
 from stressor.report.model import Headline, RunReport
 from stressor.report.operator_stop import format_run_verdict
@@ -58,6 +59,8 @@ def _render_markdown_lines(report: RunReport) -> Iterator[str]:
         yield f"Resumed from run {escape_markdown(report.continued.run)}."
     if report.plan is not None and report.plan.workers_only:
         yield from ("", f"{escape_markdown(describe_unwatched_etcd(report.plan.omitted_gates))}.")
+    if exclusions := describe_exclusions(report):
+        yield from ("", f"Excluded: {escape_markdown(exclusions)}.")
     yield ""
     yield from render_markdown_table(
         [name.capitalize() for name in SCORECARD_COLUMNS], [build_scorecard_row(phase) for phase in phases]

@@ -10,7 +10,7 @@ from enum import StrEnum
 from stressor import wire
 from stressor.common.results import PhaseResult
 from stressor.controller.dependencies import ResumedRun
-from stressor.model import PROVEN, HostState, OperatorStop, Verdict
+from stressor.model import PROVEN, ExcludedNode, HostState, OperatorStop, Verdict
 
 RecordData = Mapping[str, object]
 
@@ -199,7 +199,7 @@ class UnmeasuredFact:
 
 @wire.names(
     "guarded steps deadline_s namespace storage_notes accepted gates workers_only? omitted_gates?",
-    "spare_steps? dropped_before? probe_note? unmeasured?",
+    "spare_steps? dropped_before? probe_note? unmeasured? excluded_nodes?",
 )
 @dataclass(frozen=True, slots=True)
 class PlanFact:
@@ -219,6 +219,7 @@ class PlanFact:
     dropped_before: int = 0
     probe_note: str = ""
     unmeasured: tuple[UnmeasuredFact, ...] = ()
+    excluded_nodes: tuple[ExcludedNode, ...] = ()
 
 
 @wire.names("ok detail")

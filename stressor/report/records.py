@@ -27,6 +27,8 @@ from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S
 from stressor.model import (
     Comparison,
     DeferredPhase,
+    ExcludedNode,
+    ExclusionReason,
     Gate,
     GateAction,
     HostState,
@@ -156,7 +158,17 @@ def parse_plan_summary(data: RecordData) -> PlanFact:
         omitted_gates=get_texts(data, "omitted_gates"),
         spare_steps=sum(step.get("spare") is True for step in steps),
         unmeasured=tuple(map(_parse_unmeasured, get_mappings(data, "unmeasured"))),
+        excluded_nodes=parse_excluded_nodes(data),
     )
+
+
+def parse_excluded_nodes(data: RecordData) -> tuple[ExcludedNode, ...]:
+    reasons = {reason.value: reason for reason in ExclusionReason}
+    nodes = []
+    for node in get_mappings(data, "excluded_nodes"):
+        reason = reasons.get(get_text(node, "reason"), ExclusionReason.UNKNOWN)
+        nodes.append(ExcludedNode(get_text(node, "name"), reason))
+    return tuple(nodes)
 
 
 def _parse_unmeasured(data: RecordData) -> UnmeasuredFact:
@@ -294,7 +306,8 @@ def parse_resumed_run(data: RecordData) -> ResumedRun:
     unmeasured = []
     for fact in map(_parse_unmeasured, get_mappings(data, "unmeasured")):
         unmeasured.append(UnmeasuredPhase(fact.name, fact.kind, fact.reason, fact.command))
-    return ResumedRun(get_text(data, "run"), phases, skipped_phases, sustained, unmeasured=tuple(unmeasured))
+    resumed = ResumedRun(get_text(data, "run"), phases, skipped_phases, sustained, unmeasured=tuple(unmeasured))
+    return replace(resumed, excluded_nodes=parse_excluded_nodes(data))
 
 
 def parse_soak_parts(data: RecordData) -> tuple[SoakPart, ...]:

@@ -65,6 +65,11 @@ def select_phases(run_args: Sequence[str], phases: Sequence[str]) -> tuple[str, 
     return (*_drop_option(args, "--phases"), "--phases", ",".join(phases), *operands)
 
 
+def replace_option(args: Sequence[str], option: str, value: str) -> tuple[str, ...]:
+    """Give an option once, at the end. For `nightly`, which also takes the options of `run` after `--`."""
+    return (*_drop_option(args, option), option, value)
+
+
 def add_change(options: Sequence[str], change: PhaseChange) -> list[str]:
     """Add the options for a change, in place of those that it replaces."""
     args = list(options)

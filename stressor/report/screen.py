@@ -22,6 +22,7 @@ from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
 from stressor.objective.render import format_time
 from stressor.report.capacity import rank_fixes
+from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline
 from stressor.report.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
 from stressor.report.headline_text import (
@@ -215,6 +216,8 @@ def _list_scope_rows(report: RunReport, phases: Sequence[PhaseResult]) -> Iterat
         yield format_row("SCOPE", f"light load in {format_name_list(light_names)}")
     if report.plan is not None and report.plan.workers_only:
         yield format_row("ETCD", describe_unwatched_etcd(report.plan.omitted_gates))
+    if exclusions := describe_exclusions(report):
+        yield format_row("EXCLUDED", exclusions)
     if report.plan is not None and report.plan.probe_note:
         yield format_row("PROBE", report.plan.probe_note)
 

@@ -6,6 +6,7 @@ Both start with the headline. The verdict and next command come last, so that th
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.common.results import Measurement, PhaseResult
 from stressor.common.text import (
     RULE,
@@ -26,7 +27,8 @@ from stressor.common.verdict import exit_code_to_verdict, format_verdict, get_ve
 from stressor.common.workers_only import ETCD_NOT_WATCHED, describe_unwatched_etcd
 from stressor.controller.effects import Finish
 from stressor.errors import ExitCode
-from stressor.model import Verdict
+from stressor.model import ExcludedNode, Verdict
+from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline, get_headline_tone
 from stressor.report.headline_requests import describe_phase_misses
 from stressor.report.headline_text import render_headline, render_rows
@@ -90,6 +92,8 @@ def _render_header(report: RunReport) -> Iterator[str]:
         return
     if report.plan.workers_only:
         yield from format_row("ETCD", describe_unwatched_etcd(report.plan.omitted_gates))
+    if exclusions := describe_exclusions(report):
+        yield from format_row("EXCLUDED", exclusions)
     if report.plan.probe_note:
         yield from format_row("PROBE", report.plan.probe_note)
     for note in report.plan.storage_notes:
@@ -312,6 +316,7 @@ def render_run_summary(
     *,
     soak_resume_command: str = "",
     workers_only: bool = False,
+    excluded_nodes: Sequence[ExcludedNode] = (),
     headline: Headline | None = None,
     live_misses: Sequence[str] = (),
     colour: bool = False,
@@ -347,6 +352,8 @@ def render_run_summary(
         yield from format_row("summary", finish.summary)
     if workers_only:
         yield from format_row("ETCD", ETCD_NOT_WATCHED)
+    if excluded_nodes:
+        yield from format_row("EXCLUDED", describe_excluded_nodes(excluded_nodes))
     if recovery is not None:
         yield from render_recovery_outcome(recovery)
     if soak_resume_command:

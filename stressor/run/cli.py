@@ -5,7 +5,13 @@ from typing import Any
 
 import click
 
-from stressor.common.options import output_option, overrides_option, pull_secret_option, soak_for_option
+from stressor.common.options import (
+    exclude_node_option,
+    output_option,
+    overrides_option,
+    pull_secret_option,
+    soak_for_option,
+)
 from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
 from stressor.config.settings import ELECTION_TIMEOUT_S
@@ -36,6 +42,7 @@ from stressor.plan.suites import PHASE_FILE
 )
 @soak_for_option
 @overrides_option
+@exclude_node_option
 @click.option("--phases", metavar="NAME,NAME", help="Run only these phases, in file order.")
 @click.option(
     "--max-duration", metavar="DURATION", help="Refuse to start if the worst case is longer than this, like 2h."

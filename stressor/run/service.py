@@ -54,6 +54,7 @@ from stressor.plan.soak_runs import inherit_options
 from stressor.plan.suites import format_phase_file_argument, list_builtin_suites
 from stressor.plan.verdict_warnings import list_verdict_warnings, list_warning_changes
 from stressor.preflight.etcd_access import require_etcdctls, require_gateways
+from stressor.preflight.fit_service import fetch_unavailable_workers
 from stressor.preflight.host_discovery import DiscoverySession
 from stressor.preflight.next_step import Invocation
 from stressor.preflight.service import (
@@ -74,6 +75,7 @@ from stressor.run.fitted_suite import NothingToMeasure, fit_suite, print_nothing
 from stressor.run.notifier import RunNotifier, open_notifier
 from stressor.run.probe_plan import adapt_probe
 from stressor.run.progress import NonBlockingStream
+from stressor.run.refusal import add_next_commands, list_phases_with_unmet_requirements, record_other_phases
 from stressor.run.soak_resume import (
     StoppedSoak,
     build_soak_inputs,
@@ -113,6 +115,7 @@ class RunOptions:
     pull_secret: str | None = None
     soak_for: str | None = None
     overrides: tuple[str, ...] = ()
+    exclude_nodes: tuple[str, ...] = ()
     notify: str | None = None
     notifier: RunNotifier = field(default_factory=RunNotifier)
     """Loaded from `notify`, and shared with the follow-up runs."""
@@ -150,10 +153,7 @@ def _run_and_print_verdict(options: RunOptions, screen: NonBlockingStream) -> in
     except NothingToMeasure as nothing:
         return print_nothing_to_measure(nothing, as_json=options.output == "json")
     except FixableRefusal as refusal:
-        command = _build_invocation(options).format_changed(refusal.changes)
-        if not command:
-            raise
-        raise Refused("\n".join((str(refusal), *render_advised_command(command))), code=refusal.code) from refusal
+        raise add_next_commands(refusal, _build_invocation(options)) from refusal
     outcome = _run_follow_ups(outcome, options, screen)
     request, finish = outcome.request, outcome.finish
     name, length_s = request.plan.run, request.plan.deadline_s
@@ -172,6 +172,7 @@ def _run_and_print_verdict(options: RunOptions, screen: NonBlockingStream) -> in
                     build_resume_command(name, outcome.source, options.notify),
                     soak_resume_command=build_soak_resume_command(request.plan, finish.exit_code, sys.argv),
                     workers_only=request.plan.workers_only,
+                    excluded_nodes=request.plan.excluded_nodes,
                     headline=outcome.headline or fetch_stop_headline(name, finish),
                     live_misses=() if outcome.headline else options.notifier.describe_missed_requests(),
                     colour=not options.plain and is_colour_terminal(sys.stderr, os.environ),
@@ -303,22 +304,19 @@ def _prepare_request(
     if soak is not None:
         clean_up_stopped_runs(soak, inventory, log)
     discovery = DiscoverySession()
-    if discovery.refresh(inventory, state_dir) != inventory:
-        source, resumed_from = _select_remaining_phases(
-            options, load_plan_source(options.phasefile, plan_options, os.environ), soak
-        )
+    if reloaded := _reload_if_hosts_changed(options, plan_options, source, soak, discovery):
+        source, resumed_from = _select_remaining_phases(options, reloaded, soak)
         inventory = override_pull_secret(source.inventory, options.pull_secret)
     fitted = fit_suite(
         source, FitOptions(options.inventory, options.accept_unknown_storage, reasons, options.pull_secret), discovery
     )
     source, suite = fitted.source, fitted.source.suite
     verify_hosts_unlocked(inventory.hosts, discovery.connect)
-    slow_s = compute_slow_fsync_s(source.election_timeout_s)
     collector, api_servers = ConfigCollector(), ApiServers(inventory)
     preflight = PreflightRequest(
         inventory,
         lifeline,
-        slow_s,
+        compute_slow_fsync_s(source.election_timeout_s),
         _PREFLIGHT_CHECKS,
         suite,
         source.plan,
@@ -329,9 +327,10 @@ def _prepare_request(
         discovery=discovery,
         fit_failures=fitted.failures,
     )
-    accepted_failures = require_runnable_plan(preflight, reasons, log)
-    refuse_unresolved_levels(source, fitted.problems)
-    storage = check_storage_isolation(suite, inventory, options.accept_unknown_storage)
+    with record_other_phases(source):
+        accepted_failures = require_runnable_plan(preflight, reasons, log)
+        refuse_unresolved_levels(source, fitted.problems)
+        storage = check_storage_isolation(suite, inventory, options.accept_unknown_storage)
     kubeconfig = load_inventory_kubeconfig(inventory)
     kube = connect_kube(build_login(kubeconfig))
     names, nodes = _verify_cluster(source, inventory, kube, state_dir)
@@ -353,8 +352,9 @@ def _prepare_request(
         kube,
         reasons,
     )
-    refuse_unmet_requirements(plan, inventory)
-    etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
+    with record_other_phases(source):
+        refuse_unmet_requirements(plan, inventory, list_phases_with_unmet_requirements(source))
+        etcdctls, gateways = require_etcdctls(plan, inventory), require_gateways(plan, inventory)
     soak_inputs = build_soak_inputs(source, plan.run, plan_options.phases, kube, soak, resumed_from)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     _print_plan(plan, source, resumed_from, preflight.invocation)
@@ -364,7 +364,7 @@ def _prepare_request(
         inventory,
         api,
         names,
-        slow_s,
+        preflight.slow_fsync_s,
         options.reason,
         screen,
         options.debug_hang_after,
@@ -385,6 +385,25 @@ def _prepare_request(
     return request, source
 
 
+def _reload_if_hosts_changed(
+    options: RunOptions,
+    plan_options: PlanOptions,
+    source: PlanSource,
+    soak: StoppedSoak | None,
+    discovery: DiscoverySession,
+) -> PlanSource | None:
+    """Discover the hosts and read the nodes' state. Return the suite planned with them, or None if nothing is new."""
+    inventory = override_pull_secret(source.inventory, options.pull_secret)
+    discovered = discovery.refresh(inventory, get_state_dir(os.environ))
+    # A saved plan and a soak that has begun keep their nodes. If one of those is unavailable, preflight refuses it.
+    has_fixed_nodes = source.is_saved_plan or (soak is not None and bool(soak.latest.inputs.phases))
+    unavailable = () if has_fixed_nodes else fetch_unavailable_workers(discovered)
+    if discovered == inventory and not unavailable:
+        return None
+    plan_options = replace(plan_options, unavailable_nodes=(*plan_options.unavailable_nodes, *unavailable))
+    return load_plan_source(options.phasefile, plan_options, os.environ)
+
+
 def _build_plan_options(options: RunOptions, soak: StoppedSoak | None) -> PlanOptions:
     limits = (options.election_timeout, options.phases, options.max_duration)
     plan_options = PlanOptions(
@@ -394,6 +413,7 @@ def _build_plan_options(options: RunOptions, soak: StoppedSoak | None) -> PlanOp
         options.levels_from,
         soak_for=options.soak_for,
         overrides=options.overrides,
+        exclude_nodes=options.exclude_nodes,
     )
     if soak is not None and not is_plan_file(options.phasefile):
         plan_options = inherit_options(plan_options, soak.latest.inputs)
@@ -431,6 +451,7 @@ def _build_invocation(options: RunOptions) -> Invocation:
         phases=options.phases,
         soak_for=options.soak_for,
         overrides=options.overrides,
+        exclude_nodes=options.exclude_nodes,
     )
     given = {
         "--reason": options.reason,

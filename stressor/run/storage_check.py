@@ -3,7 +3,6 @@
 from stressor.common.phase_change import PhaseChange
 from stressor.common.process import print_stderr
 from stressor.common.text import format_row
-from stressor.errors import Refused
 from stressor.model import Inventory, Suite
 from stressor.plan.advised_options import FixableRefusal
 from stressor.plan.obstacles import find_missing_ceiling
@@ -25,9 +24,11 @@ def check_storage_isolation(
         print_stderr("\n".join(format_row("STORAGE", note)))
     if result.decision.refusals:
         lines = "\n".join(f"  {refusal}" for refusal in result.decision.refusals)
-        raise Refused(
+        raise FixableRefusal(
             f"REFUSED: storage load may share a device with etcd. Nothing was started.\n{lines}",
+            (),
             code="storage-not-isolated",
+            phases=(phase.name for phase in suite.phases if phase.kind in list_storage_kinds()),
         )
     # The proof that kept a search in the suite must hold in this answer too, which is the one that is journaled.
     for phase in suite.phases:
@@ -35,5 +36,6 @@ def check_storage_isolation(
         if obstacle := find_missing_ceiling(phase, pairs):
             settings = tuple(setting.removeprefix(f"{phase.name}.") for setting in obstacle.settings)
             message = f"REFUSED: phase {phase.name}: {obstacle.reason}. Nothing was started."
-            raise FixableRefusal(message, (PhaseChange(phase.name, settings),), code=obstacle.refusal_code)
+            changes = (PhaseChange(phase.name, settings),)
+            raise FixableRefusal(message, changes, code=obstacle.refusal_code, phases=(phase.name,))
     return result

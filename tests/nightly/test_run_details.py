@@ -9,6 +9,7 @@ import pytest
 from stressor.nightly.notifications import build_notifications, build_source
 from stressor.nightly.rerun import list_plan_args
 from stressor.nightly.result import NightlyResult, format_rerun_headline, render_nightly_text
+from stressor.nightly.run_details import build_other_phases_command
 from stressor.notify.messages import render_json_notification, render_slack_messages
 from stressor.report.builder import build_report
 from stressor.report.json import render_json_report
@@ -77,3 +78,26 @@ def test_refused_night_ends_with_a_command_for_its_own_suite(code: str, last_lin
     refused = replace(refused, plan_args=list_plan_args(("cpu", "--inventory", "i", "--max-duration", "2h")))
     assert render_nightly_text(refused).endswith(f"NEXT      {command}\n")
     assert "REFUSED: the reason" in render_notification(refused)["text"]
+
+
+@pytest.mark.parametrize(
+    ("args", "expected"),
+    [
+        ("nightly s --junit j.xml", "nightly s --junit j.xml --phases a,b"),
+        ("nightly --phases=a,b,c s", "nightly s --phases a,b"),
+        ("nightly -- s --phases a,b,c --set a.hold=5s", "nightly -- s --set a.hold=5s --phases a,b"),
+    ],
+)
+def test_night_with_refused_phases_ends_with_a_nightly_command_for_the_others(args: str, expected: str) -> None:
+    report = {
+        "code": "preflight-failed",
+        "message": "REFUSED\nNEXT      stressor etcd snapshot",
+        "other_phases": ["a", "b"],
+    }
+    command = build_other_phases_command(report, ["/bin/stressor", *args.split()], ())
+    lines = render_nightly_text(NightlyResult(3, 1.0, report=report, other_phases_command=command)).splitlines()
+    assert (lines[-3], lines[-1].strip()) == ("NEXT      stressor etcd snapshot", f"stressor {expected}")
+
+
+def test_suggested_preflight_keeps_the_excluded_nodes() -> None:
+    assert list_plan_args(("cpu", "--exclude-node", "w1")) == ("cpu", "--exclude-node", "w1")

@@ -73,7 +73,7 @@ def test_every_field_round_trips(tmp_path: Path) -> None:
         for location, inputs in generate_changes(PLAN_INPUTS)
         # Exclude values of the wrong type and values that fail validation.
         if not location.endswith(("known_hosts+", "jumps+", "gates+", ".3.above", ".turns"))
-        and not location.endswith(("levels+", "tolerations+", "parts+", "usable+", "unmeasured+"))
+        and not location.endswith(("levels+", "tolerations+", "parts+", "usable+", "unmeasured+", "excluded_nodes+"))
         and not location.endswith((".ramp", ".ramp_range", ".extension", ".objective", ".node_choice"))
         and not list(_validate_inputs(inputs))
     }

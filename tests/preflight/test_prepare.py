@@ -20,6 +20,7 @@ from stressor.storage.scratch import ScratchResult
 from tests.plan.test_overview import INVENTORY
 
 HOSTS = ("cp1", "cp2", "cp3", "w1", "w2")
+RUN_PREFLIGHT = service.run_preflight
 
 
 @dataclass
@@ -127,6 +128,16 @@ def test_i11_nothing_is_done_while_a_failure_makes_it_unsafe(cluster, check):
     result = run_prepare()
     assert (result.exit_code, cluster.actions, cluster.with_scratch) == (3, [], set())
     assert f"must pass first: {check}" in result.stdout
+
+
+@pytest.mark.parametrize(("is_reachable", "options"), [(False, ()), (True, ("--exclude-node", "w1")), (True, ())])
+def test_unused_worker_is_drilled_unless_it_is_unreachable_or_excluded(cluster, monkeypatch, is_reachable, options):
+    monkeypatch.setattr(service, "run_preflight", RUN_PREFLIGHT)
+    monkeypatch.setattr(service, "_run_checks", cluster.run_preflight)
+    cluster.findings = () if is_reachable else (Check("login").fail("silent", "fix it", "w1", code="login-silent"),)
+    assert run_prepare("cpu", *options).exit_code == 0
+    drilled = [host for host in HOSTS if host != "w1" or (is_reachable and not options)]
+    assert cluster.actions[0] == ("drill", drilled)
 
 
 def test_a_failure_that_only_concerns_the_load_does_not_stop_preparation(cluster):

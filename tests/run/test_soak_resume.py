@@ -15,7 +15,7 @@ from stressor.controller.state import Stage
 from stressor.errors import ConfigError, LockHeld, Refused
 from stressor.history.ingest import build_stored_run
 from stressor.journal.reader import read_journal
-from stressor.model import LoadResult, StopReason, Verdict
+from stressor.model import ExcludedNode, ExclusionReason, LoadResult, StopReason, Verdict
 from stressor.plan.resume import resume_run
 from stressor.report.builder import build_report
 from stressor.report.scorecard import get_resume_hint
@@ -250,3 +250,11 @@ def test_relative_level_keeps_the_amount_of_the_first_part(soak):
     first = soak.run(soak_for="3m", overrides=overrides, end=OPERATOR, after_s=40)
     soak.run("r1", end=OPERATOR, after_s=40, free_bytes=2**32)
     assert soak.plan("r2", free_bytes=2**33)[0].plan.steps[0].params == first.steps[0].params
+
+
+def test_resumed_soak_keeps_passing_over_the_same_nodes(soak):
+    by_role = ("soak.placement={role: any}",)
+    cordoned = (ExcludedNode("n2", ExclusionReason.CORDONED),)
+    soak.run(soak_for="3m", end=CUT, after_s=20, overrides=by_role, unavailable_nodes=cordoned)
+    plan = soak.plan("r1")[0].plan
+    assert (plan.steps[0].nodes, plan.excluded_nodes) == (("n1",), cordoned)

@@ -31,6 +31,7 @@ from stressor.objective.render import describe_misses, describe_objective, descr
 from stressor.report import scorecard
 from stressor.report.builder import build_report
 from stressor.report.capacity import STOP_FINDING
+from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline, get_headline_tone
 from stressor.report.html import charts, figures, misses, plots, soak
 from stressor.report.html.charts import Timeline
@@ -122,6 +123,7 @@ def load_environment() -> jinja2.Environment:
     environment.globals |= {
         "list_overrides": scorecard.list_overrides,
         "describe_unwatched_etcd": describe_unwatched_etcd,
+        "describe_exclusions": describe_exclusions,
         "get_resume_hint": scorecard.get_resume_hint,
         "rank_findings": scorecard.rank_findings,
         "build_phase_charts": figures.build_phase_charts,
