@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
-from itertools import chain
+from itertools import chain, pairwise
 from pathlib import Path
 from statistics import median
 
@@ -130,20 +130,21 @@ def _get_loaded_nodes(run: StoredRun, phase: str) -> tuple[str, ...]:
 def _describe_lost_baseline(
     metric: HistoryMetric, series: MetricSeries, stored_series: Mapping[HistoryMetric, StoredSeries]
 ) -> str:
-    """Return the change of nodes with which a new series began, if its measurement had a baseline before; or "".
+    """Return the change of nodes with which a short series began or resumed, if its measurement had a baseline; or "".
 
     That is the series of a new host, or that of a capacity search on another number or size of nodes.
     """
-    measured = [index for index, value in enumerate(series.values) if value is not None]
-    if not measured:
-        return ""
-    earlier_runs = set[int]()
+    measured_runs = set[int]()
     for other, stored in stored_series.items():
         if (other.phase, other.name) == (metric.phase, metric.name):
-            earlier_runs.update(index for index, value in enumerate(stored.values[: measured[0]]) if value is not None)
-    if len(earlier_runs) < MIN_DATA_POINTS:
-        return ""
-    return describe_node_change((series.nodes[max(earlier_runs)], series.nodes[measured[0]]))
+            measured_runs.update(index for index, value in enumerate(stored.values) if value is not None)
+    # Not only the first run of the series counts: its nodes may have stood in once before the baseline was complete.
+    runs_after_baseline = sorted(measured_runs)[MIN_DATA_POINTS - 1 :]
+    for previous, run in pairwise(runs_after_baseline):
+        is_start_of_series = series.values[previous] is None and series.values[run] is not None
+        if is_start_of_series and (change := describe_node_change((series.nodes[previous], series.nodes[run]))):
+            return change
+    return ""
 
 
 def _list_replaced_metrics(metrics: Mapping[str, MetricSeries], phases: Iterable[StoredPhase]) -> list[str]:

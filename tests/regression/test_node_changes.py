@@ -84,3 +84,8 @@ def test_i12_other_metrics_do_not_pass_a_night_on_hosts_without_a_baseline(tmp_p
     nightly = evaluate_nights(tmp_path, BASELINE + [(OTHERS, 2.0)] * 2, per_host=True)
     assert (nightly.exit_code, replace(nightly, pass_while_learning=True).exit_code) == (6, 0)
     assert "the loaded nodes changed from w1, w2 to w3, w4" in " ".join(render_nightly_text(nightly).split())
+
+
+def test_i12_hosts_that_stood_in_before_the_baseline_do_not_pass_when_they_return(tmp_path):
+    nightly = evaluate_nights(tmp_path, [(OTHERS, 1.0), *BASELINE, (OTHERS, 2.0)], per_host=True)
+    assert (nightly.exit_code, len(nightly.context.lost_baselines)) == (6, len(OTHERS))
