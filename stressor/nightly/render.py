@@ -8,6 +8,7 @@ from stressor.errors import ExitCode
 from stressor.model import Verdict
 from stressor.nightly.result import (
     NightlyResult,
+    describe_learning,
     describe_missed_requests,
     describe_missing_values,
     describe_rerun_checks,
@@ -98,7 +99,12 @@ def _build_unevaluated_cases(nightly: NightlyResult) -> Iterator[ElementTree.Ele
     too_new = {name: n for name, n in nightly.context.too_new.items() if name not in nightly.unmeasured}
     for name, runs in too_new.items():
         case = ElementTree.Element("testcase", name=escape_to_ascii(name))
-        _add_outcome(case, "skipped", f"too new to evaluate: measured by {runs} runs")
+        if name in nightly.context.lost_baselines and not nightly.pass_while_learning:
+            # A viewer shows a report with only passed and skipped cases as a pass, but this night is inconclusive.
+            reason = f"no baseline since the loaded nodes changed: measured by {runs} runs"
+            _add_outcome(case, "error", reason, describe_learning(nightly))
+        else:
+            _add_outcome(case, "skipped", f"too new to evaluate: measured by {runs} runs")
         yield case
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from stressor.history.model import RunConditions
 from stressor.history.store import open_store
+from stressor.nightly.render import render_nightly_junit
 from stressor.nightly.result import NightlyResult, render_nightly_text
 from stressor.regression.detect import Ack, evaluate_regressions
 from stressor.regression.overrides import RuleOverrides
@@ -89,3 +90,9 @@ def test_i12_other_metrics_do_not_pass_a_night_on_hosts_without_a_baseline(tmp_p
 def test_i12_hosts_that_stood_in_before_the_baseline_do_not_pass_when_they_return(tmp_path):
     nightly = evaluate_nights(tmp_path, [(OTHERS, 1.0), *BASELINE, (OTHERS, 2.0)], per_host=True)
     assert (nightly.exit_code, len(nightly.context.lost_baselines)) == (6, len(OTHERS))
+
+
+def test_i12_junit_reports_a_lost_baseline_as_an_error(tmp_path):
+    nightly = evaluate_nights(tmp_path, BASELINE + [(OTHERS, 2.0)] * 2, per_host=True)
+    assert render_nightly_junit(nightly).count("<error ") == len(OTHERS)
+    assert "<error " not in render_nightly_junit(replace(nightly, pass_while_learning=True))
