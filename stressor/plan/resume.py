@@ -69,16 +69,20 @@ def resume_from_report(
     results = tuple(phase for phase in list_all_phases(report) if phase.phase not in names)
     phases = (phase for phase in source.suite.phases if phase.name in names)
     remaining, skipped = select_runnable_phases(phases, {phase.phase: phase.verdict for phase in results})
+    # An optional phase may have lost its nodes since the earlier run. The report must still list it (I12).
+    without_nodes = [phase for phase in source.suite.unmeasured if phase.name in names]
     if not remaining:
-        skip_reasons = "; ".join(f"{skip.phase} is skipped: {skip.reason}" for skip in skipped)
-        reason = skip_reasons or "its last phase already started"
+        reasons = [f"{skip.phase} is skipped: {skip.reason}" for skip in skipped]
+        reasons += [f"{phase.name} cannot run: {phase.reason}" for phase in without_nodes]
+        reason = "; ".join(reasons) or "its last phase already started"
         raise Refused(f"REFUSED: run {report.run} has no phases left to resume: {reason}", code="nothing-to-resume")
     unmeasured = tuple(UnmeasuredPhase(e.name, e.kind, e.reason, e.command) for e in list_unmeasured(report))
     continued = ResumedRun(report.run, results, skipped, list_sustained_loads(report), soak_parts, unmeasured)
     continued = replace(continued, excluded_nodes=list_excluded_nodes(report))
     if source.is_saved_plan:
         return _restrict_to_saved_steps(report.run, source, remaining), continued
-    return restrict_to_phases(_apply_soak_levels(source, continued.sustained), remaining), continued
+    selected = (*remaining, *(phase.name for phase in without_nodes))
+    return restrict_to_phases(_apply_soak_levels(source, continued.sustained), selected), continued
 
 
 def build_resume_command(run: str, source: PlanSource, notify: str | None = None) -> str:
@@ -120,7 +124,7 @@ def _restrict_to_saved_steps(run: str, source: PlanSource, remaining: tuple[str,
 
 
 def _require_same_suite(report: RunReport, source: PlanSource, names: tuple[str, ...]) -> None:
-    available = {phase.name for phase in source.suite.phases}
+    available = {phase.name for phase in source.suite.phases} | {phase.name for phase in source.suite.unmeasured}
     pairs = (("cluster", report.cluster, source.inventory.cluster), ("suite", report.suite, source.suite.name))
     errors = [f"used {field} {previous}, not {current}" for field, previous, current in pairs if previous != current]
     if not source.phases:  # With --phases, the user chose which phases to keep.

@@ -18,6 +18,7 @@ from stressor.report.model import RunReport, StepFact, UnmeasuredFact
 from stressor.report.records import parse_resumed_run
 from stressor.report.search_headline import list_unmeasured
 from tests.plan.test_cli import make_inventory_without_bystanders
+from tests.plan.test_overview import INVENTORY
 from tests.support.child_process import run_isolated
 from tests.support.journals import build_aborted_run, build_journal
 
@@ -73,6 +74,23 @@ def test_i12_resumed_run_still_lists_what_was_not_measured(source: PlanSource) -
     assert list_unmeasured(second) == (disk,)
     assert "storage separation is not proven" in render_junit_report(second)
     assert resume_from_report(second, source)[1].unmeasured == continued.unmeasured
+
+
+@pytest.mark.parametrize("selected", [None, "a,b,c,d,e"])
+def test_i12_optional_phase_that_lost_its_nodes_is_listed_as_not_measured(tmp_path: Path, selected: str | None) -> None:
+    load = "kind: cpu, optional: true, hold: 10s, deadline: 60s"
+    phases = ""
+    for name in NEEDS:
+        count = 2 if name == "e" else 1
+        phases += f"  - {{name: {name}, placement: {{role: worker, count: {count}}}, {load}}}\n"
+    (tmp_path / "phases.yaml").write_text(f"suite: s\nphases:\n{phases}")
+    (tmp_path / "inventory.yaml").write_text(INVENTORY)
+    options = PlanOptions(str(tmp_path / "inventory.yaml"), phases=selected, exclude_nodes=("w1",))
+    source = load_plan_source(tmp_path / "phases.yaml", options, {})
+    plan = resume_from_report(make_report("abc"), source)[0].plan
+    assert ([step.phase for step in plan.steps], [phase.name for phase in plan.unmeasured]) == (["d"], ["e"])
+    with pytest.raises(Refused, match="e cannot run: it needs 2 hosts"):
+        resume_from_report(make_report("abcd"), source)
 
 
 def test_phases_that_need_a_failed_phase_are_skipped(source: PlanSource) -> None:
