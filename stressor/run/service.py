@@ -31,7 +31,7 @@ from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import map_node_boot_ids
-from stressor.model import Inventory, Plan, Suite
+from stressor.model import ExcludedNode, Inventory, Plan, Suite
 from stressor.plan.advised_options import FixableRefusal, render_advised_command
 from stressor.plan.level_service import refuse_unresolved_levels
 from stressor.plan.level_summary import render_level_rows
@@ -121,6 +121,8 @@ class RunOptions:
     """Loaded from `notify`, and shared with the follow-up runs."""
     follows: str | None = None
     """The run that reserved this one as its follow-up."""
+    previously_excluded: tuple[ExcludedNode, ...] = ()
+    """The nodes that that run passed over."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,8 +235,9 @@ def _try_follow_up(previous: RunOutcome, options: RunOptions, screen: NonBlockin
     deferred = ", ".join(phase.name for phase in previous.source.plan.deferred)
     screen.write(f"FOLLOW-UP run {name} has ended; starting {deferred} as a new run\n")
     screen.drain()
+    excluded = previous.request.plan.excluded_nodes
     try:
-        later = _run_once(replace(options, resume=name, follows=name), screen)
+        later = _run_once(replace(options, resume=name, follows=name, previously_excluded=excluded), screen)
     except StressorError as error:
         if error.exit_code not in NOT_STARTED_CODES and not isinstance(error, NothingToMeasure):
             raise
@@ -398,6 +401,8 @@ def _reload_if_hosts_changed(
     # A saved plan and a soak that has begun keep their nodes. If one of those is unavailable, preflight refuses it.
     has_fixed_nodes = source.is_saved_plan or (soak is not None and bool(soak.latest.inputs.phases))
     unavailable = () if has_fixed_nodes else fetch_unavailable_workers(discovered)
+    # A follow-up is reserved only on the hosts that the run before it chose, and is refused on any other (I3).
+    unavailable += options.previously_excluded
     if discovered == inventory and not unavailable:
         return None
     plan_options = replace(plan_options, unavailable_nodes=(*plan_options.unavailable_nodes, *unavailable))

@@ -5,12 +5,14 @@ import shlex
 import time
 from contextlib import nullcontext
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
 from stressor.cluster.lifeline_update import publish_inventory
 from stressor.common.checks import Check, CheckLevel
+from stressor.controller.effects import Finish
 from stressor.errors import ConfigError, Refused, StressorError
 from stressor.inventory.loader import open_inventory
 from stressor.main import stressor
@@ -19,6 +21,7 @@ from stressor.preflight import host_identity
 from stressor.preflight.checks.guard import ABORT_METHODS
 from stressor.preflight.cluster_collector import ClusterChecker
 from stressor.preflight.host_collector import HostInspector
+from stressor.run import follow_up
 from stressor.run import service as run_service
 from stressor.state.lifeline import DrillEntry, compute_access_digest, read_or_create_lifeline, record_drills
 from stressor.storage.isolation import Isolation
@@ -263,6 +266,25 @@ def test_saved_plan_keeps_its_nodes_and_ignores_unused_ones(operator):
     assert operator.refuse("run p.json").code == "plan-out-of-date"
     set_ready(operator.cluster, "w2", "False")
     assert "node w2 is not ready" in str(operator.refuse("run p.json"))
+
+
+def test_follow_up_still_passes_over_a_worker_that_has_recovered(operator, monkeypatch):
+    def finish_first_run(_request):
+        set_ready(operator.cluster, "w1", "True")
+        monkeypatch.setattr(run_service.factory, "execute_run", operator.execute_run)
+        return Finish(0, "done"), None
+
+    operator.drill("w1")
+    set_ready(operator.cluster, "w1", "False")
+    monkeypatch.setattr(run_service.factory, "execute_run", finish_first_run)
+    monkeypatch.setattr(run_service, "evaluate_run", lambda _run, finish, _child, **_: (finish, (), None))
+    monkeypatch.setattr(run_service, "record_verdict", lambda *_: True)
+    monkeypatch.setattr(run_service, "find_stopped_soak", lambda _run: None)
+    monkeypatch.setattr(run_service, "resume_run", lambda _run, source: (source, None))
+    monkeypatch.setattr(follow_up, "is_follow_up_due", lambda *_: True)
+    monkeypatch.setattr(follow_up, "restore_default_signals", lambda: None)
+    monkeypatch.setattr(follow_up, "load_reservation", lambda *_: SimpleNamespace(verify=lambda: None))
+    assert operator.start("run s.yaml --phases everywhere").steps[0].nodes == ("w2",)
 
 
 def test_refusal_for_too_few_nodes_ends_with_a_command_that_starts(operator):
