@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from stressor.common.phase_change import PhaseChange
 from stressor.common.units import format_duration_literal
 from stressor.journal.reader import JournalHeader
+from stressor.model import ExclusionReason
 from stressor.report import records
 from stressor.report.model import RecordData
 
@@ -32,11 +33,13 @@ def add_inherited_options(run_args: Sequence[str], soak: RecordData) -> tuple[st
     args, operands = _split_operands(run_args)
     for_s = records.get_number(soak, "for_s")
     selected = records.get_text(soak, "selected")
+    excluded = [node.name for node in records.parse_excluded_nodes(soak) if node.reason is ExclusionReason.OPERATOR]
     inherited = {
         "--for": (format_duration_literal(for_s),) if for_s else (),
         "--phases": (selected,) if selected else (),
         "--levels-from": records.get_texts(soak, "levels_from"),
         "--set": records.get_texts(soak, "overrides"),
+        "--exclude-node": tuple(excluded),
     }
     for option, values in inherited.items():
         if values:

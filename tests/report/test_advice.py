@@ -15,7 +15,7 @@ from stressor.plan.service import PlanOptions, load_plan_source
 from stressor.plan.suites import resolve_phase_file
 from stressor.report.advice import add_advice_commands, choose_change
 from stressor.report.builder import build_report
-from stressor.report.rerun_command import build_rerun_command, get_run_args
+from stressor.report.rerun_command import add_inherited_options, build_rerun_command, get_run_args
 from stressor.report.screen import render_screen_report
 from stressor.workloads.disk import fio
 from stressor.workloads.soak.light_load import HEAVIER_LOAD
@@ -67,6 +67,13 @@ def test_command_keeps_the_cluster_and_drops_the_options_that_it_replaces():
     args = shlex.split("-c a.yaml run soak -i 'my hosts' --for=5m --resume r1 --set soak.hold=1m --set soak.warm_up=1s")
     command = build_rerun_command(args, PhaseChange("soak", soak_for_s=3600))
     assert command == "stressor -c a.yaml run soak -i 'my hosts' --set soak.warm_up=1s --for 1h"
+
+
+def test_command_after_a_resumed_soak_still_excludes_the_operators_nodes():
+    soak = {"excluded_nodes": [{"name": "w1", "reason": "operator"}, {"name": "w2", "reason": "not_ready"}]}
+    args = add_inherited_options(("run", "soak", "--resume", "r1"), soak)
+    command = build_rerun_command(args, PhaseChange("soak", soak_for_s=3600))
+    assert command == "stressor run soak --exclude-node w1 --for 1h"
 
 
 def test_run_of_a_saved_plan_is_repeated_from_its_phase_file(monkeypatch, tmp_path):
