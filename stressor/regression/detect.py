@@ -9,8 +9,8 @@ from struct import pack
 from types import MappingProxyType
 
 from stressor import wire
-from stressor.regression.model import RunHistory, get_data_points, select_metrics
-from stressor.regression.node_changes import flag_node_changes, is_seen_only_on_other_nodes
+from stressor.regression.model import MetricSeries, RunHistory, get_data_points, select_metrics
+from stressor.regression.node_changes import flag_node_changes, has_series_ended, is_undecided
 from stressor.stats.changepoint import (
     ChangePoint,
     ChangeStatus,
@@ -151,24 +151,26 @@ def evaluate_regressions(
         previous = detect_changes_cached(points[:-1], metric.rules, cache.get(name))
         current = detect_changes(points, metric.rules, previous.checkpoint)
         new_cache[name] = cache_evaluation(points, metric.rules, current)
+        if has_series_ended(metric, current, since):
+            continue
         # An ack for a metric applies to all of its series, so that it still matches after the metric is split.
         metric_acks = [entry for entry in acks if entry.metric in (name, metric.family or name)]
-        matched_acks = _match_acks(history, current.changes, metric_acks)
+        matched_acks = _match_acks(history, metric, current.changes, metric_acks)
         acknowledged += (
             AcknowledgedRegression(name, current.changes[index], ack) for index, ack in matched_acks.items()
         )
+        # A change that was undecided until now is new once it is decided, even if its status is the same.
+        decided_before = [change for change in previous.changes if not is_undecided(metric, change, len(points) - 1)]
         reportable = tuple(
             entry
             for index, entry in enumerate(current.changes)
-            if _is_reportable(entry, previous.changes) and not _is_ack_active(matched_acks.get(index), history)
+            if _is_reportable(metric, entry, decided_before) and not _is_ack_active(matched_acks.get(index), history)
         )
         evaluations[name] = flag_node_changes(history, metric, replace(current, changes=reportable), since)
-        # A change that was undecided until now has not been notified yet.
-        notified = [c for c in previous.changes if not is_seen_only_on_other_nodes(metric, c, len(points) - 1)]
         new_regressions += (
             RegressionUpdate(name, entry)
             for entry in evaluations[name].changes
-            if entry.regression and _is_new_change(entry, notified)
+            if entry.regression and _is_new_change(entry, decided_before)
         )
     active = tuple(entry for entry in acknowledged if _is_ack_active(entry.ack, history))
     expired = tuple(entry for entry in acknowledged if not _is_ack_active(entry.ack, history))
@@ -205,7 +207,10 @@ def _find_unmatched_acks(
             unmatched.append(UnmatchedAck(ack, AckMismatch.METRIC))
         elif ack.run not in runs:
             unmatched.append(UnmatchedAck(ack, AckMismatch.RUN))
-        elif all(_find_acked_change(cache[name].evaluation.changes, runs[ack.run]) is None for name in series):
+        elif all(
+            _find_acked_change(metric, cache[name].evaluation.changes, runs[ack.run]) is None
+            for name, metric in series.items()
+        ):
             unmatched.append(UnmatchedAck(ack, AckMismatch.REGRESSION))
     return tuple(unmatched)
 
@@ -214,9 +219,14 @@ def _is_ack_active(ack: Ack | None, history: RunHistory) -> bool:
     return ack is not None and history.runs[-1].at_s < ack.until_s
 
 
-def _is_reportable(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
-    is_unresolved = change.regression and change.status is not ChangeStatus.RESOLVED
+def _is_reportable(metric: MetricSeries, change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
+    is_unresolved = change.regression and not _is_resolved(metric, change)
     return is_unresolved or _is_new_change(change, previous)
+
+
+def _is_resolved(metric: MetricSeries, change: ChangePoint) -> bool:
+    """A recovery that only other nodes show does not count, so the regression is still reported and keeps its ack."""
+    return change.status is ChangeStatus.RESOLVED and not is_undecided(metric, change, len(metric.values))
 
 
 def _is_new_change(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
@@ -228,19 +238,21 @@ def _is_new_change(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool
     )
 
 
-def _match_acks(history: RunHistory, changes: Sequence[ChangePoint], acks: Sequence[Ack]) -> dict[int, Ack]:
+def _match_acks(
+    history: RunHistory, metric: MetricSeries, changes: Sequence[ChangePoint], acks: Sequence[Ack]
+) -> dict[int, Ack]:
     """Map change positions to their acks. Of several, the one that expires last wins."""
     runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
     matched: dict[int, Ack] = {}
     for ack in sorted(acks, key=lambda entry: entry.until_s):
         run = runs.get(ack.run)
-        position = None if run is None else _find_acked_change(changes, run)
+        position = None if run is None else _find_acked_change(metric, changes, run)
         if position is not None:
             matched[position] = ack
     return matched
 
 
-def _find_acked_change(changes: Sequence[ChangePoint], run: int) -> int | None:
+def _find_acked_change(metric: MetricSeries, changes: Sequence[ChangePoint], run: int) -> int | None:
     """Return the position of the nearest regression within ACK_TOLERANCE_RUNS of `run`, or None if it is resolved."""
     near = {
         abs(change.first_after - run): index
@@ -249,7 +261,7 @@ def _find_acked_change(changes: Sequence[ChangePoint], run: int) -> int | None:
         and change.last_before - ACK_TOLERANCE_RUNS < run <= change.first_after + ACK_TOLERANCE_RUNS
     }
     position = near[min(near)] if near else None
-    return None if position is None or changes[position].status is ChangeStatus.RESOLVED else position
+    return None if position is None or _is_resolved(metric, changes[position]) else position
 
 
 # Reruns of a suspected phase.

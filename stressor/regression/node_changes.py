@@ -1,7 +1,8 @@
-"""Tell a regression from a change of the loaded nodes.
+"""Tell a regression, or a recovery, from a change of the loaded nodes.
 
 A series continues when nodes come and go, because an autoscaled cluster would otherwise never have a baseline. A worse
-value that only other nodes show may be a regression or may be those nodes, so it is neither a failure nor a pass.
+value that only other nodes show may be a regression or may be those nodes, and so may a better one. Such a regression
+is undecided: it is neither a failure nor a pass.
 """
 
 from collections.abc import Sequence
@@ -13,49 +14,111 @@ from stressor.stats.changepoint import MIN_DATA_POINTS, ChangePoint, ChangeStatu
 
 RUNS_TO_CONFIRM = 2
 
+NodeNames = tuple[str, ...]
 
-def is_seen_only_on_other_nodes(metric: MetricSeries, change: ChangePoint, run_count: int) -> bool:
-    """Return whether an unresolved regression lacks runs that are worse on the nodes of its baseline.
+
+def is_undecided(metric: MetricSeries, change: ChangePoint, run_count: int) -> bool:
+    """Return whether a change of the loaded nodes could explain a regression, or why it is no longer seen.
 
     Only the first `run_count` runs are considered.
     """
-    if not metric.nodes or not change.regression or change.status is ChangeStatus.RESOLVED:
+    if not metric.nodes or not change.regression:
         return False
-    good_runs, bad_runs = [], []
-    for index, value in enumerate(metric.values[:run_count]):
-        if value is None:
-            continue
-        is_bad = abs(value - change.after) < abs(value - change.before)
-        if index < change.first_after and not is_bad:
-            good_runs.append(index)
-        elif index >= change.first_after and is_bad:
-            bad_runs.append(index)
+    if change.resolved_by is not None:
+        return _is_resolved_only_on_other_nodes(metric, change, change.resolved_by, run_count)
+    if metric.host_left_at is not None and metric.host_left_at < run_count:
+        # A host does not recover by leaving (I12). One bad run is only a suspect, which never holds a night.
+        return change.status is ChangeStatus.CONFIRMED
+    return _is_worse_only_on_other_nodes(metric, change, run_count)
+
+
+def _is_worse_only_on_other_nodes(metric: MetricSeries, change: ChangePoint, run_count: int) -> bool:
     # Unrecorded nodes never excuse a regression (I11).
-    baseline_nodes = {metric.nodes[index] for index in good_runs[-MIN_DATA_POINTS:] if metric.nodes[index]}
+    baseline_nodes = _collect_baseline_nodes(metric, change)
     if not baseline_nodes:
         return False
-    alike_runs = [index for index in bad_runs if not metric.nodes[index] or metric.nodes[index] in baseline_nodes]
+    bad_runs = _list_nodes_by_run(metric, change, range(change.first_after, run_count), is_bad=True)
+    alike_runs = [nodes for nodes in bad_runs if not nodes or nodes in baseline_nodes]
     return len(alike_runs) < min(RUNS_TO_CONFIRM, len(bad_runs))
+
+
+def _is_resolved_only_on_other_nodes(
+    metric: MetricSeries, change: ChangePoint, resolved_by: int, run_count: int
+) -> bool:
+    bad_runs = _list_nodes_by_run(metric, change, range(change.first_after, resolved_by), is_bad=True)
+    deciding_nodes = {nodes for nodes in bad_runs if nodes}
+    if not deciding_nodes:
+        # An earlier release resolved this without a record of the nodes, so no run could ever repeat them.
+        return False
+    if _is_worse_only_on_other_nodes(metric, change, resolved_by):
+        # The baseline's nodes never confirmed it, so a good run on them shows that the other nodes were the cause.
+        deciding_nodes |= _collect_baseline_nodes(metric, change)
+    # A good run without one of the nodes proves nothing, because that may be the slow one (I12).
+    for good_nodes in _list_nodes_by_run(metric, change, range(resolved_by, run_count), is_bad=False):
+        if any(set(nodes) <= set(good_nodes) for nodes in deciding_nodes):
+            return False
+    return True
+
+
+def _collect_baseline_nodes(metric: MetricSeries, change: ChangePoint) -> set[NodeNames]:
+    good_runs = _list_nodes_by_run(metric, change, range(change.first_after), is_bad=False)
+    return {nodes for nodes in good_runs[-MIN_DATA_POINTS:] if nodes}
+
+
+def _list_nodes_by_run(metric: MetricSeries, change: ChangePoint, runs: range, *, is_bad: bool) -> list[NodeNames]:
+    """Return the nodes of each bad, or each good, run. A bad run's value is nearer to the level after the change."""
+    nodes_by_run = []
+    for index in runs:
+        value = metric.values[index]
+        if value is None:
+            continue
+        is_bad_run = abs(value - change.after) < abs(value - change.before)
+        if is_bad_run == is_bad:
+            nodes_by_run.append(metric.nodes[index])
+    return nodes_by_run
+
+
+def has_series_ended(metric: MetricSeries, evaluation: MetricEvaluation, since: int = 0) -> bool:
+    """Return whether the series belongs to a host that has left, with no undecided regression from run `since` on."""
+    if metric.host_left_at is None:
+        return False
+    recent_changes = [change for change in evaluation.changes if change.first_after >= since]
+    return not any(is_undecided(metric, change, len(metric.values)) for change in recent_changes)
 
 
 def flag_node_changes(
     history: RunHistory, metric: MetricSeries, evaluation: MetricEvaluation, since: int = 0
 ) -> MetricEvaluation:
-    """Remove the regressions that only other nodes show. One from run `since` on makes the metric unknown."""
-    changes, reason = [], evaluation.unknown
+    """Remove the undecided regressions. One from run `since` on makes the metric unknown."""
+    changes = []
+    # No value is expected from a host that has left, so only its regression can hold the night.
+    reason = evaluation.unknown if metric.host_left_at is None else ""
     for change in evaluation.changes:
-        if not is_seen_only_on_other_nodes(metric, change, len(history.runs)):
+        if not is_undecided(metric, change, len(history.runs)):
             changes.append(change)
         elif change.first_after >= since:
-            reason = _describe_undecided_change(history, metric, change)
+            reason = describe_undecided_change(history, metric, change)
     return replace(evaluation, changes=tuple(changes), unknown=reason)
 
 
-def _describe_undecided_change(history: RunHistory, metric: MetricSeries, change: ChangePoint) -> str:
+def describe_undecided_change(history: RunHistory, metric: MetricSeries, change: ChangePoint) -> str:
+    """Say which nodes leave a regression undecided, and what the operator can do."""
     levels = f"{format_compact(change.before)} -> {format_compact(change.after)}"
-    first_run = history.runs[change.first_after].name
-    nodes = describe_node_change(metric.nodes[change.last_before :]) or "the loaded nodes changed"
-    return f"worse since run {first_run} ({levels}), but {nodes}: run on the earlier nodes, or acknowledge the change"
+    subject = f"worse since run {history.runs[change.first_after].name} ({levels})"
+    if change.resolved_by is None and metric.host_left_at is None:
+        node_change = describe_node_change(metric.nodes[change.last_before :]) or "the loaded nodes changed"
+        return f"{subject}, but {node_change}: run on the earlier nodes, or acknowledge the change"
+    end = len(history.runs) if change.resolved_by is None else change.resolved_by
+    bad_runs = _list_nodes_by_run(metric, change, range(change.first_after, end), is_bad=True)
+    bad_nodes = next((nodes for nodes in reversed(bad_runs) if nodes), ())
+    location = format_name_list(bad_nodes) or "the earlier nodes"
+    # A long list of nodes is cut short, so the missing ones are named separately.
+    missing = [node for node in bad_nodes if node not in metric.nodes[-1]]
+    note = f" (the latest run did not load {format_name_list(missing)})" if missing else ""
+    return (
+        f"{subject} on {location}, and no run on those nodes has shown a recovery{note}:"
+        " run on those nodes again, or acknowledge the change"
+    )
 
 
 def describe_node_change(nodes_by_run: Sequence[tuple[str, ...]]) -> str:

@@ -21,7 +21,7 @@ from stressor.regression.model import (
     flag_infinite_values,
     select_metrics,
 )
-from stressor.regression.node_changes import flag_node_changes
+from stressor.regression.node_changes import flag_node_changes, has_series_ended
 from stressor.regression.overrides import RuleOverrides
 from stressor.regression.render import RegressionContext, get_history_verdict
 from stressor.regression.results import ambiguity
@@ -171,10 +171,11 @@ def _evaluate_query(query: ChangeQuery, history: RunHistory, context: Regression
     history = overrides.apply_to(history)
     first_run = _find_first_run(history, query.since)
     if acks is None:
-        evaluations = {
-            name: flag_node_changes(history, history.metrics[name], evaluation, first_run)
-            for name, evaluation in evaluate_history(history).items()
-        }
+        evaluations: dict[str, MetricEvaluation] = {}
+        for name, evaluation in evaluate_history(history).items():
+            metric = history.metrics[name]
+            if not has_series_ended(metric, evaluation, first_run):
+                evaluations[name] = flag_node_changes(history, metric, evaluation, first_run)
         return EvaluatedHistory(history, flag_infinite_values(history, evaluations), first_run, context)
     status = evaluate_regressions(history, acks, since=first_run)
     evaluations = flag_infinite_values(history, status.evaluations)

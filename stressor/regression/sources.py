@@ -40,6 +40,7 @@ MIN_CAPACITY_LEVELS = 1.5
 class SuiteHistory:
     """The runs of one suite on one cluster, with the metrics that the latest run has or should have.
 
+    `history` also has the series of hosts that have left, because one may end in a regression.
     `stored_runs` have no phases. `too_new` maps metrics that are not evaluated yet to their number of runs, and
     `learning` has their series. `new_series` says, by phase, why earlier runs do not count for them.
     `lost_baselines` are the `too_new` metrics that had a baseline on other nodes.
@@ -98,15 +99,19 @@ def read_suite_history(
     }
     # Derive names from all metrics of the comparable runs, so that they stay stable for acks.
     for name, (metric, series) in zip(_build_metric_names(tuple(all_series)), all_series.items(), strict=True):
+        nodes = nodes_by_phase[metric.phase]
+        host_left_at: int | None = None
         if not _is_metric_expected(metric, phases[metric.phase]):
-            continue
+            host_left_at = _find_first_run_without_host(metric, series, nodes, all_series)
+            if host_left_at is None:
+                continue
         is_too_new = _count_values(series.values) < MIN_DATA_POINTS
         if is_search_answer(metric.source):
             rules = _derive_search_rules(series, defaults)
         else:
             rules = _derive_rules(metric.name, phases[metric.phase].kind, series, defaults)
         (learning if is_too_new else metrics)[name] = MetricSeries(
-            series.values, rules, nodes=nodes_by_phase[metric.phase]
+            series.values, rules, nodes=nodes, host_left_at=host_left_at
         )
         if is_too_new and (reason := _describe_lost_baseline(metric, learning[name], stored_series)):
             lost_baselines.append(name)
@@ -127,6 +132,38 @@ def _get_loaded_nodes(run: StoredRun, phase: str) -> tuple[str, ...]:
     return () if run.conditions is None else run.conditions.nodes.get(phase, ())
 
 
+def _find_first_run_without_host(
+    metric: HistoryMetric,
+    series: StoredSeries,
+    nodes_by_run: Sequence[tuple[str, ...]],
+    all_series: Mapping[HistoryMetric, StoredSeries],
+) -> int | None:
+    """Return the first run after the end of a host's series that has the same measurement from other nodes.
+
+    None if the series is too short to show a regression, or did not end with a change of the loaded nodes.
+    """
+    series_runs = [index for index, value in enumerate(series.values) if value is not None]
+    if len(series_runs) < MIN_DATA_POINTS:
+        return None
+    last_run = series_runs[-1]
+    missing_nodes = set(nodes_by_run[last_run]) - set(nodes_by_run[-1])
+    if not missing_nodes:
+        return None
+    for run in _list_measured_runs(metric, all_series):
+        if run > last_run and not missing_nodes <= set(nodes_by_run[run]):
+            return run
+    return None
+
+
+def _list_measured_runs(metric: HistoryMetric, all_series: Mapping[HistoryMetric, StoredSeries]) -> list[int]:
+    """Return the positions of the runs that have the metric's measurement from any source, in order."""
+    measured_runs = set[int]()
+    for other, stored in all_series.items():
+        if (other.phase, other.name) == (metric.phase, metric.name):
+            measured_runs.update(index for index, value in enumerate(stored.values) if value is not None)
+    return sorted(measured_runs)
+
+
 def _describe_lost_baseline(
     metric: HistoryMetric, series: MetricSeries, stored_series: Mapping[HistoryMetric, StoredSeries]
 ) -> str:
@@ -134,12 +171,8 @@ def _describe_lost_baseline(
 
     That is the series of a new host, or that of a capacity search on another number or size of nodes.
     """
-    measured_runs = set[int]()
-    for other, stored in stored_series.items():
-        if (other.phase, other.name) == (metric.phase, metric.name):
-            measured_runs.update(index for index, value in enumerate(stored.values) if value is not None)
     # Not only the first run of the series counts: its nodes may have stood in once before the baseline was complete.
-    runs_after_baseline = sorted(measured_runs)[MIN_DATA_POINTS - 1 :]
+    runs_after_baseline = _list_measured_runs(metric, stored_series)[MIN_DATA_POINTS - 1 :]
     for previous, run in pairwise(runs_after_baseline):
         is_start_of_series = series.values[previous] is None and series.values[run] is not None
         if is_start_of_series and (change := describe_node_change((series.nodes[previous], series.nodes[run]))):

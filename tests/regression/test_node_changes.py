@@ -1,4 +1,4 @@
-"""A night on other nodes is no regression for that reason alone, and a worse one is no pass."""
+"""A night on other nodes is no regression for that reason alone, and neither a worse nor a recovered one is a pass."""
 
 from dataclasses import replace
 
@@ -6,8 +6,10 @@ import pytest
 
 from stressor.history.model import RunConditions
 from stressor.history.store import open_store
+from stressor.nightly.notifications import build_notifications
 from stressor.nightly.render import render_nightly_junit
 from stressor.nightly.result import NightlyResult, render_nightly_text
+from stressor.notify.messages import NotificationEvent
 from stressor.regression.detect import Ack, evaluate_regressions
 from stressor.regression.overrides import RuleOverrides
 from stressor.regression.service import ChangeQuery, build_context, evaluate_stored_history
@@ -18,23 +20,39 @@ from tests.support.stored_runs import build_measurement, build_phase, build_run
 pytestmark = pytest.mark.slow
 BOTH, ONE, OTHERS, UNRECORDED = ("w1", "w2"), ("w1",), ("w3", "w4"), ()
 BASELINE = [(BOTH, 1.0)] * 12
+REGRESSED = BASELINE + [(BOTH, 2.0)] * 2
+WITHOUT_SLOW_NODE = REGRESSED + [(ONE, 1.0)] * 2
+SHARED_METRIC, W2_METRIC = "disk/fsync_p99_s", "disk/fsync_p99_s (fio on w2)"
+EITHER_METRIC = pytest.mark.parametrize(
+    ("metric", "options"), [(SHARED_METRIC, {}), (W2_METRIC, {"per_host": True, "steady_host": "w1"})]
+)
 
 
-def evaluate_nights(tmp_path, nights, acks=(), *, per_host=False):
-    """Each night is the nodes and the latency of the phase `disk`. The phase `steady` never changes."""
+def evaluate_nights(tmp_path, nights, acks=(), *, per_host=False, steady_host=None):
+    """Each night is the nodes and the latency of the phase `disk`. `steady_host` and the phase `steady` never vary."""
     with open_store(str(tmp_path / "history.db")) as store:
         for day, (nodes, latency_s) in enumerate(nights):
             hosts = nodes if per_host else ("w1",)
-            disk = build_phase(*(build_measurement("fsync_p99_s", latency_s, host) for host in hosts))
+            latencies_s = {host: 1.0 if host == steady_host else latency_s for host in hosts}
+            disk = build_phase(*(build_measurement("fsync_p99_s", latencies_s[host], host) for host in hosts))
             steady = build_phase(build_measurement("fsync_p99_s", 1.0), name="steady")
             conditions = RunConditions(0.0, "load:1", {}, {}, nodes={"disk": nodes, "steady": ("cp1",)})
             run = replace(build_run(day, disk, steady), conditions=conditions)
             store.save_run(run)
         stored = read_suite_history(store, run, DetectionRules())
     status = evaluate_regressions(stored.history, acks)
-    return NightlyResult(
-        0, 1.0, run.run, run, "", stored.history, status.evaluations, build_context(stored), status.updates
-    )
+    context = build_context(stored).with_acks(status)
+    return NightlyResult(0, 1.0, run.run, run, "", stored.history, status.evaluations, context, status.updates)
+
+
+def evaluate_changepoints(tmp_path):
+    """Evaluate the stored nights as `stressor changepoints` does without --ack."""
+    query = ChangeQuery(RuleOverrides.from_options((), (), 0.01), None, (), None)
+    return evaluate_stored_history(query, str(tmp_path / "history.db"), None, None).evaluations
+
+
+def list_events(nightly):
+    return [notification.event for notification in build_notifications(nightly, "nightly", "")]
 
 
 @pytest.mark.parametrize(
@@ -51,12 +69,18 @@ def evaluate_nights(tmp_path, nights, acks=(), *, per_host=False):
         ([(ONE, 2.0)] * 2 + [(BOTH, 2.0)] * 2, 8),
         ([(ONE, 2.0)] * 3 + [(BOTH, 1.0)] * 3, 0),
         ([(ONE, 1.0)] * 2 + [(ONE, 2.0)] * 2, 8),
+        ([(BOTH, 2.0)] * 2 + [(BOTH, 1.0)] * 2, 0),
+        ([(BOTH, 2.0)] * 2 + [(BOTH + OTHERS, 1.0)] * 2, 0),
+        ([(BOTH, 2.0)] * 2 + [(ONE, 1.0)] * 2, 6),
+        ([(BOTH, 2.0)] * 2 + [(ONE, 1.0)] * 12, 6),
+        ([(BOTH, 2.0)] * 2 + [(ONE, 2.0)] + [(ONE, 1.0)] * 3, 0),
+        ([(OTHERS, 2.0)] * 3 + [(BOTH, 1.0)] * 3, 0),
+        ([(OTHERS, 2.0)] * 3 + [(ONE, 1.0)] * 3, 6),
     ],
 )
 def test_exit_code_after_a_baseline_on_two_nodes(tmp_path, nights, exit_code):
     assert evaluate_nights(tmp_path, BASELINE + nights).exit_code == exit_code
-    query = ChangeQuery(RuleOverrides.from_options((), (), 0.01), None, (), None)
-    evaluations = evaluate_stored_history(query, str(tmp_path / "history.db"), None, None).evaluations
+    evaluations = evaluate_changepoints(tmp_path)
     assert evaluations["disk/fsync_p99_s"].get_verdict() == {0: "pass", 6: "unknown", 8: "fail"}[exit_code]
 
 
@@ -75,6 +99,44 @@ def test_regression_is_notified_when_the_earlier_nodes_confirm_it(tmp_path):
 def test_acknowledged_change_on_other_nodes_passes(tmp_path):
     ack = Ack("disk/fsync_p99_s", "r12", "smaller pool", 2e9)
     assert evaluate_nights(tmp_path, BASELINE + [(ONE, 2.0)] * 2, [ack]).exit_code == 0
+
+
+@EITHER_METRIC
+def test_i12_regression_stays_unknown_when_its_slow_node_leaves(tmp_path, metric, options):
+    nightly = evaluate_nights(tmp_path, WITHOUT_SLOW_NODE, **options)
+    assert nightly.exit_code == 6
+    assert nightly.evaluations[metric].unknown == (
+        "worse since run r12 (1 -> 2) on w1, w2, and no run on those nodes has shown a recovery"
+        " (the latest run did not load w2): run on those nodes again, or acknowledge the change"
+    )
+    assert NotificationEvent.RESOLVED not in list_events(nightly)
+    assert evaluate_changepoints(tmp_path)[metric].get_verdict() == "unknown"
+
+
+@EITHER_METRIC
+@pytest.mark.parametrize(("until_s", "exit_code"), [(2e9, 0), (1e9, 6)])
+def test_regression_of_a_node_that_left_passes_until_its_ack_expires(tmp_path, metric, options, until_s, exit_code):
+    nightly = evaluate_nights(tmp_path, WITHOUT_SLOW_NODE, [Ack(metric, "r12", "w2 is retired", until_s)], **options)
+    assert (nightly.exit_code, nightly.context.unmatched_acks) == (exit_code, ())
+
+
+def test_regression_is_resolved_once_when_its_nodes_return_healthy(tmp_path):
+    returned = evaluate_nights(tmp_path, [*WITHOUT_SLOW_NODE, (BOTH, 1.0)])
+    assert (returned.exit_code, list_events(returned)) == (0, [NotificationEvent.RESOLVED])
+    next_night = evaluate_nights(tmp_path, WITHOUT_SLOW_NODE + [(BOTH, 1.0)] * 2)
+    assert (next_night.exit_code, list_events(next_night)) == (0, [])
+
+
+def test_series_of_a_healthy_host_ends_when_it_leaves(tmp_path):
+    nightly = evaluate_nights(tmp_path, [*BASELINE, (ONE, 1.0)], per_host=True)
+    assert nightly.exit_code == 0
+    assert W2_METRIC not in nightly.evaluations
+    assert W2_METRIC not in evaluate_changepoints(tmp_path)
+
+
+def test_regression_without_recorded_nodes_is_resolved_on_any_nodes(tmp_path):
+    nights = [(UNRECORDED, 1.0)] * 12 + [(UNRECORDED, 2.0)] * 2 + [(ONE, 1.0)] * 2
+    assert evaluate_nights(tmp_path, nights).exit_code == 0
 
 
 def test_i11_unrecorded_nodes_excuse_no_regression(tmp_path):
