@@ -17,6 +17,7 @@ from stressor.nightly.run_details import get_operator_stop, parse_phases
 from stressor.notify.messages import Notification, NotificationEvent, NotificationSource
 from stressor.regression.detect import RegressionUpdate
 from stressor.regression.model import HistoryRun
+from stressor.regression.node_changes import describe_undecided_change
 from stressor.regression.render import describe_causes, format_change_delta, format_change_levels, format_p_value
 from stressor.report.request_lines import has_failed_with_misses
 from stressor.stats.changepoint import ChangeStatus
@@ -72,8 +73,9 @@ def _build_run_notification(nightly: NightlyResult, command_line: str, build_url
 def _build_metric_notification(nightly: NightlyResult, update: RegressionUpdate) -> Notification:
     change, runs = update.change, nightly.history.runs
     first = runs[change.first_after]
-    resolving_run = None if change.resolved_by is None else runs[change.resolved_by]
-    event = NotificationEvent.EXPIRED if update.expired else _EVENTS[change.status]
+    # A recovery on other nodes has resolved nothing, so no receiver may read it as a fix.
+    resolving_run = None if change.resolved_by is None or update.is_undecided else runs[change.resolved_by]
+    event = _select_event(update)
     lines = (
         f"{update.metric} {format_change_delta(change)}: {format_change_levels(change)}",
         f"since run {_format_run(first)}, p {format_p_value(change.p)}",
@@ -82,16 +84,26 @@ def _build_metric_notification(nightly: NightlyResult, update: RegressionUpdate)
     return Notification(event, lines, (resolving_run or first).build_url, _update_to_dict(update, first, resolving_run))
 
 
+def _select_event(update: RegressionUpdate) -> NotificationEvent:
+    if update.expired:
+        return NotificationEvent.EXPIRED
+    if update.is_undecided:
+        return NotificationEvent.UNDECIDED
+    return _EVENTS[update.change.status]
+
+
 def _describe_update(
     nightly: NightlyResult, update: RegressionUpdate, resolving_run: HistoryRun | None
 ) -> Iterator[str]:
     if resolving_run is not None:
         yield f"resolved by run {_format_run(resolving_run)}"
         return
+    if update.is_undecided:
+        yield describe_undecided_change(nightly.history, nightly.history.metrics[update.metric], update.change)
     yield from describe_causes(nightly.context, update.metric, update.change)
     if update.expired:
         yield f"it was acknowledged with the reason: {update.expired.reason}"
-    if update.change.status is ChangeStatus.SUSPECT:
+    if update.change.status is ChangeStatus.SUSPECT and not update.is_undecided:
         yield "seen in one run; the next run will confirm or clear it"
 
 

@@ -166,7 +166,7 @@ def evaluate_nightly_run(
             history = overrides.apply_to(suite_history.history)
             status = evaluate_regressions(history, acks, cache.evaluations)
             sources.save_nightly_cache(store, run, sources.NightlyCache(suite_history.column_cache, status.cache))
-            causes = sources.find_causes(store, suite_history.stored_runs, status.evaluations)
+            causes = sources.find_causes(store, suite_history.stored_runs, status.evaluations, status.updates)
     except (StressorError, OSError) as error:
         return replace(nightly, problem=f"not evaluated: {error}")
     context = replace(build_context(suite_history), causes=causes).with_acks(status)

@@ -31,6 +31,7 @@ class NotificationEvent(StrEnum):
     ETCD_CHECKED = "etcd_checked"
     CONFIRMED = "regression_confirmed"
     SUSPECTED = "regression_suspected"
+    UNDECIDED = "regression_undecided"
     RESOLVED = "regression_resolved"
     EXPIRED = "acceptance_expired"
     MORE = "more"
@@ -44,6 +45,7 @@ _TITLES: Mapping[NotificationEvent, str] = {
     NotificationEvent.ETCD_CHECKED: "State of etcd after the stop",
     NotificationEvent.CONFIRMED: "Regression confirmed",
     NotificationEvent.SUSPECTED: "Regression suspected",
+    NotificationEvent.UNDECIDED: "Regression undecided: the loaded nodes changed",
     NotificationEvent.RESOLVED: "Regression resolved",
     NotificationEvent.EXPIRED: "Regression acknowledgement expired",
     NotificationEvent.MORE: "Further regressions omitted",

@@ -103,11 +103,15 @@ class UnmatchedAck:
 
 @dataclass(frozen=True, slots=True)
 class RegressionUpdate:
-    """A regression that the latest run first suspects, confirms or resolves, or whose ack has just expired."""
+    """A regression that the latest run first suspects, confirms or resolves, or whose ack has just expired.
+
+    If it `is_undecided`, the loaded nodes have changed, and the change's status does not apply.
+    """
 
     metric: str
     change: ChangePoint
     expired: Ack | None = None
+    is_undecided: bool = False
 
 
 _UPDATE_ORDER = (ChangeStatus.CONFIRMED, ChangeStatus.SUSPECT, ChangeStatus.RESOLVED)
@@ -172,6 +176,8 @@ def evaluate_regressions(
             for entry in evaluations[name].changes
             if entry.regression and _is_new_change(entry, decided_before)
         )
+        for change in _list_newly_undecided(metric, reportable, previous.changes):
+            new_regressions.append(RegressionUpdate(name, change, is_undecided=True))
     active = tuple(entry for entry in acknowledged if _is_ack_active(entry.ack, history))
     expired = tuple(entry for entry in acknowledged if not _is_ack_active(entry.ack, history))
     updates, unmatched = (
@@ -181,18 +187,39 @@ def evaluate_regressions(
     return RegressionStatus(evaluations, active, expired, new_cache, updates, unmatched)
 
 
+def _list_newly_undecided(
+    metric: MetricSeries, changes: Sequence[ChangePoint], previous: Sequence[ChangePoint]
+) -> list[ChangePoint]:
+    """Return the regressions that are undecided now, and were not at the previous run, whatever their status was."""
+    run_count = len(metric.values)
+    undecided_before = [change for change in previous if is_undecided(metric, change, run_count - 1)]
+    newly_undecided = []
+    for change in changes:
+        was_undecided = any(_is_same_position(earlier, change) for earlier in undecided_before)
+        if is_undecided(metric, change, run_count) and not was_undecided:
+            newly_undecided.append(change)
+    return newly_undecided
+
+
 def _list_updates(
     history: RunHistory, new_regressions: Sequence[RegressionUpdate], expired: Sequence[AcknowledgedRegression]
 ) -> tuple[RegressionUpdate, ...]:
-    """Add the open regressions whose ack was still active at the previous run. Each change appears once."""
-    updates = {
-        (entry.metric, entry.change.first_after): RegressionUpdate(entry.metric, entry.change, entry.ack)
-        for entry in expired
-        if is_open_regression(entry.change) and history.runs[-2].at_s < entry.ack.until_s
-    }
+    """Add the open or undecided regressions whose ack was still active at the previous run. Each appears once."""
+    updates: dict[tuple[str, int], RegressionUpdate] = {}
+    for entry in expired:
+        undecided = is_undecided(history.metrics[entry.metric], entry.change, len(history.runs))
+        if (is_open_regression(entry.change) or undecided) and history.runs[-2].at_s < entry.ack.until_s:
+            update = RegressionUpdate(entry.metric, entry.change, entry.ack, is_undecided=undecided)
+            updates[entry.metric, entry.change.first_after] = update
     for update in new_regressions:
         updates.setdefault((update.metric, update.change.first_after), update)
-    return tuple(sorted(updates.values(), key=lambda update: _UPDATE_ORDER.index(update.change.status)))
+    return tuple(sorted(updates.values(), key=_rank_update))
+
+
+def _rank_update(update: RegressionUpdate) -> int:
+    """Notifications are limited, so an undecided regression must not displace a confirmed one."""
+    status = ChangeStatus.SUSPECT if update.is_undecided else update.change.status
+    return _UPDATE_ORDER.index(status)
 
 
 def _find_unmatched_acks(
@@ -230,12 +257,17 @@ def _is_resolved(metric: MetricSeries, change: ChangePoint) -> bool:
 
 
 def _is_new_change(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
-    """Return whether the change or its status is new since `previous`. Its position may have moved by one run."""
+    """Return whether the change or its status is new since `previous`."""
     return not any(
         (earlier.status, earlier.regression) == (change.status, change.regression)
-        and abs(earlier.first_after - change.first_after) <= 1
+        and _is_same_position(earlier, change)
         for earlier in previous
     )
+
+
+def _is_same_position(earlier: ChangePoint, change: ChangePoint) -> bool:
+    """A new run can move a change by one run."""
+    return abs(earlier.first_after - change.first_after) <= 1
 
 
 def _match_acks(

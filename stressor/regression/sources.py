@@ -22,7 +22,7 @@ from stressor.history.search_answers import REPEAT_SPREAD, is_search_answer
 from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore, StoredSeries
 from stressor.model import Verdict
 from stressor.regression import detect
-from stressor.regression.detect import CachedEvaluation
+from stressor.regression.detect import CachedEvaluation, RegressionUpdate
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory, infer_worse_direction, is_spread_measurement
 from stressor.regression.node_changes import describe_node_change
 from stressor.stats import changepoint, edivisive, inference
@@ -212,14 +212,23 @@ def _keep_runs(series: StoredSeries, positions: frozenset[int]) -> StoredSeries 
 
 
 def find_causes(
-    store: HistoryStore, stored_runs: Sequence[StoredRun], evaluations: Mapping[str, MetricEvaluation]
+    store: HistoryStore,
+    stored_runs: Sequence[StoredRun],
+    evaluations: Mapping[str, MetricEvaluation],
+    updates: Sequence[RegressionUpdate] = (),
 ) -> dict[tuple[str, int], RunDiff]:
-    """Diff the runs around each change, keyed by metric and the change's first run."""
+    """Diff the runs around each change, keyed by metric and the change's first run.
+
+    `updates` add the undecided regressions to notify, which `evaluations` do not list.
+    """
     positions = {
         (name, point.first_after): (point.last_before, point.first_after)
         for name, evaluation in evaluations.items()
         for point in evaluation.changes
     }
+    for update in updates:
+        point = update.change
+        positions[update.metric, point.first_after] = (point.last_before, point.first_after)
     loaded = {index: store.get_run(stored_runs[index].run) for index in set(chain.from_iterable(positions.values()))}
     pairs = {change: (loaded[good], loaded[bad]) for change, (good, bad) in positions.items()}
     return {change: diff_runs(good, bad) for change, (good, bad) in pairs.items() if good and bad}

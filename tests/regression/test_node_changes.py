@@ -13,7 +13,7 @@ from stressor.notify.messages import NotificationEvent
 from stressor.regression.detect import Ack, evaluate_regressions
 from stressor.regression.overrides import RuleOverrides
 from stressor.regression.service import ChangeQuery, build_context, evaluate_stored_history
-from stressor.regression.sources import read_suite_history
+from stressor.regression.sources import find_causes, read_suite_history
 from stressor.stats.changepoint import DetectionRules
 from tests.support.stored_runs import build_measurement, build_phase, build_run
 
@@ -40,8 +40,9 @@ def evaluate_nights(tmp_path, nights, acks=(), *, per_host=False, steady_host=No
             run = replace(build_run(day, disk, steady), conditions=conditions)
             store.save_run(run)
         stored = read_suite_history(store, run, DetectionRules())
-    status = evaluate_regressions(stored.history, acks)
-    context = build_context(stored).with_acks(status)
+        status = evaluate_regressions(stored.history, acks)
+        causes = find_causes(store, stored.stored_runs, status.evaluations, status.updates)
+    context = replace(build_context(stored), causes=causes).with_acks(status)
     return NightlyResult(0, 1.0, run.run, run, "", stored.history, status.evaluations, context, status.updates)
 
 
@@ -84,16 +85,55 @@ def test_exit_code_after_a_baseline_on_two_nodes(tmp_path, nights, exit_code):
     assert evaluations["disk/fsync_p99_s"].get_verdict() == {0: "pass", 6: "unknown", 8: "fail"}[exit_code]
 
 
-def test_undecided_change_names_the_nodes_and_notifies_no_regression(tmp_path):
+def test_undecided_change_names_the_nodes(tmp_path):
     nightly = evaluate_nights(tmp_path, BASELINE + [(ONE, 2.0)] * 2)
     text = " ".join(render_nightly_text(nightly).split())
     assert "worse since run r12 (1 -> 2), but the loaded nodes changed from w1, w2 to w1" in text
-    assert nightly.updates == ()
+
+
+def test_change_on_other_nodes_is_notified_once_as_undecided(tmp_path):
+    first_night = evaluate_nights(tmp_path, [*BASELINE, (OTHERS, 2.0)])
+    (notification,) = build_notifications(first_night, "nightly", "")
+    assert (notification.event, notification.change["metric"]) == ("regression_undecided", SHARED_METRIC)
+    assert notification.title == "Regression undecided: the loaded nodes changed"
+    assert notification.lines[2].endswith("from w1, w2 to w3, w4: run on the earlier nodes, or acknowledge the change")
+    assert not any("the next run will confirm" in line for line in notification.lines)
+    assert (SHARED_METRIC, len(BASELINE)) in first_night.context.causes
+    for night_count in (2, 3):
+        later_night = evaluate_nights(tmp_path, BASELINE + [(OTHERS, 2.0)] * night_count)
+        assert (later_night.exit_code, list_events(later_night)) == (6, [])
+
+
+def test_suspect_is_notified_as_undecided_when_the_nodes_change(tmp_path):
+    nightly = evaluate_nights(tmp_path, [*BASELINE, (BOTH, 2.0), (ONE, 2.0)])
+    assert list_events(nightly) == [NotificationEvent.UNDECIDED]
+
+
+@EITHER_METRIC
+def test_regression_is_notified_once_as_undecided_when_its_slow_node_leaves(tmp_path, metric, options):
+    notifications = []
+    for night_count in (1, 2, 3):
+        nightly = evaluate_nights(tmp_path, REGRESSED + [(ONE, 1.0)] * night_count, **options)
+        notifications += build_notifications(nightly, "nightly", "")
+    (notification,) = notifications
+    assert notification.event is NotificationEvent.UNDECIDED
+    assert (notification.change["metric"], notification.change["resolved_by_run"]) == (metric, None)
+
+
+@EITHER_METRIC
+def test_acknowledged_undecided_regression_is_notified_only_when_its_ack_expires(tmp_path, metric, options):
+    expiry_day = len(WITHOUT_SLOW_NODE)
+    ack = Ack(metric, "r12", "w2 is retired", build_run(expiry_day).started_unix_s)
+    events_by_night = []
+    for night_count in (1, 2, 3, 4):
+        nightly = evaluate_nights(tmp_path, REGRESSED + [(ONE, 1.0)] * night_count, [ack], **options)
+        events_by_night.append(list_events(nightly))
+    assert events_by_night == [[], [], [NotificationEvent.EXPIRED], []]
 
 
 def test_regression_is_notified_when_the_earlier_nodes_confirm_it(tmp_path):
     (update,) = evaluate_nights(tmp_path, BASELINE + [(ONE, 2.0)] * 2 + [(BOTH, 2.0)] * 2).updates
-    assert (update.metric, update.change.status) == ("disk/fsync_p99_s", "confirmed")
+    assert (update.metric, update.change.status, update.is_undecided) == (SHARED_METRIC, "confirmed", False)
 
 
 def test_acknowledged_change_on_other_nodes_passes(tmp_path):
