@@ -7,7 +7,7 @@ import os
 import secrets
 import signal
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
@@ -17,7 +17,7 @@ import click
 
 from stressor.abort.factory import create_ssh_killer
 from stressor.abort.shell_script import export_script, get_abort_script_path
-from stressor.cluster.host_merge import KeepReason
+from stressor.cluster.host_merge import KeepReason, SshLogin, list_logins
 from stressor.cluster.lifeline_update import publish_inventory, refuse_outdated_routes, update_lifeline
 from stressor.cluster.lock import get_lock_holder_id, verify_hosts_unlocked
 from stressor.cluster.pull_secret import override_pull_secret
@@ -94,13 +94,17 @@ def drill_hosts(
     echo: Callable[[str], None],
     *,
     with_backstops: bool = False,
+    skipped: Collection[str] = (),
 ) -> DrillOutcome:
-    """Test `hosts`, pass a line for each result to `echo`, and record the results. Raises Refused or LockHeld."""
+    """Test `hosts`, pass a line for each result to `echo`, and record the results. Raises Refused or LockHeld.
+
+    The hosts named in `skipped` keep their stored routes.
+    """
     publish_inventory(state_dir, inventory)
     refuse_protected(inventory.cluster, inventory.hosts)
     verify_hosts_unlocked(hosts, connect)
     preload_abort_modules()
-    _store_routes(state_dir, inventory, hosts)
+    _store_routes(state_dir, inventory, hosts, skipped)
     name, workers = f"d{secrets.token_hex(3)}", DrillWorkers()
     kills, backstops = list[KillResult](), list[BackstopResult]()
     handlers = dict.fromkeys((signal.SIGTERM, signal.SIGHUP), raise_termination)
@@ -128,10 +132,15 @@ def drill_hosts(
     return DrillOutcome(code, tuple(kills), tuple(backstops))
 
 
-def _store_routes(state_dir: Path, inventory: Inventory, drilled: Sequence[Host]) -> None:
+def _store_routes(state_dir: Path, inventory: Inventory, drilled: Sequence[Host], skipped: Collection[str]) -> None:
     """Store changed routes, so that the script is drilled with them. A route that does not work is
     left to the drill to report. Raises Refused if an open run holds other routes."""
-    unchanged = update_lifeline(state_dir, inventory).keep_reasons
+    # A skipped host's new route may lead to another machine, where the login works too. So it counts as failed (I11).
+    failed_logins = set[SshLogin]()
+    for host in inventory.hosts:
+        if host.name in skipped:
+            failed_logins.update(list_logins(host))
+    unchanged = update_lifeline(state_dir, inventory, failed_logins).keep_reasons
     held = {h.name: KeepReason.OPEN_RUN for h in drilled if unchanged.get(h.name) is KeepReason.OPEN_RUN}
     refuse_outdated_routes(check_stored_routes(held, ()))
 

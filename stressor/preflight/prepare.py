@@ -74,7 +74,7 @@ def prepare_cluster(
     excluded = request.unused_workers & {node.name for node in request.inventory.excluded_nodes}
     skipped = excluded | list_unpreparable_workers(before.findings)
     undrilled = _list_undrilled_hosts(before.findings, skipped)
-    failures = _run_drill(request.inventory, undrilled, echo) if undrilled else ()
+    failures = _run_drill(request.inventory, undrilled, skipped, echo) if undrilled else ()
     lacked_scratch, scratch_failures = _create_scratch(request, skipped, echo, for_builtin_suites=for_builtin_suites)
     failures += scratch_failures
     try:
@@ -127,11 +127,13 @@ def _announce(echo: Echo, text: str) -> None:
     echo("\n".join(format_row("PREPARE", text)))
 
 
-def _run_drill(inventory: Inventory, names: Sequence[str], echo: Echo) -> tuple[CheckFinding, ...]:
+def _run_drill(
+    inventory: Inventory, names: Sequence[str], skipped: Collection[str], echo: Echo
+) -> tuple[CheckFinding, ...]:
     """Drill the hosts called `names`, and return a finding for each test that failed."""
     _announce(echo, f"no current abort drill on {format_name_list(names)}: killing a harmless test process on each")
     hosts = tuple(map(inventory.get_host, names))
-    outcome = drill_hosts(inventory, hosts, get_state_dir(os.environ), lambda _line: None)
+    outcome = drill_hosts(inventory, hosts, get_state_dir(os.environ), lambda _line: None, skipped=skipped)
     if outcome.is_interrupted:
         raise PreparationInterrupted(outcome.exit_code)
     errors = [(kill.host, str(kill.method), kill.detail) for kill in outcome.kills if not kill.proven]

@@ -7,15 +7,19 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
+from stressor.cluster.lifeline_update import publish_inventory
 from stressor.common.checks import Check
+from stressor.drill import service as drill_service
 from stressor.drill.model import KillMethod, KillResult
 from stressor.drill.service import DrillOutcome
 from stressor.errors import ExitCode, Refused
 from stressor.image.model import ImageError
 from stressor.image.service import list_load_hosts
+from stressor.inventory.loader import open_inventory
 from stressor.model import HostState
 from stressor.preflight import prepare, service
 from stressor.preflight.cli import preflight
+from stressor.state.lifeline import read_or_create_lifeline
 from stressor.storage.scratch import ScratchResult
 from tests.plan.test_overview import INVENTORY
 
@@ -47,7 +51,7 @@ class FakeCluster:
         images = (Check("images").fail("absent", "load it", host, code="image-missing") for host in missing)
         yield "", (Check("pin").ok("matches"), *self.findings, *drills, *images)
 
-    def drill_hosts(self, _inventory, hosts, _state_dir, _echo):
+    def drill_hosts(self, _inventory, hosts, _state_dir, _echo, **_options):
         self.actions.append(("drill", [host.name for host in hosts]))
         if self.drill_outcome is None:
             self.undrilled -= {host.name for host in hosts}
@@ -138,6 +142,24 @@ def test_unused_worker_is_drilled_unless_it_is_unreachable_or_excluded(cluster, 
     assert run_prepare("cpu", *options).exit_code == 0
     drilled = [host for host in HOSTS if host != "w1" or (is_reachable and not options)]
     assert cluster.actions[0] == ("drill", drilled)
+
+
+def test_i11_drill_keeps_the_stored_route_of_a_skipped_worker(cluster, tmp_path, monkeypatch):
+    """The real drill stores the routes. Every login works, and the kill tests are left out."""
+    monkeypatch.setattr(service, "run_preflight", RUN_PREFLIGHT)
+    monkeypatch.setattr(service, "_run_checks", cluster.run_preflight)
+    monkeypatch.setattr(prepare, "drill_hosts", drill_service.drill_hosts)
+    monkeypatch.setattr(drill_service, "verify_hosts_unlocked", lambda *_: None)
+    monkeypatch.setattr(drill_service, "_run_tests", lambda *_args, **_options: ())
+    monkeypatch.setattr("stressor.abort.kill.SshKiller.verify_abort_route", lambda _killer, _host: None)
+    monkeypatch.setattr("stressor.cluster.identity.fetch_reported_cluster", lambda _inventory: None)
+    path = tmp_path / "inventory.yaml"
+    publish_inventory(tmp_path, open_inventory(path))
+    path.write_text(INVENTORY.replace("192.0.2.4", "192.0.2.14").replace("192.0.2.5", "192.0.2.15"))
+    cluster.findings = (Check("boot-id").fail("another machine", "fix it", "w1", code="boot-id-mismatch"),)
+    run_prepare("cpu")
+    stored = {host.name: host.routes[0].address for host in read_or_create_lifeline(tmp_path, "c").hosts}
+    assert (stored["w1"], stored["w2"]) == ("192.0.2.4", "192.0.2.15")
 
 
 def test_a_failure_that_only_concerns_the_load_does_not_stop_preparation(cluster):
