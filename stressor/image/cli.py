@@ -10,6 +10,7 @@ from pathlib import Path
 import click
 
 from stressor import wire
+from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.common.options import output_option
 from stressor.common.process import handle_signals, print_stderr
 from stressor.common.startup import announce_startup
@@ -19,6 +20,7 @@ from stressor.errors import ConfigError, ExitCode, Refused
 from stressor.image.builder import BUILDERS, VEGETA_SUFFIX, find_local_base, select_builder
 from stressor.image.model import DEFAULT_RATE_BYTES, LoadResult, LoadStatus
 from stressor.image.parse import MIB
+from stressor.model import ExcludedNode
 from stressor.plan.suites import PHASE_FILE
 
 _builder_option = click.option(
@@ -140,7 +142,7 @@ def load(
     """Import the load image into each node's container runtime over SSH.
 
     It goes to the load nodes of PHASEFILE, or else to the workers, one at a time. A breach of etcd's gates stops it.
-    The default image is built first if necessary.
+    Workers that cannot take load are passed over, as in a run. The default image is built first if necessary.
 
     Exit codes: 0 every node has the image; 99 a gate or an abort stopped the import; 4 a node failed.
 
@@ -156,7 +158,7 @@ def load(
         from stressor.discovery.service import refresh_discovery
         from stressor.image.build import require_tagged_name
         from stressor.image.load import ImageLoader
-        from stressor.image.service import fetch_load_nodes, list_load_hosts, list_suite_hosts
+        from stressor.image.service import ImageTargets, fetch_load_nodes, list_load_hosts, select_image_targets
         from stressor.inventory.loader import open_inventory
         from stressor.plan.service import PlanOptions, load_plan_source
         from stressor.ssh.connect import connect_with_fallback
@@ -179,8 +181,8 @@ def load(
         raise Refused("REFUSED: the inventory has no worker; name nodes with --host", code="no-worker-nodes")
     kube = open_cluster(cluster)
     verify_cluster_identity(settings.state_dir, cluster, kube)
-    hosts = (host or list_load_hosts(cluster, None)) if source is None else list_suite_hosts(source, kube)
-    nodes = fetch_load_nodes(cluster, hosts, kube)
+    targets = ImageTargets(host) if host else select_image_targets(cluster, source, PlanOptions(inventory, image), kube)
+    nodes = fetch_load_nodes(cluster, targets.hosts, kube)
     discovery = refresh_discovery(cluster, settings.state_dir, lambda h, route: connect_with_fallback(h, route=route))
     loader = ImageLoader(discovery.inventory, kube, nodes, name, timeout_s, print_stderr, builder, rate * MIB)
     echo, results = partial(click.echo, err=output != "text"), list[LoadResult]()
@@ -189,17 +191,23 @@ def load(
             results.append(result)
             label = "PASS" if result.has_image else "SKIP" if result.status is LoadStatus.SKIPPED else "FAIL"
             echo("\n".join(format_row(label, escape_to_ascii(f"{result.host}: {result.detail}"))))
-    sys.exit(int(_print_summary(name, results, output)))
+    sys.exit(int(_print_summary(name, results, targets.excluded_nodes, output)))
 
 
-def _print_summary(image: str, results: Sequence[LoadResult], output: str) -> ExitCode:
+def _print_summary(
+    image: str, results: Sequence[LoadResult], excluded_nodes: Sequence[ExcludedNode], output: str
+) -> ExitCode:
     present = sum(result.has_image for result in results)
     verdict, code = ("pass", ExitCode.PASS) if present == len(results) else ("unknown", ExitCode.UNVERIFIED_HOSTS)
     if any(result.status is LoadStatus.STOPPED for result in results):
         verdict, code = "stopped", ExitCode.BREACH
     if output == "text":
+        if excluded_nodes:
+            click.echo("\n".join(format_row("EXCLUDED", describe_excluded_nodes(excluded_nodes))))
         click.echo("\n".join((RULE, *format_row("IMAGE", f"{image} is on {present} of {len(results)} nodes"))))
     else:
-        fields = {"image": image, "nodes": [wire.to_dict(result) for result in results]}
+        fields: dict[str, object] = {"image": image, "nodes": [wire.to_dict(result) for result in results]}
+        if excluded_nodes:
+            fields["excluded_nodes"] = [wire.to_dict(node) for node in excluded_nodes]
         click.echo(render_json_document(verdict, code, None, fields), nl=False)
     return code

@@ -1,10 +1,13 @@
 """Find the load nodes that lack the image, and deliver it to them. `preflight --prepare` uses both."""
 
+import os
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.cluster.connect import API_DEADLINE_S, open_cluster
 from stressor.cluster.identity import verify_cluster_identity
+from stressor.common.excluded_nodes import describe_excluded_nodes
 from stressor.errors import Refused
 from stressor.image.load import ImageLoader, query_runtimes
 from stressor.image.model import ImageError, RuntimeState
@@ -12,18 +15,28 @@ from stressor.image.pull.service import pull_missing_image
 from stressor.kube.images import has_image, is_local_image
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
-from stressor.model import Inventory, Plan, Role
+from stressor.model import ExcludedNode, Inventory, Plan, Role
+from stressor.plan.excluded_nodes import exclude_nodes, find_unavailable_workers
 from stressor.plan.fitting import replace_phases
 from stressor.plan.node_choice import add_standby_hosts, choose_node
-from stressor.plan.service import PlanSource
+from stressor.plan.service import PlanOptions, PlanSource, load_plan_source
 from stressor.state.protection import refuse_protected
 from stressor.workloads.registry import is_podless_step
 
 
+@dataclass(frozen=True, slots=True)
+class ImageTargets:
+    """The hosts that get the image, and the nodes that were passed over."""
+
+    hosts: tuple[str, ...]
+    excluded_nodes: tuple[ExcludedNode, ...] = ()
+
+
 def list_load_hosts(inventory: Inventory, plan: Plan | None) -> tuple[str, ...]:
-    """Return the hosts that will run load pods: those of the plan, or else the workers."""
+    """Return the hosts that will run load pods: those of the plan, or else the workers that are not excluded."""
     if plan is None:
-        return tuple(host.name for host in inventory.list_hosts_with_role(Role.WORKER))
+        excluded = {node.name for node in inventory.excluded_nodes}
+        return tuple(host.name for host in inventory.list_hosts_with_role(Role.WORKER) if host.name not in excluded)
     names = {name for step in plan.steps if not is_podless_step(step) for name in step.nodes}
     return tuple(host.name for host in inventory.hosts if host.name in names)
 
@@ -37,6 +50,35 @@ def list_suite_hosts(source: PlanSource, kube: Kube) -> tuple[str, ...]:
     # etcd's leader is not read: it can move before the run, so all of its possible hosts are added.
     placed = [choose_node(phase, inventory, (), nodes)[0] for phase in phases]
     return list_load_hosts(inventory, add_standby_hosts(replace_phases(source, placed).plan, placed))
+
+
+def select_image_targets(
+    inventory: Inventory, source: PlanSource | None, options: PlanOptions, kube: Kube
+) -> ImageTargets:
+    """Return the hosts that a run would load now: those of `source`, which was loaded with `options`, or the workers.
+
+    `kube` must be the verified cluster, or its workers would seem to have left. Raises Refused or KubeError.
+    """
+    if source is not None and source.is_saved_plan:
+        # A run of a saved plan keeps the nodes that were reviewed, so the image must go to those.
+        return ImageTargets(list_suite_hosts(source, kube), source.plan.excluded_nodes)
+    unavailable = find_unavailable_workers(inventory, kube.list_nodes(deadline_s=API_DEADLINE_S))
+    if source is None:
+        hosts_if_all_available = list_load_hosts(inventory, None)
+        targets = ImageTargets(list_load_hosts(exclude_nodes(inventory, (), unavailable), None), unavailable)
+    else:
+        hosts_if_all_available = list_load_hosts(inventory, source.plan)
+        if unavailable:
+            source = load_plan_source(Path(source.path), replace(options, unavailable_nodes=unavailable), os.environ)
+        targets = ImageTargets(list_suite_hosts(source, kube), source.plan.excluded_nodes)
+    if hosts_if_all_available and not targets.hosts:
+        # An image on 0 of 0 nodes would be reported as a pass (I12).
+        raise Refused(
+            f"REFUSED: no node remains for the image: {describe_excluded_nodes(unavailable)}.\n"
+            "  -> repair or uncordon those nodes; if nodes have joined or left, run stressor init --refresh",
+            code="too-few-nodes",
+        )
+    return targets
 
 
 def fetch_load_nodes(inventory: Inventory, hosts: Sequence[str], kube: Kube) -> dict[str, NodeFacts]:
