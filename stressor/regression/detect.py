@@ -9,7 +9,8 @@ from struct import pack
 from types import MappingProxyType
 
 from stressor import wire
-from stressor.regression.model import RunHistory, get_data_points, select_metrics
+from stressor.regression.model import MetricSeries, RunHistory, get_data_points, select_metrics
+from stressor.regression.node_changes import flag_node_changes, has_series_ended, is_undecided
 from stressor.stats.changepoint import (
     ChangePoint,
     ChangeStatus,
@@ -102,11 +103,15 @@ class UnmatchedAck:
 
 @dataclass(frozen=True, slots=True)
 class RegressionUpdate:
-    """A regression that the latest run first suspects, confirms or resolves, or whose ack has just expired."""
+    """A regression that the latest run first suspects, confirms or resolves, or whose ack has just expired.
+
+    If it `is_undecided`, the loaded nodes have changed, and the change's status does not apply.
+    """
 
     metric: str
     change: ChangePoint
     expired: Ack | None = None
+    is_undecided: bool = False
 
 
 _UPDATE_ORDER = (ChangeStatus.CONFIRMED, ChangeStatus.SUSPECT, ChangeStatus.RESOLVED)
@@ -130,11 +135,16 @@ class RegressionStatus:
 
 
 def evaluate_regressions(
-    history: RunHistory, acks: Sequence[Ack], cache: Mapping[str, CachedEvaluation] = MappingProxyType({})
+    history: RunHistory,
+    acks: Sequence[Ack],
+    cache: Mapping[str, CachedEvaluation] = MappingProxyType({}),
+    *,
+    since: int = 0,
 ) -> RegressionStatus:
     """Return unacknowledged regressions, and the changes first seen in the latest run.
 
-    Acks expire by the latest run's start time. `cache` saves time and never changes the result.
+    Acks expire by the latest run's start time. `cache` saves time and never changes the result. An undecided
+    change before the run `since` does not make its metric unknown.
     """
     evaluations: dict[str, MetricEvaluation] = {}
     acknowledged: list[AcknowledgedRegression] = []
@@ -145,23 +155,29 @@ def evaluate_regressions(
         previous = detect_changes_cached(points[:-1], metric.rules, cache.get(name))
         current = detect_changes(points, metric.rules, previous.checkpoint)
         new_cache[name] = cache_evaluation(points, metric.rules, current)
+        if has_series_ended(metric, current, since):
+            continue
         # An ack for a metric applies to all of its series, so that it still matches after the metric is split.
         metric_acks = [entry for entry in acks if entry.metric in (name, metric.family or name)]
-        matched_acks = _match_acks(history, current.changes, metric_acks)
+        matched_acks = _match_acks(history, metric, current.changes, metric_acks)
         acknowledged += (
             AcknowledgedRegression(name, current.changes[index], ack) for index, ack in matched_acks.items()
         )
+        # A change that was undecided until now is new once it is decided, even if its status is the same.
+        decided_before = [change for change in previous.changes if not is_undecided(metric, change, len(points) - 1)]
         reportable = tuple(
             entry
             for index, entry in enumerate(current.changes)
-            if _is_reportable(entry, previous.changes) and not _is_ack_active(matched_acks.get(index), history)
+            if _is_reportable(metric, entry, decided_before) and not _is_ack_active(matched_acks.get(index), history)
         )
-        evaluations[name] = replace(current, changes=reportable)
+        evaluations[name] = flag_node_changes(history, metric, replace(current, changes=reportable), since)
         new_regressions += (
             RegressionUpdate(name, entry)
-            for entry in reportable
-            if entry.regression and _is_new_change(entry, previous.changes)
+            for entry in evaluations[name].changes
+            if entry.regression and _is_new_change(entry, decided_before)
         )
+        for change in _list_newly_undecided(metric, reportable, previous.changes):
+            new_regressions.append(RegressionUpdate(name, change, is_undecided=True))
     active = tuple(entry for entry in acknowledged if _is_ack_active(entry.ack, history))
     expired = tuple(entry for entry in acknowledged if not _is_ack_active(entry.ack, history))
     updates, unmatched = (
@@ -171,18 +187,39 @@ def evaluate_regressions(
     return RegressionStatus(evaluations, active, expired, new_cache, updates, unmatched)
 
 
+def _list_newly_undecided(
+    metric: MetricSeries, changes: Sequence[ChangePoint], previous: Sequence[ChangePoint]
+) -> list[ChangePoint]:
+    """Return the regressions that are undecided now, and were not at the previous run, whatever their status was."""
+    run_count = len(metric.values)
+    undecided_before = [change for change in previous if is_undecided(metric, change, run_count - 1)]
+    newly_undecided = []
+    for change in changes:
+        was_undecided = any(_is_same_position(earlier, change) for earlier in undecided_before)
+        if is_undecided(metric, change, run_count) and not was_undecided:
+            newly_undecided.append(change)
+    return newly_undecided
+
+
 def _list_updates(
     history: RunHistory, new_regressions: Sequence[RegressionUpdate], expired: Sequence[AcknowledgedRegression]
 ) -> tuple[RegressionUpdate, ...]:
-    """Add the open regressions whose ack was still active at the previous run. Each change appears once."""
-    updates = {
-        (entry.metric, entry.change.first_after): RegressionUpdate(entry.metric, entry.change, entry.ack)
-        for entry in expired
-        if is_open_regression(entry.change) and history.runs[-2].at_s < entry.ack.until_s
-    }
+    """Add the open or undecided regressions whose ack was still active at the previous run. Each appears once."""
+    updates: dict[tuple[str, int], RegressionUpdate] = {}
+    for entry in expired:
+        undecided = is_undecided(history.metrics[entry.metric], entry.change, len(history.runs))
+        if (is_open_regression(entry.change) or undecided) and history.runs[-2].at_s < entry.ack.until_s:
+            update = RegressionUpdate(entry.metric, entry.change, entry.ack, is_undecided=undecided)
+            updates[entry.metric, entry.change.first_after] = update
     for update in new_regressions:
         updates.setdefault((update.metric, update.change.first_after), update)
-    return tuple(sorted(updates.values(), key=lambda update: _UPDATE_ORDER.index(update.change.status)))
+    return tuple(sorted(updates.values(), key=_rank_update))
+
+
+def _rank_update(update: RegressionUpdate) -> int:
+    """Notifications are limited, so an undecided regression must not displace a confirmed one."""
+    status = ChangeStatus.SUSPECT if update.is_undecided else update.change.status
+    return _UPDATE_ORDER.index(status)
 
 
 def _find_unmatched_acks(
@@ -197,7 +234,10 @@ def _find_unmatched_acks(
             unmatched.append(UnmatchedAck(ack, AckMismatch.METRIC))
         elif ack.run not in runs:
             unmatched.append(UnmatchedAck(ack, AckMismatch.RUN))
-        elif all(_find_acked_change(cache[name].evaluation.changes, runs[ack.run]) is None for name in series):
+        elif all(
+            _find_acked_change(metric, cache[name].evaluation.changes, runs[ack.run]) is None
+            for name, metric in series.items()
+        ):
             unmatched.append(UnmatchedAck(ack, AckMismatch.REGRESSION))
     return tuple(unmatched)
 
@@ -206,33 +246,45 @@ def _is_ack_active(ack: Ack | None, history: RunHistory) -> bool:
     return ack is not None and history.runs[-1].at_s < ack.until_s
 
 
-def _is_reportable(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
-    is_unresolved = change.regression and change.status is not ChangeStatus.RESOLVED
+def _is_reportable(metric: MetricSeries, change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
+    is_unresolved = change.regression and not _is_resolved(metric, change)
     return is_unresolved or _is_new_change(change, previous)
 
 
+def _is_resolved(metric: MetricSeries, change: ChangePoint) -> bool:
+    """A recovery that only other nodes show does not count, so the regression is still reported and keeps its ack."""
+    return change.status is ChangeStatus.RESOLVED and not is_undecided(metric, change, len(metric.values))
+
+
 def _is_new_change(change: ChangePoint, previous: Sequence[ChangePoint]) -> bool:
-    """Return whether the change or its status is new since `previous`. Its position may have moved by one run."""
+    """Return whether the change or its status is new since `previous`."""
     return not any(
         (earlier.status, earlier.regression) == (change.status, change.regression)
-        and abs(earlier.first_after - change.first_after) <= 1
+        and _is_same_position(earlier, change)
         for earlier in previous
     )
 
 
-def _match_acks(history: RunHistory, changes: Sequence[ChangePoint], acks: Sequence[Ack]) -> dict[int, Ack]:
+def _is_same_position(earlier: ChangePoint, change: ChangePoint) -> bool:
+    """A new run can move a change by one run."""
+    return abs(earlier.first_after - change.first_after) <= 1
+
+
+def _match_acks(
+    history: RunHistory, metric: MetricSeries, changes: Sequence[ChangePoint], acks: Sequence[Ack]
+) -> dict[int, Ack]:
     """Map change positions to their acks. Of several, the one that expires last wins."""
     runs = {run.name: index for index, run in enumerate(history.runs) if run.name}
     matched: dict[int, Ack] = {}
     for ack in sorted(acks, key=lambda entry: entry.until_s):
         run = runs.get(ack.run)
-        position = None if run is None else _find_acked_change(changes, run)
+        position = None if run is None else _find_acked_change(metric, changes, run)
         if position is not None:
             matched[position] = ack
     return matched
 
 
-def _find_acked_change(changes: Sequence[ChangePoint], run: int) -> int | None:
+def _find_acked_change(metric: MetricSeries, changes: Sequence[ChangePoint], run: int) -> int | None:
     """Return the position of the nearest regression within ACK_TOLERANCE_RUNS of `run`, or None if it is resolved."""
     near = {
         abs(change.first_after - run): index
@@ -241,7 +293,7 @@ def _find_acked_change(changes: Sequence[ChangePoint], run: int) -> int | None:
         and change.last_before - ACK_TOLERANCE_RUNS < run <= change.first_after + ACK_TOLERANCE_RUNS
     }
     position = near[min(near)] if near else None
-    return None if position is None or changes[position].status is ChangeStatus.RESOLVED else position
+    return None if position is None or _is_resolved(metric, changes[position]) else position
 
 
 # Reruns of a suspected phase.

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
-from itertools import chain
+from itertools import chain, pairwise
 from pathlib import Path
 from statistics import median
 
@@ -22,8 +22,9 @@ from stressor.history.search_answers import REPEAT_SPREAD, is_search_answer
 from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore, StoredSeries
 from stressor.model import Verdict
 from stressor.regression import detect
-from stressor.regression.detect import CachedEvaluation
+from stressor.regression.detect import CachedEvaluation, RegressionUpdate
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory, infer_worse_direction, is_spread_measurement
+from stressor.regression.node_changes import describe_node_change
 from stressor.stats import changepoint, edivisive, inference
 from stressor.stats.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation, WorseDirection
 from stressor.workloads.registry import WORKLOADS_BY_KIND
@@ -39,8 +40,10 @@ MIN_CAPACITY_LEVELS = 1.5
 class SuiteHistory:
     """The runs of one suite on one cluster, with the metrics that the latest run has or should have.
 
+    `history` also has the series of hosts that have left, because one may end in a regression.
     `stored_runs` have no phases. `too_new` maps metrics that are not evaluated yet to their number of runs, and
     `learning` has their series. `new_series` says, by phase, why earlier runs do not count for them.
+    `lost_baselines` are the `too_new` metrics that had a baseline on other nodes.
     """
 
     stored_runs: tuple[StoredRun, ...]
@@ -49,6 +52,7 @@ class SuiteHistory:
     column_cache: ColumnCache = EMPTY_COLUMN_CACHE
     learning: Mapping[str, MetricSeries] = field(default_factory=dict)
     new_series: Mapping[str, str] = field(default_factory=dict)
+    lost_baselines: tuple[str, ...] = ()
 
 
 def find_latest_run(store: HistoryStore, cluster: str | None, suite: str | None) -> StoredRun:
@@ -86,6 +90,8 @@ def read_suite_history(
     learning: dict[str, MetricSeries] = {}
     new_series: dict[str, str] = {}
     comparable = {name: select_comparable_runs(runs, name, _get_tools(phase.kind)) for name, phase in phases.items()}
+    nodes_by_phase = {name: tuple(_get_loaded_nodes(run, name) for run in runs) for name in phases}
+    stored_series, lost_baselines = all_series, []
     all_series = {
         metric: kept
         for metric, series in all_series.items()
@@ -93,14 +99,23 @@ def read_suite_history(
     }
     # Derive names from all metrics of the comparable runs, so that they stay stable for acks.
     for name, (metric, series) in zip(_build_metric_names(tuple(all_series)), all_series.items(), strict=True):
+        nodes = nodes_by_phase[metric.phase]
+        host_left_at: int | None = None
         if not _is_metric_expected(metric, phases[metric.phase]):
-            continue
+            host_left_at = _find_first_run_without_host(metric, series, nodes, all_series)
+            if host_left_at is None:
+                continue
         is_too_new = _count_values(series.values) < MIN_DATA_POINTS
         if is_search_answer(metric.source):
             rules = _derive_search_rules(series, defaults)
         else:
             rules = _derive_rules(metric.name, phases[metric.phase].kind, series, defaults)
-        (learning if is_too_new else metrics)[name] = MetricSeries(series.values, rules)
+        (learning if is_too_new else metrics)[name] = MetricSeries(
+            series.values, rules, nodes=nodes, host_left_at=host_left_at
+        )
+        if is_too_new and (reason := _describe_lost_baseline(metric, learning[name], stored_series)):
+            lost_baselines.append(name)
+            new_series.setdefault(metric.phase, reason)
         runs_of_phase = comparable[metric.phase]
         if runs_of_phase.difference and len(runs_of_phase.positions) < MIN_DATA_POINTS:
             new_series[metric.phase] = runs_of_phase.difference
@@ -109,7 +124,60 @@ def read_suite_history(
         learning.pop(name, None)
     too_new = {name: _count_values(series.values) for name, series in learning.items()}
     history_runs = tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs)
-    return SuiteHistory(runs, RunHistory(history_runs, metrics), too_new, column_cache, learning, new_series)
+    lost = tuple(name for name in lost_baselines if name in learning)
+    return SuiteHistory(runs, RunHistory(history_runs, metrics), too_new, column_cache, learning, new_series, lost)
+
+
+def _get_loaded_nodes(run: StoredRun, phase: str) -> tuple[str, ...]:
+    return () if run.conditions is None else run.conditions.nodes.get(phase, ())
+
+
+def _find_first_run_without_host(
+    metric: HistoryMetric,
+    series: StoredSeries,
+    nodes_by_run: Sequence[tuple[str, ...]],
+    all_series: Mapping[HistoryMetric, StoredSeries],
+) -> int | None:
+    """Return the first run after the end of a host's series that has the same measurement from other nodes.
+
+    None if the series is too short to show a regression, or did not end with a change of the loaded nodes.
+    """
+    series_runs = [index for index, value in enumerate(series.values) if value is not None]
+    if len(series_runs) < MIN_DATA_POINTS:
+        return None
+    last_run = series_runs[-1]
+    missing_nodes = set(nodes_by_run[last_run]) - set(nodes_by_run[-1])
+    if not missing_nodes:
+        return None
+    for run in _list_measured_runs(metric, all_series):
+        if run > last_run and not missing_nodes <= set(nodes_by_run[run]):
+            return run
+    return None
+
+
+def _list_measured_runs(metric: HistoryMetric, all_series: Mapping[HistoryMetric, StoredSeries]) -> list[int]:
+    """Return the positions of the runs that have the metric's measurement from any source, in order."""
+    measured_runs = set[int]()
+    for other, stored in all_series.items():
+        if (other.phase, other.name) == (metric.phase, metric.name):
+            measured_runs.update(index for index, value in enumerate(stored.values) if value is not None)
+    return sorted(measured_runs)
+
+
+def _describe_lost_baseline(
+    metric: HistoryMetric, series: MetricSeries, stored_series: Mapping[HistoryMetric, StoredSeries]
+) -> str:
+    """Return the change of nodes with which a short series began or resumed, if its measurement had a baseline; or "".
+
+    That is the series of a new host, or that of a capacity search on another number or size of nodes.
+    """
+    # Not only the first run of the series counts: its nodes may have stood in once before the baseline was complete.
+    runs_after_baseline = _list_measured_runs(metric, stored_series)[MIN_DATA_POINTS - 1 :]
+    for previous, run in pairwise(runs_after_baseline):
+        is_start_of_series = series.values[previous] is None and series.values[run] is not None
+        if is_start_of_series and (change := describe_node_change((series.nodes[previous], series.nodes[run]))):
+            return change
+    return ""
 
 
 def _list_replaced_metrics(metrics: Mapping[str, MetricSeries], phases: Iterable[StoredPhase]) -> list[str]:
@@ -144,14 +212,23 @@ def _keep_runs(series: StoredSeries, positions: frozenset[int]) -> StoredSeries 
 
 
 def find_causes(
-    store: HistoryStore, stored_runs: Sequence[StoredRun], evaluations: Mapping[str, MetricEvaluation]
+    store: HistoryStore,
+    stored_runs: Sequence[StoredRun],
+    evaluations: Mapping[str, MetricEvaluation],
+    updates: Sequence[RegressionUpdate] = (),
 ) -> dict[tuple[str, int], RunDiff]:
-    """Diff the runs around each change, keyed by metric and the change's first run."""
+    """Diff the runs around each change, keyed by metric and the change's first run.
+
+    `updates` add the undecided regressions to notify, which `evaluations` do not list.
+    """
     positions = {
         (name, point.first_after): (point.last_before, point.first_after)
         for name, evaluation in evaluations.items()
         for point in evaluation.changes
     }
+    for update in updates:
+        point = update.change
+        positions[update.metric, point.first_after] = (point.last_before, point.first_after)
     loaded = {index: store.get_run(stored_runs[index].run) for index in set(chain.from_iterable(positions.values()))}
     pairs = {change: (loaded[good], loaded[bad]) for change, (good, bad) in positions.items()}
     return {change: diff_runs(good, bad) for change, (good, bad) in pairs.items() if good and bad}
