@@ -140,10 +140,21 @@ class Host:
         return self.roles == {Role.ETCD}
 
 
+@wire.names("kind section key value")
+@dataclass(frozen=True, slots=True)
+class MetadataEntry:
+    """A label or annotation for stressor's objects of `kind` (empty: all). `section` is labels or annotations."""
+
+    kind: str
+    section: str
+    key: str
+    value: str
+
+
 @wire.names(
     "cluster hosts kubeconfig_path context cluster_uid load_image disposable recover_unattended",
     "bystanders_none_reason ceph_conf_path ceph_user ceph_cluster_id source_path",
-    "workers_only? pull_secret?",
+    "workers_only? pull_secret? object_metadata?",
 )
 @dataclass(frozen=True, slots=True)
 class Inventory:
@@ -156,6 +167,7 @@ class Inventory:
     `ceph_conf_path` and `ceph_user` give access to Ceph (None: do not query it), and `ceph_cluster_id` is its ID in
     StorageClasses. `workers_only` declares a managed cluster, whose control plane and etcd cannot be reached.
     `pull_secret` names a Secret (NAMESPACE/NAME) or a docker config file, and never holds its contents.
+    `object_metadata` is added to the Kubernetes objects that stressor creates.
     """
 
     cluster: str
@@ -173,6 +185,7 @@ class Inventory:
     source_path: str = ""
     workers_only: bool = False
     pull_secret: str | None = None
+    object_metadata: tuple[MetadataEntry, ...] = ()
 
     def list_hosts_with_role(self, role: Role) -> tuple[Host, ...]:
         """Return the hosts with `role`, in inventory order."""

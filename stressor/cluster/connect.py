@@ -31,7 +31,7 @@ def load_inventory_credentials(inventory: Inventory) -> KubeLogin:
 
 def open_cluster(inventory: Inventory) -> Kube:
     """Create an API client without sending a request. Raises ConfigError or KubeError."""
-    return connect_cluster(load_inventory_credentials(inventory))
+    return connect_cluster(load_inventory_credentials(inventory), inventory.object_metadata)
 
 
 def open_run_cluster(entry: RunEntry) -> Kube:

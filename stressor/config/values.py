@@ -6,9 +6,11 @@ Parsers raise ValueError with a remedy. All reject vault values and Jinja templa
 import ipaddress
 import re
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from urllib.parse import urlsplit
 
 from stressor.common.units import parse_duration
+from stressor.config.object_metadata import LABELS, METADATA_VARIABLES, validate_key, validate_label_value
 from stressor.config.yaml_loader import TaggedValue
 from stressor.model import Transport
 
@@ -179,6 +181,26 @@ def parse_transport(value: object) -> Transport:
     return Transport(value)
 
 
+def parse_metadata(section: str, value: object) -> dict[str, str]:
+    """Parse labels or annotations, and report every invalid entry."""
+    entries = require_literal(value)
+    if not isinstance(entries, dict):
+        raise ValueError(f"`{entries}` must be a mapping, such as {{owner: platform}}")
+    messages = []
+    for key, text in entries.items():
+        try:
+            validate_key(key)
+            if not isinstance(require_literal(text), str):
+                raise ValueError("must have text as its value: put the value in quotes")
+            if section == LABELS:
+                validate_label_value(text)
+        except ValueError as error:
+            messages.append(f"`{key}` {error}")
+    if messages:
+        raise MultipleValueErrors(messages)
+    return dict(entries)
+
+
 HOST_VARIABLES: Mapping[str, ValueParser] = {
     "ansible_host": parse_host_address,
     "ansible_port": parse_port,
@@ -217,6 +239,7 @@ CLUSTER_VARIABLES: Mapping[str, ValueParser] = {
     "protected": parse_bool,
     "stressor_recover_unattended": parse_bool,
     "stressor_workers_only": parse_bool,
+    **{name: partial(parse_metadata, section) for name, (_, section) in METADATA_VARIABLES.items()},
 }
 _KEYS_ONLY = "passwords are not supported: use an SSH key and passwordless sudo (`sudo -n`)"
 UNSUPPORTED_VARIABLES: Mapping[str, str] = {

@@ -15,6 +15,7 @@ from stressor.common.addresses import is_ip_address
 from stressor.common.config_files import PROJECT_FILE
 from stressor.common.framing import format_host_port
 from stressor.common.metrics_url import DEFAULT_URL
+from stressor.config.object_metadata import METADATA_VARIABLES
 from stressor.config.settings import ELECTION_TIMEOUT_S
 from stressor.config.yaml_loader import parse_yaml
 from stressor.etcd.model import Distro
@@ -218,6 +219,9 @@ def _render_cluster_vars(draft: InventoryDraft) -> Iterator[str]:
     ):
         if name in draft.cluster_variables:
             yield from render_comment(description, 4)
+            yield from render_entry(4, name, draft.cluster_variables[name])
+    for name in METADATA_VARIABLES:
+        if name in draft.cluster_variables:
             yield from render_entry(4, name, draft.cluster_variables[name])
 
 

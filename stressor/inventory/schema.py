@@ -12,6 +12,7 @@ from pathlib import Path
 
 from stressor.common import userfile
 from stressor.config.load_image import split_secret_reference
+from stressor.config.object_metadata import list_metadata_entries
 from stressor.config.values import (
     CLUSTER_VARIABLES,
     RESTRICTED_VARIABLES,
@@ -90,6 +91,7 @@ def build_inventory_with_ssh_settings(
         source_path=str(path),
         workers_only=cluster.get(WORKERS_ONLY) is True,
         pull_secret=builder.resolve_pull_secret(cluster.get("stressor_pull_secret")),
+        object_metadata=list_metadata_entries(cluster),
     )
     return inventory, host_routes.InventorySshSettings(settings, config_path, builder.list_bastions())
 

@@ -23,6 +23,7 @@ from stressor.kube.job import (
     describe_admission_changes,
     validate_run_id,
 )
+from stressor.kube.metadata import add_metadata, select_metadata
 from stressor.kube.model import (
     FELIX_PATH,
     LOCK_NAMESPACE,
@@ -64,11 +65,13 @@ from stressor.kube.transport import (
     ApiReader,
     KubeRequest,
     KubeResponse,
+    KubeTransport,
     RequestBudget,
     StreamingTransport,
     parse_response,
     raise_for_status,
 )
+from stressor.model import MetadataEntry
 
 MAX_CONCURRENT_REVIEWS = 4
 """Concurrent access reviews. Kept low because the cluster may be in use."""
@@ -85,7 +88,14 @@ _BY_NAME, _BY_NAMESPACE_AND_NAME = attrgetter("name"), attrgetter("namespace", "
 
 
 class ReadOnlyKube(ApiReader):
-    """The read-only methods of `Kube`. Access reviews and dry runs are posted but never stored."""
+    """The read-only methods of `Kube`. Access reviews and dry runs are posted but never stored.
+
+    `object_metadata` is added to every object that this client creates or dry-runs.
+    """
+
+    def __init__(self, transport: KubeTransport, object_metadata: Sequence[MetadataEntry] = ()) -> None:
+        super().__init__(transport)
+        self._object_metadata = object_metadata
 
     def read_configz(self, node: str, *, deadline_s: float) -> Mapping[str, object]:
         request = KubeRequest("GET", f"{NODES_PATH}/{node}/proxy/configz")
@@ -160,10 +170,12 @@ class ReadOnlyKube(ApiReader):
         if OPENSHIFT_QUOTA_GROUP not in self._list_groups(budget):
             return ()
         resources = self._list_items(f"/apis/{OPENSHIFT_QUOTA_GROUP}/v1/clusterresourcequotas", "", budget)
+        all_labels = {**select_metadata(self._object_metadata, "Namespace", "labels"), **labels}
+        namespace_annotations = select_metadata(self._object_metadata, "Namespace", "annotations")
         matching = (
             parse.parse_cluster_quota(resource)
             for resource in resources
-            if parse.is_selected_by_quota(resource, labels)
+            if parse.is_selected_by_quota(resource, all_labels, namespace_annotations)
         )
         return tuple(sorted(matching, key=_BY_NAME))
 
@@ -195,8 +207,11 @@ class ReadOnlyKube(ApiReader):
             return AccessResult(query, None, str(error))
         return parse.parse_access_review(query, response)
 
+    def _build_create_request(self, manifest: Mapping[str, Any], query: Mapping[str, str]) -> KubeRequest:
+        return KubeRequest("POST", get_collection_path(manifest), query, add_metadata(manifest, self._object_metadata))
+
     def _dry_run_manifest(self, manifest: Mapping[str, Any], budget: RequestBudget) -> DryRunResult:
-        request = KubeRequest("POST", get_collection_path(manifest), {"dryRun": "All"}, manifest)
+        request = self._build_create_request(manifest, {"dryRun": "All"})
         meta = parse.get_metadata(manifest)
         kind, namespace, name = manifest["kind"], meta.get("namespace", ""), meta.get("name", "")
         try:
@@ -366,7 +381,7 @@ class ApiKube(ReadOnlyKube):
         )
         if current is not None and not _can_acquire(current, holder, run, now_s):
             raise _make_lock_error(current)
-        return self._write_lease(manifest, current, budget)
+        return self._write_lease(add_metadata(manifest, self._object_metadata), current, budget)
 
     def renew_lease(self, lease: Lease, *, expires_s: int, deadline_s: float) -> Lease:
         budget = RequestBudget("renew lock", deadline_s)
@@ -420,7 +435,7 @@ class ApiKube(ReadOnlyKube):
         return ""
 
     def _create_or_adopt(self, manifest: Mapping[str, object], budget: RequestBudget) -> dict[str, Any]:
-        request = KubeRequest("POST", get_collection_path(manifest), {}, manifest)
+        request = self._build_create_request(manifest, {})
         try:
             return self._request_json(request, budget)
         except KubeRefused as error:

@@ -10,7 +10,7 @@ import queue
 import re
 import ssl
 import threading
-from collections.abc import Callable, Generator, Iterable
+from collections.abc import Callable, Generator, Iterable, Sequence
 from email.utils import parsedate_to_datetime
 from functools import partial
 from http import HTTPStatus
@@ -30,6 +30,7 @@ from stressor.kube.credentials import FIRST_FETCH_S, CredentialSource, open_cred
 from stressor.kube.kubeconfig import read_pem
 from stressor.kube.model import Credential, Kube, KubeLogin, UntrustedServerError
 from stressor.kube.transport import KubeRequest, KubeResponse, raise_for_status
+from stressor.model import MetadataEntry
 from stressor.net.tls import create_verifying_context
 
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
@@ -42,13 +43,16 @@ _CHUNK_BYTES = 256 * 1024
 _Sender = Callable[[KubeRequest, Credential, float], urllib3.BaseHTTPResponse]
 
 
-def connect_cluster(login: KubeLogin) -> Kube:
-    """Create a client for `login`. Runs any credential plugin but sends no request. Raises KubeError."""
+def connect_cluster(login: KubeLogin, object_metadata: Sequence[MetadataEntry] = ()) -> Kube:
+    """Create a client for `login`, which adds `object_metadata` to the objects that it creates.
+
+    Runs any credential plugin but sends no request. Raises KubeError.
+    """
     try:
         source = open_credential_source(login)
     except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:
         raise KubeError(f"connect: {login.description} cannot be used: {error}") from error
-    return ApiKube(PoolTransport(login, source))
+    return ApiKube(PoolTransport(login, source), object_metadata)
 
 
 def find_proxy_url(login: KubeLogin) -> str | None:

@@ -469,7 +469,7 @@ class Kube(Protocol):
         ...
 
     def list_cluster_quotas(self, labels: Mapping[str, str], *, deadline_s: float) -> tuple[QuotaFacts, ...]:
-        """List OpenShift ClusterResourceQuotas that select a namespace with `labels` and no annotations.
+        """List OpenShift ClusterResourceQuotas that select a namespace with `labels` and the operator's metadata.
 
         Empty on other distributions.
         """

@@ -344,8 +344,10 @@ def parse_cluster_quota(api_object: ApiObject) -> QuotaFacts:
     )
 
 
-def is_selected_by_quota(api_object: ApiObject, namespace_labels: Mapping[str, str]) -> bool:
-    """Return whether a ClusterResourceQuota selects a namespace with these labels and no annotations.
+def is_selected_by_quota(
+    api_object: ApiObject, namespace_labels: Mapping[str, str], namespace_annotations: Mapping[str, str]
+) -> bool:
+    """Return whether a ClusterResourceQuota selects a namespace with these labels and annotations.
 
     Both selectors must match, and an absent one matches everything. An unknown operator matches, because an extra quota
     costs only a check while a missed one would reject the load.
@@ -354,7 +356,7 @@ def is_selected_by_quota(api_object: ApiObject, namespace_labels: Mapping[str, s
     label_selector = selector.get("labels") or {}
     equal = (label_selector.get("matchLabels") or {}).items()
     return (
-        not selector.get("annotations")
+        (selector.get("annotations") or {}).items() <= namespace_annotations.items()
         and all(namespace_labels.get(key) == value for key, value in equal)
         and all(
             _is_expression_met(expression, namespace_labels)

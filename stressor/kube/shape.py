@@ -41,7 +41,7 @@ _OBJECT: Mapping[str, Shape] = {
         "nodeSelector": _LABELS,
         **_SCOPES,
         "quota": _SCOPES,
-        "selector": {"labels": _SELECTOR},
+        "selector": {"labels": _SELECTOR, "annotations": _LABELS},
         "leaseDurationSeconds": int,
         "finalizers": (str,),
         "taints": (_make_string_fields("key value effect"),),

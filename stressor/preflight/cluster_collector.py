@@ -90,7 +90,7 @@ class ClusterChecker:
         try:
             login = load_inventory_credentials(self.inventory)
             server = str(login.cluster.get("server", ""))
-            kube = connect_cluster(login)
+            kube = connect_cluster(login, self.inventory.object_metadata)
         except CredentialError as error:
             return (_report_unreadable_uid(error),)
         except (ConfigError, KubeError) as error:

@@ -338,6 +338,7 @@ def _run_event_loop(
     )
     record_fact = _build_fact_recorder(clock, journal, printer)
     requesting = build_api_driver(plan, request.api.servers, clock, events, record_fact)
+    requesting.object_metadata = request.inventory.object_metadata
     launcher.api_load = requesting
     launcher.etcd_write_load = GatewayLoadDriver(
         plan, clock, events, request.gateways, connect_with_fallback, record_fact

@@ -333,7 +333,7 @@ def _prepare_request(
     refuse_unresolved_levels(source, fitted.problems)
     storage = check_storage_isolation(suite, inventory, options.accept_unknown_storage)
     kubeconfig = load_inventory_kubeconfig(inventory)
-    kube = connect_kube(build_login(kubeconfig))
+    kube = connect_kube(build_login(kubeconfig), inventory.object_metadata)
     names, nodes = _verify_cluster(source, inventory, kube, state_dir)
     log.info("cluster verified", context=kubeconfig.context.name, nodes=len(nodes))
     plan = make_plan(

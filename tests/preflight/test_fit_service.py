@@ -249,7 +249,7 @@ def test_a_run_plans_and_prints_the_fitted_suite(cluster, findings, monkeypatch)
         raise Refused("the test ends here", code="test")
 
     monkeypatch.setattr(run_service.factory, "execute_run", record_request)
-    monkeypatch.setattr(run_service, "connect_kube", lambda _login: cluster.kube)
+    monkeypatch.setattr(run_service, "connect_kube", lambda *_: cluster.kube)
     monkeypatch.setattr(run_service, "verify_cluster_identity", lambda *_: None)
     monkeypatch.setenv("KUBECONFIG", str(cluster.folder / "kubeconfig"))
     kubeconfig = {

@@ -386,9 +386,9 @@ class MemoryApi:
 class FakeKube(ApiKube):
     """An in-memory `Kube`. Set up nodes, Job results, faults and the clock through `api`."""
 
-    def __init__(self, api: MemoryApi | None = None) -> None:
+    def __init__(self, api: MemoryApi | None = None, object_metadata=()) -> None:
         self.api = MemoryApi() if api is None else api
-        super().__init__(self.api)
+        super().__init__(self.api, object_metadata)
 
 
 def _termination_reason(exit_code: int) -> str:

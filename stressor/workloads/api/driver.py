@@ -19,7 +19,8 @@ from stressor.controller.events import EventQueue
 from stressor.controller.parts import format_result_source
 from stressor.controller.rate_limit import count_step_requests
 from stressor.errors import KubeError
-from stressor.model import ApiVerb, LoadResult, Plan, Step, Verdict
+from stressor.kube.metadata import add_metadata
+from stressor.model import ApiVerb, LoadResult, MetadataEntry, Plan, Step, Verdict
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 from stressor.workloads.api import parse, spec
 from stressor.workloads.api.client import (
@@ -68,6 +69,7 @@ class ApiLoadDriver:
     fetch_metrics: Callable[[str], ApiMetricsScrape | str]
     record_fact: FactRecorder
     uses_endpoint: Callable[[str], bool] = lambda _: False
+    object_metadata: tuple[MetadataEntry, ...] = ()
     _grants: dict[tuple[int, str], RequestGrants] = field(default_factory=dict, init=False)
     _queues: dict[str, _QueuePeaks] = field(default_factory=dict, init=False)
 
@@ -120,10 +122,10 @@ class ApiLoadDriver:
         mix, now_s = spec.build_verb_sequence(step.params), self.clock.now_s
         run, namespace = self.plan.run, self.plan.namespace
         owner = self._find_object_owner(step)
-        clients = [
-            ApiLoadClient(spec.build_config_map(run, namespace, owner, node, n), mix, grants, stats, connect(), now_s)
-            for n in range(spec.get_client_count(step.params))
-        ]
+        clients = []
+        for number in range(spec.get_client_count(step.params)):
+            config_map = add_metadata(spec.build_config_map(run, namespace, owner, node, number), self.object_metadata)
+            clients.append(ApiLoadClient(config_map, mix, grants, stats, connect(), now_s))
         _run_clients(clients, grants)
         if grants.halted.is_set():
             return

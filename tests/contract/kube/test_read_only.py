@@ -198,7 +198,13 @@ def cluster_quota(**selector: object) -> dict[str, Any]:
     ],
 )
 def test_a_cluster_quota_counts_where_it_selects_the_namespace(selector: dict[str, object], *, chosen: bool) -> None:
-    assert is_selected_by_quota(cluster_quota(**selector), {LABEL: "r1"}) is chosen
+    assert is_selected_by_quota(cluster_quota(**selector), {LABEL: "r1"}, {}) is chosen
+
+
+def test_cluster_quota_can_select_the_operators_annotation():
+    quota = cluster_quota(annotations={"team": "sre"})
+    assert is_selected_by_quota(quota, {}, {"team": "sre", "other": "x"})
+    assert not is_selected_by_quota(quota, {}, {"team": "web"})
 
 
 def test_cluster_quotas_are_listed_only_if_the_api_group_exists(kube: FakeKube, api: MemoryApi) -> None:

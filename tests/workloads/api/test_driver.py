@@ -13,7 +13,7 @@ from stressor.controller import events as ev
 from stressor.errors import KubeError
 from stressor.kube.transport import KubeRequest
 from stressor.lab.simulation.scenarios import make_plan, make_step
-from stressor.model import LoadResult, Ramp, SearchRules, Verdict
+from stressor.model import LoadResult, MetadataEntry, Ramp, SearchRules, Verdict
 from stressor.ssh.dialer import NO_THREAD
 from stressor.workloads.api.client import ApiReply
 from stressor.workloads.api.driver import ApiLoadDriver
@@ -96,6 +96,16 @@ class Harness:
         event = self.events.get(timeout=30.0)
         assert isinstance(event, ev.LoadFinished)
         return event.result
+
+
+def test_created_config_maps_have_the_operators_labels():
+    harness = Harness()
+    harness.driver.object_metadata = (MetadataEntry("", "labels", "owner", "sre"),)
+    harness.start()
+    harness.grant(100, last=True)
+    harness.wait_for_result()
+    created = [request.body for request in harness.server.requests if request.method == "POST"]
+    assert {body["metadata"]["labels"].get("owner") for body in created} == {"sre"}
 
 
 def test_clients_send_exactly_the_granted_requests() -> None:

@@ -1,0 +1,41 @@
+"""Add the operator's labels and annotations to manifests. No I/O."""
+
+import copy
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from stressor.model import MetadataEntry
+
+
+def add_metadata(manifest: Mapping[str, Any], entries: Sequence[MetadataEntry]) -> dict[str, Any]:
+    """Return a copy of `manifest` with the entries for its kind. A Job's templates get those for their kinds."""
+    changed = copy.deepcopy(dict(manifest))
+    _merge_entries(changed["metadata"], changed["kind"], entries)
+    if changed["kind"] != "Job":
+        return changed
+    template = changed["spec"]["template"]
+    _merge_entries(template["metadata"], "Pod", entries)
+    for volume in template["spec"]["volumes"]:
+        if "ephemeral" in volume:
+            _merge_entries(volume["ephemeral"]["volumeClaimTemplate"]["metadata"], "PersistentVolumeClaim", entries)
+    return changed
+
+
+def select_metadata(entries: Sequence[MetadataEntry], kind: str, section: str) -> dict[str, str]:
+    """Return the labels or the annotations that objects of `kind` get."""
+    return {entry.key: entry.value for entry in entries if entry.section == section and entry.kind in ("", kind)}
+
+
+def describe_metadata_remedy(kind: str) -> str:
+    """Say which settings satisfy a policy that requires a label or annotation on `kind`."""
+    remedy = "if it requires a label or annotation, add that to stressor_labels or stressor_annotations in the inventory"
+    if kind in ("Namespace", "Job", "Pod"):
+        remedy += f" (for this kind alone: stressor_{kind.lower()}_labels, stressor_{kind.lower()}_annotations)"
+    return remedy
+
+
+def _merge_entries(metadata: dict[str, Any], kind: str, entries: Sequence[MetadataEntry]) -> None:
+    for section in ("labels", "annotations"):
+        if extra := select_metadata(entries, kind, section):
+            # The manifest's keys win, because cleanup finds a run's objects by them.
+            metadata[section] = {**extra, **metadata.get(section, {})}
