@@ -88,6 +88,10 @@ class JobDrill:
     def _run_id(self) -> str:
         return f"{self.name}j"
 
+    @property
+    def _namespace(self) -> str:
+        return f"stressor-{self._run_id}"
+
     def run(self, hosts: Sequence[Host]) -> Iterator[BackstopResult]:
         """Yield two results per host."""
         nodes = [host for host in hosts if host.name in self.hostname]
@@ -175,11 +179,9 @@ class JobDrill:
         """Create both Jobs on each host. Return the Unix time at which the expiring ones end."""
         run, timeouts = self._run_id, self.timeouts
         tolerations = fetch_node_tolerations(self.kube, timeouts.api_s)
-        manifests = build_namespace_manifests(
-            run=run, namespace=f"stressor-{run}", jobs=2 * len(hosts), host_path=False
-        )
+        manifests = build_namespace_manifests(run=run, namespace=self._namespace, jobs=2 * len(hosts), host_path=False)
         admission = PodAdmission(self.kube, timeouts.api_s, pull_secret=self.pull_secret)
-        manifests += admission.build_secrets(run, f"stressor-{run}")
+        manifests += admission.build_secrets(run, self._namespace)
         self.kube.apply_namespace(manifests, deadline_s=timeouts.api_s)
         now_unix_s = int(self.clock.unix_s())
         ends = {KILLED_STEP: now_unix_s + int(timeouts.load_s), EXPIRING_STEP: now_unix_s + int(timeouts.entry_s)}
@@ -200,7 +202,7 @@ class JobDrill:
         step = Step(index, "drill", "drill", (host.name,), {}, 0.0, load_s, 0.0, load_s, ())
         return build_job_manifest(
             run=self._run_id,
-            namespace=f"stressor-{self._run_id}",
+            namespace=self._namespace,
             image=self.image,
             step=step,
             node=node,
@@ -220,7 +222,7 @@ class JobDrill:
         give_up_unix_s = end_by_unix_s + self.timeouts.exit_s
 
         def count_ended_pods() -> int:
-            for pod in self.kube.list_pods(self._run_id, deadline_s=self.timeouts.api_s):
+            for pod in self.kube.list_pods(self._run_id, self._namespace, deadline_s=self.timeouts.api_s):
                 if pod.job in jobs and pod.job not in took_s:
                     pods[pod.job] = pod
                     if pod.exit_code is not None:
@@ -264,11 +266,12 @@ class JobDrill:
     def _explain_missing_pod(self, host: Host) -> str:
         job = build_job_name(self._run_id, KILLED_STEP, self.hostname[host.name])
         try:
-            pods = self.kube.list_pods(self._run_id, deadline_s=self.timeouts.api_s)
+            pods = self.kube.list_pods(self._run_id, self._namespace, deadline_s=self.timeouts.api_s)
         except KubeError as error:
             return f"the guard saw no pod; {_describe_api_error(error)}"
         states = [f"{pod.phase} {pod.reason}".strip() for pod in pods if pod.job == job]
-        cause = JobInspector(self.kube, self._run_id, self.clock).diagnose_now(job, host.name, pods)
+        inspector = JobInspector(self.kube, self._run_id, self._namespace, self.clock)
+        cause = inspector.diagnose_now(job, host.name, pods)
         status = describe_cause(cause) if cause else "".join(states) or "none"
         return f"the guard saw no pod within {self.timeouts.pod_s:.0f} s: {status}"
 

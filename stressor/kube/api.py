@@ -296,18 +296,20 @@ class ApiKube(ReadOnlyKube):
         if error := self._delete_object(resource, RequestBudget("delete job", deadline_s)):
             raise KubeError(error)
 
-    def list_jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
-        jobs = map(parse.parse_job, self._list_run_objects(JOBS_PATH, run, RequestBudget("list jobs", deadline_s)))
-        return tuple(sorted(jobs, key=_BY_NAMESPACE_AND_NAME))
+    def list_jobs(self, run: str, namespace: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
+        jobs = self._list_run_objects(get_kind_path("Job", namespace), run, RequestBudget("list jobs", deadline_s))
+        return tuple(sorted(map(parse.parse_job, jobs), key=_BY_NAME))
 
-    def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
-        pods = map(parse.parse_pod, self._list_run_objects(PODS_PATH, run, RequestBudget("list pods", deadline_s)))
-        return tuple(sorted(pods, key=_BY_NAMESPACE_AND_NAME))
+    def list_pods(self, run: str, namespace: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
+        pods = self._list_run_objects(get_kind_path("Pod", namespace), run, RequestBudget("list pods", deadline_s))
+        return tuple(sorted(map(parse.parse_pod, pods), key=_BY_NAME))
 
     def watch_pods(
-        self, run: str, namespace: str, step: int, *, duration_s: float, deadline_s: float
+        self, run: str, namespace: str, step: int | None, *, duration_s: float, deadline_s: float
     ) -> Generator[bytes]:
-        selector = f"{RUN_LABEL}={validate_run_id(run)},{STEP_LABEL}={step}"
+        selector = f"{RUN_LABEL}={validate_run_id(run)}"
+        if step is not None:
+            selector += f",{STEP_LABEL}={step}"
         query = {"watch": "true", "labelSelector": selector, "timeoutSeconds": str(round(duration_s))}
         request = KubeRequest("GET", f"{NAMESPACES_PATH}/{namespace}/pods", query)
         if not isinstance(self._transport, StreamingTransport):
@@ -353,9 +355,11 @@ class ApiKube(ReadOnlyKube):
         budget = RequestBudget("delete run", deadline_s)
         objects = self._list_leftovers(run, budget)
         problems = {resource.uid: error for resource in objects if (error := self._delete_object(resource, budget))}
+        # The wait polls only where objects were found, because a cluster-wide list makes the server read every pod.
+        namespaces = sorted({resource.namespace or resource.name for resource in objects})
         remaining = objects
         while remaining:
-            remaining = self._list_leftovers(run, budget)
+            remaining = self._list_leftovers(run, budget, namespaces)
             if not remaining or not budget.wait_for_next_poll():
                 break
         leftovers = (replace(resource, detail=problems.get(resource.uid, resource.detail)) for resource in remaining)
@@ -411,13 +415,15 @@ class ApiKube(ReadOnlyKube):
     def _list_run_objects(self, path: str, run: str, budget: RequestBudget) -> list[dict[str, Any]]:
         return self._list_items(path, f"{RUN_LABEL}={validate_run_id(run)}", budget)
 
-    def _list_leftovers(self, run: str, budget: RequestBudget) -> tuple[Leftover, ...]:
-        kinds = (("Job", JOBS_PATH), ("Pod", PODS_PATH), ("Namespace", NAMESPACES_PATH))
-        return tuple(
-            parse.parse_leftover(kind, resource)
-            for kind, path in kinds
-            for resource in self._list_run_objects(path, run, budget)
-        )
+    def _list_leftovers(self, run: str, budget: RequestBudget, namespaces: Sequence[str] = ()) -> tuple[Leftover, ...]:
+        """List the run's Jobs and pods in `namespaces` (default: all), and then its namespaces."""
+        collections = [("Job", JOBS_PATH), ("Pod", PODS_PATH)]
+        if namespaces:
+            collections = [(kind, get_kind_path(kind, name)) for kind in ("Job", "Pod") for name in namespaces]
+        leftovers = []
+        for kind, path in (*collections, ("Namespace", NAMESPACES_PATH)):
+            leftovers += [parse.parse_leftover(kind, found) for found in self._list_run_objects(path, run, budget)]
+        return tuple(leftovers)
 
     def _delete_object(self, resource: Leftover, budget: RequestBudget) -> str:
         """Delete an object and return the error, or "". An object that is gone or replaced is not an error."""

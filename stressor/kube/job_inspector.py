@@ -21,6 +21,7 @@ class JobInspector:
 
     kube: Kube
     run: str
+    namespace: str
     clock: Clock
     jobs_with_pods: set[str] = field(default_factory=set, init=False)
     _lookup_s: float | None = field(default=None, init=False)
@@ -81,7 +82,8 @@ class JobInspector:
             self._looked_up = {}
 
     def _look_up(self, podless: Mapping[str, str]) -> dict[str, model.PendingPod]:
-        jobs = [j for j in self.kube.list_jobs(self.run, deadline_s=DEADLINE_S) if j.name in podless]
+        listed = self.kube.list_jobs(self.run, self.namespace, deadline_s=DEADLINE_S)
+        jobs = [job for job in listed if job.name in podless]
         self.jobs_with_pods.update(job.name for job in jobs if job.has_pods)
         lost = [job for job in jobs if job.name in self._had_pods or job.failed]
         evictions = self._list_events(lost, pod_causes.TAINT_EVICTION)

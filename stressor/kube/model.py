@@ -498,18 +498,18 @@ class Kube(Protocol):
         """Delete a Job, unless it is gone or replaced. The garbage collector then deletes its pods."""
         ...
 
-    def list_jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
-        """List the run's Jobs in all namespaces, sorted by name."""
+    def list_jobs(self, run: str, namespace: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
+        """List the run's Jobs in `namespace`, sorted by name."""
         ...
 
-    def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
-        """List the run's pods in all namespaces, sorted by name."""
+    def list_pods(self, run: str, namespace: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
+        """List the run's pods in `namespace`, sorted by name."""
         ...
 
     def watch_pods(
-        self, run: str, namespace: str, step: int, *, duration_s: float, deadline_s: float
+        self, run: str, namespace: str, step: int | None, *, duration_s: float, deadline_s: float
     ) -> Generator[bytes]:
-        """Open a watch of one step's pods, which the server ends after `duration_s`.
+        """Open a watch of one step's pods (None: of all steps), which the server ends after `duration_s`.
 
         Returns the chunks as they arrive, for `kube.watch.PodEventDecoder`. Reading them blocks, and raises KubeError
         if the connection breaks.

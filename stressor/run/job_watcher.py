@@ -8,6 +8,7 @@ import threading
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from stressor.common.clock import Clock
 from stressor.common.verdict import merge_verdicts
@@ -20,8 +21,10 @@ from stressor.kube.job import build_job_name
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.model import LoadResult, Plan, Step, Verdict
+from stressor.run.pod_list_trigger import PodListTrigger
 from stressor.run.pod_monitor import PodMonitor
 from stressor.run.startup_watcher import StartupWatcher
+from stressor.ssh.dialer import try_start_thread
 from stressor.workloads.base.driver import FactRecorder
 from stressor.workloads.pod_startup import PodStartupRecorder
 from stressor.workloads.registry import get_workload
@@ -72,7 +75,7 @@ class JobProgress:
 
 @dataclass(slots=True)
 class JobWatcher:
-    """Polls the run's pods every second, and sends one LoadFinished when all pods of a Job have ended."""
+    """Lists the run's pods at most once a second, and sends one LoadFinished when all pods of a Job have ended."""
 
     plan: Plan
     clock: Clock
@@ -86,14 +89,20 @@ class JobWatcher:
     _stopping: threading.Event = field(default_factory=threading.Event, init=False)
     monitor: PodMonitor = field(init=False)
     startup_watcher: StartupWatcher = field(init=False)
+    trigger: PodListTrigger = field(init=False)
+    _has_pending_work: bool = field(default=False, init=False)
+    """The last poll failed, or waits for a Job's status. No pod event would cause the next poll."""
 
     def __post_init__(self) -> None:
-        inspector = JobInspector(self.kube, self.plan.run, self.clock)
+        inspector = JobInspector(self.kube, self.plan.run, self.plan.namespace, self.clock)
         self.monitor = PodMonitor(self.plan, self.clock, self.events, inspector, self.hostname)
         self.startup_watcher = StartupWatcher(self.plan, self.clock, self.kube, self.record_fact)
+        self.trigger = PodListTrigger(self.plan, self.clock, self.kube)
 
     def start(self) -> None:
         threading.Thread(target=self._poll_periodically, name="results", daemon=True).start()
+        # Without this thread, the pods are listed every second.
+        try_start_thread(partial(self.trigger.watch_until_stopped, self._stopping), "pod-changes")
 
     def stop(self) -> None:
         self._stopping.set()
@@ -107,9 +116,13 @@ class JobWatcher:
             self.note("ceiling", str(error))
         while not self._stopping.wait(POLL_S):
             try:
-                self.poll_pods(expected, startups)
+                if self.is_poll_due():
+                    self.poll_pods(expected, startups)
             except KubeError as error:
                 self.note("results", str(error))
+
+    def is_poll_due(self) -> bool:
+        return self._has_pending_work or self.monitor.needs_regular_lists() or self.trigger.is_list_due()
 
     def list_expected_jobs(self) -> dict[str, JobProgress]:
         """Return the plan's Jobs by name. `run.paced_step` reports on paced ones."""
@@ -124,7 +137,9 @@ class JobWatcher:
     def poll_pods(self, expected: dict[str, JobProgress], startups: PodStartupRecorder) -> None:
         """Poll once and remove finished Jobs from `expected`. Raises KubeError."""
         pods_by_job: dict[str, list[PodFacts]] = defaultdict(list)
-        pods = self.kube.list_pods(self.plan.run, deadline_s=POLL_DEADLINE_S)
+        self._has_pending_work = True
+        self.trigger.begin_list()
+        pods = self.kube.list_pods(self.plan.run, self.plan.namespace, deadline_s=POLL_DEADLINE_S)
         listed_s = self.clock.now_s()
         self.startup_watcher.add_poll(pods)
         self._apply_ramp_level(expected)
@@ -139,8 +154,9 @@ class JobWatcher:
             self._collect_results(progress, pods_by_job[job])
         for job in [job for job, progress in expected.items() if progress.is_complete]:
             self._report_finished(job, expected.pop(job))
-        for job in self._find_terminated_jobs(expected, pods_by_job):
+        for job in self._find_terminated_jobs(_list_idle_jobs(expected, pods_by_job)):
             self._report_finished(job, expected.pop(job))
+        self._has_pending_work = bool(_list_idle_jobs(expected, pods_by_job))
 
     def _apply_ramp_level(self, expected: Mapping[str, JobProgress]) -> None:
         """Expect the number of pods of the level that the controller chose. The plan has that of the ceiling."""
@@ -176,16 +192,11 @@ class JobWatcher:
             if pod.finished and pod.uid not in progress.ended:
                 progress.ended[pod.uid] = self._build_result(pod, progress.step, progress.node)
 
-    def _find_terminated_jobs(
-        self, expected: Mapping[str, JobProgress], pods_by_job: Mapping[str, Collection[PodFacts]]
-    ) -> tuple[str, ...]:
+    def _find_terminated_jobs(self, idle: Sequence[str]) -> tuple[str, ...]:
         """Return the Jobs that ended, and deleted their remaining pods, before all pods finished."""
-        idle = [
-            job for job, progress in expected.items() if progress.seen and all(pod.finished for pod in pods_by_job[job])
-        ]
         if not idle:
             return ()
-        jobs = self.kube.list_jobs(self.plan.run, deadline_s=POLL_DEADLINE_S)
+        jobs = self.kube.list_jobs(self.plan.run, self.plan.namespace, deadline_s=POLL_DEADLINE_S)
         ended = {job.name for job in jobs if job.condition in ("Complete", "Failed")}
         return tuple(job for job in idle if job in ended)
 
@@ -205,6 +216,15 @@ class JobWatcher:
             return LoadResult(node, Verdict.UNKNOWN, {}, (f"its output could not be read: {error}",))
         requested_s = step.warm_up_s + step.hold_s
         return workload.parse_result(text, pod.exit_code, requested_s, node)
+
+
+def _list_idle_jobs(expected: Mapping[str, JobProgress], pods_by_job: Mapping[str, Collection[PodFacts]]) -> list[str]:
+    """Return the Jobs that have had pods, of which none runs any more."""
+    idle = []
+    for job, progress in expected.items():
+        if progress.seen and all(pod.finished for pod in pods_by_job[job]):
+            idle.append(job)
+    return idle
 
 
 def merge_pod_results(node: str, pods: int, results: Collection[LoadResult]) -> LoadResult:

@@ -291,7 +291,7 @@ class LoadLauncher:
     def _list_pods(self) -> tuple[PodFacts, ...]:
         """Return no pods if the API fails; the caller retries."""
         try:
-            return self.kube.list_pods(self.plan.run, deadline_s=PEER_DEADLINE_S)
+            return self.kube.list_pods(self.plan.run, self.plan.namespace, deadline_s=PEER_DEADLINE_S)
         except KubeError:
             return ()
 

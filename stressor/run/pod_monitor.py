@@ -25,7 +25,7 @@ from stressor.kube.job import RUN_LABEL, build_job_name, strip_job_number
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.model import Plan, Step
-from stressor.workloads.registry import get_workload, is_podless_step
+from stressor.workloads.registry import POD_STARTUP_KINDS, get_workload, is_podless_step
 
 JOB_LIST_DEADLINE_S = 2.0
 INVISIBLE_AFTER_S = 10.0
@@ -37,6 +37,7 @@ LIST_GAP_S = 5.0
 """After a longer gap between two pod lists, a pod may have run and been deleted unnoticed."""
 SLOW_START_S = 20.0
 """Pods that make progress are reported only after this long, to explain a later timeout."""
+_STEADY_STAGES = frozenset({Stage.ARMING, Stage.BASELINE, Stage.MOVING, Stage.LOADING, Stage.COOLING})
 
 
 @dataclass(slots=True)
@@ -61,7 +62,8 @@ class PodChecker:
         """Evaluate a fresh list of all pods with the run's label. Only those that the step's Jobs
         own are evidence or get killed by UID."""
         now_s = self.clock.now_s()
-        if now_s - (self._listed_s or 0.0) > LIST_GAP_S:
+        # The step's pods cannot exist before its request, so the rarer lists of the idle time leave no gap.
+        if now_s - max(self._listed_s or 0.0, state.load_since_s or 0.0) > LIST_GAP_S:
             self._gap_ended_s = now_s
         self._listed_s = now_s
         if not state.started or not has_pods(state.step, state.traits):
@@ -142,7 +144,7 @@ class PodChecker:
         if not is_due or not candidates or self._gap_ended_s > requested_s:
             return []
         try:
-            jobs = self.kube.list_jobs(state.plan.run, deadline_s=JOB_LIST_DEADLINE_S)
+            jobs = self.kube.list_jobs(state.plan.run, state.plan.namespace, deadline_s=JOB_LIST_DEADLINE_S)
         except KubeError:
             return []
         self.jobs_with_pods.update(_get_checked_name(state, job.name) for job in jobs if job.has_pods)
@@ -199,6 +201,20 @@ class PodMonitor:
         """Return the latest started step. A ramp runs it with other parameters than were planned."""
         state = self._state
         return state.step if state is not None and state.started else None
+
+    def needs_regular_lists(self) -> bool:
+        """Return whether the pods must be listed every second, even if a watch reports no change.
+
+        While load starts or stops, the lists show which hosts a clean scan proves (I5). Where pod startup is measured,
+        they show whether a watch lags, and must already be regular when the step begins.
+        """
+        state = self._state
+        if state is None or state.stage not in _STEADY_STAGES or state.unseen:
+            return True
+        for step in (state.step, *state.upcoming_steps):
+            if step.kind in POD_STARTUP_KINDS or get_workload(step.kind).pacing is not None:
+                return True
+        return False
 
     def report_pods(self, pods: Sequence[PodFacts]) -> None:
         """Evaluate a fresh list of all pods of the run. An empty report is sent once, to withdraw

@@ -84,7 +84,7 @@ class PodPacer:
         context = self.context
         until_s = context.clock.now_s() + DRAIN_LIMIT_S
         while True:
-            pods = context.kube.list_pods(context.plan.run, deadline_s=API_DEADLINE_S)
+            pods = context.kube.list_pods(context.plan.run, context.plan.namespace, deadline_s=API_DEADLINE_S)
             remaining = sum(pod.is_owned_by_job and not pod.finished for pod in pods)
             # Deleting hundreds of Jobs keeps the Job controller busy, even if their pods have ended.
             is_deleting = not all(earlier.is_done for earlier in self._steps)

@@ -35,7 +35,8 @@ RECORDED = {
 METHOD_ARGS: Mapping[str, tuple[object, ...]] = {
     **dict.fromkeys(("get_cluster_uid", "list_nodes", "list_node_images", "list_node_requests"), ()),
     **dict.fromkeys(("list_api_groups", "list_quotas", "list_limit_ranges", "list_storage_classes"), ()),
-    **dict.fromkeys(("list_jobs", "list_pods", "list_leftovers"), ("r1",)),
+    **dict.fromkeys(("list_jobs", "list_pods"), ("r1", "stressor-r1")),
+    "list_leftovers": ("r1",),
     "list_run_namespaces": (),
     "list_cluster_quotas": ({},),
 }
@@ -55,7 +56,7 @@ def fuzz_api_call(call: Callable[[ApiKube], object]) -> None:
     bench = LauncherHarness()
     bench.start()
     api = bench.kube.api
-    api.finish_job(bench.kube.list_jobs("r1", deadline_s=9.0)[0].name, exit_code=1, evicted="no memory")
+    api.finish_job(bench.kube.list_jobs("r1", "stressor-r1", deadline_s=9.0)[0].name, exit_code=1, evicted="no memory")
     api.groups.add("quota.openshift.io")
     for name, path in RECORDED.items():
         api.add_object(path, json.loads((ROOT / f"tests/contract/kube/fixtures/{name}.json").read_text()))

@@ -31,7 +31,7 @@ def test_i11_non_list_response_is_not_an_empty_list(body):
 
 @pytest.mark.parametrize("body", [{"kind": "PodList", "items": None}, {"items": []}])
 def test_empty_list_is_accepted(body):
-    assert ApiKube(FixedTransport(body)).list_pods("r1", deadline_s=1.0) == ()
+    assert ApiKube(FixedTransport(body)).list_pods("r1", "stressor-r1", deadline_s=1.0) == ()
 
 
 def test_i11_drill_does_not_call_a_process_gone_that_it_could_not_read():

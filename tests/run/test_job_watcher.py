@@ -54,12 +54,12 @@ class WatcherHarness:
         self.loads = self.watcher.list_expected_jobs()
         run, step = self.plan.run, self.plan.steps[0]
         kind = get_workload(step.kind)
-        spaces = build_namespace_manifests(run=run, namespace="n", jobs=2, host_path=False)
+        spaces = build_namespace_manifests(run=run, namespace="stressor-r1", jobs=2, host_path=False)
         self.kube.apply_namespace(spaces, deadline_s=1.0)
         for node in step.nodes:
             job = build_job_manifest(
                 run=run,
-                namespace="n",
+                namespace="stressor-r1",
                 image="i",
                 step=step,
                 node=node,
@@ -95,7 +95,7 @@ class WatcherHarness:
 
     def get_pod(self, node: str, index: int) -> Object:
         name = f"{build_job_name(self.plan.run, 0, node)}-{index}"
-        return self.kube.api.objects[f"/api/v1/namespaces/n/pods/{name}"]
+        return self.kube.api.objects[f"/api/v1/namespaces/stressor-r1/pods/{name}"]
 
     def finish_pod(self, node: str, index: int, *, code: int = 0) -> None:
         ended = GOOD | {"exitCode": code}
@@ -147,11 +147,11 @@ def test_failed_job_counts_its_deleted_pods() -> None:
     job = build_job_name(bench.plan.run, 0, "n1")
     bench.finish_pod("n1", 0, code=137)
     for index in (1, 2):
-        del bench.kube.api.objects[f"/api/v1/namespaces/n/pods/{job}-{index}"]
+        del bench.kube.api.objects[f"/api/v1/namespaces/stressor-r1/pods/{job}-{index}"]
     # The Job may still create pods until its own status says that it has failed.
     assert bench.poll_once() == []
     ended = [{"type": "Failed", "status": "True"}]
-    bench.kube.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{job}"]["status"] = {"conditions": ended}
+    bench.kube.api.objects[f"/apis/batch/v1/namespaces/stressor-r1/jobs/{job}"]["status"] = {"conditions": ended}
     (event,) = bench.poll_once()
     assert event.result.problems == ("1 of 3 pods: exited with status 137", "2 of 3 pods: deleted before it finished")
 
@@ -163,7 +163,7 @@ def test_finished_nodes_are_reported_if_jobs_cannot_be_listed() -> None:
         bench.finish_pod("n1", index)
     for index in (1, 2):
         name = f"{build_job_name(bench.plan.run, 0, 'n2')}-{index}"
-        del bench.kube.api.objects[f"/api/v1/namespaces/n/pods/{name}"]
+        del bench.kube.api.objects[f"/api/v1/namespaces/stressor-r1/pods/{name}"]
     bench.finish_pod("n2", 0)
     bench.kube.api.inject_fault(ApiFault("GET", "/jobs"))
     with pytest.raises(KubeError):

@@ -78,7 +78,7 @@ class LauncherHarness:
         return event
 
     def count_jobs(self) -> int:
-        return len(self.kube.list_jobs(self.plan.run, deadline_s=1.0))
+        return len(self.kube.list_jobs(self.plan.run, self.plan.namespace, deadline_s=1.0))
 
 
 def test_one_job_is_created_per_node() -> None:
@@ -92,7 +92,7 @@ def test_several_pods_share_one_job_with_a_shorter_deadline() -> None:
     bench = LauncherHarness(plan=make_plan(burst))
     assert bench.start() == ev.LoadCreated(0.0, 0, 4)
     assert bench.count_jobs() == len(NODES)
-    pods = bench.kube.list_pods(bench.plan.run, deadline_s=1.0)
+    pods = bench.kube.list_pods(bench.plan.run, bench.plan.namespace, deadline_s=1.0)
     assert len(pods) == 4 * len(NODES)
     objects = bench.kube.api.objects.values()
     (quota,) = (resource for resource in objects if resource["kind"] == "ResourceQuota")

@@ -45,8 +45,8 @@ class SlowPodKube(FakeKube):
         self.pending_polls = pending_polls
         self.changes = {"container_state": "waiting", "ip": "", "phase": "Pending", **changes}
 
-    def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
-        result = super().list_pods(run, deadline_s=deadline_s)
+    def list_pods(self, run: str, namespace: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
+        result = super().list_pods(run, namespace, deadline_s=deadline_s)
         self.pending_polls -= 1
         if self.pending_polls < 0:
             return result
@@ -81,7 +81,7 @@ class HarnessFactory:
 def test_the_second_pod_gets_the_address_of_the_first() -> None:
     bench = LauncherHarness(plan=build_network_plan())
     assert isinstance(bench.start(), ev.LoadCreated)
-    (first,) = (p for p in bench.kube.list_pods("r1", deadline_s=1.0) if p.node == NODES[0])
+    (first,) = (p for p in bench.kube.list_pods("r1", "stressor-r1", deadline_s=1.0) if p.node == NODES[0])
     assert "--server" in get_pod_command(bench, 0)
     client_command = get_pod_command(bench, 1)
     assert client_command[client_command.index("--client") + 1] == first.ip
@@ -152,9 +152,9 @@ class GuardSilencingKube(FakeKube):
 
     bench: LauncherHarness
 
-    def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
+    def list_pods(self, run: str, namespace: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
         self.bench.silent = ("n2",)
-        return super().list_pods(run, deadline_s=deadline_s)
+        return super().list_pods(run, namespace, deadline_s=deadline_s)
 
 
 def test_i1_no_client_starts_after_a_guard_fell_silent() -> None:

@@ -240,13 +240,13 @@ def test_i3_pacer_in_real_threads_creates_granted_jobs_and_ends_at_a_stop():
     launcher = LoadLauncher(plan, clock, events, checks, checks, kube, str, halted=halted, pod_pacer=pacer)
     launcher.start(fx.StartLoad(plan.steps[0], clock.now_s()))
     assert isinstance(events.get(timeout=10.0), ev.LoadCreated)
-    assert kube.list_jobs("r1", deadline_s=1.0) == ()
+    assert kube.list_jobs("r1", "stressor-r1", deadline_s=1.0) == ()
     launcher.grant(fx.GrantRequests(0, 1, clock.now_s() + 10.0))
-    while not kube.list_jobs("r1", deadline_s=1.0):
+    while not kube.list_jobs("r1", "stressor-r1", deadline_s=1.0):
         assert clock.now_s() < 20.0
         time.sleep(0.01)
     halted.set()
     pacer.grant(fx.GrantRequests(0, 1, clock.now_s() + 10.0))
     check = events.get(timeout=10.0)
     assert (check.node, check.finding) == ("n2", ev.PodFinding.NO_POD)
-    assert [job.node for job in kube.list_jobs("r1", deadline_s=1.0)] == ["n1"]
+    assert [job.node for job in kube.list_jobs("r1", "stressor-r1", deadline_s=1.0)] == ["n1"]

@@ -49,13 +49,13 @@ class Run:
         self.scenario.advance_to_starting().report_created(listed=False).report_load_seen("n1")
         self.bench.clock.advance(self.scenario.at_s)
         self.api = self.bench.kube.api
-        self.job = self.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{JOB}"]
-        self.pod = self.api.objects[f"/api/v1/namespaces/n/pods/{JOB}-pod"]
+        self.job = self.api.objects[f"/apis/batch/v1/namespaces/stressor-r1/jobs/{JOB}"]
+        self.pod = self.api.objects[f"/api/v1/namespaces/stressor-r1/pods/{JOB}-pod"]
         self.pod["metadata"]["uid"] = UID
         self.container = self.pod["spec"]["containers"][0]
 
     def delete_pod(self, **job_status):
-        del self.api.objects[f"/api/v1/namespaces/n/pods/{JOB}-pod"]
+        del self.api.objects[f"/api/v1/namespaces/stressor-r1/pods/{JOB}-pod"]
         self.job["status"] = job_status
 
     def poll(self, seconds):
@@ -92,7 +92,7 @@ def test_i11_pod_without_marks_stops_the_run_and_leaves_its_host_unproven():
     assert run.scenario.count_effects(fx.Disarm) == 0
     proofs = {proof.host: proof for proof in build_report(build_journal(run.scenario.records)).proofs}
     assert (proofs["n1"].state, proofs["n2"].state) == (HostState.CLEAN, HostState.UNVERIFIED)
-    assert f"pod n/{JOB}-pod" in proofs["n2"].detail
+    assert f"pod stressor-r1/{JOB}-pod" in proofs["n2"].detail
 
 
 def test_i11_a_marked_pod_does_not_vouch_for_an_unmarked_one():
@@ -190,7 +190,7 @@ def copy_pod(run, owners):
     """Someone else's pod with the labels of the run's pod."""
     copy = deepcopy(run.pod)
     copy["metadata"] |= {"name": "copy", "uid": UID.replace("0b", "ff"), "ownerReferences": owners}
-    run.api.objects["/api/v1/namespaces/n/pods/copy"] = copy
+    run.api.objects["/api/v1/namespaces/stressor-r1/pods/copy"] = copy
     return copy
 
 

@@ -37,7 +37,7 @@ class Cluster:
         self.api = self.bench.kube.api
         self.scenario = ControllerScenario(plan).advance_to_starting().report_created().report_load_seen("n1")
         self.bench.clock.advance(self.scenario.at_s)
-        self.job = self.api.objects[f"/apis/batch/v1/namespaces/n/jobs/{JOB}"]
+        self.job = self.api.objects[f"/apis/batch/v1/namespaces/stressor-r1/jobs/{JOB}"]
         self.pods = {path: pod for path, pod in self.api.objects.items() if f"pods/{JOB}" in path}
         self.api.requests.clear()
 
@@ -55,7 +55,7 @@ class Cluster:
     def add_event(self, reason, message, name=JOB):
         event = {"kind": "Event", "reason": reason, "message": message}
         event |= {"metadata": {"name": f"e{len(self.api.objects)}"}, "involvedObject": {"name": name}}
-        self.api.add_object("/api/v1/namespaces/n/events", event)
+        self.api.add_object("/api/v1/namespaces/stressor-r1/events", event)
         return self
 
     def poll(self, seconds):
@@ -194,13 +194,13 @@ def test_full_node_is_not_blocked_while_an_earlier_step_holds_its_resources():
     monitor, (old,) = cluster.bench.watcher.monitor, cluster.pods.values()
     labels = old["metadata"]["labels"] | {"batch.kubernetes.io/job-name": build_job_name("r1", 1, "n2")}
     pod = {"kind": "Pod", "metadata": {"name": "new", "labels": labels}}
-    cluster.api.add_object("/api/v1/namespaces/n/pods", pod | {"status": unschedulable(FULL)})
+    cluster.api.add_object("/api/v1/namespaces/stressor-r1/pods", pod | {"status": unschedulable(FULL)})
     plan = make_plan(make_step(kind="cpu"), make_step(1, kind="cpu"))
     monitor.observe_event(replace(cluster.scenario.state, plan=plan, step_index=1), ev.Tick(0.0, 0.0), ())
-    monitor.report_pods(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
+    monitor.report_pods(cluster.bench.kube.list_pods("r1", "stressor-r1", deadline_s=1.0))
     assert cluster.bench.events.empty()
     cluster.api.finish_job(JOB, exit_code=0)
-    monitor.report_pods(cluster.bench.kube.list_pods("r1", deadline_s=1.0))
+    monitor.report_pods(cluster.bench.kube.list_pods("r1", "stressor-r1", deadline_s=1.0))
     event = cluster.bench.events.get_nowait()
     assert isinstance(event, ev.PodsPending)
     assert event.pods[0].blocked
@@ -208,5 +208,5 @@ def test_full_node_is_not_blocked_while_an_earlier_step_holds_its_resources():
 
 def test_single_diagnosis_looks_up_events_at_once():
     bench = Cluster().remove_pods().add_event("FailedCreate", "exceeded quota").bench
-    cause = JobInspector(bench.kube, "r1", bench.clock).diagnose_now(JOB, "n2", ())
+    cause = JobInspector(bench.kube, "r1", "stressor-r1", bench.clock).diagnose_now(JOB, "n2", ())
     assert (cause.reason, cause.blocked) == ("FailedCreate", True)

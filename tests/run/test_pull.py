@@ -54,7 +54,7 @@ class FakeKubelets:
 
     def pause(self, span_s: float) -> None:
         self.at_s += span_s
-        pods = [pod for pod in self.kube.list_pods("p1", deadline_s=1.0) if not pod.finished]
+        pods = [pod for pod in self.kube.list_pods("p1", "stressor-p1", deadline_s=1.0) if not pod.finished]
         assert len(pods) <= 1
         for pod in pods:
             if pod.node in self.waiting:

@@ -128,14 +128,14 @@ class ImagePuller:
     ) -> tuple[PodFacts | None, PendingPod | None]:
         """Wait until the Job's pod has ended, cannot start, or times out. Return the pod, and the cause if it has not
         started. A failed pull gets no grace period."""
-        inspector = JobInspector(self.kube, self.run, self.clock)
+        inspector = JobInspector(self.kube, self.run, self.namespace, self.clock)
         unblocked_s = self.clock.now_s()
         end_s = unblocked_s + self.limit_s
         pod: PodFacts | None = None
 
         def read_status() -> PendingPod | None:
             nonlocal pod, unblocked_s
-            pods = self.kube.list_pods(self.run, deadline_s=API_DEADLINE_S)
+            pods = self.kube.list_pods(self.run, self.namespace, deadline_s=API_DEADLINE_S)
             pod = next((candidate for candidate in pods if candidate.job == job), pod)
             cause = inspector.diagnose_jobs({job: host}, pods).get(job)
             if cause is None or not cause.blocked:

@@ -127,7 +127,8 @@ class NetworkCollector:
         hosts = [self.hosts[name] for name in step.nodes]
         try:
             nodes = {n.hostname: n for n in self.kube.list_nodes(deadline_s=API_TIMEOUT_S)}
-            pods = {p.job: p.ip for p in self.kube.list_pods(self.plan.run, deadline_s=API_TIMEOUT_S)}
+            listed = self.kube.list_pods(self.plan.run, self.plan.namespace, deadline_s=API_TIMEOUT_S)
+            pods = {pod.job: pod.ip for pod in listed}
         except KubeError:
             return [NetworkTarget(host) for host in hosts]
         names = [self.hostname(name) for name in step.nodes]

@@ -3,6 +3,7 @@
 import concurrent.futures
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar
 
 import pytest
@@ -78,10 +79,10 @@ def test_a_job_makes_a_pod_on_its_node(cluster: Cluster) -> None:
     created = cluster.kube.create_job(make_job(cluster, 4), deadline_s=BUDGET_S)
     assert (created.run, created.step, created.node) == (cluster.run, "4", cluster.node)
     assert created.name == build_job_name(cluster.run, 4, cluster.node)
-    pods = poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), bool)
+    pods = poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), bool)
     (pod,) = pods
     assert (pod.job, pod.step, pod.namespace) == (created.name, "4", get_namespace(cluster))
-    (job,) = cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S)
+    (job,) = cluster.kube.list_jobs(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S)
     assert job.uid == created.uid
     assert (job.suspended, job.condition) == (False, "")
 
@@ -93,7 +94,7 @@ def test_repeating_a_creation_is_safe(cluster: Cluster) -> None:
     first = cluster.kube.create_job(manifest, deadline_s=BUDGET_S)
     again = cluster.other.create_job(manifest, deadline_s=BUDGET_S)
     assert again.uid == first.uid
-    assert len(cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S)) == 1
+    assert len(cluster.kube.list_jobs(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S)) == 1
 
 
 def test_existing_foreign_namespace_is_refused(cluster: Cluster) -> None:
@@ -112,38 +113,38 @@ def test_a_job_without_its_namespace_is_refused(cluster: Cluster) -> None:
 def test_suspended_jobs_lose_their_pods(cluster: Cluster) -> None:
     create_namespace(cluster)
     name = cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S).name
-    poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), bool)
+    poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), bool)
     assert cluster.kube.suspend_jobs(cluster.run, deadline_s=BUDGET_S) == (name,)
-    assert cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S)[0].suspended is True
-    gone = poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), lambda p: not p)
+    assert cluster.kube.list_jobs(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S)[0].suspended is True
+    gone = poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), lambda p: not p)
     assert gone == ()
 
 
 def test_deleted_job_loses_its_pods_and_can_be_deleted_again(cluster: Cluster) -> None:
     create_namespace(cluster)
     job = cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S)
-    poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), bool)
+    poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), bool)
     cluster.kube.delete_job(job, deadline_s=BUDGET_S)
     cluster.kube.delete_job(job, deadline_s=BUDGET_S)
-    assert poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), lambda p: not p) == ()
-    assert cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S) == ()
+    assert poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), lambda p: not p) == ()
+    assert cluster.kube.list_jobs(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S) == ()
 
 
 def test_unfinished_pods_can_be_deleted_alone(cluster: Cluster) -> None:
     create_namespace(cluster)
     name = cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S).name
-    (pod,) = poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), bool)
+    (pod,) = poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), bool)
     cluster.kube.suspend_jobs(cluster.run, deadline_s=BUDGET_S)
     assert cluster.kube.delete_pods(cluster.run, deadline_s=BUDGET_S) in ((), (pod.name,))
-    gone = poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), lambda p: not p)
+    gone = poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), lambda p: not p)
     assert gone == ()
-    assert [job.name for job in cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S)] == [name]
+    assert [job.name for job in cluster.kube.list_jobs(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S)] == [name]
 
 
 def test_complaint_26_deleting_a_run_removes_all_its_objects(cluster: Cluster) -> None:
     create_namespace(cluster)
     cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S)
-    poll_until(lambda: cluster.kube.list_pods(cluster.run, deadline_s=BUDGET_S), bool)
+    poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), bool)
     kinds = {leftover.kind for leftover in cluster.kube.list_leftovers(cluster.run, deadline_s=BUDGET_S)}
     assert kinds == {"Job", "Pod", "Namespace"}
     deletion = cluster.kube.delete_run(cluster.run, deadline_s=40.0)
@@ -159,14 +160,14 @@ def test_deleting_an_absent_run_reports_zero_objects(cluster: Cluster) -> None:
 def test_another_run_is_left_alone(cluster: Cluster) -> None:
     create_namespace(cluster)
     cluster.kube.create_job(make_job(cluster), deadline_s=BUDGET_S)
-    assert cluster.kube.list_jobs(cluster.run + "0", deadline_s=BUDGET_S) == ()
+    assert cluster.kube.list_jobs(cluster.run + "0", get_namespace(cluster), deadline_s=BUDGET_S) == ()
     assert cluster.kube.delete_run(cluster.run + "0", deadline_s=BUDGET_S).object_count == 0
-    assert len(cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S)) == 1
+    assert len(cluster.kube.list_jobs(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S)) == 1
 
 
 @pytest.mark.parametrize("run", ["", "a,b", "a=b", "A", "!x"])
 def test_complaint_03_invalid_run_id_is_rejected(cluster: Cluster, run: str) -> None:
-    for method in (cluster.kube.delete_run, cluster.kube.suspend_jobs, cluster.kube.list_pods):
+    for method in (cluster.kube.delete_run, cluster.kube.suspend_jobs, partial(cluster.kube.list_pods, namespace="n")):
         call: Any = method
         with pytest.raises(ValueError, match="invalid run ID"):
             call(run, deadline_s=BUDGET_S)

@@ -1,6 +1,7 @@
 """`Kube` methods when the API fails, does not respond, paginates or converges slowly."""
 
 import math
+from functools import partial
 
 import pytest
 
@@ -50,7 +51,8 @@ def test_an_error_names_verb_object_status_and_deadline(kube: FakeKube) -> None:
 
 
 def test_no_response_is_an_error_not_an_empty_list(kube: FakeKube) -> None:
-    for method in (kube.list_pods, kube.list_jobs, kube.list_leftovers, kube.delete_run):
+    in_namespace = (partial(kube.list_pods, namespace="n"), partial(kube.list_jobs, namespace="n"))
+    for method in (*in_namespace, kube.list_leftovers, kube.delete_run):
         kube.api.inject_fault(ApiFault("GET", "/"))
         with pytest.raises(KubeError, match="no answer"):
             method(RUN, deadline_s=1.0)
@@ -61,7 +63,7 @@ def test_creation_can_be_repeated_after_a_lost_response(kube: FakeKube) -> None:
     with pytest.raises(KubeError):
         kube.create_job(make_job(), deadline_s=1.0)
     again = kube.create_job(make_job(), deadline_s=1.0)
-    assert [item.uid for item in kube.list_jobs(RUN, deadline_s=1.0)] == [again.uid]
+    assert [item.uid for item in kube.list_jobs(RUN, "n", deadline_s=1.0)] == [again.uid]
 
 
 def test_a_job_of_another_run_under_the_same_name_is_refused(kube: FakeKube) -> None:
@@ -94,14 +96,14 @@ def test_a_list_that_expired_half_way_is_read_again(kube: FakeKube, api: MemoryA
 
 def test_finished_pod_reports_exit_code_and_log(kube: FakeKube, api: MemoryApi) -> None:
     name = kube.create_job(make_job(), deadline_s=1.0).name
-    (running,) = kube.list_pods(RUN, deadline_s=1.0)
+    (running,) = kube.list_pods(RUN, "n", deadline_s=1.0)
     assert (running.container_state, running.exit_code, running.node) == ("running", None, "w-1")
     api.finish_job(name, exit_code=137, log="some words", reason="OOMKilled")
-    (pod,) = kube.list_pods(RUN, deadline_s=1.0)
+    (pod,) = kube.list_pods(RUN, "n", deadline_s=1.0)
     assert (pod.phase, pod.container_state, pod.exit_code) == ("Failed", "terminated", 137)
     assert pod.reason == "OOMKilled"
     assert kube.read_pod_log("n", pod.name, limit_bytes=4, deadline_s=1.0) == "some"
-    (ended,) = kube.list_jobs(RUN, deadline_s=1.0)
+    (ended,) = kube.list_jobs(RUN, "n", deadline_s=1.0)
     assert (ended.condition, ended.failed, ended.active) == ("Failed", 1, 0)
 
 
@@ -111,7 +113,7 @@ def test_one_failed_suspend_does_not_block_other_jobs(kube: FakeKube, api: Memor
     api.inject_fault(ApiFault("PATCH", "jobs", status=500))
     with pytest.raises(KubeError, match="suspended 2, failed 1"):
         kube.suspend_jobs(RUN, deadline_s=1.0)
-    assert sorted(j.suspended for j in kube.list_jobs(RUN, deadline_s=1.0)) == [False, True, True]
+    assert sorted(j.suspended for j in kube.list_jobs(RUN, "n", deadline_s=1.0)) == [False, True, True]
 
 
 def test_a_finished_job_is_not_suspended(kube: FakeKube, api: MemoryApi) -> None:
@@ -124,9 +126,9 @@ def test_pods_are_deleted_without_the_job_controller(kube: FakeKube, api: Memory
     kube.create_job(make_job(0), deadline_s=1.0)
     ended = kube.create_job(make_job(1), deadline_s=1.0).name
     api.finish_job(ended, exit_code=0)
-    (waiting,) = (pod for pod in kube.list_pods(RUN, deadline_s=1.0) if not pod.finished)
+    (waiting,) = (pod for pod in kube.list_pods(RUN, "n", deadline_s=1.0) if not pod.finished)
     assert kube.delete_pods(RUN, deadline_s=1.0) == (waiting.name,)
-    assert [pod.job for pod in kube.list_pods(RUN, deadline_s=1.0)] == [ended]
+    assert [pod.job for pod in kube.list_pods(RUN, "n", deadline_s=1.0)] == [ended]
 
 
 def test_one_failed_deletion_does_not_block_other_pods(kube: FakeKube, api: MemoryApi) -> None:
@@ -135,7 +137,7 @@ def test_one_failed_deletion_does_not_block_other_pods(kube: FakeKube, api: Memo
     api.inject_fault(ApiFault("DELETE", "pods", status=500))
     with pytest.raises(KubeError, match="1 of 3 failed"):
         kube.delete_pods(RUN, deadline_s=1.0)
-    assert len(kube.list_pods(RUN, deadline_s=1.0)) == 1
+    assert len(kube.list_pods(RUN, "n", deadline_s=1.0)) == 1
 
 
 @pytest.mark.slow
@@ -250,7 +252,7 @@ def test_response_that_is_not_a_json_object_is_an_error(body: bytes) -> None:
 
 def test_expired_deadline_is_an_error(kube: FakeKube) -> None:
     with pytest.raises(KubeError, match="did not finish within 0 s"):
-        kube.list_pods(RUN, deadline_s=0.0)
+        kube.list_pods(RUN, "n", deadline_s=0.0)
 
 
 def test_an_unknown_node_state_is_unknown(kube: FakeKube, api: MemoryApi) -> None:

@@ -58,7 +58,7 @@ def test_denied_permission_is_reported_and_enforced(kube: FakeKube, api: MemoryA
     api.denied.add(("list", "pods"))
     assert check_access(kube)[0] is False
     with pytest.raises(KubeRefused):
-        kube.list_pods("r1", deadline_s=1.0)
+        kube.list_pods("r1", "stressor-r1", deadline_s=1.0)
 
 
 def test_i4_denial_with_authorizer_error_is_unknown(kube: FakeKube, api: MemoryApi) -> None:

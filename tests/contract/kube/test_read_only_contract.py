@@ -33,7 +33,7 @@ def test_a_dry_run_of_a_job_is_decided_where_its_namespace_exists(cluster: Clust
     create_namespace(cluster)
     (result,) = cluster.kube.dry_run((make_job(cluster),), deadline_s=BUDGET_S)
     assert (result.accepted, result.message) == (True, "")
-    assert cluster.kube.list_jobs(cluster.run, deadline_s=BUDGET_S) == ()
+    assert cluster.kube.list_jobs(cluster.run, "default", deadline_s=BUDGET_S) == ()
 
 
 def test_a_dry_run_of_what_exists_is_refused(cluster: Cluster) -> None:

@@ -81,7 +81,7 @@ def call_twice(call: Callable[[], object]) -> None:
 
 
 def read_log(kube: Kube) -> None:
-    (pod,) = kube.list_pods(RUN, deadline_s=1.0)
+    (pod,) = kube.list_pods(RUN, NAMESPACE, deadline_s=1.0)
     kube.read_pod_log(pod.namespace, pod.name, limit_bytes=1, deadline_s=1.0)
 
 
@@ -115,8 +115,8 @@ CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "create_job": lambda kube, _: call_twice(lambda: kube.create_job(make_job(), deadline_s=1.0)),
     "delete_job": lambda kube, _: recreate_job(kube),
     "list_run_namespaces": lambda kube, _: kube.list_run_namespaces(deadline_s=1.0),
-    "list_jobs": lambda kube, _: kube.list_jobs(RUN, deadline_s=1.0),
-    "list_pods": lambda kube, _: kube.list_pods(RUN, deadline_s=1.0),
+    "list_jobs": lambda kube, _: kube.list_jobs(RUN, NAMESPACE, deadline_s=1.0),
+    "list_pods": lambda kube, _: kube.list_pods(RUN, NAMESPACE, deadline_s=1.0),
     "watch_pods": lambda kube, _: kube.watch_pods(RUN, NAMESPACE, 0, duration_s=1.0, deadline_s=1.0),
     "read_pod_log": lambda kube, _: read_log(kube),
     "list_leftovers": lambda kube, _: kube.list_leftovers(RUN, deadline_s=1.0),

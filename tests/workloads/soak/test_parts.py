@@ -102,9 +102,9 @@ def test_i2_every_part_is_a_marked_job_with_deadlines():
 
 
 class StuckIdlePodKube(FakeKube):
-    def list_pods(self, run, *, deadline_s):
+    def list_pods(self, run, namespace, *, deadline_s):
         stuck = build_job_name(run, 0, NODES[1], "density")
-        pods = super().list_pods(run, deadline_s=deadline_s)
+        pods = super().list_pods(run, namespace, deadline_s=deadline_s)
         return tuple(replace(pod, container_state="waiting") if pod.job == stuck else pod for pod in pods)
 
 
@@ -121,7 +121,7 @@ def test_i3_stop_between_parts_starts_no_more_of_them():
 def test_i11_unmarked_pod_of_a_part_is_reported_for_its_node():
     step = plan_step()
     scenario, bench = ControllerScenario(make_plan(step)).advance_to_starting(), WatcherHarness(make_plan(step))
-    main = bench.kube.list_pods("r1", deadline_s=1.0)
+    main = bench.kube.list_pods("r1", "stressor-r1", deadline_s=1.0)
     unmarked = replace(main[0], job=build_job_name("r1", 0, NODES[0], "network"), uid="u", marked=False)
     bench.watcher.monitor.observe_event(scenario.state, ev.Tick(0.0, 0.0), ())
     bench.watcher.monitor.report_pods((*main, unmarked))
