@@ -9,6 +9,7 @@ import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from stressor.abort.factory import create_ssh_killer
@@ -34,6 +35,7 @@ from stressor.kube.model import Kube, PodFacts
 from stressor.kube.node_tolerations import fetch_node_tolerations
 from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.pull_secret import PullSecret
+from stressor.kube.throttling import repeat_while_throttled
 from stressor.model import PROVEN, Host, HostState, Inventory, Role, Step, Toleration
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect
@@ -191,7 +193,8 @@ class JobDrill:
                 job = admission.adapt_job(self._build_job(index, host, now_unix_s, end_by, node_tolerations))
                 if index == KILLED_STEP:
                     admission.dry_run_pod(job)
-                self.kube.create_job(job, deadline_s=timeouts.api_s)
+                create = partial(self.kube.create_job, job, deadline_s=timeouts.api_s)
+                repeat_while_throttled(create, timeouts.api_s, self.pause)
         return ends[EXPIRING_STEP]
 
     def _build_job(

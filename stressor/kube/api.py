@@ -38,6 +38,7 @@ from stressor.kube.model import (
     FreeVolume,
     JobFacts,
     KubeRefused,
+    KubeThrottled,
     Lease,
     Leftover,
     LimitRangeFacts,
@@ -59,6 +60,7 @@ from stressor.kube.parse import (
     get_kind_path,
     get_object_path,
 )
+from stressor.kube.throttling import repeat_while_throttled
 from stressor.kube.transport import (
     CONFLICT,
     NOT_FOUND,
@@ -103,8 +105,7 @@ class ReadOnlyKube(ApiReader):
 
     def read_cadvisor(self, node: str, *, deadline_s: float) -> bytes:
         request = KubeRequest("GET", f"{NODES_PATH}/{node}/proxy/metrics/cadvisor")
-        left_s = RequestBudget("read cadvisor", deadline_s).get_remaining_s()
-        response = self._transport.send(request, deadline_s=left_s)
+        response = self._send(request, RequestBudget("read cadvisor", deadline_s))
         raise_for_status(request, response, deadline_s=deadline_s)
         return response.body
 
@@ -215,8 +216,10 @@ class ReadOnlyKube(ApiReader):
         meta = parse.get_metadata(manifest)
         kind, namespace, name = manifest["kind"], meta.get("namespace", ""), meta.get("name", "")
         try:
-            response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+            response = self._send(request, budget)
             resource = parse_response(request, response, deadline_s=budget.deadline_s)
+        except KubeThrottled as error:
+            return DryRunResult(kind, namespace, name, None, str(error), retry_after_s=error.retry_after_s)
         except KubeRefused as error:
             accepted = None if _is_undecided(error) else False
             return DryRunResult(kind, namespace, name, accepted, str(error))
@@ -312,14 +315,19 @@ class ApiKube(ReadOnlyKube):
             selector += f",{STEP_LABEL}={step}"
         query = {"watch": "true", "labelSelector": selector, "timeoutSeconds": str(round(duration_s))}
         request = KubeRequest("GET", f"{NAMESPACES_PATH}/{namespace}/pods", query)
-        if not isinstance(self._transport, StreamingTransport):
+        transport, budget = self._transport, RequestBudget("watch pods", deadline_s)
+        if not isinstance(transport, StreamingTransport):
             raise KubeError(f"{request}: this connection cannot hold a watch")
-        return self._transport.open_stream(request, deadline_s=deadline_s, idle_s=duration_s + deadline_s)
+
+        def open_watch() -> Generator[bytes]:
+            return transport.open_stream(request, deadline_s=budget.get_remaining_s(), idle_s=duration_s + deadline_s)
+
+        return repeat_while_throttled(open_watch, deadline_s)
 
     def read_pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:
         path = f"{NAMESPACES_PATH}/{namespace}/pods/{name}/log"
         request = KubeRequest("GET", path, {"limitBytes": str(limit_bytes)})
-        response = self._transport.send(request, deadline_s=deadline_s)
+        response = self._send(request, RequestBudget("read log", deadline_s))
         raise_for_status(request, response, deadline_s=deadline_s)
         return response.body[:limit_bytes].decode("utf-8", "replace")
 
@@ -390,7 +398,7 @@ class ApiKube(ReadOnlyKube):
     def renew_lease(self, lease: Lease, *, expires_s: int, deadline_s: float) -> Lease:
         budget = RequestBudget("renew lock", deadline_s)
         request = KubeRequest("GET", _LEASE)
-        response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+        response = self._send(request, budget)
         resource = parse_response(request, response, deadline_s=deadline_s)
         current = parse.parse_lease(resource)
         if (current.holder, current.run) != (lease.holder, lease.run):
@@ -443,7 +451,8 @@ class ApiKube(ReadOnlyKube):
     def _create_or_adopt(self, manifest: Mapping[str, object], budget: RequestBudget) -> dict[str, Any]:
         request = self._build_create_request(manifest, {})
         try:
-            return self._request_json(request, budget)
+            # A Job starts load, which a stop during the wait may forbid (I3).
+            return self._request_json(request, budget, may_repeat=manifest["kind"] != "Job")
         except KubeRefused as error:
             if error.status != CONFLICT:
                 raise
@@ -475,7 +484,7 @@ class ApiKube(ReadOnlyKube):
     def _fetch_lease(self, budget: RequestBudget) -> tuple[Lease | None, float]:
         """Return the lock, if any, and the API server's Unix time."""
         request = KubeRequest("GET", _LEASE)
-        response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+        response = self._send(request, budget)
         now_s = _get_server_time_s(response)
         if response.status == NOT_FOUND:
             return None, now_s

@@ -10,6 +10,7 @@ import queue
 import re
 import ssl
 import threading
+import time
 from collections.abc import Callable, Generator, Iterable, Sequence
 from email.utils import parsedate_to_datetime
 from functools import partial
@@ -31,6 +32,7 @@ from stressor.kube.kubeconfig import read_pem
 from stressor.kube.model import Credential, Kube, KubeLogin, UntrustedServerError
 from stressor.kube.transport import KubeRequest, KubeResponse, raise_for_status
 from stressor.model import MetadataEntry
+from stressor.net.http import parse_retry_after
 from stressor.net.tls import create_verifying_context
 
 _WARNING = re.compile(r'299 \S+ "((?:[^"\\]|\\.)*)"')
@@ -114,16 +116,13 @@ class PoolTransport:
         After the deadline the thread is abandoned. A request that gets 401 had no effect, so it is sent once more if a
         refresh gives another credential.
         """
-        response = self._send_authenticated(request, deadline_s, self._send_request)
-        headers = response.headers
-        warnings = _parse_warnings(headers.getlist("Warning"))
-        return KubeResponse(response.status, response.data, _parse_date(headers.get("Date")), warnings)
+        return _convert_response(self._send_authenticated(request, deadline_s, self._send_request))
 
     def open_stream(self, request: KubeRequest, *, deadline_s: float, idle_s: float) -> Generator[bytes]:
         """Send a request as `send` does, but return the body of a successful response in chunks as they arrive."""
         response = self._send_authenticated(request, deadline_s, partial(self._send_request, idle_s=idle_s))
         if response.status != HTTPStatus.OK:
-            raise_for_status(request, KubeResponse(response.status, response.data), deadline_s=deadline_s)
+            raise_for_status(request, _convert_response(response), deadline_s=deadline_s)
         return _read_chunks(request, response)
 
     def _send_authenticated(self, request: KubeRequest, deadline_s: float, send: _Sender) -> urllib3.BaseHTTPResponse:
@@ -197,6 +196,15 @@ class PoolTransport:
         for name, value in (*credential.headers, *self._login.headers):
             headers.add(name, value)
         return headers
+
+
+def _convert_response(response: urllib3.BaseHTTPResponse) -> KubeResponse:
+    headers = response.headers
+    server_unix_s, retry_after_s = _parse_date(headers.get("Date")), None
+    if "Retry-After" in headers:
+        retry_after_s = parse_retry_after(headers["Retry-After"], server_unix_s or time.time())
+    warnings = _parse_warnings(headers.getlist("Warning"))
+    return KubeResponse(response.status, response.data, server_unix_s, warnings, retry_after_s)
 
 
 def _read_chunks(request: KubeRequest, response: urllib3.BaseHTTPResponse) -> Generator[bytes]:

@@ -1,12 +1,13 @@
 """The `Kube` interface and the immutable records that it returns.
 
 Every method takes a deadline. It raises KubeError if no usable response arrives in time (the request may still take
-effect), and `KubeRefused` for an error status. The fake and the real client pass the same contract tests
-(tests/contract/kube).
+effect), and `KubeRefused` for an error status. A throttled request is repeated within the deadline, except by
+`create_job`. The fake and the real client pass the same contract tests (tests/contract/kube).
 """
 
 from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Any, Protocol
 
 from stressor import wire
@@ -160,6 +161,14 @@ class KubeRefused(KubeError):
     def __init__(self, message: str, status: int) -> None:
         super().__init__(message)
         self.status = status
+
+
+class KubeThrottled(KubeRefused):
+    """The API returned 429 and asked the client to wait `retry_after_s`. The request had no effect."""
+
+    def __init__(self, message: str, retry_after_s: float) -> None:
+        super().__init__(message, HTTPStatus.TOO_MANY_REQUESTS)
+        self.retry_after_s = retry_after_s
 
 
 class AdmissionChanged(KubeError):
@@ -358,7 +367,8 @@ class DryRunResult:
     """Result of a server-side dry run.
 
     `accepted` is None if undecided, for example because the namespace does not exist yet. `message` gives the reason
-    for that or for a rejection. `labels` are the object's labels after mutating admission.
+    for that or for a rejection. `labels` are the object's labels after mutating admission. `retry_after_s` is set
+    if the request was throttled.
     """
 
     kind: str
@@ -368,6 +378,11 @@ class DryRunResult:
     message: str = ""
     warnings: tuple[str, ...] = ()
     labels: Mapping[str, str] = field(default_factory=dict)
+    retry_after_s: float | None = None
+
+    def raise_if_throttled(self) -> None:
+        if self.retry_after_s is not None:
+            raise KubeThrottled(self.message, self.retry_after_s)
 
 
 @dataclass(frozen=True, slots=True)
@@ -491,7 +506,10 @@ class Kube(Protocol):
         ...
 
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
-        """Create a Job; idempotent. Raises AdmissionChanged if admission changed its safety-relevant fields."""
+        """Create a Job; idempotent. Raises AdmissionChanged if admission changed its safety-relevant fields.
+
+        Raises KubeThrottled without a repeat, because only the caller knows whether load may still start (I3).
+        """
         ...
 
     def delete_job(self, job: JobFacts, *, deadline_s: float) -> None:

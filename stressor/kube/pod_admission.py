@@ -63,6 +63,7 @@ class PodAdmission:
         if not self._can_dry_run:
             return
         result = self._dry_run_when_ready(build_pod_manifest(job))
+        result.raise_if_throttled()
         if result.accepted:
             return
         if NO_DRY_RUN in result.message:

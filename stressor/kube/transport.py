@@ -4,12 +4,14 @@ import json
 import time
 from collections.abc import Generator, Iterator, Mapping
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Any, Protocol, runtime_checkable
 
 from stressor.errors import KubeError
 from stressor.kube import parse
-from stressor.kube.model import KubeRefused
+from stressor.kube.model import KubeRefused, KubeThrottled
 from stressor.kube.shape import RESPONSE_SHAPE, validate_shape
+from stressor.kube.throttling import repeat_while_throttled
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,12 +30,16 @@ class KubeRequest:
 
 @dataclass(frozen=True, slots=True)
 class KubeResponse:
-    """A complete response. `server_unix_s` is the Date header; `warnings` are the Warning headers (code 299)."""
+    """A complete response. `server_unix_s` is the Date header; `warnings` are the Warning headers (code 299).
+
+    `retry_after_s` is the Retry-After header, if there is one.
+    """
 
     status: int
     body: bytes
     server_unix_s: float | None = None
     warnings: tuple[str, ...] = ()
+    retry_after_s: float | None = None
 
 
 class KubeTransport(Protocol):
@@ -81,10 +87,16 @@ def parse_response(request: KubeRequest, response: KubeResponse, *, deadline_s: 
 
 
 def raise_for_status(request: KubeRequest, response: KubeResponse, *, deadline_s: float) -> None:
-    """Raise KubeRefused for a status other than 2xx."""
+    """Raise KubeRefused for a status other than 2xx, and its subclass KubeThrottled for a 429 with Retry-After."""
     if 200 <= response.status < 300:
         return
     message = f"{request}: {response.status} {_extract_message(response.body)} (deadline {deadline_s:g} s)"
+    if response.status == HTTPStatus.TOO_MANY_REQUESTS and response.retry_after_s is not None:
+        message += (
+            f"; the API server asks to wait {response.retry_after_s:g} s:"
+            " try again later, or give this user a FlowSchema with a higher priority level"
+        )
+        raise KubeThrottled(message, response.retry_after_s)
     raise KubeRefused(message, response.status)
 
 
@@ -133,8 +145,19 @@ class ApiReader:
     def __init__(self, transport: KubeTransport) -> None:
         self._transport = transport
 
-    def _request_json(self, request: KubeRequest, budget: RequestBudget) -> dict[str, Any]:
-        response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+    def _send(self, request: KubeRequest, budget: RequestBudget, *, may_repeat: bool = True) -> KubeResponse:
+        """Return the response, or raise KubeRefused for a 429. A throttled request is repeated within the budget."""
+
+        def send_once() -> KubeResponse:
+            response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+            if response.status == HTTPStatus.TOO_MANY_REQUESTS:
+                raise_for_status(request, response, deadline_s=budget.deadline_s)
+            return response
+
+        return repeat_while_throttled(send_once, budget.get_remaining_s()) if may_repeat else send_once()
+
+    def _request_json(self, request: KubeRequest, budget: RequestBudget, *, may_repeat: bool = True) -> dict[str, Any]:
+        response = self._send(request, budget, may_repeat=may_repeat)
         return parse_response(request, response, deadline_s=budget.deadline_s)
 
     def _list_items(self, path: str, selector: str, budget: RequestBudget, *, fields: str = "") -> list[dict[str, Any]]:

@@ -3,9 +3,12 @@
 import http.client
 import io
 import math
+import re
 import ssl
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
+from datetime import UTC
+from email.utils import parsedate_to_datetime
 from functools import partial
 from typing import TypeVar
 
@@ -30,6 +33,18 @@ class HttpResponse:
     body: bytes
     reusable: bool
     retry_after: str = ""
+
+
+def parse_retry_after(header: str, now_unix_s: float) -> float:
+    """Return the seconds that a Retry-After header asks for, as a number or as a date (RFC 9110,
+    10.2.3). A missing or malformed header gives 0."""
+    if re.fullmatch(r"[0-9]+(\.[0-9]+)?", header.strip()):
+        return float(header)
+    try:
+        date = parsedate_to_datetime(header)
+        return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp() - now_unix_s)
+    except (ValueError, OverflowError):
+        return 0.0
 
 
 class HttpError(RemoteError):

@@ -4,13 +4,10 @@ Nothing here can stop, delay or fail a run: errors become warnings.
 """
 
 import itertools
-import re
 import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from datetime import UTC
-from email.utils import parsedate_to_datetime
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
@@ -22,7 +19,7 @@ from stressor.common.concurrency import Deadline
 from stressor.errors import RemoteError, StressorError
 from stressor.journal.reader import read_journal
 from stressor.net.client import UntrustedServerError, WebClient
-from stressor.net.http import HttpResponse
+from stressor.net.http import HttpResponse, parse_retry_after
 from stressor.notify import messages
 from stressor.notify.annotations import RunVerdicts, build_annotation_regions, render_annotation
 from stressor.notify.config import Webhook, WebhookFormat
@@ -177,18 +174,6 @@ def _get_response(state: RetryCallState) -> HttpResponse:
 
 def _compute_retry_wait(state: RetryCallState) -> float:
     return max(MIN_POST_INTERVAL_S, parse_retry_after(_get_response(state).retry_after, time.time()))
-
-
-def parse_retry_after(header: str, now_unix_s: float) -> float:
-    """Return the seconds that a Retry-After header asks for, as a number or as a date (RFC 9110,
-    10.2.3). A missing or malformed header gives 0."""
-    if re.fullmatch(r"[0-9]+(\.[0-9]+)?", header.strip()):
-        return float(header)
-    try:
-        date = parsedate_to_datetime(header)
-        return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp() - now_unix_s)
-    except (ValueError, OverflowError):
-        return 0.0
 
 
 def _describe_status(status: int) -> str:

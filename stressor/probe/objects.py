@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from stressor.common.concurrency import Deadline
 from stressor.errors import KubeError
-from stressor.kube.model import Kube
+from stressor.kube.model import Kube, KubeThrottled
 from stressor.model import Plan
 from stressor.probe import spec
 
@@ -62,6 +62,10 @@ class _ObjectCreator:
                 break
             try:
                 self._kube.apply_namespace([manifest], deadline_s=remaining_s)
+            except KubeThrottled as error:
+                # The requested wait does not fit into the remaining time.
+                reason = str(error)
+                break
             except KubeError as error:
                 reason = str(error)
                 self._halted.wait(RETRY_PAUSE_S)

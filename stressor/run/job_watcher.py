@@ -19,7 +19,8 @@ from stressor.controller.pod_start import describe_blocked_pods
 from stressor.errors import KubeError
 from stressor.kube.job import build_job_name
 from stressor.kube.job_inspector import JobInspector
-from stressor.kube.model import Kube, PodFacts
+from stressor.kube.model import Kube, KubeThrottled, PodFacts
+from stressor.kube.throttling import get_poll_delay_s
 from stressor.model import LoadResult, Plan, Step, Verdict
 from stressor.run.pod_list_trigger import PodListTrigger
 from stressor.run.pod_monitor import PodMonitor
@@ -120,6 +121,7 @@ class JobWatcher:
                     self.poll_pods(expected, startups)
             except KubeError as error:
                 self.note("results", str(error))
+                self._stopping.wait(get_poll_delay_s(error))
 
     def is_poll_due(self) -> bool:
         return self._has_pending_work or self.monitor.needs_regular_lists() or self.trigger.is_list_due()
@@ -212,6 +214,9 @@ class JobWatcher:
             text = self.kube.read_pod_log(
                 pod.namespace, pod.name, limit_bytes=LOG_LIMIT_BYTES, deadline_s=POLL_DEADLINE_S
             )
+        except KubeThrottled:
+            # The output still exists, so a later poll reads it.
+            raise
         except KubeError as error:
             return LoadResult(node, Verdict.UNKNOWN, {}, (f"its output could not be read: {error}",))
         requested_s = step.warm_up_s + step.hold_s

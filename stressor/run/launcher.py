@@ -12,6 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from http import HTTPStatus
 from typing import Protocol
 
 from stressor.common.clock import Clock
@@ -32,10 +33,11 @@ from stressor.kube.job import (
     build_namespace_manifests,
     build_run_annotations,
 )
-from stressor.kube.model import Kube, PodFacts
+from stressor.kube.model import Kube, KubeRefused, PodFacts
 from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.pull_secret import PullSecret
 from stressor.kube.taints import list_tolerations
+from stressor.kube.throttling import get_poll_delay_s, repeat_while_throttled
 from stressor.model import Plan, Step, Taint
 from stressor.run.load_creation import CreationAttempts, PacedOrder, split_batches
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
@@ -44,6 +46,9 @@ from stressor.workloads.registry import count_step_jobs, count_step_pods, get_wo
 START_AGE_LIMIT_S = 2.0
 """An older start effect is dropped, because the state that it was based on may have changed."""
 API_DEADLINE_S = 5.0
+THROTTLED_LIMIT_S = 40.0
+"""From the start request: how long throttled requests are repeated. It covers the longest Retry-After, and is below the
+controller's limit for a start."""
 PEER_LIMIT_S = 30.0
 """Time for the server pod to run and get an address. A slow kubelet has taken this long."""
 PEER_PERIOD_S = 1.0
@@ -147,10 +152,10 @@ class LoadLauncher:
         attempts = CreationAttempts()
         try:
             self._check_preconditions(effect)
-            self.ensure_namespace()
+            self._repeat_while_throttled(effect, self.ensure_namespace)
             loads = [replace(effect, step=load) for load in (*_order_parts(effect.step), effect.step)]
             for load in loads:
-                self._dry_run_job(load)
+                self._repeat_while_throttled(effect, partial(self._dry_run_job, load))
             self.open_watch(effect.step, self.halted)
             for load in loads:
                 self._start_load(load, attempts)
@@ -207,7 +212,7 @@ class LoadLauncher:
             }
         )
         while self.clock.now_s() < until_s:
-            pods = (pod for pod in self._list_pods() if pod.is_owned_by_job)
+            pods = (pod for pod in self._list_pods(until_s) if pod.is_owned_by_job)
             if Counter(pod.job for pod in pods if pod.container_state == "running") >= expected:
                 return True
             self.halted.wait(PEER_PERIOD_S)
@@ -235,6 +240,22 @@ class LoadLauncher:
     def _raise_if_halted(self) -> None:
         if self.halted.is_set():
             raise StartAbandonedError("the run was stopped")
+
+    def _repeat_while_throttled(self, effect: fx.StartLoad, request: Callable[[], object]) -> None:
+        remaining_s = effect.issued_at_s + THROTTLED_LIMIT_S - self.clock.now_s()
+        repeat_while_throttled(request, remaining_s, self._wait_for_repeat)
+
+    def _wait_for_repeat(self, wait_s: float) -> None:
+        """Wait, and then check again that load may start (I1, I3)."""
+        self.halted.wait(wait_s)
+        try:
+            self._raise_if_halted()
+            self._verify_guards()
+            self._raise_if_halted()
+        except StartAbandonedError as error:
+            # It stays a refusal, which tells the controller that the Job does not exist.
+            message = f"a throttled request was not repeated: {error}"
+            raise KubeRefused(message, HTTPStatus.TOO_MANY_REQUESTS) from error
 
     def ensure_namespace(self) -> None:
         """Create the namespace before the first load or probe request. Thread-safe. Raises KubeError."""
@@ -278,7 +299,7 @@ class LoadLauncher:
         job = build_job_name(self.plan.run, step.index, self.hostname(node), step.part)
         end_s = self.clock.now_s() + PEER_LIMIT_S
         while self.clock.now_s() < end_s:
-            for pod in self._list_pods():
+            for pod in self._list_pods(end_s):
                 if pod.job == job and pod.finished:
                     raise StartAbandonedError(f"the server pod on {node} has exited")
                 if pod.job == job and pod.container_state == "running" and pod.ip:
@@ -288,11 +309,12 @@ class LoadLauncher:
             self._raise_if_halted()
         raise StartAbandonedError(f"the server pod on {node} had no address within {PEER_LIMIT_S:g} s")
 
-    def _list_pods(self) -> tuple[PodFacts, ...]:
-        """Return no pods if the API fails; the caller retries."""
+    def _list_pods(self, until_s: float) -> tuple[PodFacts, ...]:
+        """Return no pods if the API fails; the caller retries until `until_s`."""
         try:
             return self.kube.list_pods(self.plan.run, self.plan.namespace, deadline_s=PEER_DEADLINE_S)
-        except KubeError:
+        except KubeError as error:
+            self.halted.wait(min(get_poll_delay_s(error), until_s - self.clock.now_s()))
             return ()
 
     def _dry_run_job(self, effect: fx.StartLoad) -> None:
@@ -304,6 +326,7 @@ class LoadLauncher:
             return
         first = self._build_manifest(effect, effect.step.nodes[0], "")
         (dry_run,) = self.kube.dry_run((first,), deadline_s=API_DEADLINE_S)
+        dry_run.raise_if_throttled()
         if not dry_run.accepted and NO_DRY_RUN not in dry_run.message:
             raise StartAbandonedError(dry_run.message)
         self._admission.dry_run_pod(first)
@@ -312,7 +335,8 @@ class LoadLauncher:
         if is_podless_step(effect.step):
             self._start_on_host(effect.step, node, self._get_requested_unix_s(effect))
         else:
-            self.kube.create_job(self._build_manifest(effect, node, peer), deadline_s=API_DEADLINE_S)
+            job = self._build_manifest(effect, node, peer)
+            self._repeat_while_throttled(effect, partial(self.kube.create_job, job, deadline_s=API_DEADLINE_S))
 
     def _get_requested_unix_s(self, effect: fx.StartLoad) -> float:
         return self.clock.unix_s() - self.clock.now_s() + effect.issued_at_s

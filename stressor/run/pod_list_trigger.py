@@ -13,6 +13,7 @@ from http import HTTPStatus
 from stressor.common.clock import Clock
 from stressor.errors import KubeError
 from stressor.kube.model import Kube, KubeRefused
+from stressor.kube.throttling import get_poll_delay_s
 from stressor.model import Plan
 
 RESYNC_PERIOD_S = 5.0
@@ -53,6 +54,7 @@ class PodListTrigger:
                 # The pods are listed every second meanwhile, and a failed list is reported.
                 if isinstance(error, KubeRefused) and error.status == HTTPStatus.FORBIDDEN:
                     return
+                pause_s = max(pause_s, get_poll_delay_s(error))
             stopping.wait(pause_s)
 
     def _read_watch(self, stopping: threading.Event) -> None:

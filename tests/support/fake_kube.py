@@ -8,7 +8,7 @@ import json
 import queue
 import threading
 from collections.abc import Callable, Generator, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from stressor.errors import KubeError
@@ -74,9 +74,11 @@ class ApiFault:
     status: int = 0
     times: int = 1
     is_applied: bool = False
+    retry_after_s: float | None = None
+    spares_dry_runs: bool = False
 
     def matches(self, request: KubeRequest) -> bool:
-        is_exempt = self.is_applied and "dryRun" in request.query
+        is_exempt = (self.is_applied or self.spares_dry_runs) and "dryRun" in request.query
         return self.method == request.method and self.path in request.path and not is_exempt
 
 
@@ -179,13 +181,14 @@ class MemoryApi:
             self._handle_request(request)
         if fault.status == 0:
             raise KubeError(f"{request}: no answer within {deadline_s:g} s")
-        return self._build_response(fault.status, _failure_status(fault.status, "scripted"))
+        response = self._build_response(fault.status, _failure_status(fault.status, "scripted"))
+        return replace(response, retry_after_s=fault.retry_after_s)
 
     def _next_fault(self, request: KubeRequest) -> ApiFault | None:
         for index, fault in enumerate(self._faults):
             if fault.matches(request):
                 remaining = fault.times - 1
-                rest = [ApiFault(fault.method, fault.path, fault.status, remaining, fault.is_applied)]
+                rest = [replace(fault, times=remaining)]
                 self._faults[index : index + 1] = rest if remaining else []
                 return fault
         return None

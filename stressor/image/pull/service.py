@@ -33,6 +33,7 @@ from stressor.kube.nodes import match_nodes
 from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.pod_causes import is_pull_failure
 from stressor.kube.pull_secret import PullSecret
+from stressor.kube.throttling import repeat_while_throttled
 from stressor.model import Inventory, PendingPod, Role, Step, Toleration
 from stressor.state.protection import refuse_protected
 from stressor.workloads.density.startup_latency import PULLED, classify_pulled_event, parse_pull_duration_s
@@ -111,7 +112,8 @@ class ImagePuller:
             tolerations=tolerations,
         )
         manifest = self._create_admission().adapt_job(manifest)
-        self.kube.create_job(manifest, deadline_s=API_DEADLINE_S)
+        create = partial(self.kube.create_job, manifest, deadline_s=API_DEADLINE_S)
+        repeat_while_throttled(create, API_DEADLINE_S, self.pause)
         pod, cause = self._await_pod(host, build_job_name(self.run, 0, node), on_status)
         if cause is not None:
             timeout = "" if cause.blocked else f"not started within {self.limit_s:g} s: "

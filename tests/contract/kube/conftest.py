@@ -52,6 +52,8 @@ def serve(api: MemoryApi) -> ThreadingHTTPServer:
             self.send_response_only(response.status)
             self.send_header("Date", formatdate(api.unix_s, usegmt=True))
             self.send_header("Content-Length", str(len(response.body)))
+            if response.retry_after_s is not None:
+                self.send_header("Retry-After", f"{response.retry_after_s:g}")
             for text in response.warnings:
                 quoted = text.replace("\\", "\\\\").replace('"', '\\"')
                 self.send_header("Warning", f'299 - "{quoted}"')

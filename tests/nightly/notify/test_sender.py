@@ -11,8 +11,9 @@ import pytest
 
 from stressor import __version__
 from stressor.net.client import WebClient, parse_server_url
+from stressor.net.http import parse_retry_after
 from stressor.notify import sender
-from stressor.notify.sender import PostBatch, parse_retry_after, post_batches
+from stressor.notify.sender import PostBatch, post_batches
 from tests.support.http_recorder import HttpRecorder, RecordedRequest, build_response, serve_recorder
 from tests.support.thread_limits import exhaust_threads
 
