@@ -247,10 +247,15 @@ class LoadLauncher:
 
     def _wait_for_repeat(self, wait_s: float) -> None:
         """Wait, and then check again that load may start (I1, I3)."""
+        due_s = self.clock.now_s() + wait_s
         self.halted.wait(wait_s)
         try:
             self._raise_if_halted()
             self._verify_guards()
+            # A process that was suspended meanwhile may not have noticed an abort yet.
+            late_s = self.clock.now_s() - due_s
+            if late_s > START_AGE_LIMIT_S:
+                raise StartAbandonedError(f"the wait ended {late_s:.1f} s late (limit {START_AGE_LIMIT_S:g} s)")
             self._raise_if_halted()
         except StartAbandonedError as error:
             # It stays a refusal, which tells the controller that the Job does not exist.

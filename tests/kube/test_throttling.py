@@ -126,6 +126,15 @@ def test_i3_throttled_job_is_not_repeated_after_a_stop():
     assert "the run was stopped" in dropped.reason
 
 
+def test_i3_throttled_job_is_not_repeated_by_a_resumed_process():
+    harness = LauncherHarness(halted=RecordedWaits())
+    harness.halted.on_wait = lambda: harness.clock.advance(10.0)
+    harness.kube.api.inject_fault(throttle("POST", "/jobs", 1.0, spares_dry_runs=True))
+    dropped = harness.start()
+    assert (dropped.created, harness.count_jobs()) == (0, 0)
+    assert "9.0 s late" in dropped.reason
+
+
 def test_i1_throttled_job_is_not_repeated_after_a_guard_fell_silent():
     harness = LauncherHarness(halted=RecordedWaits())
     harness.halted.on_wait = lambda: setattr(harness, "silent", ("n1",))

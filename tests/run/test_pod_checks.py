@@ -43,8 +43,8 @@ class RecordedStory(ControllerScenario):
 class Run:
     """A step whose load is seen on n1 only. Every scan of every host comes back clean."""
 
-    def __init__(self):
-        plan = make_plan(make_step(kind="cpu"))
+    def __init__(self, **plan_changes):
+        plan = make_plan(make_step(kind="cpu"), **plan_changes)
         self.bench, self.scenario = WatcherHarness(plan), RecordedStory(plan)
         self.scenario.advance_to_starting().report_created(listed=False).report_load_seen("n1")
         self.bench.clock.advance(self.scenario.at_s)

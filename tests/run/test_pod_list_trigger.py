@@ -118,7 +118,7 @@ def test_failed_watch_is_opened_again(monkeypatch):
 
 
 def test_rare_lists_before_a_step_do_not_leave_a_host_without_pods_unproven():
-    run = Run()
+    run = Run(baseline_s=8.0)
     assert run.scenario.state.load_since_s > RESYNC_PERIOD_S, "no list was made during the baseline"
     run.delete_pod()
     run.scenario.request_stop()
