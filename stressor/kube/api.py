@@ -60,6 +60,7 @@ from stressor.kube.parse import (
     get_kind_path,
     get_object_path,
 )
+from stressor.kube.pod_changes import compare_pods
 from stressor.kube.throttling import repeat_while_throttled
 from stressor.kube.transport import (
     CONFLICT,
@@ -226,9 +227,10 @@ class ReadOnlyKube(ApiReader):
         except KubeError as error:
             return DryRunResult(kind, namespace, name, None, str(error))
         if changes := describe_admission_changes(manifest, resource):
-            return DryRunResult(kind, namespace, name, False, changes)
+            return DryRunResult(kind, namespace, name, False, changes, is_rewritten=True)
         warnings, labels = response.warnings, dict(parse.get_labels(resource))
-        return DryRunResult(kind, namespace, name, True, "", warnings, labels)
+        pod_changes = compare_pods(manifest, resource) if kind == "Pod" else None
+        return DryRunResult(kind, namespace, name, True, "", warnings, labels, pod_changes=pod_changes)
 
 
 def _build_review_spec(query: AccessQuery) -> dict[str, dict[str, str]]:

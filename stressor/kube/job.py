@@ -378,11 +378,14 @@ _PROTECTED_CONTAINER_FIELDS = ("command", "args", "env", "volumeMounts")
 
 
 def describe_admission_changes(submitted: Mapping[str, Any], stored: Mapping[str, Any]) -> str:
-    """Return an error message if admission changed safety-relevant fields of a Job, otherwise ""."""
-    parts = _iter_protected_fields(submitted) if submitted["kind"] == "Job" else ()
+    """Return an error message if admission changed safety-relevant fields of a Job or pod, otherwise ""."""
+    kind = submitted["kind"]
+    if kind not in ("Job", "Pod"):
+        return ""
+    parts = _iter_protected_fields(submitted) if kind == "Job" else _iter_protected_pod_fields(submitted)
     names = ", ".join(dict.fromkeys(name for name, part in parts if not _is_superset(stored, part)))
     remedy = f"exempt objects with the label {RUN_LABEL} from that webhook or policy"
-    return names and f"admission rewrites the Job's {names}: {remedy}"
+    return names and f"admission rewrites the {kind}'s {names}: {remedy}"
 
 
 def has_run_marker(pod_spec: Mapping[str, Any], run: str) -> bool | None:
@@ -400,15 +403,21 @@ def has_run_marker(pod_spec: Mapping[str, Any], run: str) -> bool | None:
 
 def _iter_protected_fields(job: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
     """Yield each protected field as a partial Job that contains only that field."""
-    pod = job["spec"]["template"]["spec"]
-    (load,) = pod["containers"]
     yield "labels", {"metadata": {"labels": job["metadata"]["labels"]}}
-    yield "labels", {"spec": {"template": {"metadata": {"labels": job["metadata"]["labels"]}}}}
-    yield from ((name, {"spec": {name: job["spec"][name]}}) for name in _PROTECTED_JOB_FIELDS)
-    pod_parts = {name: {name: pod[name]} for name in _PROTECTED_POD_FIELDS} | {
-        name: {"containers": [{"name": load["name"], name: load.get(name)}]} for name in _PROTECTED_CONTAINER_FIELDS
-    }
-    yield from ((name, {"spec": {"template": {"spec": part}}}) for name, part in pod_parts.items())
+    for name in _PROTECTED_JOB_FIELDS:
+        yield name, {"spec": {name: job["spec"][name]}}
+    for name, part in _iter_protected_pod_fields(job["spec"]["template"]):
+        yield name, {"spec": {"template": part}}
+
+
+def _iter_protected_pod_fields(pod: Mapping[str, Any]) -> Iterator[tuple[str, object]]:
+    """Yield each protected field as a partial pod or pod template."""
+    (load,) = pod["spec"]["containers"]
+    yield "labels", {"metadata": {"labels": pod["metadata"]["labels"]}}
+    for name in _PROTECTED_POD_FIELDS:
+        yield name, {"spec": {name: pod["spec"][name]}}
+    for name in _PROTECTED_CONTAINER_FIELDS:
+        yield name, {"spec": {"containers": [{"name": load["name"], name: load.get(name)}]}}
 
 
 def _is_superset(whole: object, part: object) -> bool:

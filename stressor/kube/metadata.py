@@ -26,12 +26,13 @@ def select_metadata(entries: Sequence[MetadataEntry], kind: str, section: str) -
     return {entry.key: entry.value for entry in entries if entry.section == section and entry.kind in ("", kind)}
 
 
-def describe_metadata_remedy(kind: str) -> str:
-    """Say which settings satisfy a policy that requires a label or annotation on `kind`."""
-    remedy = "if it requires a label or annotation, add that to stressor_labels or stressor_annotations in the inventory"
-    if kind in ("Namespace", "Job", "Pod"):
-        remedy += f" (for this kind alone: stressor_{kind.lower()}_labels, stressor_{kind.lower()}_annotations)"
-    return remedy
+def describe_rejection_remedy(kind: str) -> str:
+    """Return what to do if admission rejects an object of `kind`. Only the policy's message tells which case it is."""
+    remedy = "if the policy requires a label or annotation, add it to the inventory's stressor_labels or"
+    remedy += " stressor_annotations, as in stressor_labels: {owner: TEAM}"
+    if kind == "Pod":
+        remedy += "; if it names an injected container, opt out with stressor_pod_labels or stressor_pod_annotations"
+    return f"{remedy}; otherwise exempt the stressor-* namespaces from it"
 
 
 def _merge_entries(metadata: dict[str, Any], kind: str, entries: Sequence[MetadataEntry]) -> None:

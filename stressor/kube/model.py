@@ -363,12 +363,28 @@ class AccessResult:
 
 
 @dataclass(frozen=True, slots=True)
+class PodChanges:
+    """A load pod after admission. `image` and `is_always_pulled` are those of its load container.
+
+    `added_containers` names the sidecars and init containers, and `unrestricted_containers` those of them that the
+    restricted Pod Security level rejects. `resources` describes each changed request or limit.
+    """
+
+    image: str
+    is_always_pulled: bool = False
+    added_containers: tuple[str, ...] = ()
+    unrestricted_containers: tuple[str, ...] = ()
+    resources: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class DryRunResult:
     """Result of a server-side dry run.
 
     `accepted` is None if undecided, for example because the namespace does not exist yet. `message` gives the reason
     for that or for a rejection. `labels` are the object's labels after mutating admission. `retry_after_s` is set
-    if the request was throttled.
+    if the request was throttled. `is_rewritten`: it is not accepted because admission changed a safeguard. An accepted
+    pod has `pod_changes`.
     """
 
     kind: str
@@ -379,6 +395,8 @@ class DryRunResult:
     warnings: tuple[str, ...] = ()
     labels: Mapping[str, str] = field(default_factory=dict)
     retry_after_s: float | None = None
+    is_rewritten: bool = False
+    pod_changes: PodChanges | None = None
 
     def raise_if_throttled(self) -> None:
         if self.retry_after_s is not None:

@@ -9,11 +9,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from stressor.errors import KubeError
-from stressor.kube import openshift
+from stressor.kube import openshift, pod_changes
 from stressor.kube.api import NO_DRY_RUN
 from stressor.kube.api_reader_role import build_reader_role, build_writer_role, needs_reader_role, needs_writer_role
 from stressor.kube.job import LoadRequirements, Manifest
-from stressor.kube.model import AccessQuery, DryRunResult, Kube
+from stressor.kube.metadata import describe_rejection_remedy
+from stressor.kube.model import AccessQuery, DryRunResult, Kube, PodChanges
 from stressor.kube.pod_causes import NAMESPACE_NOT_READY
 from stressor.kube.pull_secret import PullSecret, add_pull_secret
 from stressor.kube.transport import RequestBudget
@@ -27,7 +28,8 @@ _PLACEHOLDER_UID = "00000000-0000-0000-0000-000000000000"
 class PodAdmission:
     """Prepares the Jobs of one run. Methods raise KubeError, and each takes at most `deadline_s` per operation.
 
-    `notify` is called once if the cluster or the credentials do not allow a pod's dry run.
+    `notify` is called once if the cluster or the credentials do not allow a pod's dry run, and once for each change
+    to the pods that affects the results.
     """
 
     kube: Kube
@@ -36,6 +38,7 @@ class PodAdmission:
     pull_secret: PullSecret | None = None
     _has_sccs: bool | None = field(default=None, init=False)
     _can_dry_run: bool = field(default=True, init=False)
+    _reported_changes: set[str] = field(default_factory=set, init=False)
 
     def build_bindings(
         self, run: str, namespace: str, requirements: Sequence[LoadRequirements]
@@ -64,17 +67,31 @@ class PodAdmission:
             return
         result = self._dry_run_when_ready(build_pod_manifest(job))
         result.raise_if_throttled()
-        if result.accepted:
-            return
-        if NO_DRY_RUN in result.message:
+        if result.pod_changes is not None:
+            self._check_changes(result.pod_changes)
+        elif result.is_rewritten:
+            raise KubeError(result.message)
+        elif NO_DRY_RUN in result.message:
             self._skip_dry_runs("an admission webhook does not support dry runs")
         elif result.accepted is None:
             raise KubeError(f"the dry run of a load pod had no result: {result.message}")
         elif self._is_pod_creation_denied(result.namespace):
             self._skip_dry_runs("these credentials may not create pods (`stressor manifests rbac` has the rule)")
         else:
-            remedy = "satisfy that policy, or exempt the stressor-* namespaces from it"
-            raise KubeError(f"admission rejects the load pods: {result.message}: {remedy}")
+            raise KubeError(f"admission rejects the load pods: {result.message}: {describe_rejection_remedy('Pod')}")
+
+    def _check_changes(self, changes: PodChanges) -> None:
+        if problem := pod_changes.describe_impossible_pull(changes):
+            raise KubeError(f"{problem}: {pod_changes.REGISTRY_REMEDY}")
+        notes = []
+        if changes.added_containers:
+            notes.append(f"{pod_changes.describe_added_containers(changes)}; {pod_changes.OPT_OUT_REMEDY}")
+        if changes.resources:
+            notes.append(pod_changes.describe_resource_changes(changes))
+        for note in notes:
+            if note not in self._reported_changes:
+                self._reported_changes.add(note)
+                self.notify(note)
 
     def _is_openshift(self) -> bool:
         if self._has_sccs is None:

@@ -20,7 +20,14 @@ _LABELS: Shape = {ANY_KEY: str}
 _EXPRESSIONS: Shape = ({**_make_string_fields("key operator scopeName"), "values": (str,)},)
 _SELECTOR: Shape = {"matchLabels": _LABELS, "matchExpressions": _EXPRESSIONS}
 _SCOPES: Mapping[str, Shape] = {"scopes": (str,), "scopeSelector": _SELECTOR}
-_CONTAINERS: Shape = ({"resources": {"requests": dict}},)
+_SECURITY_CONTEXT: Shape = {"capabilities": {"add": (str,), "drop": (str,)}}
+_CONTAINERS: Shape = (
+    {
+        **_make_string_fields("name image"),
+        "resources": {"requests": dict, "limits": dict},
+        "securityContext": _SECURITY_CONTEXT,
+    },
+)
 _OBJECT: Mapping[str, Shape] = {
     **_make_string_fields("kind reason message provisioner volumeBindingMode reclaimPolicy"),
     "count": int,

@@ -22,7 +22,6 @@ from stressor.errors import ConfigError, KubeError
 from stressor.kube import openshift, scheduling
 from stressor.kube.api_reader_role import needs_reader_role, needs_writer_role
 from stressor.kube.client import connect_cluster
-from stressor.kube.job import ENFORCE_LABEL
 from stressor.kube.model import (
     CALICO_GROUP,
     OPENSHIFT_QUOTA_GROUP,
@@ -33,9 +32,9 @@ from stressor.kube.model import (
     NodeFacts,
 )
 from stressor.kube.nodes import match_nodes
-from stressor.kube.pod_admission import PodAdmission
 from stressor.model import Host, Inventory, Plan, Role, Suite
 from stressor.plan.service import API_DEADLINE_S, list_pod_placements, list_storage_kinds
+from stressor.preflight.admission_collector import check_plan_admission
 from stressor.preflight.checks import admission, capacity, images, rbac, routes, storage
 from stressor.preflight.checks.storage import NO_PROVISIONER
 from stressor.preflight.image_collector import RuntimeInspector, check_load_image
@@ -282,15 +281,11 @@ class ClusterChecker:
         )
 
     def _check_admission(self, kube: Kube) -> tuple[CheckFinding, ...]:
-        """Dry-run the run's namespace and one Job per step."""
         if self.plan is None:
             text = "no phase file given, so no dry run was made"
             return (Check(admission.ADMISSION_CHECK).skip(text),)
         taints = {host: node.taints for host, node in self._list_load_nodes(kube)}
-        manifests = capacity.build_dry_run_manifests(self.plan, admission.SUBSTITUTE_NAMESPACE, taints)
-        jobs = map(PodAdmission(kube, API_DEADLINE_S).adapt_job, manifests[1:])
-        results = kube.dry_run((manifests[0], *jobs), deadline_s=API_DEADLINE_S)
-        return admission.check_admission(_get_manifest_labels(manifests[0])[ENFORCE_LABEL], results)
+        return check_plan_admission(self.plan, taints, kube)
 
     def _list_load_nodes(self, kube: Kube, extra_hosts: Iterable[str] = ()) -> tuple[tuple[str, NodeFacts], ...]:
         """Return the nodes that run load pods, by inventory name. Without a plan, return all nodes."""

@@ -33,6 +33,7 @@ from stressor.kube.job import (
     build_namespace_manifests,
     build_run_annotations,
 )
+from stressor.kube.metadata import describe_rejection_remedy
 from stressor.kube.model import Kube, KubeRefused, PodFacts
 from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.pull_secret import PullSecret
@@ -332,6 +333,9 @@ class LoadLauncher:
         first = self._build_manifest(effect, effect.step.nodes[0], "")
         (dry_run,) = self.kube.dry_run((first,), deadline_s=API_DEADLINE_S)
         dry_run.raise_if_throttled()
+        if dry_run.accepted is False and not dry_run.is_rewritten:
+            remedy = describe_rejection_remedy("Job")
+            raise StartAbandonedError(f"admission rejects the load's Job: {dry_run.message}: {remedy}")
         if not dry_run.accepted and NO_DRY_RUN not in dry_run.message:
             raise StartAbandonedError(dry_run.message)
         self._admission.dry_run_pod(first)

@@ -28,8 +28,11 @@ _RESOURCES = {"jobs": ("batch", PATCH), "pods": ("", UNMARK)}
 class _PatchHandler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        _, changes = _RESOURCES[review["request"]["resource"]["resource"]]
+        changes = self.server.changes
         patch = {"patchType": "JSONPatch", "patch": _encode_base64(json.dumps(changes))}
+        if changes is UNMARK and review["request"].get("dryRun"):
+            # Otherwise the run would stop before it creates a pod.
+            patch = {}
         review["response"] = {"uid": review.pop("request")["uid"], "allowed": True, **patch}
         body = json.dumps(review).encode()
         self.send_response_only(200)
@@ -39,8 +42,8 @@ class _PatchHandler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def serve_mutating_webhook(lab_setup: LabSetup, resource: str = "jobs") -> Iterator[None]:
-    """Remove Jobs' deadline and make them restart, or remove both marks from pods."""
+def serve_mutating_webhook(lab_setup: LabSetup, resource: str = "jobs", changes=None) -> Iterator[None]:
+    """Apply the JSON patch `changes`. By default, remove Jobs' deadline and make them restart, or unmark pods."""
     with socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.connect((lab_setup.get_group("control_plane")["node1"]["ansible_host"], 9))
         local_address = probe.getsockname()[0]
@@ -50,6 +53,7 @@ def serve_mutating_webhook(lab_setup: LabSetup, resource: str = "jobs") -> Itera
     )
     tls.load_cert_chain(certificate_path)
     with HTTPServer((local_address, 0), _PatchHandler) as server:
+        server.changes = changes or _RESOURCES[resource][1]
         server.socket = tls.wrap_socket(server.socket, server_side=True)
         threading.Thread(target=server.serve_forever, daemon=True).start()
         hook = _render_webhook_config(

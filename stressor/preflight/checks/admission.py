@@ -8,13 +8,15 @@ namespace.
 from collections.abc import Iterator, Sequence
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel
+from stressor.kube import pod_changes
 from stressor.kube.job import ENFORCE_LABEL, RUN_ID_PATTERN
-from stressor.kube.model import DryRunResult, RunNamespace
+from stressor.kube.metadata import describe_rejection_remedy
+from stressor.kube.model import DryRunResult, PodChanges, RunNamespace
 
 ADMISSION_CHECK = "admission"
 _ADMISSION = Check(ADMISSION_CHECK)
 SUBSTITUTE_NAMESPACE = "default"
-"""Namespace for Job dry runs, because the run's namespace does not exist yet."""
+"""Namespace for dry runs, because the run's namespace does not exist yet."""
 SECURITY_LEVELS = ("privileged", "baseline", "restricted")
 """Pod Security Admission levels, from least to most strict."""
 _MAX_MESSAGE_CHARS = 400
@@ -31,7 +33,14 @@ def check_admission(security_level: str, dry_runs: Sequence[DryRunResult]) -> tu
         remedy = "stressor preflight --only admission"
         return (_ADMISSION.fail_unknown("no dry run was made", remedy, code="admission-not-tested"),)
     findings = (finding for dry_run in dry_runs for finding in _check_dry_run(security_level, dry_run))
-    return (*_check_security_level(security_level), *findings)
+    # The pods of all phases usually get the same changes, which are reported once.
+    return (*_check_security_level(security_level), *dict.fromkeys(findings))
+
+
+def report_untested_pods() -> CheckFinding:
+    reason = "what admission does to the load pods: these credentials may not create pods, even as a dry run"
+    remedy = "apply the role from `stressor manifests rbac --profile run`"
+    return _ADMISSION.warn_unknown(reason, remedy, code="pods-not-dry-run")
 
 
 def _check_security_level(requested: str) -> Iterator[CheckFinding]:
@@ -54,7 +63,10 @@ def _check_dry_run(requested: str, dry_run: DryRunResult) -> Iterator[CheckFindi
         )
     elif not dry_run.accepted and dry_run.namespace == SUBSTITUTE_NAMESPACE:
         reason = f"{subject} was rejected in a substitute namespace, and the run's may reject it too: {message}"
-        yield _ADMISSION.warn_unknown(reason, test_hint, code="dry-run-rejected-in-substitute")
+        remedy = test_hint if dry_run.is_rewritten else describe_rejection_remedy(dry_run.kind)
+        # Only a Job's code takes a phase out of a suite. The substitute's Pod Security level may reject a valid pod.
+        code = "dry-run-rejected-in-substitute" if dry_run.kind == "Job" else "object-rejected-in-substitute"
+        yield _ADMISSION.warn_unknown(reason, remedy, code=code)
     elif not dry_run.accepted and dry_run.kind == "Namespace" and _RANCHER_WEBHOOK in dry_run.message:
         remedy = (
             "Rancher allows Pod Security labels only with the verb updatepsa on projects.management.cattle.io: "
@@ -62,7 +74,7 @@ def _check_dry_run(requested: str, dry_run: DryRunResult) -> Iterator[CheckFindi
         )
         yield _ADMISSION.fail(f"{subject} is rejected: {message}", remedy, code="admission-rejected")
     elif not dry_run.accepted:
-        remedy = f"satisfy the policy or exempt stressor from it; to test, {test_hint}"
+        remedy = describe_rejection_remedy(dry_run.kind)
         yield _ADMISSION.fail(f"{subject} is rejected: {message}", remedy, code="admission-rejected")
     else:
         yield from _check_accepted(requested, dry_run, subject)
@@ -71,7 +83,33 @@ def _check_dry_run(requested: str, dry_run: DryRunResult) -> Iterator[CheckFindi
 def _check_accepted(requested: str, dry_run: DryRunResult, subject: str) -> Iterator[CheckFinding]:
     suffix = " (a substitute for the run's namespace)" if dry_run.namespace == SUBSTITUTE_NAMESPACE else ""
     findings = (*_check_level_change(requested, dry_run), *_report_warnings(dry_run, subject))
+    if dry_run.pod_changes is not None:
+        findings += tuple(_check_pod_changes(requested, dry_run.pod_changes))
     yield from findings or (_ADMISSION.ok(f"{subject} is accepted{suffix}"),)
+
+
+def _check_pod_changes(security_level: str, changes: PodChanges) -> Iterator[CheckFinding]:
+    """Injection is often enabled per namespace, so it only warns. The run repeats the dry run in its own namespace."""
+    if problem := pod_changes.describe_impossible_pull(changes):
+        yield _ADMISSION.fail(problem, pod_changes.REGISTRY_REMEDY, code="local-image-pulled-always")
+    elif changes.is_always_pulled:
+        text = "admission sets imagePullPolicy: Always, so pod startup includes a request to the registry"
+        remedy = "set stressor_load_image to a registry near the nodes that has no rate limit"
+        yield _ADMISSION.warn(text, remedy, code="image-pulled-always")
+    where = f"in namespace {SUBSTITUTE_NAMESPACE}"
+    if changes.unrestricted_containers and security_level == "restricted":
+        text = (
+            f"{where}, admission adds containers that pod security level restricted rejects"
+            f" ({', '.join(changes.unrestricted_containers)}): if the run's pods get them too, no load can start"
+        )
+        yield _ADMISSION.warn(text, pod_changes.OPT_OUT_REMEDY, code="sidecar-not-restricted")
+    elif changes.added_containers:
+        text = f"{where}, {pod_changes.describe_added_containers(changes)}"
+        yield _ADMISSION.warn(text, pod_changes.OPT_OUT_REMEDY, code="sidecar-injected")
+    if changes.resources:
+        text = f"{where}, {pod_changes.describe_resource_changes(changes)}"
+        remedy = "exempt the load pods from that webhook or policy; stressor_pod_labels can set a label that it honours"
+        yield _ADMISSION.warn(text, remedy, code="resources-changed")
 
 
 def _check_level_change(requested: str, dry_run: DryRunResult) -> Iterator[CheckFinding]:

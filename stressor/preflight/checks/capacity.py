@@ -175,7 +175,7 @@ def _report_violations(name: str, violations: Iterator[_Violation], describe_com
     for violation in violations:
         text = f"{name}: {violation.text}"
         if violation.is_certain:
-            remedy = f"raise it, or lower the load; see {describe_command}"
+            remedy = f"raise it, or lower the load with --set PHASE.params.KEY=VALUE; see {describe_command}"
             yield _QUOTA.fail(text, remedy, code="quota-exceeded")
         else:
             yield _QUOTA.warn_unknown(text, describe_command, code="quota-usage-unknown")
@@ -187,7 +187,10 @@ def _report_default_violations(
     for violation in violations:
         text = f"{kind} {name} is in {count} namespaces and may be added to the run's: "
         text += violation.text
-        remedy = "exempt namespaces with the label stressor.dev/run from that rule"
+        remedy = (
+            "exempt namespaces with the label stressor.dev/run from that rule, add a label that it exempts to"
+            " stressor_namespace_labels, or lower the load with --set PHASE.params.KEY=VALUE"
+        )
         if violation.is_certain:
             yield _QUOTA.warn(text, remedy, code="default-quota-exceeded")
         else:

@@ -1,0 +1,165 @@
+"""What admission would change or reject: in preflight, and in the run's own dry run before each step."""
+
+import copy
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.checks import CheckLevel
+from stressor.controller import events as ev
+from stressor.kube.pod_admission import PodAdmission
+from stressor.lab.simulation.scenarios import make_plan
+from stressor.model import MetadataEntry
+from stressor.preflight.cluster_collector import ClusterChecker
+from tests.manifests.test_rbac import INVENTORY
+from tests.preflight.checks.test_rbac import make_job, make_namespace
+from tests.run.test_launcher import STEP, LauncherHarness
+from tests.support.fake_kube import FakeKube, MemoryApi
+
+LOCAL_IMAGE = "localhost/stressor-load:1"
+RESTRICTED = {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
+TWO_PHASES = (STEP, replace(STEP, index=1), replace(STEP, index=2, phase="other"))
+
+
+class MutatingApi(MemoryApi):
+    """Passes the spec of each submitted pod to `mutate`."""
+
+    def __init__(self, mutate):
+        super().__init__()
+        self.mutate = mutate
+
+    def _handle_post(self, request):
+        body = copy.deepcopy(request.body)
+        if body["kind"] == "Pod":
+            self.mutate(body["spec"])
+        return super()._handle_post(replace(request, body=body))
+
+
+class OwnerPolicyApi(MemoryApi):
+    def __init__(self, kind):
+        super().__init__()
+        self.kind = kind
+
+    def _handle_post(self, request):
+        if request.body["kind"] == self.kind and "owner" not in request.body["metadata"]["labels"]:
+            return 422, {"message": "the label owner is required"}
+        return super()._handle_post(request)
+
+
+def add_container(section="containers", context=RESTRICTED):
+    return lambda spec: spec.setdefault(section, []).insert(0, {"name": "proxy", "securityContext": context})
+
+
+def change_load(**changes):
+    return lambda spec: spec["containers"][0].update(changes)
+
+
+def list_problems(kube, **plan_changes):
+    plan = make_plan(*TWO_PHASES, probe_rate_per_s=10.0, **plan_changes)
+    findings = ClusterChecker(INVENTORY, plan, "admission".__eq__).check_cluster(kube)
+    return [finding for finding in findings if finding.level is not CheckLevel.PASS]
+
+
+def test_unchanged_objects_pass_and_nothing_is_stored():
+    kube = FakeKube()
+    stored = set(kube.api.objects)
+    assert list_problems(kube) == []
+    dry_runs = [request.body["kind"] for request in kube.api.requests if "dryRun" in request.query]
+    assert dry_runs == ["Namespace", "Job", "Job", "Job", "Pod", "Pod", "ConfigMap"]
+    assert set(kube.api.objects) == stored
+
+
+@pytest.mark.parametrize(
+    ("mutate", "code"),
+    [
+        (add_container(), "sidecar-injected"),
+        (add_container("initContainers"), "sidecar-injected"),
+        (add_container(context={}), "sidecar-not-restricted"),
+        (add_container(context=RESTRICTED | {"runAsUser": 0}), "sidecar-not-restricted"),
+        (
+            add_container(context=RESTRICTED | {"capabilities": {"drop": ["ALL"], "add": ["NET_ADMIN"]}}),
+            "sidecar-not-restricted",
+        ),
+    ],
+)
+def test_injected_container_is_reported_once_with_the_setting_that_opts_out(mutate, code):
+    (finding,) = list_problems(FakeKube(MutatingApi(mutate)))
+    assert (finding.level, finding.code) == (CheckLevel.WARN, code)
+    assert "(proxy)" in finding.text
+    assert "stressor_pod_labels" in finding.remedy
+
+
+@pytest.mark.parametrize(
+    ("changes", "level"), [({}, CheckLevel.FAIL), ({"image": "mirror.example/load:1"}, CheckLevel.WARN)]
+)
+def test_always_pulled_image_fails_only_if_it_is_local(changes, level):
+    api = MutatingApi(change_load(imagePullPolicy="Always", **changes))
+    (finding,) = list_problems(FakeKube(api), image=LOCAL_IMAGE)
+    assert finding.level is level
+    assert "stressor_load_image" in finding.remedy
+
+
+def test_changed_limit_is_reported_but_another_spelling_is_not():
+    def mutate(spec):
+        resources = spec["containers"][0]["resources"]
+        resources["limits"]["cpu"] = "10m"
+        resources["requests"]["memory"] = f"{int(resources['requests']['memory']) // 1024}Ki"
+
+    (finding,) = list_problems(FakeKube(MutatingApi(mutate)))
+    assert finding.code == "resources-changed"
+    assert ("limits.cpu from" in finding.text, "to 10m" in finding.text, "memory" in finding.text) == (True, True, False)
+
+
+@pytest.mark.parametrize("kind", ["Namespace", "Job", "Pod", "ConfigMap"])
+def test_required_label_is_reported_with_the_setting_that_satisfies_it(kind):
+    problems = list_problems(FakeKube(OwnerPolicyApi(kind)))
+    assert {finding.level for finding in problems} == {CheckLevel.FAIL if kind == "Namespace" else CheckLevel.WARN}
+    assert all("label owner is required" in finding.text for finding in problems)
+    assert all("stressor_labels" in finding.remedy for finding in problems)
+    assert list_problems(FakeKube(OwnerPolicyApi(kind), (MetadataEntry("", "labels", "owner", "sre"),))) == []
+
+
+def test_i4_role_that_may_not_create_pods_leaves_their_admission_unknown():
+    kube = FakeKube()
+    kube.api.denied |= {("create", "pods"), ("create", "configmaps")}
+    (finding,) = list_problems(kube)
+    assert (finding.level, finding.unknown, finding.code) == (CheckLevel.WARN, True, "pods-not-dry-run")
+
+
+def start_load(api):
+    harness = LauncherHarness(plan=make_plan(STEP, image=LOCAL_IMAGE), kube=FakeKube(api))
+    event = harness.start()
+    assert isinstance(event, ev.StartDropped)
+    assert (event.created, harness.count_jobs()) == (0, 0)
+    return event.reason
+
+
+@pytest.mark.parametrize(
+    ("mutate", "field"),
+    [
+        (lambda spec: spec.pop("activeDeadlineSeconds"), "activeDeadlineSeconds"),
+        (lambda spec: spec.update(restartPolicy="Always"), "restartPolicy"),
+        (change_load(env=[], volumeMounts=[]), "env, volumeMounts"),
+        (change_load(command=["sleep", "999"]), "command"),
+    ],
+)
+def test_i2_no_job_is_created_if_its_pods_would_lose_a_safeguard(mutate, field):
+    assert f"rewrites the Pod's {field}:" in start_load(MutatingApi(mutate))
+
+
+def test_no_job_is_created_if_its_local_image_would_be_pulled():
+    assert "stressor image push" in start_load(MutatingApi(change_load(imagePullPolicy="Always")))
+
+
+@pytest.mark.parametrize("kind", ["Job", "Pod"])
+def test_run_names_the_setting_for_a_required_label(kind):
+    assert "stressor_labels" in start_load(OwnerPolicyApi(kind))
+
+
+def test_run_notes_a_sidecar_once():
+    kube, notes = FakeKube(MutatingApi(add_container())), []
+    kube.apply_namespace(make_namespace(), deadline_s=5.0)
+    admission = PodAdmission(kube, 5.0, notes.append)
+    admission.dry_run_pod(make_job())
+    admission.dry_run_pod(make_job())
+    assert ["(proxy)" in note for note in notes] == [True]
