@@ -16,6 +16,7 @@ from typing import Any
 from stressor.errors import KubeError, LockHeld
 from stressor.kube import parse
 from stressor.kube.job import (
+    CONTAINER,
     LEASE_NAME,
     RUN_LABEL,
     STEP_LABEL,
@@ -328,7 +329,7 @@ class ApiKube(ReadOnlyKube):
 
     def read_pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:
         path = f"{NAMESPACES_PATH}/{namespace}/pods/{name}/log"
-        request = KubeRequest("GET", path, {"limitBytes": str(limit_bytes)})
+        request = KubeRequest("GET", path, {"container": CONTAINER, "limitBytes": str(limit_bytes)})
         response = self._send(request, RequestBudget("read log", deadline_s))
         raise_for_status(request, response, deadline_s=deadline_s)
         return response.body[:limit_bytes].decode("utf-8", "replace")

@@ -63,7 +63,7 @@ class JobInspector:
         if len(causes) < len(pods):
             return None
         cause = min(causes, key=lambda cause: cause.blocked)
-        if cause.blocked and all(pod.finished or pod.ended_by for pod in pods):
+        if cause.blocked and all(pod.has_load_ended or pod.ended_by for pod in pods):
             self._final[job] = cause
         return cause
 

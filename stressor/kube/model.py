@@ -241,7 +241,8 @@ class PodFacts:
     `nominated_node` is where the scheduler is preempting pods for it. `marked` means that the load container has a run
     marker (None if no containers are listed). `hostname` comes from the node selector. `job` comes from a label, which
     anyone can copy; `is_owned_by_job` means that an owner reference confirms it. `is_ready` is the Ready
-    condition, or None if the pod has none.
+    condition, or None if the pod has none. `has_live_sidecar`: an injected container has not terminated. Native
+    sidecars do not count, because the kubelet ends them.
 
     A pod's absence from the API proves nothing about its processes (I5).
     """
@@ -268,11 +269,22 @@ class PodFacts:
     runtime_class: str = ""
     is_owned_by_job: bool = False
     is_ready: bool | None = None
+    has_live_sidecar: bool = False
 
     @property
     def finished(self) -> bool:
         """Whether the API reports that none of the containers will run again."""
         return self.phase in ("Succeeded", "Failed")
+
+    @property
+    def is_held_by_sidecar(self) -> bool:
+        """Whether the load container has terminated, and only a sidecar keeps the pod running."""
+        return self.container_state == "terminated" and self.has_live_sidecar and not self.finished
+
+    @property
+    def has_load_ended(self) -> bool:
+        """Without a live sidecar this waits for the pod's phase, because the reason for an eviction comes with it."""
+        return self.finished or self.is_held_by_sidecar
 
 
 @dataclass(frozen=True, slots=True)

@@ -124,6 +124,7 @@ def parse_pod(pod: ApiObject) -> PodFacts:
         runtime_class=spec.get("runtimeClassName") or "",
         is_owned_by_job=("Job", job) in owners,
         is_ready=_get_condition_status(status, "Ready"),
+        has_live_sidecar=_has_live_sidecar(status),
     )
 
 
@@ -221,6 +222,13 @@ def _get_container_state(status: Mapping[str, Any]) -> tuple[str, Mapping[str, A
                 if state in (container.get("state") or {}):
                     return state, container["state"][state] or {}
     return "", {}
+
+
+def _has_live_sidecar(status: Mapping[str, Any]) -> bool:
+    for container in status.get("containerStatuses") or []:
+        if container.get("name") != CONTAINER and "terminated" not in (container.get("state") or {}):
+            return True
+    return False
 
 
 def _get_unscheduled_field(status: Mapping[str, Any], field: str) -> str:

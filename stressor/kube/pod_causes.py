@@ -66,7 +66,7 @@ def diagnose_pod(node: str, pod: PodFacts) -> PendingPod | None:
     if reason == "DeletionByTaintManager":
         return _build_cause(node, reason, message, _FIX_TAINT)
     if pod.reason in _CONTAINER_FAILURES:
-        blocked = pod.finished or not _RUNTIME_BUSY.search(pod.message)
+        blocked = pod.has_load_ended or not _RUNTIME_BUSY.search(pod.message)
         return _build_cause(node, pod.reason, pod.message, _FIX_CONTAINER, blocked=blocked)
     if pod.container_state == "running" or pod.times.started_unix_s is not None:
         return None

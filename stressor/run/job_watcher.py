@@ -93,6 +93,8 @@ class JobWatcher:
     trigger: PodListTrigger = field(init=False)
     _has_pending_work: bool = field(default=False, init=False)
     """The last poll failed, or waits for a Job's status. No pod event would cause the next poll."""
+    _reported_jobs: set[str] = field(default_factory=set, init=False)
+    """The Jobs whose result has been sent, and that have not been deleted."""
 
     def __post_init__(self) -> None:
         inspector = JobInspector(self.kube, self.plan.run, self.plan.namespace, self.clock)
@@ -158,7 +160,23 @@ class JobWatcher:
             self._report_finished(job, expected.pop(job))
         for job in self._find_terminated_jobs(_list_idle_jobs(expected, pods_by_job)):
             self._report_finished(job, expected.pop(job))
+        self._delete_held_jobs(pods)
         self._has_pending_work = bool(_list_idle_jobs(expected, pods_by_job))
+
+    def _delete_held_jobs(self, pods: Iterable[PodFacts]) -> None:
+        """Delete the Jobs whose pods only a sidecar keeps running, so that the next step gets their resources.
+
+        A Job goes only after its pods' marks were checked and its result was sent, because its pods and logs go with it
+        (I5). One that cannot be deleted ends at its deadline (I2).
+        """
+        held = self._reported_jobs & {pod.job for pod in pods if pod.is_held_by_sidecar}
+        if not held:
+            return
+        for job in self.kube.list_jobs(self.plan.run, self.plan.namespace, deadline_s=POLL_DEADLINE_S):
+            if job.name in held:
+                self.kube.delete_job(job, deadline_s=POLL_DEADLINE_S)
+                self._reported_jobs.remove(job.name)
+        self._reported_jobs -= held
 
     def _apply_ramp_level(self, expected: Mapping[str, JobProgress]) -> None:
         """Expect the number of pods of the level that the controller chose. The plan has that of the ceiling."""
@@ -183,6 +201,7 @@ class JobWatcher:
             result = replace(result, problems=(describe_blocked_pods((cause,)),))
         result = replace(result, node=format_result_source(progress.node, progress.step.part))
         self.events.put(ev.LoadFinished(self.clock.now_s(), progress.step.index, result))
+        self._reported_jobs.add(job)
 
     def _collect_results(self, progress: JobProgress, pods: Iterable[PodFacts]) -> None:
         for pod in pods:
@@ -191,7 +210,7 @@ class JobWatcher:
             if stuck and not progress.wait_reported:
                 progress.wait_reported = True
                 self.note("waiting", ": ".join(filter(None, (progress.node, pod.reason, pod.message))))
-            if pod.finished and pod.uid not in progress.ended:
+            if pod.has_load_ended and pod.uid not in progress.ended:
                 progress.ended[pod.uid] = self._build_result(pod, progress.step, progress.node)
 
     def _find_terminated_jobs(self, idle: Sequence[str]) -> tuple[str, ...]:
@@ -227,7 +246,7 @@ def _list_idle_jobs(expected: Mapping[str, JobProgress], pods_by_job: Mapping[st
     """Return the Jobs that have had pods, of which none runs any more."""
     idle = []
     for job, progress in expected.items():
-        if progress.seen and all(pod.finished for pod in pods_by_job[job]):
+        if progress.seen and all(pod.has_load_ended for pod in pods_by_job[job]):
             idle.append(job)
     return idle
 

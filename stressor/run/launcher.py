@@ -306,7 +306,7 @@ class LoadLauncher:
         end_s = self.clock.now_s() + PEER_LIMIT_S
         while self.clock.now_s() < end_s:
             for pod in self._list_pods(end_s):
-                if pod.job == job and pod.finished:
+                if pod.job == job and pod.has_load_ended:
                     raise StartAbandonedError(f"the server pod on {node} has exited")
                 if pod.job == job and pod.container_state == "running" and pod.ip:
                     self._verify_guards()

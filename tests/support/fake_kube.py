@@ -229,6 +229,9 @@ class MemoryApi:
         text = self.logs.get((parts[4], parts[6]))
         if text is None:
             return self._build_response(404, _failure_status(404, "no such pod"))
+        containers = self.objects.get(request.path.removesuffix("/log"), {}).get("spec", {}).get("containers", ())
+        if len(containers) > 1 and "container" not in request.query:
+            return self._build_response(400, _failure_status(400, "a container name must be specified"))
         return KubeResponse(200, text[: int(request.query["limitBytes"])], self.unix_s)
 
     def _get_cadvisor_metrics(self, request: KubeRequest) -> KubeResponse:

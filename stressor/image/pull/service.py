@@ -146,7 +146,7 @@ class ImagePuller:
             return cause
 
         def is_final(cause: PendingPod | None) -> bool:
-            if pod is not None and pod.finished:
+            if pod is not None and pod.has_load_ended:
                 return True
             if cause is None or not cause.blocked:
                 return False

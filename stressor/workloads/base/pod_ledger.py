@@ -114,7 +114,7 @@ class PodLedger:
         # A pod is ready when it runs, because it has no probe. One that has already ended is no longer ready.
         if pod.started_s is None and has_run and (facts.is_ready is not False or facts.exit_code == 0):
             pod.started_s = at_s
-        pod.has_ended = pod.has_ended or facts.finished
+        pod.has_ended = pod.has_ended or facts.has_load_ended
         return pod
 
     def add_list(self, at_s: float, listed: Iterable[PodFacts]) -> None:
