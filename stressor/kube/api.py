@@ -299,8 +299,7 @@ class ApiKube(ReadOnlyKube):
 
     def delete_job(self, job: JobFacts, *, deadline_s: float) -> None:
         resource = Leftover("Job", job.namespace, job.name, job.uid)
-        if error := self._delete_object(resource, RequestBudget("delete job", deadline_s)):
-            raise KubeError(error)
+        self._send_deletion(resource, RequestBudget("delete job", deadline_s))
 
     def list_jobs(self, run: str, namespace: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
         jobs = self._list_run_objects(get_kind_path("Job", namespace), run, RequestBudget("list jobs", deadline_s))
@@ -437,7 +436,15 @@ class ApiKube(ReadOnlyKube):
         return tuple(leftovers)
 
     def _delete_object(self, resource: Leftover, budget: RequestBudget) -> str:
-        """Delete an object and return the error, or "". An object that is gone or replaced is not an error."""
+        """Delete an object and return the error, or ""."""
+        try:
+            self._send_deletion(resource, budget)
+        except KubeError as error:
+            return str(error)
+        return ""
+
+    def _send_deletion(self, resource: Leftover, budget: RequestBudget) -> None:
+        """Raises KubeError. An object that is gone or replaced is not an error."""
         options: dict[str, object] = {"preconditions": {"uid": resource.uid}}
         options["propagationPolicy"] = "Background"
         if resource.kind == "Pod":
@@ -446,10 +453,8 @@ class ApiKube(ReadOnlyKube):
         try:
             self._request_json(KubeRequest("DELETE", path, {}, options), budget)
         except KubeRefused as error:
-            return "" if error.status in (NOT_FOUND, CONFLICT) else str(error)
-        except KubeError as error:
-            return str(error)
-        return ""
+            if error.status not in (NOT_FOUND, CONFLICT):
+                raise
 
     def _create_or_adopt(self, manifest: Mapping[str, object], budget: RequestBudget) -> dict[str, Any]:
         request = self._build_create_request(manifest, {})

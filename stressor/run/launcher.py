@@ -335,7 +335,7 @@ class LoadLauncher:
         dry_run.raise_if_throttled()
         if dry_run.accepted is False and not dry_run.is_rewritten:
             remedy = describe_rejection_remedy("Job")
-            raise StartAbandonedError(f"admission rejects the load's Job: {dry_run.message}: {remedy}")
+            raise StartAbandonedError(f"the dry run of the load's Job was rejected: {dry_run.message}: {remedy}")
         if not dry_run.accepted and NO_DRY_RUN not in dry_run.message:
             raise StartAbandonedError(dry_run.message)
         self._admission.dry_run_pod(first)

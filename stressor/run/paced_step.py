@@ -22,6 +22,7 @@ from stressor.guard.script import is_pod_uid
 from stressor.kube.job import Manifest, build_job_name
 from stressor.kube.model import AdmissionChanged, JobFacts, Kube, KubeRefused, NodeFacts, PodFacts
 from stressor.kube.pod_causes import shorten_sandbox_error
+from stressor.kube.throttling import get_poll_delay_s
 from stressor.model import LoadResult, Plan, StopReason, Verdict
 from stressor.run.load_creation import PacedOrder, is_final_refusal
 from stressor.run.pod_monitor import describe_unmarked_pod
@@ -306,8 +307,8 @@ class PacedStep:
                 return
             try:
                 self.context.kube.delete_job(job, deadline_s=API_DEADLINE_S)
-            except KubeError:
-                self._inbox.put(partial(self._record_failed_deletion, job.name))
+            except KubeError as error:
+                self._inbox.put(partial(self._record_failed_deletion, job.name, get_poll_delay_s(error)))
                 return
             self._inbox.put(partial(self._record_deletion, job.name, self.context.clock.now_s()))
 
@@ -315,9 +316,9 @@ class PacedStep:
         self.ledger.jobs[name].deleted_s = at_s
         del self._stored[name]
 
-    def _record_failed_deletion(self, name: str) -> None:
+    def _record_failed_deletion(self, name: str, requested_wait_s: float) -> None:
         self._failed_deletions[name] += 1
-        self._delete_after_s = self.context.clock.now_s() + DELETE_RETRY_S
+        self._delete_after_s = self.context.clock.now_s() + max(DELETE_RETRY_S, requested_wait_s)
 
     # --- reporting
 

@@ -154,6 +154,14 @@ def test_throttled_log_is_read_by_a_later_poll():
     assert [event.result.verdict for event in harness.poll_once()] == [Verdict.PASS]
 
 
+def test_throttled_deletion_tells_the_caller_how_long_to_wait():
+    kube = WatcherHarness().kube
+    kube.api.inject_fault(throttle("DELETE", "/jobs", 8.0))
+    with pytest.raises(KubeError) as refusal:
+        kube.delete_job(kube.list_jobs("r1", "stressor-r1", deadline_s=5.0)[0], deadline_s=5.0)
+    assert get_poll_delay_s(refusal.value) == 8.0
+
+
 def test_probe_does_not_repeat_a_creation_before_its_retry_after():
     kube = FakeKube()
     kube.api.inject_fault(throttle("POST", "/configmaps", 32.0))
