@@ -26,7 +26,7 @@ _NAME = re.compile(r"[A-Za-z0-9]([-A-Za-z0-9_.]*[A-Za-z0-9])?")
 _DNS_LABEL = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?")
 _NAME_RULE = "letters, digits, `-`, `_` and `.`, with a letter or digit at each end"
 
-# Cleanup and the check for unmarked pods find objects by these keys, and the Pod Security level limits what load can do.
+# Cleanup and the check for unmarked pods find objects by these keys. The Pod Security level confines the load.
 _RESERVED_PREFIXES = {
     "stressor.dev": "stressor",
     "pod-security.kubernetes.io": "stressor",

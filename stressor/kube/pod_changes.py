@@ -30,7 +30,9 @@ def compare_pods(submitted: Mapping[str, Any], admitted: Mapping[str, Any]) -> P
         image=load.get("image", ""),
         is_always_pulled=load.get("imagePullPolicy") == "Always",
         added_containers=tuple(container.get("name", "") for container in added),
-        unrestricted_containers=tuple(container.get("name", "") for container in added if not _is_restricted(container)),
+        unrestricted_containers=tuple(
+            container.get("name", "") for container in added if not _is_restricted(container)
+        ),
         resources=_list_resource_changes(requested, load),
     )
 

@@ -21,7 +21,10 @@ spec:
   matchConstraints:
     objectSelector: {matchLabels: {app.kubernetes.io/name: stressor}}
     resourceRules:
-      - {apiGroups: ["", batch], apiVersions: [v1], operations: [CREATE], resources: [namespaces, pods, configmaps, jobs]}
+      - apiGroups: ["", batch]
+        apiVersions: [v1]
+        operations: [CREATE]
+        resources: [namespaces, pods, configmaps, jobs]
   validations:
     - {expression: "'owner' in object.metadata.labels", message: the label owner is required}
 ---

@@ -107,7 +107,11 @@ def test_changed_limit_is_reported_but_another_spelling_is_not():
 
     (finding,) = list_problems(FakeKube(MutatingApi(mutate)))
     assert finding.code == "resources-changed"
-    assert ("limits.cpu from" in finding.text, "to 10m" in finding.text, "memory" in finding.text) == (True, True, False)
+    assert ("limits.cpu from" in finding.text, "to 10m" in finding.text, "memory" in finding.text) == (
+        True,
+        True,
+        False,
+    )
 
 
 @pytest.mark.parametrize("kind", ["Namespace", "Job", "Pod", "ConfigMap"])

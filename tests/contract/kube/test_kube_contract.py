@@ -116,7 +116,9 @@ def test_suspended_jobs_lose_their_pods(cluster: Cluster) -> None:
     poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), bool)
     assert cluster.kube.suspend_jobs(cluster.run, deadline_s=BUDGET_S) == (name,)
     assert cluster.kube.list_jobs(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S)[0].suspended is True
-    gone = poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), lambda p: not p)
+    gone = poll_until(
+        lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), lambda p: not p
+    )
     assert gone == ()
 
 
@@ -126,7 +128,12 @@ def test_deleted_job_loses_its_pods_and_can_be_deleted_again(cluster: Cluster) -
     poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), bool)
     cluster.kube.delete_job(job, deadline_s=BUDGET_S)
     cluster.kube.delete_job(job, deadline_s=BUDGET_S)
-    assert poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), lambda p: not p) == ()
+    assert (
+        poll_until(
+            lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), lambda p: not p
+        )
+        == ()
+    )
     assert cluster.kube.list_jobs(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S) == ()
 
 
@@ -136,9 +143,13 @@ def test_unfinished_pods_can_be_deleted_alone(cluster: Cluster) -> None:
     (pod,) = poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), bool)
     cluster.kube.suspend_jobs(cluster.run, deadline_s=BUDGET_S)
     assert cluster.kube.delete_pods(cluster.run, deadline_s=BUDGET_S) in ((), (pod.name,))
-    gone = poll_until(lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), lambda p: not p)
+    gone = poll_until(
+        lambda: cluster.kube.list_pods(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S), lambda p: not p
+    )
     assert gone == ()
-    assert [job.name for job in cluster.kube.list_jobs(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S)] == [name]
+    assert [job.name for job in cluster.kube.list_jobs(cluster.run, get_namespace(cluster), deadline_s=BUDGET_S)] == [
+        name
+    ]
 
 
 def test_complaint_26_deleting_a_run_removes_all_its_objects(cluster: Cluster) -> None:
