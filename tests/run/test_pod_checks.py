@@ -43,10 +43,11 @@ class RecordedStory(ControllerScenario):
 class Run:
     """A step whose load is seen on n1 only. Every scan of every host comes back clean."""
 
-    def __init__(self, **plan_changes):
-        plan = make_plan(make_step(kind="cpu"), **plan_changes)
+    def __init__(self, baseline_s=2.0):
+        plan = make_plan(make_step(kind="cpu"), baseline_s=baseline_s)
         self.bench, self.scenario = WatcherHarness(plan), RecordedStory(plan)
-        self.scenario.advance_to_starting().report_created(listed=False).report_load_seen("n1")
+        self.scenario.advance_to_starting().run_healthy(baseline_s - 2.0)
+        self.scenario.report_created(listed=False).report_load_seen("n1")
         self.bench.clock.advance(self.scenario.at_s)
         self.api = self.bench.kube.api
         self.job = self.api.objects[f"/apis/batch/v1/namespaces/stressor-r1/jobs/{JOB}"]

@@ -148,7 +148,7 @@ def test_failed_create_is_forgotten_once_the_pod_exists():
 def test_job_status_is_used_where_events_are_forbidden(status, stops):
     cluster = Cluster().remove_pods(**status)
     cluster.api.denied.add(("list", "events"))
-    assert (f"kubectl describe job -n n {JOB}" in (cluster.poll(13) or "")) is stops
+    assert (f"kubectl describe job -n stressor-r1 {JOB}" in (cluster.poll(13) or "")) is stops
     assert (cluster.count_requests("/events"), cluster.bench.notes) == (1, [])
 
 
