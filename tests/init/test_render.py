@@ -135,6 +135,12 @@ def test_recover_unattended_is_carried_over() -> None:
     assert load_draft(make_draft(cluster_variables={"stressor_recover_unattended": True})).recover_unattended
 
 
+def test_labels_are_carried_over():
+    draft = make_draft(cluster_variables={"stressor_pod_labels": {"sidecar.istio.io/inject": "false"}})
+    (entry,) = load_draft(draft).object_metadata
+    assert (entry.kind, entry.key, entry.value) == ("Pod", "sidecar.istio.io/inject", "false")
+
+
 def test_an_external_etcd_host_does_not_answer_the_bystander_question() -> None:
     outside = DraftHost("etcd1", "192.0.2.9", frozenset({Role.ETCD}), etcd=True)
     sample = make_draft(replace(make_control_plane_host(), etcd=False), outside, distro=Distro.KUBEADM)

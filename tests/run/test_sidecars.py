@@ -1,6 +1,7 @@
 """Runs whose pods get a sidecar that never exits."""
 
 import pytest
+import yaml
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
@@ -17,6 +18,8 @@ from tests.run.test_pod_checks import UID, Run
 from tests.run.test_pod_termination import NORMAL
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import ApiFault, FakeKube
+from tests.support.paths import ROOT
+from tests.support.rbac_authorizer import RbacApi
 
 RUNNING, EXITED = {"running": {}}, {"terminated": {"exitCode": 0, "reason": "Completed"}}
 
@@ -43,6 +46,15 @@ def test_result_is_read_from_the_load_container_and_the_job_is_deleted(harness):
     (event,) = harness.poll_once()
     assert (event.result.verdict, event.result.problems) == (Verdict.PASS, ())
     assert list_objects(api, "Job") == list_objects(api, "Pod") == []
+
+
+def test_released_role_may_read_the_result_and_delete_the_job():
+    role = list(yaml.safe_load_all((ROOT / "tests/compat/fcc26c1/rbac-run.yaml").read_text()))
+    api = RbacApi(role, "stressor-run")
+    harness = WatcherHarness(make_plan(make_step(kind="cpu", nodes=("n1",), hold_s=2.0)), FakeKube(api))
+    end_load_beside_sidecar(api, *list_objects(api, "Pod"))
+    assert [event.result.verdict for event in harness.poll_once()] == [Verdict.PASS]
+    assert list_objects(api, "Job") == []
 
 
 def test_job_without_a_sidecar_keeps_its_pod_and_log(harness):

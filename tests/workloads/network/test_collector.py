@@ -98,7 +98,7 @@ def test_each_node_is_queried_for_routes_to_its_peer() -> None:
         node["status"]["addresses"] = [{"type": "InternalIP", "address": f"10.0.0.{number}"}]
         job = {RUN_LABEL: "r1", "batch.kubernetes.io/job-name": build_job_name("r1", 0, name)}
         pod = {"metadata": {"name": name, "labels": job}, "status": {"podIP": f"10.244.0.{number}"}}
-        harness.kube.api.add_object("/api/v1/namespaces/x/pods", {"kind": "Pod", **pod})
+        harness.kube.api.add_object("/api/v1/namespaces/stressor-r1/pods", {"kind": "Pod", **pod})
     harness.collect_nodes()
     assert harness.machines["n1"].calls[0][-2:] == ("10.0.0.2", "10.244.0.2")
     assert harness.machines["n2"].calls[1][-2:] == ("10.0.0.1", "10.244.0.1")
