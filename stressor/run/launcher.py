@@ -282,8 +282,10 @@ class LoadLauncher:
             annotations=self._build_annotations(),
         )
         manifests += self._admission.build_bindings(self.plan.run, self.plan.namespace, needs)
-        manifests += self._admission.build_secrets(self.plan.run, self.plan.namespace)
         self.kube.apply_namespace(manifests, deadline_s=API_DEADLINE_S)
+        # The Secret is the last request. A repeat could not adopt it, because the run's role may not read it.
+        if secrets := self._admission.build_secrets(self.plan.run, self.plan.namespace):
+            self.kube.apply_namespace(secrets, deadline_s=API_DEADLINE_S)
         self._has_namespace = True
 
     def _build_annotations(self) -> Mapping[str, str]:

@@ -10,6 +10,7 @@ from stressor.errors import KubeError
 from stressor.kube import throttling
 from stressor.kube.client import connect_cluster
 from stressor.kube.model import KubeRefused, KubeThrottled
+from stressor.kube.pull_secret import SECRET_NAME, PullSecret
 from stressor.kube.throttling import get_poll_delay_s, repeat_while_throttled
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import Verdict
@@ -107,6 +108,17 @@ def test_start_outlasts_the_longest_retry_after(path, spares_dry_runs):
     harness.kube.api.inject_fault(throttle("POST", path, 32.0, spares_dry_runs=spares_dry_runs))
     assert harness.start() == ev.LoadCreated(0.0, 0)
     assert harness.halted.waits_s == [32.0]
+
+
+@pytest.mark.parametrize(("method", "path"), [("GET", "/serviceaccounts"), ("POST", "/secrets")])
+def test_throttled_namespace_is_completed_by_a_role_that_may_not_read_its_pull_secret(method, path):
+    secret = PullSecret("kubernetes.io/dockerconfigjson", "e30=")
+    harness = LauncherHarness(halted=RecordedWaits(), pull_secret=secret)
+    harness.kube.api.denied.add(("get", "secrets"))
+    harness.kube.api.inject_fault(throttle(method, path, 8.0))
+    assert harness.start() == ev.LoadCreated(0.0, 0)
+    assert harness.halted.waits_s == [8.0]
+    assert f"/api/v1/namespaces/stressor-r1/secrets/{SECRET_NAME}" in harness.kube.api.objects
 
 
 def test_start_gives_up_when_the_next_wait_would_pass_its_limit():

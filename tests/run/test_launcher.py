@@ -15,6 +15,7 @@ from stressor.controller.machine import start_run
 from stressor.controller.schedule import START_MARGIN_S
 from stressor.kube.job import NODE_ANNOTATION
 from stressor.kube.model import JobFacts, KubeRefused
+from stressor.kube.pull_secret import PullSecret
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import Plan, Step
 from stressor.run.launcher import JOB_EXIT_MARGIN_S, LoadLauncher
@@ -55,6 +56,7 @@ class LauncherHarness:
     events: queue.SimpleQueue[ev.Event] = field(default_factory=queue.SimpleQueue)
     halted: threading.Event = field(default_factory=threading.Event)
     host_load: FakeHostLoad = field(default_factory=FakeHostLoad)
+    pull_secret: PullSecret | None = None
 
     def sync(self, timeout_s: float) -> bool:
         return self.synced
@@ -69,7 +71,7 @@ class LauncherHarness:
             self.kube.api.add_node(node)
         api, owner = self.kube, "ann@desk:7"
         args = (self.plan, self.clock, self.events, self, self, api, str, owner)
-        launcher = LoadLauncher(*args, halted=self.halted, host_load=self.host_load)
+        launcher = LoadLauncher(*args, halted=self.halted, host_load=self.host_load, pull_secret=self.pull_secret)
         if halted:
             self.halted.set()
         launcher.start(fx.StartLoad(self.plan.steps[0], self.clock.now_s()))
