@@ -53,7 +53,8 @@ def resolve_felix_config(node: str, configs: Sequence[FelixFacts]) -> FelixFacts
 class EventFacts:
     """An Event about a node or pod. `count` is the number of occurrences, and `last_unix_s` the time of the latest.
 
-    `node` is the node that it is about or whose kubelet reported it, or empty.
+    `node` is the node that it is about or whose kubelet reported it, or empty. `field_path` names the container that
+    it is about, as in `spec.containers{load}`, or is empty.
     """
 
     uid: str
@@ -65,6 +66,7 @@ class EventFacts:
     count: int = 1
     node: str = ""
     last_unix_s: float | None = None
+    field_path: str = ""
 
 
 @dataclass(frozen=True, slots=True)

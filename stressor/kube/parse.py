@@ -282,6 +282,7 @@ def parse_event(api_object: ApiObject) -> EventFacts:
         count=series.get("count") or api_object.get("count") or 1,
         node=involved.get("name", "") if involved.get("kind") == "Node" else _get_reporting_node(api_object),
         last_unix_s=_parse_unix_s(last_time),
+        field_path=involved.get("fieldPath", ""),
     )
 
 

@@ -34,7 +34,7 @@ _OBJECT: Mapping[str, Shape] = {
     "series": {"count": int},
     "source": {"host": str},
     "reportingInstance": str,
-    "involvedObject": _make_string_fields("kind namespace name"),
+    "involvedObject": _make_string_fields("kind namespace name fieldPath"),
     "parameters": _LABELS,
     "metadata": {
         **_make_string_fields("name namespace uid resourceVersion continue deletionTimestamp"),

@@ -7,15 +7,18 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode, KubeError
+from stressor.image.pull.display import PullResult
 from stressor.image.pull.service import ImagePuller
 from stressor.kube.job import build_job_name
 from stressor.kube.parse import parse_pod
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Verdict
 from stressor.workloads.base.pod_ledger import PacedJob, PodLedger
+from stressor.workloads.density.startup_latency import ImageState
 from tests.run.test_job_watcher import WatcherHarness
 from tests.run.test_pod_checks import UID, Run
 from tests.run.test_pod_termination import NORMAL
+from tests.run.test_pull import COLD, WARM
 from tests.support.fake_clock import ManualClock
 from tests.support.fake_kube import ApiFault, FakeKube
 from tests.support.paths import ROOT
@@ -140,3 +143,21 @@ def test_pull_does_not_wait_for_a_sidecar():
 
     (result,) = ImagePuller("p1", kube, "i", 600.0, clock, pause).pull_on_nodes({"w": "w"}, lambda *_: None)
     assert (result.problem, clock.now_s() < 600.0) == ("", True)
+
+
+@pytest.mark.parametrize("injected", ["spec.containers{proxy}", "spec.initContainers{proxy}"])
+def test_pull_time_is_that_of_the_load_image_and_not_of_a_sidecar(injected):
+    kube, clock = FakeKube(), ManualClock()
+
+    def pause(span_s):
+        clock.advance(span_s)
+        (pod,) = list_objects(kube.api, "Pod")
+        end_load_beside_sidecar(kube.api, pod)
+        for name, field_path, message in (("1", injected, WARM), ("2", "spec.containers{load}", COLD)):
+            involved = {"kind": "Pod", "name": pod["metadata"]["name"], "fieldPath": field_path}
+            event = {"kind": "Event", "metadata": {"name": name}, "involvedObject": involved}
+            event |= {"reason": "Pulled", "message": message}
+            kube.api.add_object("/api/v1/namespaces/stressor-p1/events", event)
+
+    (result,) = ImagePuller("p1", kube, "i", 600.0, clock, pause).pull_on_nodes({"w": "w"}, lambda *_: None)
+    assert result == PullResult("w", "", ImageState.PULLED, 62.5)

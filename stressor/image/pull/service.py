@@ -25,7 +25,7 @@ from stressor.errors import KubeError, Refused
 from stressor.image.model import DEFAULT_PULL_LIMIT_S
 from stressor.image.pull.display import PullDisplay, PullResult
 from stressor.inventory.loader import open_inventory
-from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.kube.job import CONTAINER, LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.kube.node_tolerations import fetch_node_tolerations
@@ -170,11 +170,15 @@ class ImagePuller:
         return f"not started within {self.limit_s:g} s: {status}"
 
     def _fetch_pull_message(self, pod: PodFacts) -> str:
-        """Return the message of the pod's Pulled event, or "" if it is missing or unreadable."""
+        """Return the message of the load container's Pulled event, or "" if it is missing or unreadable."""
 
         def read_message() -> str:
-            events = self.kube.list_events(self.namespace, PULLED, deadline_s=API_DEADLINE_S)
-            return next((event.message for event in events if event.name == pod.name), "")
+            for event in self.kube.list_events(self.namespace, PULLED, deadline_s=API_DEADLINE_S):
+                # An injected container has its own event, which is about another image.
+                is_about_load = event.field_path in ("", f"spec.containers{{{CONTAINER}}}")
+                if event.name == pod.name and is_about_load:
+                    return event.message
+            return ""
 
         try:
             return self._poll(read_message, bool, self.clock.now_s() + EVENT_WAIT_S)
