@@ -49,7 +49,7 @@ SCHEMAS = (1, 2, 3, 4, 5, 6, 7)
 """Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
 `ceph_secondary_pools`; version 4 adds workers-only mode and a host's etcd certificates and election timeout;
 version 5 adds the latency probe, ramps, extensions and relative levels; version 6 adds objectives, --for and --set;
-version 7 adds capacity searches, optional phases and nodes that the cluster decides.
+version 7 adds capacity searches, optional phases, nodes that the cluster decides, and labels and annotations.
 A plan is written with the lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
@@ -132,7 +132,7 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
 
 
 def _choose_schema(plan: PlanFile) -> int:
-    if plan.written_suite is not None or plan.inputs.suite.unmeasured:
+    if plan.written_suite is not None or plan.inputs.suite.unmeasured or plan.inputs.inventory.object_metadata:
         return 7
     if any(is_capacity_search(phase) or phase.is_optional or phase.node_choice for phase in plan.inputs.suite.phases):
         return 7

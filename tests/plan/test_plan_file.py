@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from stressor.errors import ConfigError
-from stressor.model import BlockDesign, Host, Objective, Role, Route
+from stressor.model import BlockDesign, Host, MetadataEntry, Objective, Role, Route
 from stressor.plan.drift import detect_drift
 from stressor.plan.plan_file import PlanFile, _compute_digest, _validate_inputs, is_plan_file, read_plan, write_plan
 from tests.support.plan_inputs import GATE, INVENTORY, PHASE, PLAN_INPUTS, generate_changes
@@ -55,6 +55,14 @@ def test_new_host_fields_need_version_3(tmp_path, fields):
     plan = replace(PLAN, inputs=replace(PLAN_INPUTS, inventory=replace(INVENTORY, hosts=hosts)))
     path = write_example(tmp_path, plan)
     assert json.loads(path.read_text())["stressor_plan"] == 3
+    assert read_plan(path) == plan
+
+
+def test_labels_need_version_7(tmp_path):
+    inventory = replace(INVENTORY, object_metadata=(MetadataEntry("", "labels", "owner", "sre"),))
+    plan = replace(PLAN, inputs=replace(PLAN_INPUTS, inventory=inventory))
+    path = write_example(tmp_path, plan)
+    assert json.loads(path.read_text())["stressor_plan"] == 7
     assert read_plan(path) == plan
 
 
