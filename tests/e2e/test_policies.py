@@ -1,10 +1,19 @@
-"""Runs on a real cluster whose admission requires a label or injects a sidecar."""
+"""Runs on a real cluster whose admission requires a label or injects a sidecar, or whose flow control answers 429."""
 
 import json
+import time
+from contextlib import closing, contextmanager
+from http import HTTPStatus
+from http.client import HTTPSConnection
+from urllib.parse import urlsplit
 
 import pytest
 import yaml
 
+from stressor.kube.credentials import open_credential_source
+from stressor.kube.kubeconfig import build_login, load_kubeconfig, read_pem
+from stressor.net.tls import create_verifying_context
+from stressor.run.launcher import API_DEADLINE_S
 from tests.e2e.conftest import render_cpu_phases
 from tests.e2e.harness import wait_for
 from tests.e2e.misconfigurations import LabSetup
@@ -33,6 +42,34 @@ kind: ValidatingAdmissionPolicyBinding
 metadata: {name: require-owner}
 spec: {policyName: require-owner, validationActions: [Deny]}
 """
+
+# A level without seats admits a request only while it executes no other (canAccommodateSeatsLocked in
+# k8s.io/apiserver/pkg/util/flowcontrol). The latency probe is not matched, because its 429s would count in the result.
+FLOW_NAME = "one-request-at-a-time"
+FLOW_CONTROL = """\
+apiVersion: flowcontrol.apiserver.k8s.io/v1
+kind: PriorityLevelConfiguration
+metadata: {name: one-request-at-a-time}
+spec:
+  type: Limited
+  limited: {nominalConcurrencyShares: 0, borrowingLimitPercent: 0, limitResponse: {type: Reject}}
+---
+apiVersion: flowcontrol.apiserver.k8s.io/v1
+kind: FlowSchema
+metadata: {name: one-request-at-a-time}
+spec:
+  matchingPrecedence: 1000
+  priorityLevelConfiguration: {name: one-request-at-a-time}
+  rules:
+    - subjects: [{kind: User, user: {name: kubernetes-admin}}]
+      resourceRules:
+        - {verbs: [create], apiGroups: ["", batch], resources: [pods, jobs], namespaces: ["*"]}
+        - {verbs: [create], apiGroups: [authentication.k8s.io], resources: [selfsubjectreviews], clusterScope: true}
+"""
+REJECTED = "apiserver_flowcontrol_rejected_requests_total"
+DISPATCHED = "apiserver_flowcontrol_dispatched_requests_total"
+BUSY_S = API_DEADLINE_S + 3.0
+"""Longer than one request's deadline, so that the client's repeats are not enough and the launcher must repeat too."""
 
 
 def build_sidecar_patch(image):
@@ -75,3 +112,71 @@ def test_run_with_a_required_label_and_a_sidecar_passes_and_leaves_nothing(bed, 
             return "".join(bed.ssh(node, "sh", "-c", "cat /proc/[0-9]*/cmdline 2>/dev/null; :") for node in NODES)
 
         wait_for(lambda: "sleep\x00613" not in list_commands() or None, 30.0, lambda: "a sidecar is still running")
+
+
+def read_flow_counter(bed, metric):
+    """Return the counter of the test's FlowSchema, on the API server that the kubeconfig names."""
+    total = 0.0
+    for line in bed.kubectl("get", "--raw", "/metrics").splitlines():
+        if line.startswith(metric + "{") and f'flow_schema="{FLOW_NAME}"' in line:
+            total += float(line.split()[-1])
+    return total
+
+
+def wait_for_flow_schema(bed):
+    """Wait until the API server classifies a request by the new FlowSchema."""
+    dispatched_before = read_flow_counter(bed, DISPATCHED)
+
+    def send_review():
+        bed.kubectl("auth", "whoami")
+        return read_flow_counter(bed, DISPATCHED) > dispatched_before or None
+
+    wait_for(send_review, 30.0, lambda: f"no request matched the FlowSchema {FLOW_NAME}")
+
+
+@contextmanager
+def occupy_priority_level(bed):
+    """Keep a SelfSubjectReview executing. Flow control admits a request before its body arrives."""
+    login = build_login(load_kubeconfig(bed.inventory.kubeconfig_path, {}))
+    client_pem = open_credential_source(login).get_credential(5.0).client_pem
+    tls = create_verifying_context(read_pem(login.cluster, "certificate-authority"), client_pem)
+    body = json.dumps({"apiVersion": "authentication.k8s.io/v1", "kind": "SelfSubjectReview"}).encode()
+    with closing(HTTPSConnection(urlsplit(login.cluster["server"]).netloc, timeout=10.0, context=tls)) as connection:
+        connection.putrequest("POST", "/apis/authentication.k8s.io/v1/selfsubjectreviews")
+        connection.putheader("Content-Type", "application/json")
+        connection.putheader("Content-Length", str(len(body)))
+        connection.endheaders()
+        yield
+        connection.send(body)
+        with connection.getresponse() as response:
+            # This request was admitted, so every rejection meanwhile was one of the run's requests.
+            assert response.status == HTTPStatus.CREATED, response.read()
+
+
+def test_run_passes_although_flow_control_rejects_some_of_its_requests(bed, tmp_path):
+    setup = LabSetup(bed, tmp_path, yaml.safe_load(bed.inventory_path.read_text()))
+    phases = tmp_path / "phases.yaml"
+    phases.write_text(render_cpu_phases(hold="10s", deadline="120s"))
+    user = json.loads(bed.kubectl("auth", "whoami", "-o", "json"))["status"]["userInfo"]
+    assert user["username"] == "kubernetes-admin"
+    assert "system:masters" not in user["groups"], "flow control exempts this group"
+    with setup.undo:
+        # Registered first, because `apply` may fail after it has created one of the two objects.
+        setup.undo.callback(setup.kubectl, "delete", "--ignore-not-found", "-f", "-", stdin=FLOW_CONTROL)
+        setup.kubectl("apply", "-f", "-", stdin=FLOW_CONTROL)
+        wait_for_flow_schema(bed)
+        rejected_before = read_flow_counter(bed, REJECTED)
+
+        run = bed.start(phases, log=tmp_path / "run.log", nodes=NODES)
+        setup.undo.callback(run.clean_up)
+        with occupy_priority_level(bed):
+            run.wait_kind("effect.StartLoad", 40.0)
+            time.sleep(BUSY_S)
+            assert "event.LoadCreated" not in run.list_kinds(), "the run's requests were not throttled"
+
+        assert run.wait_for_exit(110.0) == 0, run.read_output()
+        assert json.loads(bed.stressor("report", run.name, "-o", "json").stdout)["verdict"] == "pass"
+        assert run.name not in bed.kubectl("get", "namespaces")
+        # Retry-After is at least 1 s, so a run that honours it is rejected about once a second.
+        rejected = read_flow_counter(bed, REJECTED) - rejected_before
+        assert 2 <= rejected <= 2 * BUSY_S
