@@ -162,10 +162,21 @@ class ExcludedNode:
     reason: ExclusionReason
 
 
+@wire.names("kind section key value")
+@dataclass(frozen=True, slots=True)
+class MetadataEntry:
+    """A label or annotation for stressor's objects of `kind` (empty: all). `section` is labels or annotations."""
+
+    kind: str
+    section: str
+    key: str
+    value: str
+
+
 @wire.names(
     "cluster hosts kubeconfig_path context cluster_uid load_image disposable recover_unattended",
     "bystanders_none_reason ceph_conf_path ceph_user ceph_cluster_id source_path",
-    "workers_only? pull_secret? excluded_nodes?",
+    "workers_only? pull_secret? excluded_nodes? object_metadata?",
 )
 @dataclass(frozen=True, slots=True)
 class Inventory:
@@ -179,6 +190,7 @@ class Inventory:
     StorageClasses. `workers_only` declares a managed cluster, whose control plane and etcd cannot be reached.
     `pull_secret` names a Secret (NAMESPACE/NAME) or a docker config file, and never holds its contents.
     `excluded_nodes` come from --exclude-node and from the API, not from the file. Their hosts stay in `hosts`.
+    `object_metadata` is added to the Kubernetes objects that stressor creates.
     """
 
     cluster: str
@@ -197,6 +209,7 @@ class Inventory:
     workers_only: bool = False
     pull_secret: str | None = None
     excluded_nodes: tuple[ExcludedNode, ...] = ()
+    object_metadata: tuple[MetadataEntry, ...] = ()
 
     def list_hosts_with_role(self, role: Role) -> tuple[Host, ...]:
         """Return the hosts with `role`, in inventory order."""

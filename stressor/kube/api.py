@@ -16,6 +16,7 @@ from typing import Any
 from stressor.errors import KubeError, LockHeld
 from stressor.kube import parse
 from stressor.kube.job import (
+    CONTAINER,
     LEASE_NAME,
     RUN_LABEL,
     STEP_LABEL,
@@ -23,6 +24,7 @@ from stressor.kube.job import (
     describe_admission_changes,
     validate_run_id,
 )
+from stressor.kube.metadata import add_metadata, select_metadata
 from stressor.kube.model import (
     FELIX_PATH,
     LOCK_NAMESPACE,
@@ -37,6 +39,7 @@ from stressor.kube.model import (
     FreeVolume,
     JobFacts,
     KubeRefused,
+    KubeThrottled,
     Lease,
     Leftover,
     LimitRangeFacts,
@@ -58,17 +61,21 @@ from stressor.kube.parse import (
     get_kind_path,
     get_object_path,
 )
+from stressor.kube.pod_changes import compare_pods
+from stressor.kube.throttling import repeat_while_throttled
 from stressor.kube.transport import (
     CONFLICT,
     NOT_FOUND,
     ApiReader,
     KubeRequest,
     KubeResponse,
+    KubeTransport,
     RequestBudget,
     StreamingTransport,
     parse_response,
     raise_for_status,
 )
+from stressor.model import MetadataEntry
 
 MAX_CONCURRENT_REVIEWS = 4
 """Concurrent access reviews. Kept low because the cluster may be in use."""
@@ -85,7 +92,14 @@ _BY_NAME, _BY_NAMESPACE_AND_NAME = attrgetter("name"), attrgetter("namespace", "
 
 
 class ReadOnlyKube(ApiReader):
-    """The read-only methods of `Kube`. Access reviews and dry runs are posted but never stored."""
+    """The read-only methods of `Kube`. Access reviews and dry runs are posted but never stored.
+
+    `object_metadata` is added to every object that this client creates or dry-runs.
+    """
+
+    def __init__(self, transport: KubeTransport, object_metadata: Sequence[MetadataEntry] = ()) -> None:
+        super().__init__(transport)
+        self._object_metadata = object_metadata
 
     def read_configz(self, node: str, *, deadline_s: float) -> Mapping[str, object]:
         request = KubeRequest("GET", f"{NODES_PATH}/{node}/proxy/configz")
@@ -93,8 +107,7 @@ class ReadOnlyKube(ApiReader):
 
     def read_cadvisor(self, node: str, *, deadline_s: float) -> bytes:
         request = KubeRequest("GET", f"{NODES_PATH}/{node}/proxy/metrics/cadvisor")
-        left_s = RequestBudget("read cadvisor", deadline_s).get_remaining_s()
-        response = self._transport.send(request, deadline_s=left_s)
+        response = self._send(request, RequestBudget("read cadvisor", deadline_s))
         raise_for_status(request, response, deadline_s=deadline_s)
         return response.body
 
@@ -160,10 +173,12 @@ class ReadOnlyKube(ApiReader):
         if OPENSHIFT_QUOTA_GROUP not in self._list_groups(budget):
             return ()
         resources = self._list_items(f"/apis/{OPENSHIFT_QUOTA_GROUP}/v1/clusterresourcequotas", "", budget)
+        all_labels = {**select_metadata(self._object_metadata, "Namespace", "labels"), **labels}
+        namespace_annotations = select_metadata(self._object_metadata, "Namespace", "annotations")
         matching = (
             parse.parse_cluster_quota(resource)
             for resource in resources
-            if parse.is_selected_by_quota(resource, labels)
+            if parse.is_selected_by_quota(resource, all_labels, namespace_annotations)
         )
         return tuple(sorted(matching, key=_BY_NAME))
 
@@ -195,22 +210,28 @@ class ReadOnlyKube(ApiReader):
             return AccessResult(query, None, str(error))
         return parse.parse_access_review(query, response)
 
+    def _build_create_request(self, manifest: Mapping[str, Any], query: Mapping[str, str]) -> KubeRequest:
+        return KubeRequest("POST", get_collection_path(manifest), query, add_metadata(manifest, self._object_metadata))
+
     def _dry_run_manifest(self, manifest: Mapping[str, Any], budget: RequestBudget) -> DryRunResult:
-        request = KubeRequest("POST", get_collection_path(manifest), {"dryRun": "All"}, manifest)
+        request = self._build_create_request(manifest, {"dryRun": "All"})
         meta = parse.get_metadata(manifest)
         kind, namespace, name = manifest["kind"], meta.get("namespace", ""), meta.get("name", "")
         try:
-            response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+            response = self._send(request, budget)
             resource = parse_response(request, response, deadline_s=budget.deadline_s)
+        except KubeThrottled as error:
+            return DryRunResult(kind, namespace, name, None, str(error), retry_after_s=error.retry_after_s)
         except KubeRefused as error:
             accepted = None if _is_undecided(error) else False
             return DryRunResult(kind, namespace, name, accepted, str(error))
         except KubeError as error:
             return DryRunResult(kind, namespace, name, None, str(error))
         if changes := describe_admission_changes(manifest, resource):
-            return DryRunResult(kind, namespace, name, False, changes)
+            return DryRunResult(kind, namespace, name, False, changes, is_rewritten=True)
         warnings, labels = response.warnings, dict(parse.get_labels(resource))
-        return DryRunResult(kind, namespace, name, True, "", warnings, labels)
+        pod_changes = compare_pods(manifest, resource) if kind == "Pod" else None
+        return DryRunResult(kind, namespace, name, True, "", warnings, labels, pod_changes=pod_changes)
 
 
 def _build_review_spec(query: AccessQuery) -> dict[str, dict[str, str]]:
@@ -278,31 +299,37 @@ class ApiKube(ReadOnlyKube):
 
     def delete_job(self, job: JobFacts, *, deadline_s: float) -> None:
         resource = Leftover("Job", job.namespace, job.name, job.uid)
-        if error := self._delete_object(resource, RequestBudget("delete job", deadline_s)):
-            raise KubeError(error)
+        self._send_deletion(resource, RequestBudget("delete job", deadline_s))
 
-    def list_jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
-        jobs = map(parse.parse_job, self._list_run_objects(JOBS_PATH, run, RequestBudget("list jobs", deadline_s)))
-        return tuple(sorted(jobs, key=_BY_NAMESPACE_AND_NAME))
+    def list_jobs(self, run: str, namespace: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
+        jobs = self._list_run_objects(get_kind_path("Job", namespace), run, RequestBudget("list jobs", deadline_s))
+        return tuple(sorted(map(parse.parse_job, jobs), key=_BY_NAME))
 
-    def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
-        pods = map(parse.parse_pod, self._list_run_objects(PODS_PATH, run, RequestBudget("list pods", deadline_s)))
-        return tuple(sorted(pods, key=_BY_NAMESPACE_AND_NAME))
+    def list_pods(self, run: str, namespace: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
+        pods = self._list_run_objects(get_kind_path("Pod", namespace), run, RequestBudget("list pods", deadline_s))
+        return tuple(sorted(map(parse.parse_pod, pods), key=_BY_NAME))
 
     def watch_pods(
-        self, run: str, namespace: str, step: int, *, duration_s: float, deadline_s: float
+        self, run: str, namespace: str, step: int | None, *, duration_s: float, deadline_s: float
     ) -> Generator[bytes]:
-        selector = f"{RUN_LABEL}={validate_run_id(run)},{STEP_LABEL}={step}"
+        selector = f"{RUN_LABEL}={validate_run_id(run)}"
+        if step is not None:
+            selector += f",{STEP_LABEL}={step}"
         query = {"watch": "true", "labelSelector": selector, "timeoutSeconds": str(round(duration_s))}
         request = KubeRequest("GET", f"{NAMESPACES_PATH}/{namespace}/pods", query)
-        if not isinstance(self._transport, StreamingTransport):
+        transport, budget = self._transport, RequestBudget("watch pods", deadline_s)
+        if not isinstance(transport, StreamingTransport):
             raise KubeError(f"{request}: this connection cannot hold a watch")
-        return self._transport.open_stream(request, deadline_s=deadline_s, idle_s=duration_s + deadline_s)
+
+        def open_watch() -> Generator[bytes]:
+            return transport.open_stream(request, deadline_s=budget.get_remaining_s(), idle_s=duration_s + deadline_s)
+
+        return repeat_while_throttled(open_watch, deadline_s)
 
     def read_pod_log(self, namespace: str, name: str, *, limit_bytes: int, deadline_s: float) -> str:
         path = f"{NAMESPACES_PATH}/{namespace}/pods/{name}/log"
-        request = KubeRequest("GET", path, {"limitBytes": str(limit_bytes)})
-        response = self._transport.send(request, deadline_s=deadline_s)
+        request = KubeRequest("GET", path, {"container": CONTAINER, "limitBytes": str(limit_bytes)})
+        response = self._send(request, RequestBudget("read log", deadline_s))
         raise_for_status(request, response, deadline_s=deadline_s)
         return response.body[:limit_bytes].decode("utf-8", "replace")
 
@@ -338,9 +365,11 @@ class ApiKube(ReadOnlyKube):
         budget = RequestBudget("delete run", deadline_s)
         objects = self._list_leftovers(run, budget)
         problems = {resource.uid: error for resource in objects if (error := self._delete_object(resource, budget))}
+        # The wait polls only where objects were found, because a cluster-wide list makes the server read every pod.
+        namespaces = sorted({resource.namespace or resource.name for resource in objects})
         remaining = objects
         while remaining:
-            remaining = self._list_leftovers(run, budget)
+            remaining = self._list_leftovers(run, budget, namespaces)
             if not remaining or not budget.wait_for_next_poll():
                 break
         leftovers = (replace(resource, detail=problems.get(resource.uid, resource.detail)) for resource in remaining)
@@ -366,12 +395,12 @@ class ApiKube(ReadOnlyKube):
         )
         if current is not None and not _can_acquire(current, holder, run, now_s):
             raise _make_lock_error(current)
-        return self._write_lease(manifest, current, budget)
+        return self._write_lease(add_metadata(manifest, self._object_metadata), current, budget)
 
     def renew_lease(self, lease: Lease, *, expires_s: int, deadline_s: float) -> Lease:
         budget = RequestBudget("renew lock", deadline_s)
         request = KubeRequest("GET", _LEASE)
-        response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+        response = self._send(request, budget)
         resource = parse_response(request, response, deadline_s=deadline_s)
         current = parse.parse_lease(resource)
         if (current.holder, current.run) != (lease.holder, lease.run):
@@ -396,16 +425,26 @@ class ApiKube(ReadOnlyKube):
     def _list_run_objects(self, path: str, run: str, budget: RequestBudget) -> list[dict[str, Any]]:
         return self._list_items(path, f"{RUN_LABEL}={validate_run_id(run)}", budget)
 
-    def _list_leftovers(self, run: str, budget: RequestBudget) -> tuple[Leftover, ...]:
-        kinds = (("Job", JOBS_PATH), ("Pod", PODS_PATH), ("Namespace", NAMESPACES_PATH))
-        return tuple(
-            parse.parse_leftover(kind, resource)
-            for kind, path in kinds
-            for resource in self._list_run_objects(path, run, budget)
-        )
+    def _list_leftovers(self, run: str, budget: RequestBudget, namespaces: Sequence[str] = ()) -> tuple[Leftover, ...]:
+        """List the run's Jobs and pods in `namespaces` (default: all), and then its namespaces."""
+        collections = [("Job", JOBS_PATH), ("Pod", PODS_PATH)]
+        if namespaces:
+            collections = [(kind, get_kind_path(kind, name)) for kind in ("Job", "Pod") for name in namespaces]
+        leftovers = []
+        for kind, path in (*collections, ("Namespace", NAMESPACES_PATH)):
+            leftovers += [parse.parse_leftover(kind, found) for found in self._list_run_objects(path, run, budget)]
+        return tuple(leftovers)
 
     def _delete_object(self, resource: Leftover, budget: RequestBudget) -> str:
-        """Delete an object and return the error, or "". An object that is gone or replaced is not an error."""
+        """Delete an object and return the error, or ""."""
+        try:
+            self._send_deletion(resource, budget)
+        except KubeError as error:
+            return str(error)
+        return ""
+
+    def _send_deletion(self, resource: Leftover, budget: RequestBudget) -> None:
+        """Raises KubeError. An object that is gone or replaced is not an error."""
         options: dict[str, object] = {"preconditions": {"uid": resource.uid}}
         options["propagationPolicy"] = "Background"
         if resource.kind == "Pod":
@@ -414,15 +453,14 @@ class ApiKube(ReadOnlyKube):
         try:
             self._request_json(KubeRequest("DELETE", path, {}, options), budget)
         except KubeRefused as error:
-            return "" if error.status in (NOT_FOUND, CONFLICT) else str(error)
-        except KubeError as error:
-            return str(error)
-        return ""
+            if error.status not in (NOT_FOUND, CONFLICT):
+                raise
 
     def _create_or_adopt(self, manifest: Mapping[str, object], budget: RequestBudget) -> dict[str, Any]:
-        request = KubeRequest("POST", get_collection_path(manifest), {}, manifest)
+        request = self._build_create_request(manifest, {})
         try:
-            return self._request_json(request, budget)
+            # A Job starts load, which a stop during the wait may forbid (I3).
+            return self._request_json(request, budget, may_repeat=manifest["kind"] != "Job")
         except KubeRefused as error:
             if error.status != CONFLICT:
                 raise
@@ -454,7 +492,7 @@ class ApiKube(ReadOnlyKube):
     def _fetch_lease(self, budget: RequestBudget) -> tuple[Lease | None, float]:
         """Return the lock, if any, and the API server's Unix time."""
         request = KubeRequest("GET", _LEASE)
-        response = self._transport.send(request, deadline_s=budget.get_remaining_s())
+        response = self._send(request, budget)
         now_s = _get_server_time_s(response)
         if response.status == NOT_FOUND:
             return None, now_s

@@ -1,12 +1,13 @@
 """The `Kube` interface and the immutable records that it returns.
 
 Every method takes a deadline. It raises KubeError if no usable response arrives in time (the request may still take
-effect), and `KubeRefused` for an error status. The fake and the real client pass the same contract tests
-(tests/contract/kube).
+effect), and `KubeRefused` for an error status. A throttled request is repeated within the deadline, except by
+`create_job`. The fake and the real client pass the same contract tests (tests/contract/kube).
 """
 
 from collections.abc import Generator, Mapping, Sequence
 from dataclasses import dataclass, field
+from http import HTTPStatus
 from typing import Any, Protocol
 
 from stressor import wire
@@ -52,7 +53,8 @@ def resolve_felix_config(node: str, configs: Sequence[FelixFacts]) -> FelixFacts
 class EventFacts:
     """An Event about a node or pod. `count` is the number of occurrences, and `last_unix_s` the time of the latest.
 
-    `node` is the node that it is about or whose kubelet reported it, or empty.
+    `node` is the node that it is about or whose kubelet reported it, or empty. `field_path` names the container that
+    it is about, as in `spec.containers{load}`, or is empty.
     """
 
     uid: str
@@ -64,6 +66,7 @@ class EventFacts:
     count: int = 1
     node: str = ""
     last_unix_s: float | None = None
+    field_path: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,6 +165,14 @@ class KubeRefused(KubeError):
         self.status = status
 
 
+class KubeThrottled(KubeRefused):
+    """The API returned 429 and asked the client to wait `retry_after_s`. The request had no effect."""
+
+    def __init__(self, message: str, retry_after_s: float) -> None:
+        super().__init__(message, HTTPStatus.TOO_MANY_REQUESTS)
+        self.retry_after_s = retry_after_s
+
+
 class AdmissionChanged(KubeError):
     """A Job was stored, but admission changed its deadlines, marks, command or node."""
 
@@ -232,7 +243,8 @@ class PodFacts:
     `nominated_node` is where the scheduler is preempting pods for it. `marked` means that the load container has a run
     marker (None if no containers are listed). `hostname` comes from the node selector. `job` comes from a label, which
     anyone can copy; `is_owned_by_job` means that an owner reference confirms it. `is_ready` is the Ready
-    condition, or None if the pod has none.
+    condition, or None if the pod has none. `has_live_sidecar`: an injected container has not terminated. Native
+    sidecars do not count, because the kubelet ends them.
 
     A pod's absence from the API proves nothing about its processes (I5).
     """
@@ -259,11 +271,22 @@ class PodFacts:
     runtime_class: str = ""
     is_owned_by_job: bool = False
     is_ready: bool | None = None
+    has_live_sidecar: bool = False
 
     @property
     def finished(self) -> bool:
         """Whether the API reports that none of the containers will run again."""
         return self.phase in ("Succeeded", "Failed")
+
+    @property
+    def is_held_by_sidecar(self) -> bool:
+        """Whether the load container has terminated, and only a sidecar keeps the pod running."""
+        return self.container_state == "terminated" and self.has_live_sidecar and not self.finished
+
+    @property
+    def has_load_ended(self) -> bool:
+        """Without a live sidecar this waits for the pod's phase, because the reason for an eviction comes with it."""
+        return self.finished or self.is_held_by_sidecar
 
 
 @dataclass(frozen=True, slots=True)
@@ -354,11 +377,28 @@ class AccessResult:
 
 
 @dataclass(frozen=True, slots=True)
+class PodChanges:
+    """A load pod after admission. `image` and `is_always_pulled` are those of its load container.
+
+    `added_containers` names the sidecars and init containers, and `unrestricted_containers` those of them that the
+    restricted Pod Security level rejects. `resources` describes each changed request or limit.
+    """
+
+    image: str
+    is_always_pulled: bool = False
+    added_containers: tuple[str, ...] = ()
+    unrestricted_containers: tuple[str, ...] = ()
+    resources: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class DryRunResult:
     """Result of a server-side dry run.
 
     `accepted` is None if undecided, for example because the namespace does not exist yet. `message` gives the reason
-    for that or for a rejection. `labels` are the object's labels after mutating admission.
+    for that or for a rejection. `labels` are the object's labels after mutating admission. `retry_after_s` is set
+    if the request was throttled. `is_rewritten`: it is not accepted because admission changed a safeguard. An accepted
+    pod has `pod_changes`.
     """
 
     kind: str
@@ -368,6 +408,13 @@ class DryRunResult:
     message: str = ""
     warnings: tuple[str, ...] = ()
     labels: Mapping[str, str] = field(default_factory=dict)
+    retry_after_s: float | None = None
+    is_rewritten: bool = False
+    pod_changes: PodChanges | None = None
+
+    def raise_if_throttled(self) -> None:
+        if self.retry_after_s is not None:
+            raise KubeThrottled(self.message, self.retry_after_s)
 
 
 @dataclass(frozen=True, slots=True)
@@ -469,7 +516,7 @@ class Kube(Protocol):
         ...
 
     def list_cluster_quotas(self, labels: Mapping[str, str], *, deadline_s: float) -> tuple[QuotaFacts, ...]:
-        """List OpenShift ClusterResourceQuotas that select a namespace with `labels` and no annotations.
+        """List OpenShift ClusterResourceQuotas that select a namespace with `labels` and the operator's metadata.
 
         Empty on other distributions.
         """
@@ -491,25 +538,28 @@ class Kube(Protocol):
         ...
 
     def create_job(self, manifest: Mapping[str, object], *, deadline_s: float) -> JobFacts:
-        """Create a Job; idempotent. Raises AdmissionChanged if admission changed its safety-relevant fields."""
+        """Create a Job; idempotent. Raises AdmissionChanged if admission changed its safety-relevant fields.
+
+        Raises KubeThrottled without a repeat, because only the caller knows whether load may still start (I3).
+        """
         ...
 
     def delete_job(self, job: JobFacts, *, deadline_s: float) -> None:
         """Delete a Job, unless it is gone or replaced. The garbage collector then deletes its pods."""
         ...
 
-    def list_jobs(self, run: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
-        """List the run's Jobs in all namespaces, sorted by name."""
+    def list_jobs(self, run: str, namespace: str, *, deadline_s: float) -> tuple[JobFacts, ...]:
+        """List the run's Jobs in `namespace`, sorted by name."""
         ...
 
-    def list_pods(self, run: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
-        """List the run's pods in all namespaces, sorted by name."""
+    def list_pods(self, run: str, namespace: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
+        """List the run's pods in `namespace`, sorted by name."""
         ...
 
     def watch_pods(
-        self, run: str, namespace: str, step: int, *, duration_s: float, deadline_s: float
+        self, run: str, namespace: str, step: int | None, *, duration_s: float, deadline_s: float
     ) -> Generator[bytes]:
-        """Open a watch of one step's pods, which the server ends after `duration_s`.
+        """Open a watch of one step's pods (None: of all steps), which the server ends after `duration_s`.
 
         Returns the chunks as they arrive, for `kube.watch.PodEventDecoder`. Reading them blocks, and raises KubeError
         if the connection breaks.

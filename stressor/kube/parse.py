@@ -124,6 +124,7 @@ def parse_pod(pod: ApiObject) -> PodFacts:
         runtime_class=spec.get("runtimeClassName") or "",
         is_owned_by_job=("Job", job) in owners,
         is_ready=_get_condition_status(status, "Ready"),
+        has_live_sidecar=_has_live_sidecar(status),
     )
 
 
@@ -223,6 +224,13 @@ def _get_container_state(status: Mapping[str, Any]) -> tuple[str, Mapping[str, A
     return "", {}
 
 
+def _has_live_sidecar(status: Mapping[str, Any]) -> bool:
+    for container in status.get("containerStatuses") or []:
+        if container.get("name") != CONTAINER and "terminated" not in (container.get("state") or {}):
+            return True
+    return False
+
+
 def _get_unscheduled_field(status: Mapping[str, Any], field: str) -> str:
     condition = _find_condition(status, "PodScheduled")
     return str(condition.get(field) or "") if condition.get("status") == "False" else ""
@@ -274,6 +282,7 @@ def parse_event(api_object: ApiObject) -> EventFacts:
         count=series.get("count") or api_object.get("count") or 1,
         node=involved.get("name", "") if involved.get("kind") == "Node" else _get_reporting_node(api_object),
         last_unix_s=_parse_unix_s(last_time),
+        field_path=involved.get("fieldPath", ""),
     )
 
 
@@ -344,8 +353,10 @@ def parse_cluster_quota(api_object: ApiObject) -> QuotaFacts:
     )
 
 
-def is_selected_by_quota(api_object: ApiObject, namespace_labels: Mapping[str, str]) -> bool:
-    """Return whether a ClusterResourceQuota selects a namespace with these labels and no annotations.
+def is_selected_by_quota(
+    api_object: ApiObject, namespace_labels: Mapping[str, str], namespace_annotations: Mapping[str, str]
+) -> bool:
+    """Return whether a ClusterResourceQuota selects a namespace with these labels and annotations.
 
     Both selectors must match, and an absent one matches everything. An unknown operator matches, because an extra quota
     costs only a check while a missed one would reject the load.
@@ -354,7 +365,7 @@ def is_selected_by_quota(api_object: ApiObject, namespace_labels: Mapping[str, s
     label_selector = selector.get("labels") or {}
     equal = (label_selector.get("matchLabels") or {}).items()
     return (
-        not selector.get("annotations")
+        (selector.get("annotations") or {}).items() <= namespace_annotations.items()
         and all(namespace_labels.get(key) == value for key, value in equal)
         and all(
             _is_expression_met(expression, namespace_labels)

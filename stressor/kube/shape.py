@@ -20,14 +20,21 @@ _LABELS: Shape = {ANY_KEY: str}
 _EXPRESSIONS: Shape = ({**_make_string_fields("key operator scopeName"), "values": (str,)},)
 _SELECTOR: Shape = {"matchLabels": _LABELS, "matchExpressions": _EXPRESSIONS}
 _SCOPES: Mapping[str, Shape] = {"scopes": (str,), "scopeSelector": _SELECTOR}
-_CONTAINERS: Shape = ({"resources": {"requests": dict}},)
+_SECURITY_CONTEXT: Shape = {"capabilities": {"add": (str,), "drop": (str,)}}
+_CONTAINERS: Shape = (
+    {
+        **_make_string_fields("name image"),
+        "resources": {"requests": dict, "limits": dict},
+        "securityContext": _SECURITY_CONTEXT,
+    },
+)
 _OBJECT: Mapping[str, Shape] = {
     **_make_string_fields("kind reason message provisioner volumeBindingMode reclaimPolicy"),
     "count": int,
     "series": {"count": int},
     "source": {"host": str},
     "reportingInstance": str,
-    "involvedObject": _make_string_fields("kind namespace name"),
+    "involvedObject": _make_string_fields("kind namespace name fieldPath"),
     "parameters": _LABELS,
     "metadata": {
         **_make_string_fields("name namespace uid resourceVersion continue deletionTimestamp"),
@@ -41,7 +48,7 @@ _OBJECT: Mapping[str, Shape] = {
         "nodeSelector": _LABELS,
         **_SCOPES,
         "quota": _SCOPES,
-        "selector": {"labels": _SELECTOR},
+        "selector": {"labels": _SELECTOR, "annotations": _LABELS},
         "leaseDurationSeconds": int,
         "finalizers": (str,),
         "taints": (_make_string_fields("key value effect"),),

@@ -15,6 +15,7 @@ from stressor.controller.machine import start_run
 from stressor.controller.schedule import START_MARGIN_S
 from stressor.kube.job import NODE_ANNOTATION
 from stressor.kube.model import JobFacts, KubeRefused
+from stressor.kube.pull_secret import PullSecret
 from stressor.lab.simulation.scenarios import NODES, make_plan, make_step
 from stressor.model import Plan, Step
 from stressor.run.launcher import JOB_EXIT_MARGIN_S, LoadLauncher
@@ -55,6 +56,7 @@ class LauncherHarness:
     events: queue.SimpleQueue[ev.Event] = field(default_factory=queue.SimpleQueue)
     halted: threading.Event = field(default_factory=threading.Event)
     host_load: FakeHostLoad = field(default_factory=FakeHostLoad)
+    pull_secret: PullSecret | None = None
 
     def sync(self, timeout_s: float) -> bool:
         return self.synced
@@ -69,7 +71,7 @@ class LauncherHarness:
             self.kube.api.add_node(node)
         api, owner = self.kube, "ann@desk:7"
         args = (self.plan, self.clock, self.events, self, self, api, str, owner)
-        launcher = LoadLauncher(*args, halted=self.halted, host_load=self.host_load)
+        launcher = LoadLauncher(*args, halted=self.halted, host_load=self.host_load, pull_secret=self.pull_secret)
         if halted:
             self.halted.set()
         launcher.start(fx.StartLoad(self.plan.steps[0], self.clock.now_s()))
@@ -78,7 +80,7 @@ class LauncherHarness:
         return event
 
     def count_jobs(self) -> int:
-        return len(self.kube.list_jobs(self.plan.run, deadline_s=1.0))
+        return len(self.kube.list_jobs(self.plan.run, self.plan.namespace, deadline_s=1.0))
 
 
 def test_one_job_is_created_per_node() -> None:
@@ -92,7 +94,7 @@ def test_several_pods_share_one_job_with_a_shorter_deadline() -> None:
     bench = LauncherHarness(plan=make_plan(burst))
     assert bench.start() == ev.LoadCreated(0.0, 0, 4)
     assert bench.count_jobs() == len(NODES)
-    pods = bench.kube.list_pods(bench.plan.run, deadline_s=1.0)
+    pods = bench.kube.list_pods(bench.plan.run, bench.plan.namespace, deadline_s=1.0)
     assert len(pods) == 4 * len(NODES)
     objects = bench.kube.api.objects.values()
     (quota,) = (resource for resource in objects if resource["kind"] == "ResourceQuota")

@@ -8,7 +8,7 @@ import json
 import queue
 import threading
 from collections.abc import Callable, Generator, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from stressor.errors import KubeError
@@ -74,9 +74,11 @@ class ApiFault:
     status: int = 0
     times: int = 1
     is_applied: bool = False
+    retry_after_s: float | None = None
+    spares_dry_runs: bool = False
 
     def matches(self, request: KubeRequest) -> bool:
-        is_exempt = self.is_applied and "dryRun" in request.query
+        is_exempt = (self.is_applied or self.spares_dry_runs) and "dryRun" in request.query
         return self.method == request.method and self.path in request.path and not is_exempt
 
 
@@ -179,13 +181,14 @@ class MemoryApi:
             self._handle_request(request)
         if fault.status == 0:
             raise KubeError(f"{request}: no answer within {deadline_s:g} s")
-        return self._build_response(fault.status, _failure_status(fault.status, "scripted"))
+        response = self._build_response(fault.status, _failure_status(fault.status, "scripted"))
+        return replace(response, retry_after_s=fault.retry_after_s)
 
     def _next_fault(self, request: KubeRequest) -> ApiFault | None:
         for index, fault in enumerate(self._faults):
             if fault.matches(request):
                 remaining = fault.times - 1
-                rest = [ApiFault(fault.method, fault.path, fault.status, remaining, fault.is_applied)]
+                rest = [replace(fault, times=remaining)]
                 self._faults[index : index + 1] = rest if remaining else []
                 return fault
         return None
@@ -226,6 +229,9 @@ class MemoryApi:
         text = self.logs.get((parts[4], parts[6]))
         if text is None:
             return self._build_response(404, _failure_status(404, "no such pod"))
+        containers = self.objects.get(request.path.removesuffix("/log"), {}).get("spec", {}).get("containers", ())
+        if len(containers) > 1 and "container" not in request.query:
+            return self._build_response(400, _failure_status(400, "a container name must be specified"))
         return KubeResponse(200, text[: int(request.query["limitBytes"])], self.unix_s)
 
     def _get_cadvisor_metrics(self, request: KubeRequest) -> KubeResponse:
@@ -386,9 +392,9 @@ class MemoryApi:
 class FakeKube(ApiKube):
     """An in-memory `Kube`. Set up nodes, Job results, faults and the clock through `api`."""
 
-    def __init__(self, api: MemoryApi | None = None) -> None:
+    def __init__(self, api: MemoryApi | None = None, object_metadata=()) -> None:
         self.api = MemoryApi() if api is None else api
-        super().__init__(self.api)
+        super().__init__(self.api, object_metadata)
 
 
 def _termination_reason(exit_code: int) -> str:

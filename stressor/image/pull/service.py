@@ -25,7 +25,7 @@ from stressor.errors import KubeError, Refused
 from stressor.image.model import DEFAULT_PULL_LIMIT_S
 from stressor.image.pull.display import PullDisplay, PullResult
 from stressor.inventory.loader import open_inventory
-from stressor.kube.job import LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
+from stressor.kube.job import CONTAINER, LoadRequirements, build_job_manifest, build_job_name, build_namespace_manifests
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
 from stressor.kube.node_tolerations import fetch_node_tolerations
@@ -33,6 +33,7 @@ from stressor.kube.nodes import match_nodes
 from stressor.kube.pod_admission import PodAdmission
 from stressor.kube.pod_causes import is_pull_failure
 from stressor.kube.pull_secret import PullSecret
+from stressor.kube.throttling import repeat_while_throttled
 from stressor.model import Inventory, PendingPod, Role, Step, Toleration
 from stressor.state.protection import refuse_protected
 from stressor.workloads.density.startup_latency import PULLED, classify_pulled_event, parse_pull_duration_s
@@ -111,7 +112,8 @@ class ImagePuller:
             tolerations=tolerations,
         )
         manifest = self._create_admission().adapt_job(manifest)
-        self.kube.create_job(manifest, deadline_s=API_DEADLINE_S)
+        create = partial(self.kube.create_job, manifest, deadline_s=API_DEADLINE_S)
+        repeat_while_throttled(create, API_DEADLINE_S, self.pause)
         pod, cause = self._await_pod(host, build_job_name(self.run, 0, node), on_status)
         if cause is not None:
             timeout = "" if cause.blocked else f"not started within {self.limit_s:g} s: "
@@ -128,14 +130,14 @@ class ImagePuller:
     ) -> tuple[PodFacts | None, PendingPod | None]:
         """Wait until the Job's pod has ended, cannot start, or times out. Return the pod, and the cause if it has not
         started. A failed pull gets no grace period."""
-        inspector = JobInspector(self.kube, self.run, self.clock)
+        inspector = JobInspector(self.kube, self.run, self.namespace, self.clock)
         unblocked_s = self.clock.now_s()
         end_s = unblocked_s + self.limit_s
         pod: PodFacts | None = None
 
         def read_status() -> PendingPod | None:
             nonlocal pod, unblocked_s
-            pods = self.kube.list_pods(self.run, deadline_s=API_DEADLINE_S)
+            pods = self.kube.list_pods(self.run, self.namespace, deadline_s=API_DEADLINE_S)
             pod = next((candidate for candidate in pods if candidate.job == job), pod)
             cause = inspector.diagnose_jobs({job: host}, pods).get(job)
             if cause is None or not cause.blocked:
@@ -144,7 +146,7 @@ class ImagePuller:
             return cause
 
         def is_final(cause: PendingPod | None) -> bool:
-            if pod is not None and pod.finished:
+            if pod is not None and pod.has_load_ended:
                 return True
             if cause is None or not cause.blocked:
                 return False
@@ -168,11 +170,15 @@ class ImagePuller:
         return f"not started within {self.limit_s:g} s: {status}"
 
     def _fetch_pull_message(self, pod: PodFacts) -> str:
-        """Return the message of the pod's Pulled event, or "" if it is missing or unreadable."""
+        """Return the message of the load container's Pulled event, or "" if it is missing or unreadable."""
 
         def read_message() -> str:
-            events = self.kube.list_events(self.namespace, PULLED, deadline_s=API_DEADLINE_S)
-            return next((event.message for event in events if event.name == pod.name), "")
+            for event in self.kube.list_events(self.namespace, PULLED, deadline_s=API_DEADLINE_S):
+                # An injected container has its own event, which is about another image.
+                is_about_load = event.field_path in ("", f"spec.containers{{{CONTAINER}}}")
+                if event.name == pod.name and is_about_load:
+                    return event.message
+            return ""
 
         try:
             return self._poll(read_message, bool, self.clock.now_s() + EVENT_WAIT_S)
