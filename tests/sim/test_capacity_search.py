@@ -5,11 +5,13 @@ import random
 from concurrent.futures import ProcessPoolExecutor
 from dataclasses import replace
 from functools import partial
+from itertools import product
 
 import pytest
 
 from stressor.controller import step_end
 from stressor.errors import ExitCode
+from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.simulation.api_models import API_MODELS, ApiModel, Curve
 from stressor.lab.simulation.capacity import KNEE_CORES, create_capacity_search
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
@@ -26,6 +28,7 @@ from stressor.model import Verdict
 from stressor.report.builder import build_report
 from tests.sim.test_search import to_journal
 from tests.support.capacity_models import list_unmet_criteria, run_search, simulate_search, summarize_outcomes
+from tests.support.checkpoints import load_checkpoint, save_checkpoint
 
 
 @pytest.mark.parametrize("cores", [2, 128])
@@ -95,11 +98,16 @@ def test_report_of_the_demo_passes_with_the_knee_between_its_bounds():
 @pytest.mark.evidence
 @pytest.mark.timeout(0)
 def test_evidence_capacity_sim(record):
-    seeds, rows = range(int(os.environ["STRESSOR_SIM_COUNT"])), []
+    """On the same commit, the next call resumes after the last finished row."""
+    seeds = range(int(os.environ["STRESSOR_SIM_COUNT"]))
+    folder, name = resolve_lab_paths().cache / "evidence", f"capacity-sim-{len(seeds)}"
+    done = load_checkpoint(folder, name)
     with ProcessPoolExecutor() as pool:
-        for resource in KNEE_RANGES:
-            for model in API_MODELS:
+        for resource, model in product(KNEE_RANGES, API_MODELS):
+            if f"{resource}, {model}" not in done:
                 outcomes = list(pool.map(partial(simulate_search, model, resource), seeds))
-                rows.append(summarize_outcomes(model, resource, outcomes))
+                done[f"{resource}, {model}"] = summarize_outcomes(model, resource, outcomes)
+                save_checkpoint(folder, name, done)
+    rows = list(done.values())
     record({"rows": rows})
     assert [unmet for row in rows for unmet in list_unmet_criteria(row)] == []
