@@ -6,7 +6,7 @@ from enum import Enum
 
 from stressor.common.checks import Check, CheckFinding
 from stressor.errors import KubeError
-from stressor.kube.model import CredentialError, KubeRefused, UntrustedServerError
+from stressor.kube.model import THROTTLED_REMEDY, CredentialError, KubeRefused, KubeThrottled, UntrustedServerError
 from stressor.model import API_ENDPOINT_SOURCE
 
 API_CHECK = "api"
@@ -105,6 +105,8 @@ def explain_client_error(error: KubeError) -> tuple[str, str]:
         return "api-credential-failed", CREDENTIAL_REMEDY
     if isinstance(error, UntrustedServerError):
         return "api-untrusted", _ENDPOINT_CA_REMEDY
+    if isinstance(error, KubeThrottled):
+        return "api-unreachable", THROTTLED_REMEDY
     if isinstance(error, KubeRefused):
         return ("api-unauthorized", _LOGIN_REMEDY) if error.status == 401 else ("api-unreachable", _KUBECONFIG_REMEDY)
     return "api-unreachable", _ENDPOINT_REMEDY

@@ -19,6 +19,7 @@ OPENSHIFT_QUOTA_GROUP = "quota.openshift.io"
 RANCHER_GROUP = "management.cattle.io"
 CALICO_GROUP = "crd.projectcalico.org"
 FELIX_PATH = f"/apis/{CALICO_GROUP}/v1/felixconfigurations"
+THROTTLED_REMEDY = "try again later, or give this user a FlowSchema with a higher priority level"
 _GO_BOOLEANS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
 """Boolean spellings accepted by Go's strconv.ParseBool."""
 
@@ -447,6 +448,13 @@ class RunNamespace:
 
 class Kube(Protocol):
     """Thread-safe access to one cluster. Methods that take a `run` raise ValueError for an invalid run ID."""
+
+    def copy_with_throttling_allowance(self) -> "Kube":
+        """Return a client on the same connections. Once an operation is throttled, its deadline grows by 32 s.
+
+        That is the longest Retry-After. It is for the checks before a run: a run's own time limits have no such margin.
+        """
+        ...
 
     def get_cluster_uid(self, *, deadline_s: float) -> str:
         """Return the UID of the kube-system namespace, which identifies a cluster for its lifetime."""

@@ -1,17 +1,18 @@
 """HTTP requests to the API server: the `Transport` interface, shared deadlines and pagination."""
 
+import copy
 import json
 import time
 from collections.abc import Generator, Iterator, Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, Protocol, Self, runtime_checkable
 
 from stressor.errors import KubeError
 from stressor.kube import parse
-from stressor.kube.model import KubeRefused, KubeThrottled
+from stressor.kube.model import THROTTLED_REMEDY, KubeRefused, KubeThrottled
 from stressor.kube.shape import RESPONSE_SHAPE, validate_shape
-from stressor.kube.throttling import repeat_while_throttled
+from stressor.kube.throttling import MAX_RETRY_AFTER_S, repeat_while_throttled
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,10 +93,7 @@ def raise_for_status(request: KubeRequest, response: KubeResponse, *, deadline_s
         return
     message = f"{request}: {response.status} {_extract_message(response.body)} (deadline {deadline_s:g} s)"
     if response.status == HTTPStatus.TOO_MANY_REQUESTS and response.retry_after_s is not None:
-        message += (
-            f"; the API server asks to wait {response.retry_after_s:g} s:"
-            " try again later, or give this user a FlowSchema with a higher priority level"
-        )
+        message += f"; the API server throttled it and asks to wait {response.retry_after_s:g} s: {THROTTLED_REMEDY}"
         raise KubeThrottled(message, response.retry_after_s)
     raise KubeRefused(message, response.status)
 
@@ -117,18 +115,36 @@ GONE, CONFLICT, NOT_FOUND = 410, 409, 404
 
 
 class RequestBudget:
-    """A deadline shared by all requests of one operation."""
+    """A deadline shared by all requests of one operation. Throttling may extend it once."""
 
     def __init__(self, operation: str, deadline_s: float) -> None:
         self.operation = operation
         self.deadline_s = deadline_s
-        self._end_s = time.monotonic() + deadline_s
+        self._original_deadline_s = deadline_s
+        self._started_s = time.monotonic()
+        self._was_throttled = False
+
+    @property
+    def _end_s(self) -> float:
+        return self._started_s + self.deadline_s
+
+    def record_throttling(self, allowance_s: float) -> None:
+        """Add `allowance_s` to the original deadline. Further calls, from any thread, add nothing more."""
+        self._was_throttled = True
+        self.deadline_s = self._original_deadline_s + allowance_s
+
+    def get_repeat_limit_s(self, allowance_s: float) -> float:
+        """Return the seconds that would remain after `record_throttling`."""
+        return self._started_s + self._original_deadline_s + allowance_s - time.monotonic()
 
     def get_remaining_s(self) -> float:
         """Return the remaining seconds. Raises KubeError if the deadline has passed."""
         remaining_s = self._end_s - time.monotonic()
         if remaining_s <= 0:
-            raise KubeError(f"{self.operation}: did not finish within {self.deadline_s:g} s")
+            message = f"{self.operation}: did not finish within {self.deadline_s:g} s"
+            if self._was_throttled:
+                message += f"; the API server throttled it: {THROTTLED_REMEDY}"
+            raise KubeError(message)
         return remaining_s
 
     def wait_for_next_poll(self) -> bool:
@@ -144,6 +160,12 @@ class ApiReader:
 
     def __init__(self, transport: KubeTransport) -> None:
         self._transport = transport
+        self._throttling_allowance_s = 0.0
+
+    def copy_with_throttling_allowance(self) -> Self:
+        client = copy.copy(self)
+        client._throttling_allowance_s = MAX_RETRY_AFTER_S
+        return client
 
     def _send(self, request: KubeRequest, budget: RequestBudget, *, may_repeat: bool = True) -> KubeResponse:
         """Return the response, or raise KubeRefused for a 429. A throttled request is repeated within the budget."""
@@ -151,10 +173,14 @@ class ApiReader:
         def send_once() -> KubeResponse:
             response = self._transport.send(request, deadline_s=budget.get_remaining_s())
             if response.status == HTTPStatus.TOO_MANY_REQUESTS:
+                # Only a 429 extends the deadline, so that a server that hangs is reported in the usual time.
+                budget.record_throttling(self._throttling_allowance_s)
                 raise_for_status(request, response, deadline_s=budget.deadline_s)
             return response
 
-        return repeat_while_throttled(send_once, budget.get_remaining_s()) if may_repeat else send_once()
+        if not may_repeat:
+            return send_once()
+        return repeat_while_throttled(send_once, budget.get_repeat_limit_s(self._throttling_allowance_s))
 
     def _request_json(self, request: KubeRequest, budget: RequestBudget, *, may_repeat: bool = True) -> dict[str, Any]:
         response = self._send(request, budget, may_repeat=may_repeat)

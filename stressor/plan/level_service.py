@@ -81,7 +81,8 @@ def fetch_usable_resources(
 
     hosts = [inventory.get_host(name) for name in sorted(names)]
     try:
-        return read_usable_resources(open_cluster(inventory), hosts, connect)
+        kube = open_cluster(inventory).copy_with_throttling_allowance()
+        return read_usable_resources(kube, hosts, connect)
     except (ConfigError, KubeError) as error:
         return {}, {host.name: str(error) for host in hosts}
 

@@ -26,9 +26,11 @@ from stressor.kube.model import (
     CALICO_GROUP,
     OPENSHIFT_QUOTA_GROUP,
     RANCHER_GROUP,
+    THROTTLED_REMEDY,
     CredentialError,
     Kube,
     KubeRefused,
+    KubeThrottled,
     NodeFacts,
 )
 from stressor.kube.nodes import match_nodes
@@ -103,6 +105,7 @@ class ClusterChecker:
 
     def check_cluster(self, kube: Kube) -> tuple[CheckFinding, ...]:
         """Run the selected checks against `kube`."""
+        kube = kube.copy_with_throttling_allowance()
         try:
             uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
         except KubeError as error:
@@ -310,7 +313,8 @@ def _run_check(
         return run_check(kube)
     except KubeError as error:
         check = capacity.QUOTA_CHECK if name == NODE_CAPACITY_QUERY else name
-        return (Check(check).fail_unknown(str(error), _KUBECONFIG_REMEDY, code="api-request-failed"),)
+        remedy = THROTTLED_REMEDY if isinstance(error, KubeThrottled) else _KUBECONFIG_REMEDY
+        return (Check(check).fail_unknown(str(error), remedy, code="api-request-failed"),)
 
 
 def _get_manifest_labels(manifest: Mapping[str, object]) -> Mapping[str, str]:
@@ -402,7 +406,8 @@ def _query_backends(load: tuple[isolation.StorageLocation, ...], inventory: Inve
     if not classes or inventory.ceph_conf_path is None:
         return storage_collector.query_storage(relevant, {})
     try:
-        return storage_collector.query_storage(relevant, locate_class_volumes(classes, open_cluster(inventory)))
+        kube = open_cluster(inventory).copy_with_throttling_allowance()
+        return storage_collector.query_storage(relevant, locate_class_volumes(classes, kube))
     except (ConfigError, KubeError) as error:
         gap = f"the Kubernetes API did not list StorageClasses and PersistentVolumes: {error}"
         failed = isolation.StorageBacking(gap=gap, query_failed=True)

@@ -47,7 +47,7 @@ def fit_to_cluster(source: PlanSource, options: FitOptions, connect: Connect = c
         resolved, problems = resolve_on_cluster(source, connect)
         return FittedSuite(resolved, source, options, resolved.plan, problems=problems)
     try:
-        kube = open_cluster(source.inventory)
+        kube = open_cluster(source.inventory).copy_with_throttling_allowance()
         nodes = match_nodes(source.inventory.hosts, kube.list_nodes(deadline_s=API_DEADLINE_S))
     except (ConfigError, KubeError) as error:
         # This concerns every phase. The problem refuses the run even if the API answers preflight (I11).

@@ -32,6 +32,7 @@ from stressor.etcd.maintenance.snapshot import find_latest_snapshot_time, get_sn
 from stressor.etcd.model import DbUsage, get_db_usage
 from stressor.etcd.probes import api as probes_api
 from stressor.inventory.loader import open_inventory
+from stressor.kube.model import THROTTLED_REMEDY, KubeThrottled
 from stressor.kube.scheduling import SCHEDULING_CHECK
 from stressor.kubelet import audit
 from stressor.kubelet.audit import KubeletConfig
@@ -388,11 +389,12 @@ def _identify_hosts(
     """Compare the hosts with their nodes. Return the findings and, if all hosts match, the cluster's UID."""
     inventory = request.inventory
     try:
-        kube = open_cluster(inventory)
+        kube = open_cluster(inventory).copy_with_throttling_allowance()
         findings = host_identity.check_boot_ids(inventory.hosts, boot_ids, kube)
         uid = kube.get_cluster_uid(deadline_s=API_DEADLINE_S)
     except (ConfigError, KubeError) as error:
-        return (Check(host_identity.NAME).fail_unknown(str(error), checks.PIN_REMEDY, code="api-request-failed"),), None
+        remedy = THROTTLED_REMEDY if isinstance(error, KubeThrottled) else checks.PIN_REMEDY
+        return (Check(host_identity.NAME).fail_unknown(str(error), remedy, code="api-request-failed"),), None
     levels = {finding.level for finding in findings}
     return findings, uid if levels == {CheckLevel.PASS} else None
 

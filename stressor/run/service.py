@@ -333,7 +333,9 @@ def _prepare_request(
     refuse_unresolved_levels(source, fitted.problems)
     storage = check_storage_isolation(suite, inventory, options.accept_unknown_storage)
     kubeconfig = load_inventory_kubeconfig(inventory)
-    kube = connect_kube(build_login(kubeconfig), inventory.object_metadata)
+    run_kube = connect_kube(build_login(kubeconfig), inventory.object_metadata)
+    # Only the requests before the run get more time. The controller's limits assume the usual deadlines.
+    kube = run_kube.copy_with_throttling_allowance()
     names, nodes = _verify_cluster(source, inventory, kube, state_dir)
     log.info("cluster verified", context=kubeconfig.context.name, nodes=len(nodes))
     plan = make_plan(
@@ -358,7 +360,7 @@ def _prepare_request(
     soak_inputs = build_soak_inputs(source, plan.run, plan_options.phases, kube, soak, resumed_from)
     log.info("plan built", run=plan.run, steps=len(plan.steps), image=plan.image, deadline_s=plan.deadline_s)
     _print_plan(plan, source, resumed_from, preflight.invocation)
-    api = factory.ApiConnection(kube, api_servers, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
+    api = factory.ApiConnection(run_kube, api_servers, os.pathsep.join(kubeconfig.paths), kubeconfig.context.name)
     request = factory.RunRequest(
         plan,
         inventory,

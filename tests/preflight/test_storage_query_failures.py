@@ -185,6 +185,9 @@ class FakeStorage:
         result = Completed(int(fault == "exit"), output.encode(), b"", 0.0)
         return SimpleNamespace(run=lambda argv, deadline_s: result, close=lambda: None)
 
+    def copy_with_throttling_allowance(self):
+        return self
+
     def list_storage_classes(self, deadline_s):
         if self.get_fault("kube storageclasses"):
             raise KubeError("forbidden")

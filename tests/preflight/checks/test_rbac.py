@@ -91,6 +91,7 @@ def read_secret(kube: Kube, api: MemoryApi) -> None:
 
 
 CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
+    "copy_with_throttling_allowance": lambda kube, _: kube.copy_with_throttling_allowance(),
     "get_cluster_uid": lambda kube, _: kube.get_cluster_uid(deadline_s=1.0),
     "list_nodes": lambda kube, _: kube.list_nodes(deadline_s=1.0),
     "list_node_events": lambda kube, _: kube.list_node_events(deadline_s=1.0),

@@ -28,6 +28,9 @@ NODES = (ClusterNode("w1", (), False, True), ClusterNode("w2", (), False, True))
 
 
 class NodesForbidden:
+    def copy_with_throttling_allowance(self):
+        return self
+
     def get_cluster_uid(self, *, deadline_s):
         return "uid"
 
