@@ -25,7 +25,10 @@ class CreatedObjects(NamedTuple):
 
 
 def create_objects(kube: Kube, plan: Plan, server_count: int, halted: threading.Event) -> CreatedObjects:
-    """Create the ConfigMaps, unless the run is `halted`. Raises RuntimeError if no thread can be started."""
+    """Create the ConfigMaps, unless the run is `halted`. Raises RuntimeError if no thread can be started.
+
+    Raises KubeThrottled if a server's first one must wait beyond CREATE_LIMIT_S. The call can then be repeated.
+    """
     needs_one = plan.probe_has_one_object or not plan.probe_write_phases
     per_server = 1 if needs_one else spec.OBJECTS_PER_SERVER
     creator = _ObjectCreator(kube, halted)
@@ -36,6 +39,9 @@ def create_objects(kube: Kube, plan: Plan, server_count: int, halted: threading.
     with ThreadPoolExecutor(spec.OBJECTS_PER_SERVER, thread_name_prefix="probe-setup") as pool:
         # Each server gets its first object before the others can use up a quota.
         created = list(pool.map(creator.create_object, manifests[:server_count]))
+        # The probe can start without the other objects, so only these are worth a wait that may cost its baseline.
+        if creator.throttling_error is not None:
+            raise creator.throttling_error
         created += pool.map(creator.create_object, manifests[server_count:])
     if all(created):
         return CreatedObjects(per_server)
@@ -49,6 +55,7 @@ class _ObjectCreator:
         self._kube, self._halted = kube, halted
         self._deadline = Deadline.after(CREATE_LIMIT_S)
         self.error = ""
+        self.throttling_error: KubeThrottled | None = None
 
     def create_object(self, manifest: Mapping[str, object]) -> bool:
         if self.error:
@@ -64,6 +71,7 @@ class _ObjectCreator:
                 self._kube.apply_namespace([manifest], deadline_s=remaining_s)
             except KubeThrottled as error:
                 # The requested wait does not fit into the remaining time.
+                self.throttling_error = error
                 reason = str(error)
                 break
             except KubeError as error:

@@ -14,16 +14,22 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState
 from stressor.errors import KubeError
+from stressor.kube.throttling import repeat_while_throttled
 from stressor.model import Inventory, Plan, ProbeWindow
 from stressor.probe import spec
 from stressor.probe.objects import CREATE_LIMIT_S, CreatedObjects, create_objects
 from stressor.probe.process import ProbeProcess
 from stressor.probe.routes import select_probe_routes
-from stressor.run.launcher import API_DEADLINE_S, START_AGE_LIMIT_S, LoadLauncher
+from stressor.run.launcher import API_DEADLINE_S, START_AGE_LIMIT_S, THROTTLED_LIMIT_S, LoadLauncher
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
 
 SETUP_LIMIT_S = START_AGE_LIMIT_S + API_DEADLINE_S + CREATE_LIMIT_S
+"""After the run has stopped. The stop ends a wait for a throttled request at once."""
 DELETE_DEADLINE_S = 20.0
+
+
+class _SetupCancelledError(Exception):
+    """The run stopped, or may have, while the probe waited to repeat a throttled request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +50,7 @@ class LatencyProbe:
         self._early_problems = list[str]()
         self._last_grant: fx.GrantProbe | None = None
         self._setup_ended = threading.Event()
+        self._stopped = threading.Event()
         self._object_count = 0
         self._may_have_namespace = self._has_run_cleanup = False
 
@@ -81,6 +88,7 @@ class LatencyProbe:
             return
         if isinstance(effect, fx.StopProbe):
             self._process.stop()
+            self._stopped.set()
             return
         is_first, self._last_grant = self._last_grant is None, effect
         if is_first and not try_start_thread(self._create_objects, "probe-setup"):
@@ -115,21 +123,48 @@ class LatencyProbe:
 
     def _create_objects(self) -> None:
         assert self._run is not None
-        plan, launcher = self._plan, self._run.launcher
+        launcher = self._run.launcher
         try:
             if not launcher.journal.sync(START_AGE_LIMIT_S):
                 self._report_problem("cannot start: the journal could not be synced to disk")
             elif not launcher.halted.is_set():
                 self._may_have_namespace = True
-                launcher.ensure_namespace()
-                created = create_objects(launcher.kube, plan, self._server_count, launcher.halted)
+                # The baseline does not wait for this: the run's deadline has no time for it (I2).
+                created = repeat_while_throttled(self._apply_objects, THROTTLED_LIMIT_S, self._wait_for_repeat)
                 self._object_count = created.per_server
                 if created.error:
                     self._report_problem(_describe_missing_objects(created))
+        except _SetupCancelledError:
+            pass  # The run reports its own stop, and the probe has already noted the throttling.
         except (KubeError, RuntimeError) as error:
             self._report_problem(_describe_missing_objects(CreatedObjects(0, str(error))))
         finally:
             self._setup_ended.set()
+
+    def _apply_objects(self) -> CreatedObjects:
+        """Create the namespace and the ConfigMaps, or adopt those of an earlier attempt. Raises KubeError."""
+        assert self._run is not None
+        launcher = self._run.launcher
+        launcher.ensure_namespace()
+        return create_objects(launcher.kube, self._plan, self._server_count, launcher.halted)
+
+    def _wait_for_repeat(self, wait_s: float) -> None:
+        """Wait, and then check that the run goes on. Objects that are created after its cleanup would stay (I3).
+
+        The launcher's wait does not fit: it sends heartbeats, which would hide a hung controller from the guards.
+        """
+        assert self._run is not None
+        self._report_problem(
+            f"starts late: the API server throttled the creation of its objects, which is repeated in {wait_s:g} s"
+            f" (limit {THROTTLED_LIMIT_S:g} s in all); if the first phase is inconclusive, run it again"
+        )
+        if self._stopped.wait(wait_s):
+            raise _SetupCancelledError
+        # A process that was suspended meanwhile may not have noticed an abort yet. Its last grant is then old.
+        assert self._last_grant is not None
+        expired_for_s = self._run.clock.now_s() - self._last_grant.until_s
+        if expired_for_s > START_AGE_LIMIT_S:
+            raise _SetupCancelledError
 
     def _publish_windows(self, windows: tuple[ProbeWindow, ...]) -> None:
         assert self._run is not None

@@ -177,8 +177,9 @@ def test_throttled_deletion_tells_the_caller_how_long_to_wait():
 def test_probe_does_not_repeat_a_creation_before_its_retry_after():
     kube = FakeKube()
     kube.api.inject_fault(throttle("POST", "/configmaps", 32.0))
-    created = create_objects(kube, make_plan(make_step()), 1, threading.Event())
-    assert (created.per_server, len(kube.api.requests)) == (0, 1)
+    with pytest.raises(KubeThrottled):
+        create_objects(kube, make_plan(make_step()), 1, threading.Event())
+    assert len(kube.api.requests) == 1
 
 
 def test_pull_repeats_a_throttled_job():
