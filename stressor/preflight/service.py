@@ -51,6 +51,7 @@ from stressor.plan.service import (
 from stressor.preflight import cluster_collector, etcd_access, host_identity
 from stressor.preflight.api_credentials import check_api_credentials
 from stressor.preflight.checks import (
+    admission,
     capacity,
     cold_abort,
     credentials,
@@ -452,6 +453,8 @@ ACCEPTABLE_CHECKS = (
     credentials.NAME,
     cold_abort.AGENT_CHECK,
     workers_only.NAME,
+    # Its dry runs use a substitute namespace. The run repeats them in its own, and no option skips that.
+    admission.ADMISSION_CHECK,
 )
 """Checks whose failure can be accepted with a reason. Abort and guards depend on all the others."""
 

@@ -7,10 +7,13 @@ import pytest
 
 from stressor.common.checks import CheckLevel
 from stressor.controller import events as ev
+from stressor.errors import Refused
 from stressor.kube.pod_admission import PodAdmission
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.model import MetadataEntry
 from stressor.preflight.cluster_collector import ClusterChecker
+from stressor.preflight.service import PreflightRequest, parse_accept_options, require_preflight
+from stressor.state.lifeline import Lifeline
 from tests.manifests.test_rbac import INVENTORY
 from tests.preflight.checks.test_rbac import make_job, make_namespace
 from tests.run.test_launcher import STEP, LauncherHarness
@@ -22,15 +25,15 @@ TWO_PHASES = (STEP, replace(STEP, index=1), replace(STEP, index=2, phase="other"
 
 
 class MutatingApi(MemoryApi):
-    """Passes the spec of each submitted pod to `mutate`."""
+    """Passes the spec of each submitted pod to `mutate`, except in the namespace `exempt`."""
 
-    def __init__(self, mutate):
+    def __init__(self, mutate, exempt=""):
         super().__init__()
-        self.mutate = mutate
+        self.mutate, self.exempt = mutate, exempt
 
     def _handle_post(self, request):
         body = copy.deepcopy(request.body)
-        if body["kind"] == "Pod":
+        if body["kind"] == "Pod" and body["metadata"]["namespace"] != self.exempt:
             self.mutate(body["spec"])
         return super()._handle_post(replace(request, body=body))
 
@@ -153,6 +156,24 @@ def test_i2_no_job_is_created_if_its_pods_would_lose_a_safeguard(mutate, field):
 
 def test_no_job_is_created_if_its_local_image_would_be_pulled():
     assert "stressor image push" in start_load(MutatingApi(change_load(imagePullPolicy="Always")))
+
+
+@pytest.mark.parametrize(("exempt", "jobs"), [("stressor-r1", 2), ("", 0)], ids=["exempt", "not-exempt"])
+def test_accepted_pull_policy_leaves_the_decision_to_the_dry_run_of_the_run(tmp_path, monkeypatch, exempt, jobs):
+    kube = FakeKube(MutatingApi(change_load(imagePullPolicy="Always"), exempt))
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
+    monkeypatch.setattr(ClusterChecker, "run", lambda checker: checker.check_cluster(kube))
+    plan, inventory = make_plan(STEP, image=LOCAL_IMAGE), replace(INVENTORY, hosts=())
+    request = PreflightRequest(inventory, Lifeline("c", 0.0, ()), 0.5, frozenset({"admission"}), plan=plan)
+    with pytest.raises(Refused, match="admission=REASON"):
+        require_preflight(request, {}, print)
+
+    (accepted,) = require_preflight(request, parse_accept_options(["admission=exempt by policy"]), print)
+    assert "imagePullPolicy: Always" in accepted
+    assert accepted.endswith("accepted: exempt by policy")
+    harness = LauncherHarness(plan=plan, kube=kube)
+    harness.start()
+    assert harness.count_jobs() == jobs
 
 
 @pytest.mark.parametrize("kind", ["Job", "Pod"])

@@ -90,13 +90,18 @@ def _check_accepted(requested: str, dry_run: DryRunResult, subject: str) -> Iter
 
 def _check_pod_changes(security_level: str, changes: PodChanges) -> Iterator[CheckFinding]:
     """Injection is often enabled per namespace, so it only warns. The run repeats the dry run in its own namespace."""
+    where = f"in namespace {SUBSTITUTE_NAMESPACE}"
     if problem := pod_changes.describe_impossible_pull(changes):
-        yield _ADMISSION.fail(problem, pod_changes.REGISTRY_REMEDY, code="local-image-pulled-always")
+        # AlwaysPullImages covers every namespace, but a policy may exempt the run's, which this dry run cannot see.
+        remedy = (
+            f"{pod_changes.REGISTRY_REMEDY}; if the policy exempts the stressor-* namespaces, run with"
+            f" --accept '{ADMISSION_CHECK}=REASON': the run checks its own namespace before any load"
+        )
+        yield _ADMISSION.fail(f"{where}, {problem}", remedy, code="local-image-pulled-always")
     elif changes.is_always_pulled:
         text = "admission sets imagePullPolicy: Always, so pod startup includes a request to the registry"
         remedy = "set stressor_load_image to a registry near the nodes that has no rate limit"
         yield _ADMISSION.warn(text, remedy, code="image-pulled-always")
-    where = f"in namespace {SUBSTITUTE_NAMESPACE}"
     if changes.unrestricted_containers and security_level == "restricted":
         text = (
             f"{where}, admission adds containers that pod security level restricted rejects"
