@@ -383,6 +383,7 @@ class PodChanges:
 
     `added_containers` names the sidecars and init containers, and `unrestricted_containers` those of them that the
     restricted Pod Security level rejects. `resources` describes each changed request or limit.
+    `ordinary_sidecars` are those in `spec.containers`. Unlike native sidecars, they keep the pod running.
     """
 
     image: str
@@ -390,6 +391,7 @@ class PodChanges:
     added_containers: tuple[str, ...] = ()
     unrestricted_containers: tuple[str, ...] = ()
     resources: tuple[str, ...] = ()
+    ordinary_sidecars: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -61,14 +61,17 @@ class PodAdmission:
         job = job if self.pull_secret is None else add_pull_secret(job)
         return openshift.fit_job_to_scc(job) if self._is_openshift() else job
 
-    def dry_run_pod(self, job: Manifest) -> None:
-        """Raise KubeError unless the cluster would admit a pod of the adapted `job`, whose namespace must exist."""
+    def dry_run_pod(self, job: Manifest, *, may_wait: bool = False) -> None:
+        """Raise KubeError unless the cluster would admit a pod of the adapted `job`, whose namespace must exist.
+
+        With `may_wait`, some of the Job's pods start only when others have ended.
+        """
         if not self._can_dry_run:
             return
         result = self._dry_run_when_ready(build_pod_manifest(job))
         result.raise_if_throttled()
         if result.pod_changes is not None:
-            self._check_changes(result.pod_changes)
+            self._check_changes(result.pod_changes, may_wait=may_wait)
         elif result.is_rewritten:
             raise KubeError(result.message)
         elif NO_DRY_RUN in result.message:
@@ -80,9 +83,12 @@ class PodAdmission:
         else:
             raise KubeError(f"admission rejects the load pods: {result.message}: {describe_rejection_remedy('Pod')}")
 
-    def _check_changes(self, changes: PodChanges) -> None:
+    def _check_changes(self, changes: PodChanges, *, may_wait: bool) -> None:
         if problem := pod_changes.describe_impossible_pull(changes):
             raise KubeError(f"{problem}: {pod_changes.REGISTRY_REMEDY}")
+        # The waiting pods would count as deleted, which is a wrong result about the cluster (I12).
+        if may_wait and (problem := pod_changes.describe_blocked_waiting_pods(changes)):
+            raise KubeError(f"{problem}: {pod_changes.WAITING_PODS_REMEDY}")
         notes = []
         if changes.added_containers:
             notes.append(f"{pod_changes.describe_added_containers(changes)}; {pod_changes.OPT_OUT_REMEDY}")

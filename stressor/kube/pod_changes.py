@@ -15,6 +15,7 @@ OPT_OUT_REMEDY = (
     "to opt out of injection, set stressor_pod_labels or stressor_pod_annotations in the inventory,"
     ' for example stressor_pod_labels: {sidecar.istio.io/inject: "false"}'
 )
+WAITING_PODS_REMEDY = f"remove beyond_ceiling and request only the pods that fit; or, {OPT_OUT_REMEDY}"
 REGISTRY_REMEDY = "run stressor image push REGISTRY/NAME:TAG, and set stressor_load_image to that name"
 
 _Container = Mapping[str, Any]
@@ -34,6 +35,7 @@ def compare_pods(submitted: Mapping[str, Any], admitted: Mapping[str, Any]) -> P
             container.get("name", "") for container in added if not _is_restricted(container)
         ),
         resources=_list_resource_changes(requested, load),
+        ordinary_sidecars=tuple(container.get("name", "") for container in containers if container is not load),
     )
 
 
@@ -42,6 +44,17 @@ def describe_impossible_pull(changes: PodChanges) -> str:
     if not (changes.is_always_pulled and is_local_image(changes.image)):
         return ""
     return f"admission sets imagePullPolicy: Always (AlwaysPullImages), but {changes.image} is in no registry"
+
+
+def describe_blocked_waiting_pods(changes: PodChanges) -> str:
+    """Return why a pod that waits for another to end could never start, or ""."""
+    if not changes.ordinary_sidecars:
+        return ""
+    names = ", ".join(changes.ordinary_sidecars)
+    return (
+        f"admission adds sidecars ({names}) that keep a pod running after its load has ended,"
+        " so the pods that beyond_ceiling lets wait would never start"
+    )
 
 
 def describe_added_containers(changes: PodChanges) -> str:

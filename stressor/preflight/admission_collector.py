@@ -12,7 +12,7 @@ from stressor.kube.pod_admission import PodAdmission, build_pod_manifest
 from stressor.model import Plan, Taint
 from stressor.preflight.checks import admission
 from stressor.preflight.checks.admission import SUBSTITUTE_NAMESPACE
-from stressor.preflight.checks.capacity import build_dry_run_manifests
+from stressor.preflight.checks.capacity import build_dry_run_manifests, list_step_demands
 from stressor.probe.spec import build_config_map
 
 
@@ -32,7 +32,9 @@ def check_plan_admission(plan: Plan, taints: Mapping[str, tuple[Taint, ...]], ku
     # The rbac check reports a role that may not create the probe's objects.
     if plan.probe_rate_per_s and not _is_creation_denied(kube, "configmaps"):
         results += kube.dry_run((build_config_map(plan.run, SUBSTITUTE_NAMESPACE, 0, 0),), deadline_s=API_DEADLINE_S)
-    return (*admission.check_admission(get_labels(namespace)[ENFORCE_LABEL], results), *untested)
+    findings = admission.check_admission(get_labels(namespace)[ENFORCE_LABEL], results)
+    waiting_phases = sorted({demand.phase for demand in list_step_demands(plan) if demand.may_wait})
+    return (*findings, *admission.check_waiting_pods(waiting_phases, results), *untested)
 
 
 def _build_phase_pods(jobs: Sequence[Mapping[str, Any]]) -> list[Mapping[str, object]]:

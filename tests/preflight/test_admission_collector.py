@@ -188,3 +188,38 @@ def test_run_notes_a_sidecar_once():
     admission.dry_run_pod(make_job())
     admission.dry_run_pod(make_job())
     assert ["(proxy)" in note for note in notes] == [True]
+
+
+def make_density_plan(beyond_ceiling):
+    params = {"pods": 4, "beyond_ceiling": beyond_ceiling}
+    return make_plan(replace(STEP, phase="burst", kind="density", params=params, deadline_s=300.0))
+
+
+def add_native_sidecar(spec):
+    spec["initContainers"] = [{"name": "proxy", "restartPolicy": "Always", "securityContext": RESTRICTED}]
+
+
+def test_i12_pods_that_would_wait_behind_sidecars_get_a_warning_and_no_job():
+    plan, kube = make_density_plan(True), FakeKube(MutatingApi(add_container()))
+    findings = ClusterChecker(INVENTORY, plan, "admission".__eq__).check_cluster(kube)
+    (warning,) = [finding for finding in findings if finding.code == "sidecar-blocks-waiting-pods"]
+    assert warning.level is CheckLevel.WARN
+    assert "it stops at phase burst" in warning.text
+
+    harness = LauncherHarness(plan=plan, kube=kube)
+    dropped = harness.start()
+    assert (dropped.created, harness.count_jobs()) == (0, 0)
+    for text in ("(proxy)", "beyond_ceiling", "stressor_pod_annotations"):
+        assert text in dropped.reason
+
+
+@pytest.mark.parametrize(
+    ("beyond_ceiling", "mutate"),
+    [(False, add_container()), (True, add_native_sidecar), (True, add_container("initContainers"))],
+    ids=["no-pod-waits", "native-sidecar", "init-container"],
+)
+def test_density_starts_if_no_sidecar_can_block_a_waiting_pod(beyond_ceiling, mutate):
+    plan, kube = make_density_plan(beyond_ceiling), FakeKube(MutatingApi(mutate))
+    findings = ClusterChecker(INVENTORY, plan, "admission".__eq__).check_cluster(kube)
+    assert [finding.code for finding in findings if finding.level is not CheckLevel.PASS] == ["sidecar-injected"]
+    assert LauncherHarness(plan=plan, kube=kube).start() == ev.LoadCreated(0.0, 0, 4)

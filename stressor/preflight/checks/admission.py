@@ -43,6 +43,22 @@ def report_untested_pods() -> CheckFinding:
     return _ADMISSION.warn_unknown(reason, remedy, code="pods-not-dry-run")
 
 
+def check_waiting_pods(phases: Sequence[str], dry_runs: Sequence[DryRunResult]) -> tuple[CheckFinding, ...]:
+    """Warn that the run would stop at one of `phases`, whose pods may wait for others to end."""
+    if not phases:
+        return ()
+    for dry_run in dry_runs:
+        if dry_run.pod_changes is None:
+            continue
+        if problem := pod_changes.describe_blocked_waiting_pods(dry_run.pod_changes):
+            text = (
+                f"in namespace {SUBSTITUTE_NAMESPACE}, {problem}:"
+                f" if the run's pods get them too, it stops at phase {', '.join(phases)}"
+            )
+            return (_ADMISSION.warn(text, pod_changes.WAITING_PODS_REMEDY, code="sidecar-blocks-waiting-pods"),)
+    return ()
+
+
 def _check_security_level(requested: str) -> Iterator[CheckFinding]:
     text = f"the run's namespace enforces pod security level {requested}"
     if requested == SECURITY_LEVELS[-1]:
