@@ -7,10 +7,13 @@ import pytest
 
 from stressor.common.checks import CheckLevel
 from stressor.controller import events as ev
+from stressor.errors import Refused
 from stressor.kube.pod_admission import PodAdmission
 from stressor.lab.simulation.scenarios import make_plan
 from stressor.model import MetadataEntry
 from stressor.preflight.cluster_collector import ClusterChecker
+from stressor.preflight.service import PreflightRequest, parse_accept_options, require_preflight
+from stressor.state.lifeline import Lifeline
 from tests.manifests.test_rbac import INVENTORY
 from tests.preflight.checks.test_rbac import make_job, make_namespace
 from tests.run.test_launcher import STEP, LauncherHarness
@@ -22,15 +25,15 @@ TWO_PHASES = (STEP, replace(STEP, index=1), replace(STEP, index=2, phase="other"
 
 
 class MutatingApi(MemoryApi):
-    """Passes the spec of each submitted pod to `mutate`."""
+    """Passes the spec of each submitted pod to `mutate`, except in the namespace `exempt`."""
 
-    def __init__(self, mutate):
+    def __init__(self, mutate, exempt=""):
         super().__init__()
-        self.mutate = mutate
+        self.mutate, self.exempt = mutate, exempt
 
     def _handle_post(self, request):
         body = copy.deepcopy(request.body)
-        if body["kind"] == "Pod":
+        if body["kind"] == "Pod" and body["metadata"]["namespace"] != self.exempt:
             self.mutate(body["spec"])
         return super()._handle_post(replace(request, body=body))
 
@@ -155,6 +158,24 @@ def test_no_job_is_created_if_its_local_image_would_be_pulled():
     assert "stressor image push" in start_load(MutatingApi(change_load(imagePullPolicy="Always")))
 
 
+@pytest.mark.parametrize(("exempt", "jobs"), [("stressor-r1", 2), ("", 0)], ids=["exempt", "not-exempt"])
+def test_accepted_pull_policy_leaves_the_decision_to_the_dry_run_of_the_run(tmp_path, monkeypatch, exempt, jobs):
+    kube = FakeKube(MutatingApi(change_load(imagePullPolicy="Always"), exempt))
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
+    monkeypatch.setattr(ClusterChecker, "run", lambda checker: checker.check_cluster(kube))
+    plan, inventory = make_plan(STEP, image=LOCAL_IMAGE), replace(INVENTORY, hosts=())
+    request = PreflightRequest(inventory, Lifeline("c", 0.0, ()), 0.5, frozenset({"admission"}), plan=plan)
+    with pytest.raises(Refused, match="admission=REASON"):
+        require_preflight(request, {}, print)
+
+    (accepted,) = require_preflight(request, parse_accept_options(["admission=exempt by policy"]), print)
+    assert "imagePullPolicy: Always" in accepted
+    assert accepted.endswith("accepted: exempt by policy")
+    harness = LauncherHarness(plan=plan, kube=kube)
+    harness.start()
+    assert harness.count_jobs() == jobs
+
+
 @pytest.mark.parametrize("kind", ["Job", "Pod"])
 def test_run_names_the_setting_for_a_required_label(kind):
     assert "stressor_labels" in start_load(OwnerPolicyApi(kind))
@@ -167,3 +188,38 @@ def test_run_notes_a_sidecar_once():
     admission.dry_run_pod(make_job())
     admission.dry_run_pod(make_job())
     assert ["(proxy)" in note for note in notes] == [True]
+
+
+def make_density_plan(beyond_ceiling):
+    params = {"pods": 4, "beyond_ceiling": beyond_ceiling}
+    return make_plan(replace(STEP, phase="burst", kind="density", params=params, deadline_s=300.0))
+
+
+def add_native_sidecar(spec):
+    spec["initContainers"] = [{"name": "proxy", "restartPolicy": "Always", "securityContext": RESTRICTED}]
+
+
+def test_i12_pods_that_would_wait_behind_sidecars_get_a_warning_and_no_job():
+    plan, kube = make_density_plan(True), FakeKube(MutatingApi(add_container()))
+    findings = ClusterChecker(INVENTORY, plan, "admission".__eq__).check_cluster(kube)
+    (warning,) = [finding for finding in findings if finding.code == "sidecar-blocks-waiting-pods"]
+    assert warning.level is CheckLevel.WARN
+    assert "it stops at phase burst" in warning.text
+
+    harness = LauncherHarness(plan=plan, kube=kube)
+    dropped = harness.start()
+    assert (dropped.created, harness.count_jobs()) == (0, 0)
+    for text in ("(proxy)", "beyond_ceiling", "stressor_pod_annotations"):
+        assert text in dropped.reason
+
+
+@pytest.mark.parametrize(
+    ("beyond_ceiling", "mutate"),
+    [(False, add_container()), (True, add_native_sidecar), (True, add_container("initContainers"))],
+    ids=["no-pod-waits", "native-sidecar", "init-container"],
+)
+def test_density_starts_if_no_sidecar_can_block_a_waiting_pod(beyond_ceiling, mutate):
+    plan, kube = make_density_plan(beyond_ceiling), FakeKube(MutatingApi(mutate))
+    findings = ClusterChecker(INVENTORY, plan, "admission".__eq__).check_cluster(kube)
+    assert [finding.code for finding in findings if finding.level is not CheckLevel.PASS] == ["sidecar-injected"]
+    assert LauncherHarness(plan=plan, kube=kube).start() == ev.LoadCreated(0.0, 0, 4)

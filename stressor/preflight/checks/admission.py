@@ -43,6 +43,22 @@ def report_untested_pods() -> CheckFinding:
     return _ADMISSION.warn_unknown(reason, remedy, code="pods-not-dry-run")
 
 
+def check_waiting_pods(phases: Sequence[str], dry_runs: Sequence[DryRunResult]) -> tuple[CheckFinding, ...]:
+    """Warn that the run would stop at one of `phases`, whose pods may wait for others to end."""
+    if not phases:
+        return ()
+    for dry_run in dry_runs:
+        if dry_run.pod_changes is None:
+            continue
+        if problem := pod_changes.describe_blocked_waiting_pods(dry_run.pod_changes):
+            text = (
+                f"in namespace {SUBSTITUTE_NAMESPACE}, {problem}:"
+                f" if the run's pods get them too, it stops at phase {', '.join(phases)}"
+            )
+            return (_ADMISSION.warn(text, pod_changes.WAITING_PODS_REMEDY, code="sidecar-blocks-waiting-pods"),)
+    return ()
+
+
 def _check_security_level(requested: str) -> Iterator[CheckFinding]:
     text = f"the run's namespace enforces pod security level {requested}"
     if requested == SECURITY_LEVELS[-1]:
@@ -90,13 +106,18 @@ def _check_accepted(requested: str, dry_run: DryRunResult, subject: str) -> Iter
 
 def _check_pod_changes(security_level: str, changes: PodChanges) -> Iterator[CheckFinding]:
     """Injection is often enabled per namespace, so it only warns. The run repeats the dry run in its own namespace."""
+    where = f"in namespace {SUBSTITUTE_NAMESPACE}"
     if problem := pod_changes.describe_impossible_pull(changes):
-        yield _ADMISSION.fail(problem, pod_changes.REGISTRY_REMEDY, code="local-image-pulled-always")
+        # AlwaysPullImages covers every namespace, but a policy may exempt the run's, which this dry run cannot see.
+        remedy = (
+            f"{pod_changes.REGISTRY_REMEDY}; if the policy exempts the stressor-* namespaces, run with"
+            f" --accept '{ADMISSION_CHECK}=REASON': the run checks its own namespace before any load"
+        )
+        yield _ADMISSION.fail(f"{where}, {problem}", remedy, code="local-image-pulled-always")
     elif changes.is_always_pulled:
         text = "admission sets imagePullPolicy: Always, so pod startup includes a request to the registry"
         remedy = "set stressor_load_image to a registry near the nodes that has no rate limit"
         yield _ADMISSION.warn(text, remedy, code="image-pulled-always")
-    where = f"in namespace {SUBSTITUTE_NAMESPACE}"
     if changes.unrestricted_containers and security_level == "restricted":
         text = (
             f"{where}, admission adds containers that pod security level restricted rejects"
