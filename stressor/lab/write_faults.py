@@ -1,6 +1,5 @@
 """Faults that make API writes slow or fail while every health check stays green. Each is an admission webhook."""
 
-import base64
 import json
 import sys
 from collections.abc import Sequence
@@ -9,6 +8,7 @@ from pathlib import Path
 from stressor.common.polling import poll_while
 from stressor.lab import cluster
 from stressor.lab.access.certificates import create_authority, issue_certificate
+from stressor.lab.admission import build_webhook_configuration
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.fault_names import LabFault
 from stressor.lab.launch import kill_recorded, launch_recorded
@@ -83,14 +83,5 @@ def _build_configuration(name: str, url: str, authority_pem: str) -> str:
         "resources": ["*"],
         "operations": ["CREATE", "UPDATE"],
     }
-    webhook = {
-        "name": name,
-        "clientConfig": {"url": url, "caBundle": base64.b64encode(authority_pem.encode()).decode()},
-        "rules": [rule],
-        "failurePolicy": "Fail",
-        "timeoutSeconds": WEBHOOK_TIMEOUT_S,
-        "sideEffects": "None",
-        "admissionReviewVersions": ["v1"],
-    }
-    head = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": _KIND, "metadata": {"name": name}}
-    return json.dumps({**head, "webhooks": [webhook]})
+    settings = {"rules": [rule], "failurePolicy": "Fail", "timeoutSeconds": WEBHOOK_TIMEOUT_S}
+    return json.dumps(build_webhook_configuration(_KIND, name, url, authority_pem, settings))

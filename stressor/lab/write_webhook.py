@@ -8,12 +8,12 @@ import sys
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 
 class WriteRule(NamedTuple):
@@ -62,19 +62,39 @@ class WriteQueue:
                     self._turns[0].set()
 
 
-class WebhookServer(ThreadingHTTPServer):
+class ReviewServer(ThreadingHTTPServer):
+    """Answers AdmissionReviews over TLS. `key_pair` is a file with the certificate and its key."""
+
     request_queue_size = 256
 
-    def __init__(self, address: tuple[str, int], key_pair: Path, rule: WriteRule) -> None:
+    def __init__(self, address: tuple[str, int], key_pair: Path) -> None:
         super().__init__(address, _ReviewHandler)
         tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         tls.load_cert_chain(key_pair)
         # Each connection's thread makes the handshake, so that none waits for another.
         self.socket = tls.wrap_socket(self.socket, server_side=True, do_handshake_on_connect=False)
+
+    def build_response(
+        self, request: Mapping[str, Any], source: str, has_client_gone: Callable[[], bool]
+    ) -> dict[str, Any]:
+        """Return the AdmissionResponse, without its UID, for a request from the API server at `source`."""
+        raise NotImplementedError
+
+
+class WebhookServer(ReviewServer):
+    def __init__(self, address: tuple[str, int], key_pair: Path, rule: WriteRule) -> None:
+        super().__init__(address, key_pair)
         self._rule = rule
         self._counters = {source: itertools.count(1) for source in rule.addresses}
         self._first_write_s: float | None = None
         self._queue = None if rule.writes_per_s is None else WriteQueue(rule.writes_per_s)
+
+    def build_response(
+        self, request: Mapping[str, Any], source: str, has_client_gone: Callable[[], bool]
+    ) -> dict[str, Any]:
+        if self.review_write(source, has_client_gone):
+            return {"allowed": True}
+        return {"allowed": False, "status": {"code": HTTPStatus.INTERNAL_SERVER_ERROR, "message": "lab fault"}}
 
     def review_write(self, source: str, has_client_gone: Callable[[], bool]) -> bool:
         """Apply the rule's queue and delay, and return whether the write is allowed."""
@@ -92,7 +112,7 @@ class WebhookServer(ThreadingHTTPServer):
 
 
 class _ReviewHandler(BaseHTTPRequestHandler):
-    server: WebhookServer
+    server: ReviewServer
     protocol_version = "HTTP/1.1"
     disable_nagle_algorithm = True
 
@@ -109,10 +129,9 @@ class _ReviewHandler(BaseHTTPRequestHandler):
 
     def do_POST(self) -> None:
         review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        is_allowed = self.server.review_write(self.client_address[0], self._has_client_gone)
-        review["response"] = {"uid": review.pop("request")["uid"], "allowed": is_allowed}
-        if not is_allowed:
-            review["response"]["status"] = {"code": HTTPStatus.INTERNAL_SERVER_ERROR, "message": "lab fault"}
+        request = review.pop("request")
+        response = self.server.build_response(request, self.client_address[0], self._has_client_gone)
+        review["response"] = {"uid": request["uid"], **response}
         body = json.dumps(review).encode()
         self.send_response_only(HTTPStatus.OK)
         self.send_header("Content-Type", "application/json")

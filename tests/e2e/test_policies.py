@@ -12,36 +12,19 @@ import yaml
 
 from stressor.kube.credentials import open_credential_source
 from stressor.kube.kubeconfig import build_login, load_kubeconfig, read_pem
+from stressor.lab.admission import SIDECAR_COMMAND, build_owner_policy, build_sidecar_patch
 from stressor.net.tls import create_verifying_context
 from stressor.run.launcher import API_DEADLINE_S
 from tests.e2e.conftest import render_cpu_phases
 from tests.e2e.harness import wait_for
 from tests.e2e.misconfigurations import LabSetup
 from tests.e2e.test_controller_host_faults import NODES
-from tests.e2e.webhook import serve_mutating_webhook
+from tests.e2e.webhook import ONLY_RUNS, serve_mutating_webhook
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(400)]
 
-OWNER_POLICY = """\
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicy
-metadata: {name: require-owner}
-spec:
-  matchConstraints:
-    objectSelector: {matchLabels: {app.kubernetes.io/name: stressor}}
-    resourceRules:
-      - apiGroups: ["", batch]
-        apiVersions: [v1]
-        operations: [CREATE]
-        resources: [namespaces, pods, configmaps, jobs]
-  validations:
-    - {expression: "'owner' in object.metadata.labels", message: the label owner is required}
----
-apiVersion: admissionregistration.k8s.io/v1
-kind: ValidatingAdmissionPolicyBinding
-metadata: {name: require-owner}
-spec: {policyName: require-owner, validationActions: [Deny]}
-"""
+OWNED_RESOURCES = ("namespaces", "pods", "configmaps", "jobs")
+OWNER_POLICY = json.dumps({"apiVersion": "v1", "kind": "List", "items": build_owner_policy(OWNED_RESOURCES, ONLY_RUNS)})
 
 # A level without seats admits a request only while it executes no other (canAccommodateSeatsLocked in
 # k8s.io/apiserver/pkg/util/flowcontrol). The latency probe is not matched, because its 429s would count in the result.
@@ -70,12 +53,6 @@ REJECTED = "apiserver_flowcontrol_rejected_requests_total"
 DISPATCHED = "apiserver_flowcontrol_dispatched_requests_total"
 BUSY_S = API_DEADLINE_S + 3.0
 """Longer than one request's deadline, so that the client's repeats are not enough and the launcher must repeat too."""
-
-
-def build_sidecar_patch(image):
-    context = {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}}
-    sidecar = {"name": "proxy", "image": image, "imagePullPolicy": "IfNotPresent", "command": ["sleep", "613"]}
-    return [{"op": "add", "path": "/spec/containers/0", "value": {**sidecar, "securityContext": context}}]
 
 
 def wait_for_admission_finding(setup, phases, text):
@@ -111,7 +88,8 @@ def test_run_with_a_required_label_and_a_sidecar_passes_and_leaves_nothing(bed, 
         def list_commands():
             return "".join(bed.ssh(node, "sh", "-c", "cat /proc/[0-9]*/cmdline 2>/dev/null; :") for node in NODES)
 
-        wait_for(lambda: "sleep\x00613" not in list_commands() or None, 30.0, lambda: "a sidecar is still running")
+        sidecar = "\x00".join(SIDECAR_COMMAND)
+        wait_for(lambda: sidecar not in list_commands() or None, 30.0, lambda: "a sidecar is still running")
 
 
 def read_flow_counter(bed, metric):

@@ -1,14 +1,13 @@
 """A real mutating admission webhook that patches the Jobs or pods of runs."""
 
-import base64
 import json
-import socket
-import ssl
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
-from http.server import BaseHTTPRequestHandler, HTTPServer
 
+from stressor.lab.admission import build_create_rule, build_webhook_configuration
+from stressor.lab.patch_webhook import PatchServer
+from stressor.lab.paths import CONTROL_ADDRESS
 from tests.e2e.misconfigurations import LabSetup
 from tests.support.certificates import write_certificate
 
@@ -22,65 +21,27 @@ UNMARK = [
     # The entry point refuses to start without STRESSOR_RUN.
     {"op": "replace", "path": "/spec/containers/0/command", "value": ["sleep", "171"]},
 ]
+ONLY_RUNS = {"objectSelector": {"matchLabels": {"app.kubernetes.io/name": "stressor"}}}
 _RESOURCES = {"jobs": ("batch", PATCH), "pods": ("", UNMARK)}
-
-
-class _PatchHandler(BaseHTTPRequestHandler):
-    def do_POST(self) -> None:
-        review = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-        changes = self.server.changes
-        patch = {"patchType": "JSONPatch", "patch": _encode_base64(json.dumps(changes))}
-        if changes is UNMARK and review["request"].get("dryRun"):
-            # Otherwise the run would stop before it creates a pod.
-            patch = {}
-        review["response"] = {"uid": review.pop("request")["uid"], "allowed": True, **patch}
-        body = json.dumps(review).encode()
-        self.send_response_only(200)
-        self.send_header("Content-Length", str(len(body)))
-        self.end_headers()
-        self.wfile.write(body)
 
 
 @contextmanager
 def serve_mutating_webhook(lab_setup: LabSetup, resource: str = "jobs", changes=None) -> Iterator[None]:
     """Apply the JSON patch `changes`. By default, remove Jobs' deadline and make them restart, or unmark pods."""
-    with socket.socket(type=socket.SOCK_DGRAM) as probe:
-        probe.connect((lab_setup.get_group("control_plane")["node1"]["ansible_host"], 9))
-        local_address = probe.getsockname()[0]
-    certificate_path, tls = (
-        write_certificate(lab_setup.folder / "hook", "CN=hook", 900, local_address),
-        ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),
-    )
-    tls.load_cert_chain(certificate_path)
-    with HTTPServer((local_address, 0), _PatchHandler) as server:
-        server.changes = changes or _RESOURCES[resource][1]
-        server.socket = tls.wrap_socket(server.socket, server_side=True)
+    group, default_changes = _RESOURCES[resource]
+    changes = changes or default_changes
+    key_pair = write_certificate(lab_setup.folder / "hook", "CN=hook", 900, CONTROL_ADDRESS)
+    # If its dry run lost the marks, the run would stop before it creates a pod.
+    with PatchServer((CONTROL_ADDRESS, 0), key_pair, changes, spares_dry_runs=changes is UNMARK) as server:
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        hook = _render_webhook_config(
-            f"https://{local_address}:{server.server_port}", certificate_path.read_text(), resource
+        url = f"https://{CONTROL_ADDRESS}:{server.server_port}"
+        settings = {"rules": [build_create_rule((group,), (resource,))], "failurePolicy": "Ignore", **ONLY_RUNS}
+        configuration = build_webhook_configuration(
+            "MutatingWebhookConfiguration", "rewriting.stressor.invalid", url, key_pair.read_text(), settings
         )
-        lab_setup.kubectl("apply", "-f", "-", stdin=hook)
+        lab_setup.kubectl("apply", "-f", "-", stdin=json.dumps(configuration))
         try:
             yield
         finally:
-            lab_setup.kubectl("delete", "-f", "-", stdin=hook)
+            lab_setup.kubectl("delete", "-f", "-", stdin=json.dumps(configuration))
             server.shutdown()
-
-
-def _render_webhook_config(url: str, trusted: str, resource: str) -> str:
-    rule = {"apiGroups": [_RESOURCES[resource][0]], "apiVersions": ["v1"], "resources": [resource]}
-    hook = {
-        "name": "rewriting.stressor.invalid",
-        "clientConfig": {"url": url, "caBundle": _encode_base64(trusted)},
-        "rules": [{**rule, "operations": ["CREATE"]}],
-        "objectSelector": {"matchLabels": {"app.kubernetes.io/name": "stressor"}},
-        "sideEffects": "None",
-        "failurePolicy": "Ignore",
-        "admissionReviewVersions": ["v1"],
-    }
-    head = {"apiVersion": "admissionregistration.k8s.io/v1", "kind": "MutatingWebhookConfiguration"}
-    return json.dumps({**head, "metadata": {"name": "rewriting"}, "webhooks": [hook]})
-
-
-def _encode_base64(text: str) -> str:
-    return base64.b64encode(text.encode()).decode()
