@@ -115,6 +115,7 @@ class ProfileName(StrEnum):
     RANCHER = "rancher"
     EXEC_PLUGIN = "exec-plugin"
     MANAGED = "managed"
+    IN_USE = "in-use"
     ETCD_TLS = "etcd-tls"
     STORAGE_BOUND = "report-003"
     """Lab records store this released name. Commands also accept STORAGE_BOUND_LABEL."""
@@ -201,6 +202,15 @@ PROFILES: Mapping[ProfileName, LabProfile] = MappingProxyType(
                 "the same credential plug-in, and SSH through a ProxyCommand",
             ),
             lists_control_plane=False,
+        ),
+        ProfileName.IN_USE: replace(
+            _ACCESS,
+            description=(
+                "stock, as a staging cluster that others use:",
+                "Node objects of a NotReady worker and a Windows worker, whose machines do not exist",
+                "a policy that requires an owner label, and a webhook that injects a sidecar",
+                "another team's pods on both workers, and 2,000 pods that are never scheduled",
+            ),
         ),
         ProfileName.ETCD_TLS: replace(
             _ACCESS,

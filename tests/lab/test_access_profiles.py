@@ -22,7 +22,7 @@ from stressor.lab.up import LabSpec, bring_up
 
 def test_an_access_profile_has_the_hosts_of_its_base():
     based = [name for name in ProfileName if get_base_profile(name) != name]
-    assert based == ["bastion", "rancher", "exec-plugin", "managed", "etcd-tls"]
+    assert based == ["bastion", "rancher", "exec-plugin", "managed", "in-use", "etcd-tls"]
     assert {PROFILES[name].list_hosts(3) for name in based} == {PROFILES[ProfileName.STOCK].list_hosts(3)}
 
 

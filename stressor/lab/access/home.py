@@ -1,14 +1,14 @@
 """The operator's home directory in an access profile: ssh_config, keys, known hosts and a kubeconfig."""
 
 import shutil
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import yaml
 
 from stressor.lab import host as lab_host
 from stressor.lab.faults import RunningLab
-from stressor.lab.paths import OPERATOR_USER
+from stressor.lab.paths import OPERATOR_USER, LabHost
 from stressor.lab.state import write_atomic
 
 KEY_NAME = "lab_ed25519"
@@ -25,12 +25,20 @@ def write_ssh_files(lab: RunningLab, config: str, host_keys: Mapping[str, str]) 
     shutil.copy(f"{lab.paths.client_key}.pub", folder / f"{KEY_NAME}.pub")
 
 
-def write_direct_ssh_files(lab: RunningLab, extra_options: str = "") -> None:
-    """Give each host a name in ssh_config, for a direct login as the sudo user."""
-    hosts = lab.state.record.hosts
+def write_direct_ssh_files(lab: RunningLab, extra_options: str = "", *, former_hosts: Sequence[LabHost] = ()) -> None:
+    """Give each host a name in ssh_config, for a direct login as the sudo user.
+
+    `former_hosts` no longer exist, but the operator still has their names and keys.
+    """
+    host_keys = read_host_keys(lab)
+    for host in former_hosts:
+        key_path = lab_host.get_host_key_path(lab.paths, host)
+        lab_host.ensure_key_pair(key_path, host.name)
+        host_keys[host.name] = lab_host.read_public_key(key_path)
+    hosts = (*lab.state.record.hosts, *former_hosts)
     entries = "".join(f"Host {host.name}\n  HostName {host.address}\n  HostKeyAlias {host.name}\n" for host in hosts)
     defaults = f"Host *\n  User {OPERATOR_USER}\n  IdentityFile ~/.ssh/{KEY_NAME}\n{extra_options}"
-    write_ssh_files(lab, entries + defaults, read_host_keys(lab))
+    write_ssh_files(lab, entries + defaults, host_keys)
 
 
 def read_host_keys(lab: RunningLab) -> dict[str, str]:

@@ -4,7 +4,7 @@ import shutil
 from collections.abc import Callable, Mapping
 
 from stressor.lab import cluster
-from stressor.lab.access import bastion, etcd_tls, exec_plugin, kubectl, managed, rancher, services
+from stressor.lab.access import bastion, etcd_tls, exec_plugin, in_use, kubectl, managed, rancher, services
 from stressor.lab.faults import RunningLab
 from stressor.lab.presets import ProfileName
 
@@ -14,12 +14,14 @@ _SET_UP: Mapping[ProfileName, _Step] = {
     ProfileName.RANCHER: rancher.set_up,
     ProfileName.EXEC_PLUGIN: exec_plugin.set_up,
     ProfileName.MANAGED: managed.set_up,
+    ProfileName.IN_USE: in_use.set_up,
     ProfileName.ETCD_TLS: etcd_tls.set_up,
 }
 _TEAR_DOWN: Mapping[ProfileName, _Step] = {
     ProfileName.BASTION: bastion.tear_down,
     ProfileName.EXEC_PLUGIN: exec_plugin.tear_down,
     ProfileName.MANAGED: managed.tear_down,
+    ProfileName.IN_USE: in_use.tear_down,
     ProfileName.ETCD_TLS: etcd_tls.tear_down,
 }
 
