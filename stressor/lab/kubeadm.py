@@ -156,6 +156,9 @@ def render_join_config(host: paths.LabHost, layout: FlavourLayout, profile: LabP
     join = {
         **_API,
         "kind": "JoinConfiguration",
+        # The kubelet's clientCAFile is in the cluster's certificatesDir, and it exits without that file. By default,
+        # kubeadm writes a worker's CA to /etc/kubernetes/pki, whatever that directory is.
+        "caCertPath": f"{layout.pki}/ca.crt",
         "discovery": {"file": {"kubeConfigPath": f"/{DISCOVERY_FILE}"}},
         **({"controlPlane": endpoint} if host.is_control_plane else {}),
         "nodeRegistration": _build_registration(host, layout, profile),

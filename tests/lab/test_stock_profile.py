@@ -11,7 +11,7 @@ from stressor.lab.down import take_down
 from stressor.lab.errors import LabRefused
 from stressor.lab.fault_names import LabFault
 from stressor.lab.faults import RunningLab
-from stressor.lab.presets import get_layout, get_profile
+from stressor.lab.presets import Flavour, get_layout, get_profile
 from stressor.lab.state import LabRecord, LabState
 from stressor.model import Role
 
@@ -29,6 +29,15 @@ def test_only_control_plane_nodes_join_the_control_plane_and_keep_the_default_ta
         config = yaml.safe_load(kubeadm.render_join_config(host, get_layout("kubeadm"), get_profile("stock")))
         assert ("controlPlane" in config) == (host.name in CONTROL_PLANE)
         assert "taints" not in config["nodeRegistration"]
+
+
+@pytest.mark.parametrize("flavour", Flavour)
+def test_a_joining_worker_gets_the_ca_where_its_kubelet_reads_it(flavour):
+    hosts, layout, profile = RECORD.hosts, get_layout(flavour), get_profile("stock")
+    init = kubeadm.render_init_config(hosts[0], hosts, kubeadm.MachineCapacity(8 << 30, 2), layout, profile)
+    documents = {document["kind"]: document for document in yaml.safe_load_all(init)}
+    join = yaml.safe_load(kubeadm.render_join_config(hosts[-1], layout, profile))
+    assert join["caCertPath"] == documents["ClusterConfiguration"]["certificatesDir"] + "/ca.crt"
 
 
 def test_workers_have_neither_etcd_nor_an_api_server_in_the_inventory(paths):
