@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from stressor.common.checks import CheckFinding, CheckLevel, HostCheck, ScriptOutput, evaluate_check
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.etcd.maintenance.snapshot import find_latest_snapshot_time, get_snapshot_dir
+from stressor.kube.job import build_namespace_manifests
 from stressor.kube.model import Kube
 from stressor.kube.scheduling import SCHEDULING_CHECK
 from stressor.model import Host, Phase
@@ -17,7 +18,7 @@ from stressor.plan.fitting import ObstaclesByPhase, plan_phases
 from stressor.plan.level_service import HOST_DEADLINE_S, MAX_CONCURRENT_LOGINS, Connect
 from stressor.plan.obstacles import FitOptions, Obstacle, get_suite_argument, list_storage_obstacles, needs_probe
 from stressor.plan.search_ranges import is_capacity_search
-from stressor.plan.service import PlanSource
+from stressor.plan.service import API_DEADLINE_S, PlanSource
 from stressor.preflight.checks import admission, capacity, etcd_snapshot, images, rbac, scratch, selinux, storage
 from stressor.preflight.cluster_collector import ClusterChecker, list_load_locations, query_storage_isolation
 from stressor.preflight.image_collector import RuntimeInspector
@@ -73,6 +74,9 @@ class ObstacleFinder:
         optional = [phase for phase in phases if phase.is_optional]
         # Usually every check passes, and one round for all phases shows that.
         failed_checks = {finding.check for finding in self._run_api_checks(optional, _API_CHECKS)}
+        if admission.ADMISSION_CHECK in failed_checks and self._is_restricted_namespace_rejected():
+            # That concerns every run, so it must not look like an obstacle of each phase. Preflight reports it once.
+            failed_checks.remove(admission.ADMISSION_CHECK)
         obstacles = {}
         for phase in phases:
             findings: list[CheckFinding] = []
@@ -81,6 +85,13 @@ class ObstacleFinder:
                 findings += self._run_host_checks(phase)
             obstacles[phase.name] = (*self._check_storage(phase), *self._build_obstacles(phase, findings))
         return obstacles
+
+    def _is_restricted_namespace_rejected(self) -> bool:
+        """Return whether admission rejects even the namespace of load that needs no privilege."""
+        plan = self.source.plan
+        namespace, *_ = build_namespace_manifests(run=plan.run, namespace=plan.namespace, jobs=1, host_path=False)
+        (dry_run,) = self.kube.dry_run((namespace,), deadline_s=API_DEADLINE_S)
+        return dry_run.accepted is False
 
     def _run_api_checks(self, phases: Sequence[Phase], names: Collection[str]) -> list[CheckFinding]:
         """Return the findings that keep one of the phases from running."""

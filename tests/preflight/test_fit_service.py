@@ -7,10 +7,11 @@ from dataclasses import replace
 import pytest
 from click.testing import CliRunner
 
-from stressor.common.checks import Check
+from stressor.common.checks import Check, CheckLevel
 from stressor.errors import Refused
 from stressor.main import stressor
 from stressor.preflight import service as preflight_service
+from stressor.preflight.admission_collector import check_plan_admission
 from stressor.preflight.checks.capacity import build_dry_run_manifests
 from stressor.run import service as run_service
 from stressor.run.storage_check import check_storage_isolation
@@ -142,6 +143,14 @@ def test_a_node_that_is_full_or_unreadable_leaves_out_its_phase_or_refuses_a_req
 def test_a_policy_against_privileged_pods_leaves_out_disk_and_network(cluster):
     cluster.kube.api.rejections["Job"] = (403, "denied by a policy")
     assert list(map_commands(cluster.fit())) == ["disk", "network"]
+
+
+def test_a_policy_that_rejects_every_namespace_leaves_out_no_phase_and_fails_preflight(cluster):
+    cluster.kube.api.rejections = dict.fromkeys(("Namespace", "Job", "Pod"), (422, "the label owner is required"))
+    fitted = cluster.fit()
+    assert map_commands(fitted) == {}
+    findings = check_plan_admission(fitted.source.plan, {}, cluster.kube)
+    assert [finding.code for finding in findings if finding.level is CheckLevel.FAIL] == ["admission-rejected"]
 
 
 def test_without_the_probe_no_objective_can_be_judged(cluster):
