@@ -28,8 +28,8 @@ def select_metadata(entries: Sequence[MetadataEntry], kind: str, section: str) -
 
 def describe_rejection_remedy(kind: str) -> str:
     """Return what to do if admission rejects an object of `kind`. Only the policy's message tells which case it is."""
-    remedy = "if a policy requires a label or annotation, add it to the inventory's stressor_labels or"
-    remedy += " stressor_annotations, as in stressor_labels: {owner: TEAM}"
+    remedy = "if a policy requires a label or annotation, set stressor_labels or stressor_annotations in the"
+    remedy += " inventory's vars of `all`, as in stressor_labels: {owner: TEAM}"
     if kind == "Pod":
         remedy += "; if it names an injected container, opt out with stressor_pod_labels or stressor_pod_annotations"
     return f"{remedy}; otherwise exempt the stressor-* namespaces from it"

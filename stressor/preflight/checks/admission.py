@@ -32,9 +32,23 @@ def check_admission(security_level: str, dry_runs: Sequence[DryRunResult]) -> tu
     if not dry_runs:
         remedy = "stressor preflight --only admission"
         return (_ADMISSION.fail_unknown("no dry run was made", remedy, code="admission-not-tested"),)
-    findings = (finding for dry_run in dry_runs for finding in _check_dry_run(security_level, dry_run))
+    findings: list[CheckFinding] = []
+    for dry_run in _drop_repeated_rejections(dry_runs):
+        findings += _check_dry_run(security_level, dry_run)
     # The pods of all phases usually get the same changes, which are reported once.
     return (*_check_security_level(security_level), *dict.fromkeys(findings))
+
+
+def _drop_repeated_rejections(dry_runs: Sequence[DryRunResult]) -> Iterator[DryRunResult]:
+    """One policy rejects the Job of every step. Keep the first of the rejections that differ only in the name."""
+    reported: set[tuple[str, str]] = set()
+    for dry_run in dry_runs:
+        if dry_run.accepted is False:
+            rejection = (dry_run.kind, dry_run.message.replace(dry_run.name, ""))
+            if rejection in reported:
+                continue
+            reported.add(rejection)
+        yield dry_run
 
 
 def report_untested_pods() -> CheckFinding:

@@ -70,6 +70,17 @@ def test_i4_rejection_in_substitute_namespace_is_unknown() -> None:
     assert message in finding.text
 
 
+def test_jobs_rejected_for_one_reason_are_reported_once() -> None:
+    reasons = {"job-0": "no owner", "job-1": "no owner", "job-2": "no hostPath"}
+    rejections = [
+        replace(SUBSTITUTE, name=name, accepted=False, message=f'jobs "{name}" is forbidden: {reason}')
+        for name, reason in reasons.items()
+    ]
+    first, second = check_dry_runs(*rejections)
+    assert '"job-0" is forbidden: no owner' in first.text
+    assert '"job-2" is forbidden: no hostPath' in second.text
+
+
 def test_duplicate_admission_warnings_are_reported_once() -> None:
     warning = 'would violate PodSecurity "restricted:latest": hostPath volumes'
     (finding,) = check_dry_runs(replace(JOB, warnings=(warning, warning)))
