@@ -139,6 +139,7 @@ def preflight(
         inventory,
         only,
         accepts_overrides=argument in list_builtin_suites(),
+        checks_default_suite=prepare and phasefile is None,
     )
     echo = partial(click.echo, err=output != "text")
     run_checks = partial(service.collect_result, echo=echo if show_all else lambda _line: None)

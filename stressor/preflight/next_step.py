@@ -27,6 +27,7 @@ class Invocation:
     `options` are accepted by both `preflight` and `run`. `only` is the value of --only. `run_options` is None unless
     the checks are part of `stressor run`, and then holds the options that only `run` accepts.
     `accepts_overrides` is true for a new run of a built-in suite; a saved plan or a resumed soak refuses --set.
+    `checks_default_suite` is true for --prepare without a phase file.
     """
 
     phasefile: str | None = None
@@ -35,6 +36,7 @@ class Invocation:
     only: tuple[str, ...] = ()
     run_options: tuple[str, ...] | None = None
     accepts_overrides: bool = False
+    checks_default_suite: bool = False
 
     def format_command(self, *args: str) -> str:
         return shlex.join(("stressor", *args, *(("--inventory", self.inventory) if self.inventory else ())))
@@ -47,6 +49,9 @@ class Invocation:
 
     def format_rerun(self) -> str:
         """Format the command that ran the checks."""
+        if self.checks_default_suite and self.phasefile is None:
+            # A plain preflight checks no suite, so it would pass with a failed quota or admission check unfixed (I12).
+            return self.format_preflight("--prepare")
         return self.format_preflight() if self.run_options is None else self.format_run()
 
     def format_changed(self, changes: Sequence[PhaseChange]) -> str:

@@ -166,7 +166,8 @@ def test_a_failure_that_only_concerns_the_load_does_not_stop_preparation(cluster
     cluster.findings = (Check("quotas").fail("too small", "raise it", code="quota-exceeded"),)
     result = run_prepare()
     assert (result.exit_code, len(cluster.actions)) == (3, 2)
-    assert result.stdout.endswith("fix the failure above (quotas), then run:\n          stressor preflight\n")
+    # Without --prepare, no suite would be checked against the quota.
+    assert result.stdout.endswith("fix the failure above (quotas), then run:\n          stressor preflight --prepare\n")
 
 
 def test_machine_formats_keep_progress_off_stdout(cluster):
