@@ -63,16 +63,43 @@ def list_host_notes(hosts: Sequence[SurveyedHost]) -> Iterator[str]:
 
 def list_host_key_notes(hosts: Iterable[DraftHost]) -> Iterator[str]:
     """Yield how to trust the keys of the hosts that have a route but no trusted key."""
-    untrusted = [host.name for host in hosts if host.route is not None and not is_trusted(host)]
+    untrusted = []
+    for host in hosts:
+        # A machine that is gone has no console to read a key from.
+        if host.route is not None and not is_trusted(host) and not _is_unready_worker(host):
+            untrusted.append(host.name)
     if untrusted:
         yield f"no trusted host key for {format_name_list(untrusted)}: read each fingerprint at the host's console:"
         yield "  ssh-keygen -lf /etc/ssh/ssh_host_ed25519_key.pub; then accept it in ssh, or set stressor_host_key"
+
+
+def _is_unready_worker(host: DraftHost) -> bool:
+    """Return whether a run would pass over the host because its node is not Ready."""
+    is_plain_worker = host.roles == {Role.WORKER} and "etcd_metrics_url" not in host.variables
+    return is_plain_worker and host.node is not None and host.node.ready is not True
+
+
+def _describe_unready_worker(surveyed: SurveyedHost) -> str:
+    """Advice on the VPN or on keys would mislead: most likely the machine is broken or gone."""
+    if surveyed.login is not None:
+        access = f"the login failed ({surveyed.login.problem})"
+    elif not is_trusted(surveyed.host):
+        access = "no host key is trusted"
+    else:
+        access = "no login was tried"
+    return (
+        f"NotReady, and {access}. Runs pass over such a worker, but stressor abort without a run ID exits 4 if it"
+        " cannot log in there. If the machine is gone, delete its Node and run stressor init --refresh"
+    )
 
 
 def _describe_problem(surveyed: SurveyedHost) -> str | None:
     host, login = surveyed.host, surveyed.login
     if platform := host.unsupported_platform:
         return f"{platform.name} {platform.limitation}, so preflight will fail for it"
+    is_reached = login is not None and not login.problem
+    if _is_unready_worker(host) and not is_reached and not surveyed.resolution_error:
+        return _describe_unready_worker(surveyed)
     if login is None:
         return surveyed.resolution_error and f"no SSH route: {surveyed.resolution_error}"
     if login.problem:

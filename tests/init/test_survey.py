@@ -142,6 +142,25 @@ def test_a_failed_login_is_a_note_and_leaves_the_guesses(site: Site, reason: Unr
     assert (variables["ansible_host"], variables["etcd_data_dir"]) == ("cp1", "/var/lib/etcd")
 
 
+@pytest.mark.parametrize(
+    ("known", "access"), [(("192.0.2.1", "192.0.2.2"), "the login failed"), (("192.0.2.1",), "no host key is trusted")]
+)
+def test_a_not_ready_worker_gets_no_advice_on_its_login(site: Site, known: tuple[str, ...], access: str) -> None:
+    site.write_ssh_files(SSH_CONFIG, *known)
+    site.failures["192.0.2.2"] = UnreachableReason.NO_ROUTE
+    site.get_node("w1")["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
+    files = site.generate()
+    (note,) = (note for note in files.notes if "w1" in note)
+    assert note.startswith(f"w1: NotReady, and {access}")
+    assert read_variables(files, "w1")["ansible_host"] == "w1"
+
+
+def test_a_not_ready_control_plane_node_still_needs_its_login(site: Site) -> None:
+    site.failures["192.0.2.1"] = UnreachableReason.NO_ROUTE
+    site.get_node("cp1")["status"]["conditions"] = [{"type": "Ready", "status": "Unknown"}]
+    assert any(note.startswith("cp1: login failed") for note in site.generate().notes)
+
+
 def test_a_name_that_leads_to_another_machine_is_not_believed(site: Site) -> None:
     site.get_node("cp1")["status"]["nodeInfo"]["bootID"] = "b2"
     files = site.generate()
