@@ -57,7 +57,7 @@ class Operator:
         if paths.agent_socket.exists():
             self.env["SSH_AUTH_SOCK"] = str(paths.agent_socket)
 
-    def run(self, *argv):
+    def run(self, *argv, timeout_s=600.0):
         started_s = time.monotonic()
         result = subprocess.run(
             (*self.program, *argv),
@@ -66,7 +66,7 @@ class Operator:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=600,
+            timeout=timeout_s,
             check=False,
         )
         took_s = round(time.monotonic() - started_s, 1)
