@@ -36,7 +36,9 @@ RUN set -eu; \
     module="github.com/tsenart/vegeta/v12@$VEGETA"; \
     CGO_ENABLED=0 GOBIN=/out/usr/bin go install -trimpath -ldflags "-s -w -X main.Version=$VEGETA" "$module"; \
     install -D -m 644 "$(go env GOMODCACHE)/$module/LICENSE" /out/usr/share/doc/vegeta/copyright
-COPY --chmod=755 entrypoint.sh /out/usr/local/bin/stressor-entry
+# Docker's classic builder cannot set a mode in COPY.
+COPY entrypoint.sh /out/usr/local/bin/stressor-entry
+RUN chmod 755 /out/usr/local/bin/stressor-entry
 
 FROM scratch
 COPY --from=tools /out /

@@ -61,15 +61,33 @@ def build_if_needed(
     if root is not None and (force or builder.inspect_image(base_image) is None):
         builder.import_base(root, base_image, architecture)
     try:
-        builder.build_image(image, base_image, architecture, full_recipe, use_cache=not force)
+        _build_with_advice(builder, image, base_image, architecture, full_recipe, use_cache=not force)
     except ImageError:
         if with_vegeta:
             raise
         # If vegeta was not the cause, this build fails too and reports the real one.
-        builder.build_image(image, base_image, architecture, plain_recipe, use_cache=not force)
+        _build_with_advice(builder, image, base_image, architecture, plain_recipe, use_cache=not force)
         echo(f"vegeta could not be built, {_WITHOUT_VEGETA}")
     built = builder.inspect_image(image)
     if built is None or built.architecture != architecture:
         raise ImageError(f"{builder.program} did not store {image} for {architecture}: use a base of that architecture")
     echo(f"built {image} in {time.monotonic() - started_s:.0f} s")
     return True
+
+
+def _build_with_advice(
+    builder: Builder, image: str, base: str, architecture: str, recipe: str, *, use_cache: bool
+) -> None:
+    """Build the image. The ImageError of a failure gets advice only on the causes that are possible."""
+    try:
+        builder.build_image(image, base, architecture, recipe, use_cache=use_cache)
+    except ImageError as error:
+        lines = [str(error)]
+        if builder.inspect_image(base) is None:
+            lines.append(
+                f"{builder.program} has not stored the base image {base}. If its registry cannot be reached, use "
+                "`stressor image build --base` with a mirror's image or a directory from debootstrap."
+            )
+        if architecture != get_local_architecture():
+            lines.append(f"Building for {architecture} on {get_local_architecture()} needs qemu-user-static.")
+        raise ImageError("\n".join(lines)) from error

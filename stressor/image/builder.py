@@ -82,11 +82,7 @@ class Builder:
             f"--file={get_containerfile_path()}",
             f"--tag={image}",
         )
-        remedy = (
-            "Without access to the base image's registry, use `stressor image build --base` with a mirror's image or a "
-            "directory from debootstrap. Building for another architecture needs qemu-user-static."
-        )
-        self._run_checked(("build", *options, str(get_build_context_dir())), remedy)
+        self._run_checked(("build", *options, str(get_build_context_dir())))
 
     def import_base(self, root: Path, name: str, architecture: str) -> None:
         """Store a root filesystem, given as a directory or a tarball, as the image `name`."""

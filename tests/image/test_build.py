@@ -1,12 +1,13 @@
 """Choosing a builder, and deciding whether to build. podman and docker are imitated."""
 
 import json
+import re
 
 import pytest
 
-from stressor.config.load_image import compute_default_image, select_load_image
+from stressor.config.load_image import compute_default_image, get_containerfile_path, select_load_image
 from stressor.errors import ConfigError, Refused
-from stressor.image.build import build_if_needed
+from stressor.image.build import build_if_needed, get_local_architecture
 from stressor.image.builder import BASE_LABEL, RECIPE_LABEL, Builder, StoredImage, find_local_base, select_builder
 from stressor.image.model import ImageError
 from stressor.kube.images import select_pull_policy
@@ -114,3 +115,25 @@ def test_build_with_vegeta_fails_if_vegeta_cannot_be_built():
     builder = BuilderWithoutGoProxy(StoredImage("amd64", "", RECIPE))
     with pytest.raises(ImageError, match="no proxy"):
         build_if_needed(builder, IMAGE, "amd64", lambda _: None, with_vegeta=True)
+
+
+class FailingBuilder(RecordingBuilder):
+    def build_image(self, image, base, architecture, recipe, *, use_cache):
+        raise ImageError("no space left on device")
+
+
+@pytest.mark.parametrize("has_base", [True, False])
+@pytest.mark.parametrize("is_foreign", [True, False])
+def test_failed_build_gets_advice_only_on_possible_causes(has_base, is_foreign):
+    builder, base = FailingBuilder(None), "mirror.example/debian:13"
+    architecture = "riscv64" if is_foreign else get_local_architecture()
+    if has_base:
+        builder.images[base] = StoredImage(architecture, "", "")
+    with pytest.raises(ImageError, match="no space left") as error:
+        build_if_needed(builder, IMAGE, architecture, lambda _: None, base=base)
+    assert ("--base" in str(error.value), "qemu" in str(error.value)) == (not has_base, is_foreign)
+
+
+def test_containerfile_has_no_option_that_dockers_classic_builder_rejects():
+    options = re.findall(r"(?m)^(?:ADD|COPY|RUN) +--([a-z-]+)", get_containerfile_path().read_text())
+    assert set(options) == {"from"}
