@@ -28,6 +28,7 @@ from stressor.kube.metadata import add_metadata, select_metadata
 from stressor.kube.model import (
     FELIX_PATH,
     LOCK_NAMESPACE,
+    NETWORKING_GROUP,
     OPENSHIFT_QUOTA_GROUP,
     AccessQuery,
     AccessResult,
@@ -123,6 +124,11 @@ class ReadOnlyKube(ApiReader):
     def list_felix_configs(self, *, deadline_s: float) -> tuple[FelixFacts, ...]:
         configs = self._list_items(FELIX_PATH, "", RequestBudget("list FelixConfigurations", deadline_s))
         return tuple(map(parse.parse_felix_config, configs))
+
+    def list_network_policies(self, namespace: str, *, deadline_s: float) -> tuple[str, ...]:
+        path = f"/apis/{NETWORKING_GROUP}/v1/namespaces/{namespace}/networkpolicies"
+        policies = self._list_items(path, "", RequestBudget("list network policies", deadline_s))
+        return tuple(sorted(parse.get_metadata(policy).get("name", "") for policy in policies))
 
     def list_api_groups(self, *, deadline_s: float) -> frozenset[str]:
         return self._list_groups(RequestBudget("list API groups", deadline_s))

@@ -17,6 +17,7 @@ from stressor.model import Taint
 LOCK_NAMESPACE = "kube-system"
 OPENSHIFT_QUOTA_GROUP = "quota.openshift.io"
 RANCHER_GROUP = "management.cattle.io"
+NETWORKING_GROUP = "networking.k8s.io"
 CALICO_GROUP = "crd.projectcalico.org"
 FELIX_PATH = f"/apis/{CALICO_GROUP}/v1/felixconfigurations"
 _GO_BOOLEANS = {"1": True, "t": True, "true": True, "0": False, "f": False, "false": False}
@@ -466,6 +467,10 @@ class Kube(Protocol):
 
     def list_felix_configs(self, *, deadline_s: float) -> tuple[FelixFacts, ...]:
         """List Calico's FelixConfigurations. Raises KubeRefused without Calico."""
+        ...
+
+    def list_network_policies(self, namespace: str, *, deadline_s: float) -> tuple[str, ...]:
+        """List the names of the NetworkPolicies in `namespace`."""
         ...
 
     def read_configz(self, node: str, *, deadline_s: float) -> Mapping[str, object]:

@@ -8,11 +8,12 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+from stressor.common.text import format_name_list
 from stressor.errors import KubeError
 from stressor.kube import openshift, pod_changes
 from stressor.kube.api import NO_DRY_RUN
 from stressor.kube.api_reader_role import build_reader_role, build_writer_role, needs_reader_role, needs_writer_role
-from stressor.kube.job import LoadRequirements, Manifest
+from stressor.kube.job import RUN_LABEL, LoadRequirements, Manifest
 from stressor.kube.metadata import describe_rejection_remedy
 from stressor.kube.model import AccessQuery, DryRunResult, Kube, PodChanges
 from stressor.kube.pod_causes import NAMESPACE_NOT_READY
@@ -22,6 +23,8 @@ from stressor.kube.transport import RequestBudget
 _SCC_NOT_BOUND = re.compile(r"not usable by user or serviceaccount")
 """Temporary, until the API server's RBAC cache has the new RoleBinding."""
 _PLACEHOLDER_UID = "00000000-0000-0000-0000-000000000000"
+_POLICY_LIST_DEADLINE_S = 2.0
+"""Short, because the step waits for the list and does not need it."""
 
 
 @dataclass(slots=True)
@@ -29,7 +32,7 @@ class PodAdmission:
     """Prepares the Jobs of one run. Methods raise KubeError, and each takes at most `deadline_s` per operation.
 
     `notify` is called once if the cluster or the credentials do not allow a pod's dry run, and once for each change
-    to the pods that affects the results.
+    to the pods or their network that affects the results.
     """
 
     kube: Kube
@@ -80,6 +83,24 @@ class PodAdmission:
         else:
             raise KubeError(f"admission rejects the load pods: {result.message}: {describe_rejection_remedy('Pod')}")
 
+    def report_network_policies(self, namespace: str, needs: LoadRequirements) -> None:
+        """Name the namespace's NetworkPolicies if the pods connect to each other or to API servers. Never raises.
+
+        A policy engine may add them to every new namespace, so preflight cannot see them.
+        """
+        if needs.host_network or not (needs.server or needs.reads_api):
+            return
+        try:
+            names = self.kube.list_network_policies(namespace, deadline_s=_POLICY_LIST_DEADLINE_S)
+        except KubeError:
+            # The roles of earlier releases may not list them, and must still run. Blocked load cannot pass anyway.
+            return
+        if names:
+            self._notify_once(
+                f"the run's namespace has network policies that may block the load pods ({format_name_list(names)}):"
+                f" if they cannot connect, exempt namespaces with the label {RUN_LABEL} from the rule that adds them"
+            )
+
     def _check_changes(self, changes: PodChanges) -> None:
         if problem := pod_changes.describe_impossible_pull(changes):
             raise KubeError(f"{problem}: {pod_changes.REGISTRY_REMEDY}")
@@ -89,9 +110,12 @@ class PodAdmission:
         if changes.resources:
             notes.append(pod_changes.describe_resource_changes(changes))
         for note in notes:
-            if note not in self._reported_changes:
-                self._reported_changes.add(note)
-                self.notify(note)
+            self._notify_once(note)
+
+    def _notify_once(self, note: str) -> None:
+        if note not in self._reported_changes:
+            self._reported_changes.add(note)
+            self.notify(note)
 
     def _is_openshift(self) -> bool:
         if self._has_sccs is None:

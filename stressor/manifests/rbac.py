@@ -57,6 +57,7 @@ def list_permissions(profile: RbacProfile, extras: ExtraPermissions) -> tuple[Ac
         api_pods=extras.api_pods,
         api_pod_writes=extras.api_pods,
         calico=True,
+        network_policies=True,
         pod_watch=True,
         rancher=extras.rancher,
         sccs=sccs,

@@ -341,6 +341,8 @@ class LoadLauncher:
         if not dry_run.accepted and NO_DRY_RUN not in dry_run.message:
             raise StartAbandonedError(dry_run.message)
         self._admission.dry_run_pod(first)
+        needs = get_workload(effect.step.kind).get_requirements(effect.step.params)
+        self._admission.report_network_policies(self.plan.namespace, needs)
 
     def _create_load(self, effect: fx.StartLoad, node: str, peer: str) -> None:
         if is_podless_step(effect.step):

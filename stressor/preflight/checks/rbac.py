@@ -13,6 +13,7 @@ from stressor.kube.job import LEASE_NAME
 from stressor.kube.model import (
     CALICO_GROUP,
     LOCK_NAMESPACE,
+    NETWORKING_GROUP,
     OPENSHIFT_QUOTA_GROUP,
     RANCHER_GROUP,
     AccessQuery,
@@ -41,6 +42,7 @@ def list_run_permissions(
     api_pods: bool = False,
     api_pod_writes: bool = False,
     calico: bool = False,
+    network_policies: bool = False,
     rancher: bool = False,
     pod_watch: bool = False,
     needs_pod_watch: bool = False,
@@ -50,11 +52,13 @@ def list_run_permissions(
 
     The flags add permissions for volumes, OpenShift cluster quotas, Ceph volume lookup, API load, Calico and Rancher.
     `api_pods` and `api_pod_writes` give generator pods their Roles.
+    `network_policies` lets a run name the policies that may block its pods.
     `pod_watch` times pod startup in `density` phases.
     With `needs_pod_watch`, a phase has no result without that watch.
     `sccs` are the OpenShift SCCs that the run binds in its namespace.
     """
     watch = AccessQuery("watch", "pods", namespace=namespace, is_optional=not needs_pod_watch)
+    list_policies = AccessQuery("list", "networkpolicies", NETWORKING_GROUP, namespace=namespace, is_optional=True)
     return (
         *_list_cluster_permissions(),
         *_list_namespace_permissions(namespace),
@@ -66,6 +70,7 @@ def list_run_permissions(
         *_list_monitoring_permissions(),
         *_list_optional_permissions(storage_class=storage_class, cluster_quotas=cluster_quotas, ceph=ceph),
         *((AccessQuery("list", "felixconfigurations", CALICO_GROUP, is_optional=True),) if calico else ()),
+        *((list_policies,) if network_policies else ()),
         *((watch,) if pod_watch or needs_pod_watch else ()),
         *((_UPDATE_PSA,) if rancher else ()),
         *(_list_scc_permissions(namespace, sccs) if sccs else ()),

@@ -27,7 +27,14 @@ RUN, NAMESPACE = "r1", "stressor-r1"
 KUBE = Path(stressor.kube.__file__).parent
 ALL_PERMISSIONS = (
     *list_run_permissions(
-        NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, api_load=True, calico=True, pod_watch=True
+        NAMESPACE,
+        storage_class=True,
+        cluster_quotas=True,
+        ceph=True,
+        api_load=True,
+        calico=True,
+        network_policies=True,
+        pod_watch=True,
     ),
     *(
         query
@@ -96,6 +103,7 @@ CALLS: dict[str, Callable[[Kube, MemoryApi], object]] = {
     "list_node_events": lambda kube, _: kube.list_node_events(deadline_s=1.0),
     "list_events": lambda kube, _: kube.list_events(NAMESPACE, "Pulled", deadline_s=1.0),
     "list_felix_configs": lambda kube, _: kube.list_felix_configs(deadline_s=1.0),
+    "list_network_policies": lambda kube, _: kube.list_network_policies(NAMESPACE, deadline_s=1.0),
     "read_configz": lambda kube, _: kube.read_configz("w-1", deadline_s=1.0),
     "read_cadvisor": lambda kube, _: kube.read_cadvisor("w-1", deadline_s=1.0),
     "list_api_groups": lambda kube, _: kube.list_api_groups(deadline_s=1.0),
@@ -147,7 +155,7 @@ def delete_all(kube: Kube) -> None:
 def collect_all_requests() -> list[KubeRequest]:
     api = MemoryApi()
     api.add_node("w-1")
-    api.groups |= {"quota.openshift.io", "crd.projectcalico.org"}
+    api.groups |= {"quota.openshift.io", "crd.projectcalico.org", "networking.k8s.io"}
     kube = FakeKube(api)
     for use in CALLS.values():
         use(kube, api)
@@ -240,7 +248,13 @@ def test_optional_permissions_are_listed_only_when_needed(
 
 def test_api_load_adds_configmap_permissions() -> None:
     without = list_run_permissions(
-        NAMESPACE, storage_class=True, cluster_quotas=True, ceph=True, calico=True, pod_watch=True
+        NAMESPACE,
+        storage_class=True,
+        cluster_quotas=True,
+        ceph=True,
+        calico=True,
+        network_policies=True,
+        pod_watch=True,
     )
     added = [query for query in ALL_PERMISSIONS if query not in without and query.resource != "secrets"]
     assert {query.verb for query in added} == {"list", "watch", "create", "delete"}
