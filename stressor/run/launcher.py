@@ -342,6 +342,7 @@ class LoadLauncher:
             raise StartAbandonedError(dry_run.message)
         needs = get_workload(effect.step.kind).get_requirements(effect.step.params)
         self._admission.dry_run_pod(first, may_wait=needs.may_wait)
+        self._admission.report_network_policies(self.plan.namespace, needs)
 
     def _create_load(self, effect: fx.StartLoad, node: str, peer: str) -> None:
         if is_podless_step(effect.step):

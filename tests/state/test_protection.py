@@ -24,6 +24,7 @@ MUTATING = {
     "recover": "--confirm c",
     "etcd compact": "--confirm c",
     "etcd defrag": "--confirm c",
+    "etcd restore": "--from-member node1 --confirm c",
     "psi enable": "--for grub --confirm c",
     "psi disable": "--for grub --confirm c",
     "psi crossover": "--for grub --confirm c",
