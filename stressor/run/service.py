@@ -87,7 +87,7 @@ from stressor.run.storage_check import check_storage_isolation
 from stressor.run.tui import open_live_screen
 from stressor.run.watch.terminal import is_colour_terminal, is_interactive_terminal
 from stressor.ssh.standby import keep_standby_connections
-from stressor.state.lifeline import check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
+from stressor.state.lifeline import Lifeline, check_file_permissions, get_journal_path, get_lifeline_path, get_state_dir
 from stressor.state.protection import refuse_protected
 from stressor.storage import isolation as storage_isolation
 from stressor.workloads.network import collector as network_collector
@@ -301,11 +301,7 @@ def _prepare_request(
     source, resumed_from = _select_remaining_phases(options, source, soak)
     inventory, suite = override_pull_secret(source.inventory, options.pull_secret), source.suite
     log.info("suite loaded", suite=suite.name, cluster=inventory.cluster, phases=[phase.name for phase in suite.phases])
-    # From now on `stressor abort` works on this machine, even against another operator's run.
-    lifeline = publish_inventory(state_dir, inventory).lifeline
-    refuse_protected(inventory.cluster, inventory.hosts)
-    if soak is not None:
-        clean_up_stopped_runs(soak, inventory, log)
+    lifeline = _prepare_cluster(state_dir, inventory, soak, log)
     discovery = DiscoverySession()
     if reloaded := _reload_if_hosts_changed(options, plan_options, source, soak, discovery):
         source, resumed_from = _select_remaining_phases(options, reloaded, soak)
@@ -388,6 +384,16 @@ def _prepare_request(
         saved_plan_args=(source.phasefile, *build_plan_args(source)) if source.is_saved_plan else (),
     )
     return request, source
+
+
+def _prepare_cluster(state_dir: Path, inventory: Inventory, soak: StoppedSoak | None, log: Logger) -> Lifeline:
+    """Store the abort routes, refuse a protected cluster, and clean up after the stopped parts of a soak."""
+    # From now on `stressor abort` works on this machine, even against another operator's run.
+    lifeline = publish_inventory(state_dir, inventory).lifeline
+    refuse_protected(inventory.cluster, inventory.hosts)
+    if soak is not None:
+        clean_up_stopped_runs(soak, inventory, log)
+    return lifeline
 
 
 def _reload_if_hosts_changed(
