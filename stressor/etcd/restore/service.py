@@ -15,10 +15,9 @@ from stressor.etcd.recover.checkpoint import acquire_recovery_lock
 from stressor.etcd.recover.restore_steps.etcdutl import build_release_step
 from stressor.etcd.recover.restore_steps.model import FileLocation, RestoreAction, RestoreInputs
 from stressor.etcd.recover.restore_steps.planner import build_restore_steps
-from stressor.etcd.recover.restore_steps.render import INSTRUCTIONS
-from stressor.etcd.restore import continuation, planner, refusals
+from stressor.etcd.restore import continuation, planner, results
 from stressor.etcd.restore.connections import HostConnections
-from stressor.etcd.restore.executor import RestoreExecutor, Stage, StageChecker, list_problems, list_stages, run_stage
+from stressor.etcd.restore.executor import RestoreExecutor, Stage, StageChecker, list_problems, run_stage
 from stressor.etcd.restore.host_checks import PERFORMED_DISTROS
 from stressor.etcd.restore.model import (
     RestoreChoice,
@@ -26,14 +25,9 @@ from stressor.etcd.restore.model import (
     RestoreProgress,
     RestoreRefused,
     RestoreSource,
-    StageFailure,
 )
 from stressor.etcd.restore.render import (
-    ACTION_TITLES,
-    STOPPED_HOSTS_NOTE,
     RestoreResult,
-    describe_checks,
-    describe_old_data,
     describe_stage,
     describe_undo,
 )
@@ -50,10 +44,6 @@ class RestoreSession:
     stack: ExitStack
     sources: tuple[RestoreSource, ...] = ()
     snapshot_path: Path | None = field(default=None, init=False)
-
-    def format_command(self, choice: RestoreChoice, *more: str) -> str:
-        target = self.request.target
-        return refusals.format_restore_command(target.cli_args, choice, *more, "--confirm", target.cluster)
 
     def open_snapshot(self, location: FileLocation) -> RestoreSource:
         """Verify a snapshot, and keep it for the upload. Raises RestoreRefused."""
@@ -112,39 +102,14 @@ def show_restore_plan(request: RestoreRequest, show_commands: bool) -> RestoreRe
         if progress is not None and continuation.is_outdated(progress, facts):
             progress = None
         if progress is not None and progress.has_stopped_something:
-            return _describe_unfinished(session, progress, show_commands)
+            return results.describe_unfinished(request.target, progress, show_commands)
         if progress is not None:
             session.request = _take_over(request, progress)
         try:
-            return _describe_plan(session, session.plan_new_restore(), show_commands)
+            plan = session.plan_new_restore()
         except RestoreRefused as refusal:
             return session.refuse(refusal, "refused")
-
-
-def _describe_plan(session: RestoreSession, plan: RestorePlan, show_commands: bool) -> RestoreResult:
-    inputs, steps = plan.inputs, build_restore_steps(plan.inputs)
-    source = f"member {plan.choice.from_member}" if inputs.has_survivor else f"snapshot {plan.choice.snapshot}"
-    verdict = f"plan: restore {', '.join(member.host for member in inputs.members)} from {source}"
-    result = RestoreResult(ExitCode.PASS, verdict, warnings=plan.warnings, sources=session.sources)
-    if inputs.members[0].distro not in PERFORMED_DISTROS:
-        next_step = f"run the steps above yourself: stressor does not perform them on {inputs.members[0].distro}"
-        return replace(result, next_step=next_step, notes=(INSTRUCTIONS,), manual_steps=steps)
-    result = replace(result, next_step=session.format_command(plan.choice))
-    if show_commands:
-        return replace(result, manual_steps=steps)
-    return replace(result, stages=list_stages(steps))
-
-
-def _describe_unfinished(session: RestoreSession, progress: RestoreProgress, show_commands: bool) -> RestoreResult:
-    steps = [step for step in build_restore_steps(progress.plan.inputs) if step.action not in progress.done]
-    return RestoreResult(
-        ExitCode.PASS,
-        f"plan: continue the unfinished restore {progress.plan.inputs.restore_id}",
-        session.format_command(progress.plan.choice),
-        warnings=progress.plan.warnings,
-        stages=() if show_commands else list_stages(steps),
-        manual_steps=steps if show_commands else (),
-    )
+        return results.describe_plan(request.target, plan, session.sources, show_commands)
 
 
 def run_restore(request: RestoreRequest) -> RestoreResult:
@@ -175,7 +140,7 @@ def run_restore(request: RestoreRequest) -> RestoreResult:
             return session.refuse(refusal, "refused; nothing was stopped")
         # The newest source is only a suggestion. The operator decides which writes are lost.
         if not session.request.choice.has_source or plan.inputs.members[0].distro not in PERFORMED_DISTROS:
-            result = _describe_plan(session, plan, show_commands=False)
+            result = results.describe_plan(request.target, plan, session.sources, show_commands=False)
             return replace(result, exit_code=ExitCode.REFUSED, code="not-performed", verdict="nothing was changed")
         return _perform(session, RestoreProgress(plan))
 
@@ -196,7 +161,7 @@ def _prepare_continuation(
     plan = progress.plan
     print_progress(f"continuing restore {plan.inputs.restore_id}")
     choice = continuation.merge_choices(plan.choice, session.request.choice)
-    abandon_command = session.format_command(RestoreChoice(), "--abandon")
+    abandon_command = results.format_confirmed_command(session.request.target, RestoreChoice(), "--abandon")
     continuation.require_safe_continuation(progress, choice, facts, session.connections.hosts, abandon_command)
     if not continuation.has_same_source(choice, plan.choice):
         return replace(progress, plan=_switch_source(session, progress, choice), done=[])
@@ -212,7 +177,11 @@ def _switch_source(session: RestoreSession, progress: RestoreProgress, choice: R
     # After a swap, another source would give the members different data under one cluster ID.
     if RestoreAction.SWAP in progress.started or choice.snapshot is None:
         reason = "the source of an unfinished restore can only change to a snapshot, and only before the swap"
-        raise RestoreRefused("source-differs", reason, next_step=session.format_command(progress.plan.choice))
+        raise RestoreRefused(
+            "source-differs",
+            reason,
+            next_step=results.format_confirmed_command(session.request.target, progress.plan.choice),
+        )
     source = session.open_snapshot(choice.snapshot)
     return planner.switch_to_snapshot(progress.plan, source, choice, session.request.target.cluster_uid)
 
@@ -229,18 +198,19 @@ def _perform(session: RestoreSession, progress: RestoreProgress) -> RestoreResul
     try:
         failure = executor.run(build_restore_steps(inputs))
     except KeyboardInterrupt:
-        return _report_unfinished(session, progress, ExitCode.INTERRUPTED, "interrupted")
+        return results.report_unfinished(request.target, progress, ExitCode.INTERRUPTED, "interrupted")
     except JournalError as error:
-        result = _report_unfinished(session, progress, ExitCode.FAILED, "the journal cannot be written")
+        result = results.report_unfinished(request.target, progress, ExitCode.FAILED, "the journal cannot be written")
         return replace(result, problems=(str(error),))
 
     if failure is None or RestoreAction.RELEASE in progress.done:
         request.journal.save(progress)
         request.journal.close(inputs.restore_id)
-        return _report_restored(session, progress, failure)
+        return results.report_restored(request.target, progress, failure)
     if not progress.has_stopped_something:
-        return _report_early_failure(session, progress, failure)
-    return _report_late_failure(session, progress, failure)
+        problems = (*failure.problems, *_release_hosts(session, inputs))
+        return results.report_early_failure(request.target, progress, replace(failure, problems=problems))
+    return results.report_late_failure(request.target, progress, failure)
 
 
 def _announce_stage(number: int, count: int, stage: Stage) -> None:
@@ -254,85 +224,6 @@ def _release_hosts(session: RestoreSession, inputs: RestoreInputs) -> list[str]:
     if not problems:
         session.request.journal.close(inputs.restore_id)
     return problems
-
-
-def _report_early_failure(session: RestoreSession, progress: RestoreProgress, failure: StageFailure) -> RestoreResult:
-    inputs = progress.plan.inputs
-    notes = []
-    if RestoreAction.COPY_SNAPSHOT in progress.started:
-        notes.append(f"{inputs.restore_id} in each data directory may hold every Secret. Remove it")
-    return RestoreResult(
-        ExitCode.REFUSED,
-        f"could not {ACTION_TITLES[failure.action]}; etcd and Kubernetes were not stopped",
-        f"correct this, then: {session.format_command(progress.plan.choice)}",
-        failure.action,
-        (*failure.problems, *_release_hosts(session, inputs)),
-        notes=notes,
-    )
-
-
-def _report_late_failure(session: RestoreSession, progress: RestoreProgress, failure: StageFailure) -> RestoreResult:
-    is_etcd_restored = RestoreAction.VERIFY in progress.done
-    exit_code = ExitCode.UNVERIFIED_HOSTS if is_etcd_restored else ExitCode.FAILED
-    summary = f"could not {ACTION_TITLES[failure.action]}"
-    if is_etcd_restored:
-        summary = f"etcd is restored, but stressor {summary}"
-    result = _report_unfinished(session, progress, exit_code, summary)
-    notes = list(result.notes)
-    if failure.action is RestoreAction.SAVE_SNAPSHOT:
-        inputs = progress.plan.inputs
-        notes.append(f"the log of the temporary etcd is {inputs.get_work_dir(inputs.members[0])}/etcd.log")
-    if failure.action is RestoreAction.SUSPEND_JOBS:
-        notes.append("if an admission webhook is down and rejects the change, remove that webhook or those Jobs")
-    if is_etcd_restored:
-        notes.append("to continue without a host that has died since, power it off and add --powered-off")
-    if RestoreAction.SWAP not in progress.started:
-        notes.append("to continue from a snapshot instead, replace the source with --snapshot FILE")
-    return replace(result, code=failure.action, problems=failure.problems, notes=notes)
-
-
-def _report_unfinished(
-    session: RestoreSession, progress: RestoreProgress, exit_code: ExitCode, summary: str
-) -> RestoreResult:
-    notes = [STOPPED_HOSTS_NOTE] if progress.has_stopped_something else []
-    if RestoreAction.SWAP in progress.started:
-        notes += describe_old_data(progress.plan.inputs)
-    next_step = f"to continue: {session.format_command(progress.plan.choice)}"
-    verdict = f"{summary}. The restore is unfinished"
-    return RestoreResult(exit_code, verdict, next_step, notes=notes, warnings=progress.warnings)
-
-
-def _report_restored(session: RestoreSession, progress: RestoreProgress, failure: StageFailure | None) -> RestoreResult:
-    plan, inputs = progress.plan, progress.plan.inputs
-    hosts = [member.host for member in inputs.members]
-    warnings = [*plan.warnings, *progress.warnings]
-    if plan.choice.powered_off:
-        warnings.append(
-            f"keep {', '.join(plan.choice.powered_off)} off until their old etcd and API server are stopped"
-        )
-    api_hosts = [api_host for api_host in inputs.api_hosts if api_host.host not in plan.choice.powered_off]
-    result = RestoreResult(
-        ExitCode.PASS,
-        f"restored: {describe_checks(hosts, len(api_hosts), len(progress.list_reachable_nodes()))}",
-        warnings=warnings,
-        notes=list(describe_old_data(inputs)),
-        manual_steps=[step for step in build_restore_steps(inputs) if step.action is RestoreAction.REJOIN],
-        details={"restore_id": inputs.restore_id, "members": hosts, "source_revision": plan.revision},
-    )
-    if failure is None:
-        return result
-    verify_choice = RestoreChoice(
-        powered_off=tuple(h for h in plan.choice.powered_off if h in session.connections.hosts)
-    )
-    verify_command = refusals.format_restore_command(session.request.target.cli_args, verify_choice, "--verify")
-    return replace(
-        result,
-        exit_code=ExitCode.UNVERIFIED_HOSTS,
-        verdict=f"etcd is restored, but stressor could not {ACTION_TITLES[failure.action]}",
-        next_step=f"repair these hosts, then: {verify_command}",
-        code=failure.action,
-        problems=failure.problems,
-    )
 
 
 def abandon_restore(request: RestoreRequest) -> RestoreResult:
