@@ -101,6 +101,16 @@ class StepEvidence:
         """Return the data of the facts on a topic, in time order."""
         return [fact.data for fact in self.facts if fact.topic == topic]
 
+    def decode_facts(self, topic: str, cls: type[T]) -> list[T]:
+        """Return the facts on a topic as records. A damaged one is left out."""
+        records = []
+        for data in self.get_facts(topic):
+            try:
+                records.append(decode_record(cls, data))
+            except ValueError:
+                continue
+        return records
+
     def get_first_fact(self, topic: str) -> Mapping[str, object]:
         """Return the data of the first fact on a topic, which is empty if there is none."""
         return next(iter(self.get_facts(topic)), {})

@@ -15,7 +15,6 @@ from stressor.model import LoadResult, Verdict
 from stressor.workloads.base.analysis import (
     PhaseEvidence,
     StepEvidence,
-    decode_record,
     evaluate_load_only_phase,
     find_invalid_reasons,
     format_step_reasons,
@@ -152,13 +151,7 @@ def find_obstacle(ledger: PodLedger, job: PacedJob) -> PodObstacle:
 
 def list_outcomes(step: StepEvidence) -> list[NodeOutcome]:
     """Return the recorded outcomes. A damaged record is left out, so it gives no explanation and no pods."""
-    outcomes = []
-    for data in step.get_facts(PACED_TOPIC):
-        try:
-            outcomes.append(decode_record(NodeOutcome, data))
-        except ValueError:
-            continue
-    return outcomes
+    return step.decode_facts(PACED_TOPIC, NodeOutcome)
 
 
 def list_step_outcomes(phase: PhaseEvidence, index: int | None) -> list[NodeOutcome]:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from stressor import wire
-from stressor.workloads.base.analysis import PhaseEvidence, decode_record
+from stressor.workloads.base.analysis import PhaseEvidence
 
 SLOWEST_WEBHOOK_TOPIC = "slowest_webhook"
 
@@ -23,9 +23,5 @@ def list_slowest_webhooks(phase: PhaseEvidence) -> list[SlowestWebhook]:
     """Return the records in time order. A damaged one is left out, so it names no webhook."""
     records = []
     for step in phase.steps:
-        for data in step.get_facts(SLOWEST_WEBHOOK_TOPIC):
-            try:
-                records.append(decode_record(SlowestWebhook, data))
-            except ValueError:
-                continue
+        records += step.decode_facts(SLOWEST_WEBHOOK_TOPIC, SlowestWebhook)
     return sorted(records, key=lambda record: record.at_s)
