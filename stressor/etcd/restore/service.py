@@ -177,11 +177,8 @@ def _switch_source(session: RestoreSession, progress: RestoreProgress, choice: R
     # After a swap, another source would give the members different data under one cluster ID.
     if RestoreAction.SWAP in progress.started or choice.snapshot is None:
         reason = "the source of an unfinished restore can only change to a snapshot, and only before the swap"
-        raise RestoreRefused(
-            "source-differs",
-            reason,
-            next_step=results.format_confirmed_command(session.request.target, progress.plan.choice),
-        )
+        command = results.format_confirmed_command(session.request.target, progress.plan.choice)
+        raise RestoreRefused("source-differs", reason, next_step=command)
     source = session.open_snapshot(choice.snapshot)
     return planner.switch_to_snapshot(progress.plan, source, choice, session.request.target.cluster_uid)
 
