@@ -142,7 +142,7 @@ def load(
     """Import the load image into each node's container runtime over SSH.
 
     It goes to the load nodes of PHASEFILE, or else to the workers, one at a time. A breach of etcd's gates stops it.
-    Workers that cannot take load are passed over, as in a run. The default image is built first if necessary.
+    Departed and Windows workers are passed over. The default image is built first if necessary.
 
     Exit codes: 0 every node has the image; 99 a gate or an abort stopped the import; 4 a node failed.
 

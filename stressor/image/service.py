@@ -15,13 +15,15 @@ from stressor.image.pull.service import pull_missing_image
 from stressor.kube.images import has_image, is_local_image
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import match_nodes
-from stressor.model import ExcludedNode, Inventory, Plan, Role
+from stressor.model import ExcludedNode, ExclusionReason, Inventory, Plan, Role
 from stressor.plan.excluded_nodes import exclude_nodes, find_unavailable_workers
 from stressor.plan.fitting import replace_phases
 from stressor.plan.node_choice import add_standby_hosts, choose_node
 from stressor.plan.service import PlanOptions, PlanSource, load_plan_source
 from stressor.state.protection import refuse_protected
 from stressor.workloads.registry import is_podless_step
+
+_CANNOT_IMPORT = (ExclusionReason.DEPARTED, ExclusionReason.WINDOWS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +66,8 @@ def select_image_targets(
         return ImageTargets(list_suite_hosts(source, kube), source.plan.excluded_nodes)
     unavailable = find_unavailable_workers(inventory, kube.list_nodes(deadline_s=API_DEADLINE_S))
     if source is None:
+        # A cordoned or NotReady node can import an image, and may need it once it is back.
+        unavailable = tuple(node for node in unavailable if node.reason in _CANNOT_IMPORT)
         hosts_if_all_available = list_load_hosts(inventory, None)
         targets = ImageTargets(list_load_hosts(exclude_nodes(inventory, (), unavailable), None), unavailable)
     else:
