@@ -11,6 +11,7 @@ import pytest
 
 from stressor.etcd.model import ClientFiles, Distro
 from stressor.etcd.recover.model import RecoveryOptions
+from stressor.etcd.recover.restore_steps.model import REVISION_BUMP
 from stressor.etcd.recover.target import EtcdTarget
 from stressor.etcd.restore.model import RestoreChoice
 from stressor.etcd.restore.survey import RestoreRequest
@@ -18,6 +19,7 @@ from stressor.lab import golang
 from stressor.lab.paths import resolve_lab_paths
 from tests.support import etcd_clusters
 from tests.support.etcd_cluster import find_etcd_binary, running_etcds
+from tests.support.etcd_members import make_status
 from tests.support.faulty_disks import mount_tmpfs
 from tests.support.recovery_cluster import RecoveryCluster
 from tests.support.restore_hosts import RestoreHosts
@@ -121,7 +123,11 @@ def make_request(hosts, states, *, cluster_uid=CLUSTER_UID, **choice):
         first = etcds.members[0]
         is_restored = any(first.data.glob("stressor-*/staged")) and not any(first.data.glob("stressor-*/staged/member"))
         if is_restored and "etcd" in hosts.list_running(first.name):
-            return tuple(etcd_clusters.healthy(name, hosts.distro) for name in states)
+            revision = 2 * REVISION_BUMP
+            return tuple(
+                etcd_clusters.healthy(name, hosts.distro, status=(make_status(name, revision=revision),))
+                for name in states
+            )
         return tuple(facts)
 
     state = hosts.folder / "state"

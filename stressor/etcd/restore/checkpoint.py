@@ -6,6 +6,7 @@ because no timer undoes half a restore.
 
 import contextlib
 import json
+import time
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -46,6 +47,13 @@ class RestoreJournal:
             return None
         except _READ_ERRORS as error:
             raise JournalError(f"{self.path}: the unfinished restore cannot be read: {error}") from error
+
+    def read_age_s(self) -> float:
+        """Return the time since the unfinished restore was last journaled."""
+        try:
+            return time.time() - self.path.stat().st_mtime
+        except OSError as error:
+            raise JournalError(f"{self.path}: cannot be read: {error.strerror}") from error
 
     def find_restored_revision(self) -> int:
         """Return the highest revision with which an earlier restore has started etcd, or 0."""

@@ -15,11 +15,9 @@ from stressor.etcd.recover.restore_steps.model import Argv, FileCopy, HostGroup,
 from stressor.etcd.recover.steps import ABORT_LIMIT_S
 from stressor.etcd.restore import verification
 from stressor.etcd.restore.connections import CHUNK_BYTES, HostConnections, describe_failure, map_in_parallel
-from stressor.etcd.restore.model import RestoreProgress, StageFailure
+from stressor.etcd.restore.model import STEP_LIMIT_S, RestoreProgress, StageFailure
 from stressor.ssh.base import Completed, Unreachable
 
-STEP_LIMIT_S = 300.0
-"""Time limit for one step: a unit has 90 s to stop, and its database 120 s to be unlocked."""
 DATA_LIMIT_S = 3600.0
 """Time limit for a step that reads or writes the whole database: 8 GiB at 3 MiB/s."""
 START_LIMIT_S = 300.0

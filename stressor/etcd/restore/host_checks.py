@@ -71,6 +71,17 @@ def list_member_problems(member: RestoreMember, inspection: HostInspection, sour
     yield from _list_space_problems(member, inspection, source)
 
 
+def list_reset_problems(first: RestoreMember, inspection: HostInspection, source: RestoreSource) -> Iterator[str]:
+    """Yield why `--cluster-reset` would fail on this server of RKE2 or k3s."""
+    if not inspection.has_server_token:
+        yield f"{first.host} has no file server/token, which decrypts the cluster's keys. Put it back"
+    if inspection.is_data_dir_mount_point and not source.is_member:
+        yield (
+            f"{first.distro} renames {first.data_dir} to restore a snapshot, and on {first.host} it is a mount point. "
+            "Stop the server and unmount it, or mount that disk one level higher"
+        )
+
+
 def _list_etcdutl_problems(member: RestoreMember, inspection: HostInspection) -> Iterator[str]:
     host = member.host
     if member.unknown_values:

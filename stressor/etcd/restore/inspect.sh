@@ -19,6 +19,7 @@ print_file() { $limit stat -L -c "$1=%s %Y %n" -- "$2" 2>/dev/null </dev/null; }
 print_data() {
     print_file database "$data/member/snap/db"
     [ ! -d "$data" ] || echo has_data_dir=yes
+    ! $limit mountpoint -q -- "$data" 2>/dev/null </dev/null || echo is_data_dir_mount_point=yes
     folder=$data
     while [ -n "$folder" ] && [ ! -d "$folder" ]; do
         case $folder in */*) folder=${folder%/*} ;; *) folder='' ;; esac
@@ -86,6 +87,9 @@ print_duplicate_manifests() {
     done
 }
 
+for file in /etc/kubernetes/parked/*/*.yaml /etc/systemd/system/*.d/stressor-restore.conf; do
+    [ ! -e "$file" ] || echo "blocking=$file"
+done
 print_duplicate_manifests
 [ -z "$data" ] || print_data
 case $distro in

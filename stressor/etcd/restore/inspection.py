@@ -47,6 +47,8 @@ def parse_inspection(text: str) -> HostInspection | None:
         kubectl=_build_kubectl_command(facts),
         has_server_program=bool(facts.get_last("has_server_program")),
         has_server_token=bool(facts.get_last("has_server_token")),
+        blocking_files=facts.get_all("blocking"),
+        is_data_dir_mount_point=bool(facts.get_last("is_data_dir_mount_point")),
         duplicate_manifests=facts.get_all("duplicate"),
         is_rancher_managed=bool(facts.get_last("is_rancher_managed")),
     )

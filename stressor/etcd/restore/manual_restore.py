@@ -19,7 +19,7 @@ from stressor.etcd.restore.render import RestoreResult, describe_checks
 from stressor.etcd.restore.survey import RestoreRequest, inspect_hosts, list_answering_hosts
 from stressor.etcd.restore.verification import list_unverified_etcd
 
-_SCOPE = ("which revision was restored, and whether restored stressor Jobs are suspended, is not checked",)
+_SCOPE = ("not checked: the restored revision, the controllers, and whether restored stressor Jobs are suspended",)
 
 
 def verify_restore(request: RestoreRequest) -> RestoreResult:
@@ -46,11 +46,20 @@ def verify_restore(request: RestoreRequest) -> RestoreResult:
         api_names = [api_host.host for api_host in api_hosts]
         problems = [f"{host} could not be inspected: {failure}" for host, failure in failures.items()]
         problems += [f"{api_host.host} has no kubectl or kubeconfig" for api_host in api_hosts if not api_host.kubectl]
+        declared_hosts = [host for host in powered_off if host in connections.hosts]
+        for host in list_answering_hosts(connections, declared_hosts):
+            problems.append(f"{host} answers, and may run an old member. Power it off, or remove its --powered-off")
+        for host, inspection in inspections.items():
+            # Without the controllers and the scheduler, the checks below would still pass.
+            if inspection.blocking_files:
+                problems.append(f"{host} is still stopped by a restore: {', '.join(inspection.blocking_files)}")
+            if inspection.claim is not None:
+                problems.append(f"{host} is claimed by the unfinished restore {inspection.claim}")
         for host in target.control_plane_hosts:
             if host in inspections and host not in api_names:
                 problems.append(f"{host} has no API server. Its manifest may still be parked")
         if problems or not api_hosts:
-            verdict = "etcd is healthy, but the API servers are not verified"
+            verdict = "etcd is healthy, but the control plane is not verified"
             return RestoreResult(ExitCode.UNVERIFIED_HOSTS, verdict, problems=problems or ["no API server was found"])
 
         nodes = [host for host in api_names if not is_performed or KUBELET_UNIT in inspections[host].units]

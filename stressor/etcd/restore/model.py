@@ -8,6 +8,9 @@ from stressor.errors import Refused
 from stressor.etcd.model import Alarm, ListedMember
 from stressor.etcd.recover.restore_steps.model import Argv, FileLocation, RestoreAction, RestoreInputs
 
+STEP_LIMIT_S = 300.0
+"""Time limit for one step: a unit has 90 s to stop, and its database 120 s to be unlocked."""
+
 
 class RestoreRefused(Refused):
     """A restore is not possible or not safe. `reasons` say why, and `next_step` what the operator does."""
@@ -79,7 +82,8 @@ class HostInspection:
     """What a restore needs to know about a host, from inspect.sh. None is unknown.
 
     `claim` is the ID of an unfinished restore. `units` are the installed units of Kubernetes. `image` is etcd's, and
-    `is_data_dir_in_manifest` whether its pod mounts the data directory under the same path.
+    `is_data_dir_in_manifest` whether its pod mounts the data directory under the same path. `blocking_files` are the
+    parked manifests and drop-ins of any restore.
     """
 
     missing_programs: tuple[str, ...] = ()
@@ -100,6 +104,8 @@ class HostInspection:
     has_server_token: bool = False
     is_rancher_managed: bool = False
     duplicate_manifests: tuple[str, ...] = ()
+    blocking_files: tuple[str, ...] = ()
+    is_data_dir_mount_point: bool = False
 
 
 @wire.names("snapshot from_member powered_off origin_reason")

@@ -187,8 +187,8 @@ def _require_ready_hosts(survey: ClusterSurvey, inputs: RestoreInputs, source: R
             )
     problems = list(_list_control_plane_problems(survey, inputs))
     first = inputs.members[0]
-    if first.distro not in PERFORMED_DISTROS and not survey.inspections[first.host].has_server_token:
-        problems.append(f"{first.host} has no file server/token, which decrypts the cluster's keys. Put it back")
+    if first.distro not in PERFORMED_DISTROS:
+        problems += host_checks.list_reset_problems(first, survey.inspections[first.host], source)
     for member in inputs.members:
         problems += host_checks.list_member_problems(member, survey.inspections[member.host], source)
     if problems:

@@ -12,7 +12,7 @@ from stressor.etcd.recover.render import render_manual_steps
 from stressor.etcd.recover.restore_steps import services
 from stressor.etcd.recover.restore_steps.model import RestoreAction, RestoreInputs, RestoreStep
 from stressor.etcd.recover.restore_steps.render import format_restore_steps
-from stressor.etcd.restore.model import RestoreSource
+from stressor.etcd.restore.model import RestoreProgress, RestoreSource
 
 ACTION_TITLES = {
     RestoreAction.STOP_LOAD: "stop all load",
@@ -134,20 +134,31 @@ def describe_checks(members: Sequence[str], api_server_count: int, node_count: i
     )
 
 
-def describe_undo(is_etcd_restored: bool) -> Iterator[str]:
-    """Say what the operator does after abandoning a restore."""
-    yield STOPPED_HOSTS_NOTE
-    if is_etcd_restored:
-        yield "etcd is restored. To start Kubernetes, put the manifests back, or remove the drop-ins and start it"
+def describe_undo(progress: RestoreProgress | None, claims: Sequence[str]) -> Iterator[str]:
+    """Say what the operator does after abandoning a restore. `progress` is None if this machine has no journal."""
+    if progress is not None and not progress.has_stopped_something:
+        yield "the restore had not stopped anything"
         return
-    yield (
-        "start nothing yet: old and restored members must not run together, and one without data may form a new "
-        "cluster. With the kubelets stopped, put the manifests back and remove the drop-ins"
-    )
-    yield (
-        "a member was swapped if stressor-*/staged in its data directory exists and has no `member`. There, stop "
-        "etcd and move `member` aside. On every member, move any stressor-*/old-member of this restore back to `member`"
-    )
+    yield STOPPED_HOSTS_NOTE
+    if progress is None:
+        yield (
+            f"how far {', '.join(claims) or 'the restore'} came is unknown, and the restored etcd may already hold new "
+            "writes. Move no data before you have diagnosed the members. Start none whose data directory is empty"
+        )
+    elif RestoreAction.START_API_SERVERS in progress.started:
+        yield "etcd is restored. To start Kubernetes, put the manifests back, or remove the drop-ins and start it"
+    else:
+        yield (
+            "start nothing yet, because a member without data may form a new cluster. With the kubelets stopped, put "
+            "the manifests back and remove the drop-ins"
+        )
+        if RestoreAction.SWAP in progress.started:
+            name = progress.plan.inputs.restore_id
+            yield (
+                f"old and restored members must not run together. Where {name}/staged in the data directory has no "
+                f"`member`, stop etcd and move the directory's own `member` aside. Then, on every member, move any "
+                f"{name}/old-member back to `member`, and the files of any {name}/old-wal back to the WAL directory"
+            )
 
 
 def format_age(age_s: float) -> str:

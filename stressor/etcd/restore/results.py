@@ -79,6 +79,8 @@ def report_late_failure(target: EtcdTarget, progress: RestoreProgress, failure: 
     if failure.action is RestoreAction.SAVE_SNAPSHOT:
         inputs = progress.plan.inputs
         notes.append(f"the log of the temporary etcd is {inputs.get_work_dir(inputs.members[0])}/etcd.log")
+    if failure.action in (RestoreAction.COPY_DATA, RestoreAction.STAGE):
+        notes.append(f"if the disk is full, {progress.plan.inputs.restore_id}/earlier-* holds only copies to remove")
     if failure.action is RestoreAction.SUSPEND_JOBS:
         notes.append("if an admission webhook is down and rejects the change, remove that webhook or those Jobs")
     if is_etcd_restored:
@@ -101,7 +103,7 @@ def report_unfinished(
 
 def report_restored(target: EtcdTarget, progress: RestoreProgress, failure: StageFailure | None) -> RestoreResult:
     plan, inputs = progress.plan, progress.plan.inputs
-    hosts = [member.host for member in inputs.members]
+    hosts = [member.host for member in inputs.members if member.host not in plan.choice.powered_off]
     warnings = [*plan.warnings, *progress.warnings]
     if plan.choice.powered_off:
         warnings.append(

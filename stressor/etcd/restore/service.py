@@ -150,7 +150,7 @@ def _take_over(request: RestoreRequest, progress: RestoreProgress) -> RestoreReq
     recovery_id = progress.plan.inputs.restore_id.removeprefix("stressor-")
     choice = request.choice
     if not choice.has_source:
-        choice = continuation.merge_choices(progress.plan.choice, choice)
+        choice = continuation.merge_choices(progress.plan, choice)
     return replace(request, options=replace(request.options, recovery_id=recovery_id), choice=choice)
 
 
@@ -160,9 +160,17 @@ def _prepare_continuation(
     """Return the progress from which to continue, if that is still safe. Raises RestoreRefused."""
     plan = progress.plan
     print_progress(f"continuing restore {plan.inputs.restore_id}")
-    choice = continuation.merge_choices(plan.choice, session.request.choice)
+    choice = continuation.merge_choices(plan, session.request.choice)
     abandon_command = results.format_confirmed_command(session.request.target, RestoreChoice(), "--abandon")
     continuation.require_safe_continuation(progress, choice, facts, session.connections.hosts, abandon_command)
+    if RestoreAction.SWAP not in progress.started:
+        members = [
+            MemberFacts(member.host, distro=member.distro, data_dir=member.data_dir) for member in plan.inputs.members
+        ]
+        # Read first, so that a slow inspection makes the journal look younger and not older.
+        journal_age_s = session.request.journal.read_age_s()
+        inspections, _ = inspect_hosts(session.connections, members, ())
+        continuation.require_unchanged_data(progress, inspections, journal_age_s, abandon_command)
     if not continuation.has_same_source(choice, plan.choice):
         return replace(progress, plan=_switch_source(session, progress, choice), done=[])
     if choice.snapshot is not None and RestoreAction.COPY_SNAPSHOT not in progress.done:
@@ -178,7 +186,8 @@ def _switch_source(session: RestoreSession, progress: RestoreProgress, choice: R
     if RestoreAction.SWAP in progress.started or choice.snapshot is None:
         reason = "the source of an unfinished restore can only change to a snapshot, and only before the swap"
         command = results.format_confirmed_command(session.request.target, progress.plan.choice)
-        raise RestoreRefused("source-differs", reason, next_step=command)
+        next_step = f"give up with --abandon in place of the source, or continue: {command}"
+        raise RestoreRefused("source-differs", reason, next_step=next_step)
     source = session.open_snapshot(choice.snapshot)
     return planner.switch_to_snapshot(progress.plan, source, choice, session.request.target.cluster_uid)
 
@@ -232,15 +241,14 @@ def abandon_restore(request: RestoreRequest) -> RestoreResult:
         steps = [build_release_step(claim, (host,)) for host, claim in claims.items()]
         if problems := list_problems(run_stage(session.connections, steps)):
             return RestoreResult(ExitCode.FAILED, "a host could not be released", problems=problems)
-        has_journal, is_etcd_restored = request.journal.path.exists(), False
+        has_journal, progress = request.journal.path.exists(), None
         # This is also the way out of a journal that cannot be read.
         with suppress(JournalError):
             progress = request.journal.load()
-            is_etcd_restored = progress is not None and RestoreAction.VERIFY in progress.done
         request.journal.close(f"abandoned-{request.options.recovery_id}")
     warnings = [f"{host} was not checked for a claim: {failure}" for host, failure in failures.items()]
     if not claims and not has_journal:
         return RestoreResult(ExitCode.PASS, "no unfinished restore was found", warnings=warnings)
     next_step = f"follow the notes, then: {shlex.join(('stressor', 'diagnose', *request.target.cli_args))}"
-    notes = list(describe_undo(is_etcd_restored))
+    notes = list(describe_undo(progress, sorted(set(claims.values()))))
     return RestoreResult(ExitCode.PASS, "the restore is abandoned", next_step, notes=notes, warnings=warnings)

@@ -14,6 +14,7 @@ from stressor.etcd.restore.checkpoint import RestoreJournal
 from stressor.etcd.restore.executor import list_stages
 from stressor.etcd.restore.model import (
     DatabaseSummary,
+    HostFile,
     HostInspection,
     InstalledTool,
     RestoreChoice,
@@ -21,8 +22,9 @@ from stressor.etcd.restore.model import (
     RestoreRefused,
     RestoreSource,
 )
-from stressor.etcd.restore.render import ACTION_TITLES
+from stressor.etcd.restore.render import ACTION_TITLES, describe_undo
 from tests.support.etcd_clusters import HOSTS, OPTIONS, diagnose_facts, down, healthy, leaderless, stopped, unreachable
+from tests.support.etcd_members import make_status
 
 STORED_MEMBERS = tuple(ListedMember(host[1], host, (f"https://10.0.0.{host[1]}:2380",)) for host in HOSTS)
 DATABASE = DatabaseSummary(500, "3.6.0", STORED_MEMBERS, "uid")
@@ -200,19 +202,58 @@ def test_host_that_rejects_the_login_or_lacks_its_manifest_is_not_taken_for_lost
     assert get_refusal((*ALL_EMPTY[:2], replace(ALL_EMPTY[2], distro=None))).code == "etcd-not-installed"
 
 
-def test_i11_old_journal_gives_no_stale_copy_and_no_stale_success():
-    restore = plan()
-    restore = replace(restore, inputs=replace(restore.inputs, has_survivor=True, snapshot=None))
+def stop_after(action, restore=None):
+    restore = restore or plan()
     actions = [stage[0].action for stage in list_stages(build_restore_steps(restore.inputs))]
+    done = actions[: actions.index(action) + 1]
+    return RestoreProgress(restore, done, done)
 
-    def stop_after(action):
-        done = actions[: actions.index(action) + 1]
-        return RestoreProgress(restore, done, done)
 
-    assert continuation.list_lasting_actions(stop_after(RestoreAction.STAGE), ALL_EMPTY) == [RestoreAction.CHECK_HOST]
-    assert RestoreAction.VERIFY not in continuation.list_lasting_actions(stop_after(RestoreAction.VERIFY), ALL_EMPTY)
-    assert continuation.is_outdated(stop_after(RestoreAction.RELEASE), ALL_EMPTY)
-    assert not continuation.is_outdated(stop_after(RestoreAction.RELEASE), [healthy("n1")])
+def restored(host):
+    return healthy(host, status=(make_status(host, revision=REVISION_BUMP + 500),))
+
+
+def test_i11_old_journal_gives_no_stale_success():
+    verified = stop_after(RestoreAction.VERIFY)
+    assert RestoreAction.VERIFY in continuation.list_lasting_actions(verified, [restored("n1")])
+    assert RestoreAction.VERIFY not in continuation.list_lasting_actions(verified, ALL_EMPTY)
+    finished = stop_after(RestoreAction.RELEASE)
+    outcomes = [continuation.is_outdated(finished, facts) for facts in (ALL_EMPTY, [healthy("n1")], [restored("n1")])]
+    assert outcomes == [True, True, False]
+
+
+@pytest.mark.parametrize(
+    ("facts", "code"),
+    [
+        ((healthy("n1"), healthy("n2"), unreachable("n3")), "quorum-holds"),
+        ((restored("n1"), restored("n2"), leaderless("n3")), "host-is-on"),
+    ],
+)
+def test_i11_verified_restore_does_not_continue_beside_old_data(facts, code):
+    progress = stop_after(RestoreAction.VERIFY, plan((*ALL_EMPTY[:2], unreachable("n3")), powered_off=("n3",)))
+    arguments = (progress, progress.plan.choice)
+    known_hosts = (*HOSTS, "w1", "w2")
+    continuation.require_safe_continuation(*arguments, (restored("n1"), unreachable("n3")), known_hosts, "abandon")
+    with pytest.raises(RestoreRefused) as caught:
+        continuation.require_safe_continuation(*arguments, facts, known_hosts, "abandon")
+    assert caught.value.code == code
+
+
+def test_i11_plan_is_outdated_once_a_member_has_run_again():
+    def check(database_age_s):
+        inspection = replace(INSPECTION, database=HostFile("db", 1, database_age_s))
+        progress = stop_after(RestoreAction.STOP_ETCD)
+        continuation.require_unchanged_data(progress, dict.fromkeys(HOSTS, inspection), 3600.0, "abandon")
+
+    check(3601.0)
+    with pytest.raises(RestoreRefused, match="has run since"):
+        check(3500.0)
+
+
+def test_advice_to_move_data_back_names_this_restore_and_comes_only_before_kubernetes_ran():
+    assert "stressor-r1/old-member" in " ".join(describe_undo(stop_after(RestoreAction.SWAP), ()))
+    for progress in (None, stop_after(RestoreAction.STOP_ETCD), stop_after(RestoreAction.START_API_SERVERS)):
+        assert "old-member" not in " ".join(describe_undo(progress, ("stressor-r1",)))
 
 
 def print_members(names=HOSTS, **third):

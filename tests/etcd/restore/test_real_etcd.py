@@ -25,8 +25,11 @@ from stressor.etcd.recover.restore_steps.model import REVISION_BUMP, FileLocatio
 from stressor.etcd.restore import service
 from stressor.etcd.restore.connections import CHUNK_BYTES
 from stressor.etcd.restore.executor import RestoreExecutor
+from stressor.etcd.restore.manual_restore import verify_restore
+from stressor.etcd.restore.model import RestoreChoice
 from stressor.etcd.restore.render import ACTION_TITLES, render_result_json, render_result_text
 from tests.support.etcd_clusters import HOSTS, damaged, down, healthy
+from tests.support.etcd_members import MEMBER_LIST
 from tests.support.restore_cluster import (
     ETCD_UID,
     assert_old_member_is_rejected,
@@ -323,7 +326,23 @@ def test_kubernetes_starts_without_a_host_that_died_after_etcd_was_restored(stac
     assert restore(from_snapshot(hosts, remaining), ExitCode.UNVERIFIED_HOSTS).code == "start_api_servers"
     result = restore(from_snapshot(hosts, remaining, powered_off=("n3",)))
 
-    assert result.verdict.endswith("accept a write: 2; Ready nodes: 2")
+    assert result.verdict.endswith("on n1, n2; API servers that accept a write: 2; Ready nodes: 2")
+
+
+def test_i12_verify_fails_while_the_controllers_are_parked(stack, tmp_path):
+    etcds, hosts = start_filled_cluster(stack, tmp_path, names=("n1",))
+    hosts.destroy(etcds.members[0])
+    request = from_snapshot(hosts, {"n1": emptied})
+    assert run_until_killed(request, lambda action: action is RestoreAction.SUSPEND_JOBS) == -signal.SIGKILL
+    member = healthy("n1", members=MEMBER_LIST[:1], data_dir=str(etcds.members[0].data))
+    check = replace(request, choice=RestoreChoice(), collect_facts=lambda *_: (member,))
+
+    unfinished = verify_restore(check)
+    restore(request)
+
+    assert unfinished.exit_code is ExitCode.UNVERIFIED_HOSTS
+    assert "kube-controller-manager.yaml" in unfinished.problems[0]
+    assert verify_restore(check).exit_code is ExitCode.PASS
 
 
 def test_plan_lists_the_sources_newest_first_and_changes_nothing(stack, tmp_path):
@@ -366,7 +385,10 @@ def test_rancher_distributions_get_printed_steps_with_the_snapshot_that_was_foun
     plan = service.show_restore_plan(request, False)
 
     (reset,) = (step for step in plan.manual_steps if step.action is RestoreAction.RESET)
-    assert (reset.hosts, reset.commands[-1][-2]) == (("n2",), f"--cluster-reset-restore-path={archive_path}")
+    unpacked = root_dir / "server/stressor-r1.db"
+    assert (reset.hosts, reset.commands[-1][-2]) == (("n2",), f"--cluster-reset-restore-path={unpacked}")
+    (unpack,) = (step for step in plan.manual_steps if step.action is RestoreAction.CHECK_SNAPSHOT)
+    assert unpack.commands[0][-2:] == (str(archive_path), str(unpacked))
     assert not re.search(r"SNAPSHOT|DATA_DIR|_OF_", render_result_text(plan))
     assert plan.sources[0].revision == 3
     chosen = replace(request, choice=replace(request.choice, snapshot=FileLocation("n2", str(archive_path))))

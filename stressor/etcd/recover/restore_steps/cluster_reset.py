@@ -77,13 +77,29 @@ def _list_api_only_hosts(inputs: RestoreInputs) -> tuple[str, ...]:
 
 
 def _get_snapshot_path(inputs: RestoreInputs, snapshot: FileLocation) -> str:
-    """Return where the snapshot is on the first server, once it has been copied there."""
+    """Return where the snapshot is on the first server, once it has been copied there and unpacked."""
     first = inputs.members[0]
-    if snapshot.host == first.host or snapshot.path == SNAPSHOT_PLACEHOLDER:
+    is_in_place = snapshot.host == first.host and not snapshot.path.endswith(".zip")
+    if is_in_place or snapshot.path == SNAPSHOT_PLACEHOLDER:
         return snapshot.path
-    # The server recognizes a compressed snapshot by its name.
-    suffix = ".zip" if snapshot.path.endswith(".zip") else ""
-    return f"{_get_root_dir(first)}/server/{inputs.restore_id}.db{suffix}"
+    return f"{_get_root_dir(first)}/server/{inputs.restore_id}.db"
+
+
+def _build_snapshot_steps(inputs: RestoreInputs, snapshot: FileLocation) -> Iterator[RestoreStep]:
+    hosts, path = (inputs.members[0].host,), _get_snapshot_path(inputs, snapshot)
+    if path == SNAPSHOT_PLACEHOLDER:
+        description = "copy the snapshot to this host, unpacked. Check its date, and that it is from this cluster"
+        yield RestoreStep(RestoreAction.CHECK_SNAPSHOT, hosts, description, (("ls", "-l", path),))
+        return
+    is_packed, copy_path = snapshot.path.endswith(".zip"), snapshot.path
+    if snapshot.host != hosts[0]:
+        copy_path = f"{path}.zip" if is_packed else path
+        yield build_copy_step(inputs, snapshot, (FileLocation(hosts[0], copy_path),))
+        yield RestoreStep(RestoreAction.CHECK_SNAPSHOT, hosts, "keep it private", (("chmod", "0600", copy_path),))
+    if is_packed:
+        # Releases of k3s differ in which paths of a compressed snapshot they find.
+        unpack = build_shell_command('umask 077 && unzip -p "$1" >"$2"', copy_path, path)
+        yield RestoreStep(RestoreAction.CHECK_SNAPSHOT, hosts, "unpack the snapshot", (unpack,))
 
 
 def _build_check_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
@@ -102,22 +118,15 @@ def _build_check_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
         "check that there is free space for two copies of the data",
         ((str(first.distro), "--version"), ("du", "-sh", f"{server_dir}/db/"), ("df", "-h", server_dir)),
     )
-    if inputs.has_survivor or inputs.snapshot is None:
-        return
-    path = _get_snapshot_path(inputs, inputs.snapshot)
-    if path == SNAPSHOT_PLACEHOLDER:
-        description = "copy the snapshot to this host. Check its date, and that it is from this cluster"
-        yield RestoreStep(RestoreAction.CHECK_SNAPSHOT, (first.host,), description, (("ls", "-l", path),))
-    elif inputs.snapshot.host != first.host:
-        yield build_copy_step(inputs, inputs.snapshot, (FileLocation(first.host, path),))
-        yield RestoreStep(RestoreAction.CHECK_SNAPSHOT, (first.host,), "keep it private", (("chmod", "0600", path),))
+    if not inputs.has_survivor and inputs.snapshot is not None:
+        yield from _build_snapshot_steps(inputs, inputs.snapshot)
 
 
 def _build_stop_commands(member: RestoreMember) -> tuple[Argv, ...]:
     stop = ("systemctl", "stop", _get_unit(member))
     if member.distro is Distro.RKE2:
         # etcd and the API server are containers that outlive the unit.
-        return (stop, ("rke2-killall.sh",))
+        return (stop, ("env", f"RKE2_DATA_DIR={_get_root_dir(member)}", "rke2-killall.sh"))
     return (stop,)
 
 
@@ -161,7 +170,8 @@ def _build_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
         restore = (*reset, f"--cluster-reset-restore-path={path}", "--etcd-s3=false")
         description = (
             f"restore the snapshot, given as the full path of a local file. {SNAPSHOT_WARNING}. Unless "
-            f"{root_dir}/server/token is the token from the time of the snapshot, pass that one with --token. {advice}"
+            f"{root_dir}/server/token is the token from the time of the snapshot, pass that one with --token, and "
+            f"set it wherever the configuration or the unit has a token. {advice}"
         )
         condition = StepCondition.PREVIOUS_FAILED if inputs.has_survivor else None
         yield RestoreStep(RestoreAction.RESET, hosts, description, (clear_flag, restore), condition)
