@@ -72,7 +72,7 @@ test-lab: lab-build ## Tier 5: tests on the lab's Kubernetes; takes the lab down
 demo: setup ## The main job on the lab: load, breach, abort, proof, report
 	$(VENV)/stressor demo
 
-lab-build: ## Build the lab's binaries and images: 12 minutes once, then seconds
+lab-build: ## Build the lab's binaries and images: minutes once, then seconds
 	$(VENV)/stressor lab build
 
 lab-up: setup ## A real three-node Kubernetes on this machine

@@ -56,7 +56,14 @@ def start_logging_best_effort() -> Iterator[Logger]:
 
 
 VARIABLE_PREFIX = "STRESSOR_"
-OTHER_VARIABLES = ("STRESSOR_BUILD_URL", "STRESSOR_CACHE", "STRESSOR_CONFIG", "STRESSOR_REVISION", "STRESSOR_STATE")
+OTHER_VARIABLES = (
+    "STRESSOR_BUILD_URL",
+    "STRESSOR_CACHE",
+    "STRESSOR_CONFIG",
+    "STRESSOR_LAB_BINARIES",
+    "STRESSOR_REVISION",
+    "STRESSOR_STATE",
+)
 """stressor's environment variables that have no config file key."""
 
 

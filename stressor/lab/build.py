@@ -9,10 +9,11 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from stressor.lab import cgroups, golang, rootfs
+from stressor.lab import binaries, cgroups, golang, rootfs
 from stressor.lab import images as lab_images
-from stressor.lab.paths import KUBERNETES_VERSION, LabPaths
+from stressor.lab.paths import LabPaths
 from stressor.lab.process import run_checked
+from stressor.lab.versions import ETCD_RELEASES, LabReleases, LabVersions
 
 _PAUSE_SOURCE = Path(__file__).with_name("pause.c")
 _SEED_VERSION = "1"
@@ -39,6 +40,7 @@ sync
 class LabArtifacts:
     """Paths of the built artifacts in the cache."""
 
+    releases: LabReleases
     programs: dict[str, Path]
     root: Path
     seed: Path
@@ -60,15 +62,14 @@ def _build_pause(paths: LabPaths, progress: Callable[[str], None]) -> Path:
 
 
 def _list_images(
-    paths: LabPaths, root: Path, pause: Path, programs: dict[str, Path]
+    paths: LabPaths, root: Path, pause: Path, programs: dict[str, Path], releases: LabReleases
 ) -> tuple[lab_images.ImageSpec, ...]:
     """Return all images, with the load image last."""
-    version = KUBERNETES_VERSION
     names = ("kube-apiserver", "kube-controller-manager", "kube-scheduler")
     etcd = {name: programs[name] for name in ("etcd", "etcdctl", "etcdutl")}
     return (
-        *(lab_images.define_program_image(name, version, {name: programs[name]}) for name in names),
-        lab_images.define_program_image("etcd", lab_images.ETCD_TAG, etcd),
+        *(lab_images.define_program_image(name, releases.kubernetes, {name: programs[name]}, root) for name in names),
+        lab_images.define_program_image("etcd", releases.etcd_image_tag, etcd, root),
         lab_images.define_pause_image(pause),
         lab_images.define_load_image(root, paths.image_folder, programs["vegeta"]),
     )
@@ -136,20 +137,27 @@ def describe_load_image(paths: LabPaths) -> lab_images.ImageSpec:
     return lab_images.define_load_image(rootfs.get_rootfs_path(paths), paths.image_folder, vegeta)
 
 
-def is_cache_cold(paths: LabPaths) -> bool:
-    """Return whether an artifact is missing that takes minutes and gigabytes to build."""
-    return bool(golang.find_missing_programs(paths)) or not rootfs.get_rootfs_path(paths).exists()
+def is_cache_cold(paths: LabPaths, versions: LabVersions) -> bool:
+    """Return whether an artifact is missing that may take minutes and gigabytes to build."""
+    # A download can fail, and Kubernetes is then compiled.
+    if binaries.is_compilable(versions.kubernetes) and not binaries.find_cached_release(paths, versions.kubernetes):
+        return True
+    always_compiled = (*golang.list_etcd_programs(versions.etcd), golang.VEGETA)
+    return bool(binaries.find_missing_programs(paths, always_compiled)) or not rootfs.get_rootfs_path(paths).exists()
 
 
-def build_artifacts(paths: LabPaths, progress: Callable[[str], None]) -> LabArtifacts:
-    """Build the missing artifacts. Raises LabError, or LabRefused without a Go toolchain."""
-    for _ in golang.build_programs(paths, progress):
-        pass
-    programs = {entry.name: golang.get_binary_path(paths, entry) for entry in golang.PROGRAMS}
+def build_artifacts(paths: LabPaths, versions: LabVersions, progress: Callable[[str], None]) -> LabArtifacts:
+    """Build the missing artifacts. Raises LabError, or LabRefused without Kubernetes binaries or a Go toolchain."""
+    kubernetes_release = binaries.obtain_kubernetes(paths, versions.kubernetes, progress)
+    releases = LabReleases(kubernetes_release, ETCD_RELEASES[versions.etcd])
+    go_programs = golang.list_programs(releases)
+    binaries.build_programs(paths, progress, go_programs)
+    programs = {entry.name: golang.get_binary_path(paths, entry) for entry in go_programs}
     root = rootfs.build_rootfs(paths, progress)
-    image_specs = _list_images(paths, root, _build_pause(paths, progress), programs)
+    image_specs = _list_images(paths, root, _build_pause(paths, progress), programs, releases)
     tars = _build_image_tars(paths, image_specs, progress)
     return LabArtifacts(
+        releases=releases,
         programs=programs,
         root=root,
         seed=_build_containerd_seed(paths, root, tars, progress),

@@ -6,6 +6,7 @@ import functools
 import json
 import time
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -16,6 +17,7 @@ from stressor.common.parameters import Duration
 from stressor.lab import cpu_quota
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.fault_names import INCIDENT_NAMES, LabFault
+from stressor.lab.options import add_version_options
 from stressor.lab.paths import LabPaths, resolve_lab_paths
 from stressor.lab.presets import PROFILES, Flavour, ProfileName
 from stressor.lab.state import LabState, hold_lab_lock
@@ -48,6 +50,12 @@ def _handle_lab_errors(function: _F) -> _F:
     return wrapped  # type: ignore[return-value]
 
 
+def _resolve_paths(binaries: Path | None) -> LabPaths:
+    """Return the lab's paths. --binaries overrides the environment variable."""
+    paths = resolve_lab_paths()
+    return paths if binaries is None else replace(paths, binaries=binaries)
+
+
 def _load_running_lab(paths: LabPaths) -> LabState:
     state = LabState.load(paths.state_file)
     if state is None or state.record.phase != "up":
@@ -72,15 +80,23 @@ def lab() -> None:
     type=_PROFILE_CHOICE,
     help="Preset to use (see `lab profile`). Default: the running lab's.",
 )
+@add_version_options
 @_handle_lab_errors
-def start_lab(nodes: int, flavour: str | None, profile: str | None) -> None:
+def start_lab(
+    nodes: int,
+    flavour: str | None,
+    profile: str | None,
+    kubernetes_version: str | None,
+    etcd_version: str | None,
+    binaries: Path | None,
+) -> None:
     """Start the lab, or check its health if it is running. The first start builds its components.
 
     \b
     Example:
       stressor lab up --profile plain
     """
-    _start_and_report(nodes, flavour, profile)
+    _start_and_report(nodes, flavour, profile, kubernetes_version, etcd_version, binaries)
 
 
 @lab.command("profile")
@@ -107,15 +123,28 @@ def select_profile(name: str | None) -> None:
             click.echo(f"    {line}")
 
 
-def _start_and_report(nodes: int, flavour: str | None, profile: str | None) -> None:
+def _start_and_report(
+    nodes: int,
+    flavour: str | None,
+    profile: str | None,
+    kubernetes_version: str | None = None,
+    etcd_version: str | None = None,
+    binaries: Path | None = None,
+) -> None:
     from stressor.lab.up import LabSpec, bring_up
 
-    paths = resolve_lab_paths()
+    paths = _resolve_paths(binaries)
     progress = _make_progress_printer()
-    shape = LabSpec(nodes, Flavour(flavour) if flavour else None, ProfileName(profile) if profile else None)
+    shape = LabSpec(
+        nodes=nodes,
+        flavour=Flavour(flavour) if flavour else None,
+        profile=ProfileName(profile) if profile else None,
+        kubernetes=kubernetes_version,
+        etcd=etcd_version,
+    )
     with hold_lab_lock(paths.state):
         record = bring_up(paths, shape, progress)
-    progress("the lab is up and healthy")
+    progress(f"the lab is up and healthy: Kubernetes {record.releases.kubernetes}, etcd {record.releases.etcd}")
     for name in ("inventory", "kubeconfig"):
         click.echo(f"{name} {record.facts[name]}")
     if paths.operator_home.exists():
@@ -126,20 +155,25 @@ def _start_and_report(nodes: int, flavour: str | None, profile: str | None) -> N
 
 @lab.command("build", hidden=True)
 @click.option("--vm", is_flag=True, help="Build only the virtual machine's boot files.")
+@add_version_options
 @_handle_lab_errors
-def build_lab(vm: bool) -> None:
+def build_lab(vm: bool, kubernetes_version: str | None, etcd_version: str | None, binaries: Path | None) -> None:
     """Build the binaries, root filesystem and images without starting the lab."""
     from stressor.lab import build as lab_build
     from stressor.lab import requirements
     from stressor.lab import vm as lab_vm
+    from stressor.lab.up import LabSpec
 
-    paths = resolve_lab_paths()
+    paths = _resolve_paths(binaries)
     with hold_lab_lock(paths.state):
         if vm:
             click.echo(f"virtual machine {lab_vm.build_vm_image(paths, _make_progress_printer())}")
             return
-        requirements.check_requirements(paths, lab_build.is_cache_cold(paths))
-        artifacts = lab_build.build_artifacts(paths, _make_progress_printer())
+        state = LabState.load(paths.state_file)
+        spec = LabSpec(kubernetes=kubernetes_version, etcd=etcd_version)
+        versions = spec.resolve_versions(None if state is None else state.record)
+        requirements.check_requirements(paths, lab_build.is_cache_cold(paths, versions))
+        artifacts = lab_build.build_artifacts(paths, versions, _make_progress_printer())
     click.echo(f"load image {artifacts.load_image}")
 
 

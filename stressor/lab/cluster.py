@@ -45,12 +45,20 @@ def _copy_files(source: Path, target: Path, names: Iterable[str]) -> None:
         shutil.copy2(source / name, target / name)
 
 
+def write_patches(state: LabState, paths: LabPaths, nodes: tuple[LabHost, ...], capacity: MachineCapacity) -> None:
+    """Write kubeadm's patches to every node. A worker uses none, but its join reads the directory."""
+    patches = kubeadm.render_patches(capacity, len(nodes), state.profile, state.record.releases)
+    for node in nodes:
+        for name, text in patches.items():
+            _write_private_file(paths.get_root(node) / name, text)
+
+
 def start_etcd_units(state: LabState, paths: LabPaths, nodes: tuple[LabHost, ...], capacity: MachineCapacity) -> None:
     """Create certificates for systemd-managed etcd members and start all at once, as none is ready alone."""
-    layout = state.layout
+    layout, releases = state.layout, state.record.releases
     folders = [resolve_in_root(paths.get_root(node), layout.pki) for node in nodes]
     for node, folder in zip(nodes, folders, strict=True):
-        config = kubeadm.render_init_config(node, nodes, capacity, layout, state.profile, certificates=True)
+        config = kubeadm.render_init_config(node, nodes, capacity, layout, state.profile, releases, certificates=True)
         _write_private_file(paths.get_root(node) / _KUBEADM_CONFIG, config)
         if node != nodes[0]:
             _copy_files(folders[0], folder, ("etcd/ca.crt", "etcd/ca.key"))
@@ -64,7 +72,7 @@ def start_etcd_units(state: LabState, paths: LabPaths, nodes: tuple[LabHost, ...
 def init_cluster(state: LabState, paths: LabPaths, nodes: tuple[LabHost, ...], capacity: MachineCapacity) -> None:
     """Run `kubeadm init` on the first node and write the operator's kubeconfig."""
     root, layout = paths.get_root(nodes[0]), state.layout
-    config = kubeadm.render_init_config(nodes[0], nodes, capacity, layout, state.profile)
+    config = kubeadm.render_init_config(nodes[0], nodes, capacity, layout, state.profile, state.record.releases)
     _write_private_file(root / _KUBEADM_CONFIG, config)
     argv = ["kubeadm", "init", f"--config=/{_KUBEADM_CONFIG}"]
     lab_host.run_in_host(state, nodes[0], argv, timeout_s=_INIT_LIMIT_S)
@@ -78,7 +86,8 @@ def join_node(state: LabState, paths: LabPaths, first: LabHost, host: LabHost) -
     if host.is_control_plane:
         _copy_files(resolve_in_root(source, layout.pki), resolve_in_root(root, layout.pki), _SHARED_PKI)
     _write_private_file(root / kubeadm.DISCOVERY_FILE, (source / "etc/kubernetes/admin.conf").read_text())
-    _write_private_file(root / _KUBEADM_CONFIG, kubeadm.render_join_config(host, layout, state.profile))
+    config = kubeadm.render_join_config(host, layout, state.profile, state.record.releases)
+    _write_private_file(root / _KUBEADM_CONFIG, config)
     argv = ["kubeadm", "join", f"--config=/{_KUBEADM_CONFIG}"]
     lab_host.run_in_host(state, host, argv, timeout_s=_INIT_LIMIT_S)
     if host.is_control_plane:

@@ -19,6 +19,7 @@ import yaml
 
 from stressor import shipped
 from stressor.errors import ExitCode, StressorError
+from stressor.lab.options import add_version_options
 from stressor.lab.paths import LabPaths, resolve_lab_paths
 
 SLOW_DISK_MS = 20
@@ -69,13 +70,27 @@ class DemoRunner:
 @click.option(
     "--simulated", is_flag=True, help="Simulate a CPU search and an incident in 20 s. Needs no root or cluster."
 )
-def demo(phases: Path, simulated: bool) -> None:
+@add_version_options
+def demo(
+    phases: Path, simulated: bool, kubernetes_version: str | None, etcd_version: str | None, binaries: Path | None
+) -> None:
     """Run a demo on the lab: load, a breached limit, abort, proof and report.
 
     \b
     Example:
       stressor demo --simulated
     """
+    version_options = {
+        "--kubernetes-version": kubernetes_version,
+        "--etcd-version": etcd_version,
+        "--binaries": binaries,
+    }
+    lab_options: list[str] = []
+    for option, value in version_options.items():
+        if value is not None:
+            lab_options += [option, str(value)]
+    if simulated and lab_options:
+        raise click.UsageError(f"{lab_options[0]} applies to the lab, which --simulated does not start: omit one")
     if simulated:
         from stressor.lab.simulated_demo import run_simulated_demo
         from stressor.state.lifeline import get_state_dir
@@ -87,7 +102,7 @@ def demo(phases: Path, simulated: bool) -> None:
     env = {**os.environ, "STRESSOR_INVENTORY": str(paths.inventory)}
     runner = DemoRunner(phases, paths, env)
     _print_heading("1. A real three-node Kubernetes, and another cluster's etcd on the same disk")
-    runner.run_stressor("lab", "up", "--profile", "plain")
+    runner.run_stressor("lab", "up", "--profile", "plain", *lab_options)
     runner.run_stressor("lab", "heal")
     _print_heading("2. Test every abort method on a harmless sleep process, before any load")
     click.echo(runner.run_stressor("drill"), nl=False)

@@ -5,21 +5,27 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor.image.model import VEGETA_VERSION
 from stressor.lab.errors import LabError, LabRefused
-from stressor.lab.images import is_static_binary
-from stressor.lab.paths import ETCD_VERSION, KUBERNETES_VERSION, LabPaths
+from stressor.lab.paths import LabPaths
 from stressor.lab.process import run_checked, run_unchecked
+from stressor.lab.versions import COMPILED_KUBERNETES_RELEASE, ETCD_RELEASES, LabReleases
 
 _PINS_DIR = Path(__file__).with_name("golang")
 _BUILD_LIMIT_S = 3600.0
 """The longest single build took 326 s on 2 cores; a slow machine may need ten times that."""
-_VERSIONS = {"kubernetes": KUBERNETES_VERSION, "etcd": ETCD_VERSION, "etcd-3.5": "3.5.37", "vegeta": VEGETA_VERSION}
+_VERSIONS = {
+    "kubernetes": COMPILED_KUBERNETES_RELEASE,
+    "etcd": ETCD_RELEASES["3.6"],
+    "etcd-3.5": ETCD_RELEASES["3.5"],
+    "vegeta": VEGETA_VERSION,
+}
+_ETCD_MODULES = {"3.5": "etcd-3.5", "3.6": "etcd"}
 _VERSION_PACKAGE = "k8s.io/component-base/version"
 
 
@@ -33,10 +39,12 @@ class GoProgram:
     version_argv: tuple[str, ...]
     typical_duration: str
     """Duration on 2 cores with cold caches, as measured."""
+    prebuilt_version: str = ""
+    """Set for a release other than the pinned one, which can be copied but not compiled."""
 
     @property
     def version(self) -> str:
-        return _VERSIONS[self.module]
+        return self.prebuilt_version or _VERSIONS[self.module]
 
 
 def _define_kubernetes_program(name: str, typical_duration: str, *version: str) -> GoProgram:
@@ -49,20 +57,35 @@ def _define_etcd_program(name: str, folder: str, *version: str) -> GoProgram:
 
 
 VEGETA = GoProgram("vegeta", "vegeta", "github.com/tsenart/vegeta/v12", ("--version",), "10 s")
-PROGRAMS = (
+KUBERNETES_PROGRAMS = (
     _define_kubernetes_program("kube-apiserver", "5-6 min"),
     _define_kubernetes_program("kube-controller-manager", "80-90 s"),
     _define_kubernetes_program("kube-scheduler", "10 s"),
     _define_kubernetes_program("kubelet", "25-55 s"),
     _define_kubernetes_program("kubectl", "25-30 s", "version", "--client"),
     _define_kubernetes_program("kubeadm", "20 s", "version", "-o", "short"),
+)
+_ETCD_PROGRAMS = (
     _define_etcd_program("etcd", "server", "--version"),
     _define_etcd_program("etcdctl", "etcdctl", "version"),
     _define_etcd_program("etcdutl", "etcdutl", "version"),
-    VEGETA,
 )
-OLDER_ETCD_PROGRAMS = tuple(replace(program, module="etcd-3.5") for program in PROGRAMS if program.module == "etcd")
-"""The version that most clusters run. It is built only for the tests that need it."""
+
+
+def list_kubernetes_programs(release: str) -> tuple[GoProgram, ...]:
+    if release == COMPILED_KUBERNETES_RELEASE:
+        return KUBERNETES_PROGRAMS
+    return tuple(replace(program, prebuilt_version=release) for program in KUBERNETES_PROGRAMS)
+
+
+def list_etcd_programs(version: str) -> tuple[GoProgram, ...]:
+    """Return etcd, etcdctl and etcdutl of a minor version."""
+    return tuple(replace(program, module=_ETCD_MODULES[version]) for program in _ETCD_PROGRAMS)
+
+
+def list_programs(releases: LabReleases) -> tuple[GoProgram, ...]:
+    """Return every program that a lab needs."""
+    return (*list_kubernetes_programs(releases.kubernetes), *list_etcd_programs(releases.versions.etcd), VEGETA)
 
 
 def _build_link_flags(program: GoProgram) -> str:
@@ -70,8 +93,8 @@ def _build_link_flags(program: GoProgram) -> str:
         return f"-s -w -X main.Version={program.version}"
     if program.module != "kubernetes":
         return "-s -w"
-    major, minor = KUBERNETES_VERSION.lstrip("v").split(".")[:2]
-    stamps = {"gitVersion": KUBERNETES_VERSION, "gitMajor": major, "gitMinor": minor, "gitTreeState": "clean"}
+    major, minor = program.version.lstrip("v").split(".")[:2]
+    stamps = {"gitVersion": program.version, "gitMajor": major, "gitMinor": minor, "gitTreeState": "clean"}
     return " ".join(["-s -w", *(f"-X {_VERSION_PACKAGE}.{k}={v}" for k, v in stamps.items())])
 
 
@@ -84,11 +107,9 @@ def compute_cache_key(module: str) -> str:
 
 
 def get_binary_path(paths: LabPaths, program: GoProgram) -> Path:
+    if program.prebuilt_version:
+        return paths.cache / "lab" / f"{program.module}-{program.version}-prebuilt" / program.name
     return paths.cache / "lab" / compute_cache_key(program.module) / program.name
-
-
-def find_missing_programs(paths: LabPaths, programs: Sequence[GoProgram] = PROGRAMS) -> tuple[GoProgram, ...]:
-    return tuple(program for program in programs if not get_binary_path(paths, program).exists())
 
 
 def read_min_go_version() -> tuple[int, int]:
@@ -148,18 +169,6 @@ def build_go_environment(paths: LabPaths) -> dict[str, str]:
     return env
 
 
-def _find_prebuilt(program: GoProgram) -> Path | None:
-    """Find the same version on PATH. It must be statically linked, to run in an empty image."""
-    executable = shutil.which(program.name)
-    if not executable or not is_static_binary(Path(executable)):
-        return None
-    with suppress(LabError):
-        output = run_unchecked([executable, *program.version_argv], timeout_s=20).stdout
-        if re.search(rf"(^|[ v]){re.escape(program.version.lstrip('v'))}(\s|$)", output):
-            return Path(executable)
-    return None
-
-
 def _copy_pins(paths: LabPaths, module: str) -> Path:
     """Copy the pins to a place that `go` can lock; the installed package may be read-only."""
     folder = paths.cache / "lab" / "src" / compute_cache_key(module)
@@ -169,7 +178,10 @@ def _copy_pins(paths: LabPaths, module: str) -> Path:
     return folder
 
 
-def _compile_program(paths: LabPaths, program: GoProgram, go: str, target: Path) -> None:
+def compile_program(paths: LabPaths, program: GoProgram, go: str, target: Path) -> None:
+    """Raises LabError with the compiler's output."""
+    if program.prebuilt_version:
+        raise LabError(f"{program.name} {program.version} has no Go pins: run the command again to download it")
     argv = [go, "build", "-mod=readonly", "-trimpath", "-ldflags", _build_link_flags(program)]
     run_checked(
         [*argv, "-o", str(target), program.package],
@@ -177,24 +189,3 @@ def _compile_program(paths: LabPaths, program: GoProgram, go: str, target: Path)
         env=build_go_environment(paths),
         timeout_s=_BUILD_LIMIT_S,
     )
-
-
-def build_programs(
-    paths: LabPaths, progress: Callable[[str], None], programs: Sequence[GoProgram] = PROGRAMS
-) -> Iterator[Path]:
-    """Build each missing program and publish it atomically. Raises LabError with the compiler's output."""
-    go = ""
-    for program in find_missing_programs(paths, programs):
-        target = get_binary_path(paths, program)
-        target.parent.mkdir(parents=True, exist_ok=True)
-        partial = target.with_name(f".{target.name}.{os.urandom(4).hex()}.part")
-        if prebuilt := _find_prebuilt(program):
-            progress(f"{program.name} {program.version}: taken from {prebuilt}")
-            shutil.copyfile(prebuilt, partial)
-        else:
-            go = go or ensure_toolchain(progress)
-            progress(f"{program.name} {program.version}: usually {program.typical_duration} on 2 cores")
-            _compile_program(paths, program, go, partial)
-        partial.chmod(0o755)
-        partial.replace(target)
-        yield target

@@ -18,7 +18,6 @@ from stressor.lab import paths
 from stressor.lab.errors import LabError
 from stressor.lab.process import run_checked
 
-ETCD_TAG = f"{paths.ETCD_VERSION}-0"
 ENTRY_POINT = "/usr/local/bin/stressor-entry"
 LOAD_TOOLS = (
     "fio stress-ng iperf3 dash timeout sleep cat date mkdir env test [ printf echo rm ls head tail "
@@ -29,6 +28,14 @@ _LOAD_DIRECTORIES = {"tmp": 0o1777, "run": 0o755, "etc": 0o755, "root": 0o700, "
 _PASSWD = "root:x:0:0:root:/root:/bin/sh\nnobody:x:65534:65534:nobody:/:/bin/false\n"
 _GROUP = "root:x:0:\nnogroup:x:65534:\n"
 _USR_MERGE_LINKS = {"bin": "usr/bin", "sbin": "usr/sbin", "lib": "usr/lib", "lib64": "usr/lib64"}
+_C_LIBRARY_FILES = (
+    "lib64/ld-linux-x86-64.so.2",
+    "lib/x86_64-linux-gnu/libc.so.6",
+    "lib/x86_64-linux-gnu/libdl.so.2",
+    "lib/x86_64-linux-gnu/libpthread.so.0",
+    "lib/x86_64-linux-gnu/libresolv.so.2",
+)
+"""What a Go program needs if it is not static. conda-forge's control plane needs the loader, which is the first."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,9 +55,12 @@ class ImageSpec:
         return self.name.replace("/", "_").replace(":", "_") + ".tar"
 
 
-def define_program_image(name: str, tag: str, programs: dict[str, Path]) -> ImageSpec:
-    """Define an image of static binaries on PATH, as kubeadm's manifests expect."""
+def define_program_image(name: str, tag: str, programs: dict[str, Path], root: Path) -> ImageSpec:
+    """Define an image of binaries on PATH, as kubeadm's manifests expect, with the C library of `root` if needed."""
     files = {f"usr/local/bin/{program}": path for program, path in programs.items()}
+    if not all(is_static_binary(path) for path in programs.values()):
+        for library in _C_LIBRARY_FILES:
+            files[library] = resolve_rootfs_file(root, library)
     return ImageSpec(
         name=f"{paths.IMAGE_REPOSITORY}/{name}:{tag}",
         files=files,
@@ -213,13 +223,20 @@ def write_image(image: ImageSpec, target: Path) -> None:
 
 
 _PT_INTERP = 3
+_ELF_MAGIC = b"\x7fELF\x02\x01"
+
+
+def is_elf_binary(path: Path) -> bool:
+    """Return whether `path` is a 64-bit little-endian ELF binary."""
+    with path.open("rb") as handle:
+        return handle.read(len(_ELF_MAGIC)) == _ELF_MAGIC
 
 
 def is_static_binary(path: Path) -> bool:
     """Return whether `path` is a 64-bit little-endian ELF binary without an interpreter segment."""
     with path.open("rb") as handle:
         head = handle.read(64)
-        if len(head) < 64 or head[:6] != b"\x7fELF\x02\x01":
+        if len(head) < 64 or not head.startswith(_ELF_MAGIC):
             return False
         (offset,) = struct.unpack_from("<Q", head, 32)
         size, count = struct.unpack_from("<HH", head, 54)

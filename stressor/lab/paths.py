@@ -1,4 +1,4 @@
-"""The lab's file paths, and its fixed host names, addresses and versions."""
+"""The lab's file paths, and its fixed host names and addresses."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from string import ascii_lowercase
 
 from stressor import shipped
 
-KUBERNETES_VERSION = "v1.34.4"
-ETCD_VERSION = "3.6.16"
+BINARIES_VARIABLE = "STRESSOR_LAB_BINARIES"
 PAUSE_TAG = "3.10.1"
+"""The same for every version of Kubernetes: containerd's `sandbox_image` selects the image, not kubeadm's default."""
 IMAGE_REPOSITORY = "stressor.local"
 
 SUBNET = "10.203.77"
@@ -105,6 +105,8 @@ class LabPaths:
     """True when STRESSOR_CACHE is set: Go's caches then live below it as well."""
     image_folder: Path | None
     """The checkout's `image/` folder, copied into the load image; None outside a checkout."""
+    binaries: Path | None = None
+    """The directory of prebuilt Kubernetes programs that the user named."""
 
     @property
     def state_file(self) -> Path:
@@ -189,9 +191,11 @@ def resolve_lab_paths(environ: Mapping[str, str] | None = None) -> LabPaths:
     env = os.environ if environ is None else environ
     cache = env.get("STRESSOR_CACHE")
     state = env.get("STRESSOR_STATE")
+    binaries = env.get(BINARIES_VARIABLE)
     return LabPaths(
         cache=Path(cache).absolute() if cache else _get_xdg_dir(env, "XDG_CACHE_HOME", ".cache"),
         state=(Path(state).absolute() if state else _get_xdg_dir(env, "XDG_STATE_HOME", ".local/state")) / "lab",
         is_cache_explicit=bool(cache),
         image_folder=shipped.get_data_dir("image"),
+        binaries=Path(binaries).absolute() if binaries else None,
     )

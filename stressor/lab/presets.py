@@ -158,6 +158,8 @@ class LabProfile:
     base: ProfileName | None = None
     lists_control_plane: bool = True
     flavours: tuple[Flavour, ...] = tuple(Flavour)
+    min_kubernetes: str | None = None
+    """The oldest minor version of Kubernetes that the profile works with."""
 
     @property
     def is_slow(self) -> bool:
@@ -211,6 +213,8 @@ PROFILES: Mapping[ProfileName, LabProfile] = MappingProxyType(
                 "a policy that requires an owner label, and a webhook that injects a sidecar",
                 "another team's pods on both workers, and 2,000 pods that are never scheduled",
             ),
+            # The first version that serves ValidatingAdmissionPolicy by default.
+            min_kubernetes="1.30",
         ),
         ProfileName.ETCD_TLS: replace(
             _ACCESS,

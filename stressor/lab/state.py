@@ -20,6 +20,7 @@ from stressor import wire
 from stressor.lab.errors import LabError
 from stressor.lab.paths import LabHost
 from stressor.lab.presets import FlavourLayout, LabProfile, ProfileName, get_layout, get_profile
+from stressor.lab.versions import DEFAULT_RELEASES, LabReleases
 
 SCHEMA_VERSION = 1
 
@@ -67,6 +68,12 @@ class LabRecord:
     @property
     def hosts(self) -> tuple[LabHost, ...]:
         return get_profile(self.profile).list_hosts(self.nodes)
+
+    @property
+    def releases(self) -> LabReleases:
+        kubernetes = self.facts.get("kubernetes", DEFAULT_RELEASES.kubernetes)
+        etcd = self.facts.get("etcd", DEFAULT_RELEASES.etcd)
+        return LabReleases(kubernetes, etcd)
 
     @property
     def cgroups_to_empty(self) -> tuple[Path, ...]:

@@ -11,8 +11,19 @@ from pathlib import Path
 from typing import Any
 
 from stressor.common.polling import poll_while
+from stressor.lab import (
+    binaries,
+    cluster,
+    cpu_quota,
+    images,
+    inventory,
+    kubeadm,
+    network,
+    requirements,
+    rke2,
+    slow_disk,
+)
 from stressor.lab import build as lab_build
-from stressor.lab import cluster, cpu_quota, images, inventory, kubeadm, network, requirements, rke2, slow_disk
 from stressor.lab import host as lab_host
 from stressor.lab.access.services import has_exited_service
 from stressor.lab.access.switch import switch_profile
@@ -21,9 +32,10 @@ from stressor.lab.down import take_down
 from stressor.lab.errors import LabError, LabRefused, LabUnhealthy
 from stressor.lab.faults import RunningLab
 from stressor.lab.launch import launch_recorded
-from stressor.lab.paths import ETCD_VERSION, KUBERNETES_VERSION, SUBNET, LabHost, LabPaths, select_control_plane
+from stressor.lab.paths import SUBNET, LabHost, LabPaths, select_control_plane
 from stressor.lab.presets import Flavour, ProfileName, get_base_profile, get_profile
 from stressor.lab.state import LabRecord, LabState, is_alive, read_boot_id, write_atomic
+from stressor.lab.versions import LabVersions, parse_version
 from stressor.state import known_clusters
 from stressor.state.lifeline import read_or_create_lifeline
 
@@ -44,6 +56,14 @@ class LabSpec:
     """None: the existing lab's, or the new profile's default if the profile changes."""
     profile: ProfileName | None = None
     """None: the existing lab's, or else plain."""
+    kubernetes: str | None = None
+    """A minor version. None: the existing lab's, or else the default."""
+    etcd: str | None = None
+    """Likewise."""
+
+    def resolve_versions(self, record: LabRecord | None) -> LabVersions:
+        defaults = LabVersions() if record is None else record.releases.versions
+        return LabVersions(self.kubernetes or defaults.kubernetes, self.etcd or defaults.etcd)
 
     def resolve_defaults(self, record: LabRecord | None) -> LabSpec:
         existing = None if record is None else ProfileName(record.profile)
@@ -61,8 +81,8 @@ def _read_capacity() -> kubeadm.MachineCapacity:
 
 def _collect_facts(paths: LabPaths, hosts: tuple[LabHost, ...], artifacts: lab_build.LabArtifacts) -> dict[str, Any]:
     return {
-        "kubernetes": KUBERNETES_VERSION,
-        "etcd": ETCD_VERSION,
+        "kubernetes": artifacts.releases.kubernetes,
+        "etcd": artifacts.releases.etcd,
         "load_image": artifacts.load_image,
         "images": list(artifacts.images),
         "programs": {name: str(path) for name, path in artifacts.programs.items()},
@@ -131,6 +151,7 @@ def _start_cluster(
     _run_in_parallel(lambda host: lab_host.wait_booted(paths, host), hosts)
     if state.profile.overlay:
         _run_in_parallel(lambda node: _disable_tunnel_offloads(state, node), nodes)
+    cluster.write_patches(state, paths, nodes, capacity)
     if state.layout.etcd_unit:
         progress("etcd as a unit on each control-plane node: usually 3 s")
         cluster.start_etcd_units(state, paths, select_control_plane(nodes), capacity)
@@ -177,12 +198,25 @@ def find_lab_problems(state: LabState, paths: LabPaths) -> tuple[str, ...]:
     return cluster.find_cluster_problems(state, paths, Path(record.facts["programs"]["kubectl"]), record.hosts)
 
 
+def has_requested_versions(record: LabRecord, paths: LabPaths, spec: LabSpec) -> bool:
+    """Return whether the lab runs the minor versions of `spec`, and the release in the user's directory, if any."""
+    versions = spec.resolve_versions(record)
+    if record.releases.versions != versions:
+        return False
+    if paths.binaries is None:
+        return True
+    return record.releases.kubernetes == binaries.read_directory_release(paths.binaries, versions.kubernetes)
+
+
 def _can_reuse_lab(state: LabState, paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> bool:
     """Return whether the existing lab matches `spec` and is healthy."""
     record = state.record
     existing = (record.nodes, record.flavour, record.profile)
     if record.phase == "up" and existing != (spec.nodes, spec.flavour, spec.profile):
         progress(f"replacing the lab with {record.nodes} nodes ({record.flavour}, {record.profile})")
+        return False
+    if record.phase == "up" and not has_requested_versions(record, paths, spec):
+        progress(f"replacing the lab with Kubernetes {record.releases.kubernetes} and etcd {record.releases.etcd}")
         return False
     problems = find_lab_problems(state, paths)
     if not problems:
@@ -205,6 +239,8 @@ def _switch_access_profile(state: LabState, paths: LabPaths, spec: LabSpec, prog
     is_running = record.phase == "up" and record.boot_id == read_boot_id()
     existing = (record.nodes, record.flavour, get_base_profile(record.profile))
     if not is_running or existing != (spec.nodes, spec.flavour, get_base_profile(name)):
+        return
+    if not has_requested_versions(record, paths, spec):
         return
     if record.profile == name and not has_exited_service(record):
         return
@@ -243,20 +279,30 @@ def bring_up(paths: LabPaths, spec: LabSpec, progress: ProgressCallback) -> LabR
     Raises LabRefused (requirements not met, names in use), LabUnhealthy or LabError.
     """
     state = LabState.load(paths.state_file)
-    spec = spec.resolve_defaults(None if state is None else state.record)
+    existing = None if state is None else state.record
+    spec = spec.resolve_defaults(existing)
+    versions = spec.resolve_versions(existing)
     lab_profile = get_profile(str(spec.profile))
     if spec.flavour not in lab_profile.flavours:
         raise LabRefused(f"the profile {spec.profile} needs --flavour {' or '.join(lab_profile.flavours)}")
+    if lab_profile.min_kubernetes and parse_version(versions.kubernetes) < parse_version(lab_profile.min_kubernetes):
+        raise LabRefused(
+            f"the profile {spec.profile} does not work with Kubernetes {versions.kubernetes}: "
+            f"pass --kubernetes-version {lab_profile.min_kubernetes} or newer"
+        )
     if state is not None:
         _switch_access_profile(state, paths, spec, progress)
         if _can_reuse_lab(state, paths, spec, progress):
             _renew_load_image(state, paths, progress)
             return state.record
+        if not has_requested_versions(state.record, paths, spec):
+            # First, so that a version that cannot be obtained does not cost the running lab.
+            binaries.obtain_kubernetes(paths, versions.kubernetes, progress)
         take_down(paths, progress)
-    requirements.check_requirements(paths, lab_build.is_cache_cold(paths), overlay=lab_profile.overlay)
+    requirements.check_requirements(paths, lab_build.is_cache_cold(paths, versions), overlay=lab_profile.overlay)
     hosts = lab_profile.list_hosts(spec.nodes)
     network.require_names_free(hosts)
-    artifacts = lab_build.build_artifacts(paths, progress)
+    artifacts = lab_build.build_artifacts(paths, versions, progress)
     lab_host.ensure_ssh_keys(paths, hosts)
     forget_previous_lab(paths.state.parent)
     record = LabRecord(

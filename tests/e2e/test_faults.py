@@ -263,7 +263,7 @@ def test_rebooted_node_does_not_restart_the_load(lab_setup: LabSetup) -> None:
     """The reboot loses guard, tombstone and timer. Afterwards `lab up` considers the lab broken."""
     state, node = LabState.load(resolve_lab_paths().state_file), list_default_hosts(3)[1]
     assert state is not None
-    artifacts = build.build_artifacts(resolve_lab_paths(), print)
+    artifacts = build.build_artifacts(resolve_lab_paths(), state.record.releases.versions, print)
     with run_until_loaded(lab_setup, LONG) as run:
         ProcessHandle.from_pid(hosting.find_init_pid(state, node)).signal(signal.SIGKILL)
         assert run.wait_for_exit() == 98, run.read_output()

@@ -26,7 +26,8 @@ from cryptography.x509.oid import NameOID
 from stressor.errors import ConfigError
 from stressor.kube.kubeconfig import Kubeconfig, load_kubeconfig
 from stressor.kube.kubeconfig_parse import KubeconfigCluster, KubeconfigContext, KubeconfigUser
-from stressor.lab.paths import KUBERNETES_VERSION, resolve_lab_paths
+from stressor.lab.paths import resolve_lab_paths
+from stressor.lab.versions import DEFAULT_KUBERNETES
 from tests.support.kubeconfig_generator import EVERY_FILE, NAMES, ODD_TEXTS, KubeconfigGenerator
 
 SEEDS = range(48)
@@ -49,7 +50,7 @@ class KubeconfigScenario:
 
 @pytest.fixture(scope="module")
 def kubectl() -> str:
-    built = sorted(resolve_lab_paths().cache.glob(f"lab/kubernetes-{KUBERNETES_VERSION}-*/kubectl"))
+    built = sorted(resolve_lab_paths().cache.glob(f"lab/kubernetes-v{DEFAULT_KUBERNETES}.*/kubectl"))
     path = str(built[-1]) if built else shutil.which("kubectl")
     assert path, "no kubectl: `stressor lab build` makes one, or put one on PATH"
     return path

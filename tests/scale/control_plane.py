@@ -10,8 +10,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from bench.abort.processes import prioritize_client
-from stressor.lab.golang import PROGRAMS, get_binary_path
+from stressor.lab.binaries import find_cached_release
+from stressor.lab.golang import get_binary_path, list_programs
 from stressor.lab.paths import resolve_lab_paths
+from stressor.lab.versions import DEFAULT_KUBERNETES, LabReleases
 from tests.e2e.harness import wait_for
 from tests.support.certificates import write_certificate
 
@@ -93,7 +95,11 @@ def _start_apiserver(control_plane: LocalControlPlane, certificate_path: Path) -
 
 
 def _find_program(name: str) -> Path:
-    return next(get_binary_path(resolve_lab_paths(), program) for program in PROGRAMS if program.name == name)
+    paths = resolve_lab_paths()
+    release = find_cached_release(paths, DEFAULT_KUBERNETES)
+    assert release, "no Kubernetes in the lab's cache: stressor lab build"
+    programs = list_programs(LabReleases(kubernetes=release))
+    return next(get_binary_path(paths, program) for program in programs if program.name == name)
 
 
 def _find_free_address() -> str:

@@ -21,6 +21,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from stressor.lab.versions import DEFAULT_RELEASES
 from tests.support.faulty_disks import mount_tmpfs
 from tests.support.sshd import ProcessHandle, free_port, is_alive
 
@@ -29,8 +30,8 @@ _DAY = datetime.timedelta(days=1)
 
 
 def find_etcd_binary(cache: Path) -> Path:
-    """Return the etcd in the lab's cache. Raises FileNotFoundError."""
-    binaries = sorted((cache / "lab").glob("etcd-*/etcd"))
+    """Return the default version of etcd in the lab's cache. Raises FileNotFoundError."""
+    binaries = sorted((cache / "lab").glob(f"etcd-{DEFAULT_RELEASES.etcd}-*/etcd"))
     if not binaries:
         raise FileNotFoundError("no etcd in the lab's cache: stressor lab build")
     return binaries[-1]

@@ -14,7 +14,7 @@ from stressor.etcd.recover.model import RecoveryOptions
 from stressor.etcd.recover.target import EtcdTarget
 from stressor.etcd.restore.model import RestoreChoice
 from stressor.etcd.restore.survey import RestoreRequest
-from stressor.lab import golang
+from stressor.lab import binaries, golang
 from stressor.lab.paths import resolve_lab_paths
 from tests.support import etcd_clusters
 from tests.support.etcd_cluster import find_etcd_binary, running_etcds
@@ -32,8 +32,9 @@ def find_etcd(version):
     paths = resolve_lab_paths()
     if version == "3.6":
         return find_etcd_binary(paths.cache)
-    list(golang.build_programs(paths, print, golang.OLDER_ETCD_PROGRAMS))
-    return golang.get_binary_path(paths, golang.OLDER_ETCD_PROGRAMS[0])
+    programs = golang.list_etcd_programs(version)
+    binaries.build_programs(paths, print, programs)
+    return golang.get_binary_path(paths, programs[0])
 
 
 def start_cluster(stack, tmp_path, distro, *options, names=etcd_clusters.HOSTS, version="3.6"):
