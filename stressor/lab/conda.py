@@ -32,13 +32,8 @@ def download_kubernetes(client: str, pin: CondaPin, work_dir: Path) -> Iterator[
     argv = [client, "create", "--yes", "--quiet", "--no-deps", "--prefix", str(prefix)]
     argv += ["--override-channels", "--channel", "conda-forge"]
     argv += [f"{package}={pin.version}={pin.build}" for package in _PACKAGES]
-    # The user's package cache and list of environments stay as they are.
-    env = {
-        **os.environ,
-        "CONDA_PKGS_DIRS": str(work_dir / "packages"),
-        "CONDA_REGISTER_ENVS": "false",
-        "MAMBA_REGISTER_ENVS": "false",
-    }
+    # A package cache of its own is deleted with the environment, and the user's does not grow.
+    env = {**os.environ, "CONDA_PKGS_DIRS": str(work_dir / "packages")}
     shutil.rmtree(work_dir, ignore_errors=True)
     work_dir.mkdir(parents=True, exist_ok=True)
     try:

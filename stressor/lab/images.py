@@ -35,7 +35,7 @@ _C_LIBRARY_FILES = (
     "lib/x86_64-linux-gnu/libpthread.so.0",
     "lib/x86_64-linux-gnu/libresolv.so.2",
 )
-"""What a Go program needs if it is not static. conda-forge's control plane needs the loader, which is the first."""
+"""What a Go program needs if it is not static. From 1.33, conda-forge's control plane needs the loader."""
 
 
 @dataclass(frozen=True, slots=True)

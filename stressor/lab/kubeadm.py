@@ -95,6 +95,7 @@ def _build_node_settings(
     if not profile.taint_control_plane:
         registration["taints"] = []
     if _has_v1beta4(releases):
+        # Some older kubeadm versions refuse `all` in a file. They need no entry, because preflight is skipped.
         registration["ignorePreflightErrors"] = ["all"]
         return {"nodeRegistration": registration}
     return {"nodeRegistration": registration, "patches": {"directory": f"/{_PATCHES_DIR}"}}
