@@ -12,6 +12,9 @@ from tests.guard.trees import FREEZER, eventually, new_run_id, start_process_tre
 
 pytestmark = pytest.mark.slow
 
+SLEEPER_COUNT = 3
+"""Of a tree's eight processes, only these must be killed. A parent may exit by itself once its child is dead."""
+
 
 def end_step(client, step, first_sequence):
     """Repeat the command as the controller does: killed processes may still be exiting at the first report."""
@@ -33,14 +36,14 @@ def test_i5_ended_step_is_proven_dead_and_the_next_step_runs(state, shell):
             with start_process_tree(env_run=run) as unrecorded:
                 proof = end_step(client, 0, 100)
                 assert (proof.state, recorded.pids, unrecorded.pids) == (HostState.STOPPED, [], [])
-                assert proof.stopped >= 14
+                assert proof.stopped >= 2 * SLEEPER_COUNT
         assert not {"tombstone", "proof"} & {file.name for file in (state / run).iterdir()}
         with start_process_tree(env_run=run) as next_step:
             assert client.request("200 beat") == "200 ok beat"
             client.request("201 prove")
             assert client.wait_for_proof(201).state is HostState.SURVIVORS
             assert len(next_step.pids) == 8
-            assert 7 <= end_step(client, 1, 300).stopped <= 8
+            assert SLEEPER_COUNT <= end_step(client, 1, 300).stopped <= 8
         assert len(other_run.pids) == 8
         assert client.request("400 quit") == "400 ok quit"
 
