@@ -97,7 +97,7 @@ def operator(tmp_path, monkeypatch):
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
     monkeypatch.setattr(run_service, "_PREFLIGHT_CHECKS", CHECKS)
     monkeypatch.setattr(run_service, "verify_hosts_unlocked", lambda *_: None)
-    monkeypatch.setattr(run_service, "connect_kube", lambda _login: cluster.kube)
+    monkeypatch.setattr(run_service, "connect_kube", lambda *_: cluster.kube)
     monkeypatch.setattr(run_service, "keep_standby_connections", lambda *_: nullcontext())
     monkeypatch.setattr(run_service.network_collector, "query_hypervisors", lambda *_: {})
     monkeypatch.setattr(run_service.ConfigCollector, "query_api_servers", lambda *_: None)
