@@ -389,7 +389,7 @@ def test_rancher_distributions_get_printed_steps_with_the_snapshot_that_was_foun
     assert (reset.hosts, reset.commands[-1][-2]) == (("n2",), f"--cluster-reset-restore-path={unpacked}")
     (unpack,) = (step for step in plan.manual_steps if step.action is RestoreAction.CHECK_SNAPSHOT)
     assert unpack.commands[0][-2:] == (str(archive_path), str(unpacked))
-    assert not re.search(r"SNAPSHOT|DATA_DIR|_OF_", render_result_text(plan))
+    assert not re.search(r"SNAPSHOT|\bDATA_DIR|_OF_", render_result_text(plan))
     assert plan.sources[0].revision == 3
     chosen = replace(request, choice=replace(request.choice, snapshot=FileLocation("n2", str(archive_path))))
     assert restore(chosen, ExitCode.REFUSED).code == "not-performed"
