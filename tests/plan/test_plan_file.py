@@ -83,6 +83,7 @@ def test_every_field_round_trips(tmp_path: Path) -> None:
         if not location.endswith(("known_hosts+", "jumps+", "gates+", ".3.above", ".turns"))
         and not location.endswith(("levels+", "tolerations+", "parts+", "usable+", "unmeasured+", "excluded_nodes+"))
         and not location.endswith((".ramp", ".ramp_range", ".extension", ".objective", ".node_choice"))
+        and not location.endswith("object_metadata+")
         and not list(_validate_inputs(inputs))
     }
     assert len(others) > 80
