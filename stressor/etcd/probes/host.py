@@ -359,8 +359,8 @@ def parse_data_dir_info(text: str) -> DataDirInfo | None:
         return DataDirInfo(FilesystemSpace(), has_db=False)
     if facts.get_last("folder") is None:
         return None
-    device, free_kib = _parse_df_row(facts.get_all("k"))
-    _, free_inodes = _parse_df_row(facts.get_all("i"))
+    device, free_kib = parse_df_row(facts.get_all("k"))
+    _, free_inodes = parse_df_row(facts.get_all("i"))
     device_number, inode = map(parse_int, (facts.get_last("db") or "").partition(":")[::2])
     if device_number is not None and not 0 <= device_number < 2**63:
         device_number = None  # Not a valid dev_t: major(3) would raise.
@@ -377,7 +377,7 @@ def _parse_replacement_marker(marker: str | None) -> MemberIdentity | None:
     return MemberIdentity(fields[0], fields[1], tuple(fields[2].split(","))) if len(fields) == 3 else None
 
 
-def _parse_df_row(lines: Sequence[str]) -> tuple[str, int | None]:
+def parse_df_row(lines: Sequence[str]) -> tuple[str, int | None]:
     """Return the device and the free units from the last line of `df -P`.
 
     The first and last columns may contain spaces, so the number is located by the percent sign. btrfs reports no inode

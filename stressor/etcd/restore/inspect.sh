@@ -24,7 +24,7 @@ print_data() {
     while [ -n "$folder" ] && [ ! -d "$folder" ]; do
         case $folder in */*) folder=${folder%/*} ;; *) folder='' ;; esac
     done
-    $limit df -Pk -- "${folder:-/}" 2>/dev/null </dev/null | sed -n '2s/^/df=/p'
+    $limit df -Pk -- "${folder:-/}" 2>/dev/null </dev/null | sed 's/^/df=/'
     $limit du -skL -- "$data/member" ${wal:+"$wal"} 2>/dev/null </dev/null | sed 's/^/du=/'
 }
 

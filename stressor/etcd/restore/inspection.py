@@ -4,6 +4,7 @@ from stressor.common.framing import ScriptFacts, build_script_argv, format_host_
 from stressor.common.host_scripts import load_scripts
 from stressor.common.server_config import PRINT_SERVER_SETTINGS
 from stressor.etcd.model import Distro, MemberFacts
+from stressor.etcd.probes.host import parse_df_row
 from stressor.etcd.recover.restore_steps.etcdutl import CLAIM_PATH
 from stressor.etcd.recover.restore_steps.model import Argv
 from stressor.etcd.recover.restore_steps.planner import get_data_dir
@@ -30,6 +31,7 @@ def parse_inspection(text: str) -> HostInspection | None:
     if facts is None or now_unix_s is None:
         return None
     databases = _parse_files(facts, "database", now_unix_s)
+    _, free_kib = parse_df_row(facts.get_all("df"))
     return HostInspection(
         missing_programs=facts.get_all("missing"),
         claim=facts.get_last("claim"),
@@ -38,7 +40,7 @@ def parse_inspection(text: str) -> HostInspection | None:
         is_image_cached=bool(facts.get_last("is_image_cached")),
         has_data_dir=bool(facts.get_last("has_data_dir")),
         is_data_dir_in_manifest=bool(facts.get_last("is_data_dir_in_manifest")),
-        free_bytes=_parse_free_bytes(facts.get_last("df") or ""),
+        free_bytes=None if free_kib is None else free_kib * 1024,
         data_bytes=_parse_used_bytes(facts.get_all("du")),
         database=databases[0] if databases else None,
         snapshots=_parse_files(facts, "snapshot", now_unix_s),
@@ -73,16 +75,6 @@ def _parse_tools(facts: ScriptFacts) -> dict[str, InstalledTool]:
             name, version, can_bump, path = columns
             tools[name] = InstalledTool(path, version, can_bump == "yes")
     return tools
-
-
-def _parse_free_bytes(df_line: str) -> int | None:
-    """The free KiB come before the percentage. The device and the mount point may contain spaces."""
-    columns = df_line.split()
-    for index, column in enumerate(columns):
-        if index >= 4 and column.endswith("%"):
-            free_kib = parse_unsigned_int(columns[index - 1])
-            return None if free_kib is None else free_kib * 1024
-    return None
 
 
 def _parse_used_bytes(du_lines: tuple[str, ...]) -> int | None:
