@@ -123,13 +123,12 @@ class RestoreChoice:
         return self.snapshot is not None or self.from_member is not None
 
 
-@wire.names("choice inputs revision digest etcd_version nodes warnings")
+@wire.names("choice inputs revision digest etcd_version warnings")
 @dataclass(frozen=True, slots=True)
 class RestorePlan:
     """A restore that has passed every check.
 
-    The restored data has at least `revision`. `digest` is the snapshot's. `nodes` are the hosts that must be Ready at
-    the end. `warnings` say what is lost.
+    The restored data has at least `revision`. `digest` is the snapshot's. `warnings` say what is lost.
     """
 
     choice: RestoreChoice
@@ -137,8 +136,12 @@ class RestorePlan:
     revision: int
     digest: str
     etcd_version: str
-    nodes: tuple[str, ...]
     warnings: tuple[str, ...]
+
+    @property
+    def nodes(self) -> tuple[str, ...]:
+        """The hosts that must be Ready at the end: those whose kubelet is restarted."""
+        return self.inputs.node_hosts
 
     @property
     def first_revision(self) -> int:

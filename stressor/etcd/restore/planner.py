@@ -107,7 +107,7 @@ def plan_restore(survey: ClusterSurvey, source: RestoreSource, choice: RestoreCh
     etcd_version = "" if version is None else f"{version[0]}.{version[1]}.0"
     _require_readable_version(source, etcd_version)
     warnings = (*_describe_loss(source, survey.sources, choice), *_describe_risks(view, inputs))
-    return RestorePlan(choice, inputs, source.database.revision, source.digest, etcd_version, tuple(nodes), warnings)
+    return RestorePlan(choice, inputs, source.database.revision, source.digest, etcd_version, warnings)
 
 
 def switch_to_snapshot(
