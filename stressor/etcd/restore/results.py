@@ -115,6 +115,7 @@ def report_restored(target: EtcdTarget, progress: RestoreProgress, failure: Stag
         f"restored: {describe_checks(hosts, len(api_hosts), len(progress.list_reachable_nodes()))}",
         warnings=warnings,
         notes=list(describe_old_data(inputs)),
+        scope=("the controller manager and the scheduler were started, and are not checked",),
         manual_steps=[step for step in build_restore_steps(inputs) if step.action is RestoreAction.REJOIN],
         details={"restore_id": inputs.restore_id, "members": hosts, "source_revision": plan.revision},
     )

@@ -18,6 +18,7 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.common.polling import poll_while
 from stressor.errors import ExitCode
 from stressor.etcd.maintenance.snapshot import EtcdSnapshot, get_snapshot_dir, record_snapshot
 from stressor.etcd.model import Distro
@@ -58,7 +59,8 @@ def start_filled_cluster(stack, tmp_path, distro=Distro.KUBEADM, **options):
     save_snapshot(etcds, hosts.snapshot)
     put_key(etcds, b"late")
     # etcd commits to its database every 100 ms.
-    time.sleep(0.3)
+    databases = [member.data / "member/snap/db" for member in etcds.members]
+    assert not poll_while(lambda: [path for path in databases if b"late" not in path.read_bytes()], 10.0, 0.02)
     return etcds, hosts
 
 
@@ -107,6 +109,7 @@ def test_survivor_keeps_everything_that_it_had_committed(stack, tmp_path, versio
     assert len(acknowledged) >= 50
     assert committed[: len(acknowledged)] == acknowledged
     assert "may be lost" in result.warnings[0]
+    assert "scheduler were started, and are not checked" in result.scope[0]
     assert [hosts.list_running(host) for host in HOSTS] == [running] * 3
     assert (hosts.folder / "jobs").read_text() == "suspended\n"
     assert_old_member_is_rejected(etcds, etcds.members[0])
