@@ -43,4 +43,6 @@ def test_released_role_has_every_permission_that_a_run_needs(workspace):
     assert needed
     # Without these, the probe uses one ConfigMap per server.
     optional = {((None, ""), query.resource, query.name, query.verb) for query in list_extra_object_permissions("")}
+    # Without this, a run does not name the policies that may block its pods (tests/run/test_network_policies.py).
+    optional.add(((None, "networking.k8s.io"), "networkpolicies", None, "list"))
     assert needed - granted == optional
