@@ -4,7 +4,7 @@ Trials are combined as the median of medians or the worst p99. An unmeasured tar
 """
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import median
 from typing import Any
 
@@ -25,12 +25,19 @@ Document = Mapping[str, Any]
 
 @dataclass(frozen=True, slots=True)
 class TargetResult:
-    """A target, its measurement, and whether it was met."""
+    """A target, its measurement, and whether it was met.
+
+    The benchmarks page merges the results of one `topic` and goal into the range of their `value`, followed by `unit`.
+    """
 
     label: str
     goal: str
     measured: str
     met: bool | None
+    topic: str = ""
+    hosts: int | None = None
+    value: float | None = None
+    unit: str = ""
 
 
 def list_clock_values(trials: Iterable[Document], name: str, value: str) -> tuple[float, ...]:
@@ -69,12 +76,13 @@ def evaluate_targets(document: Document) -> tuple[TargetResult, ...]:
     results = [result for count, size in sorted(sizes.items()) for result in _evaluate_cold_abort(count, size)]
     cold_trials = sizes.get(LARGEST, {}).get(COLD_ABORT, {}).get("trials", [])
     verified_ms = compute_worst_ms(cold_trials, "proven")
-    results.append(_check_below(f"{COLD_ABORT}, {LARGEST} hosts: verified", verified_ms, VERIFIED_MS))
+    verified = _check_below(f"{COLD_ABORT}, {LARGEST} hosts: verified", verified_ms, VERIFIED_MS)
+    results.append(replace(verified, topic="Cold abort, verified", hosts=LARGEST))
     for name in ARMED:
         for count, size in sorted(sizes.items()):
             results += _evaluate_size(name, count, size)
-        results.append(_check_frozen_hosts(name, document))
-        results.append(_check_throttled_fio(name, document))
+        results.append(replace(_check_frozen_hosts(name, document), topic="Armed acknowledgement, 2 of 16 frozen"))
+        results.append(replace(_check_throttled_fio(name, document), topic="Armed kill of throttled fio"))
     return (*results, *_check_costs(document.get("cost") or {}))
 
 
@@ -84,64 +92,66 @@ def _evaluate_cold_abort(count: int, size: Document) -> Iterable[TargetResult]:
         return
     label, limit = f"{COLD_ABORT}, {count} hosts", COLD_SMALL_RATIO if count <= SMALL else COLD_LARGE_RATIO
     trials, ssh_trials = size[COLD_ABORT]["trials"], size.get(PLAIN_SSH, {}).get("trials", [])
-    goal = f"within {limit:g} times plain ssh"
+    goal, topic = f"{limit:g} times plain ssh", "Cold abort"
     if None in (compute_worst_ms(trials, "emptied"), compute_worst_ms(ssh_trials, "emptied")):
-        yield TargetResult(f"{label}: load gone", goal, "not measured", None)
+        yield TargetResult(f"{label}: load gone", goal, "not measured", None, topic, count)
     else:
         abort_ms, ssh_ms = (median(list_clock_values(group, "emptied", "p99_ms")) for group in (trials, ssh_trials))
-        summary = f"{abort_ms / ssh_ms:.1f} times ({abort_ms:.0f} ms against {ssh_ms:.0f} ms)"
-        yield TargetResult(f"{label}: load gone", goal, summary, abort_ms <= limit * ssh_ms)
+        ratio = abort_ms / ssh_ms
+        summary = f"{ratio:.1f} times ({abort_ms:.0f} against {ssh_ms:.0f} ms)"
+        is_met = abort_ms <= limit * ssh_ms
+        yield TargetResult(f"{label}: load gone", goal, summary, is_met, topic, count, round(ratio, 1), " times")
 
 
 def _evaluate_size(name: str, count: int, size: Document) -> list[TargetResult]:
-    trials = size.get(name, {}).get("trials", [])
-    results = [
-        _check_speedup(
-            f"{name}, {count} hosts", compute_typical_ms(trials), find_best_cold_client(size), FASTER_THAN_COLD
-        )
-    ]
+    label, trials = f"{name}, {count} hosts", size.get(name, {}).get("trials", [])
+    typical_ms = compute_typical_ms(trials)
+    replies = [_check_speedup(label, typical_ms, find_best_cold_client(size), FASTER_THAN_COLD)]
     if count == ANSIBLE_AT:
         ansible = compute_typical_ms(size.get(ANSIBLE, {}).get("trials", []))
         peer = None if ansible is None else (ANSIBLE, ansible)
-        results.append(_check_speedup(f"{name}, {count} hosts", compute_typical_ms(trials), peer, FASTER_THAN_ANSIBLE))
+        replies.append(_check_speedup(label, typical_ms, peer, FASTER_THAN_ANSIBLE))
     if count <= LARGEST:
-        results.append(_check_below(f"{name}, {count} hosts: acknowledged", compute_worst_ms(trials), ACK_MS))
+        replies.append(_check_below(f"{label}: acknowledged", compute_worst_ms(trials), ACK_MS))
     emptied = compute_worst_ms(trials, "emptied")
     if count <= SMALL:
-        results.append(_check_below(f"{name}, {count} hosts: load gone", emptied, EMPTY_MS))
+        kill = _check_below(f"{label}: load gone", emptied, EMPTY_MS)
     else:
         floor = compute_worst_ms(size.get(FLOOR, {}).get("trials", []), "emptied")
-        results.append(_check_within_floor(f"{name}, {count} hosts: load gone", emptied, floor))
-    return results
+        kill = _check_within_floor(f"{label}: load gone", emptied, floor)
+    results = [replace(reply, topic="Armed acknowledgement", hosts=count) for reply in replies]
+    return [*results, replace(kill, topic="Armed kill, p99", hosts=count)]
 
 
 def _check_speedup(label: str, stressor_ms: float | None, peer: tuple[str, float] | None, times: float) -> TargetResult:
-    goal = f"at least {times:.0f} times faster than {peer[0] if peer else 'the best cold client'}"
+    """The peer has to connect and stressor does not, so its time only sets the limit. No speed-up is claimed."""
+    goal = f"1/{times:.0f} of cold {peer[0] if peer else 'clients'}"
     if stressor_ms is None or peer is None:
         return TargetResult(label, goal, "not measured", None)
-    ratio = peer[1] / stressor_ms
-    summary = f"{ratio:.0f} times ({stressor_ms:.1f} ms against {peer[1]:.0f} ms)"
-    return TargetResult(label, goal, summary, ratio >= times)
+    limit_ms = peer[1] / times
+    summary = f"{stressor_ms:.1f} ms (limit {limit_ms:.1f} ms)"
+    return TargetResult(label, goal, summary, stressor_ms <= limit_ms, value=stressor_ms, unit=" ms")
 
 
 def _check_below(label: str, value_ms: float | None, limit_ms: float) -> TargetResult:
-    goal = f"99th percentile below {limit_ms:.0f} ms"
+    goal = f"p99 below {limit_ms:.0f} ms"
     if value_ms is None:
         return TargetResult(label, goal, "not measured", None)
-    return TargetResult(label, goal, f"{value_ms:.1f} ms", value_ms < limit_ms)
+    return TargetResult(label, goal, f"{value_ms:.1f} ms", value_ms < limit_ms, value=value_ms, unit=" ms")
 
 
 def _check_within_floor(label: str, value_ms: float | None, floor_ms: float | None) -> TargetResult:
-    goal = f"within {FLOORS:.0f} times the floor"
+    goal = f"{FLOORS:.0f} times the floor"
     if value_ms is None or floor_ms is None:
         return TargetResult(label, goal, "not measured", None)
-    summary = f"{value_ms / floor_ms:.1f} times ({value_ms:.0f} ms against {floor_ms:.0f} ms)"
-    return TargetResult(label, goal, summary, value_ms <= FLOORS * floor_ms)
+    ratio = value_ms / floor_ms
+    summary = f"{ratio:.1f} times ({value_ms:.0f} against {floor_ms:.0f} ms)"
+    return TargetResult(label, goal, summary, value_ms <= FLOORS * floor_ms, value=ratio, unit=" times")
 
 
 def _check_frozen_hosts(name: str, document: Document) -> TargetResult:
     label = f"{name}: two frozen of 16"
-    goal = "median no higher than in the slowest trial with no frozen host"
+    goal = "as with none frozen"
     results = document["scenarios"].get("two_frozen_hosts", {}).get("clients", {}).get(name)
     if results is None:
         return TargetResult(label, goal, "not measured", None)
@@ -151,7 +161,7 @@ def _check_frozen_hosts(name: str, document: Document) -> TargetResult:
     # With only three trials, the median with frozen hosts must be within the range seen without.
     slowest_ms = max(list_clock_values(results["all_well"], "acked", "median_ms"))
     usual, frozen = compute_typical_ms(results["all_well"]) or 0.0, compute_typical_ms(results["two_frozen"]) or 0.0
-    summary = f"median {frozen:.1f} ms against {usual:.1f} ms, worst {frozen_ms:.1f} against {healthy_ms:.1f}"
+    summary = f"{frozen:.1f} against {usual:.1f} ms"
     return TargetResult(label, goal, summary, frozen <= slowest_ms)
 
 
@@ -168,17 +178,20 @@ def _check_costs(cost: Document) -> Iterable[TargetResult]:
         # The CPU cost counts only if every heartbeat was acknowledged.
         is_valid = entry and entry["client"]["answered"] >= entry["client"]["sent"]
         share = entry["client"]["core_share"] if is_valid else None
-        yield _check_at_most(f"{label}: client CPU", share, CORE_SHARE, "{:.1%} of a core")
+        cpu_result = _check_at_most(f"{label}: client CPU", share and 100 * share, 100 * CORE_SHARE, "% of a core")
+        yield replace(cpu_result, topic="Client CPU", hosts=hosts)
         memory = entry and entry["client"]["pss_mib"]
-        yield _check_at_most(f"{label}: client memory", memory, mib, "{:.0f} MiB")
+        memory_result = _check_at_most(f"{label}: client memory", memory, mib, " MiB")
+        yield replace(memory_result, topic=f"Client memory, {transport}", hosts=hosts)
     entry = cost.get("one_host")
     share, memory = entry and entry["guard_core_share"], entry and entry["guard_pss_mib"]
-    yield _check_at_most("a guard's CPU", share, GUARD_CORE_SHARE, "{:.1%} of a core")
-    yield _check_at_most("a guard's memory", memory, GUARD_MIB, "{:.1f} MiB")
+    cpu_result = _check_at_most("a guard's CPU", share and 100 * share, 100 * GUARD_CORE_SHARE, "% of a core")
+    yield replace(cpu_result, topic="A guard's CPU")
+    yield replace(_check_at_most("a guard's memory", memory, GUARD_MIB, " MiB"), topic="A guard's memory")
 
 
-def _check_at_most(label: str, value: float | None, limit: float, form: str) -> TargetResult:
-    goal = "at most " + form.format(limit)
+def _check_at_most(label: str, value: float | None, limit: float, unit: str) -> TargetResult:
+    goal = f"{limit:g}{unit}"
     if value is None:
         return TargetResult(label, goal, "not measured", None)
-    return TargetResult(label, goal, form.format(value), value <= limit)
+    return TargetResult(label, goal, f"{value:.3g}{unit}", value <= limit, value=round(value, 1), unit=unit)

@@ -11,10 +11,9 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
-from bench.abort import peers, table
+from bench.abort import peers
 from bench.abort.clients.base import BenchClient
 from bench.abort.speed_targets import Comparison, SpeedRow
-from bench.section import replace_section
 
 ROOT = Path(__file__).resolve().parents[2]
 PATH = ROOT / "bench" / "abort" / "results.json"
@@ -100,16 +99,6 @@ def _write_results(path: Path, document: Document) -> None:
     temporary.replace(path)
 
 
-def write_page(path: Path, page: Path = PAGE) -> int:
-    """Write the tables of the results at `path` into `page`.
-
-    Returns the exit code: 1 if the page has no markers.
-    """
-    _write_results(path, read_results(path))
-    document = read_results(path)
-    updated = replace_section(page.read_text(), "abort", table.render(document))
-    if updated is None:
-        print(f"{page} has no `bench: abort` markers. Restore them from git.", file=sys.stderr)
-        return 1
-    page.write_text(updated)
-    return 0
+def write_page() -> int:
+    """Rewrite the generated pages, because one table joins all benchmarks and experiments. Return the exit code."""
+    return subprocess.run((sys.executable, "-m", "scripts.pages"), cwd=ROOT, check=False).returncode

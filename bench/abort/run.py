@@ -63,7 +63,7 @@ def _report_results(options: argparse.Namespace) -> int:
     other_targets = () if options.parts == "speed" else judge.evaluate_targets(document)
     for target in (*other_targets, *evaluate_speed_targets(document)):
         print(table.format_target(target))
-    return results.write_page(options.out) if options.out.resolve() == results.PATH else 0
+    return results.write_page() if options.out.resolve() == results.PATH else 0
 
 
 def _parse_options(argv: list[str]) -> argparse.Namespace:

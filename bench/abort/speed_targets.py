@@ -38,11 +38,11 @@ class RatioTarget:
 
 TARGETS = {
     SpeedRow.SCAN: RatioTarget("CPU of one scan", 12.0),
-    SpeedRow.CROWDED_COLD: RatioTarget("Cold abort until verified, against an empty host", 8.0),
-    SpeedRow.CROWDED_ARMED: RatioTarget("Armed kill until the load is gone, against an empty host", 2.0),
-    SpeedRow.ARMED: RatioTarget("Armed kill until the load is gone, against warm ssh", 0.5),
-    SpeedRow.COLD: RatioTarget("Cold abort until the load is gone, against cold ssh", 1.5),
-    SpeedRow.STEADY: RatioTarget("A guard's CPU under steady load", GUARD_CORE_SHARE, "{:.2%} of a core"),
+    SpeedRow.CROWDED_COLD: RatioTarget("Cold abort verified, against an empty host", 8.0),
+    SpeedRow.CROWDED_ARMED: RatioTarget("Armed kill against an empty host", 2.0),
+    SpeedRow.ARMED: RatioTarget("Armed kill against warm ssh", 0.5),
+    SpeedRow.COLD: RatioTarget("Cold abort against cold ssh", 1.5),
+    SpeedRow.STEADY: RatioTarget("A guard's steady CPU", GUARD_CORE_SHARE, "{:.2%} of a core"),
 }
 
 
@@ -50,7 +50,7 @@ def evaluate_speed_targets(document: Document) -> list[TargetResult]:
     """Return a result for each recorded case, and one for each row that was not measured."""
     results = []
     for row, target in TARGETS.items():
-        goal = "at most " + target.ratio_format.format(target.limit)
+        goal = target.ratio_format.format(target.limit)
         recorded = document.get("speed", {}).get(row)
         if recorded is None:
             results.append(TargetResult(target.label, goal, "not measured", None))
@@ -70,5 +70,5 @@ def _evaluate_comparison(comparison: Comparison, target: RatioTarget, goal: str)
     measured_ms = median(value for value in comparison.measured_ms if value is not None)
     baseline_ms = median(value for value in comparison.baseline_ms if value is not None)
     ratio = measured_ms / baseline_ms
-    summary = f"{target.ratio_format.format(ratio)} ({measured_ms:.0f} ms against {baseline_ms:.0f} ms, n={trials})"
+    summary = f"{target.ratio_format.format(ratio)} ({measured_ms:.0f} against {baseline_ms:.0f} ms, n={trials})"
     return TargetResult(label, goal, summary, ratio <= target.limit)

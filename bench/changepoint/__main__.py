@@ -11,16 +11,14 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from bench.abort.results import ROOT, make_stamp
+from bench.abort.results import make_stamp, write_page
 from bench.changepoint import again, measure, reading
 from bench.changepoint.night import measure_nightly_cost
 from bench.changepoint.page import render
 from bench.changepoint.series import KINDS, LEVEL
-from bench.section import replace_section
 from stressor.stats.changepoint import DetectionRules
 
 PATH = Path(__file__).with_name("results.json")
-PAGE = ROOT / "docs" / "benchmarks.md"
 STEPS = ((0.1, 0.02), (0.1, 0.05), (0.2, 0.05), (0.3, 0.05), (0.3, 0.1), (0.5, 0.1))
 METRICS, RUNS = 60, 5000
 """The size of the history in which one more run is evaluated."""
@@ -41,12 +39,9 @@ def main(argv: Sequence[str]) -> int:
         document = {**json.loads(PATH.read_text()), options.verb: measure_part(options.verb, options.series)}
     if document:
         PATH.write_text(json.dumps(document, indent=1, sort_keys=True) + "\n")
-    section = render(json.loads(PATH.read_text()))
-    print(section, end="")
-    page = replace_section(PAGE.read_text(), "changepoint", section)
-    if page is None:
+    print(render(json.loads(PATH.read_text())), end="")
+    if write_page():
         return 1
-    PAGE.write_text(page)
     if options.verb in ("run", "reading") and max(reading.compute_ratios(document["reading"])) > reading.MAX_RATIO:
         return 1
     return 0

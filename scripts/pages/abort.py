@@ -1,32 +1,50 @@
-"""Render the results of the `abort` experiment for docs/benchmarks.md."""
+"""The results of the `abort` experiment, for docs/benchmarks.md."""
 
 from collections.abc import Iterator, Mapping
 from statistics import median
 from typing import Any
 
+from scripts.pages.summary import Case, Evaluation
+
 _TRIGGER_LABELS = {
-    "threshold": "Gate breach",
+    "threshold": "gate breach",
     "abort by hand": "`stressor abort`",
-    "orchestrator SIGKILLed": "Controller killed",
-    "orchestrator SIGSTOPped, later continued": "Controller paused",
-    "network cut": "Network cut",
+    "orchestrator SIGKILLed": "controller killed",
+    "orchestrator SIGSTOPped, later continued": "controller paused",
+    "network cut": "network cut",
 }
 
 
-def render(data: Mapping[str, Any]) -> Iterator[str]:
-    """Yield one row per trigger, then the failed cases."""
+def evaluate_abort(data: Mapping[str, Any]) -> Evaluation:
     cases = data["cases"]
-    yield f"The recorded run covers {len(cases)} of the {data['of']} cases."
-    yield ""
-    yield "| Trigger | Cases | Passed | Median | Slowest |"
-    yield "|---|---|---|---|---|"
-    for trigger in dict.fromkeys(case["trigger"] for case in cases):
-        matching = [case for case in cases if case["trigger"] == trigger]
-        times_s = [case["dead_s"] for case in matching if case["problem"] is None]
-        times = f"{median(times_s):.1f} s | {max(times_s):.1f} s" if times_s else "- | -"
-        yield f"| {_TRIGGER_LABELS.get(trigger, trigger)} | {len(matching)} | {len(times_s)} | {times} |"
-    if failed := [case for case in cases if case["problem"] is not None]:
+    passed_count = sum(case["problem"] is None for case in cases)
+    text = f"{passed_count} of {len(cases)} cases passed"
+    missing_count = data["of"] - len(cases)
+    if missing_count:
+        text += f", {missing_count} not run"
+    if passed_count < len(cases):
+        return text, False
+    return text, None if missing_count else True
+
+
+def render(data: Mapping[str, Any]) -> Iterator[str]:
+    """Yield the times of the passed cases by trigger, then the failed cases."""
+    times_by_trigger: dict[str, list[float]] = {}
+    failed = []
+    for case in data["cases"]:
+        if case["problem"] is None:
+            times_by_trigger.setdefault(case["trigger"], []).append(case["dead_s"])
+        else:
+            failed.append(case)
+    texts = []
+    for trigger, times_s in times_by_trigger.items():
+        texts.append(f"{_TRIGGER_LABELS.get(trigger, trigger)} {median(times_s):.1f} ({max(times_s):.1f})")
+    yield f"Median (and slowest) seconds: {', '.join(texts) or 'none'}."
+    if failed:
         yield from ("", "Failed cases:", "")
     for case in failed:
         first_line = (case["problem"].splitlines() or ["no details"])[0]
         yield f"- `{case['case']}`: {first_line[:300]}"
+
+
+CASES = (Case("abort", "Abort while Kubernetes is down", "stopping-load-on-the-lab", "all pass", evaluate_abort),)

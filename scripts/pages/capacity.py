@@ -1,119 +1,151 @@
-"""Render the results of the capacity, soak and pod start-up experiments for docs/benchmarks.md."""
+"""The results of the load experiments, for docs/benchmarks.md. The limits are those that the experiments assert."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Mapping
 from statistics import median
 from typing import Any
 
-from stressor.report.markdown import render_markdown_table
+from scripts.pages.summary import Case, Evaluation, format_range
+from stressor.errors import ExitCode
+
+PROBE_TOLERANCE, PROBE_TOLERANCE_MS = 0.15, 1
+MIN_RATE_SHARE = 0.9
+MAX_KNEE_SPREAD, KNEE_LIMIT_S = 0.1, 300
+UNDECIDABLE_PHASES = ("cpu-ramp", "pulses")
+STARTUP_METRIC = "density/startup_mean_s"
+PLANTED_SOAK_CODES = {"apiserver-restarted", "latency-drift", "memory-leak"}
+
+Data = Mapping[str, Any]
 
 
-def _render_probe(data: dict[str, Any]) -> Iterator[str]:
-    head = ("Node", "Probe p50", "vegeta p50", "Probe p99", "vegeta p99")
-    rows = [
-        [condition, *(f"{tools[tool][key]:.1f} ms" for key in ("p50_ms", "p99_ms") for tool in ("probe", "vegeta"))]
-        for condition, tools in data["conditions"].items()
-    ]
-    yield from render_markdown_table(head, rows)
+def _evaluate_probe(data: Data) -> Evaluation:
+    texts, is_met = [], True
+    for condition, tools in data["conditions"].items():
+        probe, vegeta = tools["probe"], tools["vegeta"]
+        probe_text = f"{probe['p50_ms']:.1f}/{probe['p99_ms']:.1f}"
+        texts.append(f"{condition} {probe_text} against {vegeta['p50_ms']:.1f}/{vegeta['p99_ms']:.1f} ms")
+        for key in ("p50_ms", "p99_ms"):
+            if abs(probe[key] - vegeta[key]) > max(PROBE_TOLERANCE_MS, PROBE_TOLERANCE * vegeta[key]):
+                is_met = False
+    return "; ".join(texts), is_met
 
 
-def _render_knee(data: dict[str, Any]) -> Iterator[str]:
-    labels = {
-        "quota": (data["quota_cores"], "Up to saturation"),
-        "higher_quota": (data["higher_quota_cores"], "Up to saturation"),
-        "light_load": (data["quota_cores"], "Up to 15% of the quota"),
-    }
-    rows = [
-        [
-            f"{labels[name][0]:g} cores",
-            labels[name][1],
-            ", ".join(map(_format_knee, runs)),
-            f"{max(run['took_s'] for run in runs)} s",
-        ]
-        for name, runs in data["runs"].items()
-    ]
-    yield from render_markdown_table(("Node's quota", "Load", "Knee of each run, in cores", "Longest run"), rows)
+def _evaluate_pod_growth(data: Data) -> Evaluation:
+    steps = data["growth"]
+    lowest_share = min(step["offered_per_s"] / step["planned_per_s"] for step in steps)
+    text = f"{lowest_share:.0%} of plan, up to {steps[-1]['planned_per_s']:,} requests/s from {steps[-1]['pods']} pods"
+    return text, lowest_share >= MIN_RATE_SHARE
 
 
-def _format_knee(run: Mapping[str, Any]) -> str:
-    if run["exit_code"]:
-        return f"exit {run['exit_code']}"
-    return "none" if run["value"] is None else f"{run['value']:.2f}"
+def _evaluate_pod_throughput(data: Data) -> Evaluation:
+    monitored_share = median(rates["pods"] / rates["monitored"] for rates in data["rounds"])
+    alone_share = median(rates["pods"] / rates["alone"] for rates in data["rounds"])
+    text = f"{monitored_share:.0%} of vegeta's rate ({alone_share:.0%} of its rate without monitoring)"
+    return text, monitored_share >= MIN_RATE_SHARE
 
 
-def _render_placement(data: dict[str, Any]) -> Iterator[str]:
-    rows = [[name, ", ".join(map(_format_ratio, runs))] for name, runs in data["runs"].items()]
-    yield from render_markdown_table(("Loaded node", "Leader over follower in each run, with its 95% interval"), rows)
+def _evaluate_knee(data: Data) -> Evaluation:
+    groups = data["runs"]
+    knees = [run["value"] for run in groups["quota"]]
+    higher_knee = groups["higher_quota"][0]["value"]
+    if None in knees or higher_knee is None:
+        return "a saturating run found no knee", False
+    false_count = sum(run["value"] is not None for run in groups["light_load"])
+    runs = [run for group in groups.values() for run in group]
+    failed_count = sum(run["exit_code"] != ExitCode.PASS or run["took_s"] > KNEE_LIMIT_S for run in runs)
+    text = (
+        f"{format_range(knees, '.2f')} cores; {higher_knee:.2f} with more quota; {false_count} under light load; "
+        f"{len(runs) - failed_count} of {len(runs)} runs pass"
+    )
+    is_repeatable = max(knees) - min(knees) <= MAX_KNEE_SPREAD * data["quota_cores"]
+    return text, is_repeatable and higher_knee > max(knees) and not false_count and not failed_count
 
 
-def _format_ratio(run: Mapping[str, Any]) -> str:
-    if run["exit_code"]:
-        return f"exit {run['exit_code']}"
-    return f"{run['value']:.2f} ({run['low']:.2f} to {run['high']:.2f})"
+def _evaluate_placement(data: Data) -> Evaluation:
+    saturated, idle = data["runs"]["saturated"], data["runs"]["idle"]
+    if failed_count := sum(run["exit_code"] != ExitCode.PASS for run in (*saturated, *idle)):
+        return f"{failed_count} runs did not pass", False
+    saturated_ratios = format_range((run["value"] for run in saturated), ".2f")
+    idle_ratios = format_range((run["value"] for run in idle), ".2f")
+    is_found = sum(run["low"] > 1 for run in saturated) >= len(saturated) - 1
+    is_absent_at_idle = all(run["low"] <= 1 <= run["high"] for run in idle)
+    return f"{saturated_ratios} times a follower; idle {idle_ratios}", is_found and is_absent_at_idle
 
 
-def _render_healthy(data: dict[str, Any]) -> Iterator[str]:
-    rows = [[name, ", ".join(map(str, r["exit_codes"])), f"{r['took_s']:.0f} s"] for name, r in data.items()]
-    yield from render_markdown_table(("Suite", "Exit codes", "Median time"), rows)
+def _evaluate_healthy(data: Data) -> Evaluation:
+    codes = Counter(code for suite in data.values() for code in suite["exit_codes"])
+    passed, failed, inconclusive = codes[ExitCode.PASS], codes[ExitCode.FAILED], codes[ExitCode.INCONCLUSIVE]
+    stopped = codes.total() - passed - failed - inconclusive
+    text = f"{passed} pass, {failed} fail, {inconclusive} inconclusive, {stopped} stopped"
+    return text, inconclusive <= 1 and not stopped
 
 
-def _render_suite(data: dict[str, Any]) -> Iterator[str]:
-    yield f"The command took {data['took_s'] / 60:.0f} minutes and exited with code {data['exit_code']}."
-    yield ""
-    rows = [[phase["phase"], phase["verdict"].upper(), phase["measured"]] for phase in data["phases"]]
-    yield from render_markdown_table(("Phase", "Verdict", "Result"), rows)
+def _evaluate_suite(data: Data) -> Evaluation:
+    phases: dict[str, list[str]] = {"pass": [], "fail": [], "unknown": []}
+    for phase in data["phases"]:
+        phases.setdefault(phase["verdict"], []).append(phase["phase"])
+    text = f"{data['took_s'] / 60:.0f} minutes; {len(phases.pop('pass'))} phases pass"
+    for verdict, names in phases.items():
+        if names:
+            text += f"; {verdict.upper()}: {', '.join(names)}"
+    return text, set(phases["unknown"]) <= set(UNDECIDABLE_PHASES)
 
 
-def _render_soak_faults(data: dict[str, Any]) -> Iterator[str]:
-    rows = []
-    for label, outcome in (("None", data["control"]), ("All three", data["faults"])):
-        codes = dict.fromkeys(f"`{entry['code']}`" for entry in outcome["findings"] if entry["severity"] == "fail")
-        rows.append([label, outcome["verdict"].upper(), ", ".join(codes) or "none"])
-    yield from render_markdown_table(("Faults", "Verdict", "Failed findings"), rows)
+def _evaluate_soak_faults(data: Data) -> Evaluation:
+    control, faulty = data["control"], data["faults"]
+    failed_codes = {finding["code"] for finding in faulty["findings"] if finding["severity"] == "fail"}
+    found_count = len(PLANTED_SOAK_CODES & failed_codes)
+    text = f"{found_count} of {len(PLANTED_SOAK_CODES)} found; control {control['verdict'].upper()}"
+    return text, found_count == len(PLANTED_SOAK_CODES) and (control["verdict"], faulty["verdict"]) == ("pass", "fail")
 
 
-def _render_pod_startup(data: dict[str, Any]) -> Iterator[str]:
-    groups = {f"1 to {len(data['quiet'])}": data["quiet"]}
-    groups |= {f"Delayed, {number}": [night] for number, night in enumerate(data["delayed"], 1)}
-    rows = []
-    for label, nights in groups.items():
-        times_s = sorted({round(night["startup_s"], 2) for night in nights})
-        standings = {standing for night in nights for standing in night["regressions"].values()}
-        span = f"{times_s[0]} to {times_s[-1]}" if len(times_s) > 1 else str(times_s[0])
-        rows.append([label, f"{span} s", ", ".join(sorted(standings)) or "none"])
-    yield from render_markdown_table(("Night", "Mean pod start-up", "Regressions"), rows)
-    yield ""
-    yield f"Nights that measured nothing and were repeated: {len(data['repeated'])}."
+def _evaluate_pod_startup(data: Data) -> Evaluation:
+    quiet_times = format_range((night["startup_s"] for night in data["quiet"]), ".2f")
+    false_count = sum(bool(night["regressions"]) for night in data["quiet"])
+    texts, statuses = [f"{quiet_times} s, {false_count} false alarms"], []
+    for night in data["delayed"]:
+        status = night["regressions"].get(STARTUP_METRIC, "undetected")
+        statuses.append(status)
+        texts.append(f"{night['startup_s']:.2f} s {status}")
+    return "; ".join(texts), not false_count and statuses == ["suspect", "confirmed"]
 
 
-def _render_api_distributed(data: dict[str, Any]) -> Iterator[str]:
-    rows = [
-        [str(step["pods"]), f"{step['planned_per_s']:,}", f"{step['offered_per_s']:,.0f}"] for step in data["growth"]
-    ]
-    yield from render_markdown_table(("Pods", "Planned requests/s", "Offered requests/s"), rows)
-    yield ""
-    labels = {
-        "pods": "Pods",
-        "monitored": "vegeta alone, during a run's baseline",
-        "alone": "vegeta alone, without a run",
-    }
-    rows = [
-        [
-            label,
-            ", ".join(f"{rates[key]:.0f}" for rates in data["rounds"]),
-            "" if key == "pods" else f"{median(rates['pods'] / rates[key] for rates in data['rounds']):.0%}",
-        ]
-        for key, label in labels.items()
-    ]
-    yield from render_markdown_table(("Saturated by", "Requests/s of each round", "The pods reach (median)"), rows)
+def _evaluate_in_use(data: Data) -> Evaluation:
+    """Some commands are refused on purpose and then repeated as advised, so only the outcomes count."""
+    commands = data["commands"]
+    exit_codes = []
+    for step in commands:
+        subcommand = step["command"].split()[0]
+        if subcommand in ("run", "nightly") and step["exit_code"] != ExitCode.REFUSED:
+            exit_codes.append(step["exit_code"])
+    minutes = sum(step["took_s"] for step in commands) / 60
+    text = f"exit codes {', '.join(map(str, exit_codes))}; {len(commands)} commands in {minutes:.0f} minutes"
+    # Smoke, the CPU search and two nights.
+    return text, exit_codes == [ExitCode.PASS] * 4
 
 
-RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
-    "api-distributed": _render_api_distributed,
-    "healthy": _render_healthy,
-    "knee": _render_knee,
-    "placement": _render_placement,
-    "pod-startup": _render_pod_startup,
-    "probe": _render_probe,
-    "soak-faults": _render_soak_faults,
-    "suite": _render_suite,
-}
+_RATE_TARGET = f"at least {MIN_RATE_SHARE:.0%}"
+CASES = (
+    Case(
+        "probe",
+        "Probe against vegeta, p50/p99",
+        "api-load",
+        f"within {PROBE_TOLERANCE:.0%} or {PROBE_TOLERANCE_MS} ms",
+        _evaluate_probe,
+    ),
+    Case("api-distributed", "Paced API load from pods", "api-load", _RATE_TARGET, _evaluate_pod_growth),
+    Case(
+        "api-distributed",
+        "Saturating API load from pods",
+        "api-load",
+        _RATE_TARGET,
+        _evaluate_pod_throughput,
+    ),
+    Case("knee", "CPU knee", "the-cpu-knee", f"spread {MAX_KNEE_SPREAD:.0%} of quota, all pass", _evaluate_knee),
+    Case("placement", "Load beside the etcd leader", "the-cpu-knee", "above 1 only under load", _evaluate_placement),
+    Case("healthy", "Healthy runs", "whole-runs", "1 inconclusive, none stopped", _evaluate_healthy),
+    Case("suite", "staging-full", "whole-runs", f"only {', '.join(UNDECIDABLE_PHASES)} UNKNOWN", _evaluate_suite),
+    Case("soak-faults", "Faults during a soak", "whole-runs", "all found", _evaluate_soak_faults),
+    Case("in-use", "A cluster in use", "whole-runs", "four runs exit 0", _evaluate_in_use),
+    Case("pod-startup", "Slower pod starts", "change-detection", "confirmed on night 2", _evaluate_pod_startup),
+)

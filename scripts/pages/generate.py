@@ -1,45 +1,76 @@
-"""Fill the marked sections of docs/benchmarks.md, and draw its charts, from docs/evidence/."""
+"""Fill the marked sections of docs/benchmarks.md, and draw its charts, from the recorded results."""
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
+from bench.abort import table as abort_table
+from bench.changepoint import page as changepoint_page
 from bench.section import replace_section
 from scripts import ROOT
-from scripts.pages import abort, capacity, diagnosis, nightly, recovery, searches, sections, stop_times
-from scripts.pages.results import load_result, render_result
+from scripts.pages import abort, benchmarks, capacity, diagnosis, nightly, recovery, searches, sections, stop_times
+from scripts.pages.machine import render_machine
+from scripts.pages.results import load_benchmark, load_results
+from scripts.pages.summary import build_row, render_summary
 
 PAGE = ROOT / "docs" / "benchmarks.md"
-RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
-    "abort": abort.render,
-    "diagnosis": diagnosis.render,
-    "nightly": nightly.render,
-    "recovery": recovery.render,
-    "restore": recovery.render_restore,
-    **capacity.RENDERERS,
-    **sections.RENDERERS,
-    **stop_times.RENDERERS,
-}
+CASES = (
+    *stop_times.CASES,
+    *abort.CASES,
+    *diagnosis.CASES,
+    *recovery.CASES,
+    *searches.CASES,
+    *capacity.CASES,
+    *nightly.CASES,
+    *sections.CASES,
+)
+"""The experiments' rows in the table of results."""
+RENDERERS = {"abort": abort.render, **sections.RENDERERS}
 """By experiment. Each takes the recorded `figures` and yields the lines of the section `experiment-NAME`."""
 
 
 def render_result_pages() -> Iterator[tuple[Path, str]]:
     """Yield the path and up-to-date text of the benchmarks page and of each chart."""
     text = PAGE.read_text()
-    rendered = [(name, _render_section(name)) for name in RENDERERS]
-    for name, section in (*rendered, *searches.render_sections()):
-        updated = replace_section(text, f"experiment-{name}", section)
+    for name, section in _render_sections():
+        updated = replace_section(text, name, section)
         if updated is None:
-            raise ValueError(f"{PAGE} has no markers for the section experiment-{name}")
+            raise ValueError(f"{PAGE} has no markers for the section {name}. Restore them from git.")
         text = updated
     yield PAGE, text
     for name, draw in sections.CHARTS.items():
-        yield PAGE.parent / _get_chart_path(name), draw(load_result(name)["figures"])
+        for result in load_results(name):
+            yield PAGE.parent / _get_chart_path(name), draw(result["figures"])
 
 
-def _render_section(name: str) -> str:
-    charts = [f"![Chart of the table above]({_get_chart_path(name)})"] if name in sections.CHARTS else []
-    return render_result(name, name, RENDERERS[name], *charts)
+def _render_sections() -> Iterator[tuple[str, str]]:
+    """Yield the name and the text of each marked section."""
+    abort_results, changepoint_results = load_benchmark("abort"), load_benchmark("changepoint")
+    rows = [
+        *benchmarks.list_abort_rows(abort_results),
+        *(build_row(case) for case in CASES),
+        *benchmarks.list_changepoint_rows(changepoint_results),
+    ]
+    yield "summary", _join_lines(render_summary(rows))
+    yield "machine", _join_lines(render_machine(load_results("*"), abort_results, changepoint_results))
+    yield "abort", abort_table.render(abort_results)
+    yield "changepoint", changepoint_page.render(changepoint_results)
+    for name in RENDERERS:
+        yield f"experiment-{name}", _join_lines(_render_experiment(name))
+
+
+def _render_experiment(name: str) -> Iterator[str]:
+    results = load_results(name)
+    if not results:
+        yield f"`{name}` has no result."
+        return
+    yield from RENDERERS[name](results[0]["figures"])
+    if name in sections.CHARTS:
+        yield ""
+        yield f"![Cost curves]({_get_chart_path(name)})"
+
+
+def _join_lines(lines: Iterator[str]) -> str:
+    return "\n".join(lines) + "\n"
 
 
 def _get_chart_path(name: str) -> str:

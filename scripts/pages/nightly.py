@@ -1,13 +1,14 @@
-"""Evaluate the `nightly` experiment and render its results for docs/benchmarks.md.
+"""Evaluate the `nightly` experiment and describe its result for docs/benchmarks.md.
 
 The data holds `runs` (all run IDs), `series` (values by metric) and `nights` (what each valid run reported).
 """
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
+from scripts.pages.summary import Case, Evaluation
 from stressor.common.text import format_compact
 from stressor.regression.detect import ACK_TOLERANCE_RUNS
 
@@ -84,29 +85,28 @@ def list_false_alarms(data: NightlyData) -> list[ReportedRegression]:
     return [change for change in list_regressions(data) if change not in explained]
 
 
-def render(data: NightlyData) -> Iterator[str]:
-    """Yield a summary, the regressions that throttling caused, and any false alarms."""
-    cores = [f"{night['cores']:g}" for night in data["nights"] if night["cores"]]
+def evaluate_nightly(data: NightlyData) -> Evaluation:
+    """Give the nights on which throttling was confirmed, and any false alarms."""
+    start = find_first_slow_run(data)
+    confirmed = [change for change in list_kubelet_regressions(data) if change.confirmed is not None]
+    texts = ["not confirmed"]
+    if confirmed:
+        first = min(confirmed, key=lambda change: change.confirmed)
+        levels = f"{format_compact(first.before)} to {format_compact(first.after)}"
+        texts = [f"`{first.metric}` {levels}, confirmed on night {first.confirmed - start + 1}"]
     false_alarms = list_false_alarms(data)
     other_count = sum(THROUGH_KUBELET.fullmatch(name) is None for name in data["series"])
-    yield f"`stressor nightly` ran {len(data['nights']) - len(cores)} times on an unchanged lab, and then {len(cores)}"
-    yield f"times with each kubelet limited to {' or '.join(dict.fromkeys(cores)) or '-'} cores."
-    yield f"False alarms among the {other_count} unaffected metrics: {len(false_alarms)}."
-    yield ""
-    yield "| Metric | Before | After | Suspected on night | Confirmed on night |"
-    yield "|---|---|---|---|---|"
-    start = find_first_slow_run(data)
-    for change in (*list_kubelet_regressions(data), *list_coincident_regressions(data)):
-        nights = ("–" if run is None else str(run - start + 1) for run in (change.suspected, change.confirmed))
-        cells = (change.metric, format_compact(change.before), format_compact(change.after), *nights)
-        yield f"| {' | '.join(cells)} |"
-    if false_alarms:
-        yield from ("", "False alarms:", "")
-    yield from map(_format_false_alarm, false_alarms)
+    texts.append(f"{len(false_alarms)} false alarms in {other_count} other metrics")
+    texts += map(_format_false_alarm, false_alarms)
+    false_count = sum(change.confirmed is not None for change in false_alarms)
+    return "; ".join(texts), bool(confirmed) and false_count <= 1
 
 
 def _format_false_alarm(change: ReportedRegression) -> str:
     levels = f"{format_compact(change.before)} -> {format_compact(change.after)} from run {change.first + 1}"
     if change.confirmed is None:
-        return f"- suspected: {change.metric}, {levels}"
-    return f"- **confirmed**: {change.metric}, {levels}. Cause: {WHY.get(change.metric, 'unknown')}"
+        return f"suspected: {change.metric}, {levels}"
+    return f"confirmed: {change.metric}, {levels}. Cause: {WHY.get(change.metric, 'unknown')}"
+
+
+CASES = (Case("nightly", "Throttled kubelets", "change-detection", "confirmed, 1 false alarm", evaluate_nightly),)

@@ -1,42 +1,63 @@
-"""Render the results of the `recovery` and `restore` experiments for docs/benchmarks.md."""
+"""The results of the `recovery` and `restore` experiments, for docs/benchmarks.md."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from functools import partial
 from statistics import median
 from typing import Any
 
-_LABELS = {
-    "rke2": "RKE2 imitation",
-    "incident-003": "Shared disk overloaded",
-    "every etcd dead, units stopped": "All members down",
-}
+from scripts.pages.summary import Case, Evaluation
+
+QUORUM_S, MAX_RESTORE_RATIO = 60, 1.5
+_FLAVOUR_LABELS = {"rke2": "RKE2 imitation"}
 
 
-def render(data: Mapping[str, Any]) -> Iterator[str]:
-    """Yield one row per cluster layout and fault."""
-    yield "| Cluster | Fault | Levels | Runs | Median | Slowest | Rolling restart |"
-    yield "|---|---|---|---|---|---|---|"
-    for flavour, fault in dict.fromkeys((run["flavour"], run["loss"]) for run in data["recoveries"]):
-        group = [run for run in data["recoveries"] if (run["flavour"], run["loss"]) == (flavour, fault)]
-        recoveries = [run for run in group if run["by"] == "recover"]
-        times_s = [run["quorum_s"] for run in recoveries]
-        levels = ", ".join(sorted({level for run in recoveries for level in run["rungs"]}))
-        rolling = ", ".join(_format_time(run["quorum_s"]) for run in group if run["by"] != "recover")
-        yield (
-            f"| {_LABELS.get(flavour, flavour)} | {_LABELS.get(fault, fault)} | {levels} | {len(recoveries)} "
-            f"| {median(times_s):.0f} s | {max(times_s):.0f} s | {rolling or '-'} |"
-        )
+def evaluate_recovery(fault: str, data: Mapping[str, Any]) -> Evaluation:
+    """Give the time to quorum after one fault, on each cluster layout."""
+    runs = [run for run in data["recoveries"] if run["loss"] == fault]
+    texts, outcomes = [], []
+    for flavour in dict.fromkeys(run["flavour"] for run in runs):
+        flavour_runs = [run for run in runs if run["flavour"] == flavour]
+        times_s = [run["quorum_s"] for run in flavour_runs if run["by"] == "recover"]
+        text = f"{_FLAVOUR_LABELS.get(flavour, flavour)} {_describe_times(times_s)}"
+        for run in flavour_runs:
+            if run["by"] != "recover":
+                text += f", rolling restart {_describe_times([run['quorum_s']])}"
+        texts.append(text)
+        outcomes.append(None not in times_s and max(times_s) <= QUORUM_S)
+    if not texts:
+        return "no result", None
+    return "; ".join(texts), all(outcomes)
 
 
-def _format_time(quorum_s: float | None) -> str:
-    return "no quorum" if quorum_s is None else f"{quorum_s:.0f} s"
+def _describe_times(times_s: list[float | None]) -> str:
+    if None in times_s:
+        return "no quorum"
+    if len(times_s) == 1:
+        return f"{times_s[0]:.0f} s"
+    return f"{median(times_s):.0f} s (slowest {max(times_s):.0f})"
 
 
-def render_restore(data: Mapping[str, Any]) -> Iterator[str]:
-    """Yield one row per method, and their ratio."""
-    yield "| Method | Runs | Median | Range |"
-    yield "|---|---|---|---|"
-    for method, label in (("stressor", "`stressor etcd restore`"), ("script", "Plain script")):
-        times_s = data["times_s"][method]
-        yield f"| {label} | {len(times_s)} | {median(times_s):.0f} s | {min(times_s):.0f} to {max(times_s):.0f} s |"
-    yield ""
-    yield f"The ratio is {data['ratio']:.2f}, with a snapshot of {data['snapshot_bytes'] / 2**20:.1f} MiB."
+def _evaluate_restore(data: Mapping[str, Any]) -> Evaluation:
+    stressor_s, script_s = median(data["times_s"]["stressor"]), median(data["times_s"]["script"])
+    size = f"{data['snapshot_bytes'] / 2**20:.1f} MiB"
+    text = f"{data['ratio']:.2f} times a script ({stressor_s:.0f} against {script_s:.0f} s) for {size}"
+    return text, data["ratio"] <= MAX_RESTORE_RATIO
+
+
+CASES = (
+    Case(
+        "recovery",
+        "Quorum after disk overload",
+        "etcd-recovery",
+        f"{QUORUM_S} s",
+        partial(evaluate_recovery, "incident-003"),
+    ),
+    Case(
+        "recovery",
+        "Quorum with all members down",
+        "etcd-recovery",
+        f"{QUORUM_S} s",
+        partial(evaluate_recovery, "every etcd dead, units stopped"),
+    ),
+    Case("restore", "Snapshot restore", "etcd-restore", f"{MAX_RESTORE_RATIO} times", _evaluate_restore),
+)

@@ -1,7 +1,6 @@
-"""Recorded results of experiments, in docs/evidence/NAME.json."""
+"""Recorded results: of experiments in docs/evidence/NAME.json, and of benchmarks in bench/NAME/results.json."""
 
 import json
-from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 
 from scripts import ROOT
@@ -13,18 +12,11 @@ def load_result(name: str) -> dict[str, Any]:
     return json.loads((FOLDER / f"{name}.json").read_text())
 
 
-def format_provenance(experiment: str, result: Mapping[str, Any]) -> str:
-    """Return the sentence that says how, when and where a result was measured."""
-    return (
-        f"Measured by `make experiment NAME={experiment}` on {result['date']}, "
-        f"at commit {result['revision']}. Machine: {result['machine']}."
-    )
+def load_results(pattern: str) -> list[dict[str, Any]]:
+    """Return the results whose names match a glob pattern. Shorter names come first, so that 80 precedes 200."""
+    names = sorted(path.stem for path in FOLDER.glob(f"{pattern}.json"))
+    return [load_result(name) for name in sorted(names, key=len)]
 
 
-def render_result(experiment: str, name: str, render: Callable[[Any], Iterator[str]], *extras: str) -> str:
-    """Render the result `name` of an experiment, then the paragraphs `extras` and its provenance."""
-    if not (FOLDER / f"{name}.json").exists():
-        return f"Not measured: `make experiment NAME={experiment}` has no recorded result.\n"
-    result = load_result(name)
-    figures = "\n".join(render(result["figures"]))
-    return "\n\n".join((figures, *extras, format_provenance(experiment, result))) + "\n"
+def load_benchmark(name: str) -> dict[str, Any]:
+    return json.loads((ROOT / "bench" / name / "results.json").read_text())

@@ -1,128 +1,110 @@
-"""Render the access, scale, simulation and HTML report results for docs/benchmarks.md."""
+"""The results on cost, access and simulation, for docs/benchmarks.md."""
 
 from collections.abc import Callable, Iterator, Mapping
+from statistics import median
 from typing import Any
 
 from scripts.pages.curves import Curve, render_curves
+from scripts.pages.summary import Case, Evaluation, format_range
 from stressor.report.markdown import render_markdown_table
 
-
-def _render_sim(data: dict[str, Any]) -> Iterator[str]:
-    yield f"No invariant was violated in {data['seeds']:,} seeds ({data['took_s'] / 60:.0f} minutes)."
-    yield f"The simulation caught {len(data['mutants'])} bugs that were deliberately injected into the controller."
+MAX_REPORT_CPU_RATIO, MAX_REPORT_MEMORY_RATIO, MAX_HELP_RATIO, MAX_SOAK_GROWTH_MIB = 3, 1.5, 2, 4
 
 
-def _render_capacity_sim(data: dict[str, Any]) -> Iterator[str]:
-    head = ("Search", "Model", "Answers", "Share of true capacity", "Highest", "Gates fired", "Minutes", "Most steps")
-    rows = []
-    for row in data["rows"]:
-        share, steps = row["share"], row["steps"]
-        shares = [f"{share['median']:.0%}", f"{share['max']:.0%}"] if share else ["", ""]
-        answers, used = f"{row['answers']} of {row['runs']}", f"{steps['most']} of {steps['budget']}"
-        minutes = f"{row['median_minutes']:.0f}"
-        rows.append([row["resource"], row["model"], answers, *shares, str(row["gates"]), minutes, used])
-    yield from render_markdown_table(head, rows)
+def _evaluate_sim(data: dict[str, Any]) -> Evaluation:
+    """The experiment records a result only if no invariant was violated."""
+    return f"no violation in {data['seeds']:,} seeds; {len(data['mutants'])} planted bugs caught", True
 
 
-def _render_scale(data: dict[str, Any]) -> Iterator[str]:
-    head = ("Hosts", "Duration", "CPU (one core)", "Journal per hour")
-    yield from render_markdown_table(head, [_format_cost_row(entry) for entry in data["costs"]])
-    yield ""
-    reports = data["report"]
-    commands = {
-        "stressor status, one day": data["status"],
-        "stressor report, six hours in the format of 0.1.0": reports["unpacked"],
-    }
-    rows = [[name, f"{cost['cpu_s']:.1f} s", _format_mib(cost["memory_bytes"])] for name, cost in commands.items()]
-    yield from render_markdown_table(("Reading a run on 3 hosts", "CPU", "Memory"), rows)
-    yield ""
-    ratio = reports["unpacked"]["cpu_s"] / data["parsing_s"]
-    yield f"The last takes {ratio:.1f} times as long as parsing that file's JSON."
+def _evaluate_report(data: dict[str, Any]) -> Evaluation:
+    texts, ratios = [], []
+    for key, format_cost in (("cpu_s", "{:.1f} s".format), ("memory_bytes", _format_mib)):
+        ratio = max(report["day"][key] / report["hour"][key] for report in data["reports"])
+        cost = max(report["day"][key] for report in data["reports"])
+        texts.append(f"{ratio:.2f} times, {format_cost(cost)}")
+        ratios.append(ratio)
+    cpu_ratio, memory_ratio = ratios
+    is_met = cpu_ratio <= MAX_REPORT_CPU_RATIO and memory_ratio <= MAX_REPORT_MEMORY_RATIO
+    journal = _format_mib(data["soaks"][-1]["day"]["journal_bytes"] / 24)
+    return f"CPU {texts[0]}; memory {texts[1]}; journal {journal}/h", is_met
 
 
-def _render_report(data: dict[str, Any]) -> Iterator[str]:
-    rows = []
-    for report in data["reports"]:
-        hour, day = report["hour"], report["day"]
-        cpu = (f"{hour['cpu_s']:.1f} s", f"{day['cpu_s']:.1f} s", f"{day['cpu_s'] / hour['cpu_s']:.2f}")
-        hour_bytes, day_bytes = hour["memory_bytes"], day["memory_bytes"]
-        memory = (_format_mib(hour_bytes), _format_mib(day_bytes), f"{day_bytes / hour_bytes:.2f}")
-        rows.append([f"{report['error_share']:.1%}", report["output"], *cpu, *memory])
-    head = ("Failed requests", "Output", "CPU, 1 h", "CPU, 24 h", "Ratio", "Memory, 1 h", "Memory, 24 h", "Ratio")
-    yield from render_markdown_table(head, rows)
-    yield ""
-    hour, day = data["soaks"][-1]["hour"], data["soaks"][-1]["day"]
-    yield f"With failed requests, the journal grows by {_format_mib(day['journal_bytes'] / 24)} an hour."
-    yield f"The controller's state and buffers, serialised, take {hour['state_bytes'] // 1024} KiB after an hour"
-    yield f"and {day['state_bytes'] // 1024} KiB after a day."
+def _evaluate_access(data: dict[str, list[dict[str, Any]]]) -> Evaluation:
+    times_by_subcommand: dict[str, list[float]] = {}
+    failures = []
+    for profile, steps in data.items():
+        for step in steps:
+            subcommand = step["command"].split()[0]
+            times_by_subcommand.setdefault(subcommand, []).append(step["took_s"])
+            if step["exit_code"]:
+                failures.append(f"`{subcommand}` exits {step['exit_code']} on {profile}")
+    slowest = [f"`{subcommand}` {max(times_s):.0f} s" for subcommand, times_s in times_by_subcommand.items()]
+    return "; ".join((*failures, f"slowest {', '.join(slowest)}")), not failures
+
+
+def _evaluate_help(data: dict[str, Any]) -> Evaluation:
+    times_s = data["median_s"]
+    ratio = max(times_s.values()) / times_s["abort"]
+    return f"{ratio:.1f} times that of `abort` ({times_s['abort']:.2f} s)", ratio <= MAX_HELP_RATIO
+
+
+def _evaluate_preflight(data: dict[str, Any]) -> Evaluation:
+    times_s = data["times_s"]
+    return f"{format_range(times_s, '.1f')} s on {data['hosts']} hosts", median(times_s) < data["target_s"]
+
+
+def _evaluate_soak(data: dict[str, Any]) -> Evaluation:
+    first, last = data["sixths"][0], data["sixths"][-1]
+    growth_mib = (last["memory_bytes"] - first["memory_bytes"]) / 2**20
+    text = f"{_format_mib(first['memory_bytes'])} {growth_mib:+.1f}"
+    for name in ("descriptors", "threads"):
+        text += f", {name} {last[name] - first[name]:+d}"
+    return text, growth_mib < MAX_SOAK_GROWTH_MIB
+
+
+def _evaluate_page(data: dict[str, Any]) -> Evaluation:
+    text = (
+        f"{data['size_bytes'] / 2**20:.2f} MiB, painted in {data['first_paint_s']:.2f} s; "
+        f"{len(data['requests'])} network requests, {len(data['violations'])} axe violations"
+    )
+    return text, None
 
 
 def _render_hosts(data: list[dict[str, Any]]) -> Iterator[str]:
-    head = ("Hosts", "CPU (one core)", "Memory", "Arming", "Sample jitter, p99", "Kill acknowledged, p99")
-    times = ("arming_s", "jitter_p99_s", "acknowledged_p99_s", "proven_p99_s")
-    rows = [
-        [str(entry["hosts"]), f"{entry['cores']:.0%}", _format_mib(entry["sixths"][-1]["memory_bytes"])]
-        + [f"not all: exit {entry['exit_code']}" if entry[name] is None else f"{entry[name]:.3g} s" for name in times]
-        for entry in data
-    ]
-    yield from render_markdown_table((*head, "Verified, p99"), rows)
+    head = ("Hosts", "CPU", "Memory", "Arming", "Sample jitter", "Kill acknowledged", "Verified")
+    rows = []
+    # The chart shows the sizes between.
+    for entry in (data[0], data[-1]):
+        row = [str(entry["hosts"]), f"{entry['cores']:.0%}", _format_mib(entry["sixths"][-1]["memory_bytes"])]
+        for name in ("arming_s", "jitter_p99_s", "acknowledged_p99_s", "proven_p99_s"):
+            row.append(f"not all: exit {entry['exit_code']}" if entry[name] is None else f"{entry[name]:.3g}")
+        rows.append(row)
+    yield from render_markdown_table(head, rows)
     codes = data[-1]["exit_codes"]
     yield ""
     yield f"The last row is the median by CPU of {len(codes)} runs; {codes.count(130)} verified every host."
 
 
-def _render_soak(data: dict[str, Any]) -> Iterator[str]:
-    first, last = data["sixths"][0], data["sixths"][-1]
-    yield f"Over 30 minutes with three hosts, memory went from {_format_mib(first['memory_bytes'])} to"
-    yield f"{_format_mib(last['memory_bytes'])}, file descriptors from {first['descriptors']} to {last['descriptors']}"
-    yield f"and threads from {first['threads']} to {last['threads']}."
-    yield f"The journal took {_format_mib(data['journal_bytes'])}."
+def _render_scale(data: dict[str, Any]) -> Iterator[str]:
+    costs = data["costs"]
+    cpu = ["CPU", *(f"{cost['cores']:.1%}" for cost in costs)]
+    journal = ["Journal, MiB/h", *(f"{cost['journal_bytes'] / cost['length_s'] * 3600 / 2**20:.1f}" for cost in costs)]
+    yield from render_markdown_table(["Hosts", *(f"{cost['hosts']:,}" for cost in costs)], [cpu, journal])
+    status, report = data["status"], data["report"]["unpacked"]
+    yield ""
+    yield f"With 3 hosts, `status` of a day takes {status['cpu_s']:.1f} s of CPU."
+    yield f"`report` of six hours in the format of 0.1.0 takes {report['cpu_s']:.1f} s."
 
 
 def _render_nodes(data: list[dict[str, Any]]) -> Iterator[str]:
-    head = ("Nodes", "Pods", "Plan with dry run", "Capacity check", "Create 100 Jobs", "With kubectl", "List pods")
+    head = ("Nodes", "Pods", "Dry run", "Capacity check", "Create 100 Jobs", "With kubectl", "List pods")
     times = ("plan_s", "ceilings_s", "create_s", "kubectl_s", "look_s")
-    rows = [[f"{entry['nodes']:,}", f"{entry['pods']:,}", *(f"{entry[name]} s" for name in times)] for entry in data]
+    rows = [[f"{entry['nodes']:,}", f"{entry['pods']:,}", *(str(entry[name]) for name in times)] for entry in data]
     yield from render_markdown_table(head, rows)
-
-
-def _render_access(data: dict[str, list[dict[str, Any]]]) -> Iterator[str]:
-    head = ("Lab profile", "`init`", "`preflight --prepare`", "`run cpu`", "stressor abort, API frozen")
-    rows = [
-        [profile, *(f"exit {step['exit_code']}, {step['took_s']:.0f} s" for step in steps[: len(head) - 1])]
-        for profile, steps in data.items()
-    ]
-    yield from render_markdown_table(head, rows)
-
-
-def _render_help(data: dict[str, Any]) -> Iterator[str]:
-    times_s = data["median_s"]
-    slowest = max(times_s, key=times_s.__getitem__)
-    yield f"`stressor abort --help` takes {times_s['abort']:.2f} s. The slowest of {len(times_s)} commands is"
-    yield f"`{slowest}`, at {times_s[slowest] / times_s['abort']:.1f} times that (medians of {data['rounds']} rounds)."
-
-
-def _render_preflight(data: dict[str, Any]) -> Iterator[str]:
-    times_s = data["times_s"]
-    yield f"Preflight of {data['hosts']} hosts took {min(times_s)} to {max(times_s)} s in {len(times_s)} runs."
-    yield f"The target is {data['target_s']:g} s."
 
 
 def _format_mib(size_bytes: float) -> str:
     return f"{size_bytes / 2**20:,.1f} MiB"
-
-
-def _format_cost_row(cost: Mapping[str, Any]) -> list[str]:
-    length_s = cost["length_s"]
-    length = f"{length_s} s" if length_s < 3600 else f"{length_s // 3600} h"
-    journal = f"{cost['journal_bytes'] / length_s * 3600 / 2**20:,.1f} MiB"
-    return [f"{cost['hosts']:,}", length, f"{cost['cores']:.1%}", journal]
-
-
-def _render_page_cost(data: dict[str, Any]) -> Iterator[str]:
-    yield f"A report on one hour of 10 hosts is {data['size_bytes'] / 2**20:.2f} MiB. Chromium paints it in"
-    yield f"{data['first_paint_s']:.2f} s, with {len(data['requests'])} network requests and"
-    yield f"{len(data['violations'])} axe accessibility violations."
 
 
 def _draw_scale_curves(data: dict[str, Any]) -> str:
@@ -153,15 +135,23 @@ CHARTS: Mapping[str, Callable[[Any], str]] = {
     "nodes": _draw_nodes_curves,
 }
 RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
-    "access": _render_access,
-    "help": _render_help,
     "hosts": _render_hosts,
-    "soak": _render_soak,
-    "nodes": _render_nodes,
-    "preflight": _render_preflight,
-    "sim": _render_sim,
-    "capacity-sim": _render_capacity_sim,
-    "report": _render_report,
     "scale": _render_scale,
-    "page": _render_page_cost,
+    "nodes": _render_nodes,
 }
+_COSTS = "other-costs"
+CASES = (
+    Case("access", "Access profiles", "whole-runs", "all exit 0", _evaluate_access),
+    Case("sim", "Fault simulation", "simulation", "no violation", _evaluate_sim),
+    Case(
+        "report",
+        "Report of a day against an hour",
+        _COSTS,
+        f"{MAX_REPORT_CPU_RATIO} and {MAX_REPORT_MEMORY_RATIO} times",
+        _evaluate_report,
+    ),
+    Case("help", "Slowest `--help`", _COSTS, f"{MAX_HELP_RATIO} times", _evaluate_help),
+    Case("preflight", "Preflight", _COSTS, "10 s", _evaluate_preflight),
+    Case("soak", "Growth in 30 minutes", _COSTS, f"{MAX_SOAK_GROWTH_MIB} MiB", _evaluate_soak),
+    Case("page", "HTML report", _COSTS, "", _evaluate_page),
+)

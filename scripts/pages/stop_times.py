@@ -1,38 +1,54 @@
-"""Render the times to stop, verify and recover on the lab for docs/benchmarks.md."""
+"""The times to stop, verify and recover on the lab, for docs/benchmarks.md."""
 
-from collections.abc import Callable, Iterator, Mapping
 from statistics import median
 from typing import Any
 
-from stressor.report.markdown import render_markdown_table
+from scripts.pages.summary import Case, Evaluation, format_range
+
+BREACH_TO_PROOF_S, MAX_SSH_RATIO, VERDICT_S, QUORUM_S = 0.7, 1.8, 2, 15
+_ANCHOR = "stopping-load-on-the-lab"
 
 
-def _render_abort_latency(data: dict[str, Any]) -> Iterator[str]:
-    times_s = data["abort_latency_s"]
-    yield f"The median is {median(times_s):.2f} s, and the range {min(times_s):.2f} to {max(times_s):.2f} s."
-    exits_s = data["load_exit_s"]
+def _evaluate_abort_latency(data: dict[str, Any]) -> Evaluation:
+    times_s, exits_s = data["abort_latency_s"], data["load_exit_s"]
     proof_s = median(total_s - exit_s for total_s, exit_s in zip(times_s, exits_s, strict=True))
-    yield f"The median time until `fio` exits is {median(exits_s):.2f} s, and from then to the proof {proof_s:.2f} s."
-    yield "The target is 0.7 s, apart from waiting for blocked I/O."
+    text = f"{median(times_s):.2f} s ({format_range(times_s, '.2f')}), {proof_s:.2f} s of it after fio exits"
+    if median(times_s) <= BREACH_TO_PROOF_S:
+        return text, True
+    if proof_s > BREACH_TO_PROOF_S:
+        return text, False
+    # The time until fio exits holds both the kill and the wait for blocked I/O, and only the wait is exempt.
+    return text, None
 
 
-def _render_stop_times(data: dict[str, Any]) -> Iterator[str]:
+def _evaluate_abort(data: dict[str, Any]) -> Evaluation:
+    pairs_s = data["abort_and_ssh_s"]
+    abort_s, ssh_s = map(median, zip(*pairs_s, strict=True))
+    ratio = median(abort / ssh for abort, ssh in pairs_s)
+    return f"{ratio:.1f} times ssh ({abort_s:.2f} against {ssh_s:.2f} s)", ratio <= MAX_SSH_RATIO
+
+
+def _evaluate_verdict(data: dict[str, Any]) -> Evaluation:
     result_s, cleanup_s = map(median, zip(*data["verdict_s"], strict=True))
-    abort_s, ssh_s = map(median, zip(*data["abort_and_ssh_s"], strict=True))
-    ratio = median(abort / ssh for abort, ssh in data["abort_and_ssh_s"])
-    rows = [
-        [
-            "stressor abort until four idle hosts are verified",
-            f"{abort_s:.2f} s, {ratio:.1f} times plain ssh ({ssh_s:.2f} s)",
-            "1.8 times",
-        ],
-        ["Last proof to the RESULT line", f"{result_s:.2f} s; the cleanup ends after {cleanup_s:.0f} s", "2 s"],
-        ["stressor recover of three suspended members, to quorum", f"{median(data['quorum_s']):.0f} s", "15 s"],
-    ]
-    yield from render_markdown_table(("Case", "Median", "Target"), rows)
+    return f"{result_s:.2f} s; cleanup ends after {cleanup_s:.0f} s", result_s <= VERDICT_S
 
 
-RENDERERS: Mapping[str, Callable[[Any], Iterator[str]]] = {
-    "abort-latency": _render_abort_latency,
-    "stop-times": _render_stop_times,
-}
+def _evaluate_recovery(data: dict[str, Any]) -> Evaluation:
+    if None in data["quorum_s"]:
+        return "no quorum", False
+    quorum_s = median(data["quorum_s"])
+    return f"{quorum_s:.0f} s", quorum_s <= QUORUM_S
+
+
+CASES = (
+    Case(
+        "abort-latency",
+        "Breach to verified stop",
+        _ANCHOR,
+        f"{BREACH_TO_PROOF_S} s, without blocked I/O",
+        _evaluate_abort_latency,
+    ),
+    Case("stop-times", "Abort of four idle hosts", _ANCHOR, f"{MAX_SSH_RATIO} times", _evaluate_abort),
+    Case("stop-times", "Last proof to RESULT line", _ANCHOR, f"{VERDICT_S} s", _evaluate_verdict),
+    Case("stop-times", "Recovery of three suspended members", _ANCHOR, f"{QUORUM_S} s", _evaluate_recovery),
+)

@@ -7,6 +7,7 @@ from bench.changepoint.page import render
 from bench.changepoint.reading import read_runs, write_runs
 from bench.changepoint.series import generate_stable
 from bench.section import read_section
+from scripts.pages.benchmarks import list_changepoint_rows
 from stressor.stats.changepoint import DetectionRules
 from tests.support.paths import ROOT
 
@@ -20,7 +21,7 @@ def test_page_shows_recorded_results() -> None:
 
 def test_page_omits_otava_when_it_was_not_measured() -> None:
     document = json.loads((ROOT / "bench/changepoint/results.json").read_text())
-    assert "Otava takes" not in render({**document, "otava": None})
+    assert "Otava" not in next(list_changepoint_rows({**document, "otava": None})).result
     assert "| – |\n" in render({**document, "otava": None})
 
 

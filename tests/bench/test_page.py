@@ -1,8 +1,6 @@
 """The benchmark page and the README show the recorded results."""
 
 import json
-import shutil
-from pathlib import Path
 from statistics import median
 
 import pytest
@@ -50,26 +48,10 @@ def test_each_result_records_its_commit_and_date(document):
     assert document["machine"]["cores"]
 
 
-def test_a_partial_rerun_adds_its_commit_and_date(document):
-    _, _, commits, dates, *_ = render(document).splitlines()[2].split("|")
-    assert document["cost"]["made"]["revision"] in commits
-    document["scenarios"]["cannot_fork"]["made"] = {"revision": "fffffff", "at": "2099-01-02T03:04Z"}
-    assert f"| {commits.strip()}, fffffff | {dates.strip()}, 2099-01-02 |" in render(document)
-
-
-def test_a_client_that_missed_hosts_is_not_shown_as_verified(document):
-    document["sizes"] = {"3": {"clush": document["sizes"]["3"]["clush"]}}
+def test_client_that_missed_hosts_is_shown_as_failed(document):
     for trial in document["sizes"]["3"]["clush"]["trials"]:
-        trial["acked"]["missing"] = trial["emptied"]["missing"] = 1
-    assert "| clush (cold) | – / – → – |" in render(document)
-
-
-def test_a_page_without_markers_is_reported_and_kept(tmp_path: Path, capsys):
-    page = tmp_path / "page.md"
-    page.write_text("no markers\n")
-    assert results.write_page(Path(shutil.copy(results.PATH, tmp_path)), page) == 1
-    assert page.read_text() == "no markers\n"
-    assert f"{page} has no" in capsys.readouterr().err
+        trial["emptied"]["missing"] = 1
+    assert "| clush (cold) | failed |" in render(document)
 
 
 def test_a_section_replaces_only_the_text_between_its_markers():

@@ -13,9 +13,9 @@ from bench.abort.speed_targets import SpeedRow, evaluate_speed_targets
 @pytest.mark.parametrize(
     ("row", "measured_ms", "baseline_ms", "summary", "met"),
     [
-        ("scan", [1, 120, 900], [10, 10, 10], "12 times (120 ms against 10 ms, n=3)", True),
-        ("scan", [121], [10], "12.1 times (121 ms against 10 ms, n=1)", False),
-        ("steady", [660], [60000], "1.10% of a core (660 ms against 60000 ms, n=1)", False),
+        ("scan", [1, 120, 900], [10, 10, 10], "12 times (120 against 10 ms, n=3)", True),
+        ("scan", [121], [10], "12.1 times (121 against 10 ms, n=1)", False),
+        ("steady", [660], [60000], "1.10% of a core (660 against 60000 ms, n=1)", False),
         ("cold", [1, 1, None], [10, 10, 10], "1 of 3 trials failed", False),
         ("cold", [1, 1], [10, None], "1 of 2 baseline trials failed", None),
     ],

@@ -63,15 +63,15 @@ def test_target_requires_20x_the_best_cold_client() -> None:
     cold = make_client("cold", make_trial(make_spread(40.0, 50.0), make_spread(1, 1)))
     slow = make_client("cold", make_trial(make_spread(39.0, 50.0), make_spread(1, 1)))
     armed = make_client("armed", QUICK)
-    assert list_outcomes(make_results("3", paramiko=armed, ssh=cold), "paramiko, 3 hosts at least 20") == [True]
-    assert list_outcomes(make_results("3", paramiko=armed, ssh=slow), "paramiko, 3 hosts at least 20") == [False]
-    assert list_outcomes(make_results("3", paramiko=armed), "paramiko, 3 hosts at least 20") == [None]
+    assert list_outcomes(make_results("3", paramiko=armed, ssh=cold), "paramiko, 3 hosts 1/20") == [True]
+    assert list_outcomes(make_results("3", paramiko=armed, ssh=slow), "paramiko, 3 hosts 1/20") == [False]
+    assert list_outcomes(make_results("3", paramiko=armed), "paramiko, 3 hosts 1/20") == [None]
 
 
 def test_target_requires_100x_ansible_at_64_hosts() -> None:
     cold = make_client("cold", make_trial(make_spread(190.0, 200.0), make_spread(1, 1)))
     results = make_results("64", paramiko=make_client("armed", QUICK), command=cold)
-    assert list_outcomes(results, "at least 100") == [False, None]
+    assert list_outcomes(results, "1/100") == [False, None]
 
 
 def test_above_16_hosts_target_is_relative_to_the_floor() -> None:

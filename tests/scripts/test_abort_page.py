@@ -1,6 +1,6 @@
 """Tests for the benchmark section of `make experiment NAME=abort`."""
 
-from scripts.pages.abort import render
+from scripts.pages.abort import evaluate_abort, render
 
 HELD = {
     "case": "etcd-frozen",
@@ -20,6 +20,11 @@ BROKEN = {**HELD, "case": "etcd-stopped", "frozen": False, "problem": "load live
 
 def test_failed_case_is_listed_and_excluded_from_statistics() -> None:
     lines = list(render({"of": 80, "cases": [HELD, BROKEN]}))
-    assert "2 of the 80" in lines[0]
-    assert "| Gate breach | 2 | 1 | 1.2 s | 1.2 s |" in lines
+    assert lines[0].endswith("gate breach 1.2 (1.2).")
     assert lines[-1] == "- `etcd-stopped`: load lived for 13.0 s"
+
+
+def test_target_is_met_only_if_every_case_ran_and_passed() -> None:
+    assert evaluate_abort({"of": 1, "cases": [HELD]}) == ("1 of 1 cases passed", True)
+    assert evaluate_abort({"of": 3, "cases": [HELD]}) == ("1 of 1 cases passed, 2 not run", None)
+    assert evaluate_abort({"of": 3, "cases": [HELD, BROKEN]}) == ("1 of 2 cases passed, 1 not run", False)

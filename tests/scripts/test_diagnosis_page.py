@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from scripts.pages.diagnosis import render
+from scripts.pages.diagnosis import evaluate_diagnosis
 from tests.support.diagnosis_runs import RUNS, WEDGED_INDEX, WEDGED_RUNS, Wedge, evaluate_states, list_cases
 from tests.support.etcd_loads import BOUNDS, LoadKind, draw_loads
 
@@ -27,17 +27,20 @@ WEDGED_RUN = {**HEALTHY_RUN, "wedge": "stopped", "named": False, "accused": [FAL
 
 
 def test_inconclusive_run_is_counted_separately() -> None:
-    assert _render_runs(HEALTHY_RUN, STARVED)[-1] == "| None | 2 | 1 | - | 0 | 19 s | 30 s |"
+    text = "0 wrongly wedged, 1 inconclusive in 2 runs; 0 of 0 faults found; 19 s, slowest 30 s"
+    assert evaluate_diagnosis({"of": 2, "runs": [HEALTHY_RUN, STARVED]}) == (text, True)
 
 
-def test_false_positive_is_listed() -> None:
-    lines = _render_runs(HEALTHY_RUN, WEDGED_RUN)
-    assert "| Stopped process | 1 | 0 | 0 | 1 | 8 s | 8 s |" in lines
-    assert lines[-1] == "- 5: x: n1 wedged: no answer"
+def test_false_positive_misses_the_target() -> None:
+    text, is_met = evaluate_diagnosis({"of": 2, "runs": [HEALTHY_RUN, WEDGED_RUN]})
+    assert text.startswith("1 wrongly wedged, 0 inconclusive in 2 runs; 0 of 1 faults found")
+    assert is_met is False
 
 
-def _render_runs(*runs: object) -> list[str]:
-    return list(render({"seed": 1, "of": 120, "runs": list(runs)}))
+def test_incomplete_experiment_is_undecided() -> None:
+    text, is_met = evaluate_diagnosis({"of": 120, "runs": [HEALTHY_RUN]})
+    assert text.endswith("119 runs have no result")
+    assert is_met is None
 
 
 def test_load_is_the_same_each_time_and_bounded() -> None:

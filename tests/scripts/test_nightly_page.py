@@ -79,7 +79,7 @@ def nights(tmp_path_factory: pytest.TempPathFactory) -> tuple[list[RunSummary], 
         results.append(simulate_nightly(store, len(results), plan, aborted=len(results) == 4))
         assert find_reason_to_stop(results) == ""
         if results[-1]["figures"]:
-            "\n".join(page.render(collect_evidence(results, store)))
+            page.evaluate_nightly(collect_evidence(results, store))
     return results, store
 
 
@@ -98,18 +98,16 @@ def test_first_nine_valid_runs_are_inconclusive(nights: tuple[list[RunSummary], 
 
 def test_page_reports_detections_and_false_alarms(nights: tuple[list[RunSummary], Path]) -> None:
     results = collect_evidence(*nights)
-    text = "\n".join(page.render(results))
-    assert "False alarms among the 4 unaffected metrics: 0." in text
-    row = f"| {KUBELET_METRIC} | 3 | 8 | 1 | 2 |"
-    assert row in text.splitlines()
+    text = f"`{KUBELET_METRIC}` 3 to 8, confirmed on night 2; 0 false alarms in 4 other metrics"
+    assert page.evaluate_nightly(results) == (text, True)
     false = {"metric": STABLE_METRICS[0], "first": "r3", "before": 1.0, "after": 2.0}
     late = {**results["nights"][-1], "told": [{**false, "standing": "confirmed"}]}
     early = {**results["nights"][5], "told": [{**false, "first": "r5", "standing": "suspect"}]}
     with_false_alarm = {**results, "nights": [*results["nights"][:5], early, *results["nights"][6:-1], late]}
     (false_alarm,) = page.list_false_alarms(with_false_alarm)
     assert (false_alarm.metric, false_alarm.first, false_alarm.suspected) == (STABLE_METRICS[0], 5, 6)
-    text = "\n".join(page.render(with_false_alarm))
-    assert f"- **confirmed**: {STABLE_METRICS[0]}, 1 -> 2 from run 6. Cause: unknown" in text
+    text, _ = page.evaluate_nightly(with_false_alarm)
+    assert f"confirmed: {STABLE_METRICS[0]}, 1 -> 2 from run 6. Cause: unknown" in text
 
 
 def test_cpu_share_is_adjusted_until_a_regression_is_confirmed() -> None:
