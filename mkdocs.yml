@@ -3,6 +3,7 @@ site_name: stressor
 use_directory_urls: false
 theme: {name: mkdocs, highlightjs: false, color_mode: auto}
 validation: {anchors: warn}
+hooks: [scripts/pages/site_hook.py]
 nav:
   - Start:
       - index.md
@@ -10,35 +11,40 @@ nav:
       - getting-started.md
       - concepts.md
       - access.md
+  - Assess:
       - environments.md
       - limitations.md
       - security.md
+      - benchmarks.md
   - Test:
-      - running.md
-      - results.md
       - capacity.md
       - soak.md
-      - phases/compute.md
-      - phases/storage.md
-      - phases/network.md
-      - phases/control-plane.md
-  - Emergency:
+      - running.md
+      - results.md
+      - Phases:
+          - phases/compute.md
+          - phases/storage.md
+          - phases/network.md
+          - phases/control-plane.md
+  - Stop and recover:
       - runbooks/stop-load.md
       - runbooks/lost-quorum.md
       - abort.md
       - etcd-diagnosis.md
       - etcd-recovery.md
       - etcd-restore.md
-  - Track:
+  - Track changes:
+      - Run in CI: ci.md
+      - Compare before and after an upgrade: upgrade.md
       - nightly.md
       - result-files.md
       - monitoring.md
       - profiling.md
       - psi.md
-  - Reference:
+  - Look up:
       - reference/cli.md
       - reference/commands.md
+      - reference/findings.md
       - reference/inventory.md
       - reference/phase-file.md
       - reference/signals.md
-      - benchmarks.md

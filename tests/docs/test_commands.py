@@ -1,13 +1,14 @@
 """The docs use only existing commands and options, each command is tested, and the site has no dead links."""
 
 import re
-import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import click
 
+from scripts.pages import reference, site_hook
 from stressor.main import stressor
 from stressor.shipped import list_manual_pages
 from tests.docs.commands import NOT_RUN, RUN_BY, list_documented_commands
@@ -46,10 +47,22 @@ def test_every_command_in_the_docs_exists() -> None:
     assert sorted(item for item in lines if any(find_unknown_arguments(item[1]))) == []
 
 
-def test_the_reference_is_what_help_prints() -> None:
-    """Uses a child process, because a command that a test has invoked directly loses its `-h` option."""
-    output = subprocess.check_output((sys.executable, "-m", "scripts.pages.reference"), cwd=ROOT)
-    assert (ROOT / "docs" / "reference" / "commands.md").read_bytes() == output, "make docs"
+def test_index_of_commands_is_up_to_date() -> None:
+    assert reference.PAGE.read_text() == reference.render_reference(has_full_help=False), "make docs"
+
+
+def test_site_has_the_full_help_under_the_headings_of_the_index(monkeypatch, tmp_path) -> None:
+    """The hook uses a child process. In this one, a command that a test has invoked has lost its `-h` option."""
+    monkeypatch.setattr(site_hook, "PYTHON", sys.executable)
+
+    def render_page(path: str) -> str:
+        return site_hook.on_page_markdown("unchanged", page=SimpleNamespace(file=SimpleNamespace(src_uri=path)))
+
+    assert render_page("index.md") == "unchanged"
+    full_help = tmp_path / "commands.md"
+    full_help.write_text(render_page("reference/commands.md"))
+    assert "Usage: stressor etcd restore [OPTIONS]" in full_help.read_text()
+    assert list_anchors(full_help) >= list_anchors(reference.PAGE) | {"stressor-etcd-restore"}
 
 
 def test_source_points_only_to_existing_pages() -> None:
