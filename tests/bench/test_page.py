@@ -37,7 +37,8 @@ def test_the_readme_quotes_the_recorded_results(document):
     cold_s, cold_ssh_s = read_seconds_at_200_hosts(document, "cold")
     assert f"Over new connections, stressor takes {cold_s:.1f} s and ssh {cold_ssh_s:.1f} s" in readme
     asyncssh_ms = compute_worst_ms(document["sizes"]["200"]["asyncssh"]["trials"], "emptied")
-    assert f"asyncssh took {asyncssh_ms / 1000:.1f} s" in readme
+    stressor_ms = compute_worst_ms(document["sizes"]["200"]["stressor abort, cold"]["trials"], "emptied")
+    assert f"asyncssh took {asyncssh_ms / 1000:.1f} s and stressor {stressor_ms / 1000:.1f} s (p99)" in readme
     (cold,) = document["sizes"]["200"]["stressor abort, cold"]["trials"]
     assert f"{cold['proven']['max_ms'] / 1000:.0f} s to kill and verify load on 200 hosts" in readme
 
@@ -86,3 +87,10 @@ def test_the_abort_latency_is_quoted_as_recorded():
     record = json.loads((results.ROOT / "docs/evidence/abort-latency.json").read_text())
     median_s = record["figures"]["median_s"]
     assert f"{median_s:.1f} s from a breach" in (results.ROOT / "README.md").read_text()
+
+
+def test_the_readme_shows_the_capacity_answer_as_recorded():
+    readme = (results.ROOT / "README.md").read_text()
+    shown = readme.partition("```text\n")[2].partition("```")[0]
+    assert '"carried"' in shown
+    assert shown in (results.ROOT / "docs/evidence/planted-write-rate-36.json").read_text()
