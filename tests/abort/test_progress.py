@@ -68,8 +68,25 @@ def capture_output(
     return capfd.readouterr().out.splitlines()
 
 
+def test_progress_has_a_line_for_each_change(capfd: pytest.CaptureFixture[str]) -> None:
+    assert capture_output(capfd, *EVENTS, with_summary=False) == [
+        "  0.1s run process: abort request received",
+        "  0.4s work-1       STOPPED     guard: 6 killed",
+        "  0.5s 3 guards acknowledged the kill",
+        "  0.5s opening new SSH connections to 4 hosts",
+        "  1.0s work-2       UNREACHABLE",
+        "       10.0.5.22 port 22 refused the connection",
+        "                    retrying until the budget expires",
+        "  1.5s mgmt-1       CLEAN       no load found",
+        "  1.6s work-1       CLEAN       no load found",
+        "  6.4s work-3       SURVIVORS   1 survived the kill",
+        "                    4711 fio state D in blk_mq_get_tag",
+        "                    retrying until the budget expires",
+    ]
+
+
 def test_docs_example_matches_output(capfd: pytest.CaptureFixture[str]) -> None:
-    lines = capture_output(capfd, *EVENTS, with_summary=True)
+    lines = capture_output(capfd, with_summary=True)
     page = PAGE.read_text()
     missing = [line for line in lines if f"    {line.rstrip()}\n" not in page]
     assert missing == []
