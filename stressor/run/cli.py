@@ -76,7 +76,8 @@ def run(detach: bool, **params: Any) -> None:
     """
     with announce_startup():
         from stressor.run.detach import run_detached
-        from stressor.run.service import RunOptions, run_suite
+        from stressor.run.options import RunOptions
+        from stressor.run.service import run_suite
 
     if detach:
         sys.exit(run_detached(click.get_current_context(), as_json=params["output"] == "json"))

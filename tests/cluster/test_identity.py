@@ -106,8 +106,8 @@ def test_commands_refuse_a_different_cluster(
     args: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """A run checks the API that it will use, because the kubeconfig may have changed since preflight."""
-    monkeypatch.setattr("stressor.run.service.DiscoverySession.refresh", lambda _self, inventory, _state: inventory)
-    monkeypatch.setattr("stressor.run.service.verify_hosts_unlocked", lambda *_: None)
+    monkeypatch.setattr("stressor.run.preparation.DiscoverySession.refresh", lambda _self, inventory, _state: inventory)
+    monkeypatch.setattr("stressor.run.preparation.verify_hosts_unlocked", lambda *_: None)
     monkeypatch.setattr("stressor.run.fitted_suite.require_preflight", lambda *_: ())
     with pytest.raises(SystemExit) as exit_info:
         main(args.split())

@@ -11,6 +11,7 @@ from stressor.kube import throttling, transport
 from stressor.kube.model import AccessQuery, KubeThrottled
 from stressor.main import stressor
 from stressor.preflight import service as preflight_service
+from stressor.run import preparation
 from stressor.run import service as run_service
 from tests.preflight.test_cluster_collector import INVENTORY, make_checker
 from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi
@@ -140,10 +141,10 @@ def test_run_waits_in_its_last_checks_and_then_keeps_the_usual_deadlines(tmp_pat
         raise Refused("the test ends here", code="test")
 
     monkeypatch.setattr(preflight_service, "run_preflight", lambda _request: [("", ())])
-    monkeypatch.setattr(run_service, "verify_hosts_unlocked", lambda *_: None)
-    monkeypatch.setattr(run_service, "verify_cluster_identity", lambda *_: None)
-    monkeypatch.setattr(run_service, "connect_kube", connect_to_busy_server)
-    monkeypatch.setattr(run_service.factory, "execute_run", record_request)
+    monkeypatch.setattr(preparation, "verify_hosts_unlocked", lambda *_: None)
+    monkeypatch.setattr(preparation, "verify_cluster_identity", lambda *_: None)
+    monkeypatch.setattr(preparation, "connect_kube", connect_to_busy_server)
+    monkeypatch.setattr(run_service, "execute_run", record_request)
     kubeconfig = {
         "current-context": "c",
         "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],

@@ -21,7 +21,7 @@ from stressor.preflight import host_identity
 from stressor.preflight.checks.guard import ABORT_METHODS
 from stressor.preflight.cluster_collector import ClusterChecker
 from stressor.preflight.host_collector import HostInspector
-from stressor.run import follow_up
+from stressor.run import follow_up, preparation
 from stressor.run import service as run_service
 from stressor.state.lifeline import DrillEntry, compute_access_digest, read_or_create_lifeline, record_drills
 from stressor.storage.isolation import Isolation
@@ -95,13 +95,13 @@ def operator(tmp_path, monkeypatch):
     (tmp_path / "s.yaml").write_text(PHASES)
     (tmp_path / "kubeconfig").write_text(json.dumps(KUBECONFIG))
     monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
-    monkeypatch.setattr(run_service, "_PREFLIGHT_CHECKS", CHECKS)
-    monkeypatch.setattr(run_service, "verify_hosts_unlocked", lambda *_: None)
-    monkeypatch.setattr(run_service, "connect_kube", lambda *_: cluster.kube)
+    monkeypatch.setattr(preparation, "_PREFLIGHT_CHECKS", CHECKS)
+    monkeypatch.setattr(preparation, "verify_hosts_unlocked", lambda *_: None)
+    monkeypatch.setattr(preparation, "connect_kube", lambda *_: cluster.kube)
     monkeypatch.setattr(run_service, "keep_standby_connections", lambda *_: nullcontext())
-    monkeypatch.setattr(run_service.network_collector, "query_hypervisors", lambda *_: {})
-    monkeypatch.setattr(run_service.ConfigCollector, "query_api_servers", lambda *_: None)
-    monkeypatch.setattr(run_service.factory, "execute_run", operator.execute_run)
+    monkeypatch.setattr(preparation.network_collector, "query_hypervisors", lambda *_: {})
+    monkeypatch.setattr(preparation.ConfigCollector, "query_api_servers", lambda *_: None)
+    monkeypatch.setattr(run_service, "execute_run", operator.execute_run)
     monkeypatch.setattr(ClusterChecker, "run", lambda checker: checker.check_cluster(cluster.kube))
     monkeypatch.setattr(HostInspector, "inspect_hosts", lambda _inspector, hosts: operator.inspect_hosts(hosts))
     for module in ("cluster.identity", "preflight.service"):
@@ -271,16 +271,16 @@ def test_saved_plan_keeps_its_nodes_and_ignores_unused_ones(operator):
 def test_follow_up_still_passes_over_a_worker_that_has_recovered(operator, monkeypatch):
     def finish_first_run(_request):
         set_ready(operator.cluster, "w1", "True")
-        monkeypatch.setattr(run_service.factory, "execute_run", operator.execute_run)
+        monkeypatch.setattr(run_service, "execute_run", operator.execute_run)
         return Finish(0, "done"), None
 
     operator.drill("w1")
     set_ready(operator.cluster, "w1", "False")
-    monkeypatch.setattr(run_service.factory, "execute_run", finish_first_run)
+    monkeypatch.setattr(run_service, "execute_run", finish_first_run)
     monkeypatch.setattr(run_service, "evaluate_run", lambda _run, finish, _child, **_: (finish, (), None))
     monkeypatch.setattr(run_service, "record_verdict", lambda *_: True)
-    monkeypatch.setattr(run_service, "find_stopped_soak", lambda _run: None)
-    monkeypatch.setattr(run_service, "resume_run", lambda _run, source: (source, None))
+    monkeypatch.setattr(preparation, "find_stopped_soak", lambda _run: None)
+    monkeypatch.setattr(preparation, "resume_run", lambda _run, source: (source, None))
     monkeypatch.setattr(follow_up, "is_follow_up_due", lambda *_: True)
     monkeypatch.setattr(follow_up, "restore_default_signals", lambda: None)
     monkeypatch.setattr(follow_up, "load_reservation", lambda *_: SimpleNamespace(verify=lambda: None))

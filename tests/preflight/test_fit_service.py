@@ -13,6 +13,7 @@ from stressor.main import stressor
 from stressor.preflight import service as preflight_service
 from stressor.preflight.admission_collector import check_plan_admission
 from stressor.preflight.checks.capacity import build_dry_run_manifests
+from stressor.run import preparation
 from stressor.run import service as run_service
 from stressor.run.storage_check import check_storage_isolation
 from stressor.storage.isolation import Isolation
@@ -227,8 +228,8 @@ def findings(cluster, monkeypatch):
     """The findings of preflight's checks of hosts, which are not imitated."""
     planted = []
     monkeypatch.setattr(preflight_service, "run_preflight", lambda request: [("", (*planted, *request.fit_failures))])
-    monkeypatch.setattr(run_service, "verify_hosts_unlocked", lambda _hosts, _connect: None)
-    monkeypatch.setattr(run_service.factory, "execute_run", lambda _request: pytest.fail("a run was started"))
+    monkeypatch.setattr(preparation, "verify_hosts_unlocked", lambda _hosts, _connect: None)
+    monkeypatch.setattr(run_service, "execute_run", lambda _request: pytest.fail("a run was started"))
     return planted
 
 
@@ -257,9 +258,9 @@ def test_a_run_plans_and_prints_the_fitted_suite(cluster, findings, monkeypatch)
         requests.append(request)
         raise Refused("the test ends here", code="test")
 
-    monkeypatch.setattr(run_service.factory, "execute_run", record_request)
-    monkeypatch.setattr(run_service, "connect_kube", lambda *_: cluster.kube)
-    monkeypatch.setattr(run_service, "verify_cluster_identity", lambda *_: None)
+    monkeypatch.setattr(run_service, "execute_run", record_request)
+    monkeypatch.setattr(preparation, "connect_kube", lambda *_: cluster.kube)
+    monkeypatch.setattr(preparation, "verify_cluster_identity", lambda *_: None)
     monkeypatch.setenv("KUBECONFIG", str(cluster.folder / "kubeconfig"))
     kubeconfig = {
         "current-context": "c",

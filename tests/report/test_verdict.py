@@ -79,7 +79,7 @@ def finish_run(path, monkeypatch):
     request = SimpleNamespace(
         plan=journals.PLAN, reservation=None, run_child=run_subcommand, was_stop_requested=lambda: False
     )
-    monkeypatch.setattr(run_service, "_prepare_request", lambda *_: (request, None))
+    monkeypatch.setattr(run_service, "prepare_request", lambda *_: (request, None))
     monkeypatch.setattr(run_service, "_execute_with_display", lambda *_, **__: (fx.Finish(**end.data), None))
     monkeypatch.setattr(run_service, "build_resume_command", lambda *_: "")
     written = []

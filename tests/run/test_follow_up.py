@@ -21,6 +21,7 @@ from stressor.model import DEFAULT_OBJECTIVE, ProbeVerb, ProbeWindow, StopReason
 from stressor.plan.service import PlanOptions, PlanSource, load_plan_source, restrict_to_phases
 from stressor.report.phase_progress import NOT_RUN
 from stressor.run import cli, evaluation, factory, follow_up, service
+from stressor.run.options import RunOptions
 from stressor.run.subcommand import SubcommandResult
 from stressor.run.watch.follow_up import wait_for_follow_up
 from stressor.run.watch.terminal import RunFollower
@@ -73,11 +74,11 @@ class FakeRuns:
     """Replaces each run with the next prepared outcome or refusal."""
 
     monkeypatch: pytest.MonkeyPatch
-    started: list[service.RunOptions] = field(default_factory=list)
+    started: list[RunOptions] = field(default_factory=list)
     written: list[str] = field(default_factory=list)
 
     def invoke(self, *outcomes: service.RunOutcome | Refused) -> Result:
-        def run_once(options: service.RunOptions, _screen: object) -> service.RunOutcome:
+        def run_once(options: RunOptions, _screen: object) -> service.RunOutcome:
             outcome = outcomes[len(self.started)]
             self.started.append(options)
             if isinstance(outcome, Refused):

@@ -22,6 +22,7 @@ from stressor.lab.simulation.scenarios import HOSTS, ControllerScenario, make_pl
 from stressor.model import Host, HostState, Inventory, Plan, Role, Route, Sample, StopReason
 from stressor.report.builder import build_report
 from stressor.report.model import RecoveryFact
+from stressor.run import execution
 from stressor.run import factory as run_factory
 from stressor.run.post_run import EtcdHealthObserver, PostRunRecovery, build_recover_command, summarize_recovery
 from stressor.run.subcommand import SubcommandResult, run_subcommand
@@ -284,10 +285,12 @@ def test_late_ctrl_c_skips_recovery_and_closes_the_run(tmp_path: Path, monkeypat
     events: EventQueue = queue.SimpleQueue()
     events.put(ev.StopRequested(1.0, StopReason.OPERATOR, "Ctrl-C"))
     api: Any = None
-    request = run_factory.RunRequest(scenario.plan, INVENTORY, api, {}, 0.5, "", screen)
+    request = run_factory.RunRequest(
+        scenario.plan, INVENTORY, api, {}, 0.5, "", screen, events=events, observer=scenario.observer
+    )
     header = JournalHeader("r1", "c", "s", clock.unix_s(), clock.anchor_s, "ops", "desk", (), "", 1)
     journal = JournalWriter(tmp_path / "journal.jsonl", header, clock=clock.now_s)
-    fact = run_factory._check_etcd_after_run(request, clock, journal, events, scenario.observer, finish)
+    fact = execution._check_etcd_after_run(request, clock, journal, finish)
     assert journal.close(5.0)
     assert fact is not None
     assert fact.verdict == "not checked: an operator stopped the run"

@@ -45,10 +45,10 @@ def test_log_pipe_always_has_a_writer_until_the_run_ends(tmp_path: Path, monkeyp
         return Finish(ExitCode.BREACH, "stopped"), None
 
     monkeypatch.setattr(service, "_start_logging", record_open)
-    monkeypatch.setattr(service, "_prepare_request", prepare)
+    monkeypatch.setattr(service, "prepare_request", prepare)
     monkeypatch.setattr(service, "build_resume_command", lambda *_: "")
     monkeypatch.setattr(service, "NonBlockingStream", lambda _: SimpleNamespace(write=len, drain=lambda: None))
-    monkeypatch.setattr(factory, "execute_run", execute)
+    monkeypatch.setattr(service, "execute_run", execute)
     try:
         result = CliRunner().invoke(cli.run, ["smoke"])
         assert not has_writer()

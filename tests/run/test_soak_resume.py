@@ -21,8 +21,9 @@ from stressor.report.builder import build_report
 from stressor.report.scorecard import get_resume_hint
 from stressor.report.soak_text import describe_soak_parts
 from stressor.report.text import render_run_summary
-from stressor.run import service, soak_resume
+from stressor.run import preparation, soak_resume
 from stressor.run.cleanup.service import CleanupResult
+from stressor.run.options import RunOptions
 from stressor.state.lookup import find_journal
 from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.journals import BREACH, HEADER, build_event_item
@@ -226,11 +227,11 @@ def test_run_command_plans_the_remainder_and_cleans_up_before_its_preflight(soak
     unproven = CleanupResult("c", "r1", {"n1": "n1 UNREACHABLE"}, 2, ())
     monkeypatch.setattr(soak_resume, "find_run_entry", lambda run: ("c", run))
     monkeypatch.setattr(soak_resume, "clean_up_run", lambda *_, **__: unproven)
-    monkeypatch.setattr(service, "DiscoverySession", lambda: pytest.fail("the preflight began"))
+    monkeypatch.setattr(preparation, "DiscoverySession", lambda: pytest.fail("the preflight began"))
     files = (soak.folder / "soak.yaml", str(soak.folder / "inventory.yaml"))
-    options = service.RunOptions(*files, None, "", None, (), None, None, None, (), "r1", True, "text", None)
+    options = RunOptions(*files, None, "", None, (), None, None, None, (), "r1", True, "text", None)
     with pytest.raises(Refused, match="the load of run r1 is not proven dead"):
-        service._prepare_request(options, None, NullLogger())
+        preparation.prepare_request(options, None, NullLogger())
 
 
 @pytest.mark.parametrize(("after_s", "latency_s", "exit_code"), [(1199, 0.02, 0), (1200, 0.005, 7)])

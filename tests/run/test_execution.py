@@ -15,7 +15,8 @@ from stressor.journal.reader import read_journal
 from stressor.lab.simulation.scenarios import HOSTS, make_plan, make_step
 from stressor.model import Host, Inventory, Role, Route, Step
 from stressor.report.builder import build_report
-from stressor.run.factory import ApiConnection, RunRequest, execute_run
+from stressor.run.execution import execute_run
+from stressor.run.factory import ApiConnection, RunRequest
 from stressor.state.lifeline import get_journal_path
 from stressor.workloads.control_plane.etcdctl_driver import Etcdctl
 from tests.contract.kube.test_readyz import GOOD, login

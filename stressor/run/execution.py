@@ -1,0 +1,232 @@
+"""Execute a prepared run: open its journal, lock the cluster, run the event loop, then check etcd and clean up."""
+
+import getpass
+import os
+import socket
+import sys
+from collections.abc import Callable
+from contextlib import closing
+from pathlib import Path
+
+from stressor import __version__
+from stressor.abort.control_client import get_socket_path
+from stressor.abort.factory import describe_origin
+from stressor.abort.manual_commands import list_manual_abort_commands
+from stressor.cluster.config_snapshot import serialize_snapshot
+from stressor.cluster.lock import ClusterLock, get_lock_holder_id
+from stressor.common.ci import detect_ci_job
+from stressor.common.clock import BootClock
+from stressor.controller.effects import Finish
+from stressor.controller.parts import expand_parts
+from stressor.errors import ExitCode, StressorError
+from stressor.journal.reader import PACKED_SCHEMA, JournalHeader
+from stressor.journal.writer import JournalWriter
+from stressor.plan.soak_runs import SOAK_KIND
+from stressor.report.model import RecoveryFact
+from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
+from stressor.run.control_server import ControlServer
+from stressor.run.early_verdict import EarlyVerdict, open_early_verdict
+from stressor.run.factory import RunComponents, RunRequest, build_components, create_printer
+from stressor.run.latency_probe import LatencyProbe, open_latency_probe
+from stressor.run.loop import install_signal_handlers
+from stressor.run.monitors import start_monitors
+from stressor.run.post_run import PostRunRecovery, SpaceReclaimer
+from stressor.run.progress import describe_late_load_killers
+from stressor.run.recorder import RunRecorder
+from stressor.ssh.connect import preload_abort_modules
+from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
+from stressor.state.mark_ended import mark_runs_ended
+from stressor.workloads.registry import TRAITS_BY_KIND
+
+JOURNAL_CLOSE_S = 5.0
+CONTROL_CLOSE_S = 0.5
+
+
+def execute_run(request: RunRequest) -> tuple[Finish, RecoveryFact | None]:
+    """Run to completion. Return the final effect, and the etcd recovery outcome if quorum was in doubt."""
+    journal = get_journal_path(get_state_dir(os.environ), request.plan.run)
+    with closing(request.api.servers) as servers, open_early_verdict(journal) as verdict:
+        # This may log in to hosts, so it comes before the run's clock starts.
+        servers.prepare(request.plan, TRAITS_BY_KIND)
+        with open_latency_probe(request.plan, request.inventory, servers) as probe:
+            try:
+                return _execute_with_journal(request, probe, verdict)
+            finally:
+                request.notifier.end_silence()
+
+
+def _execute_with_journal(
+    request: RunRequest, probe: LatencyProbe, verdict: EarlyVerdict
+) -> tuple[Finish, RecoveryFact | None]:
+    plan = request.plan
+    path = get_journal_path(get_state_dir(os.environ), plan.run)
+    clock = BootClock.start()
+    started_unix_s = clock.unix_s()
+    path.parent.mkdir(parents=True, mode=0o700)
+    header = _build_journal_header(request, clock)
+    journal = JournalWriter(path, header, clock=clock.now_s, use_subprocess=True)
+    recorder = RunRecorder(clock, journal, request.log)
+    _record_inputs(request, clock, journal)
+    control = ControlServer(plan.run, clock, request.events)
+    try:
+        lock = ClusterLock.acquire(request.api.kube, get_lock_holder_id(), plan.run, recorder.record_note)
+        try:
+            request.log.info("cluster lock acquired", journal=path)
+            _register_for_abort(request, recorder, control, path, started_unix_s)
+            request.notifier.begin_run(header, plan.deadline_s)
+            finish = _run_event_loop(request, recorder, control, probe, verdict)
+            control.close(CONTROL_CLOSE_S)
+            # Keep the lock, so that no other run loads an etcd that is being recovered.
+            recovery = _check_etcd_after_run(request, clock, journal, finish)
+            _clean_up_after_run(request, recorder, probe, finish)
+        finally:
+            control.close(CONTROL_CLOSE_S)
+            lock.release()
+    except (Exception, KeyboardInterrupt) as error:
+        journal.append(VERDICT_KIND, clock.now_s(), _convert_error(error))
+        raise
+    finally:
+        journal.close(JOURNAL_CLOSE_S)
+    return finish, recovery
+
+
+def _build_journal_header(request: RunRequest, clock: BootClock) -> JournalHeader:
+    ci_job = detect_ci_job(os.environ)
+    return JournalHeader(
+        run=request.plan.run,
+        cluster=request.plan.cluster,
+        suite=request.plan.suite,
+        schema=PACKED_SCHEMA,
+        anchor_unix_s=clock.unix_s(),
+        anchor_boot_s=clock.anchor_s,
+        user=getpass.getuser(),
+        host=socket.gethostname(),
+        argv=tuple(sys.argv),
+        reason=request.reason,
+        pid=os.getpid(),
+        origin=describe_origin(os.environ),
+        version=__version__,
+        revision=ci_job.revision,
+        build_url=ci_job.build_url,
+        saved_plan_args=request.saved_plan_args,
+    )
+
+
+def _record_inputs(request: RunRequest, clock: BootClock, journal: JournalWriter) -> None:
+    journal.append("note.Plan", clock.now_s(), request.plan)
+    journal.append(RULES_KIND, clock.now_s(), {"version": RULES_VERSION})
+    if request.soak_inputs is not None:
+        # `list_soak_runs` reads a journal only this far.
+        journal.append(SOAK_KIND, clock.now_s(), request.soak_inputs)
+    journal.append("note.Versions", clock.now_s(), {"nodes": request.versions})
+    journal.append("note.Setup", clock.now_s(), serialize_snapshot(request.config_snapshot))
+    if request.resumed_from is not None:
+        journal.append("note.Continued", clock.now_s(), request.resumed_from)
+    commands = [line for host in request.inventory.hosts for line in list_manual_abort_commands(host)]
+    journal.append("note.ByHand", clock.now_s(), {"commands": commands})
+
+
+def _register_for_abort(
+    request: RunRequest, recorder: RunRecorder, control: ControlServer, journal: Path, started_unix_s: float
+) -> None:
+    """Open the control socket and add the run to the lifeline file, so that `stressor abort` finds it."""
+    listen_error = control.listen(get_socket_path(journal))
+    if listen_error is not None:
+        recorder.record_note("control", f"no control socket; abort will use new SSH connections: {listen_error}")
+    record_run(get_state_dir(os.environ), request.plan.cluster, _build_run_entry(request, journal, started_unix_s))
+
+
+def _build_run_entry(request: RunRequest, journal: Path, started_unix_s: float) -> RunEntry:
+    loaded = {node for load in expand_parts(request.plan.steps) for node in load.nodes}
+    return RunEntry(
+        run=request.plan.run,
+        started_unix_s=started_unix_s,
+        deadline_unix_s=started_unix_s + request.plan.deadline_s,
+        journal_path=str(journal),
+        namespace=request.plan.namespace,
+        kubeconfig_path=request.api.kubeconfig_paths,
+        context=request.api.context,
+        hosts=tuple(sorted(request.plan.guarded, key=lambda host: host not in loaded)),
+        beat_timeout_s=request.plan.beat_timeout_s,
+        control_path=str(get_socket_path(journal)),
+    )
+
+
+def _run_event_loop(
+    request: RunRequest, recorder: RunRecorder, control: ControlServer, probe: LatencyProbe, verdict: EarlyVerdict
+) -> Finish:
+    preload_abort_modules()
+    components = build_components(request, recorder, control, probe, verdict)
+    _start_components(request, recorder.clock, components)
+    try:
+        finish = components.loop.run()
+        for text in describe_late_load_killers(components.guards.late_s, recorder.clock.unix_s()):
+            components.output.record_note("late", text)
+        return finish
+    finally:
+        components.sampler.stop()
+        components.job_watcher.stop()
+        components.guards.close()
+        components.packer.flush()
+
+
+def _start_components(request: RunRequest, clock: BootClock, components: RunComponents) -> None:
+    # The handlers come first, so that a signal during the start becomes a stop request.
+    install_signal_handlers(clock, request.events, components.output.printer.leave_screen)
+    components.guards.start()
+    start_monitors(
+        (host for host in request.inventory.hosts if host.name in request.plan.guarded),
+        request.api.servers.get_probes(request.plan),
+        request.slow_fsync_s,
+        components.sampler,
+        components.server_stats,
+        components.api_driver.observe_queues,
+    )
+    components.job_watcher.start()
+
+
+def _check_etcd_after_run(
+    request: RunRequest, clock: BootClock, journal: JournalWriter, finish: Finish
+) -> RecoveryFact | None:
+    """Mark the run as closed, so that a recovery has no load to stop, then check etcd quorum."""
+    plan, events, observer = request.plan, request.events, request.observer
+    disk_hangs = False
+    if finish.exit_code != ExitCode.NOT_PROVEN_DEAD:
+        disk_hangs = mark_runs_ended(get_state_dir(os.environ), plan.cluster, plan.run) is None
+    while not events.empty():
+        # Events after the last decision, such as a Ctrl-C.
+        observer.record_event(events.get(), ())
+    post_run = PostRunRecovery(
+        plan,
+        request.inventory,
+        clock.now_s,
+        lambda kind, data: journal.append(kind, clock.now_s(), data),
+        _build_etcd_line_printer(request, clock),
+        request.screen.write,
+        disk_hangs=disk_hangs,
+    )
+    recovery = post_run.check_quorum(finish, observer)
+    if recovery is not None:
+        request.log.warning("etcd quorum checked after run", quorum=recovery.quorum, verdict=recovery.verdict)
+    return recovery
+
+
+def _clean_up_after_run(request: RunRequest, recorder: RunRecorder, probe: LatencyProbe, finish: Finish) -> None:
+    probe.delete_unused_namespace()
+    print_line = _build_etcd_line_printer(request, recorder.clock)
+    SpaceReclaimer(request.plan, recorder.record_fact, print_line, request.run_child).reclaim_space(finish)
+
+
+def _build_etcd_line_printer(request: RunRequest, clock: BootClock) -> Callable[[str], None]:
+    """The steps after a run print even if a second Ctrl-C has closed the run's display."""
+    printer = create_printer(request, clock)
+    return lambda line: printer.print_line(clock.now_s(), f"etcd   {line}")
+
+
+def _convert_error(error: BaseException) -> RunVerdict:
+    """The verdict of a run that ends with `error`, with the exit code that `main` gives it."""
+    if isinstance(error, StressorError):
+        return RunVerdict(int(error.exit_code), " ".join(str(error).split()))
+    if isinstance(error, KeyboardInterrupt):
+        return RunVerdict(int(ExitCode.INTERRUPTED), "interrupted")
+    return RunVerdict(int(ExitCode.INTERNAL), f"{type(error).__name__}: {error}")

@@ -1,0 +1,89 @@
+"""The options of `stressor run`, and what planning and advised commands take from them."""
+
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from stressor.model import ExcludedNode
+from stressor.plan.plan_file import is_plan_file
+from stressor.plan.service import (
+    PlanOptions,
+)
+from stressor.plan.soak_runs import inherit_options
+from stressor.plan.suites import format_phase_file_argument, list_builtin_suites
+from stressor.preflight.next_step import Invocation
+from stressor.run.notifier import RunNotifier
+from stressor.run.soak_resume import (
+    StoppedSoak,
+)
+
+
+@dataclass(frozen=True, slots=True)
+class RunOptions:
+    phasefile: Path
+    inventory: str | None
+    image: str | None
+    reason: str
+    accept_unknown_storage: str | None
+    accept: tuple[str, ...]
+    election_timeout: float | None
+    phases: str | None
+    max_duration: str | None
+    levels_from: tuple[str, ...]
+    resume: str | None
+    plain: bool
+    output: str
+    debug_hang_after: float | None
+    pull_secret: str | None = None
+    soak_for: str | None = None
+    overrides: tuple[str, ...] = ()
+    exclude_nodes: tuple[str, ...] = ()
+    notify: str | None = None
+    notifier: RunNotifier = field(default_factory=RunNotifier)
+    """Loaded from `notify`, and shared with the follow-up runs."""
+    follows: str | None = None
+    """The run that reserved this one as its follow-up."""
+    previously_excluded: tuple[ExcludedNode, ...] = ()
+    """The nodes that that run passed over."""
+
+
+def build_plan_options(options: RunOptions, soak: StoppedSoak | None) -> PlanOptions:
+    limits = (options.election_timeout, options.phases, options.max_duration)
+    plan_options = PlanOptions(
+        options.inventory,
+        options.image,
+        *limits,
+        options.levels_from,
+        soak_for=options.soak_for,
+        overrides=options.overrides,
+        exclude_nodes=options.exclude_nodes,
+    )
+    if soak is not None and not is_plan_file(options.phasefile):
+        plan_options = inherit_options(plan_options, soak.latest.inputs)
+    return plan_options
+
+
+def build_invocation(options: RunOptions) -> Invocation:
+    """Collect the arguments that the next command must repeat if preflight refuses the run."""
+    shared = PlanOptions(
+        image=options.image,
+        election_timeout_s=options.election_timeout,
+        phases=options.phases,
+        soak_for=options.soak_for,
+        overrides=options.overrides,
+        exclude_nodes=options.exclude_nodes,
+    )
+    given = {
+        "--reason": options.reason,
+        "--accept-unknown-storage": options.accept_unknown_storage,
+        "--resume": options.resume,
+        "--notify": options.notify,
+    }
+    pairs = (*given.items(), *(("--accept", text) for text in options.accept))
+    run_options = (
+        *PlanOptions(max_duration=options.max_duration, levels_from=options.levels_from).to_args(),
+        *(arg for name, value in pairs if value for arg in (name, value)),
+    )
+    argument = format_phase_file_argument(options.phasefile)
+    secret = ("--pull-secret", options.pull_secret) if options.pull_secret else ()
+    invocation = Invocation(argument, (*shared.to_args(), *secret), options.inventory, run_options=run_options)
+    return replace(invocation, accepts_overrides=options.resume is None and argument in list_builtin_suites())
