@@ -5,6 +5,7 @@ import shutil
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from stressor.common.meminfo import read_available_memory_bytes
 from stressor.lab import cgroups, golang, slow_disk
 from stressor.lab.errors import LabError, LabRefused
 from stressor.lab.paths import LabPaths
@@ -57,15 +58,8 @@ def check_disk_space(paths: LabPaths, is_cache_cold: bool) -> list[str]:
     return problems
 
 
-def parse_available_memory_gib(meminfo: str) -> float:
-    for line in meminfo.splitlines():
-        if line.startswith("MemAvailable:"):
-            return int(line.split()[1]) / (1 << 20)
-    return 0.0
-
-
 def _check_memory() -> list[str]:
-    free = parse_available_memory_gib(Path("/proc/meminfo").read_text())
+    free = read_available_memory_bytes() / _GIB
     if free >= MEMORY_GIB:
         return []
     return [f"{free:.1f} GiB of memory available, {MEMORY_GIB} GiB needed: stop other programs"]

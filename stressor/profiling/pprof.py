@@ -13,6 +13,7 @@ from array import array
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
+from stressor.common.varint import parse_varint
 from stressor.errors import ProfileError
 
 MAX_PROFILE_BYTES = 16 * 2**20
@@ -31,8 +32,7 @@ _FIRST_BYTES = frozenset(
 """The tags of the fields in profile.proto. Writers put the fields in any order."""
 _CONTROL_BYTE = re.compile(rb"[\x00-\x08\x0e-\x1a]")
 """Every profile has such bytes, and text has none. The tag is not enough: Go's first one is the letter H."""
-_MAX_SHIFT = 63
-_UINT64_MASK = 2**64 - 1
+_SIGN_BIT = 63
 _VARINT, _FIXED64, _LENGTH_DELIMITED, _FIXED32 = 0, 1, 2, 5
 
 ProtoField = tuple[int, int, int | None]
@@ -112,19 +112,14 @@ def read_repeated_varints(data: bytes, value: int, end: int | None) -> list[int]
 
 def to_int64(value: int) -> int:
     """Interpret an unsigned 64-bit value as an int64."""
-    return value - 2**64 if value >> _MAX_SHIFT else value
+    return value - 2**64 if value >> _SIGN_BIT else value
 
 
 def _read_varint(data: bytes, offset: int, end: int) -> tuple[int, int]:
-    value = shift = 0
-    while offset < end and shift <= _MAX_SHIFT:
-        byte = data[offset]
-        offset += 1
-        value |= (byte & 0x7F) << shift
-        if byte < 0x80:
-            return value & _UINT64_MASK, offset
-        shift += 7
-    raise ProfileError(f"damaged: unterminated number before byte {offset}")
+    try:
+        return parse_varint(data, offset, end)
+    except ValueError as error:
+        raise ProfileError(f"damaged: {error}") from error
 
 
 def _check_bounds(offset: int, end: int) -> None:

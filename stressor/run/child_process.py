@@ -13,10 +13,10 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 
 from stressor.common.fs import create_memory_file
+from stressor.common.lenient_json import parse_json_object
 from stressor.common.process import handle_signals, print_stderr
 from stressor.errors import COMPLETED_CODES, SIGNAL_EXIT_BASE
 from stressor.report import records
-from stressor.run.subcommand import parse_json_object
 
 FORWARDED_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGQUIT)
 _POLL_S = 0.2

@@ -15,9 +15,9 @@ from typing import IO
 import click
 
 from stressor.common.fs import create_memory_file
+from stressor.common.lenient_json import parse_json_object
 from stressor.common.text import render_json_document
 from stressor.errors import ExitCode
-from stressor.run.subcommand import parse_json_object
 
 _RUN_LINE = re.compile(r"RUN (\S+)  suite ")
 _ARMED_LINE = re.compile(r"\S+ +\S+s  ARMED  ")

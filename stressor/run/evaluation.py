@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from stressor import wire
 from stressor.common.concurrency import DeadlineExceeded
+from stressor.common.lenient_json import parse_json_object
 from stressor.common.results import PhaseResult
 from stressor.common.text import render_json_document
 from stressor.common.verdict import exit_code_to_verdict
@@ -22,7 +23,7 @@ from stressor.report import records
 from stressor.report.headline import build_brief_headline
 from stressor.report.model import Headline
 from stressor.report.verdict import VERDICT_KIND, RunVerdict
-from stressor.run.subcommand import SubcommandRunner, parse_json_object, run_subcommand
+from stressor.run.subcommand import SubcommandRunner, run_subcommand
 from stressor.state.mark_ended import run_detached_write
 
 RECORD_LIMIT_S = 5.0

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
 from stressor.common.concurrency import DeadlineExceeded
+from stressor.common.lenient_json import parse_json_object
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.effects import Finish
@@ -25,7 +26,7 @@ from stressor.errors import ExitCode, StressorError
 from stressor.model import Inventory, Plan, Sample, StopReason
 from stressor.report import records
 from stressor.report.model import RecoveryFact
-from stressor.run.subcommand import SubcommandResult, SubcommandRunner, parse_json_object, run_subcommand
+from stressor.run.subcommand import SubcommandResult, SubcommandRunner, run_subcommand
 from stressor.workloads.base.driver import FactRecorder
 from stressor.workloads.control_plane.analysis import DB_RECLAIMED_TOPIC
 from stressor.workloads.control_plane.planning import list_etcd_write_steps

@@ -1,14 +1,12 @@
 """Run a subcommand as a child process, with time limits on both its start (a disk may hang) and its end."""
 
 import contextlib
-import json
 import selectors
 import signal
 import subprocess
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any
 
 from stressor.common.concurrency import Deadline, TimedCall
 from stressor.common.process import handle_signals
@@ -53,15 +51,6 @@ def run_subcommand(
             return supervisor.run(child)
         finally:
             kill_child(child)
-
-
-def parse_json_object(output: bytes) -> dict[str, Any]:
-    """Return the JSON object that a child printed, or an empty one if its output is missing or damaged."""
-    try:
-        document = json.loads(output)
-    except (ValueError, RecursionError):
-        return {}
-    return document if isinstance(document, dict) else {}
 
 
 @dataclass(slots=True)

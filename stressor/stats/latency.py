@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from itertools import accumulate
 
-from stressor.model import ProbeVerb, ProbeWindow
+from stressor.model import ProbeWindow
 
 SMALLEST_S = 1e-4
 GROWTH = 1.02
@@ -18,17 +18,6 @@ def count_by_bucket(latencies_s: Iterable[float]) -> tuple[tuple[int, int], ...]
     """Return (bucket, count) in ascending order, without empty buckets."""
     buckets = (round(math.log(max(latency_s, SMALLEST_S) / SMALLEST_S, GROWTH)) for latency_s in latencies_s)
     return tuple(sorted(Counter(buckets).items()))
-
-
-def select_windows(
-    windows: Iterable[ProbeWindow], server: str, verb: ProbeVerb, from_s: float, to_s: float
-) -> tuple[ProbeWindow, ...]:
-    """Return the windows of one server and request type that lie entirely within the interval."""
-    return tuple(
-        window
-        for window in windows
-        if window.server == server and window.verb is verb and from_s <= window.from_s and window.to_s <= to_s
-    )
 
 
 def list_latencies_s(windows: Iterable[ProbeWindow]) -> list[float]:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from itertools import islice
 
+from stressor.common.varint import parse_varint
 from stressor.etcd.model import Alarm, ListedMember
 from stressor.etcd.restore.model import DatabaseSummary
 
@@ -187,20 +188,9 @@ def _parse_protobuf(data: bytes) -> dict[int, bytes]:
     """Return the strings and nested messages by field number. The messages read here have only those and integers."""
     fields, offset = {}, 0
     while offset < len(data):
-        tag, offset = _parse_varint(data, offset)
-        number, offset = _parse_varint(data, offset)
+        tag, offset = parse_varint(data, offset, len(data))
+        number, offset = parse_varint(data, offset, len(data))
         if tag & 7 == 2:
             fields[tag >> 3] = data[offset : offset + number]
             offset += number
     return fields
-
-
-def _parse_varint(data: bytes, offset: int) -> tuple[int, int]:
-    """Return the value and the offset after it."""
-    value = shift = 0
-    while True:
-        byte = data[offset]
-        value |= (byte & 0x7F) << shift
-        offset, shift = offset + 1, shift + 7
-        if byte < 0x80:
-            return value, offset

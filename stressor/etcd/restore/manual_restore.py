@@ -11,10 +11,9 @@ from stressor.etcd.model import ClusterState
 from stressor.etcd.output import print_progress
 from stressor.etcd.recover.cluster_view import has_quorum
 from stressor.etcd.recover.restore_steps.control_plane import build_kubernetes_check_steps
-from stressor.etcd.recover.restore_steps.services import KUBELET_UNIT
 from stressor.etcd.restore.executor import StageChecker, list_stages
 from stressor.etcd.restore.host_checks import PERFORMED_DISTROS
-from stressor.etcd.restore.planner import list_api_hosts
+from stressor.etcd.restore.planner import is_etcd_only, list_api_hosts, list_kubelet_hosts
 from stressor.etcd.restore.render import RestoreResult, describe_checks
 from stressor.etcd.restore.survey import RestoreRequest, inspect_hosts, list_answering_hosts
 from stressor.etcd.restore.verification import list_unverified_etcd
@@ -40,7 +39,7 @@ def verify_restore(request: RestoreRequest) -> RestoreResult:
     api_only_hosts = [host for host in others if host in target.control_plane_hosts]
     is_performed = facts[0].distro in PERFORMED_DISTROS
     with closing(request.open_connections()) as connections:
-        serving = [member for member in facts if is_performed or member.serves_api is not False]
+        serving = [member for member in facts if not is_etcd_only(member, is_performed=is_performed)]
         inspections, failures = inspect_hosts(connections, serving, api_only_hosts)
         api_hosts = list_api_hosts(inspections, is_performed=is_performed)
         api_names = [api_host.host for api_host in api_hosts]
@@ -62,7 +61,8 @@ def verify_restore(request: RestoreRequest) -> RestoreResult:
             verdict = "etcd is healthy, but the control plane is not verified"
             return RestoreResult(ExitCode.UNVERIFIED_HOSTS, verdict, problems=problems or ["no API server was found"])
 
-        nodes = [host for host in api_names if not is_performed or KUBELET_UNIT in inspections[host].units]
+        # RKE2 and k3s start the kubelet themselves, so each of their servers is a node.
+        nodes = list_kubelet_hosts(api_hosts, inspections) if is_performed else list(api_names)
         nodes += list_answering_hosts(connections, [host for host in others if host not in api_only_hosts])
         checker, warnings = StageChecker(connections, request.start_limit_s), list[str]()
         write_stage, node_stage = list_stages(build_kubernetes_check_steps(api_hosts))

@@ -4,7 +4,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from stressor.etcd.model import Alarm
+from stressor.etcd.model import Alarm, MemberFacts
 from stressor.etcd.recover.cluster_view import ClusterView
 from stressor.etcd.recover.restore_steps.model import REVISION_BUMP, ApiHost, HostGroup, RestoreInputs, RestoreMember
 from stressor.etcd.recover.restore_steps.planner import build_restore_inputs
@@ -88,7 +88,7 @@ def plan_restore(survey: ClusterSurvey, source: RestoreSource, choice: RestoreCh
     refusals.require_powered_off(absent_names, choice, target_args)
 
     api_hosts = _list_api_hosts(survey, inputs.members[0])
-    nodes = [host.host for host in api_hosts if KUBELET_UNIT in survey.inspections[host.host].units]
+    nodes = list_kubelet_hosts(api_hosts, survey.inspections)
     nodes += [host for host in survey.workers if host not in choice.powered_off]
     members = []
     for member in inputs.members:
@@ -154,6 +154,16 @@ def _require_known_names(choice: RestoreChoice, names: Sequence[str]) -> None:
         raise RestoreRefused("unknown-host", reason, next_step="correct the name")
 
 
+def is_etcd_only(member: MemberFacts, *, is_performed: bool) -> bool:
+    """Return whether an RKE2 or k3s server is known to run no API server. Elsewhere, the inspection decides."""
+    return not is_performed and member.serves_api is False
+
+
+def list_kubelet_hosts(api_hosts: Sequence[ApiHost], inspections: Mapping[str, HostInspection]) -> list[str]:
+    """Return the API hosts that have a unit for the kubelet."""
+    return [api_host.host for api_host in api_hosts if KUBELET_UNIT in inspections[api_host.host].units]
+
+
 def list_api_hosts(inspections: Mapping[str, HostInspection], *, is_performed: bool) -> tuple[ApiHost, ...]:
     """Return the inspected hosts that have an API server."""
     api_hosts = []
@@ -169,7 +179,7 @@ def list_api_hosts(inspections: Mapping[str, HostInspection], *, is_performed: b
 
 def _list_api_hosts(survey: ClusterSurvey, first: RestoreMember) -> tuple[ApiHost, ...]:
     is_performed = first.distro in PERFORMED_DISTROS
-    etcd_only = [] if is_performed else [m.host for m in survey.view.members if m.facts.serves_api is False]
+    etcd_only = [member.host for member in survey.view.members if is_etcd_only(member.facts, is_performed=is_performed)]
     inspections = {host: found for host, found in survey.inspections.items() if host not in etcd_only}
     return list_api_hosts(inspections, is_performed=is_performed)
 

@@ -8,6 +8,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
+from stressor.common.meminfo import read_available_memory_bytes
 from stressor.etcd.model import FREE_SPACE_FACTOR
 from stressor.etcd.restore.model import RestoreRefused
 
@@ -41,7 +42,7 @@ class ScratchSpace:
         needed_bytes, free_bytes = size_bytes * FREE_SPACE_FACTOR, shutil.disk_usage(self.folder).free
         if self.is_memory:
             # The other half is for a temporary etcd, and for whatever else runs on this machine.
-            free_bytes = min(free_bytes, _read_available_memory() // 2)
+            free_bytes = min(free_bytes, read_available_memory_bytes() // 2)
         if free_bytes < needed_bytes:
             sizes = f"{free_bytes / _MIB:.0f} MiB to spare, and {needed_bytes / _MIB:.0f} MiB are needed"
             raise RestoreRefused("no-space", f"{self.folder} has {sizes}", next_step=self.advice)
@@ -52,10 +53,3 @@ class ScratchSpace:
         self.require_space(size_bytes)
         with tempfile.TemporaryFile(dir=self.folder) as file:
             yield Path(f"/proc/{os.getpid()}/fd/{file.fileno()}")
-
-
-def _read_available_memory() -> int:
-    for line in Path("/proc/meminfo").read_text().splitlines():
-        if line.startswith("MemAvailable:"):
-            return int(line.split()[1]) * 1024
-    return 0
