@@ -1,6 +1,6 @@
-# Two commands for a bare Debian 12 as root: `make demo` and `make test`. Both do all set-up.
+# `make check` works for any user. `make demo` and `make test` also set up the lab, on a bare Debian 12 as root.
 .DELETE_ON_ERROR:
-.PHONY: help setup check test test-all lint lint-playbooks test-fast test-system test-serial test-etcd \
+.PHONY: help venv setup check test test-all lint lint-playbooks test-fast test-system test-serial test-etcd \
 	test-lab demo lab-build lab-up lab-down experiments experiment docs audit dist bench-abort \
 	bench-changepoint lock clean
 MAKEFLAGS += --no-print-directory
@@ -18,28 +18,37 @@ SELECT = not evidence$(if $(ONLY), and $(ONLY))
 SYSTEM_WORKERS := 4
 ETCD_WORKERS := 3
 ISOLATED_WORKER := popen//python=scripts/pid-namespace.sh $(VENV)/python
+# If `true`, `make test` fails when this machine cannot run a tier.
+REQUIRE_ALL_TIERS := $(CI)
+TIER_SELECTION := build/tiers.json
 
 help: ## This list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 20
 
-setup: ## Debian packages and the virtual environment (seconds when done before)
+venv: ## The virtual environment, as any user (at once when done before)
+	@sh scripts/venv.sh
+
+setup: ## The lab's Debian packages and the virtual environment (root; seconds when done before)
 	@sh scripts/setup.sh
 
-$(VENV)/python:
-	@sh scripts/setup.sh
-
-check: $(VENV)/python ## Linters and fast tests, side by side: no root, no lab; at most 3 minutes
+check: ## Linters and fast tests, side by side: no root, no lab; time budget 3 minutes
 	@$(MAKE) -j2 lint test-fast
 
+# Both run their tiers one after the other, also under -j: the later tiers need the machine to themselves.
 test: ONLY := ci
-test: ## What CI runs: check, then the tests marked `ci` of each tier; time budget 20 minutes
-test-all: lint-playbooks ## Every test once, except the experiments; time budget 75 minutes
-test test-all: setup
+test: ## What CI runs: check, then the tests marked `ci` of each tier that can run here; time budget 20 minutes
+	@# Exit code 3: packages cannot be installed here. The last step names the tiers that this rules out.
+	@sh scripts/setup.sh || test $$? -eq 3
 	@$(MAKE) check
-	@# One after the other, also under -j: the later tiers need the machine to themselves.
+	@targets=$$($(VENV)/python -m scripts.tiers select $(TIER_SELECTION)) && \
+		if [ -n "$$targets" ]; then exec $(MAKE) -j1 ONLY=$(ONLY) $$targets; fi
+	@$(VENV)/python -m scripts.tiers report $(TIER_SELECTION) $(if $(filter true,$(REQUIRE_ALL_TIERS)),--require-all)
+
+test-all: lint-playbooks setup ## Every test once, except the experiments (root); time budget 75 minutes
+	@$(MAKE) check
 	@$(MAKE) -j1 $(if $(ONLY),,--keep-going) ONLY=$(ONLY) test-system test-serial test-etcd test-lab
 
-lint: ## ruff, shellcheck, import contracts and mypy
+lint: venv ## ruff, shellcheck, import contracts and mypy
 	$(VENV)/ruff check -q .
 	$(VENV)/ruff format -q --check .
 	$(VENV)/shellcheck $(SHELL_SCRIPTS)
@@ -51,7 +60,7 @@ lint-playbooks: ## ansible-lint over playbooks/, in an environment of its own
 		{ python3 -m venv .venv-lint && .venv-lint/bin/pip install -q ansible-lint==26.11.0; }
 	PATH=$(CURDIR)/.venv-lint/bin:$$PATH .venv-lint/bin/ansible-lint --offline playbooks
 
-test-fast: ## Tier 1: tests without a marker, on all cores
+test-fast: venv ## Tier 1: tests without a marker, on all cores
 	$(PYTEST) -n auto --dist worksteal -m "not (lab or ssh or slow or serial or evidence)"
 
 test-system: ## Tier 2: slow tests and those with a real sshd, in parallel (root)
@@ -81,10 +90,10 @@ lab-up: setup ## A real three-node Kubernetes on this machine
 lab-down: ## Take the lab down: nothing is left
 	$(VENV)/stressor lab down
 
-experiments: $(VENV)/python ## List the experiments: long measurements that no other target runs
+experiments: venv ## List the experiments: long measurements that no other target runs
 	@$(VENV)/python -m scripts.experiment list
 
-experiment: $(VENV)/python ## Run one of them and update its pages: make experiment NAME=abort
+experiment: setup ## Run one of them and update its pages: make experiment NAME=abort
 	@$(VENV)/python -m scripts.experiment run "$$NAME"
 
 $(TOOLS)/mkdocs:
@@ -101,7 +110,7 @@ audit: $(TOOLS)/mkdocs ## Known vulnerabilities of what requirements.lock pins; 
 	$(TOOLS)/pip-audit --strict --disable-pip --requirement requirements.lock || { \
 		echo "audit: not passed. Without a table of vulnerabilities above, it is UNKNOWN" >&2; exit 1; }
 
-dist: setup $(TOOLS)/mkdocs ## Into dist/: sdist, wheel, all that it needs with hashes, an SBOM
+dist: venv $(TOOLS)/mkdocs ## Into dist/: sdist, wheel, all that it needs with hashes, an SBOM
 	sh scripts/dist.sh
 
 bench-abort: setup ## Kill load on 3 to 200 hosts, beside ssh, pdsh, clush, Ansible …; writes docs/benchmarks.md

@@ -1,6 +1,7 @@
 #!/bin/sh
-# Set up a bare Debian 12 as root: packages, then the virtual environment.
+# Set up a bare Debian 12 as root for the lab and the tests after tier 1: packages, then the virtual environment.
 # The arguments are extra Debian packages. Safe to interrupt and to repeat: finished parts are skipped.
+# Exits with 3 where it cannot install packages. The lab checks memory, disk space and the kernel itself.
 set -eu
 cd "$(dirname "$0")/.."
 
@@ -10,19 +11,10 @@ refuse() {
     exit 3
 }
 
-# Lab and builds need space and memory; measured: 7 GB of caches and binaries cold, 2 GB of state.
-need_disk_mib=3000
-cache=${STRESSOR_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/stressor}
-[ -d "$cache" ] || need_disk_mib=12000
-probe=$cache
-while [ ! -d "$probe" ]; do probe=$(dirname "$probe"); done
-free_mib=$(df -Pm "$probe" | awk 'NR == 2 { print $4 }')
-[ "$free_mib" -ge "$need_disk_mib" ] ||
-    refuse "$free_mib MiB free at $probe, $need_disk_mib needed; free some, or set STRESSOR_CACHE"
-memory_mib=$(awk '/^MemAvailable:/ { print int($2 / 1024) }' /proc/meminfo)
-[ "$memory_mib" -ge 6144 ] ||
-    refuse "$memory_mib MiB of memory available, 6144 needed (three nodes, a build of 2 GiB)"
-[ "$(id -u)" -eq 0 ] || refuse "root is needed: the lab makes namespaces, mounts and nodes"
+[ "$(id -u)" -eq 0 ] ||
+    refuse "the lab's Debian packages need root. Use sudo, or \`make check\`, which needs neither"
+command -v apt-get >/dev/null ||
+    refuse "the lab's Debian packages need apt-get. Use Debian 12, or \`make check\`, which needs neither"
 
 packages="python3 python3-venv ca-certificates git make gcc libc6-dev debootstrap systemd-container
 iproute2 iptables procps kmod e2fsprogs util-linux fuse3 busybox dash openssh-client openssh-server
@@ -47,19 +39,5 @@ if [ -n "$missing" ]; then
     DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $missing >/dev/null
 fi
 
-python=${PYTHON:-python3}
-"$python" -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
-    python=/usr/bin/python3
-"$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' ||
-    refuse "Python 3.11 or newer is needed; $python is older"
-
-stamp=.venv/stressor.stamp
-want=$(sha256sum requirements.lock pyproject.toml | sha256sum | cut -c1-64)
-if [ "$(cat "$stamp" 2>/dev/null || true)" != "$want" ]; then
-    say "virtual environment from requirements.lock (usually about 1 min)"
-    "$python" -m venv --clear .venv
-    .venv/bin/python -m pip install -q --disable-pip-version-check --require-hashes -r requirements.lock
-    .venv/bin/python -m pip install -q --disable-pip-version-check --no-deps --no-build-isolation -e .
-    printf '%s\n' "$want" >"$stamp"
-fi
+sh scripts/venv.sh
 say "ready"
