@@ -1,5 +1,6 @@
 """The load image's entry point refuses a late start, enforces the deadline and leaves stdout to the tool."""
 
+import shutil
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +20,8 @@ def run_entrypoint(
     end_by: str | None = None,
     run_id: str | None = "abc",
 ) -> subprocess.CompletedProcess[str]:
+    if shutil.which(shell[0]) is None:
+        pytest.skip(f"{shell[0]} is not installed")
     later = str(int(time.time()) + 30)
     env = {"PATH": "/usr/bin:/bin"}
     given = {"STRESSOR_RUN": run_id, "STRESSOR_START_BY": start_by, "STRESSOR_END_BY": end_by}

@@ -7,11 +7,14 @@ import shutil
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from stressor.lab import paths as lab_paths
 from stressor.lab import vm
 from stressor.lab.state import LabProcess, LabRecord, LabState, read_boot_id, read_start_time
 
 
+@pytest.mark.skipif(shutil.which("busybox") is None, reason="busybox is not installed")
 def test_cpio_archive_is_readable_by_busybox(tmp_path: Path) -> None:
     written = vm.build_cpio_archive(
         [
@@ -22,7 +25,6 @@ def test_cpio_archive_is_readable_by_busybox(tmp_path: Path) -> None:
         ]
     )
     argv = ("busybox", "cpio", "-i", "-d")
-    assert shutil.which("busybox")
     subprocess.run(argv, input=written, cwd=tmp_path, check=True, capture_output=True, timeout=20)
     assert (tmp_path / "a/b/text").read_text() == "five\n"
     result = subprocess.run([tmp_path / "a/b/run"], capture_output=True, check=True, timeout=20)

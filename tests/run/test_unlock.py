@@ -1,6 +1,7 @@
 """`stressor unlock` releases a lock only if every host confirms that the run is over."""
 
 import json
+import shutil
 import subprocess
 import sys
 from dataclasses import replace
@@ -163,6 +164,8 @@ def test_dead_api_reports_host_status_and_lease_expiry(tmp_path: Path) -> None:
 @pytest.mark.parametrize("shell", ["dash", "bash"])
 def test_host_script_reports_lock_status_of_each_run(tmp_path: Path, shell: str) -> None:
     """Runs the real script on a temporary directory."""
+    if shutil.which(shell) is None:
+        pytest.skip(f"{shell} is not installed")
     for name, files in {
         "a": {"tombstone": "x", "proof": "STOPPED"},
         "b": {"tombstone": "x", "proof": "SURVIVORS"},
