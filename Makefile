@@ -20,7 +20,7 @@ ETCD_WORKERS := 3
 ISOLATED_WORKER := popen//python=scripts/pid-namespace.sh $(VENV)/python
 # If `true`, `make test` fails when this machine cannot run a tier.
 REQUIRE_ALL_TIERS := $(CI)
-TIER_SELECTION := build/tiers.json
+TIER_SELECTION := .test-tiers.json
 
 help: ## This list
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 20
