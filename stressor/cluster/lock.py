@@ -7,6 +7,7 @@ import getpass
 import os
 import socket
 import threading
+import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
@@ -15,12 +16,16 @@ from stressor.common.checks import HostReading, ScriptOutput, parse_reading
 from stressor.errors import LockHeld, StressorError
 from stressor.guard import leftovers
 from stressor.kube.model import Kube, Lease
+from stressor.kube.throttling import MAX_RETRY_AFTER_S, repeat_while_throttled
 from stressor.model import Host
 from stressor.ssh.base import Completed, Remote
 
 EXPIRES_S = 60
 RENEW_S = 15.0
 API_DEADLINE_S = 5.0
+THROTTLED_LIMIT_S = MAX_RETRY_AFTER_S + API_DEADLINE_S
+"""Within this time, an acquisition is repeated after a 429. It covers an API server's longest Retry-After once.
+Renewal and release do not get it: they must end long before the Lease expires, and must not delay a stop."""
 HOST_DEADLINE_S = 8.0
 MAX_PARALLEL_HOSTS = 32
 
@@ -78,13 +83,23 @@ class ClusterLock:
     @classmethod
     def acquire(cls, kube: Kube, holder: str, run: str, note: Callable[[str, str], None]) -> "ClusterLock":
         """Acquire the Lease and renew it in the background. Raises LockHeld or KubeError."""
-        lease = kube.acquire_lease(
-            holder=holder,
-            run=run,
-            abort_command=f"stressor abort --run {run}",
-            expires_s=EXPIRES_S,
-            deadline_s=API_DEADLINE_S,
-        )
+
+        def acquire_lease() -> Lease:
+            return kube.acquire_lease(
+                holder=holder,
+                run=run,
+                abort_command=f"stressor abort --run {run}",
+                expires_s=EXPIRES_S,
+                deadline_s=API_DEADLINE_S,
+            )
+
+        def wait_for_repeat(wait_s: float) -> None:
+            note("lock", f"throttled by the API server; trying again in {wait_s:g} s")
+            time.sleep(wait_s)
+
+        # Repeat the read too. A write that was repeated alone would carry the time from before the wait, and the
+        # Lease could expire before its first renewal.
+        lease = repeat_while_throttled(acquire_lease, THROTTLED_LIMIT_S, wait_for_repeat)
         lock = cls(kube, lease, note)
         threading.Thread(target=lock._renew_periodically, name="lease", daemon=True).start()
         return lock

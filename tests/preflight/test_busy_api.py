@@ -1,12 +1,13 @@
-"""Preflight and the checks before a run, while the API server answers 429 with a long Retry-After."""
+"""Preflight, the checks before a run and its lock, while the API server answers 429 with a long Retry-After."""
 
 import json
 
 import pytest
 from click.testing import CliRunner
 
+from stressor.cluster import lock
 from stressor.common.checks import CheckLevel
-from stressor.errors import KubeError, Refused
+from stressor.errors import KubeError, LockHeld, Refused
 from stressor.kube import throttling, transport
 from stressor.kube.model import AccessQuery, KubeThrottled
 from stressor.main import stressor
@@ -19,6 +20,7 @@ from tests.support.fitting_cluster import FittingCluster
 REVIEWS = ("POST", "/selfsubjectaccessreviews")
 UID = ("GET", "/namespaces/kube-system")
 NODES = ("GET", "/nodes")
+READ_LOCK, WRITE_LOCK = ("GET", "/leases"), ("POST", "/leases")
 
 
 class FakeTime:
@@ -57,6 +59,7 @@ def fake_time(monkeypatch):
 
     monkeypatch.setattr(throttling, "time", fake)
     monkeypatch.setattr(transport, "time", fake)
+    monkeypatch.setattr(lock, "time", fake)
     monkeypatch.setattr(transport, "repeat_while_throttled", repeat_without_sleeping)
     return fake
 
@@ -160,3 +163,50 @@ def test_run_waits_in_its_last_checks_and_then_keeps_the_usual_deadlines(tmp_pat
     throttle(cluster.kube, NODES, 8.0)
     with pytest.raises(KubeThrottled):
         requests[0].api.kube.list_nodes(deadline_s=5.0)
+
+
+def acquire_lock(kube, run="r1"):
+    return lock.ClusterLock.acquire(kube, f"holder-of-{run}", run, lambda _topic, _text: None)
+
+
+@pytest.mark.parametrize("method_and_path", [READ_LOCK, WRITE_LOCK])
+def test_lock_is_taken_after_the_longest_retry_after_and_has_its_full_lifetime(fake_time, monkeypatch, method_and_path):
+    kube, advance_local_clock = FakeKube(), fake_time.sleep
+
+    def advance_both_clocks(wait_s):
+        advance_local_clock(wait_s)
+        kube.api.unix_s += wait_s
+
+    monkeypatch.setattr(fake_time, "sleep", advance_both_clocks)
+    throttle(kube, method_and_path, 32.0)
+    held = acquire_lock(kube)
+    held.release()
+    assert fake_time.waits_s == [32.0]
+    assert held.lease.expires_unix_s == pytest.approx(kube.api.unix_s + lock.EXPIRES_S, abs=1.0, rel=0)
+
+
+def test_lock_that_stays_throttled_fails_within_the_limit(fake_time):
+    kube = FakeKube()
+    throttle(kube, WRITE_LOCK, 8.0, times=1000)
+    with pytest.raises(KubeThrottled, match="the API server throttled it"):
+        acquire_lock(kube)
+    assert fake_time.waits_s == [8.0] * 4
+
+
+def test_held_lock_is_refused_without_a_wait(fake_time):
+    kube = FakeKube()
+    held = acquire_lock(kube)
+    with pytest.raises(LockHeld):
+        acquire_lock(kube, "r2")
+    held.release()
+    assert fake_time.waits_s == []
+
+
+def test_renewal_and_release_of_the_lock_do_not_wait_for_a_long_retry_after(fake_time):
+    kube = FakeKube()
+    held = acquire_lock(kube)
+    throttle(kube, READ_LOCK, 8.0, times=2)
+    with pytest.raises(KubeThrottled):
+        held.kube.renew_lease(held.lease, expires_s=lock.EXPIRES_S, deadline_s=lock.API_DEADLINE_S)
+    held.release()
+    assert fake_time.waits_s == []
