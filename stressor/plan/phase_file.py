@@ -427,6 +427,8 @@ class _SuiteValidator:
                 message = f"the phase needs {needed} of role `{role}`, but the inventory has {listed}"
                 if available < listed:
                     message += f", of which {available} can take load"
+                if available < len(list_available_hosts(role, self.inventory)):
+                    message += " (with `avoid_etcd`, no etcd host replaces an excluded worker)"
                 group = "control_plane" if role == Role.CONTROL_PLANE else "workers"
                 remedies = [f"add hosts to the inventory's `{group}` group"]
                 if others := self._list_other_phases(name):

@@ -24,11 +24,11 @@ def list_available_hosts(role: str, inventory: Inventory, *, avoid_etcd: bool = 
     hosts = list_hosts(role, inventory)
     excluded = {node.name for node in inventory.excluded_nodes}
     available = tuple(host for host in hosts if host.name not in excluded)
-    has_only_etcd_hosts_left = all(map(_is_possible_etcd_host, available)) and not all(
-        map(_is_possible_etcd_host, hosts)
-    )
-    # Load that is meant for workers must not move to the etcd hosts because the workers are broken (I11).
-    return () if avoid_etcd and has_only_etcd_hosts_left else available
+    has_excluded_worker = any(host.name in excluded and not _is_possible_etcd_host(host) for host in hosts)
+    if avoid_etcd and has_excluded_worker:
+        # Load that is meant for workers must not move to an etcd host because a worker is broken (I11).
+        return tuple(host for host in available if not _is_possible_etcd_host(host))
+    return available
 
 
 def get_node_selection(placement: PlacementEntry, inventory: Inventory | None) -> NodeSelectionEntry:

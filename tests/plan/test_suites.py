@@ -104,6 +104,14 @@ def test_smoke_fits_small_and_large_clusters(control_plane_count, worker_count, 
     assert (phase.nodes, phase.control_plane_nodes) == (pair, tolerating)
 
 
+@pytest.mark.parametrize(("worker_count", "has_caution"), [(0, False), (1, True), (2, False)])
+def test_smoke_names_the_etcd_host_that_stands_in_for_a_worker(worker_count, has_caution, inventory_path):
+    rewrite_groups(inventory_path, 3, worker_count)
+    result = CliRunner().invoke(stressor, ["plan", "smoke", "--inventory", str(inventory_path)])
+    assert result.exit_code == 0
+    assert ("CAUTION   network loads etcd hosts as well as workers: m0." in result.stdout) is has_caution
+
+
 def test_cpu_placement_loads_each_of_five_members_because_any_may_be_the_leader(inventory_path):
     rewrite_groups(inventory_path, 5, 2)
     assert len(load_phases("cpu-placement", inventory_path)[0].nodes) == 5

@@ -245,6 +245,16 @@ def test_i11_load_does_not_move_to_etcd_hosts_when_no_worker_remains(operator):
     assert operator.refuse(command).code == "too-few-nodes"
 
 
+def test_i11_no_etcd_host_replaces_one_of_the_two_workers_of_smoke(operator):
+    operator.drill("w1")
+    assert operator.start("run smoke --phases network").steps[0].nodes == ("w1", "w2")
+    set_ready(operator.cluster, "w1", "False")
+    refusal = operator.refuse("run smoke")
+    command = str(refusal).splitlines()[-1].strip()
+    assert (refusal.code, command) == ("too-few-nodes", "stressor run smoke --phases cpu-ramp,memory,density")
+    assert "no etcd host replaces an excluded worker" in str(refusal)
+
+
 def test_optional_phase_with_too_few_nodes_is_not_measured(operator):
     set_ready(operator.cluster, "w1", "False")
     document = json.loads(operator.invoke("plan capacity --dry-run=server -o json").stdout)
