@@ -4,6 +4,7 @@ import base64
 import contextlib
 import datetime
 import ipaddress
+import json
 import queue
 import socket
 import ssl
@@ -68,7 +69,8 @@ class Authority:
 class ApiServer:
     """`authorize` returns the status for an identity (a token, or a certificate's common name) and a path.
 
-    If `watch_chunks` is set, a watch sends them as they come, and ends at an empty one.
+    If `watch_chunks` is set, a watch sends them as they come, and ends at an empty one. `documents` are the
+    response bodies by path; any other path is an empty list.
     """
 
     authorize: Callable[[str, str], int]
@@ -77,6 +79,7 @@ class ApiServer:
     requests: list[tuple[str, str]] = field(default_factory=list)
     connections: list[socket.socket] = field(default_factory=list)
     watch_chunks: queue.SimpleQueue[bytes] | None = None
+    documents: dict[str, object] = field(default_factory=dict)
 
     def drop_connections(self) -> None:
         for connection in self.connections:
@@ -108,6 +111,8 @@ def serve_api(authority: Authority, folder: Path, authorize: Callable[[str, str]
             path = self.path.partition("?")[0]
             api.requests.append((identity, path))
             body = b"up 1\n" if path.endswith("/metrics") else b'{"kind": "List", "items": []}'
+            if path in api.documents:
+                body = json.dumps(api.documents[path]).encode()
             self.send_response_only(status := api.authorize(identity, path))
             if status == 200 and api.watch_chunks is not None and "watch=" in self.path:
                 self.send_header("Transfer-Encoding", "chunked")
