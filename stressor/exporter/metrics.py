@@ -1,12 +1,15 @@
 """Prometheus metrics for a finished run and its regression status."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence, Set
+from types import MappingProxyType
 
 from stressor.common.results import PhaseResult
 from stressor.history.model import StoredMeasurement, StoredPhase, StoredRun
 from stressor.history.search_answers import is_lower_bound, is_search_answer
 from stressor.regression.detect import AcknowledgedRegression
+from stressor.regression.model import MetricSeries
+from stressor.regression.node_changes import was_confirmed
 from stressor.report.prometheus import (
     MEASUREMENT_PREFIX,
     MetricFamilies,
@@ -22,6 +25,8 @@ from stressor.stats.changepoint import ChangeStatus, MetricEvaluation
 MAX_SOURCES = 50
 """Cardinality limit per measurement and phase. Per-host values above it appear only in the report."""
 REGRESSION_STATES = ("suspect", "confirmed", "accepted")
+"""At most one of these is 1. The state `undecided` is exported beside them."""
+_MOST_URGENT_FIRST = ("confirmed", "suspect", "accepted", "")
 
 
 def build_finished_run_metrics(
@@ -31,9 +36,11 @@ def build_finished_run_metrics(
     evaluations: Mapping[str, MetricEvaluation],
     acknowledged: Sequence[AcknowledgedRegression] = (),
     phases: Sequence[PhaseResult] = (),
+    series: Mapping[str, MetricSeries] = MappingProxyType({}),
 ) -> MetricFamilies:
-    """`is_open` is as in `is_load_unproven`. `evaluations` and `acknowledged` describe the history that ends with this
-    run, and are empty without a history. `phases` come from its report, because the history stores no requests."""
+    """`is_open` is as in `is_load_unproven`. `evaluations`, their `series` and `acknowledged` describe the history that
+    ends with this run, and are empty without one. `phases` come from its report, because the history stores no
+    requests."""
     families, run_labels = MetricFamilies(), {"cluster": run.cluster, "suite": run.suite}
     add_run_info(families, run_labels, run.run, run.version, run.started_unix_s)
     families.add("stressor_run_end_timestamp_seconds", ended_unix_s, **run_labels)
@@ -46,7 +53,8 @@ def build_finished_run_metrics(
         states += _add_phase(families, run_labels, phase)
     for state in ("valid", "void", "left_out") if run.phases else ():
         families.add("stressor_run_figures", states[state], state=state, **run_labels)
-    _add_regression_states(families, run_labels, evaluations, {regression.metric for regression in acknowledged})
+    acknowledged_names = {regression.metric for regression in acknowledged}
+    _add_regression_states(families, run_labels, evaluations, series, acknowledged_names)
     add_phase_request_metrics(families, run_labels, phases)
     return families
 
@@ -55,15 +63,28 @@ def _add_regression_states(
     families: MetricFamilies,
     run_labels: Mapping[str, str],
     evaluations: Mapping[str, MetricEvaluation],
+    series: Mapping[str, MetricSeries],
     acknowledged: Set[str],
 ) -> None:
     """For a measurement with more than MAX_SOURCES sources, export only the regressed ones."""
-    source_counts = Counter(map(_strip_source, evaluations))
+    states_by_metric: defaultdict[str, set[str | None]] = defaultdict(set)
+    undecided_metrics = set()
     for name, evaluation in evaluations.items():
-        state = _get_regression_state(evaluation, name in acknowledged)
-        if state or source_counts[_strip_source(name)] <= MAX_SOURCES:
-            labels = {"metric": name, **run_labels}
+        metric_series = series.get(name)
+        # A series that has ended keeps its former label. Under a new one, its alert would be sent as resolved.
+        metric = metric_series.family if metric_series and metric_series.family else name
+        states_by_metric[metric].add(_get_regression_state(evaluation, metric_series, name in acknowledged))
+        if evaluation.undecided:
+            undecided_metrics.add(metric)
+    source_counts = Counter(map(_strip_source, states_by_metric))
+    for metric, states in states_by_metric.items():
+        state = next((state for state in _MOST_URGENT_FIRST if state in states), None)
+        is_undecided = metric in undecided_metrics
+        is_within_limit = source_counts[_strip_source(metric)] <= MAX_SOURCES
+        if state is not None and (state or is_undecided or is_within_limit):
+            labels = {"metric": metric, **run_labels}
             families.add_state_set("stressor_regression", state, REGRESSION_STATES, "standing", **labels)
+            families.add("stressor_regression", is_undecided, standing="undecided", **labels)
 
 
 def _strip_source(metric: str) -> str:
@@ -99,12 +120,17 @@ def _add_measurement(
     add_in_base_units(families, MEASUREMENT_PREFIX, name, stored.measurement.value, source=source, **labels)
 
 
-def _get_regression_state(evaluation: MetricEvaluation, is_acknowledged: bool) -> str | None:
-    """Return "" for no regression, or None if the latest run did not measure the metric."""
+def _get_regression_state(
+    evaluation: MetricEvaluation, series: MetricSeries | None, is_acknowledged: bool
+) -> str | None:
+    """Return "" for none of REGRESSION_STATES, or None if the latest run did not measure the metric."""
     if any(changepoint.is_open_regression(change) for change in evaluation.changes):
+        return "confirmed"
+    if series is not None and any(was_confirmed(series, change) for change in evaluation.undecided):
+        # No run has shown a recovery, so the alert must keep firing (I12).
         return "confirmed"
     if any(change.regression and change.status is ChangeStatus.SUSPECT for change in evaluation.changes):
         return "suspect"
     if is_acknowledged:
         return "accepted"
-    return None if evaluation.unknown else ""
+    return None if evaluation.unknown and not evaluation.undecided else ""

@@ -15,7 +15,8 @@ from stressor.history.service import resolve_store_location, store_exists
 from stressor.history.store import open_store
 from stressor.journal.reader import Journal, read_journal
 from stressor.regression import sources
-from stressor.regression.detect import Ack, RegressionStatus, evaluate_regressions
+from stressor.regression.detect import Ack, evaluate_regressions
+from stressor.regression.model import RunHistory
 from stressor.regression.overrides import RuleOverrides
 from stressor.report.builder import build_report
 from stressor.report.prometheus import MetricFamilies
@@ -50,10 +51,11 @@ def export_run(run: str | None, path: Path, rules: RuleOverrides, acks: tuple[Ac
     if stored_run.exit_code in NOT_STARTED_CODES:
         raise ConfigError((f"run {stored_run.run} was refused before any load started. Choose another run.",))
     ended_unix_s = _get_end_time(journal, stored_run)
-    status = _evaluate_against_history(stored_run, resolve_store_location(store), rules, acks)
+    history = _read_history(stored_run, resolve_store_location(store), rules)
+    status = evaluate_regressions(history, acks)
     is_open = is_run_open(stored_run.run, stored_run.cluster)
     families = build_finished_run_metrics(
-        stored_run, ended_unix_s, is_open, status.evaluations, status.acknowledged, report.phases
+        stored_run, ended_unix_s, is_open, status.evaluations, status.acknowledged, report.phases, history.metrics
     )
     try:
         write_textfile(path, families)
@@ -73,12 +75,10 @@ def _get_end_time(journal: Journal, run: StoredRun) -> float | None:
     return None
 
 
-def _evaluate_against_history(
-    run: StoredRun, location: str, overrides: RuleOverrides, acks: tuple[Ack, ...]
-) -> RegressionStatus:
-    """Evaluate `run` against earlier runs. The result is empty if the history does not contain it."""
+def _read_history(run: StoredRun, location: str, overrides: RuleOverrides) -> RunHistory:
+    """Read the history that ends with `run`. It has no metrics if the store does not contain the run."""
     if not store_exists(location):
-        return RegressionStatus({})
+        return RunHistory((), {})
     with open_store(location) as store:
         history = sources.read_suite_history(store, run, overrides.defaults).history
-    return evaluate_regressions(overrides.apply_to(history), acks)
+    return overrides.apply_to(history)

@@ -4,7 +4,7 @@ A change on stressor's side must not look like a regression, so it starts a new 
 does, whatever its version. That includes etcdctl, which comes with the cluster's etcd.
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from stressor.history.model import RunConditions, StoredRun
@@ -37,6 +37,25 @@ def select_comparable_runs(runs: Sequence[StoredRun], phase: str, tools: Sequenc
         elif run.conditions is None or phase in run.conditions.loads:
             difference = reason
     return ComparableRuns(frozenset(positions), difference)
+
+
+def select_last_comparable_runs(
+    runs: Sequence[StoredRun], measured: Collection[int], position: int, phase: str, tools: Sequence[str]
+) -> tuple[int, frozenset[int]]:
+    """Return the last run that was compared with the run at `position`, and all runs that it was compared with.
+
+    `measured` are the positions of the runs that measured the phase. The last run may be a later one, because a
+    ceiling can drift out of its tolerance over several runs.
+    """
+    later_runs = sorted((later for later in measured if later > position), reverse=True)
+    for later in later_runs:
+        # The pair is much cheaper to compare than the whole history.
+        if 0 in select_comparable_runs((runs[position], runs[later]), phase, tools).positions:
+            positions = select_comparable_runs(runs[: later + 1], phase, tools).positions
+            if position in positions:
+                return later, positions
+            break
+    return position, select_comparable_runs(runs[: position + 1], phase, tools).positions
 
 
 def _compare_instruments(run: StoredRun, latest: StoredRun, *, uses_tools: bool) -> str:

@@ -79,6 +79,8 @@ def _build_metric_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]
             _add_outcome(case, "failure", message, _describe_levels(nightly, name, evaluation), "regression")
         elif evaluation.unknown:
             _add_outcome(case, "error", evaluation.unknown, nightly.unmeasured.get(name, evaluation.unknown))
+        elif name in nightly.context.lost_baselines and not nightly.pass_while_learning:
+            _add_outcome(case, "error", "no baseline since the loaded nodes changed", describe_learning(nightly))
         elif name in acknowledged:
             _add_outcome(case, "skipped", f"acknowledged until {format_ack_terms(acknowledged[name])}")
         elif evaluation.changes:

@@ -55,6 +55,7 @@ def _build_nightly_metrics(
         nightly.evaluations,
         nightly.context.acknowledged,
         parse_phases(nightly.report),
+        nightly.history.metrics,
     )
 
 

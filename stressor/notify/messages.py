@@ -45,7 +45,7 @@ _TITLES: Mapping[NotificationEvent, str] = {
     NotificationEvent.ETCD_CHECKED: "State of etcd after the stop",
     NotificationEvent.CONFIRMED: "Regression confirmed",
     NotificationEvent.SUSPECTED: "Regression suspected",
-    NotificationEvent.UNDECIDED: "Regression undecided: the loaded nodes changed",
+    NotificationEvent.UNDECIDED: "Regression undecided: the runs are not comparable",
     NotificationEvent.RESOLVED: "Regression resolved",
     NotificationEvent.EXPIRED: "Regression acknowledgement expired",
     NotificationEvent.MORE: "Further regressions omitted",

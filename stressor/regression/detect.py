@@ -105,7 +105,7 @@ class UnmatchedAck:
 class RegressionUpdate:
     """A regression that the latest run first suspects, confirms or resolves, or whose ack has just expired.
 
-    If it `is_undecided`, the loaded nodes have changed, and the change's status does not apply.
+    If it `is_undecided`, the nodes have changed or the series has ended, and the change's status does not apply.
     """
 
     metric: str
@@ -150,6 +150,7 @@ def evaluate_regressions(
     acknowledged: list[AcknowledgedRegression] = []
     new_cache: dict[str, CachedEvaluation] = {}
     new_regressions: list[RegressionUpdate] = []
+    has_current_series = any(metric.ended_at is None for metric in history.metrics.values())
     for name, metric in history.metrics.items():
         points = get_data_points(history, metric)
         previous = detect_changes_cached(points[:-1], metric.rules, cache.get(name))
@@ -178,6 +179,9 @@ def evaluate_regressions(
         )
         for change in _list_newly_undecided(metric, reportable, previous.changes):
             new_regressions.append(RegressionUpdate(name, change, is_undecided=True))
+        if not has_current_series and not evaluations[name].unknown:
+            # An acknowledged series that has ended cannot pass a run in which nothing was evaluated (I12).
+            del evaluations[name]
     active = tuple(entry for entry in acknowledged if _is_ack_active(entry.ack, history))
     expired = tuple(entry for entry in acknowledged if not _is_ack_active(entry.ack, history))
     updates, unmatched = (

@@ -33,8 +33,9 @@ class MetricSeries:
     values, which are None in `values`. `family` is the metric's name without the labels of the series. `own_runs` has
     the positions of the runs that should have measured it; empty for all. `mixed_samples` has each run's samples in
     ascending order, if they may be different series. Only the history database sets `nodes`: each run's loaded nodes,
-    which are empty if they were not recorded. It also sets `host_left_at`, for the series of a host that gets no load
-    any more: the position of the first run without that host.
+    which are empty if they were not recorded. It also sets `ended_at`, for a series that the latest run does not
+    continue: the position of the first run that did not. `end_reason` says why, unless the series' host has left. An
+    ended series whose name is in use again gets another name, and keeps its former one as its `family`.
     """
 
     values: tuple[float | None, ...]
@@ -45,7 +46,8 @@ class MetricSeries:
     own_runs: tuple[int, ...] = ()
     mixed_samples: tuple[tuple[float, ...], ...] = ()
     nodes: tuple[tuple[str, ...], ...] = ()
-    host_left_at: int | None = None
+    ended_at: int | None = None
+    end_reason: str = ""
 
 
 @dataclass(frozen=True, slots=True)

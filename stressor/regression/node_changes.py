@@ -2,9 +2,10 @@
 
 A series continues when nodes come and go, because an autoscaled cluster would otherwise never have a baseline. A worse
 value that only other nodes show may be a regression or may be those nodes, and so may a better one. Such a regression
-is undecided: it is neither a failure nor a pass.
+is undecided: it is neither a failure nor a pass. So is a regression whose series has ended.
 """
 
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -18,7 +19,7 @@ NodeNames = tuple[str, ...]
 
 
 def is_undecided(metric: MetricSeries, change: ChangePoint, run_count: int) -> bool:
-    """Return whether a change of the loaded nodes could explain a regression, or why it is no longer seen.
+    """Return whether a change of the loaded nodes could explain a regression, or it is only no longer seen.
 
     Only the first `run_count` runs are considered.
     """
@@ -26,10 +27,29 @@ def is_undecided(metric: MetricSeries, change: ChangePoint, run_count: int) -> b
         return False
     if change.resolved_by is not None:
         return _is_resolved_only_on_other_nodes(metric, change, change.resolved_by, run_count)
-    if metric.host_left_at is not None and metric.host_left_at < run_count:
-        # A host does not recover by leaving (I12). One bad run is only a suspect, which never holds a night.
+    if metric.ended_at is not None and metric.ended_at < run_count:
+        # A metric does not recover by going unmeasured (I12). One bad run is a suspect, which never holds a night.
         return change.status is ChangeStatus.CONFIRMED
     return _is_worse_only_on_other_nodes(metric, change, run_count)
+
+
+def was_confirmed(metric: MetricSeries, change: ChangePoint) -> bool:
+    """Return whether an undecided regression was confirmed on its baseline's nodes, so that only its end is unknown."""
+    end = len(metric.values) if change.resolved_by is None else change.resolved_by
+    return change.status is not ChangeStatus.SUSPECT and not _is_worse_only_on_other_nodes(metric, change, end)
+
+
+def has_nodes_without_baseline(metric: MetricSeries) -> bool:
+    """Return whether the latest value comes from a node that too few runs have loaded. It may offset a regression."""
+    if not metric.nodes or metric.values[-1] is None:
+        return False
+    run_counts = Counter(nodes for nodes, value in zip(metric.nodes, metric.values, strict=True) if value is not None)
+    for node in metric.nodes[-1]:
+        # A run without a record of its nodes counts for each, so that an upgrade of stressor keeps the baseline.
+        node_run_count = sum(count for nodes, count in run_counts.items() if not nodes or node in nodes)
+        if node_run_count < MIN_DATA_POINTS:
+            return True
+    return False
 
 
 def _is_worse_only_on_other_nodes(metric: MetricSeries, change: ChangePoint, run_count: int) -> bool:
@@ -79,8 +99,8 @@ def _list_nodes_by_run(metric: MetricSeries, change: ChangePoint, runs: range, *
 
 
 def has_series_ended(metric: MetricSeries, evaluation: MetricEvaluation, since: int = 0) -> bool:
-    """Return whether the series belongs to a host that has left, with no undecided regression from run `since` on."""
-    if metric.host_left_at is None:
+    """Return whether the series has ended, with no undecided regression from run `since` on."""
+    if metric.ended_at is None:
         return False
     recent_changes = [change for change in evaluation.changes if change.first_after >= since]
     return not any(is_undecided(metric, change, len(metric.values)) for change in recent_changes)
@@ -89,23 +109,29 @@ def has_series_ended(metric: MetricSeries, evaluation: MetricEvaluation, since: 
 def flag_node_changes(
     history: RunHistory, metric: MetricSeries, evaluation: MetricEvaluation, since: int = 0
 ) -> MetricEvaluation:
-    """Remove the undecided regressions. One from run `since` on makes the metric unknown."""
-    changes = []
-    # No value is expected from a host that has left, so only its regression can hold the night.
-    reason = evaluation.unknown if metric.host_left_at is None else ""
+    """Set the undecided regressions apart. One from run `since` on makes the metric unknown."""
+    changes, undecided = [], []
+    # No value is expected in a series that has ended, so only its regression can hold the night.
+    reason = evaluation.unknown if metric.ended_at is None else ""
     for change in evaluation.changes:
         if not is_undecided(metric, change, len(history.runs)):
             changes.append(change)
         elif change.first_after >= since:
+            undecided.append(change)
             reason = describe_undecided_change(history, metric, change)
-    return replace(evaluation, changes=tuple(changes), unknown=reason)
+    return replace(evaluation, changes=tuple(changes), unknown=reason, undecided=tuple(undecided))
 
 
 def describe_undecided_change(history: RunHistory, metric: MetricSeries, change: ChangePoint) -> str:
-    """Say which nodes leave a regression undecided, and what the operator can do."""
+    """Say what leaves a regression undecided, and what the operator can do."""
     levels = f"{format_compact(change.before)} -> {format_compact(change.after)}"
     subject = f"worse since run {history.runs[change.first_after].name} ({levels})"
-    if change.resolved_by is None and metric.host_left_at is None:
+    if metric.end_reason:
+        return (
+            f"{subject}, and no run has shown a recovery, because {metric.end_reason}:"
+            " measure it as before, or acknowledge the change"
+        )
+    if change.resolved_by is None and metric.ended_at is None:
         node_change = describe_node_change(metric.nodes[change.last_before :]) or "the loaded nodes changed"
         return f"{subject}, but {node_change}: run on the earlier nodes, or acknowledge the change"
     end = len(history.runs) if change.resolved_by is None else change.resolved_by

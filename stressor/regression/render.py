@@ -27,6 +27,7 @@ from stressor.model import Verdict
 from stressor.profiling import render as profiling_render
 from stressor.regression.detect import AckMismatch, AcknowledgedRegression, RegressionStatus, UnmatchedAck
 from stressor.regression.model import MetricSeries, RunHistory, find_changed_labels, list_own_runs
+from stressor.regression.node_changes import is_undecided
 from stressor.regression.results.model import InputSummary
 from stressor.regression.results.render import describe_input, input_to_dict
 from stressor.stats.changepoint import (
@@ -44,6 +45,7 @@ MIN_SHOWN_P = 1e-15
 RUNS_SHOWN_AFTER_CHANGE = 2
 MAX_NAMED_METRICS = 5
 """Per reason, in text output. JSON lists all."""
+UNDECIDED = "undecided"
 MAX_SHOWN_RATIO = 1000
 """Above this ratio the old level was nearly zero, so the absolute change is shown."""
 _EXIT_CODES = {Verdict.PASS: ExitCode.PASS, Verdict.UNKNOWN: ExitCode.INCONCLUSIVE, Verdict.FAIL: ExitCode.REGRESSION}
@@ -64,7 +66,7 @@ class RegressionContext:
     number of runs. `causes` and `profiles` are keyed by metric and the change's first run. `input` says how files were
     read. `learning` has the series of the `too_new` metrics, and `new_series` says by phase why earlier runs do not
     count. With acks, `all_changes` also has the changes that are no longer reported. `lost_baselines` are the
-    `too_new` metrics that had a baseline on other nodes.
+    metrics that have a baseline only on other nodes; most of them are `too_new`.
     """
 
     cluster: str = ""
@@ -402,10 +404,16 @@ def changepoints_to_dict(
                     | _profiles_to_dict(context, name, change)
                     for change in _list_recent_changes(entry, since)
                 ],
+                **_undecided_to_dict(history, name, entry),
             }
             for name, entry in evaluations.items()
         ],
     }
+
+
+def _undecided_to_dict(history: RunHistory, name: str, evaluation: MetricEvaluation) -> dict[str, Any]:
+    changes = [_change_to_dict(history, name, change) for change in evaluation.undecided]
+    return {"undecided": changes} if changes else {}
 
 
 def _causes_to_dict(context: RegressionContext, name: str, change: ChangePoint) -> dict[str, Any] | None:
@@ -438,7 +446,11 @@ def _change_to_dict(history: RunHistory, name: str, change: ChangePoint) -> dict
     }
     labels = find_changed_labels(history.metrics[name], change.last_before, change.first_after)
     changed = {label: {"before": old, "after": new} for label, (old, new) in labels.items()}
-    return {**wire.to_dict(change), **runs, "changed_labels": changed}
+    document = {**wire.to_dict(change), **runs, "changed_labels": changed}
+    if is_undecided(history.metrics[name], change, len(history.runs)):
+        # A recovery on other nodes has resolved nothing, so no reader may take it for a fix.
+        document |= {"standing": UNDECIDED, "resolved_by": None}
+    return document
 
 
 def _list_runs(history: RunHistory, name: str, positions: Sequence[int], since: int) -> list[dict[str, Any]]:

@@ -16,7 +16,7 @@ from stressor import wire
 from stressor.errors import ConfigError, HistoryError
 from stressor.history import store as history_store
 from stressor.history.compare import RunDiff, diff_runs
-from stressor.history.conditions import select_comparable_runs
+from stressor.history.conditions import ComparableRuns, select_comparable_runs, select_last_comparable_runs
 from stressor.history.model import CAPACITY_PREFIX, HistoryMetric, StoredPhase, StoredRun
 from stressor.history.search_answers import REPEAT_SPREAD, is_search_answer
 from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore, StoredSeries
@@ -24,7 +24,7 @@ from stressor.model import Verdict
 from stressor.regression import detect
 from stressor.regression.detect import CachedEvaluation, RegressionUpdate
 from stressor.regression.model import HistoryRun, MetricSeries, RunHistory, infer_worse_direction, is_spread_measurement
-from stressor.regression.node_changes import describe_node_change
+from stressor.regression.node_changes import describe_node_change, has_nodes_without_baseline
 from stressor.stats import changepoint, edivisive, inference
 from stressor.stats.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation, WorseDirection
 from stressor.workloads.registry import WORKLOADS_BY_KIND
@@ -40,10 +40,10 @@ MIN_CAPACITY_LEVELS = 1.5
 class SuiteHistory:
     """The runs of one suite on one cluster, with the metrics that the latest run has or should have.
 
-    `history` also has the series of hosts that have left, because one may end in a regression.
+    `history` also has the series that have ended, because one may end in a regression.
     `stored_runs` have no phases. `too_new` maps metrics that are not evaluated yet to their number of runs, and
     `learning` has their series. `new_series` says, by phase, why earlier runs do not count for them.
-    `lost_baselines` are the `too_new` metrics that had a baseline on other nodes.
+    `lost_baselines` are the metrics that have a baseline only on other nodes; most of them are `too_new`.
     """
 
     stored_runs: tuple[StoredRun, ...]
@@ -100,32 +100,114 @@ def read_suite_history(
     # Derive names from all metrics of the comparable runs, so that they stay stable for acks.
     for name, (metric, series) in zip(_build_metric_names(tuple(all_series)), all_series.items(), strict=True):
         nodes = nodes_by_phase[metric.phase]
-        host_left_at: int | None = None
-        if not _is_metric_expected(metric, phases[metric.phase]):
-            host_left_at = _find_first_run_without_host(metric, series, nodes, all_series)
-            if host_left_at is None:
-                continue
         is_too_new = _count_values(series.values) < MIN_DATA_POINTS
-        if is_search_answer(metric.source):
-            rules = _derive_search_rules(series, defaults)
-        else:
-            rules = _derive_rules(metric.name, phases[metric.phase].kind, series, defaults)
-        (learning if is_too_new else metrics)[name] = MetricSeries(
-            series.values, rules, nodes=nodes, host_left_at=host_left_at
-        )
+        is_expected = _is_metric_expected(metric, phases[metric.phase])
+        if is_too_new and not is_expected:
+            continue
+        current = _build_series(metric, phases[metric.phase].kind, series, nodes, defaults)
+        if not is_expected:
+            host_left_at = _find_first_run_without_host(metric, series, nodes, all_series)
+            unmeasured = _end_series(current, "the latest run did not measure it")
+            metrics[name] = unmeasured if host_left_at is None else replace(current, ended_at=host_left_at)
+            continue
+        (learning if is_too_new else metrics)[name] = current
+        # A search's nodes follow etcd's leader, and another size of node starts a new series.
+        if not is_too_new and not is_search_answer(metric.source) and has_nodes_without_baseline(current):
+            lost_baselines.append(name)
         if is_too_new and (reason := _describe_lost_baseline(metric, learning[name], stored_series)):
             lost_baselines.append(name)
             new_series.setdefault(metric.phase, reason)
         runs_of_phase = comparable[metric.phase]
         if runs_of_phase.difference and len(runs_of_phase.positions) < MIN_DATA_POINTS:
             new_series[metric.phase] = runs_of_phase.difference
-    for name in set(_list_replaced_metrics(metrics, phases.values())).difference(requested):
+    kinds = {name: phase.kind for name, phase in phases.items()}
+    for name in set(_list_replaced_metrics(metrics, kinds, len(runs) - 1)).difference(requested):
         metrics.pop(name, None)
         learning.pop(name, None)
+    lost = tuple(name for name in lost_baselines if name in learning or name in metrics)
+    earlier_series = _read_earlier_series(store, runs, stored_series, comparable, defaults) if full_run else ()
+    metrics |= _name_earlier_series(earlier_series, runs, {*metrics, *learning})
     too_new = {name: _count_values(series.values) for name, series in learning.items()}
     history_runs = tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs)
-    lost = tuple(name for name in lost_baselines if name in learning)
     return SuiteHistory(runs, RunHistory(history_runs, metrics), too_new, column_cache, learning, new_series, lost)
+
+
+def _read_earlier_series(
+    store: HistoryStore,
+    runs: Sequence[StoredRun],
+    stored_series: Mapping[HistoryMetric, StoredSeries],
+    comparable: Mapping[str, ComparableRuns],
+    defaults: DetectionRules,
+) -> Iterator[tuple[str, MetricSeries]]:
+    """Yield the series of the phases that the latest run left out or measured in another way, newest first.
+
+    Each has the name and the values with which it was last evaluated, so that its regression cannot vanish (I12).
+    `comparable` has the phases of the latest run.
+    """
+    for phase_name in dict.fromkeys(metric.phase for metric in stored_series):
+        current = comparable.get(phase_name)
+        if current is not None and len(current.positions) == len(runs):
+            continue
+        phase_series = {metric: series for metric, series in stored_series.items() if metric.phase == phase_name}
+        measured = set[int]()
+        for series in phase_series.values():
+            measured.update(index for index, value in enumerate(series.values) if value is not None)
+        if current is None:
+            remaining, reason = set(measured), f"the latest run left out the phase {phase_name}"
+        else:
+            remaining = measured - current.positions
+            reason = current.difference or "the latest run measured it in another way"
+        nodes = tuple(_get_loaded_nodes(run, phase_name) for run in runs)
+        while remaining:
+            newest = max(remaining)
+            kind = _read_phase_kind(store, runs[newest], phase_name)
+            last, positions = select_last_comparable_runs(runs, measured, newest, phase_name, _get_tools(kind))
+            remaining -= {newest, *positions}
+            kept = {metric: item for metric, series in phase_series.items() if (item := _keep_runs(series, positions))}
+            earlier = {}
+            for name, (metric, series) in zip(_build_metric_names(tuple(kept)), kept.items(), strict=True):
+                if _count_values(series.values) >= MIN_DATA_POINTS:
+                    earlier[name] = _end_series(_build_series(metric, kind, series, nodes, defaults), reason)
+            replaced = _list_replaced_metrics(earlier, {phase_name: kind}, last)
+            yield from ((name, series) for name, series in earlier.items() if name not in replaced)
+
+
+def _name_earlier_series(
+    earlier_series: Iterable[tuple[str, MetricSeries]], runs: Sequence[StoredRun], current_names: Collection[str]
+) -> dict[str, MetricSeries]:
+    """A series whose name is in use again is named after its last run. Acks still match it by its `family`."""
+    named: dict[str, MetricSeries] = {}
+    for name, series in earlier_series:
+        if name in current_names or name in named:
+            last_run = runs[_find_last_value(series.values)].run
+            named.setdefault(f"{name} (until run {last_run})", replace(series, family=name))
+        else:
+            named[name] = series
+    return named
+
+
+def _read_phase_kind(store: HistoryStore, run: StoredRun, phase_name: str) -> str:
+    full_run = store.get_run(run.run)
+    phases = full_run.phases if full_run else ()
+    return next((phase.kind for phase in phases if phase.phase == phase_name), "")
+
+
+def _build_series(
+    metric: HistoryMetric, kind: str, series: StoredSeries, nodes: tuple[tuple[str, ...], ...], defaults: DetectionRules
+) -> MetricSeries:
+    if is_search_answer(metric.source):
+        rules = _derive_search_rules(series, defaults)
+    else:
+        rules = _derive_rules(metric.name, kind, series, defaults)
+    return MetricSeries(series.values, rules, nodes=nodes)
+
+
+def _end_series(series: MetricSeries, reason: str) -> MetricSeries:
+    return replace(series, ended_at=_find_last_value(series.values) + 1, end_reason=reason)
+
+
+def _find_last_value(values: Sequence[float | None]) -> int:
+    return max(index for index, value in enumerate(values) if value is not None)
 
 
 def _get_loaded_nodes(run: StoredRun, phase: str) -> tuple[str, ...]:
@@ -140,12 +222,9 @@ def _find_first_run_without_host(
 ) -> int | None:
     """Return the first run after the end of a host's series that has the same measurement from other nodes.
 
-    None if the series is too short to show a regression, or did not end with a change of the loaded nodes.
+    None if the series did not end with a change of the loaded nodes.
     """
-    series_runs = [index for index, value in enumerate(series.values) if value is not None]
-    if len(series_runs) < MIN_DATA_POINTS:
-        return None
-    last_run = series_runs[-1]
+    last_run = _find_last_value(series.values)
     missing_nodes = set(nodes_by_run[last_run]) - set(nodes_by_run[-1])
     if not missing_nodes:
         return None
@@ -180,15 +259,15 @@ def _describe_lost_baseline(
     return ""
 
 
-def _list_replaced_metrics(metrics: Mapping[str, MetricSeries], phases: Iterable[StoredPhase]) -> list[str]:
-    """List the coarse metrics whose replacement has a baseline and a value in the latest run."""
-    measured = {name for name, series in metrics.items() if series.values[-1] is not None}
+def _list_replaced_metrics(metrics: Mapping[str, MetricSeries], kinds: Mapping[str, str], run: int) -> list[str]:
+    """List the coarse metrics whose replacement has a baseline and a value at position `run`. `kinds` are by phase."""
+    measured = {name for name, series in metrics.items() if series.values[run] is not None}
     return [
-        f"{phase.phase}/{coarse}"
-        for phase in phases
-        if (workload := WORKLOADS_BY_KIND.get(phase.kind))
+        f"{phase}/{coarse}"
+        for phase, kind in kinds.items()
+        if (workload := WORKLOADS_BY_KIND.get(kind))
         for coarse, fine in workload.replaced_measurements.items()
-        if f"{phase.phase}/{fine}" in measured
+        if f"{phase}/{fine}" in measured
     ]
 
 

@@ -9,9 +9,17 @@ from itertools import groupby
 from stressor.common.text import format_compact, format_signal_value, format_timestamp
 from stressor.regression import render
 from stressor.regression.model import MetricSeries, RunHistory, find_changed_labels
+from stressor.regression.node_changes import is_undecided
 from stressor.regression.render import Evaluations, RegressionContext
 from stressor.report.html.plots import Axis, LineChart, Marker, Point, build_axis
-from stressor.stats.changepoint import MAX_VALUE, MIN_DATA_POINTS, ChangePoint, ChangeStatus, is_open_regression
+from stressor.stats.changepoint import (
+    MAX_VALUE,
+    MIN_DATA_POINTS,
+    ChangePoint,
+    ChangeStatus,
+    MetricEvaluation,
+    is_open_regression,
+)
 
 RECENT_RUNS = 30
 """The runs shown for a metric without changes, and before a metric's first change."""
@@ -24,11 +32,12 @@ class TrendState(IntEnum):
     """In the order of the page."""
 
     REGRESSION = 0
-    SUSPECT = 1
-    UNKNOWN = 2
-    CHANGED = 3
-    FLAT = 4
-    LEARNING = 5
+    UNDECIDED = 1
+    SUSPECT = 2
+    UNKNOWN = 3
+    CHANGED = 4
+    FLAT = 5
+    LEARNING = 6
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,8 +67,9 @@ def build_trends(
     trends = []
     for name, evaluation in evaluations.items():
         reported = [change for change in evaluation.changes if change.first_after >= since]
-        changes = [item for item in context.all_changes.get(name, evaluation.changes) if item.first_after >= since]
-        metric, state = history.metrics[name], _classify_metric(reported, changes, evaluation.unknown)
+        evaluated = sorted((*evaluation.changes, *evaluation.undecided), key=lambda change: change.first_after)
+        changes = [item for item in context.all_changes.get(name, evaluated) if item.first_after >= since]
+        metric, state = history.metrics[name], _classify_metric(reported, changes, evaluation)
         caption = "; ".join(filter(None, (render.DIRECTION_LABELS[metric.rules.worse], evaluation.unknown)))
         summaries = tuple(_summarize_change(history, name, change, context) for change in reversed(changes))
         trends.append(
@@ -73,12 +83,16 @@ def build_trends(
     return sorted(trends, key=lambda trend: trend.state)
 
 
-def _classify_metric(reported: Sequence[ChangePoint], changes: Sequence[ChangePoint], unknown: str) -> TrendState:
+def _classify_metric(
+    reported: Sequence[ChangePoint], changes: Sequence[ChangePoint], evaluation: MetricEvaluation
+) -> TrendState:
     if any(map(is_open_regression, reported)):
         return TrendState.REGRESSION
+    if evaluation.undecided:
+        return TrendState.UNDECIDED
     if any(change.regression and change.status is ChangeStatus.SUSPECT for change in reported):
         return TrendState.SUSPECT
-    if unknown:
+    if evaluation.unknown:
         return TrendState.UNKNOWN
     return TrendState.CHANGED if changes else TrendState.FLAT
 
@@ -96,7 +110,13 @@ def _summarize_change(history: RunHistory, name: str, change: ChangePoint, conte
     )
     levels = f"from {_format_value(name, change.before)} to {_format_value(name, change.after)}"
     text = f"{render.format_change_since(history, change)}, {levels} (p {render.format_p_value(change.p)})"
-    return ChangeSummary("acknowledged" if acks else render.format_change_status(change), text, details)
+    if acks:
+        status = "acknowledged"
+    elif is_undecided(history.metrics[name], change, len(history.runs)):
+        status = render.UNDECIDED
+    else:
+        status = render.format_change_status(change)
+    return ChangeSummary(status, text, details)
 
 
 def _format_value(name: str, value: float) -> str:

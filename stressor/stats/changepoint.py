@@ -112,13 +112,14 @@ class DetectionCheckpoint:
     digest: str = ""
 
 
-@wire.names("changes outliers unknown settled short_baseline?")
+@wire.names("changes outliers unknown settled short_baseline? undecided?")
 @dataclass(frozen=True, slots=True)
 class MetricEvaluation:
     """The changes of one metric.
 
     `outliers` and `short_baseline` are the positions of excluded runs: outliers, and levels too short for a baseline.
-    `unknown` says why the latest run was not evaluated.
+    `unknown` says why the latest run was not evaluated. `undecided` are regressions that the caller took out of
+    `changes`, because later runs can neither confirm nor resolve them. Their own status does not apply.
     """
 
     changes: tuple[ChangePoint, ...]
@@ -126,6 +127,7 @@ class MetricEvaluation:
     unknown: str
     checkpoint: DetectionCheckpoint
     short_baseline: tuple[int, ...] = ()
+    undecided: tuple[ChangePoint, ...] = ()
 
     def get_verdict(self, since: int = 0) -> Verdict:
         """FAIL if an open regression starts at position `since` or later. A suspect does not fail."""

@@ -141,7 +141,7 @@ def test_regressed_sources_are_exported_above_source_limit() -> None:
     exported = [dict(labels)["metric"] for name, labels in series if name == "stressor_regression"]
     assert set(exported) == {*worse, *alone}
     few = scrape_families(build_finished_run_metrics(build_run(12), END_S, False, hosts))
-    assert len([name for name, _ in few if name == "stressor_regression"]) == 3 * MAX_SOURCES
+    assert len([name for name, _ in few if name == "stressor_regression"]) == 4 * MAX_SOURCES
 
 
 def test_condition_prefix_moves_into_source_label() -> None:

@@ -60,7 +60,7 @@ def list_events(nightly):
     ("nights", "exit_code"),
     [
         ([(ONE, 1.0)] * 2, 0),
-        ([(OTHERS, 1.0)] * 2, 0),
+        ([(OTHERS, 1.0)] * 10, 0),
         ([(BOTH, 2.0)] * 2, 8),
         ([(ONE, 2.0)], 6),
         ([(ONE, 2.0)] * 2, 6),
@@ -71,7 +71,7 @@ def list_events(nightly):
         ([(ONE, 2.0)] * 3 + [(BOTH, 1.0)] * 3, 0),
         ([(ONE, 1.0)] * 2 + [(ONE, 2.0)] * 2, 8),
         ([(BOTH, 2.0)] * 2 + [(BOTH, 1.0)] * 2, 0),
-        ([(BOTH, 2.0)] * 2 + [(BOTH + OTHERS, 1.0)] * 2, 0),
+        ([(BOTH, 2.0)] * 2 + [(BOTH + OTHERS, 1.0)] * 10, 0),
         ([(BOTH, 2.0)] * 2 + [(ONE, 1.0)] * 2, 6),
         ([(BOTH, 2.0)] * 2 + [(ONE, 1.0)] * 12, 6),
         ([(BOTH, 2.0)] * 2 + [(ONE, 2.0)] + [(ONE, 1.0)] * 3, 0),
@@ -95,7 +95,7 @@ def test_change_on_other_nodes_is_notified_once_as_undecided(tmp_path):
     first_night = evaluate_nights(tmp_path, [*BASELINE, (OTHERS, 2.0)])
     (notification,) = build_notifications(first_night, "nightly", "")
     assert (notification.event, notification.change["metric"]) == ("regression_undecided", SHARED_METRIC)
-    assert notification.title == "Regression undecided: the loaded nodes changed"
+    assert notification.title == "Regression undecided: the runs are not comparable"
     assert notification.lines[2].endswith("from w1, w2 to w3, w4: run on the earlier nodes, or acknowledge the change")
     assert not any("the next run will confirm" in line for line in notification.lines)
     assert (SHARED_METRIC, len(BASELINE)) in first_night.context.causes
