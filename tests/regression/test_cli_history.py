@@ -129,10 +129,11 @@ def test_text_output_names_suite_and_cluster(store: StoreWriter) -> None:
     assert output[-1] == f"  {READY} +50.0% since 2026-10-19T14:13:20Z"
 
 
-def test_only_phases_of_latest_run_are_evaluated(store: StoreWriter) -> None:
-    """Otherwise a phase that was removed from the suite would stay unknown forever."""
+def test_removed_phase_is_reported_only_for_its_open_regressions(store: StoreWriter) -> None:
+    """Otherwise each of its metrics would stay unknown forever."""
     store_path = store((*iter_nightly_runs(SLOWER + 1), build_run(SLOWER + 2, build_phase(name="cpu"))))
-    assert get_json_output(store_path)["metrics"] == []
+    verdicts = {item["metric"]: item["verdict"] for item in get_json_output(store_path)["metrics"]}
+    assert verdicts == {CPU: "unknown", READY: "unknown"}
     invalid_phase = replace(
         build_nightly_run(SLOWER + 3).phases[0], measurements=(), invalid_reason="void", verdict=Verdict.UNKNOWN
     )
