@@ -12,7 +12,6 @@ from stressor.controller.search_time import USUAL_STEP_OVERHEAD_S, estimate_sear
 from stressor.controller.state import sum_planned_s
 from stressor.model import Inventory, Plan, Role, Step, UnmeasuredPhase
 from stressor.plan.objective_rows import render_objectives
-from stressor.plan.placement import list_possible_etcd_hosts
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
 from stressor.workloads.base.scaling import count_typical_steps
@@ -77,7 +76,7 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
     etcd_roles = {Role.CONTROL_PLANE, Role.ETCD}
     if nodes := [name for name in _list_nodes(plan.steps) if inventory.get_host(name).roles & etcd_roles]:
         yield from format_row("CAUTION", f"load runs on the control plane: {format_name_list(nodes)}")
-    for caution in _describe_etcd_hosts_among_workers(plan, inventory):
+    for caution in _describe_etcd_hosts_among_workers(plan, nodes):
         yield from format_row("CAUTION", caution)
     needs = ((step.phase, get_workload(step.kind).get_requirements(step.params)) for step in plan.steps)
     features = dict.fromkeys(f"the {n.privileged_feature} of {phase}" for phase, n in needs if n.privileged_feature)
@@ -99,14 +98,14 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
         yield from format_row("LEADER", describe_leader_moves(plan))
 
 
-def _describe_etcd_hosts_among_workers(plan: Plan, inventory: Inventory) -> Iterator[str]:
+def _describe_etcd_hosts_among_workers(plan: Plan, loaded_etcd_hosts: Sequence[str]) -> Iterator[str]:
     """Name each phase that loads etcd hosts together with workers, as one does that has too few workers.
 
     The list of loaded control-plane hosts would hide it, because another phase may load them on purpose.
     """
     for phase, steps in groupby(plan.steps, key=lambda step: step.phase):
         nodes = _list_nodes(list(steps))
-        etcd_hosts = list_possible_etcd_hosts(nodes, inventory.hosts)
+        etcd_hosts = [node for node in nodes if node in loaded_etcd_hosts]
         if 0 < len(etcd_hosts) < len(nodes):
             yield (
                 f"{phase} loads etcd hosts as well as workers: {format_name_list(etcd_hosts)}."
