@@ -76,6 +76,8 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
     etcd_roles = {Role.CONTROL_PLANE, Role.ETCD}
     if nodes := [name for name in _list_nodes(plan.steps) if inventory.get_host(name).roles & etcd_roles]:
         yield from format_row("CAUTION", f"load runs on the control plane: {format_name_list(nodes)}")
+    for caution in _describe_etcd_hosts_among_workers(plan, nodes):
+        yield from format_row("CAUTION", caution)
     needs = ((step.phase, get_workload(step.kind).get_requirements(step.params)) for step in plan.steps)
     features = dict.fromkeys(f"the {n.privileged_feature} of {phase}" for phase, n in needs if n.privileged_feature)
     if features:
@@ -94,6 +96,21 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
     yield from render_objectives(plan, inventory)
     if plan.members:
         yield from format_row("LEADER", describe_leader_moves(plan))
+
+
+def _describe_etcd_hosts_among_workers(plan: Plan, loaded_etcd_hosts: Sequence[str]) -> Iterator[str]:
+    """Name each phase that loads etcd hosts together with workers, as one does that has too few workers.
+
+    The list of loaded control-plane hosts would hide it, because another phase may load them on purpose.
+    """
+    for phase, steps in groupby(plan.steps, key=lambda step: step.phase):
+        nodes = _list_nodes(list(steps))
+        etcd_hosts = [node for node in nodes if node in loaded_etcd_hosts]
+        if 0 < len(etcd_hosts) < len(nodes):
+            yield (
+                f"{phase} loads etcd hosts as well as workers: {format_name_list(etcd_hosts)}."
+                " To avoid that, place it on workers only, or leave it out with --phases"
+            )
 
 
 def render_unmeasured(phases: Iterable[UnmeasuredPhase]) -> Iterator[str]:
