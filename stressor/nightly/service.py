@@ -139,11 +139,12 @@ def _load_chain(outcome: ChildRunResult, state_dir: Path) -> StoredRun:
     phases = tuple({phase.phase: phase for phase in (*earlier.phases, *run.phases)}.values())
     conditions = run.conditions
     if conditions is not None and earlier.conditions is not None:
-        loads, nodes = (
-            {**earlier.conditions.loads, **conditions.loads},
-            {**earlier.conditions.nodes, **conditions.nodes},
+        conditions = replace(
+            conditions,
+            loads={**earlier.conditions.loads, **conditions.loads},
+            searches={**earlier.conditions.searches, **conditions.searches},
+            nodes={**earlier.conditions.nodes, **conditions.nodes},
         )
-        conditions = replace(conditions, loads=loads, nodes=nodes)
     return replace(run, phases=phases, conditions=conditions)
 
 

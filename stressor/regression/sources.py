@@ -23,10 +23,24 @@ from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore
 from stressor.model import Verdict
 from stressor.regression import detect
 from stressor.regression.detect import CachedEvaluation, RegressionUpdate
-from stressor.regression.model import HistoryRun, MetricSeries, RunHistory, infer_worse_direction, is_spread_measurement
-from stressor.regression.node_changes import describe_node_change, has_nodes_without_baseline
+from stressor.regression.model import (
+    HistoryRun,
+    MetricSeries,
+    RunHistory,
+    get_data_points,
+    infer_worse_direction,
+    is_spread_measurement,
+)
+from stressor.regression.node_changes import describe_node_change, has_nodes_without_baseline, is_undecided
 from stressor.stats import changepoint, edivisive, inference
-from stressor.stats.changepoint import MIN_DATA_POINTS, DetectionRules, MetricEvaluation, WorseDirection
+from stressor.stats.changepoint import (
+    MIN_DATA_POINTS,
+    ChangePoint,
+    ChangeStatus,
+    DetectionRules,
+    MetricEvaluation,
+    WorseDirection,
+)
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 MIN_CHANGE_RATIO = 0.1
@@ -125,11 +139,12 @@ def read_suite_history(
         metrics.pop(name, None)
         learning.pop(name, None)
     lost = tuple(name for name in lost_baselines if name in learning or name in metrics)
+    history = RunHistory(tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs), metrics)
     earlier_series = _read_earlier_series(store, runs, stored_series, comparable, defaults) if full_run else ()
-    metrics |= _name_earlier_series(earlier_series, runs, {*metrics, *learning})
+    ended_metrics = _name_earlier_series(_drop_superseded_series(earlier_series, history), runs, {*metrics, *learning})
+    history = replace(history, metrics=metrics | ended_metrics)
     too_new = {name: _count_values(series.values) for name, series in learning.items()}
-    history_runs = tuple(HistoryRun(run.started_unix_s, run.run, run.job.build_url) for run in runs)
-    return SuiteHistory(runs, RunHistory(history_runs, metrics), too_new, column_cache, learning, new_series, lost)
+    return SuiteHistory(runs, history, too_new, column_cache, learning, new_series, lost)
 
 
 def _read_earlier_series(
@@ -163,6 +178,9 @@ def _read_earlier_series(
             kind = _read_phase_kind(store, runs[newest], phase_name)
             last, positions = select_last_comparable_runs(runs, measured, newest, phase_name, _get_tools(kind))
             remaining -= {newest, *positions}
+            if len(positions & measured) < MIN_DATA_POINTS:
+                # No metric has a baseline here. With hundreds of such runs, building their series would take long.
+                continue
             kept = {metric: item for metric, series in phase_series.items() if (item := _keep_runs(series, positions))}
             earlier = {}
             for name, (metric, series) in zip(_build_metric_names(tuple(kept)), kept.items(), strict=True):
@@ -170,6 +188,44 @@ def _read_earlier_series(
                     earlier[name] = _end_series(_build_series(metric, kind, series, nodes, defaults), reason)
             replaced = _list_replaced_metrics(earlier, {phase_name: kind}, last)
             yield from ((name, series) for name, series in earlier.items() if name not in replaced)
+
+
+def _drop_superseded_series(
+    earlier_series: Iterable[tuple[str, MetricSeries]], history: RunHistory
+) -> Iterator[tuple[str, MetricSeries]]:
+    """Leave out each series whose open regressions a newer series of its metric also shows. The newest come first.
+
+    Series overlap when a search's ceiling drifts. Only the newer one can show a recovery, so the earlier one would
+    keep a resolved regression undecided for ever.
+    """
+    newer_by_name = {name: [series] for name, series in history.metrics.items()}
+    for name, series in earlier_series:
+        newer_series = newer_by_name.setdefault(name, [])
+        last_run = _find_last_value(series.values)
+        overlapping = [newer for newer in newer_series if newer.values[last_run] is not None]
+        if not overlapping or not _is_superseded(history, series, overlapping):
+            yield name, series
+        newer_series.append(series)
+
+
+def _is_superseded(history: RunHistory, series: MetricSeries, newer_series: Sequence[MetricSeries]) -> bool:
+    regressions = _detect_regressions(history, series)
+    undecided_starts = {change.first_after for change in regressions if is_undecided(series, change, len(history.runs))}
+    if not undecided_starts:
+        # The series is kept, because --precision or --worse may still find a regression in it.
+        return False
+    newer_starts = set[int]()
+    for newer in newer_series:
+        for change in _detect_regressions(history, newer):
+            if change.status is not ChangeStatus.SUSPECT:
+                newer_starts.add(change.first_after)
+    # A newer series that lacks the baseline does not see the regression, and so cannot decide it (I12).
+    return undecided_starts <= newer_starts
+
+
+def _detect_regressions(history: RunHistory, series: MetricSeries) -> list[ChangePoint]:
+    evaluation = changepoint.detect_changes(get_data_points(history, series), series.rules)
+    return [change for change in evaluation.changes if change.regression]
 
 
 def _name_earlier_series(

@@ -5,6 +5,7 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.cluster.reservation import derive_follow_up_name
 from stressor.common.request_results import RequestType
 from stressor.common.results import Measurement
 from stressor.common.search_results import SearchLimit
@@ -12,6 +13,7 @@ from stressor.exporter.metrics import build_finished_run_metrics
 from stressor.history.model import RunConditions, SearchConditions, StoredMeasurement
 from stressor.history.store import open_store
 from stressor.model import DEFAULT_OBJECTIVE
+from stressor.nightly import service as nightly_service
 from stressor.nightly.render import render_nightly_junit
 from stressor.nightly.result import NightlyResult, render_nightly_json
 from stressor.regression.detect import Ack, evaluate_regressions
@@ -19,6 +21,7 @@ from stressor.regression.overrides import RuleOverrides
 from stressor.regression.service import ChangeQuery, build_context, evaluate_stored_history
 from stressor.regression.sources import read_suite_history
 from stressor.regression.trends_page import render_trends_page
+from stressor.run.child_process import ChildRunResult
 from stressor.stats.changepoint import DetectionRules
 from stressor.workloads.base.search_result import SEARCH_SOURCE
 from tests.support.stored_runs import build_measurement, build_phase, build_run
@@ -105,9 +108,43 @@ def test_i12_regression_survives_a_ceiling_that_drifts_out_of_its_tolerance(tmp_
     assert evaluate_nights(tmp_path, nights).exit_code == 6
 
 
+@pytest.mark.parametrize(
+    ("later_nights", "exit_code", "states"),
+    [
+        ([search(GOOD, ceiling=860.0)] * 3, 0, []),
+        ([search(GOOD, ceiling=860.0)] * 3 + [search(GOOD, ceiling=790.0)] * 10, 0, []),
+        ([search(BAD, ceiling=860.0)] * 3, 8, ["confirmed"]),
+    ],
+)
+def test_newer_series_with_the_same_baseline_decides_a_regression(tmp_path, later_nights, exit_code, states):
+    """Only the first night's ceiling is too far from the later ones."""
+    nights = [search(GOOD)] + [search(GOOD, ceiling=930.0)] * 12 + [search(BAD, ceiling=930.0)] * 2 + later_nights
+    nightly = evaluate_nights(tmp_path, nights)
+    assert (nightly.exit_code, list_exported_states(nightly)) == (exit_code, states)
+
+
+def test_i12_newer_series_without_the_baseline_leaves_a_regression_undecided(tmp_path):
+    nights = [search(GOOD)] * 12 + [search(BAD, ceiling=930.0)] * 12 + [search(BAD, ceiling=860.0)]
+    assert evaluate_nights(tmp_path, nights).exit_code == 6
+
+
 @pytest.mark.parametrize(("value", "exit_code"), [(GOOD, 0), (BAD, 8)])
 def test_phase_that_returns_decides_its_regression(tmp_path, value, exit_code):
     assert evaluate_nights(tmp_path, [*REGRESSED, WITHOUT_PHASE, measure(value), measure(value)]).exit_code == exit_code
+
+
+def test_night_with_a_follow_up_keeps_the_conditions_of_its_searches(tmp_path, monkeypatch):
+    phases, conditions = search(GOOD)
+    follow_up_name = derive_follow_up_name("r0")
+    runs = {
+        "r0": replace(build_run(0, *phases), conditions=conditions),
+        follow_up_name: replace(build_run(0, STEADY), run=follow_up_name, conditions=WITHOUT_PHASE[1]),
+    }
+    monkeypatch.setattr(nightly_service, "load_run_from_journal", lambda journal: runs[journal.parent.name])
+    outcome = ChildRunResult(0, follow_up_name, 60.0, report={"continued": {"run": "r0"}})
+    overrides, env = RuleOverrides.from_options((), (), 0.01), {"STRESSOR_STATE": str(tmp_path)}
+    nightly = nightly_service.evaluate_nightly_run(outcome, str(tmp_path / "history.db"), overrides, (), env)
+    assert nightly.run.conditions.searches == {"disk": SEARCH}
 
 
 def test_ack_under_the_former_name_accepts_the_regression_of_an_ended_series(tmp_path):
