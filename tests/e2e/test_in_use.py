@@ -21,7 +21,8 @@ pytestmark = pytest.mark.lab(profile="in-use")
 
 PASSED_OVER = {"worker-c": "not_ready", "windows-a": "windows"}
 STAYING_WORKER, LEAVING_WORKER = WORKERS
-CAPACITY_LIMIT_S, NIGHT_LIMIT_S = 1800.0, 900.0
+SMOKE_LIMIT_S, CAPACITY_LIMIT_S, NIGHT_LIMIT_S = 900.0, 3600.0, 1800.0
+"""These only end a hung test. A search usually takes up to 25 minutes, and the suite `nightly` up to 30."""
 MAX_COMMANDS_PER_NIGHT = 3
 
 
@@ -143,7 +144,7 @@ def remove_worker(lab, name):
     run_kubectl("delete", "node", name)
 
 
-@pytest.mark.timeout(900, func_only=True)
+@pytest.mark.timeout(SMOKE_LIMIT_S, func_only=True)
 def test_smoke_passes_after_the_printed_advice_and_disturbs_no_other_pod(operator):
     assert len(list_names("pods", "--namespace", QUEUE_NAMESPACE, "--field-selector=status.phase=Pending")) == 2000
     containers = read_team_containers()
@@ -153,7 +154,7 @@ def test_smoke_passes_after_the_printed_advice_and_disturbs_no_other_pod(operato
 
 
 @pytest.mark.evidence
-@pytest.mark.timeout(3600, func_only=True)
+@pytest.mark.timeout(SMOKE_LIMIT_S + CAPACITY_LIMIT_S + 2 * NIGHT_LIMIT_S, func_only=True)
 def test_evidence_in_use(operator, record):
     """Smoke, the CPU search and two nights, between which a worker leaves. `-s` shows the output."""
     containers, staying_containers = read_team_containers(), read_team_containers([STAYING_WORKER])
