@@ -6,7 +6,7 @@ import json
 import subprocess
 import sys
 import typing
-from dataclasses import dataclass, field, fields, is_dataclass
+from dataclasses import MISSING, dataclass, field, fields, is_dataclass
 from pathlib import Path
 
 import pytest
@@ -21,6 +21,7 @@ from stressor.state import lifeline
 from tests.compat.workspace import RELEASE, SECOND_RELEASE
 
 PACKAGE = Path(stressor.__file__).parent
+PINNED_NAMES = Path(__file__).parent / "fixtures" / "wire-names.txt"
 
 
 @wire.names("host at_s")
@@ -105,6 +106,22 @@ def find_dataclasses(annotation):
         yield annotation
     for argument in typing.get_args(annotation):
         yield from find_dataclasses(argument)
+
+
+def format_wire_names(cls, tag):
+    """Return the line of PINNED_NAMES for a class."""
+    name = f"{cls.__module__.removeprefix('stressor.')}.{cls.__name__}"
+    parts = [f"{name}[{tag}]:" if tag else f"{name}:"]
+    for member in wire.get_fields(cls):
+        part = member.key if member.key == member.attribute else f"{member.attribute}={member.key}"
+        parts.append(part if member.omitted_value is MISSING else f"{part}?")
+    return " ".join(parts)
+
+
+def test_wire_names_equal_the_pinned_ones(declarations):
+    pinned = [line for line in PINNED_NAMES.read_text().splitlines() if not line.startswith("#")]
+    current = [format_wire_names(cls, declaration.tag) for cls, declaration in declarations.items()]
+    assert sorted(current) == sorted(pinned), f"follow the steps in stressor/wire.py, then update {PINNED_NAMES.name}"
 
 
 def test_every_field_has_one_wire_name_at_its_own_position(declarations):
