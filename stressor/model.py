@@ -11,7 +11,7 @@ from enum import StrEnum
 from stressor import wire
 
 
-@wire.names("node reason message remedy blocked")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class PendingPod:
     """Why no pod has started on `node`. `reason` and `message` are Kubernetes' own where it gives
@@ -52,9 +52,16 @@ class Transport(StrEnum):
 
 
 @wire.names(
-    "address port user key_path host_key known_hosts_path jumps",
-    "name? host_key_alias? extra_key_paths? extra_known_hosts_paths? certificate_paths? agent_socket? proxy_command?",
-    "is_agent_optional?",
+    optional=[
+        "name",
+        "host_key_alias",
+        "extra_key_paths",
+        "extra_known_hosts_paths",
+        "certificate_paths",
+        "agent_socket",
+        "proxy_command",
+        "is_agent_optional",
+    ]
 )
 @dataclass(frozen=True, slots=True)
 class Route:
@@ -88,11 +95,16 @@ class Route:
 
 
 @wire.names(
-    "name routes roles become transport etcd_metrics_url etcd_data_dir scratch_dir apiserver_url",
-    "fence hypervisor fence_check ceph_pools openstack_server openstack_cloud protected",
-    "no_etcd_reason?",
-    "ceph_secondary_pools?",
-    "etcd_ca_file? etcd_cert_file? etcd_key_file? election_timeout_s? lacks_tls_client? discovered_fields?",
+    optional=[
+        "no_etcd_reason",
+        "ceph_secondary_pools",
+        "etcd_ca_file",
+        "etcd_cert_file",
+        "etcd_key_file",
+        "election_timeout_s",
+        "lacks_tls_client",
+        "discovered_fields",
+    ]
 )
 @dataclass(frozen=True, slots=True)
 class Host:
@@ -153,7 +165,7 @@ class ExclusionReason(StrEnum):
     UNKNOWN = "unknown"
 
 
-@wire.names("name reason")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class ExcludedNode:
     """A node that placement by role passes over. `name` is its inventory name, if it has one."""
@@ -162,7 +174,7 @@ class ExcludedNode:
     reason: ExclusionReason
 
 
-@wire.names("kind section key value")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class MetadataEntry:
     """A label or annotation for stressor's objects of `kind` (empty: all). `section` is labels or annotations."""
@@ -173,11 +185,7 @@ class MetadataEntry:
     value: str
 
 
-@wire.names(
-    "cluster hosts kubeconfig_path context cluster_uid load_image disposable recover_unattended",
-    "bystanders_none_reason ceph_conf_path ceph_user ceph_cluster_id source_path",
-    "workers_only? pull_secret? excluded_nodes? object_metadata?",
-)
+@wire.names(optional=["workers_only", "pull_secret", "excluded_nodes", "object_metadata"])
 @dataclass(frozen=True, slots=True)
 class Inventory:
     """The hosts of one cluster and its bystanders, read from an Ansible inventory.
@@ -237,7 +245,7 @@ class GateAction(StrEnum):
     STOP = "stop"
 
 
-@wire.names("signal comparison limit hold_s window_s action")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Gate:
     """A limit on a signal, applied to each host that reports it.
@@ -276,7 +284,7 @@ class SignalSpec:
     meaning: str
 
 
-@wire.names("at_s signal source value n detail")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Sample:
     """One reading of a signal from one source.
@@ -293,7 +301,7 @@ class Sample:
     detail: str = ""
 
 
-@wire.names("at_s gate source value since_s stale")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Breach:
     """A gate that fired at `source`. `value` is None if the signal was stale."""
@@ -315,7 +323,7 @@ class Taint:
     value: str = ""
 
 
-@wire.names("key operator value effect")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Toleration:
     """A toleration of a Kubernetes pod. An empty `effect` matches every effect."""
@@ -326,7 +334,7 @@ class Toleration:
     effect: str = ""
 
 
-@wire.names("blocks seed share move_leader spread?")
+@wire.names(optional=["spread"])
 @dataclass(frozen=True, slots=True)
 class BlockDesign:
     """A randomised block design: the same load on each node alone and on all nodes together.
@@ -351,7 +359,7 @@ class ProbeVerb(StrEnum):
     WRITE = "write"
 
 
-@wire.names("server verb from_s to_s counts timeouts errors skipped? first_error?")
+@wire.names(optional=["skipped", "first_error"])
 @dataclass(frozen=True, slots=True)
 class ProbeWindow:
     """A histogram of the probe's requests of one type to one API server that were due from `from_s` to `to_s`.
@@ -372,7 +380,7 @@ class ProbeWindow:
     first_error: str = ""
 
 
-@wire.names("within_s share")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Objective:
     """On each API server, `share` of the probe's writes must succeed within `within_s`."""
@@ -387,7 +395,7 @@ PROBE_WRITE_SHARE = 0.6
 """Of the probe's requests, where it may write."""
 
 
-@wire.names("value params warm_up_s? confirm_steps?")
+@wire.names(optional=["warm_up_s", "confirm_steps"])
 @dataclass(frozen=True, slots=True)
 class RampLevel:
     """A load level that a ramp may choose: its size in the ramp's unit, and the parameters that produce it.
@@ -402,7 +410,7 @@ class RampLevel:
     confirm_steps: int = 1
 
 
-@wire.names("metric title comparison limit is_share_of_level is_shortfall")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class LoadLimit:
     """A limit on a metric of each node's result, in a capacity search. `title` names the metric for the operator.
@@ -419,7 +427,7 @@ class LoadLimit:
     is_shortfall: bool = False
 
 
-@wire.names("growth first_level limits achieved_metric margins load_budget time_budget_s?")
+@wire.names(optional=["time_budget_s"])
 @dataclass(frozen=True, slots=True)
 class SearchRules:
     """What makes a ramp a capacity search. It starts at `first_level`, and each rise adds the share `growth`.
@@ -439,7 +447,7 @@ class SearchRules:
     time_budget_s: float | None = None
 
 
-@wire.names("unit levels stride max_steps available limits fills_memory? rules?")
+@wire.names(optional=["fills_memory", "rules"])
 @dataclass(frozen=True, slots=True)
 class Ramp:
     """A search for the load at which latency starts to rise or, with `rules`, for the highest that meets the objective.
@@ -460,7 +468,10 @@ class Ramp:
     rules: SearchRules | None = None
 
 
-@wire.names("from to step resolution all_etcd_hosts growth? margins? load_budget?")
+@wire.names(
+    renamed={"start": "from", "ceiling": "to", "allows_all_etcd_hosts": "all_etcd_hosts"},
+    optional=["growth", "margins", "load_budget"],
+)
 @dataclass(frozen=True, slots=True)
 class RampRange:
     """A phase's `ramp` as written (None: the default). Planning turns it into a `Ramp`.
@@ -495,7 +506,7 @@ class RampStopReason(StrEnum):
     ETCD_SPACE = "etcd_space"
 
 
-@wire.names("reason detail confirmed_level? limit_step?")
+@wire.names(optional=["confirmed_level", "limit_step"])
 @dataclass(frozen=True, slots=True)
 class RampStop:
     """The end of a ramp. `detail` explains it to the operator.
@@ -509,7 +520,7 @@ class RampStop:
     limit_step: int | None = None
 
 
-@wire.names("baseline_s hold_s cool_down_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Extension:
     """The longest baseline, total hold per level and final cool-down of a phase, used only while a result is undecided.
@@ -522,7 +533,7 @@ class Extension:
     cool_down_s: float = 0.0
 
 
-@wire.names("params said")
+@wire.names(renamed={"explanation": "said"})
 @dataclass(frozen=True, slots=True)
 class SoakLevel:
     """Soak parameters derived from an earlier run. `explanation` gives their source, or why there are none."""
@@ -531,7 +542,7 @@ class SoakLevel:
     explanation: str
 
 
-@wire.names("name kind needs stands_on")
+@wire.names(renamed={"depends_on": "stands_on"})
 @dataclass(frozen=True, slots=True)
 class DeferredPhase:
     """A phase that is deferred to a follow-up run."""
@@ -542,7 +553,7 @@ class DeferredPhase:
     depends_on: tuple[str, ...] = ()
 
 
-@wire.names("name kind reason command")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class UnmeasuredPhase:
     """An optional phase that cannot run safely on this cluster. `command` measures it once `reason` is dealt with."""
@@ -560,7 +571,7 @@ class NodeRule(StrEnum):
     SMALLEST = "smallest"
 
 
-@wire.names("rule candidates")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class NodeChoice:
     """A placement that only the cluster can decide. Until then, the phase's node is the first of `candidates`."""
@@ -570,9 +581,18 @@ class NodeChoice:
 
 
 @wire.names(
-    "name kind nodes hold_s deadline_s warm_up_s cool_down_s gates needs params steps turns",
-    "stands_on levels tolerations? control_plane_nodes? ramp? extension? ramp_range? objective? pinned_params?",
-    "optional? node_choice?",
+    renamed={"depends_on": "stands_on", "is_optional": "optional"},
+    optional=[
+        "tolerations",
+        "control_plane_nodes",
+        "ramp",
+        "extension",
+        "ramp_range",
+        "objective",
+        "pinned_params",
+        "is_optional",
+        "node_choice",
+    ],
 )
 @dataclass(frozen=True, slots=True)
 class Phase:
@@ -637,7 +657,7 @@ class Trip(StrEnum):
     ETCD_FSYNC = "etcd_fsync"
 
 
-@wire.names("trip above window_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class TripLimit:
     """A limit above which a guard kills the load.
@@ -660,7 +680,7 @@ TRIP_LIMITS = (
 """Default limits. CPU pressure has none, because CPU phases saturate the CPU on purpose."""
 
 
-@wire.names("beat_timeout_s limits")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class GuardRules:
     """When guards kill the load, in addition to channel loss and the deadline. `beat_timeout_s` is 2 to 30."""
@@ -669,7 +689,7 @@ class GuardRules:
     limits: tuple[TripLimit, ...] = TRIP_LIMITS
 
 
-@wire.names("name baseline_s phases source_path guard recover_s probe_rate_per_s? follow_up? soak_for_s? unmeasured?")
+@wire.names(optional=["probe_rate_per_s", "follow_up", "soak_for_s", "unmeasured"])
 @dataclass(frozen=True, slots=True)
 class Suite:
     """A phase file.
@@ -692,7 +712,7 @@ class Suite:
     unmeasured: tuple[UnmeasuredPhase, ...] = ()
 
 
-@wire.names("kind nodes params duration_s omission_reason?")
+@wire.names(optional=["omission_reason"])
 @dataclass(frozen=True, slots=True)
 class StepPart:
     """Load of another kind that runs during a step. Without `nodes` it cannot run, and `omission_reason` says why."""
@@ -705,8 +725,8 @@ class StepPart:
 
 
 @wire.names(
-    "index phase kind nodes params warm_up_s hold_s cool_down_s deadline_s gates leader",
-    "tolerations? control_plane_nodes? parts? part? spare? max_extension_s?",
+    renamed={"is_spare": "spare"},
+    optional=["tolerations", "control_plane_nodes", "parts", "part", "is_spare", "max_extension_s"],
 )
 @dataclass(frozen=True, slots=True)
 class Step:
@@ -738,13 +758,24 @@ class Step:
 
 
 @wire.names(
-    "run cluster suite baseline_s steps guarded sources periods_s deadline_s namespace image",
-    "storage_notes accepted beat_timeout_s limits recover_s needs storage_apart members later",
-    "levels workers_only? omitted_gates?",
-    "election_timeout_s? member_timeouts_s?",
-    "probe_rate_per_s? ramps? extensions? probe_write_phases? probe_note? probe_has_one_object?",
-    "objectives? soak_for_s? unmeasured? excluded_nodes?",
     tag="Plan",
+    renamed={"deferred": "later"},
+    optional=[
+        "workers_only",
+        "omitted_gates",
+        "election_timeout_s",
+        "member_timeouts_s",
+        "probe_rate_per_s",
+        "ramps",
+        "extensions",
+        "probe_write_phases",
+        "probe_note",
+        "probe_has_one_object",
+        "objectives",
+        "soak_for_s",
+        "unmeasured",
+        "excluded_nodes",
+    ],
 )
 @dataclass(frozen=True, slots=True)
 class Plan:
@@ -839,7 +870,7 @@ class HostState(StrEnum):
 PROVEN = frozenset({HostState.CLEAN, HostState.STOPPED})
 
 
-@wire.names("pid comm state wchan age_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Survivor:
     """A marked process that survived the kill. `wchan` is the kernel function in which it waits."""
@@ -851,7 +882,7 @@ class Survivor:
     age_s: float
 
 
-@wire.names("host state stopped survivors took_s detail cause late_s instead uptime_s?")
+@wire.names(renamed={"other_runs": "instead"}, optional=["uptime_s"])
 @dataclass(frozen=True, slots=True)
 class HostProof:
     """The evidence from one host after a kill that ended `stopped` processes.
@@ -913,7 +944,7 @@ class Verdict(StrEnum):
     UNKNOWN = "unknown"
 
 
-@wire.names("node verdict metrics problems")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class LoadResult:
     """A load tool's result from one node. Metric names include their units.

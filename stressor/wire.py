@@ -1,30 +1,32 @@
 """Wire names: the keys and type tags under which dataclasses appear in files and JSON.
 
-Python names are free to change; wire names are part of the released interface. A dataclass that is
-written anywhere declares them above `@dataclass`, one key per field, in the order of the fields:
+Wire names are part of the released interface. A dataclass that is written anywhere says so above
+`@dataclass`. Each field is written under its own name, in the order of the fields, unless the
+declaration names it as an exception:
 
-    @wire.names("at_s host retries?", tag="GuardLost")
+    @wire.names(tag="GuardLost", renamed={"hostname": "host"}, optional=["retries"])
     @dataclass(frozen=True, slots=True)
     class GuardDisconnected:
-        time_s: float
+        at_s: float
         hostname: str
         retries: int = 0
 
-`tag` is needed only where the type itself is written, such as the kind of a journal record. A key
-that ends in `?` is left out while the field has its default value. Use it for every field added to
-a released class: old files then stay complete, and their digests stay the same.
+`tag` is needed only where the type itself is written, such as the kind of a journal record.
+`renamed` maps a field to its key. An `optional` field is left out while it has its default value.
 
-To add a field, append it with a default that means what the released version did, and append its
-key with `?`. Never change a released key, tag or enum value, and do not use `dataclasses.asdict` or
+To add a field to a released class, append it with a default that means what the released version
+did, and list it in `optional`: old files then stay complete, and their digests stay the same. To
+rename a field, keep its key in `renamed`. Then update tests/fixtures/wire-names.txt, which pins every
+name. Never change a released key, tag or enum value, and do not use `dataclasses.asdict` or
 `Class(**data)` for stored data. tests/test_wire.py and tests/compat check this.
 
-Writers call `to_dict`, `to_shallow_dict` and `get_tag`; readers call `from_dict`. A missing name
-never stops a run or an abort: the Python name is used, with a MissingNameWarning that only the
-tests turn into an error. This module is on the abort path and imports only the standard library.
+Writers call `to_dict`, `to_shallow_dict` and `get_tag`; readers call `from_dict`. A missing or wrong
+declaration never stops a run or an abort: the Python name is used, with a MissingNameWarning that only
+the tests turn into an error. This module is on the abort path and imports only the standard library.
 """
 
 import warnings
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import MISSING, Field, fields, is_dataclass
 from typing import Any, NamedTuple, TypeVar
 
@@ -32,7 +34,7 @@ T = TypeVar("T")
 
 
 class MissingNameWarning(Warning):
-    """A class or field without a wire name was written or read."""
+    """A class whose declaration is missing or wrong was written or read."""
 
 
 # Printing it could block an abort on a full pipe. pytest puts its own filter in front of this one.
@@ -42,8 +44,9 @@ warnings.filterwarnings("ignore", category=MissingNameWarning)
 class Declaration(NamedTuple):
     """The arguments of `names` for one class."""
 
-    keys: tuple[str, ...]
     tag: str | None
+    renamed: Mapping[str, str]
+    optional: Sequence[str]
 
 
 class WireField(NamedTuple):
@@ -59,11 +62,13 @@ DECLARATIONS: dict[type, Declaration] = {}
 _FIELDS: dict[type, tuple[WireField, ...]] = {}
 
 
-def names(*keys: str, tag: str | None = None) -> Callable[[type[T]], type[T]]:
-    """Declare the wire names of a dataclass. Each string holds keys separated by spaces."""
+def names(
+    *, tag: str | None = None, renamed: Mapping[str, str] | None = None, optional: Sequence[str] = ()
+) -> Callable[[type[T]], type[T]]:
+    """Declare that a dataclass is stored. `renamed` and `optional` refer to fields by their Python names."""
 
     def declare(cls: type[T]) -> type[T]:
-        DECLARATIONS[cls] = Declaration(tuple(" ".join(keys).split()), tag)
+        DECLARATIONS[cls] = Declaration(tag, renamed or {}, optional)
 
         def get_key(attribute: str) -> str:
             return next(field.key for field in get_fields(cls) if field.attribute == attribute)
@@ -79,12 +84,17 @@ def get_fields(cls: type) -> tuple[WireField, ...]:
     """Return the fields of a dataclass with their keys, in the order in which they are written."""
     if cls in _FIELDS:
         return _FIELDS[cls]
-    members, declaration = fields(cls), DECLARATIONS.get(cls)
-    keys = () if declaration is None else declaration.keys
-    if declaration is None or len(keys) != len(members):
-        _warn(cls, f"has {len(members)} fields and {len(keys)} wire names")
-        keys = tuple(member.name for member in members)
-    return _FIELDS.setdefault(cls, tuple(map(_bind_key, keys, members)))
+    declaration = DECLARATIONS.get(cls)
+    if declaration is None:
+        _warn(cls, "has no wire names")
+        declaration = Declaration(tag=None, renamed={}, optional=())
+    members = fields(cls)
+    attributes = {member.name for member in members}
+    for attribute in (*declaration.renamed, *declaration.optional):
+        if attribute not in attributes:
+            _warn(cls, f"has no field {attribute!r}, which its wire names refer to")
+    wire_fields = tuple(_bind_key(member, declaration) for member in members)
+    return _FIELDS.setdefault(cls, wire_fields)
 
 
 def get_tag(record: object) -> str:
@@ -127,11 +137,12 @@ def from_dict(cls: type[T], data: Mapping[str, Any]) -> T:
     return cls(**to_arguments(cls, data))
 
 
-def _bind_key(key: str, member: "Field[Any]") -> WireField:
-    if not key.endswith("?"):
+def _bind_key(member: "Field[Any]", declaration: Declaration) -> WireField:
+    key = declaration.renamed.get(member.name, member.name)
+    if member.name not in declaration.optional:
         return WireField(key, member.name, member.type)
     default = member.default if member.default_factory is MISSING else member.default_factory()
-    return WireField(key.removesuffix("?"), member.name, member.type, default)
+    return WireField(key, member.name, member.type, default)
 
 
 def _convert(value: object) -> object:

@@ -6,7 +6,7 @@ import json
 import subprocess
 import sys
 import typing
-from dataclasses import MISSING, dataclass, field, fields, is_dataclass
+from dataclasses import MISSING, dataclass, field, is_dataclass
 from pathlib import Path
 
 import pytest
@@ -24,14 +24,18 @@ PACKAGE = Path(stressor.__file__).parent
 PINNED_NAMES = Path(__file__).parent / "fixtures" / "wire-names.txt"
 
 
-@wire.names("host at_s")
+@wire.names(renamed={"time_s": "at_s", "hostname": "host"})
 @dataclass(frozen=True, slots=True)
 class Endpoint:
     hostname: str
     time_s: float
 
 
-@wire.names("peers", "retries? labels?", tag="GuardLost")
+@wire.names(
+    tag="GuardLost",
+    renamed={"endpoints": "peers", "attempts": "retries", "tags": "labels"},
+    optional=["attempts", "tags"],
+)
 @dataclass(frozen=True, slots=True)
 class Disconnected:
     endpoints: tuple[Endpoint, ...]
@@ -70,10 +74,21 @@ def test_undeclared_class_fails_in_a_test():
     class Undeclared:
         count: int
 
-    with pytest.raises(wire.MissingNameWarning, match="Undeclared has 1 fields and 0 wire names"):
+    with pytest.raises(wire.MissingNameWarning, match="Undeclared has no wire names"):
         encode_value(Undeclared(1))
     with pytest.raises(wire.MissingNameWarning, match="Endpoint has no wire tag"):
         wire.get_tag(EVENT.endpoints[0])
+
+
+@pytest.mark.parametrize("arguments", [{"renamed": {"cuont": "n"}}, {"optional": ["cuont"]}])
+def test_declaration_of_an_unknown_field_fails_in_a_test(arguments):
+    @wire.names(**arguments)
+    @dataclass
+    class Misspelled:
+        count: int = 0
+
+    with pytest.raises(wire.MissingNameWarning, match="Misspelled has no field 'cuont'"):
+        wire.to_dict(Misspelled())
 
 
 def test_undeclared_class_is_written_silently_outside_tests():
@@ -124,16 +139,22 @@ def test_wire_names_equal_the_pinned_ones(declarations):
     assert sorted(current) == sorted(pinned), f"follow the steps in stressor/wire.py, then update {PINNED_NAMES.name}"
 
 
-def test_every_field_has_one_wire_name_at_its_own_position(declarations):
+def list_keys(cls):
+    return [member.key for member in wire.get_fields(cls)]
+
+
+def test_no_two_fields_share_a_key(declarations):
     assert declarations
+    for cls in declarations:
+        keys = list_keys(cls)
+        assert len(set(keys)) == len(keys), f"{cls}: {keys}"
+
+
+def test_every_optional_field_has_a_default(declarations):
     for cls, declaration in declarations.items():
-        attributes = [member.name for member in fields(cls)]
-        keys = [key.removesuffix("?") for key in declaration.keys]
-        assert len(set(keys)) == len(keys) == len(attributes), f"{cls}: {keys} for {attributes}"
-        misplaced = [
-            key for key, attribute in zip(keys, attributes, strict=True) if key != attribute and key in attributes
-        ]
-        assert not misplaced, f"{cls}: list the wire names in the order of the fields"
+        for member in wire.get_fields(cls):
+            if member.attribute in declaration.optional:
+                assert member.omitted_value is not MISSING, f"{cls}: give {member.attribute} a default"
 
 
 def test_every_class_nested_in_a_persisted_class_is_declared(declarations):
@@ -150,8 +171,12 @@ def test_every_class_nested_in_a_persisted_class_is_declared(declarations):
 @pytest.mark.parametrize("union", [events.Event, effects.Effect, recover_model.RecoveryDecision])
 def test_every_event_effect_and_decision_has_its_own_tag(union, declarations):
     tags = {cls: cls in declarations and declarations[cls].tag for cls in typing.get_args(union)}
-    assert not [cls for cls, tag in tags.items() if not tag], "add @wire.names(..., tag=...)"
+    assert not [cls for cls, tag in tags.items() if not tag], "add @wire.names(tag=...)"
     assert len(set(tags.values())) == len(tags)
+
+
+def list_required_keys(cls):
+    return [member.key for member in wire.get_fields(cls) if member.omitted_value is MISSING]
 
 
 def test_released_wire_names_are_still_declared(declarations):
@@ -160,8 +185,8 @@ def test_released_wire_names_are_still_declared(declarations):
     for line in (RELEASE / "wire-names.txt").read_text().splitlines():
         tag, _, keys = line.partition(":")
         if not any(
-            tag in ("-", current.tag) and [k for k in current.keys if k in keys.split()] == keys.split()
-            for current in declarations.values()
+            tag in ("-", current.tag) and [k for k in list_required_keys(cls) if k in keys.split()] == keys.split()
+            for cls, current in declarations.items()
         ):
             missing.append(line)
     assert missing == []

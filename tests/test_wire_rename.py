@@ -1,4 +1,4 @@
-"""Renames persisted classes and fields in a copy of the package: the output stays the same."""
+"""Renames persisted classes and fields in a copy of the package, and keeps their keys: the output stays the same."""
 
 import ast
 import shutil
@@ -68,7 +68,26 @@ def choose_names(trees):
     return names
 
 
+def keep_wire_keys(cls, names):
+    """Rewrite a class's declaration so that its fields keep their keys once `names` are renamed."""
+    (call,) = (decorator for decorator in cls.decorator_list if ast.unparse(decorator).startswith("wire.names"))
+    declared = {keyword.arg: ast.literal_eval(keyword.value) for keyword in call.keywords}
+    renamed, optional = {}, []
+    for item in cls.body:
+        if not isinstance(item, ast.AnnAssign) or "ClassVar" in ast.unparse(item.annotation):
+            continue
+        old_name = item.target.id
+        new_name = old_name + SUFFIX if old_name in names else old_name
+        renamed[new_name] = declared.get("renamed", {}).get(old_name, old_name)
+        if old_name in declared.get("optional", ()):
+            optional.append(new_name)
+    source = f"names(tag={declared.get('tag')!r}, renamed={renamed!r}, optional={optional!r})"
+    call.keywords = ast.parse(source, mode="eval").body.keywords
+
+
 def rename_identifiers(tree, names):
+    for cls in find_persisted_classes(tree):
+        keep_wire_keys(cls, names)
     for node in ast.walk(tree):
         for attribute in ("id", "attr", "arg", "name"):
             if getattr(node, attribute, None) in names:

@@ -30,7 +30,7 @@ LINE_LIMIT_BYTES = 256 * 1024
 SOCKET_NAME = "control.sock"
 
 
-@wire.names("who origin reason")
+@wire.names(renamed={"user": "who"})
 @dataclass(frozen=True, slots=True)
 class AbortRequest:
     """The user who requests the stop, their SSH session or terminal, and the reason."""

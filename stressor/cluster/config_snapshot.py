@@ -57,7 +57,7 @@ COMPLETE_TOPICS = frozenset({ConfigTopic.API_GATES, ConfigTopic.KUBELET, ConfigT
 """Topics that are read completely or not at all, so a missing setting is unset rather than unread."""
 
 
-@wire.names("topic nodes settings")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class SettingsGroup:
     """Nodes with identical settings for a topic."""
@@ -70,7 +70,7 @@ class SettingsGroup:
 ConfigSnapshot = tuple[SettingsGroup, ...]
 
 
-@wire.names("topic name before after nodes count")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class SettingChange:
     """A setting that changed on `count` nodes. `nodes` lists the first MAX_NAMED_NODES, and is empty for a cluster-wide
@@ -84,7 +84,7 @@ class SettingChange:
     count: int
 
 
-@wire.names("topic nodes count")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class UnrecordedTopic:
     """A topic that only one of the two runs recorded completely on these nodes."""
@@ -94,7 +94,7 @@ class UnrecordedTopic:
     count: int
 
 
-@wire.names("changed more not_known")
+@wire.names(renamed={"omitted": "more", "unrecorded": "not_known"})
 @dataclass(frozen=True, slots=True)
 class ConfigDiff:
     """The difference between two snapshots. `omitted` counts, per topic, the changes beyond those in `changed`."""

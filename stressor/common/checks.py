@@ -29,7 +29,10 @@ class CheckLevel(StrEnum):
 _SEVERITY = (CheckLevel.PASS, CheckLevel.SKIP, CheckLevel.WARN, CheckLevel.FAIL)
 
 
-@wire.names("check host level text remedy unknown code? setting? max_value? settings? unused_worker?")
+@wire.names(
+    renamed={"is_on_unused_worker": "unused_worker"},
+    optional=["code", "setting", "max_value", "settings", "is_on_unused_worker"],
+)
 @dataclass(frozen=True, slots=True)
 class CheckFinding:
     """One preflight result. `host` is empty for cluster-wide findings; `code` is a stable condition name.

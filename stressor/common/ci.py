@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from stressor import wire
 
 
-@wire.names("revision build_url")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class CiJob:
     """The git revision and URL of the CI job that started a run; empty if unknown."""

@@ -15,7 +15,7 @@ class RequestType(StrEnum):
     READS = "reads"
 
 
-@wire.names("server sent failed slow unknown p50_s p99_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class ServerRequests:
     """The requests to one API server. Of those `sent`, `failed` got an error and `slow` got no answer in time.
@@ -37,7 +37,7 @@ class ServerRequests:
         return self.failed + self.slow
 
 
-@wire.names("server type from_unix_s to_unix_s sent failed slow first_error outage_s outage_offset_s?")
+@wire.names(renamed={"request_type": "type"}, optional=["outage_offset_s"])
 @dataclass(frozen=True, slots=True)
 class MissPeriod:
     """Misses on one API server that followed each other closely. `sent` counts all requests in that time.
@@ -74,7 +74,7 @@ class MissPeriod:
         return self.to_unix_s - self.from_unix_s
 
 
-@wire.names("from_unix_s to_unix_s verdict servers")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class ObjectiveWindow:
     """About five minutes of a soak. PASS: every server met the objective. FAIL: one missed it."""
@@ -85,7 +85,7 @@ class ObjectiveWindow:
     servers: tuple[ServerRequests, ...]
 
 
-@wire.names("server from_unix_s to_unix_s p50_s p99_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class LatencyPoint:
     """A point of a soak's timeline. The percentiles are as in `ServerRequests`."""
@@ -97,7 +97,7 @@ class LatencyPoint:
     p99_s: float | None
 
 
-@wire.names("objective judged servers periods windows latency? has_wide_margin? expected_periods?")
+@wire.names(optional=["latency", "has_wide_margin", "expected_periods"])
 @dataclass(frozen=True, slots=True)
 class RequestSummary:
     """`servers` and `windows` count the requests of the `judged` type under load. Only a soak has windows.

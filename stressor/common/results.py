@@ -13,7 +13,7 @@ MIN_READINGS_RATIO = 0.5
 """Of the expected readings. With fewer, the missing ones could change any median."""
 
 
-@wire.names("name value source n expected low high")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Measurement:
     """A measured value, or None if it was not measured. The name ends in the unit.
@@ -31,7 +31,7 @@ class Measurement:
     high: float | None = None
 
 
-@wire.names("severity text advice code? settings? command?")
+@wire.names(optional=["code", "settings", "command"])
 @dataclass(frozen=True, slots=True)
 class Finding:
     """An observation for the operator, with advice and a stable `code`. Lists are sorted most severe first.
@@ -49,7 +49,7 @@ class Finding:
     command: str = ""
 
 
-@wire.names("server type idle_s loaded_s has_risen")
+@wire.names(renamed={"request_type": "type"})
 @dataclass(frozen=True, slots=True)
 class LatencyChange:
     """One API server's median latency while idle and under load. Both are finite and above zero.
@@ -68,7 +68,7 @@ class LatencyChange:
         return self.loaded_s / self.idle_s
 
 
-@wire.names("resource unit scope carried exceeded available limited_by latency? is_burst? paced_at? search?")
+@wire.names(optional=["latency", "is_burst", "paced_at", "search"])
 @dataclass(frozen=True, slots=True)
 class Capacity:
     """A phase's answer for one resource, such as "CPU" in "cores" with the scope "per control-plane node".
@@ -97,7 +97,7 @@ class Capacity:
     search: SearchSummary | None = None
 
 
-@wire.names("series load value_s low_s high_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class CurvePoint:
     """A latency at a load, with its 95 % interval if known. `series` names the line, such as an API server."""
@@ -109,7 +109,7 @@ class CurvePoint:
     high_s: float | None = None
 
 
-@wire.names("series load missed")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class CurveGap:
     """A load that no line of a curve may cross: `missed` requests failed or were slow, or the latency is unknown."""
@@ -120,8 +120,8 @@ class CurveGap:
 
 
 @wire.names(
-    "phase kind verdict measured limit binds confidence figures reasons findings capacity? curve?",
-    "requests? events? soak? curve_gaps?",
+    renamed={"bottleneck": "binds", "measurements": "figures"},
+    optional=["capacity", "curve", "requests", "events", "soak", "curve_gaps"],
 )
 @dataclass(frozen=True, slots=True)
 class PhaseResult:
@@ -150,7 +150,7 @@ class PhaseResult:
     curve_gaps: tuple[CurveGap, ...] = ()
 
 
-@wire.names("result planned_steps latencies lost_boot_ids?")
+@wire.names(optional=["lost_boot_ids"])
 @dataclass(frozen=True, slots=True)
 class SoakPart:
     """What one run measured of a soak. `result` does not count the interruption, so it is no verdict on the soak.

@@ -31,10 +31,7 @@ class TrialOutcome(StrEnum):
     INVALID = "invalid"
 
 
-@wire.names(
-    "purpose level value outcome detail from_s to_s held_s",
-    "server sent missed p99_s has_stall achieved shortfall step margin_signal unknown?",
-)
+@wire.names(optional=["unknown"])
 @dataclass(frozen=True, slots=True)
 class SearchTrial:
     """One step of a capacity search, or one check of the idle cluster, which has IDLE_LEVEL and no `step`.
@@ -87,10 +84,7 @@ class SearchLimit(StrEnum):
     NOT_MEASURED = "not_measured"
 
 
-@wire.names(
-    "ended_by judged trials confirmed_s sent missed p99_s is_disturbed unconfirmed component",
-    "objective stop_reason last_load",
-)
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class SearchSummary:
     """How a capacity search reached its answer. `ended_by` is None if it has none.

@@ -19,7 +19,7 @@ class EventKind(StrEnum):
     API_UNREADY = "api_unready"
 
 
-@wire.names("at_unix_s kind host text is_context")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class TimelineEvent:
     """Something that happened during a soak. With `is_context`, it does not count in the verdict."""
@@ -31,7 +31,7 @@ class TimelineEvent:
     is_context: bool
 
 
-@wire.names("run from_unix_s to_unix_s end_text")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class SoakSegment:
     """An unbroken stretch of measured load, which reports call a part. `end_text` says why it ended."""
@@ -46,7 +46,7 @@ class SoakSegment:
         return self.to_unix_s - self.from_unix_s
 
 
-@wire.names("required_s parts is_resumable?")
+@wire.names(renamed={"segments": "parts"}, optional=["is_resumable"])
 @dataclass(frozen=True, slots=True)
 class SoakSummary:
     """The segments of this run and of the runs that it resumes, in time order.

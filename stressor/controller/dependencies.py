@@ -16,7 +16,7 @@ from stressor.model import DeferredPhase, ExcludedNode, Phase, Plan, UnmeasuredP
 _VERDICT_TEXT = {Verdict.UNKNOWN: "was not valid", Verdict.FAIL: "failed"}
 
 
-@wire.names("run phase kind nodes amount why fraction?")
+@wire.names(renamed={"reason": "why"}, optional=["fraction"])
 @dataclass(frozen=True, slots=True)
 class SustainedLoad:
     """The load per node that a phase of `run` allows a soak: busy cores for CPU, bytes for MEMORY, and otherwise the
@@ -35,7 +35,7 @@ class SustainedLoad:
     fraction: float | None = None
 
 
-@wire.names("run phases skipped borne soak_parts? unmeasured? excluded_nodes?")
+@wire.names(renamed={"sustained": "borne"}, optional=["soak_parts", "unmeasured", "excluded_nodes"])
 @dataclass(frozen=True, slots=True)
 class ResumedRun:
     """The earlier run that a run continues: its phase results, the remaining phases that those results rule out, and

@@ -7,7 +7,7 @@ from stressor.common.search_results import SearchTrial, TrialPurpose
 from stressor.model import Breach, RampStop, Step, StopReason
 
 
-@wire.names("hosts", tag="ArmGuards")
+@wire.names(tag="ArmGuards")
 @dataclass(frozen=True, slots=True)
 class ArmGuards:
     """Open a channel to each host, start the guard there, arm it for the run."""
@@ -21,7 +21,7 @@ class SendHeartbeat:
     """Send a heartbeat to all guards. Emitted only after a tick was fully processed."""
 
 
-@wire.names("hosts", tag="WatchLoad")
+@wire.names(tag="WatchLoad")
 @dataclass(frozen=True, slots=True)
 class WatchLoad:
     """Have the guards scan for the run's marked processes."""
@@ -29,7 +29,7 @@ class WatchLoad:
     hosts: tuple[str, ...]
 
 
-@wire.names("step issued_at_s", tag="StartLoad")
+@wire.names(tag="StartLoad")
 @dataclass(frozen=True, slots=True)
 class StartLoad:
     """Start a step's Jobs after a round trip to all guards. Expires 2 s after `issued_at_s`."""
@@ -38,7 +38,7 @@ class StartLoad:
     issued_at_s: float
 
 
-@wire.names("step count until_s last", tag="GrantRequests")
+@wire.names(tag="GrantRequests")
 @dataclass(frozen=True, slots=True)
 class GrantRequests:
     """Allow up to `count` requests to each API server that step `step` loads, or that many of its paced Jobs.
@@ -53,7 +53,7 @@ class GrantRequests:
     last: bool = False
 
 
-@wire.names("until_s may_write", tag="GrantProbe")
+@wire.names(tag="GrantProbe")
 @dataclass(frozen=True, slots=True)
 class GrantProbe:
     """Allow the latency probe to start requests until `until_s`. The journal keeps only changes of `may_write`."""
@@ -68,7 +68,7 @@ class StopProbe:
     """End the latency probe and cut its pending requests."""
 
 
-@wire.names("to issued_at_s", tag="MoveLeader")
+@wire.names(tag="MoveLeader")
 @dataclass(frozen=True, slots=True)
 class MoveLeader:
     """Transfer etcd leadership to host `to`, only while no load runs. Expires TRANSFER_EXPIRY_S after `issued_at_s`."""
@@ -77,7 +77,7 @@ class MoveLeader:
     issued_at_s: float
 
 
-@wire.names("phase kind why has_failed?", tag="SkipPhase")
+@wire.names(tag="SkipPhase", renamed={"reason": "why"}, optional=["has_failed"])
 @dataclass(frozen=True, slots=True)
 class SkipPhase:
     """Record that the rest of a phase is skipped: a dependency did not pass, or a leader transfer failed.
@@ -91,7 +91,9 @@ class SkipPhase:
     has_failed: bool = False
 
 
-@wire.names("phase text dropped_steps? stop? trial? good? bad? next_purpose? next_level?", tag="RecordDecision")
+@wire.names(
+    tag="RecordDecision", optional=["dropped_steps", "stop", "trial", "good", "bad", "next_purpose", "next_level"]
+)
 @dataclass(frozen=True, slots=True)
 class RecordDecision:
     """Record how a step of a ramp or an extended hold was evaluated, and what follows.
@@ -112,7 +114,7 @@ class RecordDecision:
     next_level: int | None = None
 
 
-@wire.names("phase period limit_s reason", tag="ExtendIdle")
+@wire.names(tag="ExtendIdle")
 @dataclass(frozen=True, slots=True)
 class ExtendIdle:
     """Record that a phase's `period`, "baseline" or "cool-down", continues for up to `limit_s` in total."""
@@ -123,7 +125,7 @@ class ExtendIdle:
     reason: str
 
 
-@wire.names("phase from_s", tag="SetBaseline")
+@wire.names(tag="SetBaseline")
 @dataclass(frozen=True, slots=True)
 class SetBaseline:
     """Record that a phase's baseline starts at `from_s`, because latency was still high from the previous phase."""
@@ -132,7 +134,7 @@ class SetBaseline:
     from_s: float
 
 
-@wire.names("step hosts reason?", tag="EndStep")
+@wire.names(tag="EndStep", optional=["reason"])
 @dataclass(frozen=True, slots=True)
 class EndStep:
     """Have guards kill a step's load, without a tombstone. `reason` is empty when the command is repeated."""
@@ -142,7 +144,7 @@ class EndStep:
     reason: str = ""
 
 
-@wire.names("hosts", tag="ProveClean")
+@wire.names(tag="ProveClean")
 @dataclass(frozen=True, slots=True)
 class ProveClean:
     """Have guards prove that no load of the run is left, killing nothing."""
@@ -150,7 +152,7 @@ class ProveClean:
     hosts: tuple[str, ...]
 
 
-@wire.names("breach", tag="WarnOperator")
+@wire.names(tag="WarnOperator")
 @dataclass(frozen=True, slots=True)
 class WarnOperator:
     """Report that a warning gate fired."""
@@ -158,7 +160,7 @@ class WarnOperator:
     breach: Breach
 
 
-@wire.names("reason detail breach is_automatic? silent_hosts? last_contact_s?", tag="StopLoad")
+@wire.names(tag="StopLoad", optional=["is_automatic", "silent_hosts", "last_contact_s"])
 @dataclass(frozen=True, slots=True)
 class StopLoad:
     """Kill through all armed guards. `breach` is the cause where a gate fired.
@@ -175,7 +177,7 @@ class StopLoad:
     last_contact_s: float | None = None
 
 
-@wire.names("host unseen_load? pod_uids? unverified_s?", tag="ColdKill")
+@wire.names(tag="ColdKill", optional=["unseen_load", "pod_uids", "unverified_s"])
 @dataclass(frozen=True, slots=True)
 class KillOverSsh:
     """Kill on one host over a new SSH connection, because its guard gave no acknowledgement or no proof.
@@ -190,7 +192,7 @@ class KillOverSsh:
     unverified_s: float = 0.0
 
 
-@wire.names("suspend_only", tag="CleanUp")
+@wire.names(tag="CleanUp")
 @dataclass(frozen=True, slots=True)
 class CleanUp:
     """Remove the run's objects from the API in a child process. `suspend_only` after an abort."""
@@ -205,7 +207,7 @@ class Disarm:
     late-starting load until the deadline."""
 
 
-@wire.names("exit_code summary by_operator?", tag="Finish")
+@wire.names(tag="Finish", optional=["by_operator"])
 @dataclass(frozen=True, slots=True)
 class Finish:
     """The run is over. Evaluating its phases may still raise an `exit_code` of 0 or 6.

@@ -12,7 +12,7 @@ from stressor import wire
 from stressor.model import HostProof, LoadResult, PendingPod, ProbeWindow, Sample, StopReason
 
 
-@wire.names("at_s lateness_s", tag="Tick")
+@wire.names(tag="Tick")
 @dataclass(frozen=True, slots=True)
 class Tick:
     """The event loop's periodic timer. `lateness_s` is its delay."""
@@ -21,7 +21,7 @@ class Tick:
     lateness_s: float
 
 
-@wire.names("at_s sample", tag="SampleTaken")
+@wire.names(tag="SampleTaken")
 @dataclass(frozen=True, slots=True)
 class SampleTaken:
     """A probe's reading arrived."""
@@ -30,7 +30,7 @@ class SampleTaken:
     sample: Sample
 
 
-@wire.names("at_s windows", tag="ProbeMeasured")
+@wire.names(tag="ProbeMeasured")
 @dataclass(frozen=True, slots=True)
 class ProbeMeasured:
     """The latency probe completed its histograms of one interval."""
@@ -39,7 +39,7 @@ class ProbeMeasured:
     windows: tuple[ProbeWindow, ...]
 
 
-@wire.names("at_s host facts", tag="GuardArmed")
+@wire.names(tag="GuardArmed")
 @dataclass(frozen=True, slots=True)
 class GuardArmed:
     """A host acknowledged arming; `facts` lists its active limits and backstops."""
@@ -49,7 +49,7 @@ class GuardArmed:
     facts: tuple[str, ...]
 
 
-@wire.names("at_s host reason lock_holder", tag="GuardRefused")
+@wire.names(tag="GuardRefused")
 @dataclass(frozen=True, slots=True)
 class GuardRefused:
     """A host could not be armed. `lock_holder` names the run that holds the host, if one does."""
@@ -60,7 +60,7 @@ class GuardRefused:
     lock_holder: str | None = None
 
 
-@wire.names("at_s host verb round_trip_s", tag="GuardAcknowledged")
+@wire.names(tag="GuardAcknowledged", renamed={"command": "verb"})
 @dataclass(frozen=True, slots=True)
 class GuardAcknowledged:
     """A guard acknowledged `command`, `round_trip_s` after it was sent."""
@@ -71,7 +71,7 @@ class GuardAcknowledged:
     round_trip_s: float
 
 
-@wire.names("at_s host reason", tag="GuardLost")
+@wire.names(tag="GuardLost")
 @dataclass(frozen=True, slots=True)
 class GuardLost:
     """A guard's channel broke. The host's dead-man switch is expected to kill the load there."""
@@ -81,7 +81,7 @@ class GuardLost:
     reason: str
 
 
-@wire.names("at_s host reason tombstone_reason?", tag="GuardTripped")
+@wire.names(tag="GuardTripped", optional=["tombstone_reason"])
 @dataclass(frozen=True, slots=True)
 class GuardTripped:
     """A guard killed the load itself: missed heartbeat, deadline, local limit or tombstone.
@@ -95,7 +95,7 @@ class GuardTripped:
     tombstone_reason: str = ""
 
 
-@wire.names("at_s step pods", tag="LoadCreated")
+@wire.names(tag="LoadCreated")
 @dataclass(frozen=True, slots=True)
 class LoadCreated:
     """The API accepted all Jobs of a step. `pods` is the number per node."""
@@ -105,7 +105,7 @@ class LoadCreated:
     pods: int = 1
 
 
-@wire.names("at_s step reason created", "nodes?", tag="StartDropped")
+@wire.names(tag="StartDropped", optional=["nodes"])
 @dataclass(frozen=True, slots=True)
 class StartDropped:
     """A start was abandoned after `created` Jobs may have been created. They are on the step's first nodes, unless
@@ -118,7 +118,7 @@ class StartDropped:
     nodes: tuple[str, ...] = ()
 
 
-@wire.names("at_s step pods", tag="PodsPending")
+@wire.names(tag="PodsPending")
 @dataclass(frozen=True, slots=True)
 class PodsPending:
     """The nodes of a step whose pods are blocked or slow to start. Replaces the previous report."""
@@ -138,7 +138,7 @@ class PodFinding(StrEnum):
     NO_POD = "no_pod"
 
 
-@wire.names("at_s step node finding pod_uids detail", tag="PodsChecked")
+@wire.names(tag="PodsChecked")
 @dataclass(frozen=True, slots=True)
 class PodsChecked:
     """The stored pods of a node were compared with the request. Replaces the previous finding."""
@@ -151,7 +151,7 @@ class PodsChecked:
     detail: str = ""
 
 
-@wire.names("at_s host processes commands", tag="LoadSeen")
+@wire.names(tag="LoadSeen")
 @dataclass(frozen=True, slots=True)
 class LoadSeen:
     """A guard's scan found `processes` live marked processes on the host."""
@@ -162,7 +162,7 @@ class LoadSeen:
     commands: tuple[str, ...]
 
 
-@wire.names("at_s step result", tag="LoadFinished")
+@wire.names(tag="LoadFinished")
 @dataclass(frozen=True, slots=True)
 class LoadFinished:
     """The load of a step ended on a node by itself, and its output was parsed."""
@@ -172,7 +172,7 @@ class LoadFinished:
     result: LoadResult
 
 
-@wire.names("at_s step faults unknowns is_final", tag="MemoryChecked")
+@wire.names(tag="MemoryChecked")
 @dataclass(frozen=True, slots=True)
 class MemoryChecked:
     """The OOM kills, evictions and MemoryPressure (`faults`) on the nodes of a memory ramp.
@@ -187,7 +187,7 @@ class MemoryChecked:
     is_final: bool = False
 
 
-@wire.names("at_s step detail is_margin?", tag="LoadMissed")
+@wire.names(tag="LoadMissed", optional=["is_margin"])
 @dataclass(frozen=True, slots=True)
 class LoadMissed:
     """The load of a capacity search has missed its own objective while it still runs, so its step can end early.
@@ -201,7 +201,7 @@ class LoadMissed:
     is_margin: bool = False
 
 
-@wire.names("at_s to was now problem", tag="LeaderMoved")
+@wire.names(tag="LeaderMoved", renamed={"previous": "was", "current": "now"})
 @dataclass(frozen=True, slots=True)
 class LeaderMoved:
     """The result of a leader transfer to `to`.
@@ -217,7 +217,7 @@ class LeaderMoved:
     problem: str = ""
 
 
-@wire.names("at_s proof cold", tag="HostProven")
+@wire.names(tag="HostProven", renamed={"over_new_connection": "cold"})
 @dataclass(frozen=True, slots=True)
 class HostProven:
     """A host's scan result after a kill or a proof request."""
@@ -227,7 +227,7 @@ class HostProven:
     over_new_connection: bool = False
 
 
-@wire.names("at_s reason detail is_automatic?", tag="StopRequested")
+@wire.names(tag="StopRequested", optional=["is_automatic"])
 @dataclass(frozen=True, slots=True)
 class StopRequested:
     """A stop was requested by something other than a gate. `is_automatic` is as in `StopLoad`."""
@@ -238,7 +238,7 @@ class StopRequested:
     is_automatic: bool = False
 
 
-@wire.names("at_s ok detail", tag="CleanupDone")
+@wire.names(tag="CleanupDone")
 @dataclass(frozen=True, slots=True)
 class CleanupDone:
     """API cleanup finished or failed. It is never part of the proof that load has stopped."""

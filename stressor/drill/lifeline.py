@@ -29,7 +29,7 @@ from stressor.state.lifeline import Lifeline, check_file_permissions, compute_ac
 from stressor.state.lookup import select_lifeline
 
 
-@wire.names("host number route why took_s pinned")
+@wire.names(renamed={"problem": "why"})
 @dataclass(frozen=True, slots=True)
 class RouteLogin:
     """The result of a login over one route. `problem` is None if it reached root. `pinned` means that all host keys are
@@ -60,7 +60,7 @@ def check_route_logins(
     yield from workers.stream_results(check_host, list(hosts))
 
 
-@wire.names("host routes proven reach_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class HostReachability:
     """`reach_s` is the time until a route reaches root, including failed routes before it. None if none does."""

@@ -59,7 +59,7 @@ class DrillVerdict(StrEnum):
     UNKNOWN = "unknown"
 
 
-@wire.names("host what evidence took_s detail of")
+@wire.names(renamed={"backstop": "what", "verdict": "evidence", "route": "of"})
 @dataclass(frozen=True, slots=True)
 class BackstopResult:
     """The result of one route or backstop test on one host. `took_s` runs from the trigger until the canary was found
@@ -83,7 +83,7 @@ class KillReport:
     seen: bool = True
 
 
-@wire.names("host way proven state stopped took_s detail place pid")
+@wire.names(renamed={"method": "way", "isolation": "place"})
 @dataclass(frozen=True, slots=True)
 class KillResult:
     """The result of one kill method on one host.

@@ -31,7 +31,7 @@ USER_HZ = 100
 """Clock ticks per second in /proc, on every Linux ABI (time(7))."""
 
 
-@wire.names("port queued pid")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Listener:
     """A listening TCP socket. `queued` is its accept queue (Recv-Q); `pid` is its owner, if known."""
@@ -41,7 +41,7 @@ class Listener:
     pid: int | None = None
 
 
-@wire.names("tid state wchan")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class ThreadState:
     """An etcd thread: its state letter (proc_pid_stat(5)) and its kernel wait channel, empty if none or unknown."""
@@ -51,7 +51,7 @@ class ThreadState:
     wchan: str = ""
 
 
-@wire.names("pid exe start_ticks cgroup argv")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class ProcessInfo:
     """A process, identified by its executable.
@@ -67,7 +67,7 @@ class ProcessInfo:
     argv: tuple[str, ...] = ()
 
 
-@wire.names("member_id is_active send_failures")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class PeerLink:
     """A member's connection to one peer, from its `etcd_network_*` metrics. The id is decimal."""
@@ -77,11 +77,7 @@ class PeerLink:
     send_failures: int | None = None
 
 
-@wire.names(
-    "at_s fsync_count fsync_sum_s fsync_buckets applied_index has_leader is_leader is_learner",
-    "process_start_unix_s slow_apply_count heartbeat_failures_count db_size_bytes db_in_use_bytes",
-    "quota_bytes peers?",
-)
+@wire.names(optional=["peers"])
 @dataclass(frozen=True, slots=True)
 class MemberCounters:
     """The counters from one scrape of etcd's /metrics. `at_s` is on the collector's clock."""
@@ -103,7 +99,7 @@ class MemberCounters:
     peers: tuple[PeerLink, ...] = ()
 
 
-@wire.names("cluster_id member_id leader raft_term raft_index applied_index version is_learner errors", "revision")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
     """The response of /v3/maintenance/status. Ids are decimal, as the gateway returns them."""
@@ -121,7 +117,7 @@ class MemberStatus:
     """The key-value store revision; 0 if unknown."""
 
 
-@wire.names("member_id name peer_urls client_urls is_learner")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class ListedMember:
     """One row of /v3/cluster/member/list. `name` is empty for a voter that never started."""
@@ -133,7 +129,7 @@ class ListedMember:
     is_learner: bool = False
 
 
-@wire.names("member_id name peer_urls")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class MemberIdentity:
     """The id, name and peer URLs of a member that is being replaced.
@@ -153,7 +149,7 @@ class Alarm(StrEnum):
     CORRUPT = "CORRUPT"
 
 
-@wire.names("ok took_s detail")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class RequestResult:
     """The result of one request. `ok` is False for an error response (`detail`), and None for a timeout."""
@@ -163,7 +159,7 @@ class RequestResult:
     detail: str = ""
 
 
-@wire.names("revision hash compact_revision")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class KeyValueHash:
     """A hashkv result. It is comparable only with another member's at the same revision."""
@@ -173,7 +169,7 @@ class KeyValueHash:
     compact_revision: int = 0
 
 
-@wire.names("where begins_unix_s ends_unix_s subject")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Certificate:
     """A certificate's validity in Unix seconds. `where` is a path, or `served:PORT`."""
@@ -184,7 +180,7 @@ class Certificate:
     subject: str = ""
 
 
-@wire.names("free_bytes free_inodes device")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class FilesystemSpace:
     """Free space and inodes on the data directory's file system, from df."""
@@ -194,7 +190,7 @@ class FilesystemSpace:
     device: str = ""
 
 
-@wire.names("read_count write_count in_flight_count")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class DeviceCounters:
     """/proc/diskstats of the data device: reads and writes (with flushes) since boot, and requests in flight."""
@@ -204,7 +200,7 @@ class DeviceCounters:
     in_flight_count: int
 
 
-@wire.names("path served")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class RuntimeSocket:
     """The socket of the container runtime that runs etcd. `served` is whether a process listens on it."""
@@ -213,7 +209,7 @@ class RuntimeSocket:
     served: bool | None = None
 
 
-@wire.names("ca cert key root?")
+@wire.names(optional=["root"])
 @dataclass(frozen=True, slots=True)
 class ClientFiles:
     """Host paths of a client certificate that etcd accepts, its key and the CA."""
@@ -225,7 +221,7 @@ class ClientFiles:
     """/proc/PID/root of etcd, for paths that exist only in its container."""
 
 
-@wire.names("address port")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Gateway:
     """The address of a member's JSON gateway, as seen from its host."""
@@ -237,7 +233,7 @@ class Gateway:
         return format_host_port(self.address, self.port)
 
 
-@wire.names("name source")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class ResetFlag:
     """A flag that removes all other members when this one starts, and the file, unit or process that has it."""
@@ -261,15 +257,22 @@ RESET_FLAG_REMEDY = (
 
 
 @wire.names(
-    "host problem addresses member_name distro distro_evidence data_dir other_data_dir unit",
-    "unit_state manifest client_port peer_port gateway processes threads threads_again listeners",
-    "queued_again lock_owner io_bytes disk watched_s psi_io_full_ratio storage counters health",
-    "livez readyz serializable linearizable status members alarms hashes certificates log_tail",
-    "clock_offset_s uptime_ticks election_timeout_s heartbeat_s initial_corrupt_check restarts",
-    "shim apiserver serves_api runtime_socket client_files kill_mode replacing",
-    "has_db? lock_owner_name?",
-    "api_port? peer_urls? client_urls? wal_dir? server_files? has_login_error?",
-    "reset_flags? is_start_config_unread? other_datastore? api_etcd_urls? other_etcd_ports? is_scan_missing?",
+    optional=[
+        "has_db",
+        "lock_owner_name",
+        "api_port",
+        "peer_urls",
+        "client_urls",
+        "wal_dir",
+        "server_files",
+        "has_login_error",
+        "reset_flags",
+        "is_start_config_unread",
+        "other_datastore",
+        "api_etcd_urls",
+        "other_etcd_ports",
+        "is_scan_missing",
+    ]
 )
 @dataclass(frozen=True, slots=True)
 class MemberFacts:
@@ -467,7 +470,7 @@ class NextStepCode(StrEnum):
     RESTORE = "restore"
 
 
-@wire.names("host state evidence signs next_command excluded next_code?")
+@wire.names(renamed={"kill_evidence": "signs"}, optional=["next_code"])
 @dataclass(frozen=True, slots=True)
 class MemberFinding:
     """The diagnosis of one member. It may be killed only if `kill_evidence` is not empty."""
@@ -536,7 +539,7 @@ _NON_FAULT_KINDS = frozenset(
 )
 
 
-@wire.names("kind message hosts member_id next_step pid")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Cause:
     """One cause, with the hosts that it concerns (none: the cluster) and what the operator does.
@@ -606,7 +609,7 @@ class Diagnosis:
         return next((check for check in self.pause_checks if check.host == host), missing)
 
 
-@wire.names("scope warnings")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class Coverage:
     """What a verdict covers (I12).
@@ -630,7 +633,7 @@ FREE_SPACE_FACTOR = 1.2
 _MIB = 2**20
 
 
-@wire.names("size in_use quota")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class DbUsage:
     """Database size, bytes in use and quota. A `quota` of 0 or less means none (--quota-backend-bytes=-1)."""

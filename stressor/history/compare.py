@@ -33,7 +33,7 @@ class DifferenceStatus(StrEnum):
     UNKNOWN = "unknown"
 
 
-@wire.names("figure doubt")
+@wire.names(renamed={"measurement": "figure", "invalid_reason": "doubt"})
 @dataclass(frozen=True, slots=True)
 class ComparedValue:
     """A measurement in one of the two runs; None if that run lacks it."""
@@ -47,7 +47,7 @@ class ComparedValue:
         return None if self.measurement is None else self.measurement.value
 
 
-@wire.names("phase name source before after change note?")
+@wire.names(renamed={"status": "change"}, optional=["note"])
 @dataclass(frozen=True, slots=True)
 class MeasurementDifference:
     """One measurement in both runs. In `source`, `*` stands for any host.
@@ -73,7 +73,7 @@ class MeasurementDifference:
         return ratio if isfinite(ratio) else None
 
 
-@wire.names("component before after nodes")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class VersionChange:
     """A component whose version changed, and the affected nodes (none for stressor itself)."""
@@ -216,7 +216,14 @@ def _get_interval(measurement: Measurement) -> tuple[float, float]:
     return min(measurement.low, value), max(measurement.high, value)
 
 
-@wire.names("upgrades revision plan unknown setup")
+@wire.names(
+    renamed={
+        "version_changes": "upgrades",
+        "plan_changed": "plan",
+        "versions_unknown": "unknown",
+        "config_changes": "setup",
+    }
+)
 @dataclass(frozen=True, slots=True)
 class RunDiff:
     """What changed between the last good run and the first bad one.

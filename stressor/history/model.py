@@ -32,7 +32,7 @@ UNITS: Mapping[str, str] = MappingProxyType(
 """Keyed by name suffix, longer suffixes first. Ratios and counts have no unit."""
 
 
-@wire.names("node component version")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class ComponentVersion:
     """The version of a component (kubelet, kernel, os) on a node."""
@@ -42,7 +42,7 @@ class ComponentVersion:
     version: str
 
 
-@wire.names("figure place")
+@wire.names(renamed={"measurement": "figure", "source_pattern": "place"})
 @dataclass(frozen=True, slots=True)
 class StoredMeasurement:
     """A stored measurement. `source_pattern` is its source with `*` for each host name.
@@ -54,7 +54,7 @@ class StoredMeasurement:
     source_pattern: str
 
 
-@wire.names("phase kind verdict measured doubt figures")
+@wire.names(renamed={"invalid_reason": "doubt", "measurements": "figures"})
 @dataclass(frozen=True, slots=True)
 class StoredPhase:
     """A stored phase. A non-empty `invalid_reason` invalidates all its measurements."""
@@ -67,7 +67,7 @@ class StoredPhase:
     measurements: tuple[StoredMeasurement, ...] = ()
 
 
-@wire.names("kind params nodes unit ceiling objective judged ended_by is_disturbed")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class SearchConditions:
     """How a capacity search measured. `params` are those of its load that no level changes."""
@@ -83,7 +83,7 @@ class SearchConditions:
     is_disturbed: bool
 
 
-@wire.names("probe_rate_per_s image tools loads searches? nodes?")
+@wire.names(optional=["searches", "nodes"])
 @dataclass(frozen=True, slots=True)
 class RunConditions:
     """What stressor itself contributed to a run's measurements.
@@ -101,8 +101,8 @@ class RunConditions:
 
 
 @wire.names(
-    "run cluster suite started_unix_s verdict exit_code plan version judged_by job versions",
-    "phases setup workers_only? conditions? operator_stop?",
+    renamed={"evaluator_version": "judged_by", "config_snapshot": "setup"},
+    optional=["workers_only", "conditions", "operator_stop"],
 )
 @dataclass(frozen=True, slots=True)
 class StoredRun:
@@ -131,7 +131,7 @@ class StoredRun:
     operator_stop: OperatorStop | None = None
 
 
-@wire.names("cluster suite phase name source")
+@wire.names()
 @dataclass(frozen=True, slots=True, order=True)
 class HistoryMetric:
     """One measurement across the runs of a suite on a cluster.
@@ -154,7 +154,7 @@ class HistoryMetric:
         return next((unit for suffix, unit in UNITS.items() if self.name.endswith(suffix)), "")
 
 
-@wire.names("run started_unix_s value low high n expected doubt plan")
+@wire.names(renamed={"invalid_reason": "doubt"})
 @dataclass(frozen=True, slots=True)
 class HistoryPoint:
     """One run's value of a metric; None if not measured. `plan` is the plan's digest."""
@@ -185,7 +185,7 @@ PROMETHEUS_PREFIXES: Mapping[WorseDirection, str] = MappingProxyType(
 kubelet and worse for the load."""
 
 
-@wire.names("phase figure asked problem")
+@wire.names(renamed={"measurement": "figure", "query": "asked"})
 @dataclass(frozen=True, slots=True)
 class PhaseQueryResult:
     """The result of one query over one phase. `problem` says why it has no value."""

@@ -63,7 +63,7 @@ class LoadStatus(StrEnum):
     """Not tried, because an earlier node failed."""
 
 
-@wire.names("host status detail")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class LoadResult:
     """One node's result of `image load`."""

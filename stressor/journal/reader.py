@@ -23,10 +23,7 @@ MAX_IN_MEMORY_BYTES = 2**19
 """Larger journals are read from disk on demand, because unpacked records take a hundred times the file's size."""
 
 
-@wire.names(
-    "run cluster suite anchor_unix_s anchor_boot_s who host argv reason pid schema whence version",
-    "revision build_url saved_plan_args?",
-)
+@wire.names(renamed={"user": "who", "origin": "whence"}, optional=["saved_plan_args"])
 @dataclass(frozen=True, slots=True)
 class JournalHeader:
     """A run's metadata.

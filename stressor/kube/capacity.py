@@ -10,7 +10,7 @@ _ROUNDING = 1e-6
 """Tolerance for float sums. Kubernetes counts in millicores and bytes."""
 
 
-@wire.names("cpu_cores memory_bytes pods addresses")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class FreeResources:
     """A node's unrequested resources; None if unknown. `addresses` is also None if the node has no pod CIDR."""

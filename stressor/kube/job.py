@@ -21,11 +21,7 @@ PEER = "PEER"
 """Command-line placeholder for the server pod's address."""
 
 
-@wire.names(
-    "cpu_limit_cores cpu_request_cores memory_limit_bytes memory_request_bytes held_bytes",
-    "scratch_bytes host_path host_path_bytes ios_per_s storage_class claim_bytes claim_file_bytes",
-    "host_network server on_host from_here pods may_wait reads_api? writes_api?",
-)
+@wire.names(optional=["reads_api", "writes_api"])
 @dataclass(frozen=True, slots=True)
 class LoadRequirements:
     """Requests, limits and placement of one load container.

@@ -104,7 +104,7 @@ class LimitRangeFacts:
     limits: tuple[LimitFacts, ...]
 
 
-@wire.names("created_unix_s scheduled_unix_s networked_unix_s started_unix_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class PodTimes:
     """Pod startup timestamps in whole Unix seconds; None if not reported.

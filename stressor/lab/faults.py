@@ -316,7 +316,7 @@ _WORKER_FAULTS = _ANY_HOST_FAULTS | {
 """Faults that need neither an etcd member nor an API server."""
 
 
-@wire.names("fault host processes frozen limit?")
+@wire.names(optional=["limit"])
 @dataclass(frozen=True, slots=True)
 class ActiveFault:
     """An injected fault. `frozen` means suspended rather than killed; `processes` are the suspended ones. `limit`

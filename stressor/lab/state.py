@@ -25,7 +25,7 @@ from stressor.lab.versions import DEFAULT_RELEASES, LabReleases
 SCHEMA_VERSION = 1
 
 
-@wire.names("role pid start_time")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class LabProcess:
     """A process of the lab. The start time guards against pid reuse."""
@@ -36,9 +36,7 @@ class LabProcess:
     """Field 22 of /proc/PID/stat: clock ticks after boot."""
 
 
-@wire.names(
-    "boot_id phase nodes flavour profile processes namespaces interfaces mounts cgroups", "cgroup_copies folders facts"
-)
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class LabRecord:
     """The contents of lab.json."""

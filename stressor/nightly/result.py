@@ -47,7 +47,7 @@ _RERUN_TEMPLATES: Mapping[RerunOutcome, str] = {
 }
 
 
-@wire.names("value repeat")
+@wire.names(renamed={"outcome": "repeat"})
 @dataclass(frozen=True, slots=True)
 class RerunCheck:
     """The rerun's value for a suspected metric, and what it shows."""

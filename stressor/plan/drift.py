@@ -23,10 +23,7 @@ _UNORDERED = frozenset({"inventory hosts"})
 """Lists whose order is irrelevant, because the plan selected nodes by name."""
 
 
-@wire.names(
-    "name uid hostname control_plane unschedulable addresses taints cpu_cores memory_bytes",
-    "kubelet_version kernel_version os_image",
-)
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class PlannedNode:
     """A node as recorded in a plan. Sizes are allocatable, or None if unknown.
@@ -48,7 +45,7 @@ class PlannedNode:
     os_image: str
 
 
-@wire.names("uid nodes")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class PlannedCluster:
     """The cluster as recorded in a plan. `uid` is that of the kube-system namespace."""
@@ -57,7 +54,7 @@ class PlannedCluster:
     nodes: tuple[PlannedNode, ...]
 
 
-@wire.names("stressor_version election_timeout_s image inventory known_hosts suite steps cluster usable?")
+@wire.names(optional=["usable"])
 @dataclass(frozen=True, slots=True)
 class PlanInputs:
     """The suite, inventory, host keys and cluster state from which a plan was built.

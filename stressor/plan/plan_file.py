@@ -58,9 +58,7 @@ _PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
 _REMEDY = "create a new plan with stressor plan PHASEFILE --out FILE"
 
 
-@wire.names(
-    "written_unix_s phasefile inventory_path phases max_duration_s footing levels_from overrides? written_suite?"
-)
+@wire.names(renamed={"inputs": "footing"}, optional=["overrides", "written_suite"])
 @dataclass(frozen=True, slots=True)
 class PlanFile:
     """A saved plan. `inputs` holds its suite, steps and everything they depend on.

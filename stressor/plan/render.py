@@ -472,7 +472,7 @@ def _format_sources(plan: Plan, gate: Gate) -> str:
     return ", ".join(plan.sources.get(gate.signal, ())) or "no host"
 
 
-@wire.names("name login roles load signals")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class _GuardedHost:
     """A host that gets a guard. `load`: it runs load. `signals`: what it must report."""

@@ -23,7 +23,7 @@ _OPENING_LINES = 4
 """The record follows the header, the plan and the verdict rules."""
 
 
-@wire.names("written resolved")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class SoakPhase:
     """A soak at its full length: as the phase file and the options gave it, and with its levels in absolute units."""
@@ -32,7 +32,7 @@ class SoakPhase:
     resolved: Phase
 
 
-@wire.names("first_run number cluster_uid for_s overrides levels_from selected phases excluded_nodes?")
+@wire.names(optional=["excluded_nodes"])
 @dataclass(frozen=True, slots=True)
 class SoakInputs:
     """What all runs of a soak share. `first_run` identifies the soak, and `number` orders its runs without a clock.

@@ -190,7 +190,7 @@ class ProfileScale:
         return abs(difference) > max(Z_THRESHOLD * error, MIN_CHANGE)
 
 
-@wire.names("name self_before self_after cumulative_before cumulative_after change")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class FunctionChange:
     """A function's self and cumulative shares in both profiles. `change` is that of the cumulative share."""

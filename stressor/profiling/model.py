@@ -88,7 +88,7 @@ class RecordingState(StrEnum):
     MISSING = "missing"
 
 
-@wire.names("component host state file why remedy version")
+@wire.names(renamed={"reason": "why"})
 @dataclass(frozen=True, slots=True)
 class ProfileRecording:
     """The result of profiling one component on one host.
@@ -106,7 +106,7 @@ class ProfileRecording:
     version: str = ""
 
 
-@wire.names("cluster began_unix_s seconds run phase recordings")
+@wire.names(renamed={"started_unix_s": "began_unix_s"})
 @dataclass(frozen=True, slots=True)
 class ProfileCollection:
     """Profiles recorded together, each for `seconds`.

@@ -419,7 +419,7 @@ MAX_LISTED_FUNCTIONS = 3
 """Functions listed per component. Those after the first are mostly its callers or callees."""
 
 
-@wire.names("function before after")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class GrownFunction:
     """A function and its cumulative share of the program's CPU time, before and after."""
@@ -429,7 +429,7 @@ class GrownFunction:
     after: float
 
 
-@wire.names("phase component functions flame_graph why")
+@wire.names(renamed={"reason": "why"})
 @dataclass(frozen=True, slots=True)
 class ProfileRegression:
     """The functions of `component` (empty: all) that grew under the load of `phase`, most likely cause first.

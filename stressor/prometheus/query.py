@@ -135,7 +135,7 @@ def _parse_range_s(text: str) -> float:
 NO_SERIES = "no series; check the job and label names (--set)"
 
 
-@wire.names("name from_unix_s to_unix_s problem")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class TimeSpan:
     """A time range in Unix seconds. If it could not be determined, `problem` is the reason."""
@@ -177,7 +177,7 @@ class EvaluationGrid:
     count: int
 
 
-@wire.names("labels n min mean p50 p99 max")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class SeriesStats:
     """Statistics of the `n` known values of a series over a span. Percentiles use the nearest rank."""
@@ -191,7 +191,7 @@ class SeriesStats:
     max: float
 
 
-@wire.names("name span asked n expected figures problems infos")
+@wire.names(renamed={"query": "asked", "stats": "figures"})
 @dataclass(frozen=True, slots=True)
 class QueryResult:
     """The result of one query over one span. It is valid if `problems` is empty.

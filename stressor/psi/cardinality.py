@@ -25,7 +25,7 @@ OBSERVED_BYTES, OBSERVED_SERIES = 1_300_000_000, 9_000
 """kubernetes#136642: the largest growth of an OpenShift Prometheus when PSI was enabled with 500 pods of 3 cgroups."""
 
 
-@wire.names("node cgroups around problem")
+@wire.names(renamed={"pod_level": "around"})
 @dataclass(frozen=True, slots=True)
 class NodeCgroups:
     """The cgroups that a node's kubelet reports. `pod_level` of them belong to pods but are not containers.
@@ -44,7 +44,7 @@ class NodeCgroups:
         return not self.problem
 
 
-@wire.names("name least_bytes most_bytes formula source")
+@wire.names(renamed={"min_bytes": "least_bytes", "max_bytes": "most_bytes"})
 @dataclass(frozen=True, slots=True)
 class MemoryEstimate:
     """The additional memory for one Prometheus. A bound is None if there is none or it is unknown."""

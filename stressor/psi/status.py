@@ -38,7 +38,7 @@ class PsiState(StrEnum):
     UNKNOWN = "unknown"
 
 
-@wire.names("name says text fix")
+@wire.names(renamed={"state": "says"})
 @dataclass(frozen=True, slots=True)
 class PsiCheck:
     """The result of checking one requirement. `fix` is the remedy if it is not met."""
@@ -96,7 +96,7 @@ class KubeletPsiState:
     series: tuple[int, int] | str = "its endpoint was not queried"
 
 
-@wire.names("node says facts why")
+@wire.names(renamed={"state": "says", "checks": "facts", "cause": "why"})
 @dataclass(frozen=True, slots=True)
 class NodePsiStatus:
     """Whether a node exposes container PSI, with all checks. `cause` is the first failed one, else the first

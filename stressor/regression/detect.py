@@ -24,7 +24,7 @@ from stressor.stats.changepoint import (
 # The evaluation cache. An entry is ignored if its values or rules have changed.
 
 
-@wire.names("nights digest judgement")
+@wire.names(renamed={"point_count": "nights", "evaluation": "judgement"})
 @dataclass(frozen=True, slots=True)
 class CachedEvaluation:
     """The evaluation of a metric's first `point_count` points. `digest` covers their values and the rules."""

@@ -15,7 +15,7 @@ from stressor.model import PROVEN, ExcludedNode, HostState, OperatorStop, Verdic
 RecordData = Mapping[str, object]
 
 
-@wire.names("at_s signal source value comparison limit since_s stale action")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class BreachFact:
     """A gate that fired. `value` is None if the signal was stale."""
@@ -31,7 +31,7 @@ class BreachFact:
     action: str
 
 
-@wire.names("node verdict metrics problems")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class ResultFact:
     """What a load tool reported from one node."""
@@ -42,7 +42,7 @@ class ResultFact:
     problems: tuple[str, ...]
 
 
-@wire.names("index phase kind nodes params verdict ordered_s created_s results breaches dropped created ended_early?")
+@wire.names(optional=["ended_early"])
 @dataclass(frozen=True, slots=True)
 class StepFact:
     """One step, from its start order on.
@@ -71,7 +71,7 @@ class StepFact:
         return self.dropped is not None and self.created == 0
 
 
-@wire.names("host acknowledged_s proven_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class HostTiming:
     """When a host acknowledged the kill, and when its load was proven dead."""
@@ -91,7 +91,7 @@ class LeaderOutcome(StrEnum):
     UNKNOWN = "unknown"
 
 
-@wire.names("limit_s p99_s is_upper_bound")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class SlowFsyncFact:
     """The latency above which an fsync is slow, and the p99 at the breach. Few fsyncs only bound the p99 from above."""
@@ -101,7 +101,7 @@ class SlowFsyncFact:
     is_upper_bound: bool
 
 
-@wire.names("ordered_s reason detail breach sample_s hosts leader? slow_fsync? is_automatic?")
+@wire.names(optional=["leader", "slow_fsync", "is_automatic"])
 @dataclass(frozen=True, slots=True)
 class StopFact:
     """The timeline of an abort. `sample_s` is when the breaching sample arrived; None if no sample caused it.
@@ -127,7 +127,7 @@ class StopFact:
         return max(known) if known and len(known) == len(times) else None
 
 
-@wire.names("host state at_s stopped survivors detail cold")
+@wire.names(renamed={"via_new_connection": "cold"})
 @dataclass(frozen=True, slots=True)
 class ProofFact:
     """A host's latest proof. `at_s` is None if it never sent one."""
@@ -146,7 +146,7 @@ class ProofFact:
         return self.state in PROVEN
 
 
-@wire.names("host armed_s facts last_ack_s refused lost tripped")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class GuardFact:
     """One host's guard."""
@@ -160,7 +160,7 @@ class GuardFact:
     tripped: str | None = None
 
 
-@wire.names("signal source count unknown low high last last_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class SignalFact:
     """A summary of one signal at one source. `unknown` counts samples without a value."""
@@ -175,7 +175,7 @@ class SignalFact:
     last_s: float
 
 
-@wire.names("signal comparison limit action")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class GateFact:
     """The fields of a gate that reports show."""
@@ -186,7 +186,7 @@ class GateFact:
     action: str
 
 
-@wire.names("name kind reason command")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class UnmeasuredFact:
     """A phase that the plan left out because this cluster cannot run it safely. `command` enables it, or is empty."""
@@ -198,8 +198,15 @@ class UnmeasuredFact:
 
 
 @wire.names(
-    "guarded steps deadline_s namespace storage_notes accepted gates workers_only? omitted_gates?",
-    "spare_steps? dropped_before? probe_note? unmeasured? excluded_nodes?",
+    optional=[
+        "workers_only",
+        "omitted_gates",
+        "spare_steps",
+        "dropped_before",
+        "probe_note",
+        "unmeasured",
+        "excluded_nodes",
+    ]
 )
 @dataclass(frozen=True, slots=True)
 class PlanFact:
@@ -222,7 +229,7 @@ class PlanFact:
     excluded_nodes: tuple[ExcludedNode, ...] = ()
 
 
-@wire.names("ok detail")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class CleanupFact:
     """Whether the Kubernetes objects were cleaned up. This is never part of the proof that load is dead."""
@@ -231,7 +238,7 @@ class CleanupFact:
     detail: str
 
 
-@wire.names("quorum why budget_s next_command told members rungs verdict exit_code")
+@wire.names(renamed={"reason": "why", "messages": "told", "levels": "rungs"})
 @dataclass(frozen=True, slots=True)
 class RecoveryFact:
     """What was done after a stopped run ended without a confirmed etcd quorum.
@@ -253,9 +260,7 @@ class RecoveryFact:
 
 
 @wire.names(
-    "run cluster suite who host argv reason started_unix_s stage verdict exit_code summary",
-    "next_command cut last_s plan steps phases stop warnings proofs guards signals cleanup",
-    "recovery by_hand unknown_kinds continued search_status?",
+    renamed={"user": "who", "is_truncated": "cut", "manual_abort_commands": "by_hand"}, optional=["search_status"]
 )
 @dataclass(frozen=True, slots=True)
 class RunReport:
@@ -309,7 +314,7 @@ class Outcome(StrEnum):
     NO_LOAD = "no_load"
 
 
-@wire.names("phase resource verdict amount detail evidence? command?")
+@wire.names(optional=["evidence", "command"])
 @dataclass(frozen=True, slots=True)
 class CapacityLine:
     """One phase's answer in words. `detail` is the scope and the node's total, the limit, or why it is unknown.
@@ -327,7 +332,7 @@ class CapacityLine:
     command: str = ""
 
 
-@wire.names("phase problem action command?")
+@wire.names(optional=["command"])
 @dataclass(frozen=True, slots=True)
 class Fix:
     """Something to fix. Either `problem` or `action` may be empty. `command` carries out the action."""
@@ -339,8 +344,19 @@ class Fix:
 
 
 @wire.names(
-    "outcome title sentences capacities bottleneck fixes operator_stop? objective? misses? soak? is_soak?",
-    "is_capacity? limits? expected_misses? idle? safety? next_command?",
+    optional=[
+        "operator_stop",
+        "objective",
+        "misses",
+        "soak",
+        "is_soak",
+        "is_capacity",
+        "limits",
+        "expected_misses",
+        "idle",
+        "safety",
+        "next_command",
+    ]
 )
 @dataclass(frozen=True, slots=True)
 class Headline:

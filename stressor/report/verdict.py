@@ -26,7 +26,7 @@ OBJECTIVE_RULES = 3
 """From this version on, failed and slow requests count against the objective."""
 
 
-@wire.names("exit_code summary")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class RunVerdict:
     """How a run ended."""

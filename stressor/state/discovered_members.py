@@ -17,7 +17,7 @@ from stressor.state.lifeline import get_lifeline_path, replace_file
 SCHEMA = 1
 
 
-@wire.names("endpoints distro metrics_url ca_file cert_file key_file data_dir election_timeout_s has_tls_client")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class StoredMember:
     """The last known settings of a host's etcd; None means never known.

@@ -36,10 +36,7 @@ _ROUTE_LIST_KEYS = ("extra_key_paths", "extra_known_hosts_paths", "certificate_p
 _CLUSTER_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,61}[a-z0-9])?")
 
 
-@wire.names(
-    "run started_unix_s deadline_unix_s journal_path namespace kubeconfig_path hosts",
-    "closed_unix_s context beat_timeout_s control_path",
-)
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class RunEntry:
     """A run that may have load on the cluster.
@@ -62,7 +59,7 @@ class RunEntry:
     control_path: str | None = None
 
 
-@wire.names("way at_unix_s access")
+@wire.names(renamed={"mechanism": "way"})
 @dataclass(frozen=True, slots=True)
 class VerifiedMechanism:
     """A route or backstop that passed a drill, with the time and the access digest."""
@@ -72,7 +69,7 @@ class VerifiedMechanism:
     access: str
 
 
-@wire.names("host at_unix_s ways access rehearsed")
+@wire.names(renamed={"mechanisms": "ways", "verified": "rehearsed"})
 @dataclass(frozen=True, slots=True)
 class DrillEntry:
     """A host's last drill in which all of `mechanisms` passed.
@@ -88,7 +85,7 @@ class DrillEntry:
     verified: tuple[VerifiedMechanism, ...] = ()
 
 
-@wire.names("cluster written_unix_s hosts runs drills cluster_uid?")
+@wire.names(optional=["cluster_uid"])
 @dataclass(frozen=True, slots=True)
 class Lifeline:
     """One cluster. `runs` holds the latest MAX_RUNS, oldest first. `drills` has one entry per host.

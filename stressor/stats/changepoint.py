@@ -53,7 +53,7 @@ class WorseDirection(StrEnum):
     EITHER = "either"
 
 
-@wire.names("precision worse max_p")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class DetectionRules:
     """What counts as a change.
@@ -75,7 +75,7 @@ class ChangeStatus(StrEnum):
     RESOLVED = "resolved"
 
 
-@wire.names("last_before first_after before after ratio p standing regression resolved_by")
+@wire.names(renamed={"status": "standing"})
 @dataclass(frozen=True, slots=True)
 class ChangePoint:
     """A change of level between the history positions `last_before` and `first_after`.
@@ -96,7 +96,7 @@ class ChangePoint:
     resolved_by: int | None = None
 
 
-@wire.names("nights outliers start borders digest")
+@wire.names(renamed={"point_count": "nights", "boundaries": "borders"})
 @dataclass(frozen=True, slots=True)
 class DetectionCheckpoint:
     """The part of a search that later runs cannot change, so that the next evaluation can resume from it.
@@ -112,7 +112,7 @@ class DetectionCheckpoint:
     digest: str = ""
 
 
-@wire.names("changes outliers unknown settled short_baseline? undecided?")
+@wire.names(renamed={"checkpoint": "settled"}, optional=["short_baseline", "undecided"])
 @dataclass(frozen=True, slots=True)
 class MetricEvaluation:
     """The changes of one metric.

@@ -45,7 +45,7 @@ ETCDUTL_TIMEOUT_S = 900.0
 _CHUNK_BYTES = 2**20
 
 
-@wire.names("path host at_unix_s size_bytes sha256 revision keys")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class EtcdSnapshot:
     """A verified snapshot.

@@ -42,7 +42,7 @@ CollectFacts = Callable[[bool], Sequence[MemberFacts]]
 StageCallback = Callable[[RecoveryStage, Sequence[StepResult]], None]
 
 
-@wire.names("plan ended whole")
+@wire.names(renamed={"step_results": "ended", "is_complete": "whole"})
 @dataclass(frozen=True, slots=True)
 class PlanResult:
     """The result of one plan. `is_complete` is True if every step succeeded and every barrier was reached."""

@@ -77,7 +77,7 @@ class Barrier(StrEnum):
         return self is Barrier.QUORUM
 
 
-@wire.names("host rung action argv expects limit_s repeatable")
+@wire.names(renamed={"level": "rung"})
 @dataclass(frozen=True, slots=True)
 class RecoveryStep:
     """One command on one host. An empty `host` is the local machine.
@@ -100,7 +100,7 @@ class RecoveryStep:
         return self.action is not StepAction.PROBE
 
 
-@wire.names("name steps until wait_s always")
+@wire.names(renamed={"barrier": "until"})
 @dataclass(frozen=True, slots=True)
 class RecoveryStage:
     """Steps that run in parallel, one per host, and the barrier that follows them.
@@ -116,7 +116,7 @@ class RecoveryStage:
     always: bool = False
 
 
-@wire.names("cluster rung hosts why stages notes", tag="Plan")
+@wire.names(tag="Plan", renamed={"level": "rung", "reasons": "why"})
 @dataclass(frozen=True, slots=True)
 class RecoveryPlan:
     """The plan for one recovery level on `hosts`. `reasons` quotes the diagnosis; `notes` lists expected delays and
@@ -134,7 +134,7 @@ class RecoveryPlan:
         return tuple(step for stage in self.stages for step in stage.steps)
 
 
-@wire.names("where command")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class ManualCommand:
     """A command for the operator to review, adapt and run. stressor never runs it."""
@@ -143,7 +143,7 @@ class ManualCommand:
     command: str
 
 
-@wire.names("reasons next_command by_hand code?", tag="Refusal")
+@wire.names(tag="Refusal", renamed={"manual_steps": "by_hand"}, optional=["code"])
 @dataclass(frozen=True, slots=True)
 class RecoveryRefusal:
     """A decision to change nothing. `code` is a stable identifier of the condition; `reasons` explains it."""
@@ -154,7 +154,7 @@ class RecoveryRefusal:
     code: str = ""
 
 
-@wire.names("why", tag="NotNeeded")
+@wire.names(tag="NotNeeded", renamed={"reasons": "why"})
 @dataclass(frozen=True, slots=True)
 class NoActionNeeded:
     """A decision that no action is needed."""

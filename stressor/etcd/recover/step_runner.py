@@ -41,7 +41,7 @@ class StepState(StrEnum):
     UNKNOWN = "unknown"
 
 
-@wire.names("host action state detail took_s unreachable_other_hosts?")
+@wire.names(optional=["unreachable_other_hosts"])
 @dataclass(frozen=True, slots=True)
 class StepResult:
     """The result of one step. `detail` is the host's message, if it sent one."""

@@ -82,7 +82,7 @@ several minutes, most of which the monitoring covers."""
 PollFacts = Callable[[], Sequence[MemberFacts]]
 
 
-@wire.names("held_s complaints unseen_s servers unhealthy_hosts? coverage?")
+@wire.names(renamed={"problems": "complaints", "unobserved_s": "unseen_s"}, optional=["unhealthy_hosts", "coverage"])
 @dataclass(frozen=True, slots=True)
 class MonitoringResult:
     """The result of monitoring after a recovery. `problems` is empty if the cluster stayed healthy.

@@ -108,7 +108,7 @@ class HostInspection:
     is_data_dir_mount_point: bool = False
 
 
-@wire.names("snapshot from_member powered_off origin_reason")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class RestoreChoice:
     """The operator's options. At most one of `snapshot` and `from_member` is set."""
@@ -123,7 +123,7 @@ class RestoreChoice:
         return self.snapshot is not None or self.from_member is not None
 
 
-@wire.names("choice inputs revision digest etcd_version warnings")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class RestorePlan:
     """A restore that has passed every check.
@@ -149,7 +149,7 @@ class RestorePlan:
         return self.revision + self.inputs.revision_bump
 
 
-@wire.names("plan started done warnings unreachable_nodes")
+@wire.names()
 @dataclass(slots=True)
 class RestoreProgress:
     """How far a restore has come. An action is in `started` before any of its commands runs."""

@@ -12,7 +12,7 @@ from stressor.common.text import escape_to_ascii, format_row
 from stressor.workloads.density.startup_latency import ImageState
 
 
-@wire.names("host problem image pull_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class PullResult:
     """One node's result. If `problem` is empty the image started, and `image` says whether it had to be pulled.

@@ -47,7 +47,7 @@ SpanStats = Mapping[str, Batches | str]
 """By query: its statistics in each batch, or the reason why some are missing."""
 
 
-@wire.names("before after low high marks")
+@wire.names(renamed={"confounders": "marks"})
 @dataclass(frozen=True, slots=True)
 class MeanDifference:
     """A query's means, and the 95 % interval (`low` to `high`) of after minus before."""
@@ -68,7 +68,7 @@ class MeanDifference:
         return self.low > 0 or self.high < 0
 
 
-@wire.names("spans rows prometheus_restarted kubelets_restarted truncations churned flaws")
+@wire.names(renamed={"problems": "flaws"})
 @dataclass(frozen=True, slots=True)
 class BeforeAfterComparison:
     """The comparison of two spans. None means unknown.

@@ -17,7 +17,7 @@ from stressor.stats.histogram import P99_MIN_COUNT, Histogram, HistogramWindow
 # Server-side statistics as stored in the journal. Latencies are as precise as the histogram buckets.
 
 
-@wire.names("count p50_s p99_s above_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class RequestLatencies:
     """Latencies of `count` requests. With fewer than P99_MIN_COUNT, `p99_s` is the maximum. `above_s` is its certain
@@ -36,7 +36,7 @@ class RequestLatencies:
         return cls(window.count, median_s, slow.value_s, slow.above_s)
 
 
-@wire.names("name waits rejected")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class PriorityLevelStats:
     """Flow control at one priority level. `waits` covers all its requests, queued or not, and is None without any.
@@ -47,7 +47,7 @@ class PriorityLevelStats:
     rejected: int
 
 
-@wire.names("verbs refused levels")
+@wire.names(renamed={"throttled": "refused"})
 @dataclass(frozen=True, slots=True)
 class ServedRequests:
     """One server's metrics over an interval. `verbs` covers namespaced ConfigMap requests from any client, and

@@ -63,7 +63,7 @@ class PodObstacle:
     reason: str = ""
 
 
-@wire.names("node pods shortfall component reason")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class NodeOutcome:
     """One node's part of a step. `pods` count for the answer. `shortfall` says why it got fewer than planned.

@@ -11,7 +11,7 @@ from stressor.model import ParamValue
 from stressor.workloads.base.spec import Params, ParamValidator, parse_ratio_param, require_range
 
 
-@wire.names("cpu_cores host_cpu_cores memory_bytes free")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class UsableResources:
     """What pods can use on a node. None is unknown.

@@ -8,7 +8,7 @@ from stressor.workloads.base.analysis import PhaseEvidence
 SLOWEST_WEBHOOK_TOPIC = "slowest_webhook"
 
 
-@wire.names("server at_s name mean_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class SlowestWebhook:
     """`mean_s` is the mean time of its calls since the scrape before `at_s`. `name` is empty if none was called."""

@@ -212,7 +212,7 @@ def _estimate_best_case(load: str, timings: WriteTimings) -> WritePerf:
     return WritePerf(load, rate, slowest_s, pstdev(timings.writes_s) - slowest_echo_s / 2, 0.0)
 
 
-@wire.names("member size_bytes in_use_bytes")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class DbSize:
     """The size of one member's database file, and the part that is in use."""

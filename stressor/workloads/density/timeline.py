@@ -24,7 +24,7 @@ MIN_STARTUP_S = 0.02
 """No container starts this fast. Such a pod's events were buffered and arrived together."""
 
 
-@wire.names("created_s scheduled_s sandbox_s running_s is_reliable was_unschedulable")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class PodTiming:
     """When the watch showed each stage of a pod. None: not reached, or for `sandbox_s` not reported separately.

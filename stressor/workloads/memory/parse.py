@@ -16,7 +16,7 @@ grep '^oom_kill ' /proc/vmstat </dev/null | sed 's/^/vmstat=/'
 """
 
 
-@wire.names("total_bytes available_bytes oom_kills killed")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class HostMemory:
     """`oom_kills` counts OOM kills since boot (None: unknown). `killed` lists the latest: "own java[7]" hit its pod's

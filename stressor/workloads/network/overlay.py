@@ -65,7 +65,7 @@ class Throughput:
     max_bps: float
 
 
-@wire.names("name kind mtu tx_queues features line_rate_bps")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class NetworkDevice:
     """A network device. `kind` is as in `ip -d link`, and empty for a NIC. `features` uses ethtool's names. Missing
@@ -79,7 +79,7 @@ class NetworkDevice:
     line_rate_bps: float | None = None
 
 
-@wire.names("device kind overlimits drops rate_bps")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class QdiscStats:
     """A qdisc's counters. `rate_bps` is None if it reports no rate."""
@@ -91,7 +91,7 @@ class QdiscStats:
     rate_bps: float | None = None
 
 
-@wire.names("packets_per_s softirq_ratio held")
+@wire.names(renamed={"qdiscs": "held"})
 @dataclass(frozen=True, slots=True)
 class NodeTraffic:
     """A node's activity between two snapshots. Packets are counted in both directions, and as bursts with segmentation
@@ -102,7 +102,7 @@ class NodeTraffic:
     qdiscs: tuple[QdiscStats, ...] = ()
 
 
-@wire.names("offload_broken vxlan_mtu")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class FelixSettings:
     """Calico's FelixConfiguration settings for a node. None means auto-detected."""
@@ -111,7 +111,7 @@ class FelixSettings:
     vxlan_mtu: int | None = None
 
 
-@wire.names("host underlay overlay traffic felix")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class NodeNetwork:
     """One node's devices toward the other node and its pods. `felix` is None if Calico is absent or unreadable."""
@@ -261,7 +261,7 @@ def _describe_saturated_core(node: NodeNetwork) -> Iterator[str]:
 # if traffic is known to have left the machine.
 
 
-@wire.names("host boot_id virtual hypervisor host_id maker seats")
+@wire.names(renamed={"nova_hypervisors": "seats"})
 @dataclass(frozen=True, slots=True)
 class MachineIdentity:
     """Evidence of where a node runs. `boot_id` identifies its kernel. `hypervisor` is from the inventory, and `host_id`

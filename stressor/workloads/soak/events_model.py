@@ -39,7 +39,7 @@ class HostScope(StrEnum):
     UNKNOWN = "unknown"
 
 
-@wire.names("at_s cause scope host text")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class PolledEvent:
     """An event that a poll found. `host` is empty if the event names none."""
@@ -51,7 +51,7 @@ class PolledEvent:
     text: str
 
 
-@wire.names("subject host from_s to_s problem")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class CoverageGap:
     """A time for which `subject` is unknown, on one host or else in the whole cluster."""
@@ -63,7 +63,9 @@ class CoverageGap:
     problem: str
 
 
-@wire.names("at_s events? omitted? lost? pending? api_servers?")
+@wire.names(
+    renamed={"api_server_count": "api_servers"}, optional=["events", "omitted", "lost", "pending", "api_server_count"]
+)
 @dataclass(frozen=True, slots=True)
 class Poll:
     """The result of a poll that began at `at_s`. It found `omitted` more events of causes that were already recorded.

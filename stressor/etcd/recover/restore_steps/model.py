@@ -62,7 +62,7 @@ class StepCondition(StrEnum):
     HOST_REPAIRED = "later"
 
 
-@wire.names("host path")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class FileLocation:
     """A file on a host, or on the operator's machine if `host` is empty."""
@@ -103,7 +103,7 @@ class RestoreStep:
     copy: FileCopy | None = None
 
 
-@wire.names("etcd etcdctl etcdutl image")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class EtcdTools:
     """etcd's programs on one host. If `image` is set, they are first copied from it to these paths."""
@@ -114,10 +114,7 @@ class EtcdTools:
     image: str = ""
 
 
-@wire.names(
-    "host address distro name peer_urls advertised_peer_url client_url data_dir wal_dir unit client_files api_port",
-    "unknown_values tools",
-)
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class RestoreMember:
     """An etcd host. `unknown_values` names the values that are placeholders in capitals.
@@ -141,7 +138,7 @@ class RestoreMember:
     tools: EtcdTools | None = None
 
 
-@wire.names("host units kubectl")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class ApiHost:
     """A host with an API server.
@@ -155,10 +152,7 @@ class ApiHost:
     kubectl: Argv = ()
 
 
-@wire.names(
-    "restore_id members dropped lost hostless_members has_survivor snapshot api_hosts node_hosts old_cluster_id",
-    "abort_command verify_command revision_bump has_quota_alarm",
-)
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class RestoreInputs:
     """What a procedure is built from. It is stored, because a restore's hosts cannot be diagnosed halfway."""
