@@ -27,6 +27,7 @@ from stressor.history.model import (
     StoredRun,
 )
 from stressor.journal.reader import Journal
+from stressor.journal.records import RecordKind
 from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.builder import build_report
@@ -35,7 +36,6 @@ from stressor.report.model import RecordData, RunReport
 from stressor.report.operator_stop import classify_operator_stop
 from stressor.report.ramp_records import parse_ramps
 from stressor.report.search_text import get_search
-from stressor.report.verdict import RULES_KIND
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 _TOLERATION_KEYS = ("tolerations", "control_plane_nodes")
@@ -63,11 +63,11 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
     if not run or started_unix_s is None:
         raise JournalError("the journal header is missing or damaged; the run may have died at startup")
     report = report or build_report(journal)
-    plan = _get_first_record_data(journal, "note.Plan")
+    plan = _get_first_record_data(journal, RecordKind.PLAN)
     mask_hosts = _build_host_masker(plan)
-    snapshot = deserialize_snapshot(_get_first_record_data(journal, "note.Setup"))
-    is_first_release = next(iter(journal.filter_records((RULES_KIND,))), None) is None
-    starts = journal.filter_records(("effect.StartLoad",))
+    snapshot = deserialize_snapshot(_get_first_record_data(journal, RecordKind.CONFIG_SNAPSHOT))
+    is_first_release = next(iter(journal.filter_records((RecordKind.VERDICT_RULES,))), None) is None
+    starts = journal.filter_records((RecordKind.START_LOAD,))
     started = None if is_first_release else [records.get_mapping(record.data, "step") for record in starts]
     return StoredRun(
         run=run,
@@ -81,7 +81,7 @@ def build_stored_run(journal: Journal, report: RunReport | None = None) -> Store
         evaluator_version=__version__,
         job=CiJob(records.get_text(header, "revision"), records.get_text(header, "build_url")),
         config_snapshot=snapshot,
-        versions=tuple(_parse_versions(_get_first_record_data(journal, "note.Versions"))),
+        versions=tuple(_parse_versions(_get_first_record_data(journal, RecordKind.VERSIONS))),
         phases=tuple(build_stored_phase(phase, plan, report, mask_hosts, started) for phase in report.phases),
         workers_only=report.plan is not None and report.plan.workers_only,
         conditions=None if is_first_release else _read_conditions(plan, snapshot, report.phases),

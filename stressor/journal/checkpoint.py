@@ -7,7 +7,7 @@ from typing import Any, BinaryIO, NamedTuple
 from stressor.errors import JournalError
 from stressor.journal.digest import DigestBuilder, SignalTotals
 from stressor.journal.reader import JOURNAL_SCHEMA, Journal, open_journal, parse_journal, parse_line
-from stressor.journal.records import CHECKPOINT_KIND, PACKED_KINDS, JournalRecord
+from stressor.journal.records import PACKED_KINDS, JournalRecord, RecordKind
 from stressor.journal.sections import CHECKPOINT_MARK, KIND_BYTES, PACKED_MARK
 from stressor.journal.unpacking import DAMAGE_ERRORS
 
@@ -32,7 +32,7 @@ def read_since_checkpoint(path: Path) -> RecentJournal | None:
                 if is_truncated := not line.endswith(b"\n"):
                     break
                 record = parse_line(line, path, 0)
-                if record.kind == CHECKPOINT_KIND:
+                if record.kind == RecordKind.CHECKPOINT:
                     totals = _apply_checkpoint(builder, record)
                 (builder.add_rows if record.kind in PACKED_KINDS else builder.add_record)(record)
         digest = builder.finish()

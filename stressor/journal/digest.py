@@ -10,7 +10,7 @@ from operator import itemgetter
 from typing import Any, NamedTuple
 
 from stressor.journal.readings import Readings
-from stressor.journal.records import ACK_KIND, PROBE_KIND, REPEATED_KINDS, SAMPLE_KIND, SUBJECT_KEYS, JournalRecord
+from stressor.journal.records import REPEATED_KINDS, SUBJECT_KEYS, JournalRecord, RecordKind, is_note
 from stressor.journal.unpacking import FIRST_VALUE, Row, RowDecoder, unpack_groups
 
 SeriesKey = tuple[str, str]
@@ -77,23 +77,23 @@ class DigestBuilder:
     def add_record(self, record: JournalRecord) -> None:
         kind, digest = record.kind, self._digest
         digest.last_s = record.t
-        if self._row_count and (kind in (SAMPLE_KIND, ACK_KIND, "effect.StopLoad")):
+        if self._row_count and (kind in (RecordKind.SAMPLE_TAKEN, RecordKind.GUARD_ACKNOWLEDGED, RecordKind.STOP_LOAD)):
             self._convert_rows()
-        if kind == SAMPLE_KIND:
+        if kind == RecordKind.SAMPLE_TAKEN:
             self._add_sample(record)
-        elif kind == ACK_KIND:
+        elif kind == RecordKind.GUARD_ACKNOWLEDGED:
             self._add_acknowledgement(record)
-        elif kind == PROBE_KIND:
+        elif kind == RecordKind.PROBE_MEASURED:
             digest.may_have_probe_data = True
         elif kind in REPEATED_KINDS:
             self._add_repeated(record)
         else:
             digest.records.append(record)
-            if kind.startswith("note."):
+            if is_note(kind):
                 return
             self._repeats.clear()
             self._repeated_layouts.clear()
-            if kind == "effect.StopLoad":
+            if kind == RecordKind.STOP_LOAD:
                 digest.arrived_s = {key: readings.at_s[-1] for key, readings in digest.series.items()}
         digest.end_s = record.t
 
@@ -129,7 +129,7 @@ class DigestBuilder:
     def add_last_acknowledgements(self, checkpoint: JournalRecord) -> None:
         acks: Any = checkpoint.data["acks"]
         for host, at_s in sorted(dict(acks).items(), key=itemgetter(1)):
-            self.add_record(JournalRecord(float(at_s), ACK_KIND, {"host": host}))
+            self.add_record(JournalRecord(float(at_s), RecordKind.GUARD_ACKNOWLEDGED, {"host": host}))
 
     def finish(self) -> JournalDigest:
         self._convert_rows()
@@ -158,11 +158,11 @@ class DigestBuilder:
 
     def _add_row_of_new_layout(self, row: Row) -> None:
         kind = self.decoder.definitions[row[0]]["kind"]
-        if kind in (SAMPLE_KIND, ACK_KIND):
+        if kind in (RecordKind.SAMPLE_TAKEN, RecordKind.GUARD_ACKNOWLEDGED):
             self._rows[row[0]] = [row]
             return
-        self._digest.may_have_probe_data |= kind == PROBE_KIND
-        for record in () if kind == PROBE_KIND else self.decoder.unpack_row(row, 0):
+        self._digest.may_have_probe_data |= kind == RecordKind.PROBE_MEASURED
+        for record in () if kind == RecordKind.PROBE_MEASURED else self.decoder.unpack_row(row, 0):
             self._add_repeated(record)
         self._repeated_layouts.add(row[0])
 
@@ -171,7 +171,7 @@ class DigestBuilder:
         acks: list[Row] = []
         for number, rows in self._rows.items():
             layout: Mapping[str, Any] = self.decoder.definitions[number]
-            if layout["kind"] == ACK_KIND:
+            if layout["kind"] == RecordKind.GUARD_ACKNOWLEDGED:
                 acks.append(rows[-1])
                 continue
             _, times_ms, *others = zip(*rows, strict=False)

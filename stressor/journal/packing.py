@@ -1,6 +1,6 @@
 """Pack a run's frequent records into rows of numbers. `journal.unpacking` reads them.
 
-A line of kind PACKED_KIND has the rows of about half a second. A row is `[layout, time, ...]`, with times in whole
+A line of kind PACKED_ROWS has the rows of about half a second. A row is `[layout, time, ...]`, with times in whole
 milliseconds since the line's `t`. Layouts and repeated texts are numbered, and defined in the first line that uses
 them since the last checkpoint. docs/reference/cli.md describes the rows.
 """
@@ -12,16 +12,7 @@ from typing import Any
 
 from stressor import wire
 from stressor.errors import JournalError
-from stressor.journal.records import (
-    ACK_KIND,
-    CHECKPOINT_KIND,
-    PACKED_KIND,
-    PROBE_KIND,
-    REPEATED_KINDS,
-    SAMPLE_KIND,
-    STEADY_AFTER_S,
-    SUBJECT_KEYS,
-)
+from stressor.journal.records import REPEATED_KINDS, STEADY_AFTER_S, SUBJECT_KEYS, RecordKind
 from stressor.journal.sections import add_summary_trailer
 from stressor.journal.summarizing import SoakHold, WindowSummary
 from stressor.journal.writer import JournalWriter, dump_line, encode_value
@@ -87,14 +78,14 @@ class PackingJournal:
 
     def append(self, kind: str, t: float, data: Any) -> None:
         """Queue an event or an effect without blocking. Raises JournalError for a value that cannot be written."""
-        if kind == SAMPLE_KIND:
+        if kind == RecordKind.SAMPLE_TAKEN:
             self._add_sample(t, data.sample)
             return
         self._end_scrape()
-        if kind == PROBE_KIND:
+        if kind == RecordKind.PROBE_MEASURED:
             for window in data.windows:
                 self._add_probe_window(t, window)
-        elif kind == ACK_KIND and data.command != "kill":
+        elif kind == RecordKind.GUARD_ACKNOWLEDGED and data.command != "kill":
             self._add_acknowledgement(t, data.host, data.command, data.round_trip_s)
         elif kind in REPEATED_KINDS:
             self._add_recurring(kind, t, data)
@@ -125,7 +116,9 @@ class PackingJournal:
             data = {"first": self._written_definitions, "define": new_definitions}
         data["rows"], self._rows = self._rows, []
         self._section_lines += 1
-        if self.writer.append_line(dump_line({"t": self._base_ms / 1000, "kind": PACKED_KIND, "data": data})):
+        if self.writer.append_line(
+            dump_line({"t": self._base_ms / 1000, "kind": RecordKind.PACKED_ROWS, "data": data})
+        ):
             self._written_definitions = len(self._definitions)
 
     def _write_checkpoint(self, now_s: float) -> None:
@@ -133,7 +126,7 @@ class PackingJournal:
         data: dict[str, object] = {"signals": signals, "acks": self._last_acks_s}
         if self._summary is not None:
             data["summary"] = self._summary.build_data()
-        line = dump_line({"t": _to_ms(now_s) / 1000, "kind": CHECKPOINT_KIND, "data": data})
+        line = dump_line({"t": _to_ms(now_s) / 1000, "kind": RecordKind.CHECKPOINT, "data": data})
         if self._summary is not None:
             line = add_summary_trailer(line, self._summary.step.index, self._section_lines)
         self.writer.append_line(line)
@@ -156,11 +149,11 @@ class PackingJournal:
             self._add_plain(kind, t, data)
 
     def _add_plain(self, kind: str, t: float, data: Any) -> None:
-        if kind == "effect.StartLoad":
+        if kind == RecordKind.START_LOAD:
             self._steady_from_s = t + STEADY_AFTER_S
             self._subjects.clear()
             self._summary = None
-        if kind == ACK_KIND:
+        if kind == RecordKind.GUARD_ACKNOWLEDGED:
             self._last_acks_s[data.host] = round(t, 6)
         self.flush()
         self.writer.append(kind, t, data)
@@ -181,7 +174,9 @@ class PackingJournal:
         self._scrape_key, self._scrape = None, []
         signals, values = tuple([sample.signal for sample in samples]), [_shorten(s.value) for s in samples]
         if (layout := self._ids.get((source, signals))) is None:
-            layout = self._define((source, signals), {"kind": SAMPLE_KIND, "source": source, "signals": signals})
+            layout = self._define(
+                (source, signals), {"kind": RecordKind.SAMPLE_TAKEN, "source": source, "signals": signals}
+            )
             self._totals |= {(name, source): _Totals() for name in signals if (name, source) not in self._totals}
         row, at_ms = self._start_row(layout, t), self._last_row_ms
         row += (_to_ms(taken_s) - self._base_ms, *values)
@@ -199,9 +194,11 @@ class PackingJournal:
         return self._define(text, text) if len(self._ids) < MAX_TEXTS else text
 
     def _add_probe_window(self, t: float, window: ProbeWindow) -> None:
-        key = (PROBE_KIND, window.server, window.verb)
+        key = (RecordKind.PROBE_MEASURED, window.server, window.verb)
         if (layout := self._ids.get(key)) is None:
-            layout = self._define(key, {"kind": PROBE_KIND, "server": window.server, "verb": window.verb.value})
+            layout = self._define(
+                key, {"kind": RecordKind.PROBE_MEASURED, "server": window.server, "verb": window.verb.value}
+            )
         row = self._start_row(layout, t)
         row += (round(at_s * 1000) - self._base_ms for at_s in (window.from_s, window.to_s))
         row += (window.timeouts, window.errors, *(number for pair in window.counts for number in pair))
@@ -211,9 +208,13 @@ class PackingJournal:
             self._summary.add_probe_window(window)
 
     def _add_acknowledgement(self, t: float, host: str, verb: str, round_trip_s: float) -> None:
-        if (layout := self._ids.get((ACK_KIND, host, verb))) is None:
-            definition = {"kind": ACK_KIND, "data": {"host": host, "verb": verb}, "fields": ["round_trip_s"]}
-            layout = self._define((ACK_KIND, host, verb), definition)
+        if (layout := self._ids.get((RecordKind.GUARD_ACKNOWLEDGED, host, verb))) is None:
+            definition = {
+                "kind": RecordKind.GUARD_ACKNOWLEDGED,
+                "data": {"host": host, "verb": verb},
+                "fields": ["round_trip_s"],
+            }
+            layout = self._define((RecordKind.GUARD_ACKNOWLEDGED, host, verb), definition)
         self._start_row(layout, t).append(round(round_trip_s, 4))
         self._last_acks_s[host] = self._last_row_ms / 1000
 

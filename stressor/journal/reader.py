@@ -13,7 +13,7 @@ from typing import Any, BinaryIO
 from stressor import wire
 from stressor.errors import JournalError
 from stressor.journal.digest import DigestBuilder, JournalDigest, digest_records
-from stressor.journal.records import CHECKPOINT_KIND, FREQUENT_KINDS, PACKED_KINDS, SAMPLE_KIND, JournalRecord
+from stressor.journal.records import FREQUENT_KINDS, PACKED_KINDS, JournalRecord, RecordKind
 from stressor.journal.sections import Section, find_sections, is_checkpoint, read_lines, trim_summary
 from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
 
@@ -114,10 +114,10 @@ def read_journal(path: Path, max_in_memory_bytes: int = MAX_IN_MEMORY_BYTES, *, 
         try:
             for number, line in read_lines(file, sections, use_summaries=use_summaries):
                 if is_checkpoint(line):
-                    builder.add_summary(parse_line(trim_summary(line, (SAMPLE_KIND,)), path, number))
+                    builder.add_summary(parse_line(trim_summary(line, (RecordKind.SAMPLE_TAKEN,)), path, number))
                     continue
                 record = parse_line(line, path, number)
-                last = last if record.kind == CHECKPOINT_KIND else line
+                last = last if record.kind == RecordKind.CHECKPOINT else line
                 if record.kind in PACKED_KINDS:
                     builder.add_rows(record)
                 else:

@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from itertools import islice, pairwise
 from typing import BinaryIO
 
-from stressor.journal.records import CHECKPOINT_KIND, PACKED_KIND, PROBE_KIND, SAMPLE_KIND
+from stressor.journal.records import RecordKind
 
 MIN_SUMMARIES = 12
 """A hold of about an hour or less is read from its rows: summaries are too coarse to show its drift."""
@@ -16,8 +16,8 @@ MAX_PLAIN_LINES = 5000
 """A section with more is read in full. Otherwise every line of a journal of version 1 would be listed in memory."""
 KIND_BYTES = 48
 """The writer puts a line's kind this near its start."""
-PACKED_MARK = f'"kind":"{PACKED_KIND}"'.encode()
-CHECKPOINT_MARK = f'"kind":"{CHECKPOINT_KIND}"'.encode()
+PACKED_MARK = f'"kind":"{RecordKind.PACKED_ROWS}"'.encode()
+CHECKPOINT_MARK = f'"kind":"{RecordKind.CHECKPOINT}"'.encode()
 _TRAILER = re.compile(rb',"step":(?P<step>\d+),"lines":(?P<lines>\d+)(?P<unchecked>,"crc32":(?P<crc>\d+)}\n)')
 _TRAILER_BYTES = 80
 
@@ -51,9 +51,9 @@ def trim_summary(checkpoint: bytes, kinds: Container[str]) -> bytes:
     # Quotes in a text are escaped, so these keys cannot be found inside one.
     head, series_key, rest = checkpoint.partition(b'"summary":{"series":')
     series, probe_key, probe_and_trailer = rest.partition(b',"probe":')
-    if SAMPLE_KIND not in kinds:
+    if RecordKind.SAMPLE_TAKEN not in kinds:
         series = b"[]"
-    if PROBE_KIND not in kinds:
+    if RecordKind.PROBE_MEASURED not in kinds:
         probe_and_trailer = b"[]}}}"
     return b"".join((head, series_key, series, probe_key, probe_and_trailer))
 

@@ -13,6 +13,7 @@ from itertools import chain
 from statistics import median
 from typing import Any
 
+from stressor.journal.records import RecordKind
 from stressor.model import Plan, ProbeWindow, Step
 from stressor.objective.compaction import compact_windows
 from stressor.objective.windows import WINDOW_S
@@ -142,18 +143,18 @@ class SoakHold:
     _unseen: set[str] = field(default_factory=set)
 
     def apply_record(self, kind: str, t: float, data: Any) -> None:
-        if kind == "effect.StartLoad":
+        if kind == RecordKind.START_LOAD:
             self.step = data.step if data.step.kind in self.soak_kinds else None
             self._from_s, self._until_s, self._unseen = math.inf, t + data.step.hold_s, set(data.step.nodes)
         elif self.step is None:
             return
-        elif kind == "effect.StopLoad" or (kind == "event.LoadFinished" and data.result.node in self.step.nodes):
+        elif kind == RecordKind.STOP_LOAD or (kind == RecordKind.LOAD_FINISHED and data.result.node in self.step.nodes):
             self.step = None
         elif math.isfinite(self._from_s):
             return
-        elif kind == "effect.GrantRequests" and data.step == self.step.index:
+        elif kind == RecordKind.GRANT_REQUESTS and data.step == self.step.index:
             self._from_s = round(t, 6)
-        elif kind == "event.LoadSeen" and data.processes:
+        elif kind == RecordKind.LOAD_SEEN and data.processes:
             self._unseen.discard(data.host)
             if not self._unseen:
                 self._from_s = round(t, 6) + self.step.warm_up_s

@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any, NamedTuple
 
-from stressor.journal.records import PROBE_KIND, SAMPLE_KIND, JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind, is_event
 
 DAMAGE_ERRORS = (ArithmeticError, LookupError, TypeError, ValueError)
 """What a packed line of the wrong shape raises."""
@@ -53,13 +53,13 @@ class RowDecoder:
     def unpack_row(self, row: Row, base_ms: int) -> Iterator[JournalRecord]:
         layout, t = self.definitions[row[0]], (base_ms + row[1]) / 1000
         kind = str(layout["kind"])
-        if kind == SAMPLE_KIND:
+        if kind == RecordKind.SAMPLE_TAKEN:
             for sample in self._unpack_samples(layout, row, base_ms):
                 yield JournalRecord(t, kind, {"at_s": t, "sample": sample})
-        elif kind == PROBE_KIND:
+        elif kind == RecordKind.PROBE_MEASURED:
             yield JournalRecord(t, kind, {"at_s": t, "windows": [self._unpack_window(layout, row, base_ms)]})
         else:
-            arrival = {"at_s": t} if kind.startswith("event.") else {}
+            arrival = {"at_s": t} if is_event(kind) else {}
             numbers = dict(zip(layout["fields"], row[2:], strict=True))
             yield JournalRecord(t, kind, {**arrival, **layout["data"], **numbers})
 
@@ -120,17 +120,17 @@ def unpack_summary(checkpoint: JournalRecord, kinds: Container[str]) -> list[Jou
     """
     summary: Any = checkpoint.data["summary"]
     records = []
-    if SAMPLE_KIND in kinds:
+    if RecordKind.SAMPLE_TAKEN in kinds:
         for signal, source, _, rows in summary["series"]:
             for group in unpack_groups(rows):
                 value = None if math.isnan(group.value) else group.value
                 sample = {"at_s": group.from_s, "signal": signal, "source": source, "value": value}
-                records.append(JournalRecord(group.from_s, SAMPLE_KIND, {"sample": sample}))
-    if PROBE_KIND in kinds:
+                records.append(JournalRecord(group.from_s, RecordKind.SAMPLE_TAKEN, {"sample": sample}))
+    if RecordKind.PROBE_MEASURED in kinds:
         windows = []
         for *fields, numbers in summary["probe"]:
             window = dict(zip(_SUMMARY_WINDOW_KEYS, fields, strict=True))
             window["counts"] = zip(numbers[::2], numbers[1::2], strict=True)
             windows.append(window)
-        records.append(JournalRecord(checkpoint.t, PROBE_KIND, {"windows": windows}))
+        records.append(JournalRecord(checkpoint.t, RecordKind.PROBE_MEASURED, {"windows": windows}))
     return records

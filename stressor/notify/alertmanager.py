@@ -15,6 +15,7 @@ from pathlib import Path
 from stressor.common.text import escape_to_ascii, format_timestamp
 from stressor.errors import JournalError, RemoteError
 from stressor.journal.reader import JournalHeader, read_journal
+from stressor.journal.records import RecordKind
 from stressor.net.client import WebClient
 from stressor.notify import silence_rules
 from stressor.notify.silence_rules import AlertMatcher
@@ -152,7 +153,7 @@ def read_started_run(journal: Path) -> SilencedRun | None:
         contents = read_journal(journal)
     except JournalError:
         return None
-    plans = (record.data for record in contents.filter_records(("note.Plan",)))
+    plans = (record.data for record in contents.filter_records((RecordKind.PLAN,)))
     deadline_s = records.get_number(next(plans, {}), "deadline_s")
     if contents.header is None or deadline_s is None:
         return None

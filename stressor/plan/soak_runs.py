@@ -9,6 +9,7 @@ from stressor import wire
 from stressor.common.units import format_duration_literal
 from stressor.errors import ConfigError, JournalError
 from stressor.journal.reader import JournalHeader, open_journal, parse_journal, read_journal
+from stressor.journal.records import RecordKind
 from stressor.model import ExcludedNode, Phase
 from stressor.plan.excluded_nodes import list_operator_exclusions
 from stressor.plan.levels import resolve_levels
@@ -18,7 +19,6 @@ from stressor.state.lookup import find_journal
 from stressor.workloads.base.analysis import decode_record
 from stressor.workloads.registry import SOAK_KINDS
 
-SOAK_KIND = "note.Soak"
 _OPENING_LINES = 4
 """The record follows the header, the plan and the verdict rules."""
 
@@ -84,19 +84,19 @@ def list_soak_runs(run: str | None) -> tuple[SoakRun, ...]:
 def _read_soak_run(path: Path) -> SoakRun | None:
     with open_journal(path) as file:
         opening = parse_journal(b"".join(islice(file, _OPENING_LINES)), str(path))
-    record = next(opening.filter_records((SOAK_KIND,)), None)
+    record = next(opening.filter_records((RecordKind.SOAK,)), None)
     if record is None or opening.header is None:
         return None
     try:
         return SoakRun(path, opening.header, decode_record(SoakInputs, record.data))
     except ValueError as error:
-        raise JournalError(f"{path}: damaged: invalid {SOAK_KIND} record") from error
+        raise JournalError(f"{path}: damaged: invalid {RecordKind.SOAK} record") from error
 
 
 def select_latest_part(runs: tuple[SoakRun, ...]) -> SoakRun:
     """Return the last run that started load, or else the first. Its journal has the results of all before it."""
     for run in reversed(runs[1:]):
-        if any(read_journal(run.path).filter_records(("effect.StartLoad",))):
+        if any(read_journal(run.path).filter_records((RecordKind.START_LOAD,))):
             return run
     return runs[0]
 

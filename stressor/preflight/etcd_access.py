@@ -14,6 +14,7 @@ from stressor.controller.rate_limit import is_gateway_client
 from stressor.errors import JournalError
 from stressor.etcd.model import MemberFacts
 from stressor.journal.reader import parse_journal
+from stressor.journal.records import RecordKind
 from stressor.model import Host, Inventory, Plan
 from stressor.plan.advised_options import FixableRefusal
 from stressor.report.phases import collect_evidence
@@ -37,7 +38,7 @@ T = TypeVar("T")
 ETCDCTL_CHECK = "etcdctl"
 _ETCDCTL = Check(ETCDCTL_CHECK)
 _USE_GATEWAY = "params.client=gateway"
-_RELEVANT_RECORDS = (b"effect.StartLoad", b"note.Fact")
+_RELEVANT_RECORDS = (RecordKind.START_LOAD.encode(), RecordKind.FACT.encode())
 
 
 def require_etcdctls(plan: Plan, inventory: Inventory) -> Mapping[str, Etcdctl]:

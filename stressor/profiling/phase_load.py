@@ -15,6 +15,7 @@ from pathlib import Path
 
 from stressor.common.fs import path_exists
 from stressor.errors import Refused
+from stressor.journal.records import RecordKind
 from stressor.report.tail import LineTail
 from stressor.state.lifeline import RunEntry, get_lifeline_path, read_lifeline
 from stressor.state.lookup import list_possibly_active_runs
@@ -79,28 +80,33 @@ class PhaseLoadTracker:
         kind = line[:_KIND_BYTES]
         if self.load in (PhaseLoadState.STOPPED, PhaseLoadState.OVER):
             return
-        if b'"note.Plan"' in kind:
+        if _has_kind(kind, RecordKind.PLAN):
             steps = json.loads(line)["data"]["steps"]
             self.load = PhaseLoadState.AWAITED if self.phase in {s["phase"] for s in steps} else PhaseLoadState.OVER
-        elif b'"effect.StopLoad"' in kind:
+        elif _has_kind(kind, RecordKind.STOP_LOAD):
             self.load = PhaseLoadState.STOPPED
-        elif b'"effect.Finish"' in kind:
+        elif _has_kind(kind, RecordKind.FINISH):
             self.load = PhaseLoadState.OVER
-        elif b'"effect.StartLoad"' in kind:
+        elif _has_kind(kind, RecordKind.START_LOAD):
             step = json.loads(line)["data"]["step"]
             self.load = PhaseLoadState.STARTING if step["phase"] == self.phase else PhaseLoadState.AWAITED
             self.steps, self._warm_up_s = self.steps + 1, float(step["warm_up_s"])
-        elif b'"event.LoadFinished"' in kind or b'"effect.ProveClean"' in kind or b'"effect.EndStep"' in kind:
+        elif _has_kind(kind, RecordKind.LOAD_FINISHED, RecordKind.PROVE_CLEAN, RecordKind.END_STEP):
             self.load = PhaseLoadState.AWAITED
         elif self.load is PhaseLoadState.STARTING and _is_load(kind, line):
             self.load, self._warm_at_s = PhaseLoadState.ON, time.monotonic() + self._warm_up_s
 
 
+def _has_kind(raw: bytes, *kinds: RecordKind) -> bool:
+    """Return whether journal bytes name one of the kinds. Searching is much faster than parsing."""
+    return any(f'"{kind}"'.encode() in raw for kind in kinds)
+
+
 def _is_load(kind: bytes, line: bytes) -> bool:
     """Return whether the record shows load: processes on a host, or API requests, which need none."""
-    if b'"event.LoadSeen"' in kind:
+    if _has_kind(kind, RecordKind.LOAD_SEEN):
         return bool(json.loads(line)["data"]["processes"] > 0)
-    return b'"effect.GrantRequests"' in kind
+    return _has_kind(kind, RecordKind.GRANT_REQUESTS)
 
 
 def find_active_run(state: Path, cluster: str) -> str:
@@ -166,7 +172,7 @@ def _was_stopped(journal: Path) -> bool:
     try:
         with journal.open("rb") as file:
             file.seek(max(0, journal.stat().st_size - _TAIL_BYTES))
-            return b'"effect.StopLoad"' in file.read(_TAIL_BYTES)
+            return _has_kind(file.read(_TAIL_BYTES), RecordKind.STOP_LOAD)
     except OSError:
         return False
 

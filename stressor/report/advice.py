@@ -12,6 +12,7 @@ from stressor.common.results import Finding, PhaseResult
 from stressor.common.text import format_name_list
 from stressor.common.units import format_duration_literal
 from stressor.journal.reader import Journal
+from stressor.journal.records import RecordKind
 from stressor.model import Step, Verdict
 from stressor.report import records
 from stressor.report.model import RunReport
@@ -61,10 +62,10 @@ def add_advice_commands(report: RunReport, journal: Journal) -> RunReport:
         return report
     run_args = get_run_args(journal.header)
     if run_args:
-        for record in journal.filter_records({"note.Soak"}):
+        for record in journal.filter_records({RecordKind.SOAK}):
             run_args = add_inherited_options(run_args, record.data)
     steps: list[Step] = []
-    for record in journal.filter_records({"note.Plan"}):
+    for record in journal.filter_records({RecordKind.PLAN}):
         steps = [records.parse_step(step) for step in records.get_mappings(record.data, "steps")]
     phases = []
     for phase in report.phases:

@@ -6,7 +6,7 @@ from types import MappingProxyType
 
 from stressor.errors import ExitCode
 from stressor.journal.reader import Journal, JournalHeader
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.report.builder import build_report
 from stressor.report.live_requests import LiveRequests
 from stressor.report.model import GuardFact, RecordData, RunReport
@@ -14,7 +14,7 @@ from stressor.report.prometheus import SIGNAL_PREFIX, MetricFamilies, add_in_bas
 from stressor.report.records import get_mapping, get_text
 from stressor.report.request_metrics import add_live_request_metrics
 from stressor.report.status import is_run_silent
-from stressor.report.verdict import RULES_KIND, VERDICT_KIND, prefer_recorded, read_verdict
+from stressor.report.verdict import prefer_recorded, read_verdict
 
 MAX_SAMPLE_AGE_S = 60.0
 """The slowest signals are sampled every 15 s, and less often on a large cluster (docs/reference/signals.md)."""
@@ -25,15 +25,15 @@ STAGES = (
 """Every stage that a report can have."""
 _COMPACTION_KEYS: Mapping[str, tuple[tuple[str, ...], ...]] = MappingProxyType(
     {
-        "event.SampleTaken": (("sample", "signal"), ("sample", "source")),
-        "event.GuardAcknowledged": (("host",), ("verb",)),
-        "event.LoadSeen": (("host",),),
-        "event.ProbeMeasured": (),
-        "effect.GrantRequests": (),
-        "effect.WatchLoad": (),
-        "event.Tick": (),
-        "note.Text": (),
-        "note.Fact": (),
+        RecordKind.SAMPLE_TAKEN: (("sample", "signal"), ("sample", "source")),
+        RecordKind.GUARD_ACKNOWLEDGED: (("host",), ("verb",)),
+        RecordKind.LOAD_SEEN: (("host",),),
+        RecordKind.PROBE_MEASURED: (),
+        RecordKind.GRANT_REQUESTS: (),
+        RecordKind.WATCH_LOAD: (),
+        RecordKind.TICK: (),
+        RecordKind.TEXT: (),
+        RecordKind.FACT: (),
     }
 )
 """Frequent record kinds, and the paths of the fields that identify their subject. Only the latest record per subject is
@@ -83,11 +83,11 @@ class CompactedJournal:
         records = self.records
         by_kind = {record.kind: record for record in records}
         finish, recorded = (
-            read_verdict(by_kind[kind]) if kind in by_kind else None for kind in ("effect.Finish", VERDICT_KIND)
+            read_verdict(by_kind[kind]) if kind in by_kind else None for kind in (RecordKind.FINISH, RecordKind.VERDICT)
         )
         end = prefer_recorded(recorded, finish)
         code = None if end is None else end.exit_code
-        provisional = [ExitCode.PASS, *([ExitCode.INCONCLUSIVE] if RULES_KIND in by_kind else [])]
+        provisional = [ExitCode.PASS, *([ExitCode.INCONCLUSIVE] if RecordKind.VERDICT_RULES in by_kind else [])]
         is_final = recorded is not None or code not in provisional
         report = build_report(Journal(header, records, is_truncated=False))
         return LiveRunStatus(header, report, code, is_final, self._requests)

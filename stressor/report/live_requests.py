@@ -8,7 +8,7 @@ from operator import attrgetter
 from stressor.common.request_results import MissPeriod
 from stressor.controller import effects as fx
 from stressor.controller.capacity_trial import find_capacity_ramp
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import DEFAULT_OBJECTIVE, Objective, Plan, ProbeWindow
 from stressor.objective.misses import MissTracker, StreamKey, count_misses, get_request_type
 from stressor.objective.render import SAME_TIME_S, describe_misses
@@ -52,21 +52,21 @@ class LiveRequests:
         self._lowest_missed_objective: Objective | None = None
 
     def apply_record(self, record: JournalRecord) -> None:
-        if record.kind == "event.ProbeMeasured":
+        if record.kind == RecordKind.PROBE_MEASURED:
             self.add_windows(parse_probe_record(record), self._objective)
-        elif record.kind == "note.Plan":
+        elif record.kind == RecordKind.PLAN:
             self._objectives = records.parse_objectives(record.data)
             self._search_phases = {phase for phase, ramp in parse_ramps(record.data).items() if ramp.rules}
             if steps := records.get_mappings(record.data, "steps"):
                 self._select_objective(records.get_text(steps[0], "phase"))
-        elif record.kind == "effect.StartLoad":
+        elif record.kind == RecordKind.START_LOAD:
             phase = records.get_text(records.get_mapping(record.data, "step"), "phase")
             self._select_objective(phase)
             if phase in self._search_phases:
                 self._search_spans.append((record.t, math.inf))
-        elif record.kind in ("effect.EndStep", "effect.ProveClean"):
+        elif record.kind in (RecordKind.END_STEP, RecordKind.PROVE_CLEAN):
             self._end_search_load(record.t)
-        elif record.kind == "effect.StopLoad":
+        elif record.kind == RecordKind.STOP_LOAD:
             self._drop_last_search_load()
 
     def apply_effect(self, effect: fx.Effect, plan: Plan, at_s: float) -> None:

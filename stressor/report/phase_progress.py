@@ -1,6 +1,6 @@
 """How far each planned phase got: complete, partly run, stopped, skipped or deferred. Needs no workload."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
 from stressor.common.results import Finding, PhaseResult
@@ -8,6 +8,7 @@ from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.dependencies import ResumedRun, select_runnable_phases
 from stressor.journal.reader import Journal
+from stressor.journal.records import RecordKind
 from stressor.model import DeferredPhase, Verdict
 from stressor.report import records
 from stressor.report.model import RecordData
@@ -111,14 +112,14 @@ class _PlanProgress:
             self.on_skip(entry)
 
 
-_PROGRESS_HANDLERS = {
-    "note.Plan": _PlanProgress.on_plan,
-    "note.Continued": _PlanProgress.on_continued,
-    "effect.StartLoad": _PlanProgress.on_start,
-    "effect.RecordDecision": _PlanProgress.on_decision,
-    "effect.SkipPhase": _PlanProgress.on_skip,
-    "effect.StopLoad": _PlanProgress.on_stop,
-    "effect.Finish": _PlanProgress.on_end,
+_PROGRESS_HANDLERS: dict[str, Callable[[_PlanProgress, RecordData], None]] = {
+    RecordKind.PLAN: _PlanProgress.on_plan,
+    RecordKind.CONTINUED: _PlanProgress.on_continued,
+    RecordKind.START_LOAD: _PlanProgress.on_start,
+    RecordKind.RECORD_DECISION: _PlanProgress.on_decision,
+    RecordKind.SKIP_PHASE: _PlanProgress.on_skip,
+    RecordKind.STOP_LOAD: _PlanProgress.on_stop,
+    RecordKind.FINISH: _PlanProgress.on_end,
 }
 
 

@@ -11,7 +11,7 @@ from stressor.common.units import format_number, try_parse_size
 from stressor.controller.dependencies import SustainedLoad
 from stressor.controller.parts import is_part_source
 from stressor.journal.reader import Journal
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import DEFAULT_OBJECTIVE, LoadResult, Objective, Ramp, RampStop, Verdict
 from stressor.prometheus.query import TimeSpan
 from stressor.report import records
@@ -23,7 +23,7 @@ from stressor.report.search_phases import complete_search_results
 from stressor.report.search_text import get_search
 from stressor.report.soak_end import find_early_end
 from stressor.report.soak_parts import evaluate_started_phases
-from stressor.report.verdict import OBJECTIVE_RULES, RULES_KIND
+from stressor.report.verdict import OBJECTIVE_RULES
 from stressor.workloads.base import analysis
 from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
 from stressor.workloads.cpu import analysis as cpu_analysis
@@ -249,21 +249,21 @@ class _EvidenceBuilder:
 
 
 _EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], None]] = {
-    "note.Plan": _EvidenceBuilder.on_plan,
-    RULES_KIND: _EvidenceBuilder.on_rules,
-    "note.Fact": _EvidenceBuilder.on_fact,
-    "event.GuardArmed": _EvidenceBuilder.on_armed,
-    "event.LeaderMoved": _EvidenceBuilder.on_leader_moved,
-    "event.LoadSeen": _EvidenceBuilder.on_seen,
-    "effect.GrantRequests": _EvidenceBuilder.on_granted,
-    "event.LoadFinished": _EvidenceBuilder.on_finished,
-    "event.HostProven": _EvidenceBuilder.on_proven,
-    "effect.StartLoad": _EvidenceBuilder.on_start,
-    "effect.RecordDecision": _EvidenceBuilder.on_decision,
-    "effect.SetBaseline": _EvidenceBuilder.on_baseline,
-    "effect.EndStep": _EvidenceBuilder.on_step_ended,
-    "effect.StopLoad": _EvidenceBuilder.on_stop,
-    "effect.CleanUp": _EvidenceBuilder.on_cleaning,
+    RecordKind.PLAN: _EvidenceBuilder.on_plan,
+    RecordKind.VERDICT_RULES: _EvidenceBuilder.on_rules,
+    RecordKind.FACT: _EvidenceBuilder.on_fact,
+    RecordKind.GUARD_ARMED: _EvidenceBuilder.on_armed,
+    RecordKind.LEADER_MOVED: _EvidenceBuilder.on_leader_moved,
+    RecordKind.LOAD_SEEN: _EvidenceBuilder.on_seen,
+    RecordKind.GRANT_REQUESTS: _EvidenceBuilder.on_granted,
+    RecordKind.LOAD_FINISHED: _EvidenceBuilder.on_finished,
+    RecordKind.HOST_PROVEN: _EvidenceBuilder.on_proven,
+    RecordKind.START_LOAD: _EvidenceBuilder.on_start,
+    RecordKind.RECORD_DECISION: _EvidenceBuilder.on_decision,
+    RecordKind.SET_BASELINE: _EvidenceBuilder.on_baseline,
+    RecordKind.END_STEP: _EvidenceBuilder.on_step_ended,
+    RecordKind.STOP_LOAD: _EvidenceBuilder.on_stop,
+    RecordKind.CLEAN_UP: _EvidenceBuilder.on_cleaning,
 }
 
 

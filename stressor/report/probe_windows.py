@@ -9,7 +9,7 @@ from itertools import starmap
 from typing import Any
 
 from stressor.journal.reader import Journal
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import ProbeVerb, ProbeWindow
 from stressor.report import records
 from stressor.report.model import RecordData
@@ -31,7 +31,7 @@ def add_probe_evidence(journal: Journal, phases: Iterable[PhaseEvidence]) -> tup
     """Give each phase the probe's windows. Where the probe starts or stops writing between two phases, the idle time
     before that belongs to the first phase, and the rest to the second."""
     windows = read_probe_windows(journal) if journal.digest.may_have_probe_data else ()
-    switches_s = [record.t for record in journal.filter_records(("effect.GrantProbe",))][1:]
+    switches_s = [record.t for record in journal.filter_records((RecordKind.GRANT_PROBE,))][1:]
     return tuple(replace(_trim_idle_windows(phase, switches_s), probe=windows) for phase in phases)
 
 
@@ -48,7 +48,7 @@ def _trim_idle_windows(phase: PhaseEvidence, switches_s: Iterable[float]) -> Pha
 def read_probe_windows(journal: Journal) -> tuple[ProbeWindow, ...]:
     """Return the windows in time order. A damaged one is left out whole: a part of it could look fast."""
     windows: list[ProbeWindow] = []
-    for record in journal.read_summarized(("event.ProbeMeasured",)):
+    for record in journal.read_summarized((RecordKind.PROBE_MEASURED,)):
         windows += parse_probe_record(record)
     if journal.header is not None and journal.header.schema < _FIRST_ERROR_SCHEMA:
         _add_errors_from_notes(journal, windows)
@@ -57,7 +57,7 @@ def read_probe_windows(journal: Journal) -> tuple[ProbeWindow, ...]:
 
 def _add_errors_from_notes(journal: Journal, windows: list[ProbeWindow]) -> None:
     """Give each server's first error to its windows that had failed by then. The note names no request type."""
-    for note in journal.filter_records(("note.Text",)):
+    for note in journal.filter_records((RecordKind.TEXT,)):
         match = _OLD_ERROR_NOTE.search(records.get_text(note.data, "text"))
         if match is None:
             continue

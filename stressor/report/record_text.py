@@ -4,7 +4,7 @@ from collections.abc import Callable, Mapping
 from types import MappingProxyType
 
 from stressor.common.text import format_compact
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import HostState
 from stressor.report.model import RecordData
 from stressor.report.records import get_mapping, get_text, parse_breach, parse_host_proof, parse_load_result, parse_step
@@ -65,21 +65,21 @@ def _build_formatter(template: str, *keys: str) -> Callable[[RecordData], str]:
 
 _DESCRIBERS: Mapping[str, Callable[[RecordData], str | None]] = MappingProxyType(
     {
-        "event.GuardArmed": _build_formatter("guard {} armed", "host"),
-        "event.GuardRefused": _build_formatter("guard {} REFUSED: {}", "host", "reason"),
-        "event.GuardLost": _build_formatter("guard {} LOST: {}", "host", "reason"),
-        "event.StartDropped": _build_formatter("start dropped: {}", "reason"),
-        "event.LoadFinished": _describe_result,
-        "event.HostProven": _describe_proof,
-        "event.LeaderMoved": _describe_leader_move,
-        "note.Text": _describe_note,
-        "effect.StartLoad": _describe_start,
-        "effect.MoveLeader": _build_formatter("moving etcd leadership to {}", "to"),
-        "effect.SkipPhase": _build_formatter("SKIP {}: {}", "phase", "why"),
-        "effect.RecordDecision": _build_formatter("{}: {}", "phase", "text"),
-        "effect.ExtendIdle": _build_formatter("extending the {}: {}", "period", "reason"),
-        "effect.WarnOperator": _describe_warning,
-        "effect.StopLoad": _build_formatter("ABORT {}", "detail"),
-        "effect.ColdKill": _build_formatter("{}: no proof yet, killing over a new SSH connection", "host"),
+        RecordKind.GUARD_ARMED: _build_formatter("guard {} armed", "host"),
+        RecordKind.GUARD_REFUSED: _build_formatter("guard {} REFUSED: {}", "host", "reason"),
+        RecordKind.GUARD_LOST: _build_formatter("guard {} LOST: {}", "host", "reason"),
+        RecordKind.START_DROPPED: _build_formatter("start dropped: {}", "reason"),
+        RecordKind.LOAD_FINISHED: _describe_result,
+        RecordKind.HOST_PROVEN: _describe_proof,
+        RecordKind.LEADER_MOVED: _describe_leader_move,
+        RecordKind.TEXT: _describe_note,
+        RecordKind.START_LOAD: _describe_start,
+        RecordKind.MOVE_LEADER: _build_formatter("moving etcd leadership to {}", "to"),
+        RecordKind.SKIP_PHASE: _build_formatter("SKIP {}: {}", "phase", "why"),
+        RecordKind.RECORD_DECISION: _build_formatter("{}: {}", "phase", "text"),
+        RecordKind.EXTEND_IDLE: _build_formatter("extending the {}: {}", "period", "reason"),
+        RecordKind.WARN_OPERATOR: _describe_warning,
+        RecordKind.STOP_LOAD: _build_formatter("ABORT {}", "detail"),
+        RecordKind.KILL_OVER_SSH: _build_formatter("{}: no proof yet, killing over a new SSH connection", "host"),
     }
 )

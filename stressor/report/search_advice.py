@@ -8,6 +8,7 @@ from stressor.common.results import Finding, PhaseResult
 from stressor.common.search_results import SearchSummary, TrialPurpose
 from stressor.common.units import format_number
 from stressor.journal.reader import Journal
+from stressor.journal.records import RecordKind
 from stressor.model import Ramp, RampStopReason, Verdict
 from stressor.report.capacity import format_amount, was_stopped
 from stressor.report.model import RunReport
@@ -41,7 +42,7 @@ def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
     if breach is None or breach.stale or not report.steps:
         return report  # The load is not known to have caused this stop.
     ramps = {}
-    for record in journal.filter_records(("note.Plan",)):
+    for record in journal.filter_records((RecordKind.PLAN,)):
         ramps = parse_ramps(record.data)
     phases = []
     for phase in report.phases:

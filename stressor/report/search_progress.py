@@ -11,7 +11,7 @@ from stressor.controller import effects as fx
 from stressor.controller.capacity_trial import find_capacity_ramp, get_judged_type
 from stressor.controller.search_time import estimate_later_s, estimate_trial_s
 from stressor.controller.state import RemainingTime, RunState, estimate_remaining_time, sum_planned_s
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import Objective, Plan, Ramp, RampStop, Step, Verdict
 from stressor.report import records
 from stressor.report.capacity import format_amount
@@ -21,7 +21,7 @@ from stressor.report.search_text import describe_confirmation, describe_search_e
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, StepFact
 from stressor.workloads.base.search_result import evaluate_search
 
-RECORD_KINDS = ("note.Plan", "effect.RecordDecision", "effect.StartLoad", "effect.SkipPhase")
+RECORD_KINDS = (RecordKind.PLAN, RecordKind.RECORD_DECISION, RecordKind.START_LOAD, RecordKind.SKIP_PHASE)
 """The journal records that give the searches' plans and trials."""
 _ACTIVITIES = {
     TrialPurpose.IDLE_BEFORE: "checking the idle cluster",
@@ -159,21 +159,21 @@ class SearchTracker:
 
     def apply_record(self, record: JournalRecord) -> None:
         data = record.data
-        if record.kind == "note.Plan":
+        if record.kind == RecordKind.PLAN:
             if ramps := parse_ramps(data):
                 write_phases = records.get_texts(data, "probe_write_phases")
                 self.set_plan(replace(records.parse_plan(data), ramps=ramps, probe_write_phases=write_phases))
         elif not self.searches:
             return
-        elif record.kind == "effect.RecordDecision":
+        elif record.kind == RecordKind.RECORD_DECISION:
             self.apply_effect(parse_decision(data), record.t)
-        elif record.kind == "effect.StartLoad":
+        elif record.kind == RecordKind.START_LOAD:
             self.apply_effect(fx.StartLoad(_parse_started_step(records.get_mapping(data, "step")), record.t), record.t)
-        elif record.kind == "note.Fact" and (step := records.get_int(data, "step")) is not None:
+        elif record.kind == RecordKind.FACT and (step := records.get_int(data, "step")) is not None:
             self.add_fact(step, records.get_text(data, "topic"), records.get_mapping(data, "data"), record.t)
-        elif record.kind == "effect.SkipPhase":
+        elif record.kind == RecordKind.SKIP_PHASE:
             self.apply_effect(records.parse_skipped_phase(data), record.t)
-        elif record.kind in ("effect.StopLoad", "effect.CleanUp"):
+        elif record.kind in (RecordKind.STOP_LOAD, RecordKind.CLEAN_UP):
             self._end_current_search()
 
     def apply_effect(self, effect: fx.Effect, at_s: float) -> None:

@@ -10,7 +10,7 @@ from stressor.common.text import format_name_list
 from stressor.common.verdict import is_operator_request
 from stressor.controller.trip_reasons import describe_trip_reason, is_contact_trip, is_limit_trip
 from stressor.journal.reader import Journal
-from stressor.journal.records import ACK_KIND, JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import StopReason, Verdict
 from stressor.objective.render import format_time
 from stressor.report import records
@@ -41,15 +41,15 @@ class EarlyEnd:
 
 def find_early_end(journal: Journal) -> EarlyEnd | None:
     """Return None if the run completed its steps."""
-    trips = list(journal.filter_records(("event.GuardTripped",)))
-    end = next(journal.filter_records(("effect.StopLoad", "effect.CleanUp", "effect.Finish")), None)
+    trips = list(journal.filter_records((RecordKind.GUARD_TRIPPED,)))
+    end = next(journal.filter_records((RecordKind.STOP_LOAD, RecordKind.CLEAN_UP, RecordKind.FINISH)), None)
     if end is None:
         early_end = EarlyEnd(
             "its process ended early or is still running", _find_last_ack_s(journal) - CONTACT_MARGIN_S
         )
-    elif end.kind == "effect.StopLoad":
+    elif end.kind == RecordKind.STOP_LOAD:
         early_end = _classify_stop(journal, end, trips)
-    elif end.kind == "effect.Finish":
+    elif end.kind == RecordKind.FINISH:
         early_end = EarlyEnd(records.get_text(end.data, "summary"))
     else:
         return None
@@ -98,9 +98,9 @@ def _classify_lost_contact(journal: Journal, stop: JournalRecord, end: EarlyEnd)
     lost_hosts = set(records.get_texts(stop.data, "silent_hosts"))
     acked_hosts = set()
     for record in journal.digest.records:
-        if record.kind == "event.GuardLost" and record.t <= stop.t:
+        if record.kind == RecordKind.GUARD_LOST and record.t <= stop.t:
             lost_hosts.add(records.get_text(record.data, "host"))
-        is_kill_ack = record.kind == ACK_KIND and records.get_text(record.data, "verb") == "kill"
+        is_kill_ack = record.kind == RecordKind.GUARD_ACKNOWLEDGED and records.get_text(record.data, "verb") == "kill"
         if is_kill_ack and stop.t <= record.t <= stop.t + _KILL_ANSWER_S:
             acked_hosts.add(records.get_text(record.data, "host"))
     answering_hosts = frozenset(acked_hosts - lost_hosts)
@@ -117,12 +117,14 @@ def _classify_lost_contact(journal: Journal, stop: JournalRecord, end: EarlyEnd)
 
 
 def _find_guarded_hosts(journal: Journal) -> frozenset[str]:
-    return frozenset(records.get_text(record.data, "host") for record in journal.filter_records(("event.GuardArmed",)))
+    return frozenset(
+        records.get_text(record.data, "host") for record in journal.filter_records((RecordKind.GUARD_ARMED,))
+    )
 
 
 def find_control_plane_hosts(journal: Journal) -> set[str]:
     hosts: set[str] = set()
-    for plan in journal.filter_records(("note.Plan",)):
+    for plan in journal.filter_records((RecordKind.PLAN,)):
         for signal in _CONTROL_PLANE_SIGNALS:
             hosts.update(records.get_texts(records.get_mapping(plan.data, "sources"), signal))
     return hosts
@@ -146,7 +148,7 @@ def _find_last_ack_s(journal: Journal) -> float:
     """Return the last time at which every guard still answered."""
     acked_s: dict[str, float] = {}
     for record in journal.digest.records:
-        if record.kind in (ACK_KIND, "event.GuardArmed"):
+        if record.kind in (RecordKind.GUARD_ACKNOWLEDGED, RecordKind.GUARD_ARMED):
             acked_s[records.get_text(record.data, "host")] = record.t
     return min(acked_s.values(), default=0.0)
 

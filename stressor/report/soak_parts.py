@@ -7,6 +7,7 @@ from stressor.common.results import Finding, PhaseResult, SoakPart
 from stressor.common.soak_results import SoakSegment, SoakSummary
 from stressor.common.verdict import merge_verdicts
 from stressor.journal.reader import Journal
+from stressor.journal.records import RecordKind
 from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.model import RecordData
@@ -54,7 +55,7 @@ def list_soak_parts(journal: Journal, phases: Sequence[PhaseEvidence]) -> tuple[
 
 
 def _read_earlier_parts(journal: Journal) -> tuple[SoakPart, ...]:
-    parts = records.parse_soak_parts(_get_note(journal, "note.Continued"))
+    parts = records.parse_soak_parts(_get_note(journal, RecordKind.CONTINUED))
     boot_ids = read_boot_ids(journal)
     return tuple(report_reboots(part, boot_ids) for part in parts)
 
@@ -64,12 +65,12 @@ def _get_note(journal: Journal, kind: str) -> RecordData:
 
 
 def _get_duration_s(journal: Journal) -> float | None:
-    return records.get_number(_get_note(journal, "note.Plan"), "soak_for_s")
+    return records.get_number(_get_note(journal, RecordKind.PLAN), "soak_for_s")
 
 
 def _list_planned_holds_s(journal: Journal, phase: str) -> list[float]:
     holds_s = []
-    for step in records.get_mappings(_get_note(journal, "note.Plan"), "steps"):
+    for step in records.get_mappings(_get_note(journal, RecordKind.PLAN), "steps"):
         if records.get_text(step, "phase") == phase and step.get("spare") is not True:
             holds_s.append(records.get_number(step, "hold_s") or 0.0)
     return holds_s

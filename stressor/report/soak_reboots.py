@@ -6,6 +6,7 @@ from dataclasses import replace
 from stressor.common.results import Finding, SoakPart
 from stressor.common.verdict import merge_verdicts
 from stressor.journal.reader import Journal
+from stressor.journal.records import RecordKind
 from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.soak_end import EarlyEnd, find_control_plane_hosts
@@ -16,7 +17,7 @@ _UNKNOWN_BOOT_ID = "-"
 def read_boot_ids(journal: Journal) -> dict[str, str]:
     """Return the boot ID that each guard reported when it was armed."""
     boot_ids = {}
-    for record in journal.filter_records(("event.GuardArmed",)):
+    for record in journal.filter_records((RecordKind.GUARD_ARMED,)):
         host = records.get_text(record.data, "host")
         boot_ids[host] = _UNKNOWN_BOOT_ID
         for fact in records.get_texts(record.data, "facts"):
@@ -29,7 +30,7 @@ def read_boot_ids(journal: Journal) -> dict[str, str]:
 def find_lost_boot_ids(journal: Journal, phase: str, end: EarlyEnd) -> dict[str, str]:
     """Return the boot IDs of the loaded, control-plane and etcd hosts that lost contact."""
     hosts = find_control_plane_hosts(journal)
-    for plan in journal.filter_records(("note.Plan",)):
+    for plan in journal.filter_records((RecordKind.PLAN,)):
         for step in records.get_mappings(plan.data, "steps"):
             if records.get_text(step, "phase") == phase:
                 for load in (step, *records.get_mappings(step, "parts")):

@@ -5,13 +5,13 @@ from pathlib import Path
 from stressor.common.results import PhaseResult
 from stressor.journal.checkpoint import RecentJournal, read_since_checkpoint
 from stressor.journal.reader import Journal, JournalHeader, read_journal
+from stressor.journal.records import RecordKind
 from stressor.model import Verdict
 from stressor.report.model import RunReport
 from stressor.report.phase_progress import list_phase_results
 from stressor.report.records import get_mapping, get_text
 from stressor.report.request_lines import MISSES_TOPIC, describe_phase_misses
 from stressor.report.summary import summarize_run
-from stressor.report.verdict import VERDICT_KIND
 
 MAX_MISS_NOTES = 3
 
@@ -35,7 +35,7 @@ def read_status(path: Path) -> tuple[JournalHeader | None, RunReport, list[str]]
 
 def _list_miss_notes(journal: Journal) -> list[str]:
     """Return the run's last progress lines about misses. They include its totals, so no probe data is read."""
-    notes = [record.data for record in journal.filter_records(("note.Text",))]
+    notes = [record.data for record in journal.filter_records((RecordKind.TEXT,))]
     texts = [get_text(note, "text") for note in notes if get_text(note, "topic") == MISSES_TOPIC]
     return texts[-MAX_MISS_NOTES:]
 
@@ -44,8 +44,8 @@ def _summarize_without_analysis(recent: RecentJournal) -> RunReport | None:
     """Return None if the analysis of a phase could change the verdict: load has ended, and no verdict is recorded."""
     journal = recent.journal
     kinds = {record.kind for record in journal.records}
-    if VERDICT_KIND not in kinds and not kinds.isdisjoint(("event.LoadFinished", "effect.StopLoad")):
+    if RecordKind.VERDICT not in kinds and not kinds.isdisjoint((RecordKind.LOAD_FINISHED, RecordKind.STOP_LOAD)):
         return None
-    steps = (get_mapping(record.data, "step") for record in journal.filter_records(("effect.StartLoad",)))
+    steps = (get_mapping(record.data, "step") for record in journal.filter_records((RecordKind.START_LOAD,)))
     started = (PhaseResult(get_text(step, "phase"), get_text(step, "kind"), Verdict.UNKNOWN, "") for step in steps)
     return summarize_run(journal, list_phase_results(journal, started), recent.totals, is_analysed=False)

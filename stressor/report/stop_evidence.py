@@ -9,7 +9,7 @@ from dataclasses import dataclass, field, replace
 from stressor.controller.election_timeout import compute_slow_fsync_s
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.journal.reader import Journal
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import Plan, Sample
 from stressor.report import records
 from stressor.report.model import BreachFact, LeaderOutcome, SlowFsyncFact, StopFact
@@ -32,12 +32,12 @@ class _LastStep:
     requested_moves: int = 0
 
     def apply_record(self, record: JournalRecord) -> None:
-        if record.kind == "note.Plan":
+        if record.kind == RecordKind.PLAN:
             self.plan = records.parse_plan(record.data)
-        elif record.kind == "effect.StartLoad":
+        elif record.kind == RecordKind.START_LOAD:
             self.samples.clear()
             self.requested_moves = 0
-        elif record.kind == "effect.MoveLeader":
+        elif record.kind == RecordKind.MOVE_LEADER:
             self.requested_moves += 1
         else:
             self._add_sample(records.get_mapping(record.data, "sample"), record.t)
@@ -53,7 +53,9 @@ class _LastStep:
 def add_stop_evidence(stop: StopFact, journal: Journal) -> StopFact:
     """Return `stop` with its `leader` and `slow_fsync`."""
     step = _LastStep()
-    for record in journal.read_summarized(("note.Plan", "effect.StartLoad", "effect.MoveLeader", "event.SampleTaken")):
+    for record in journal.read_summarized(
+        (RecordKind.PLAN, RecordKind.START_LOAD, RecordKind.MOVE_LEADER, RecordKind.SAMPLE_TAKEN)
+    ):
         step.apply_record(record)
     return replace(stop, leader=_evaluate_leader(step, stop), slow_fsync=_find_slow_fsync(step, stop))
 

@@ -13,7 +13,7 @@ from stressor.controller.parts import is_part_source
 from stressor.errors import ExitCode
 from stressor.journal.digest import SignalTotals
 from stressor.journal.reader import Journal, JournalHeader
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind, is_note
 from stressor.model import HostState, Verdict
 from stressor.report import records
 from stressor.report.model import (
@@ -33,7 +33,7 @@ from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
 from stressor.report.proofs import ProofTracker
 from stressor.report.resume_command import build_resume_command
 from stressor.report.search_progress import SearchTracker
-from stressor.report.verdict import RULES_KIND, VERDICT_KIND, RunVerdict, evaluate_run, prefer_recorded, read_verdict
+from stressor.report.verdict import RunVerdict, evaluate_run, prefer_recorded, read_verdict
 
 _AFTER_STOP = frozenset({"cleaning", "ended"})
 
@@ -93,7 +93,7 @@ class _ReportBuilder:
         handler = _HANDLERS.get(record.kind)
         if handler is not None:
             handler(self, record)
-        elif record.kind not in _IGNORED_KINDS and not record.kind.startswith("note."):
+        elif record.kind not in _IGNORED_KINDS and not is_note(record.kind):
             self.unknown_kinds[record.kind] = None
 
     def _enter_stage(self, stage: str) -> None:
@@ -274,55 +274,55 @@ class _ReportBuilder:
 
 
 _HANDLERS: Mapping[str, Callable[[_ReportBuilder, JournalRecord], None]] = {
-    "note.Plan": _ReportBuilder.on_plan,
-    "note.ByHand": _ReportBuilder.on_manual_abort,
-    "note.Continued": _ReportBuilder.on_continued,
-    "note.RecoveryBegun": _ReportBuilder.on_recovery,
-    "note.RecoveryTold": _ReportBuilder.on_recovery_message,
-    "note.RecoveryEnded": _ReportBuilder.on_recovered,
-    "effect.ArmGuards": _ReportBuilder.on_arm,
-    "event.GuardArmed": _ReportBuilder.on_armed,
-    "event.GuardRefused": _ReportBuilder.on_refused,
-    "event.GuardAcknowledged": _ReportBuilder.on_acknowledged,
-    "event.GuardLost": _ReportBuilder.on_lost,
-    "event.GuardTripped": _ReportBuilder.on_tripped,
-    "effect.StartLoad": _ReportBuilder.on_start,
-    "effect.RecordDecision": _ReportBuilder.on_decision,
-    "event.LoadCreated": _ReportBuilder.on_created,
-    "effect.GrantRequests": _ReportBuilder.on_granted,
-    "event.StartDropped": _ReportBuilder.on_dropped,
-    "event.LoadSeen": _ReportBuilder.on_seen,
-    "event.LoadFinished": _ReportBuilder.on_finished,
-    "effect.EndStep": _ReportBuilder.on_step_ended,
-    "effect.ProveClean": _ReportBuilder.on_prove,
-    "effect.WarnOperator": _ReportBuilder.on_warning,
-    "effect.StopLoad": _ReportBuilder.on_stop,
-    "event.HostProven": _ReportBuilder.on_proven,
-    "effect.ColdKill": _ReportBuilder.on_fallback_kill,
-    "effect.CleanUp": _ReportBuilder.on_cleaning,
-    "event.CleanupDone": _ReportBuilder.on_cleaned,
-    "effect.Finish": _ReportBuilder.on_end,
-    VERDICT_KIND: _ReportBuilder.on_verdict,
-    RULES_KIND: _ReportBuilder.on_rules,
+    RecordKind.PLAN: _ReportBuilder.on_plan,
+    RecordKind.MANUAL_ABORT: _ReportBuilder.on_manual_abort,
+    RecordKind.CONTINUED: _ReportBuilder.on_continued,
+    RecordKind.RECOVERY_BEGUN: _ReportBuilder.on_recovery,
+    RecordKind.RECOVERY_MESSAGE: _ReportBuilder.on_recovery_message,
+    RecordKind.RECOVERY_ENDED: _ReportBuilder.on_recovered,
+    RecordKind.ARM_GUARDS: _ReportBuilder.on_arm,
+    RecordKind.GUARD_ARMED: _ReportBuilder.on_armed,
+    RecordKind.GUARD_REFUSED: _ReportBuilder.on_refused,
+    RecordKind.GUARD_ACKNOWLEDGED: _ReportBuilder.on_acknowledged,
+    RecordKind.GUARD_LOST: _ReportBuilder.on_lost,
+    RecordKind.GUARD_TRIPPED: _ReportBuilder.on_tripped,
+    RecordKind.START_LOAD: _ReportBuilder.on_start,
+    RecordKind.RECORD_DECISION: _ReportBuilder.on_decision,
+    RecordKind.LOAD_CREATED: _ReportBuilder.on_created,
+    RecordKind.GRANT_REQUESTS: _ReportBuilder.on_granted,
+    RecordKind.START_DROPPED: _ReportBuilder.on_dropped,
+    RecordKind.LOAD_SEEN: _ReportBuilder.on_seen,
+    RecordKind.LOAD_FINISHED: _ReportBuilder.on_finished,
+    RecordKind.END_STEP: _ReportBuilder.on_step_ended,
+    RecordKind.PROVE_CLEAN: _ReportBuilder.on_prove,
+    RecordKind.WARN_OPERATOR: _ReportBuilder.on_warning,
+    RecordKind.STOP_LOAD: _ReportBuilder.on_stop,
+    RecordKind.HOST_PROVEN: _ReportBuilder.on_proven,
+    RecordKind.KILL_OVER_SSH: _ReportBuilder.on_fallback_kill,
+    RecordKind.CLEAN_UP: _ReportBuilder.on_cleaning,
+    RecordKind.CLEANUP_DONE: _ReportBuilder.on_cleaned,
+    RecordKind.FINISH: _ReportBuilder.on_end,
+    RecordKind.VERDICT: _ReportBuilder.on_verdict,
+    RecordKind.VERDICT_RULES: _ReportBuilder.on_rules,
 }
 _IGNORED_KINDS = frozenset(
     {
-        "event.Tick",
-        "event.StopRequested",
-        "event.PodsPending",
-        "event.PodsChecked",
-        "event.MemoryChecked",
-        "event.LoadMissed",
-        "effect.GrantProbe",
-        "effect.StopProbe",
-        "effect.Beat",
-        "effect.SkipPhase",
-        "effect.ExtendIdle",
-        "effect.SetBaseline",
-        "effect.WatchLoad",
-        "effect.MoveLeader",
-        "event.LeaderMoved",
-        "effect.Disarm",
+        RecordKind.TICK,
+        RecordKind.STOP_REQUESTED,
+        RecordKind.PODS_PENDING,
+        RecordKind.PODS_CHECKED,
+        RecordKind.MEMORY_CHECKED,
+        RecordKind.LOAD_MISSED,
+        RecordKind.GRANT_PROBE,
+        RecordKind.STOP_PROBE,
+        RecordKind.SEND_HEARTBEAT,
+        RecordKind.SKIP_PHASE,
+        RecordKind.EXTEND_IDLE,
+        RecordKind.SET_BASELINE,
+        RecordKind.WATCH_LOAD,
+        RecordKind.MOVE_LEADER,
+        RecordKind.LEADER_MOVED,
+        RecordKind.DISARM,
     }
 )
 
@@ -434,9 +434,9 @@ def _add_host_timings(builder: _ReportBuilder) -> StopFact | None:
 def describe_final_leader(journal: Journal) -> str:
     """Describe who leads etcd after an unfinished run; "" if leadership was not moved or was restored."""
     leadership = LeaderState()
-    for record in journal.filter_records(("effect.MoveLeader", "event.LeaderMoved")):
+    for record in journal.filter_records((RecordKind.MOVE_LEADER, RecordKind.LEADER_MOVED)):
         to = records.get_text(record.data, "to")
-        if record.kind == "effect.MoveLeader":
+        if record.kind == RecordKind.MOVE_LEADER:
             leadership = leadership.begin_transfer(to, ())
         else:
             was, now = (records.get_text(record.data, key) or None for key in ("was", "now"))

@@ -17,8 +17,7 @@ from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
 
-VERDICT_KIND = "note.Verdict"
-RULES_KIND, RULES_VERSION = "note.VerdictRules", 3
+RULES_VERSION = 3
 """A journal is evaluated by the rules that it names. Without this record, it follows version 1."""
 PHASE_FAILURE_RULES = 2
 """From this version on, a failed phase raises the controller's exit code 6 to 7."""

@@ -21,7 +21,7 @@ from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import decide_outcome, is_stopped_by_operator
 from stressor.errors import COMPLETED_CODES
 from stressor.journal.reader import Journal, read_journal
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import OperatorStop
 from stressor.report.builder import build_report
 from stressor.report.headline import build_headline
@@ -92,7 +92,7 @@ def format_result_line(code: int, text: str, operator_stop: OperatorStop | None 
 def evaluate_unfinished(journal: Journal, finish: dict[str, object]) -> str:
     """Return the result line of a run that will end with `finish`."""
     assert journal.header is not None
-    last = JournalRecord(journal.digest.end_s, "effect.Finish", finish)
+    last = JournalRecord(journal.digest.end_s, RecordKind.FINISH, finish)
     report = build_report(journal.with_record(last))
     assert report.exit_code is not None
     return format_result_line(report.exit_code, build_headline(report).title)

@@ -19,10 +19,11 @@ from stressor.common.text import render_json_document
 from stressor.common.verdict import exit_code_to_verdict
 from stressor.controller.effects import Finish
 from stressor.errors import COMPLETED_CODES, ExitCode, StressorError
+from stressor.journal.records import RecordKind
 from stressor.report import records
 from stressor.report.headline import build_brief_headline
 from stressor.report.model import Headline
-from stressor.report.verdict import VERDICT_KIND, RunVerdict
+from stressor.report.verdict import RunVerdict
 from stressor.run.subcommand import SubcommandRunner, run_subcommand
 from stressor.state.mark_ended import run_detached_write
 
@@ -91,7 +92,7 @@ def record_verdict(journal: Path, finish: Finish) -> bool:
     if finish.exit_code not in COMPLETED_CODES:
         return True
     data = json.dumps(wire.to_dict(RunVerdict(int(finish.exit_code), finish.summary)))
-    argv = (sys.executable, "-m", "stressor.journal.append", str(journal), VERDICT_KIND, data)
+    argv = (sys.executable, "-m", "stressor.journal.append", str(journal), RecordKind.VERDICT, data)
     return run_detached_write(argv, RECORD_LIMIT_S) is True
 
 

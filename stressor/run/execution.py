@@ -20,10 +20,10 @@ from stressor.controller.effects import Finish
 from stressor.controller.parts import expand_parts
 from stressor.errors import ExitCode, StressorError
 from stressor.journal.reader import PACKED_SCHEMA, JournalHeader
+from stressor.journal.records import RecordKind
 from stressor.journal.writer import JournalWriter
-from stressor.plan.soak_runs import SOAK_KIND
 from stressor.report.model import RecoveryFact
-from stressor.report.verdict import RULES_KIND, RULES_VERSION, VERDICT_KIND, RunVerdict
+from stressor.report.verdict import RULES_VERSION, RunVerdict
 from stressor.run.control_server import ControlServer
 from stressor.run.early_verdict import EarlyVerdict, open_early_verdict
 from stressor.run.factory import RunComponents, RunRequest, build_components, create_printer
@@ -83,7 +83,7 @@ def _execute_with_journal(
             control.close(CONTROL_CLOSE_S)
             lock.release()
     except (Exception, KeyboardInterrupt) as error:
-        journal.append(VERDICT_KIND, clock.now_s(), _convert_error(error))
+        journal.append(RecordKind.VERDICT, clock.now_s(), _convert_error(error))
         raise
     finally:
         journal.close(JOURNAL_CLOSE_S)
@@ -113,17 +113,17 @@ def _build_journal_header(request: RunRequest, clock: BootClock) -> JournalHeade
 
 
 def _record_inputs(request: RunRequest, clock: BootClock, journal: JournalWriter) -> None:
-    journal.append("note.Plan", clock.now_s(), request.plan)
-    journal.append(RULES_KIND, clock.now_s(), {"version": RULES_VERSION})
+    journal.append(RecordKind.PLAN, clock.now_s(), request.plan)
+    journal.append(RecordKind.VERDICT_RULES, clock.now_s(), {"version": RULES_VERSION})
     if request.soak_inputs is not None:
         # `list_soak_runs` reads a journal only this far.
-        journal.append(SOAK_KIND, clock.now_s(), request.soak_inputs)
-    journal.append("note.Versions", clock.now_s(), {"nodes": request.versions})
-    journal.append("note.Setup", clock.now_s(), serialize_snapshot(request.config_snapshot))
+        journal.append(RecordKind.SOAK, clock.now_s(), request.soak_inputs)
+    journal.append(RecordKind.VERSIONS, clock.now_s(), {"nodes": request.versions})
+    journal.append(RecordKind.CONFIG_SNAPSHOT, clock.now_s(), serialize_snapshot(request.config_snapshot))
     if request.resumed_from is not None:
-        journal.append("note.Continued", clock.now_s(), request.resumed_from)
+        journal.append(RecordKind.CONTINUED, clock.now_s(), request.resumed_from)
     commands = [line for host in request.inventory.hosts for line in list_manual_abort_commands(host)]
-    journal.append("note.ByHand", clock.now_s(), {"commands": commands})
+    journal.append(RecordKind.MANUAL_ABORT, clock.now_s(), {"commands": commands})
 
 
 def _register_for_abort(

@@ -20,6 +20,7 @@ from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.controller.machine import handle_event, start_run
 from stressor.errors import NotProvenDead, StressorError
+from stressor.journal.records import RecordKind
 from stressor.journal.writer import get_record_kind
 from stressor.model import Plan, StopReason
 from stressor.workloads.base.driver import RunObserver
@@ -95,7 +96,7 @@ class EventLoop:
     def _record_traceback(self, error: Exception) -> None:
         text = "".join(traceback.format_exception(error))
         with contextlib.suppress(StressorError):
-            self.journal.append("note.Text", self.clock.now_s(), {"topic": "bug", "text": text})
+            self.journal.append(RecordKind.TEXT, self.clock.now_s(), {"topic": "bug", "text": text})
 
     def _take_event(self) -> ev.Event:
         """Return a tick if one is due, else the next event. Take one queued event between ticks, so that slow

@@ -23,6 +23,7 @@ from stressor.controller.quorum import (
 )
 from stressor.controller.state import RunState
 from stressor.errors import ExitCode, StressorError
+from stressor.journal.records import RecordKind
 from stressor.model import Inventory, Plan, Sample, StopReason
 from stressor.report import records
 from stressor.report.model import RecoveryFact
@@ -122,11 +123,11 @@ class PostRunRecovery:
             "budget_s": self.plan.recover_s if allowed else None,
             "next_command": f"stressor {command} --cluster {self.plan.cluster}",
         }
-        self.append_record("note.RecoveryBegun", data)
+        self.append_record(RecordKind.RECOVERY_BEGUN, data)
         return records.parse_recovery_start(data)
 
     def _record_end(self, fact: RecoveryFact, data: Mapping[str, object]) -> RecoveryFact:
-        self.append_record("note.RecoveryEnded", data)
+        self.append_record(RecordKind.RECOVERY_ENDED, data)
         return records.parse_recovery_end(fact, data)
 
     def _run_recover(self, fact: RecoveryFact) -> Mapping[str, object]:
@@ -141,7 +142,7 @@ class PostRunRecovery:
         return summarize_recovery(result, document)
 
     def _relay_line(self, line: str) -> None:
-        self.append_record("note.RecoveryTold", {"text": line})
+        self.append_record(RecordKind.RECOVERY_MESSAGE, {"text": line})
         self.print_line(line)
 
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from stressor.common.clock import BootClock
 from stressor.common.log import Logger
+from stressor.journal.records import RecordKind
 from stressor.journal.writer import JournalWriter
 from stressor.report.request_lines import MISSES_TOPIC
 from stressor.run.progress import ProgressPrinter
@@ -19,11 +20,11 @@ class RunRecorder:
     log: Logger
 
     def record_note(self, topic: str, text: str) -> None:
-        self.journal.append("note.Text", self.clock.now_s(), {"topic": topic, "text": text})
+        self.journal.append(RecordKind.TEXT, self.clock.now_s(), {"topic": topic, "text": text})
         self.log.info("note recorded", topic=topic, text=text)
 
     def record_fact(self, step: int, topic: str, data: Mapping[str, object]) -> None:
-        self.journal.append("note.Fact", self.clock.now_s(), {"step": step, "topic": topic, "data": data})
+        self.journal.append(RecordKind.FACT, self.clock.now_s(), {"step": step, "topic": topic, "data": data})
 
 
 @dataclass(frozen=True, slots=True)

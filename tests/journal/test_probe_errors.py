@@ -7,7 +7,7 @@ import pytest
 from stressor.controller.events import ProbeMeasured
 from stressor.journal import packing
 from stressor.journal.reader import PACKED_SCHEMA, read_journal
-from stressor.journal.records import PROBE_KIND
+from stressor.journal.records import RecordKind
 from stressor.journal.writer import JournalWriter
 from stressor.model import ProbeVerb, ProbeWindow
 from stressor.report.probe_windows import read_probe_windows
@@ -21,7 +21,7 @@ def build_window(from_s, server="cp0", counts=((200, 3),), **fields):
 def write_and_read(path, schema, windows):
     writer = JournalWriter(path, replace(HEADER, schema=schema), clock=float)
     journal = packing.PackingJournal(writer) if schema > 1 else writer
-    journal.append(PROBE_KIND, 99.0, ProbeMeasured(99.0, windows))
+    journal.append(RecordKind.PROBE_MEASURED, 99.0, ProbeMeasured(99.0, windows))
     journal.append("note.Text", 5.5, {"text": "latency probe: first failed request to cp0: HTTP 500: denied"})
     assert writer.close(30)
     return read_probe_windows(read_journal(path))

@@ -10,13 +10,14 @@ from stressor.controller import events as ev
 from stressor.journal import sections, summarizing
 from stressor.journal.packing import PackingJournal
 from stressor.journal.reader import PACKED_SCHEMA, read_journal
+from stressor.journal.records import RecordKind
 from stressor.journal.writer import JournalWriter, get_record_kind
 from stressor.model import LoadResult, Objective, ProbeVerb, StopReason, Verdict
 from stressor.report.builder import build_report
 from stressor.report.html.charts import Timeline
 from stressor.report.model import LeaderOutcome
 from stressor.report.phases import collect_evidence
-from stressor.report.verdict import OBJECTIVE_RULES, RULES_KIND
+from stressor.report.verdict import OBJECTIVE_RULES
 from stressor.workloads.base.readiness import find_flaps
 from tests.scale.controller_cost import build_plan, build_probe_event, generate_events, list_scrapes
 from tests.support.journals import HEADER
@@ -44,7 +45,7 @@ def write_soak(path, length_s, change_sample=keep, change_window=keep, *, extra=
         journal.append(get_record_kind("effect" if isinstance(item, fx.Effect) else "event", item), at_s, item)
 
     journal.append("note.Plan", 0.0, plan)
-    journal.append(RULES_KIND, 0.0, {"version": OBJECTIVE_RULES})
+    journal.append(RecordKind.VERDICT_RULES, 0.0, {"version": OBJECTIVE_RULES})
     extra = {1: fx.StartLoad(replace(plan.steps[0], warm_up_s=7.0), 1.0), **(extra or {})}
     for second in range(length_s):
         if second in extra:

@@ -8,12 +8,13 @@ import pytest
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish
 from stressor.history.ingest import build_stored_run
+from stressor.journal.records import RecordKind
 from stressor.model import ExcludedNode, ExclusionReason
 from stressor.nightly.result import NightlyResult, render_nightly_json, render_nightly_text
 from stressor.report.builder import build_report
 from stressor.report.json import render_json_report
 from stressor.report.text import render_run_summary
-from stressor.report.verdict import RULES_KIND, RULES_VERSION
+from stressor.report.verdict import RULES_VERSION
 from tests.report.test_workers_only import VIEWS
 from tests.support.journals import PLAN, build_journal, build_passed_run
 
@@ -42,7 +43,7 @@ def test_i12_final_summary_and_nightly_list_excluded_nodes():
 
 
 def test_history_records_the_loaded_nodes_and_ignores_the_excluded_ones():
-    items = [RUN[0], (0.0, RULES_KIND, {"version": RULES_VERSION}), *RUN[1:]]
+    items = [RUN[0], (0.0, RecordKind.VERDICT_RULES, {"version": RULES_VERSION}), *RUN[1:]]
     run, step = build_stored_run(build_journal(items)), PLAN.steps[0]
     assert run.conditions.nodes[step.phase] == tuple(sorted(step.nodes))
     assert run.plan == build_stored_run(build_journal(build_passed_run())).plan

@@ -17,7 +17,7 @@ from stressor.controller.machine import handle_event, start_run
 from stressor.controller.state import Stage
 from stressor.journal.packing import PackingJournal
 from stressor.journal.reader import PACKED_SCHEMA
-from stressor.journal.records import PROBE_KIND
+from stressor.journal.records import RecordKind
 from stressor.journal.summarizing import SoakHold
 from stressor.journal.writer import JournalWriter, get_record_kind
 from stressor.model import (
@@ -35,7 +35,7 @@ from stressor.model import (
 )
 from stressor.plan.service import make_plan
 from stressor.report.live_requests import LiveRequests
-from stressor.report.verdict import OBJECTIVE_RULES, RULES_KIND, VERDICT_KIND, RunVerdict
+from stressor.report.verdict import OBJECTIVE_RULES, RunVerdict
 from stressor.stats.latency import count_by_bucket
 from stressor.workloads.registry import SOAK_KINDS, TRAITS_BY_KIND
 from tests.support.journals import HEADER
@@ -113,7 +113,7 @@ def measure_cost(
     writer = JournalWriter(path, replace(HEADER, schema=PACKED_SCHEMA), clock=float, queue_limit=10**6)
     journal = PackingJournal(writer, SoakHold(plan, SOAK_KINDS)) if is_packed else writer
     journal.append("note.Plan", 0.0, plan)
-    journal.append(RULES_KIND, 0.0, {"version": OBJECTIVE_RULES})
+    journal.append(RecordKind.VERDICT_RULES, 0.0, {"version": OBJECTIVE_RULES})
     requests = LiveRequests()
     (state, _), scrapes = start_run(plan, TRAITS_BY_KIND), list_scrapes(plan)
     for event in (event for at_s in range(length_s) for event in generate_events(plan, scrapes, at_s)):
@@ -126,7 +126,7 @@ def measure_cost(
             if has_probe and event.at_s % 1 == 0:
                 measured = build_probe_event(round(event.at_s), rng, error_share)
                 state, _ = handle_event(state, measured)
-                journal.append(PROBE_KIND, event.at_s, measured)
+                journal.append(RecordKind.PROBE_MEASURED, event.at_s, measured)
                 requests.add_windows(measured.windows, plan.get_objective("p"))
             journal.flush_if_due(event.at_s)
     buffers = [getattr(journal, entry.name) for entry in fields(journal) if entry.name != "writer"] if is_packed else []
@@ -134,7 +134,7 @@ def measure_cost(
     for host in plan.guarded:
         finished = ev.LoadFinished(length_s, 0, LoadResult(host, Verdict.PASS))
         journal.append(get_record_kind("event", finished), length_s, finished)
-    for kind in ("effect.Finish", VERDICT_KIND):
+    for kind in ("effect.Finish", RecordKind.VERDICT):
         journal.append(kind, length_s, RunVerdict(0, "all steps completed"))
     assert (state.stage, writer.close(60.0), writer.dropped) == (Stage.LOADING, True, 0)
     cores = round((time.process_time() - started_s) / length_s, 4)

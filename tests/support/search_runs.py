@@ -7,7 +7,7 @@ from functools import cache
 
 from stressor.common.results import PhaseResult
 from stressor.journal.reader import Journal, parse_journal
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.journal.writer import encode_value
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
@@ -15,7 +15,7 @@ from stressor.lab.simulation.capacity_runs import make_capacity_plan, make_cpu_s
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport
-from stressor.report.verdict import RULES_KIND, RULES_VERSION
+from stressor.report.verdict import RULES_VERSION
 from tests.support.journals import HEADER
 
 CORES, HOLD_S = 8, 24.0
@@ -56,7 +56,10 @@ def simulate(scenario: str) -> CapacityCluster:
 
 @cache
 def list_records(scenario: str) -> tuple[JournalRecord, ...]:
-    return (JournalRecord(0.0, RULES_KIND, {"version": RULES_VERSION}), *to_journal_records(simulate(scenario)))
+    return (
+        JournalRecord(0.0, RecordKind.VERDICT_RULES, {"version": RULES_VERSION}),
+        *to_journal_records(simulate(scenario)),
+    )
 
 
 def build_search_journal(scenario: str, *, unmeasured=(), records=None) -> Journal:

@@ -9,14 +9,15 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.journal.packing import PackingJournal
 from stressor.journal.reader import PACKED_SCHEMA, read_journal
+from stressor.journal.records import RecordKind
 from stressor.journal.summarizing import SoakHold
 from stressor.journal.writer import JournalWriter
 from stressor.model import HostState, LoadResult, ProbeVerb, ProbeWindow, Sample, StopReason, Verdict
 from stressor.plan.resume import resume_soak
 from stressor.plan.service import PlanOptions, apply_usable_resources, load_plan_source
-from stressor.plan.soak_runs import SOAK_KIND, inherit_options
+from stressor.plan.soak_runs import inherit_options
 from stressor.report.builder import build_report
-from stressor.report.verdict import RULES_KIND, RULES_VERSION
+from stressor.report.verdict import RULES_VERSION
 from stressor.run.soak_resume import build_soak_inputs, find_stopped_soak
 from stressor.state.lifeline import get_journal_path
 from stressor.stats.latency import count_by_bucket
@@ -69,8 +70,8 @@ class ImitatedSoak:
         source, inputs, resumed = self.plan(resume, **given)
         self.count += 1
         plan = replace(source.plan, run=f"r{self.count}")
-        items = [(0, "note.Plan", plan), (0, RULES_KIND, {"version": RULES_VERSION})]
-        items += [(0, kind, data) for kind, data in ((SOAK_KIND, inputs), ("note.Continued", resumed)) if data]
+        items = [(0, "note.Plan", plan), (0, RecordKind.VERDICT_RULES, {"version": RULES_VERSION})]
+        items += [(0, kind, data) for kind, data in ((RecordKind.SOAK, inputs), ("note.Continued", resumed)) if data]
         for host in plan.guarded:
             facts = (f"boot_id={self.boot_ids.get(host, 'first')}",)
             items.append(build_event_item(ev.GuardArmed(0.0, host, facts)))

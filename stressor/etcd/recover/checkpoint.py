@@ -20,6 +20,7 @@ from stressor.etcd.recover.model import (
 )
 from stressor.etcd.recover.step_runner import LOCAL_HOST, StepResult, StepState
 from stressor.journal.reader import Journal, JournalHeader, read_journal
+from stressor.journal.records import RecordKind
 from stressor.journal.writer import JournalWriter, encode_value
 from stressor.ssh.base import Completed
 from stressor.ssh.local import LocalRemote
@@ -70,12 +71,12 @@ class RecoveryJournal:
     def record_plan_start(self, plan: RecoveryPlan, attempted: AttemptedLevels, done: CompletedSteps) -> None:
         """Record the start of a plan, with the levels attempted and the steps completed before it."""
         data = {"plan": encode_value(plan), "tried": encode_value(attempted), "done": encode_value(done)}
-        self._append_record("effect.PlanBegun", data)
+        self._append_record(RecordKind.RECOVERY_PLAN_BEGUN, data)
 
     def record_stage_start(self, number: int, stage: RecoveryStage) -> bool:
         """Record the start of a stage and sync. Return whether it is on disk. After one failure, no sync is
         attempted."""
-        self._append_record("effect.StageBegun", {"number": number, "name": stage.name})
+        self._append_record(RecordKind.RECOVERY_STAGE_BEGUN, {"number": number, "name": stage.name})
         if not self._has_failed and self._writer is not None and not self._writer.sync(SYNC_S):
             self._has_failed = True
             self._warn(self._writer.failure or f"the disk did not respond within {SYNC_S:.0f} s")
@@ -85,23 +86,25 @@ class RecoveryJournal:
         """Record step results. Polling steps are marked so that a resumed recovery repeats them."""
         once = stage.barrier is Barrier.ANSWERED
         for result in results:
-            self._append_record("event.StepEnded", {"number": number, "once": once, "step": encode_value(result)})
+            self._append_record(
+                RecordKind.RECOVERY_STEP_ENDED, {"number": number, "once": once, "step": encode_value(result)}
+            )
 
     def record_plan_end(self, *, is_complete: bool) -> None:
-        self._append_record("event.PlanEnded", {"whole": is_complete})
+        self._append_record(RecordKind.RECOVERY_PLAN_ENDED, {"whole": is_complete})
 
     def record_interrupt(self) -> None:
         """Record an operator interrupt, so that the next process makes a new plan instead of resuming."""
-        self._append_record("note.Interrupted", {})
+        self._append_record(RecordKind.RECOVERY_INTERRUPTED, {})
         if self._writer is not None and not self._has_failed:
             self._writer.sync(SYNC_S)
 
     def record_monitoring(self, result: object) -> None:
-        self._append_record("event.Watched", {"found": encode_value(result)})
+        self._append_record(RecordKind.RECOVERY_WATCHED, {"found": encode_value(result)})
 
     def close(self, verdict: str) -> None:
         """Record the verdict, which marks the recovery as finished, and close the journal."""
-        self._append_record("event.RecoveryEnded", {"verdict": verdict})
+        self._append_record(RecordKind.RECOVERY_VERDICT, {"verdict": verdict})
         if self._writer is not None:
             self._writer.close(0.0 if self._has_failed else SYNC_S)
 
@@ -171,7 +174,7 @@ def load_checkpoint(folder: Path, now_unix_s: float) -> RecoveryCheckpoint | Non
 def parse_checkpoint(journal: Journal, now_unix_s: float) -> RecoveryCheckpoint | None:
     """Return the checkpoint in one journal. Raises KeyError, TypeError or ValueError for a malformed plan."""
     header, records = journal.header, journal.records
-    if header is None or any(entry.kind == "event.RecoveryEnded" for entry in records):
+    if header is None or any(entry.kind == RecordKind.RECOVERY_VERDICT for entry in records):
         return None
     last_s = records[-1].t if records else 0.0
     age_s = now_unix_s - header.anchor_unix_s - last_s
@@ -184,15 +187,15 @@ def parse_checkpoint(journal: Journal, now_unix_s: float) -> RecoveryCheckpoint 
 
 
 def _apply_record(checkpoint: RecoveryCheckpoint, kind: str, data: Any) -> RecoveryCheckpoint:
-    if kind == "effect.PlanBegun":
+    if kind == RecordKind.RECOVERY_PLAN_BEGUN:
         attempted = frozenset((RecoveryLevel(level), str(host)) for level, host in data["tried"])
         done = frozenset((int(number), str(host)) for number, host in data["done"])
         return RecoveryCheckpoint(checkpoint.recovery_id, attempted, _parse_plan(data["plan"]), done)
-    if kind == "note.Interrupted":
+    if kind == RecordKind.RECOVERY_INTERRUPTED:
         return RecoveryCheckpoint(checkpoint.recovery_id, checkpoint.attempted)
-    if kind == "event.PlanEnded" and checkpoint.plan is not None:
+    if kind == RecordKind.RECOVERY_PLAN_ENDED and checkpoint.plan is not None:
         return RecoveryCheckpoint(checkpoint.recovery_id, checkpoint.attempted | list_attempted_levels(checkpoint.plan))
-    if kind == "event.StepEnded" and data["once"] is True and data["step"]["state"] == StepState.DONE:
+    if kind == RecordKind.RECOVERY_STEP_ENDED and data["once"] is True and data["step"]["state"] == StepState.DONE:
         return replace(checkpoint, done=checkpoint.done | {(int(data["number"]), str(data["step"]["host"]))})
     return checkpoint
 

@@ -18,6 +18,7 @@ from stressor.errors import ExitCode, KubeError, StressorError
 from stressor.etcd.model import Diagnosis, MemberFacts
 from stressor.etcd.recover.ansible import AnsibleTransport, parse_playbook_outcomes
 from stressor.guard.script import STATE_DIR
+from stressor.journal.records import RecordKind
 from stressor.journal.writer import JournalWriter
 from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Host, StopReason
@@ -102,7 +103,7 @@ class JournaledSession:
         self.wait()
 
     def record_note(self, host: str, message: str) -> None:
-        self.journal.append("note.Maintenance", self.now_s(), {"host": host, "what": message})
+        self.journal.append(RecordKind.MAINTENANCE, self.now_s(), {"host": host, "what": message})
         self.print_line(f"{self.now_s():6.0f}s  {host:<12} {message}")
 
 

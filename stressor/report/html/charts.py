@@ -14,7 +14,7 @@ from stressor.common.text import format_signal_value
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.thresholds import STALE_PERIODS
 from stressor.journal.digest import JournalDigest
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind, is_note
 from stressor.journal.unpacking import SampleGroup
 from stressor.model import Comparison, Gate, Plan
 from stressor.report.model import BreachFact, StopFact
@@ -101,7 +101,7 @@ class Timeline:
 
     def apply_records(self, records: Iterable[JournalRecord]) -> None:
         for record in records:
-            if not record.kind.startswith("note."):
+            if not is_note(record.kind):
                 self.end_s = max(self.end_s, record.t)
             self._apply_record(record)
 
@@ -126,18 +126,18 @@ class Timeline:
 
     def _apply_record(self, record: JournalRecord) -> None:
         match record.kind:
-            case "event.SampleTaken":
+            case RecordKind.SAMPLE_TAKEN:
                 self._add_sample(record)
-            case "note.Plan":
+            case RecordKind.PLAN:
                 self.plan = parse_plan(record.data)
-            case "effect.StartLoad":
+            case RecordKind.START_LOAD:
                 self.bands.append(StepBand(parse_step(get_mapping(record.data, "step")).phase, record.t))
-            case "effect.EndStep" | "effect.ProveClean":
+            case RecordKind.END_STEP | RecordKind.PROVE_CLEAN:
                 self._end_band(record.t)
-            case "effect.StopLoad":
+            case RecordKind.STOP_LOAD:
                 self._end_band(record.t)
                 self._add_mark(record, MarkKind.ABORT)
-            case "effect.WarnOperator":
+            case RecordKind.WARN_OPERATOR:
                 self._add_mark(record, MarkKind.WARNING)
             case _:
                 pass

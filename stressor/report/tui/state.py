@@ -18,7 +18,7 @@ from stressor.controller.machine import ARMING_LIMIT_S
 from stressor.controller.state import STOPPED_STAGES, RemainingTime, RunState, Stage
 from stressor.controller.thresholds import GateMonitor, apply_sample, build_monitors
 from stressor.errors import ExitCode
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import PROVEN, Gate, Plan, Sample, Step
 from stressor.report.live_requests import LiveRequests
 from stressor.report.model import BreachFact, ProofFact
@@ -36,6 +36,12 @@ from stressor.report.records import (
 )
 from stressor.report.search_progress import SearchTracker
 from stressor.report.status import JOURNAL_SILENCE_S
+
+_GUARD_PROBLEM_LABELS: dict[str, str] = {
+    RecordKind.GUARD_REFUSED: "REFUSED",
+    RecordKind.GUARD_LOST: "LOST",
+    RecordKind.GUARD_TRIPPED: "TRIPPED",
+}
 
 
 @dataclass(slots=True)
@@ -159,14 +165,14 @@ class DashboardState:
         text = describe_record(record)
         if self._is_routine_trial_record(record):
             return None
-        if record.kind == "effect.RecordDecision":
+        if record.kind == RecordKind.RECORD_DECISION:
             search = self.searches.searches.get(get_text(record.data, "phase"))
             if search is not None and search.is_over and search.build_answer() is not None:
                 return f"ANSWER {search.step.phase}: {search.describe_answer()}"
-        if record.kind == "event.HostProven" and self.stage is Stage.CLEANING:
+        if record.kind == RecordKind.HOST_PROVEN and self.stage is Stage.CLEANING:
             proof = self.proofs.by_host[get_text(get_mapping(record.data, "proof"), "host")]
             return text if proof.at_s == record.t else None
-        if record.kind == "effect.StartLoad" and self.step is not None:
+        if record.kind == RecordKind.START_LOAD and self.step is not None:
             return f"{text}  {format_step_params(self.plan, self.step, only_varying=True)}".rstrip()
         return text
 
@@ -174,9 +180,9 @@ class DashboardState:
         """In a capacity search, the decision after each trial says what these records would."""
         if self.searches.current is None:
             return False
-        if record.kind == "event.HostProven":
+        if record.kind == RecordKind.HOST_PROVEN:
             return get_text(get_mapping(record.data, "proof"), "state") in PROVEN
-        return record.kind in ("effect.StartLoad", "event.LoadFinished")
+        return record.kind in (RecordKind.START_LOAD, RecordKind.LOAD_FINISHED)
 
     def _is_new_event(self, text: str) -> bool:
         return not self.events or self.events[-1][1] != text
@@ -206,8 +212,7 @@ class DashboardState:
     def on_guard_problem(self, record: JournalRecord) -> None:
         """Ignore problems during cleanup, which trips every guard."""
         if self.stage not in (Stage.CLEANING, Stage.ENDED):
-            label = record.kind.removeprefix("event.Guard").upper()
-            self.guard_problems[get_text(record.data, "host")] = label
+            self.guard_problems[get_text(record.data, "host")] = _GUARD_PROBLEM_LABELS[record.kind]
 
     def on_sample(self, record: JournalRecord) -> None:
         data = get_mapping(record.data, "sample")
@@ -299,27 +304,27 @@ class DashboardState:
 
 
 _HANDLERS: Mapping[str, Callable[[DashboardState, JournalRecord], None]] = {
-    "note.Plan": DashboardState.on_plan,
-    "event.GuardArmed": DashboardState.on_guard_response,
-    "event.GuardAcknowledged": DashboardState.on_guard_response,
-    "event.GuardRefused": DashboardState.on_guard_problem,
-    "event.GuardLost": DashboardState.on_guard_problem,
-    "event.GuardTripped": DashboardState.on_guard_problem,
-    "event.SampleTaken": DashboardState.on_sample,
-    "event.LeaderMoved": DashboardState.on_moved,
-    "event.LoadSeen": DashboardState.on_seen,
-    "event.LoadFinished": DashboardState.on_finished,
-    "event.HostProven": DashboardState.on_proven,
-    "effect.ColdKill": DashboardState.on_fallback_kill,
-    "effect.MoveLeader": DashboardState.on_move,
-    "effect.StartLoad": DashboardState.on_start,
-    "effect.GrantRequests": DashboardState.on_granted,
-    "effect.EndStep": DashboardState.on_step_ended,
-    "effect.ProveClean": DashboardState.on_prove,
-    "effect.SkipPhase": DashboardState.on_skip,
-    "effect.RecordDecision": DashboardState.on_decision,
-    "effect.StopLoad": DashboardState.on_stop,
-    "effect.CleanUp": DashboardState.on_cleaning,
-    "effect.Finish": DashboardState.on_end,
-    "note.Verdict": DashboardState.on_end,
+    RecordKind.PLAN: DashboardState.on_plan,
+    RecordKind.GUARD_ARMED: DashboardState.on_guard_response,
+    RecordKind.GUARD_ACKNOWLEDGED: DashboardState.on_guard_response,
+    RecordKind.GUARD_REFUSED: DashboardState.on_guard_problem,
+    RecordKind.GUARD_LOST: DashboardState.on_guard_problem,
+    RecordKind.GUARD_TRIPPED: DashboardState.on_guard_problem,
+    RecordKind.SAMPLE_TAKEN: DashboardState.on_sample,
+    RecordKind.LEADER_MOVED: DashboardState.on_moved,
+    RecordKind.LOAD_SEEN: DashboardState.on_seen,
+    RecordKind.LOAD_FINISHED: DashboardState.on_finished,
+    RecordKind.HOST_PROVEN: DashboardState.on_proven,
+    RecordKind.KILL_OVER_SSH: DashboardState.on_fallback_kill,
+    RecordKind.MOVE_LEADER: DashboardState.on_move,
+    RecordKind.START_LOAD: DashboardState.on_start,
+    RecordKind.GRANT_REQUESTS: DashboardState.on_granted,
+    RecordKind.END_STEP: DashboardState.on_step_ended,
+    RecordKind.PROVE_CLEAN: DashboardState.on_prove,
+    RecordKind.SKIP_PHASE: DashboardState.on_skip,
+    RecordKind.RECORD_DECISION: DashboardState.on_decision,
+    RecordKind.STOP_LOAD: DashboardState.on_stop,
+    RecordKind.CLEAN_UP: DashboardState.on_cleaning,
+    RecordKind.FINISH: DashboardState.on_end,
+    RecordKind.VERDICT: DashboardState.on_end,
 }
