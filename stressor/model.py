@@ -5,7 +5,7 @@ The only wall-clock anchor is in the journal header. None means unknown and is n
 """
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from stressor import wire
@@ -757,6 +757,16 @@ class Step:
     max_extension_s: float = 0.0
 
 
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class AcceptedFailure:
+    """A preflight failure that the operator accepted. `note` is the line that reports show."""
+
+    check: str
+    reason: str
+    note: str
+
+
 @wire.names(
     tag="Plan",
     renamed={"deferred": "later"},
@@ -775,6 +785,8 @@ class Step:
         "soak_for_s",
         "unmeasured",
         "excluded_nodes",
+        "storage_overrides",
+        "accepted_failures",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -786,7 +798,8 @@ class Plan:
     `deadline_s`: the latest end of all load, from the run's anchor.
     `storage_notes`: storage isolation notes, shown at the top of the plan and the report.
     `storage_apart`: for each etcd host, the evidence that its disks receive no load.
-    `accepted`: the preflight failures that the operator accepted, with reasons.
+    `storage_overrides`: for each pair of load and etcd without such evidence, why it is allowed. None before preflight.
+    `accepted_failures`: the preflight failures that the operator accepted. `accepted` has their notes.
     `limits`: the limits that the guards enforce.
     `needs`: the prerequisites of each phase.
     `members`: the etcd hosts, if a step sets the leader.
@@ -841,6 +854,13 @@ class Plan:
     soak_for_s: float | None = None
     unmeasured: tuple[UnmeasuredPhase, ...] = ()
     excluded_nodes: tuple[ExcludedNode, ...] = ()
+    storage_overrides: tuple[str, ...] | None = None
+    accepted_failures: tuple[AcceptedFailure, ...] = ()
+
+    def add_accepted_failures(self, failures: tuple[AcceptedFailure, ...]) -> "Plan":
+        """Return the plan with these failures in both fields that record them."""
+        notes = tuple(failure.note for failure in failures)
+        return replace(self, accepted=self.accepted + notes, accepted_failures=self.accepted_failures + failures)
 
     def get_objective(self, phase: str) -> Objective:
         return self.objectives.get(phase, DEFAULT_OBJECTIVE)

@@ -39,7 +39,7 @@ from stressor.kube.scheduling import SCHEDULING_CHECK
 from stressor.kubelet import audit
 from stressor.kubelet.audit import KubeletConfig
 from stressor.kubelet.collector import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
-from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
+from stressor.model import TRIP_LIMITS, AcceptedFailure, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
 from stressor.plan.advised_options import FixableRefusal
 from stressor.plan.excluded_nodes import exclude_nodes, is_plain_worker, list_unused_workers
 from stressor.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite
@@ -517,7 +517,7 @@ def parse_accept_options(options: Sequence[str]) -> Mapping[str, str]:
 
 def require_preflight(
     request: PreflightRequest, reasons: Mapping[str, str], echo: Callable[[str], None]
-) -> tuple[str, ...]:
+) -> tuple[AcceptedFailure, ...]:
     """Run preflight, print a summary, and return the accepted failures for the report.
 
     Raises Refused if any failure was not accepted.
@@ -530,7 +530,12 @@ def require_preflight(
         message = render_refusal(_build_result(request, unaccepted, 0.0))
         phases = list_refused_phases(unaccepted, request.suite)
         raise FixableRefusal(message, (), code="preflight-failed", phases=phases)
-    return tuple(f"{f.host or 'cluster'}: {f.check}: {f.text}; accepted: {reasons[f.check]}" for f in failed)
+    accepted = []
+    for finding in failed:
+        reason = reasons[finding.check]
+        note = f"{finding.host or 'cluster'}: {finding.check}: {finding.text}; accepted: {reason}"
+        accepted.append(AcceptedFailure(finding.check, reason, note))
+    return tuple(accepted)
 
 
 def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterCheck]:

@@ -10,7 +10,7 @@ from enum import StrEnum
 from stressor import wire
 from stressor.common.results import PhaseResult
 from stressor.controller.dependencies import ResumedRun
-from stressor.model import PROVEN, ExcludedNode, HostState, OperatorStop, Verdict
+from stressor.model import PROVEN, AcceptedFailure, ExcludedNode, HostState, OperatorStop, Verdict
 
 RecordData = Mapping[str, object]
 
@@ -206,6 +206,8 @@ class UnmeasuredFact:
         "probe_note",
         "unmeasured",
         "excluded_nodes",
+        "storage_overrides",
+        "accepted_failures",
     ]
 )
 @dataclass(frozen=True, slots=True)
@@ -227,6 +229,8 @@ class PlanFact:
     probe_note: str = ""
     unmeasured: tuple[UnmeasuredFact, ...] = ()
     excluded_nodes: tuple[ExcludedNode, ...] = ()
+    storage_overrides: tuple[str, ...] = ()
+    accepted_failures: tuple[AcceptedFailure, ...] = ()
 
 
 @wire.names()

@@ -1,6 +1,5 @@
 """Read the latency probe's histograms from a journal."""
 
-import re
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
@@ -11,7 +10,7 @@ from typing import Any
 from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import ProbeVerb, ProbeWindow
-from stressor.report import records
+from stressor.report import legacy_text, records
 from stressor.report.model import RecordData
 from stressor.workloads.base.analysis import PhaseEvidence
 
@@ -21,8 +20,7 @@ _MIN_IDLE_S = 0.5
 _MAX_BUCKET, _MAX_COUNT = 1000, 100_000
 """Far above what the probe sends in five minutes. Larger values are damage, and would overflow or exhaust memory."""
 _FIRST_ERROR_SCHEMA = 3
-_OLD_ERROR_NOTE = re.compile(r"first failed request to (?P<server>.+?): (?P<error>.+)", re.DOTALL)
-"""Journals before _FIRST_ERROR_SCHEMA have a server's first error only in this note."""
+"""Older journals have a server's first error only in a note."""
 _OLD_ERROR_MARGIN_S = 2.0
 """A window that starts this long after the note may have failed for another reason."""
 
@@ -58,13 +56,14 @@ def read_probe_windows(journal: Journal) -> tuple[ProbeWindow, ...]:
 def _add_errors_from_notes(journal: Journal, windows: list[ProbeWindow]) -> None:
     """Give each server's first error to its windows that had failed by then. The note names no request type."""
     for note in journal.filter_records((RecordKind.TEXT,)):
-        match = _OLD_ERROR_NOTE.search(records.get_text(note.data, "text"))
-        if match is None:
+        failure = legacy_text.parse_probe_error(records.get_text(note.data, "text"))
+        if failure is None:
             continue
+        server, error = failure
         for index, window in enumerate(windows):
             lacks_error = (window.errors or window.timeouts) and not window.first_error
-            if lacks_error and window.server == match["server"] and window.from_s <= note.t + _OLD_ERROR_MARGIN_S:
-                windows[index] = replace(window, first_error=match["error"])
+            if lacks_error and window.server == server and window.from_s <= note.t + _OLD_ERROR_MARGIN_S:
+                windows[index] = replace(window, first_error=error)
 
 
 def _parse_window(data: RecordData) -> Iterator[ProbeWindow]:

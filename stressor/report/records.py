@@ -25,6 +25,7 @@ from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
 from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S
 from stressor.model import (
+    AcceptedFailure,
     Comparison,
     DeferredPhase,
     ExcludedNode,
@@ -40,6 +41,7 @@ from stressor.model import (
     UnmeasuredPhase,
     Verdict,
 )
+from stressor.report import legacy_text
 from stressor.report.model import (
     BreachFact,
     CapacityLine,
@@ -159,7 +161,27 @@ def parse_plan_summary(data: RecordData) -> PlanFact:
         spare_steps=sum(step.get("spare") is True for step in steps),
         unmeasured=tuple(map(_parse_unmeasured, get_mappings(data, "unmeasured"))),
         excluded_nodes=parse_excluded_nodes(data),
+        storage_overrides=_parse_storage_overrides(data),
+        accepted_failures=_parse_accepted_failures(data),
     )
+
+
+def _parse_storage_overrides(plan: RecordData) -> tuple[str, ...]:
+    if isinstance(plan.get("storage_overrides"), list):
+        return get_texts(plan, "storage_overrides")
+    return legacy_text.parse_storage_overrides(get_texts(plan, "storage_notes"))
+
+
+def _parse_accepted_failures(plan: RecordData) -> tuple[AcceptedFailure, ...]:
+    """Return one failure for each note, so that a missing or damaged field hides no override (I12)."""
+    stored = {get_text(entry, "note"): entry for entry in get_mappings(plan, "accepted_failures")}
+    failures = []
+    for note in get_texts(plan, "accepted"):
+        if entry := stored.get(note):
+            failures.append(AcceptedFailure(get_text(entry, "check"), get_text(entry, "reason"), note))
+        else:
+            failures.append(legacy_text.parse_accepted_failure(note))
+    return tuple(failures)
 
 
 def parse_excluded_nodes(data: RecordData) -> tuple[ExcludedNode, ...]:

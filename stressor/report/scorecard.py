@@ -1,9 +1,7 @@
 """The scorecard: one table of phases, the findings, and the rules that were broken or overridden."""
 
-import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import replace
 
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.table import render_table
@@ -12,7 +10,6 @@ from stressor.model import Verdict
 from stressor.report.model import RunReport
 from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
 from stressor.report.resume_command import build_resume_command
-from stressor.storage.isolation import is_isolation_proof
 
 SCORECARD_COLUMNS = ("phase", "measured", "limit", "verdict", "bottleneck", "confidence")
 SEVERITY_LABELS = {Verdict.FAIL: "FAIL", Verdict.UNKNOWN: "UNKNOWN", Verdict.PASS: "note"}
@@ -21,7 +18,6 @@ MAX_SUMMARY_FINDINGS = 3
 """More would push the verdict off a phone screen."""
 MAX_FINDING_LINES = 4
 """For a finding and for its advice. The phase's details have the full text."""
-_ACCEPTED_NOTE = re.compile(r"\S+: (?P<check>\S+): .*?; accepted: (?P<reason>.*)")
 
 
 def render_scorecard(report: RunReport, width: float = WIDTH) -> Iterator[str]:
@@ -80,13 +76,7 @@ def list_overrides(report: RunReport) -> list[str]:
     """Describe the safety rules that were overridden for this run."""
     if report.plan is None:
         return []
-    shared = (note for note in report.plan.storage_notes if not is_isolation_proof(note))
-    reasons = Counter(note.rpartition("; ")[2] for note in shared)
-    storage = [
-        f"load on storage that etcd may share ({count} pair{'s' if count > 1 else ''}): {reason}"
-        for reason, count in reasons.items()
-    ]
-    return [*storage, *(f"preflight failed: {note}" for note in report.plan.accepted)]
+    return _describe_overrides(report.plan.storage_overrides, report.plan.accepted)
 
 
 def summarize_overrides(report: RunReport) -> list[str]:
@@ -94,15 +84,24 @@ def summarize_overrides(report: RunReport) -> list[str]:
     if report.plan is None:
         return []
     notes_by_override: dict[tuple[str, str], list[str]] = {}
-    for note in report.plan.accepted:
-        # Journals store only this text. A note in any other form is shown whole.
-        match = _ACCEPTED_NOTE.fullmatch(note)
-        override = (match["check"], match["reason"]) if match else (note, "")
-        notes_by_override.setdefault(override, []).append(note)
+    for failure in report.plan.accepted_failures:
+        # A note whose check is unknown is shown whole.
+        override = (failure.check or failure.note, failure.reason)
+        notes_by_override.setdefault(override, []).append(failure.note)
     accepted = []
     for (check, reason), notes in notes_by_override.items():
         accepted.append(notes[0] if len(notes) == 1 else f"{check}, {len(notes)} times; accepted: {reason}")
-    return list_overrides(replace(report, plan=replace(report.plan, accepted=tuple(accepted))))
+    return _describe_overrides(report.plan.storage_overrides, accepted)
+
+
+def _describe_overrides(storage_reasons: Iterable[str], accepted_notes: Iterable[str]) -> list[str]:
+    lines = []
+    for reason, count in Counter(storage_reasons).items():
+        pairs = "1 pair" if count == 1 else f"{count} pairs"
+        lines.append(f"load on storage that etcd may share ({pairs}): {reason}")
+    for note in accepted_notes:
+        lines.append(f"preflight failed: {note}")
+    return lines
 
 
 def get_resume_hint(report: RunReport) -> tuple[tuple[str, ...], str]:

@@ -10,7 +10,7 @@ from stressor.common.process import print_stderr
 from stressor.common.text import format_row, render_json_document
 from stressor.errors import ExitCode, StressorError
 from stressor.journal.writer import encode_value
-from stressor.model import UnmeasuredPhase
+from stressor.model import AcceptedFailure, UnmeasuredPhase
 from stressor.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite
 from stressor.plan.obstacles import FitOptions
 from stressor.plan.overview import render_unmeasured
@@ -42,7 +42,9 @@ def fit_suite(source: PlanSource, options: FitOptions, discovery: DiscoverySessi
     return fitted
 
 
-def require_runnable_plan(preflight: PreflightRequest, reasons: Mapping[str, str], log: Logger) -> tuple[str, ...]:
+def require_runnable_plan(
+    preflight: PreflightRequest, reasons: Mapping[str, str], log: Logger
+) -> tuple[AcceptedFailure, ...]:
     """Run preflight, and return the accepted failures. Raises Refused, or NothingToMeasure for a plan without steps."""
     plan = preflight.plan
     assert plan is not None

@@ -23,7 +23,7 @@ from stressor.kube.client import connect_cluster as connect_kube
 from stressor.kube.kubeconfig import build_login
 from stressor.kube.model import Kube, NodeFacts
 from stressor.kube.nodes import map_node_boot_ids
-from stressor.model import Inventory, Plan, Suite
+from stressor.model import AcceptedFailure, Inventory, Plan, Suite
 from stressor.plan.level_service import refuse_unresolved_levels
 from stressor.plan.obstacles import FitOptions
 from stressor.plan.resume import resume_run, resume_soak
@@ -90,7 +90,7 @@ class _PassedPreflight:
     request: PreflightRequest
     config_collector: ConfigCollector
     api_servers: ApiServers
-    accepted_failures: tuple[str, ...]
+    accepted_failures: tuple[AcceptedFailure, ...]
     storage: IsolationResult
 
 
@@ -270,7 +270,8 @@ def _build_plan(
         usable=source.inputs.usable,
     )
     isolation_proofs = storage_isolation.collect_isolation_proofs(preflight.storage.pairs)
-    plan = replace(plan, accepted=preflight.accepted_failures, storage_apart=isolation_proofs)
+    plan = replace(plan, storage_apart=isolation_proofs, storage_overrides=preflight.storage.decision.overrides)
+    plan = plan.add_accepted_failures(preflight.accepted_failures)
     return adapt_probe(plan, loaded.inventory, kube, reasons)
 
 

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.kube.model import Kube
-from stressor.model import Inventory, Plan
+from stressor.model import AcceptedFailure, Inventory, Plan
 from stressor.plan.service import API_DEADLINE_S, list_storage_kinds
 from stressor.plan.workers_only import UNWATCHED_ETCD_CHECK
 from stressor.preflight.checks.etcd import DB_SIZE_CHECK
@@ -33,6 +33,7 @@ def adapt_probe(plan: Plan, inventory: Inventory, kube: Kube, reasons: Mapping[s
         if limit := planning.describe_object_limit(kube.review_access(checks, deadline_s=API_DEADLINE_S)):
             plan = replace(plan, probe_has_one_object=True, probe_note=f"{limit}; {planning.RBAC_REMEDY}")
     if plan.workers_only and plan.probe_write_phases:
-        text = f"cluster: {UNWATCHED_ETCD_CHECK}: the latency probe writes; accepted: {reasons[UNWATCHED_ETCD_CHECK]}"
-        return replace(plan, accepted=(*plan.accepted, text))
+        reason = reasons[UNWATCHED_ETCD_CHECK]
+        note = f"cluster: {UNWATCHED_ETCD_CHECK}: the latency probe writes; accepted: {reason}"
+        return plan.add_accepted_failures((AcceptedFailure(UNWATCHED_ETCD_CHECK, reason, note),))
     return plan

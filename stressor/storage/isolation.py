@@ -82,10 +82,14 @@ class IsolationFinding:
 
 @dataclass(frozen=True, slots=True)
 class StorageLoadDecision:
-    """Whether storage load may start: `refusals` forbid it, `notes` head the report."""
+    """Whether storage load may start: `refusals` forbid it, `notes` head the report.
+
+    `overrides` has the reason for each pair that is allowed without proof of isolation.
+    """
 
     refusals: tuple[str, ...]
     notes: tuple[str, ...]
+    overrides: tuple[str, ...] = ()
 
 
 def compare_mounts(
@@ -107,20 +111,25 @@ def decide_storage_load(
     """Decide whether storage load may start. `unknown_reason` is the operator's written reason why storage that cannot
     be compared is not shared. It never overrides proven sharing or a failed query."""
     refusals, notes = list(check_bystanders_declared(inventory)), []
+    overrides = []
     for finding in findings:
         pair = f"storage of load on {finding.load_host} and of etcd on {finding.etcd_host}"
         text = f"{pair}: {finding.isolation} ({finding.reason})"
         if finding.isolation is Isolation.DISJOINT:
             notes.append(text)
         elif inventory.disposable:
-            notes.append(f"{text}; allowed because the inventory says disposable: true")
+            reason = "allowed because the inventory says disposable: true"
+            notes.append(f"{text}; {reason}")
+            overrides.append(reason)
         elif finding.query_failed:
             refusals.append(f"{text}; {FAILED_QUERY_HINT}")
         elif finding.isolation is Isolation.UNKNOWN and unknown_reason:
-            notes.append(f"{text}; allowed by the operator: {unknown_reason}")
+            reason = f"allowed by the operator: {unknown_reason}"
+            notes.append(f"{text}; {reason}")
+            overrides.append(reason)
         else:
             refusals.append(text)
-    return StorageLoadDecision(tuple(refusals), tuple(notes))
+    return StorageLoadDecision(tuple(refusals), tuple(notes), tuple(overrides))
 
 
 def collect_isolation_proofs(findings: Iterable[IsolationFinding]) -> Mapping[str, str]:
@@ -129,11 +138,6 @@ def collect_isolation_proofs(findings: Iterable[IsolationFinding]) -> Mapping[st
     if any(finding.isolation is not Isolation.DISJOINT for finding in all_findings):
         return {}
     return {finding.etcd_host: finding.reason for finding in all_findings}
-
-
-def is_isolation_proof(note: str) -> bool:
-    """Return whether a note from `decide_storage_load` reports proven isolation rather than an override."""
-    return note.partition(": ")[2].startswith(Isolation.DISJOINT)
 
 
 def list_etcd_locations(inventory: Inventory) -> tuple[StorageLocation, ...]:

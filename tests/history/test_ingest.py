@@ -16,7 +16,7 @@ from stressor.errors import JournalError
 from stressor.history.ingest import build_stored_phase, build_stored_run
 from stressor.history.model import ComponentVersion
 from stressor.journal.reader import Journal, parse_journal
-from stressor.model import LoadResult, Verdict
+from stressor.model import AcceptedFailure, LoadResult, Verdict
 from stressor.report import records
 from stressor.report.builder import build_report
 from tests.support.journals import (
@@ -115,6 +115,10 @@ def test_steps_are_numbered_within_their_phase() -> None:
 def test_plan_digest_ignores_run_specific_fields() -> None:
     first = build_stored_run(build_journal(build_passed_run())).plan
     other_run = {"run": "8000", "namespace": "stressor-8000", "accepted": (), "storage_notes": ()}
+    other_run |= {
+        "storage_overrides": ("a reason",),
+        "accepted_failures": (AcceptedFailure("clock", "no NTP", "a note"),),
+    }
     assert build_stored_run(build_journal(_replace_plan(build_passed_run(), **other_run))).plan == first
     longer = (replace(STEP, hold_s=61.0),)
     assert build_stored_run(build_journal(_replace_plan(build_passed_run(), steps=longer))).plan != first

@@ -169,8 +169,8 @@ def test_accepted_pull_policy_leaves_the_decision_to_the_dry_run_of_the_run(tmp_
         require_preflight(request, {}, print)
 
     (accepted,) = require_preflight(request, parse_accept_options(["admission=exempt by policy"]), print)
-    assert "imagePullPolicy: Always" in accepted
-    assert accepted.endswith("accepted: exempt by policy")
+    assert "imagePullPolicy: Always" in accepted.note
+    assert accepted.note.endswith("accepted: exempt by policy")
     harness = LauncherHarness(plan=plan, kube=kube)
     harness.start()
     assert harness.count_jobs() == jobs

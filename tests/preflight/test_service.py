@@ -72,7 +72,8 @@ def make_request(kind: str, only: str, *, disposable: bool = False, url: str = "
 
 
 def run_with_accepts(request: PreflightRequest, *options: str) -> tuple[str, ...]:
-    return require_preflight(request, parse_accept_options(options), lambda text: None)
+    accepted = require_preflight(request, parse_accept_options(options), lambda text: None)
+    return tuple(failure.note for failure in accepted)
 
 
 def test_storage_load_without_snapshot_is_refused_unless_accepted(

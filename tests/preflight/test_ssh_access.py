@@ -118,7 +118,7 @@ def test_nightly_needs_a_route_without_an_agent_or_a_reason(home: SshHome, monke
 
     with pytest.raises(Refused, match="every route to n needs an SSH agent"):
         require((through_agent,))
-    assert require((through_agent,), "ssh-agent=a service")[0].endswith("accepted: a service")
+    assert require((through_agent,), "ssh-agent=a service")[0].note.endswith("accepted: a service")
     assert require((through_agent, Route("127.0.0.1", 1))) == ()
     monkeypatch.delenv(cold_abort.NIGHTLY_VARIABLE)
     assert require((through_agent,)) == ()

@@ -10,12 +10,13 @@ from stressor.common.results import Finding, Measurement, PhaseResult
 from stressor.controller import effects as fx
 from stressor.controller.dependencies import ResumedRun
 from stressor.controller.effects import Finish, SkipPhase
-from stressor.model import StopReason, Verdict
+from stressor.model import AcceptedFailure, Inventory, StopReason, Verdict
 from stressor.report import json, markdown, text
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport
-from stressor.report.scorecard import list_overrides, rank_findings, render_scorecard
+from stressor.report.scorecard import list_overrides, rank_findings, render_scorecard, summarize_overrides
 from stressor.report.text import render_run_summary
+from stressor.storage.isolation import Isolation, IsolationFinding, decide_storage_load
 from tests.support.journals import (
     PLAN,
     STEP,
@@ -226,3 +227,30 @@ def test_resumed_run_inherits_worst_earlier_verdict(verdict: Verdict, code: int)
     )
     assert (report.verdict, report.exit_code) == (verdict, code)
     assert report.summary.endswith(f"before, in run 6e2e: {verdict}") == (code != 0)
+
+
+@pytest.mark.parametrize("is_old_journal", [False, True])
+def test_storage_override_keeps_a_reason_with_a_semicolon(is_old_journal: bool) -> None:
+    pairs = [IsolationFinding("n1", "n2", isolation, "a; b") for isolation in (Isolation.UNKNOWN, Isolation.DISJOINT)]
+    decision = decide_storage_load(pairs, Inventory("c", ()), unknown_reason="separate arrays; ticket 42")
+    overrides = None if is_old_journal else decision.overrides
+    plan = replace(PLAN, storage_notes=decision.notes, storage_overrides=overrides, accepted=())
+    assert list_overrides(build_report(build_journal([(0.0, "note.Plan", plan)]))) == [
+        "load on storage that etcd may share (1 pair): allowed by the operator: separate arrays; ticket 42"
+    ]
+
+
+def test_overrides_do_not_depend_on_the_wording_of_notes() -> None:
+    plan = replace(PLAN, storage_notes=("the disks are apart",), storage_overrides=(), accepted=())
+    plan = plan.add_accepted_failures(tuple(AcceptedFailure("clock", "no NTP", f"n{n} is late") for n in (1, 2)))
+    run_report = build_report(build_journal([(0.0, "note.Plan", plan)]))
+    assert summarize_overrides(run_report) == ["preflight failed: clock, 2 times; accepted: no NTP"]
+
+
+def test_accepted_failures_of_an_old_journal_are_grouped_by_check() -> None:
+    notes = ("n1: clock: 3 s off; accepted: no NTP; ticket 7", "n2: clock: 4 s off; accepted: no NTP; ticket 7", "odd")
+    plan = replace(PLAN, storage_notes=(), accepted=notes)
+    assert summarize_overrides(build_report(build_journal([(0.0, "note.Plan", plan)]))) == [
+        "preflight failed: clock, 2 times; accepted: no NTP; ticket 7",
+        "preflight failed: odd",
+    ]

@@ -11,7 +11,7 @@ from stressor.common.results import Finding, PhaseResult
 from stressor.common.soak_results import EventKind, SoakSegment, SoakSummary, TimelineEvent
 from stressor.controller.effects import Finish
 from stressor.main import stressor
-from stressor.model import HostState, Objective, Verdict
+from stressor.model import AcceptedFailure, HostState, Objective, Verdict
 from stressor.report.builder import build_report
 from stressor.report.json import render_json_report
 from stressor.report.junit import render_junit_report
@@ -66,9 +66,9 @@ def build_large_report(name, unproven_count):
     for index in range(200):
         state = HostState.UNREACHABLE if index < unproven_count else HostState.CLEAN
         proofs.append(ProofFact(f"worker-{index:03}", state, 1.0, 0, (), "", False))
-    accepted = tuple(f"{proof.host}: clock: {proof.host} is 3 s off; accepted: no NTP here" for proof in proofs)
+    accepted = tuple(AcceptedFailure("clock", "no NTP here", f"{proof.host} is 3 s off") for proof in proofs)
     warning = BreachFact(9.0, "psi_cpu_some_ratio", "worker-001", 0.9, "above", 0.6, 1.0, False, "warn")
-    plan = replace(report.plan, accepted=accepted, workers_only=True, probe_note="the probe only reads")
+    plan = replace(report.plan, accepted_failures=accepted, workers_only=True, probe_note="the probe only reads")
     return replace(report, phases=tuple(phases), proofs=tuple(proofs), plan=plan, warnings=(warning,) * 200)
 
 
@@ -110,8 +110,11 @@ def test_i12_unproven_hosts_that_do_not_fit_are_counted():
 
 def test_i12_overrides_that_do_not_fit_are_counted():
     report = build_large_report("passed", 0)
-    accepted = tuple(f"n1: check-{index}: failed; accepted: {'a long reason ' * 10}" for index in range(20))
-    output = render_screen_report(replace(report, plan=replace(report.plan, accepted=accepted)))
+    reason = "a long reason " * 10
+    accepted = tuple(
+        AcceptedFailure(f"check-{n}", reason, f"n1: check-{n}: failed; accepted: {reason}") for n in range(20)
+    )
+    output = render_screen_report(replace(report, plan=replace(report.plan, accepted_failures=accepted)))
     assert len(output.splitlines()) <= 40
     assert f"ACCEPTED  {20 - output.count('check-')} more not shown" in output
 

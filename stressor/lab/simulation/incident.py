@@ -6,6 +6,7 @@ All readings are synthetic, except that the slowest fsync is from the real outag
 import math
 import random
 from collections.abc import Iterator
+from dataclasses import replace
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
@@ -57,15 +58,17 @@ def _build_incident_plan(run: str) -> Plan:
     )
     disk = Phase("disk", "disk", WORKERS, 60.0, 120.0, params={"jobs": 32})
     gates = build_safety_gates(ELECTION_TIMEOUT_S)
-    return schedule.build_plan(
+    override = "accepted: another pool"
+    plan = schedule.build_plan(
         Suite("incident", 2.0, (disk,)),
         Inventory("simulated", hosts),
         run=run,
         image="none",
         signals=[spec for spec in SIGNALS if any(gate.signal == spec.name for gate in gates)],
         safety_gates=gates,
-        storage_notes=(f"storage of load and of etcd on {NEIGHBOUR}: unknown; accepted: another pool",),
+        storage_notes=(f"storage of load and of etcd on {NEIGHBOUR}: unknown; {override}",),
     )
+    return replace(plan, storage_overrides=(override,))
 
 
 def to_journal_records(sim: SimCluster) -> Iterator[JournalRecord]:

@@ -92,5 +92,6 @@ def test_storage_load_and_etcd_writes_need_a_reason_even_if_disposable(kind):
     request = build_request(kind, workers_only.NAME)
     with pytest.raises(Refused, match="unwatched-etcd=REASON"):
         require_preflight(request, {}, print)
-    (note,) = require_preflight(request, parse_accept_options(["unwatched-etcd=agreed with the provider"]), print)
-    assert note.endswith("accepted: agreed with the provider")
+    (failure,) = require_preflight(request, parse_accept_options(["unwatched-etcd=agreed with the provider"]), print)
+    assert (failure.check, failure.reason) == ("unwatched-etcd", "agreed with the provider")
+    assert failure.note.endswith("accepted: agreed with the provider")

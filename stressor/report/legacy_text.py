@@ -1,0 +1,41 @@
+"""Recover facts from the messages in old journals. No other report module reads a fact from a message.
+
+Each function serves journals that lack a typed field. Its pattern is the wording that those versions wrote, so it must
+not follow a change to today's messages.
+"""
+
+import re
+from collections.abc import Iterable
+
+from stressor.model import AcceptedFailure
+
+_STORAGE_OVERRIDE = re.compile(r"; (allowed (?:because the inventory says|by the operator:) .*)", re.DOTALL)
+_ACCEPTED_FAILURE = re.compile(r"\S+: (?P<check>\S+): .*?; accepted: (?P<reason>.*)")
+_PROBE_ERROR = re.compile(r"first failed request to (?P<server>.+?): (?P<error>.+)", re.DOTALL)
+
+
+def parse_storage_overrides(notes: Iterable[str]) -> tuple[str, ...]:
+    """Return `Plan.storage_overrides` from the plan's storage notes."""
+    reasons = []
+    for note in notes:
+        _, _, result = note.partition(": ")
+        if result.startswith("disjoint"):
+            continue
+        # A note that is not a proof counts as an override, whatever its form (I12).
+        match = _STORAGE_OVERRIDE.search(note)
+        reasons.append(match[1] if match else note.rpartition("; ")[2])
+    return tuple(reasons)
+
+
+def parse_accepted_failure(note: str) -> AcceptedFailure:
+    """Parse one of `Plan.accepted`. A note in another form has no check and no reason."""
+    match = _ACCEPTED_FAILURE.fullmatch(note)
+    if match is None:
+        return AcceptedFailure(check="", reason="", note=note)
+    return AcceptedFailure(match["check"], match["reason"], note)
+
+
+def parse_probe_error(note: str) -> tuple[str, str] | None:
+    """Return the server and its `ProbeWindow.first_error`, or None for any other note."""
+    match = _PROBE_ERROR.search(note)
+    return (match["server"], match["error"]) if match else None
