@@ -284,13 +284,13 @@ class SignalSpec:
     meaning: str
 
 
-@wire.names()
+@wire.names(optional=["threshold"])
 @dataclass(frozen=True, slots=True)
 class Sample:
     """One reading of a signal from one source.
 
     `value` is None if there was no valid answer, and `detail` then gives the reason. `n` is the number of underlying
-    observations, such as fsyncs in the window.
+    observations, such as fsyncs in the window. If `value` counts slow ones, `threshold` is what they exceeded.
     """
 
     at_s: float
@@ -299,6 +299,7 @@ class Sample:
     value: float | None
     n: int | None = None
     detail: str = ""
+    threshold: float | None = None
 
 
 @wire.names()

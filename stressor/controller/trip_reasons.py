@@ -69,3 +69,9 @@ def describe_trip_reason(reason: str) -> str:
     if meaning is None or meaning.count("{}") != len(values):
         return reason
     return f"{reason} ({meaning.format(*values)})"
+
+
+def count_slow_fsyncs(reason: str) -> int | None:
+    """Return N of the guard protocol's reason `etcd_fsync:N`, or None for any other reason."""
+    name, _, count = reason.partition(":")
+    return int(count) if name == "etcd_fsync" and count.isdecimal() else None

@@ -173,10 +173,14 @@ class PackingJournal:
         (t, taken_s, source), samples = self._scrape_key, self._scrape
         self._scrape_key, self._scrape = None, []
         signals, values = tuple([sample.signal for sample in samples]), [_shorten(s.value) for s in samples]
-        if (layout := self._ids.get((source, signals))) is None:
-            layout = self._define(
-                (source, signals), {"kind": RecordKind.SAMPLE_TAKEN, "source": source, "signals": signals}
-            )
+        # A threshold is rare and constant, so it is part of the layout and costs the rows nothing.
+        thresholds = {sample.signal: sample.threshold for sample in samples if sample.threshold is not None}
+        layout_key = (source, signals, *thresholds.items())
+        if (layout := self._ids.get(layout_key)) is None:
+            definition: dict[str, object] = {"kind": RecordKind.SAMPLE_TAKEN, "source": source, "signals": signals}
+            if thresholds:
+                definition["thresholds"] = thresholds
+            layout = self._define(layout_key, definition)
             self._totals |= {(name, source): _Totals() for name in signals if (name, source) not in self._totals}
         row, at_ms = self._start_row(layout, t), self._last_row_ms
         row += (_to_ms(taken_s) - self._base_ms, *values)

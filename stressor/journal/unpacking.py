@@ -67,8 +67,9 @@ class RowDecoder:
         end, at_s = FIRST_VALUE + len(layout["signals"]), (base_ms + row[2]) / 1000
         counts, details = (*row[end:], (), ())[:2]
         values = zip(layout["signals"], row[FIRST_VALUE:end], strict=True)
+        thresholds = layout.get("thresholds", ())
         for (signal, value), count, detail in zip_longest(values, counts, details):
-            yield {
+            sample = {
                 "at_s": at_s,
                 "signal": signal,
                 "source": layout["source"],
@@ -76,6 +77,9 @@ class RowDecoder:
                 "n": count,
                 "detail": self._get_text(detail),
             }
+            if signal in thresholds:
+                sample["threshold"] = thresholds[signal]
+            yield sample
 
     def _unpack_window(self, layout: Mapping[str, Any], row: Row, base_ms: int) -> dict[str, object]:
         _, _, from_ms, to_ms, timeouts, errors, *numbers = row

@@ -11,6 +11,7 @@ from stressor.model import AcceptedFailure
 
 _STORAGE_OVERRIDE = re.compile(r"; (allowed (?:because the inventory says|by the operator:) .*)", re.DOTALL)
 _ACCEPTED_FAILURE = re.compile(r"\S+: (?P<check>\S+): .*?; accepted: (?P<reason>.*)")
+_SLOW_THRESHOLD = re.compile(r"took more than (\d+(?:\.\d+)?) s")
 _PROBE_ERROR = re.compile(r"first failed request to (?P<server>.+?): (?P<error>.+)", re.DOTALL)
 
 
@@ -33,6 +34,12 @@ def parse_accepted_failure(note: str) -> AcceptedFailure:
     if match is None:
         return AcceptedFailure(check="", reason="", note=note)
     return AcceptedFailure(match["check"], match["reason"], note)
+
+
+def parse_slow_threshold_s(detail: str) -> float | None:
+    """Return `Sample.threshold` from the detail of a count of slow fsyncs."""
+    match = _SLOW_THRESHOLD.search(detail)
+    return float(match[1]) if match else None
 
 
 def parse_probe_error(note: str) -> tuple[str, str] | None:

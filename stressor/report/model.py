@@ -101,12 +101,12 @@ class SlowFsyncFact:
     is_upper_bound: bool
 
 
-@wire.names(optional=["leader", "slow_fsync", "is_automatic"])
+@wire.names(optional=["leader", "slow_fsync", "is_automatic", "guard_breach"])
 @dataclass(frozen=True, slots=True)
 class StopFact:
     """The timeline of an abort. `sample_s` is when the breaching sample arrived; None if no sample caused it.
 
-    `is_automatic` is as in `StopLoad`.
+    `is_automatic` is as in `StopLoad`. `guard_breach`: the slow fsyncs that a guard saw before any gate fired.
     """
 
     ordered_s: float
@@ -118,6 +118,7 @@ class StopFact:
     leader: LeaderOutcome = LeaderOutcome.UNKNOWN
     slow_fsync: SlowFsyncFact | None = None
     is_automatic: bool = False
+    guard_breach: BreachFact | None = None
 
     @property
     def last_proven_s(self) -> float | None:

@@ -1,25 +1,24 @@
 """What the samples around a stop show: the slow fsync behind a breach, and whether etcd kept its leader."""
 
 import math
-import re
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from stressor.controller.election_timeout import compute_slow_fsync_s
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
+from stressor.controller.trip_reasons import count_slow_fsyncs
 from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord, RecordKind
-from stressor.model import Plan, Sample
-from stressor.report import records
+from stressor.model import Plan, Sample, StopReason
+from stressor.report import legacy_text, records
 from stressor.report.model import BreachFact, LeaderOutcome, SlowFsyncFact, StopFact
 from stressor.signals.etcd import QUANTILE_MIN_COUNT
 
 SLOW_FSYNC_SIGNAL, FSYNC_P99_SIGNAL = "etcd_wal_fsync_slow_count", "etcd_wal_fsync_p99_s"
 HAS_LEADER_SIGNAL = "etcd_has_leader"
 _SIGNALS = frozenset({SLOW_FSYNC_SIGNAL, FSYNC_P99_SIGNAL, HAS_LEADER_SIGNAL, LEADER_CHANGES_SIGNAL})
-_SLOW_LIMIT = re.compile(r"took more than (\d+(?:\.\d+)?) s")
-_FSYNC_TRIP = re.compile(r"the guard of (\S+) killed the load: etcd_fsync:(\d+)")
+_RECORD_KINDS = (RecordKind.PLAN, RecordKind.START_LOAD, RecordKind.MOVE_LEADER, RecordKind.SAMPLE_TAKEN)
 _SAME_SCRAPE_S = 0.5
 
 
@@ -47,31 +46,44 @@ class _LastStep:
         if signal in _SIGNALS:
             at_s, value = records.get_number(data, "at_s") or arrived_s, records.get_number(data, "value")
             count, detail = records.get_int(data, "n"), records.get_text(data, "detail")
-            self.samples[signal, source].append(Sample(at_s, signal, source, value, count, detail))
+            threshold = records.get_number(data, "threshold")
+            self.samples[signal, source].append(Sample(at_s, signal, source, value, count, detail, threshold))
 
 
 def add_stop_evidence(stop: StopFact, journal: Journal) -> StopFact:
-    """Return `stop` with its `leader` and `slow_fsync`."""
+    """Return `stop` with its `leader`, `slow_fsync` and `guard_breach`."""
     step = _LastStep()
-    for record in journal.read_summarized(
-        (RecordKind.PLAN, RecordKind.START_LOAD, RecordKind.MOVE_LEADER, RecordKind.SAMPLE_TAKEN)
-    ):
+    for record in journal.read_summarized(_RECORD_KINDS):
         step.apply_record(record)
-    return replace(stop, leader=_evaluate_leader(step, stop), slow_fsync=_find_slow_fsync(step, stop))
+    guard_breach = _find_fsync_trip(stop, journal)
+    slow_fsync = _find_slow_fsync(step, stop, stop.breach or guard_breach)
+    if slow_fsync is None:
+        # No sample confirms the guard's count, so the report quotes the guard instead.
+        guard_breach = None
+    return replace(stop, leader=_evaluate_leader(step, stop), slow_fsync=slow_fsync, guard_breach=guard_breach)
 
 
 def get_breach(stop: StopFact | None) -> BreachFact | None:
     """Return the breach that stopped the run. A guard may see a slow fsync before the controller does."""
     if stop is None:
         return None
-    return stop.breach or (_parse_fsync_trip(stop) if stop.slow_fsync else None)
+    return stop.breach or stop.guard_breach
 
 
-def _parse_fsync_trip(stop: StopFact) -> BreachFact | None:
-    trip = _FSYNC_TRIP.match(stop.detail)
-    if trip is None:
+def _find_fsync_trip(stop: StopFact, journal: Journal) -> BreachFact | None:
+    """Return the guard's trip that stopped the run, if slow fsyncs caused it."""
+    if stop.reason != StopReason.GUARD_TRIPPED:
         return None
-    return BreachFact(stop.ordered_s, SLOW_FSYNC_SIGNAL, trip[1], float(trip[2]), "above", 0.0, None, False, "stop")
+    # An event is journaled directly before its effects, so the last trip before the stop is its cause.
+    host, reason = "", ""
+    for record in journal.filter_records((RecordKind.GUARD_TRIPPED, RecordKind.STOP_LOAD)):
+        if record.kind == RecordKind.STOP_LOAD:
+            break
+        host, reason = records.get_text(record.data, "host"), records.get_text(record.data, "reason")
+    count = count_slow_fsyncs(reason)
+    if count is None:
+        return None
+    return BreachFact(stop.ordered_s, SLOW_FSYNC_SIGNAL, host, float(count), "above", 0.0, None, False, "stop")
 
 
 def _evaluate_leader(step: _LastStep, stop: StopFact) -> LeaderOutcome:
@@ -103,9 +115,8 @@ def _find_counted_until_s(has_leader: Sequence[Sample], changes: Sequence[Sample
     return max(scraped_s) if scraped_s and counted_s.issuperset(scraped_s) else -math.inf
 
 
-def _find_slow_fsync(step: _LastStep, stop: StopFact) -> SlowFsyncFact | None:
+def _find_slow_fsync(step: _LastStep, stop: StopFact, breach: BreachFact | None) -> SlowFsyncFact | None:
     """The gate only counts slow fsyncs. Their latency is in the p99 of the same scrape."""
-    breach = stop.breach or _parse_fsync_trip(stop)
     if breach is None or breach.stale or breach.signal != SLOW_FSYNC_SIGNAL:
         return None
     counts = [sample for sample in step.samples.get((SLOW_FSYNC_SIGNAL, breach.source), []) if sample.value]
@@ -113,8 +124,7 @@ def _find_slow_fsync(step: _LastStep, stop: StopFact) -> SlowFsyncFact | None:
     if slow is None:
         return None
     timeout_s = step.plan.member_timeouts_s.get(breach.source, step.plan.election_timeout_s)
-    stated = _SLOW_LIMIT.search(slow.detail)
-    limit_s = float(stated[1]) if stated else compute_slow_fsync_s(timeout_s)
+    limit_s = slow.threshold or legacy_text.parse_slow_threshold_s(slow.detail) or compute_slow_fsync_s(timeout_s)
     for p99 in step.samples.get((FSYNC_P99_SIGNAL, breach.source), []):
         if abs(p99.at_s - slow.at_s) < _SAME_SCRAPE_S:
             return SlowFsyncFact(limit_s, p99.value, p99.n is not None and p99.n < QUANTILE_MIN_COUNT)

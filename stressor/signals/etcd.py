@@ -174,9 +174,11 @@ def _build_slow_count_sample(window: HistogramWindow, source: str, at_s: float, 
     """Count the fsyncs that are certainly above the limit. A limit beyond the last bucket edge is lowered to that edge,
     so the gate fires early rather than late."""
     slow, edge_s = histogram.count_slower_than(window, slow_above_s)
-    detail = f"{slow} of {window.count} fsyncs took more than {edge_s:g} s"
     name = "etcd_wal_fsync_slow_count"
-    return Sample(at_s, name, source, float(slow), window.count, detail if slow else "")
+    if not slow:
+        return Sample(at_s, name, source, 0.0, window.count)
+    detail = f"{slow} of {window.count} fsyncs took more than {edge_s:g} s"
+    return Sample(at_s, name, source, float(slow), window.count, detail, threshold=edge_s)
 
 
 def _build_p99_sample(window: HistogramWindow, source: str, at_s: float) -> Sample:

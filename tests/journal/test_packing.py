@@ -33,7 +33,9 @@ def generate_second(at_s):
         for index, signal in enumerate(signals):
             value = None if at_s % 7 == index else at_s % 5 / 8
             detail = f"failed at {at_s % 14}" if value is None else ""
-            yield ev.SampleTaken(at_s + 0.25, Sample(at_s + 0.125, signal, host, value, index or None, detail))
+            threshold = {3: 0.512, 4: 2.048}.get(at_s % 40) if index == 1 else None
+            sample = Sample(at_s + 0.125, signal, host, value, index or None, detail, threshold)
+            yield ev.SampleTaken(at_s + 0.25, sample)
     yield ev.ProbeMeasured(at_s + 0.5, (ProbeWindow("cp0", ProbeVerb.GET, at_s - 1, at_s, ((200, 3), (250, 1)), 1, 0),))
     yield from (ev.LoadSeen(at_s + 0.5, host, 2 + (at_s == 70), ("x",)) for host in PLAN.guarded if at_s % 10 == 0)
     yield fx.WatchLoad(PLAN.guarded)

@@ -145,11 +145,20 @@ def test_slow_fsync_is_stated_in_milliseconds() -> None:
     )
 
 
+def test_limit_of_a_slow_fsync_comes_from_the_sample_and_not_from_its_wording() -> None:
+    slow = Sample(12.1, "etcd_wal_fsync_slow_count", "node1", 7.0, 9, "reworded", threshold=2.048)
+    items = add_to_aborted_run(journals.build_event_item(ev.SampleTaken(12.1, slow)))
+    assert build_report(journals.build_journal(items)).stop.slow_fsync.limit_s == 2.048
+
+
 def test_slow_fsync_that_a_guard_saw_first_reads_like_a_breach() -> None:
     trip = ev.GuardTripped(12.0, "node2", "etcd_fsync:1")
     detail = f"the guard of {trip.host} killed the load: {describe_trip_reason(trip.reason)}"
     stop = fx.StopLoad(StopReason.GUARD_TRIPPED, detail)
     items = [(t, kind, stop if kind == "effect.StopLoad" else data) for t, kind, data in journals.build_aborted_run()]
+    stop_index = [kind for _, kind, _ in items].index("effect.StopLoad")
+    items.insert(stop_index, journals.build_event_item(trip))
+    items.append(journals.build_event_item(ev.GuardTripped(12.8, "node3", "etcd_fsync:4")))
     assert get_headline(items).sentences[0].startswith("The guard of node2 killed the load")
     later = [build_sample(12.9, f"etcd_wal_fsync_{name}", 1.0, "node2") for name in ("slow_count", "p99_s")]
     headline = get_headline([*items, *later])

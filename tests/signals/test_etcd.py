@@ -95,7 +95,7 @@ def test_metric_with_the_same_prefix_is_ignored() -> None:
 def test_slow_fsyncs_are_counted_from_the_first_certain_edge() -> None:
     slow = compute_signals(EMPTY, build_scrape(0.01, 0.511, 0.6, 1.3))["etcd_wal_fsync_slow_count"]
     assert (slow.value, slow.n) == (2.0, 4)
-    assert slow.detail == "2 of 4 fsyncs took more than 0.512 s"
+    assert (slow.detail, slow.threshold) == ("2 of 4 fsyncs took more than 0.512 s", 0.512)
 
 
 def test_an_edge_equal_to_the_limit_is_the_first_certain_one() -> None:
