@@ -16,16 +16,20 @@ MAX_REFUSAL_LINES = 6
 
 def describe_refusal(report: Mapping[str, object]) -> Iterator[str]:
     """Yield the first lines of the refusal, without its next command."""
-    message = records.get_text(report, "message") or records.get_text(report, "summary")
-    yield from (line.strip() for line in message.partition("\nNEXT ")[0].splitlines()[:MAX_REFUSAL_LINES])
+    problem = (
+        records.get_text(report, "problem")
+        or records.get_text(report, "message")
+        or records.get_text(report, "summary")
+    )
+    for line in problem.splitlines()[:MAX_REFUSAL_LINES]:
+        yield line.strip()
 
 
 def suggest_after_refusal(report: Mapping[str, object], plan_args: Sequence[str]) -> str:
     """Return the command that makes progress after a refusal. `plan_args` select the run's phases and inventory."""
-    message, code = records.get_text(report, "message"), records.get_text(report, "code")
-    if code == "plan-out-of-date" or (code == "preflight-failed" and "\nNEXT " in message):
-        # The last line holds a command, whose arguments may contain the word too.
-        _, has_command, command = message.splitlines()[-1].partition("stressor ")
+    code = records.get_text(report, "code")
+    if code in ("plan-out-of-date", "preflight-failed"):
+        _, has_command, command = records.get_text(report, "next_command").partition("stressor ")
         # `stressor run` would load the cluster now, and store nothing in the history.
         if has_command and not command.startswith("run "):
             return f"stressor {command}"

@@ -24,8 +24,16 @@ class FixableRefusal(Refused):
     `phases` are set if the refusal concerns only those. `other_phases` can then run without them.
     """
 
-    def __init__(self, message: str, changes: Iterable[PhaseChange], *, code: str, phases: Iterable[str] = ()) -> None:
-        super().__init__(message, code=code)
+    def __init__(
+        self,
+        message: str,
+        changes: Iterable[PhaseChange],
+        *,
+        code: str,
+        phases: Iterable[str] = (),
+        fields: dict[str, object] | None = None,
+    ) -> None:
+        super().__init__(message, code=code, fields=fields)
         self.changes = tuple(changes)
         self.phases = tuple(phases)
         self.other_phases: tuple[str, ...] = ()

@@ -673,6 +673,7 @@ def _refuse_drift(path: str, replan_command: str, differences: tuple[PlanDiffere
         f"REFUSED: {path} is out of date: its inputs have changed. Nothing was started.\n{lines}\n"
         f"  -> review the changes, then run: {replan_command}",
         code="plan-out-of-date",
+        fields={"next_command": replan_command},
     )
 
 

@@ -223,13 +223,13 @@ def _render_abort_dependencies(result: PreflightResult) -> Iterator[str]:
 
 
 def render_refusal(result: PreflightResult) -> str:
-    """Render why a run is refused: the failures with their root cause first, and the next command."""
+    """Render why a run is refused: the failures, with their root cause first."""
     lines: list[str] = []
     for problem in result.list_problems():
         if problem.first.level is CheckLevel.FAIL:
             lines += render_problem(problem)
             lines += _render_problem_command(problem, result)
-    return "\n".join(("REFUSED: preflight failed. No load was started.", *lines, *format_next_step(result.next_step)))
+    return "\n".join(("REFUSED: preflight failed. No load was started.", *lines))
 
 
 def render_audit_text(result: PreflightResult) -> str:

@@ -23,6 +23,7 @@ from stressor.cluster.identity import WrongCluster, store_cluster_uid
 from stressor.cluster.lifeline_update import list_findings, publish_inventory, update_lifeline
 from stressor.common.checks import Check, CheckFinding, CheckLevel, sort_by_host
 from stressor.common.excluded_nodes import describe_excluded_nodes
+from stressor.common.text import format_next_step
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.controller.election_timeout import compute_slow_fsync_s, resolve_slow_fsync_s
@@ -527,9 +528,12 @@ def require_preflight(
     failed = sort_by_host((f for f in findings if f.level is CheckLevel.FAIL), ())
     unaccepted = [finding for finding in failed if finding.check not in reasons]
     if unaccepted:
-        message = render_refusal(_build_result(request, unaccepted, 0.0))
+        result = _build_result(request, unaccepted, 0.0)
+        problem, next_step = render_refusal(result), result.next_step
+        message = "\n".join((problem, *format_next_step(next_step)))
+        fields: dict[str, object] = {"problem": problem, "next_command": next_step.command}
         phases = list_refused_phases(unaccepted, request.suite)
-        raise FixableRefusal(message, (), code="preflight-failed", phases=phases)
+        raise FixableRefusal(message, (), code="preflight-failed", phases=phases, fields=fields)
     accepted = []
     for finding in failed:
         reason = reasons[finding.check]

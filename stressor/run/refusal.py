@@ -41,10 +41,11 @@ def add_next_commands(refusal: FixableRefusal, invocation: Invocation) -> Refuse
     if changed_command := invocation.format_changed(refusal.changes):
         lines += render_advised_command(changed_command)
     if not refusal.other_phases:
-        return Refused("\n".join(lines), code=refusal.code)
+        return Refused("\n".join(lines), code=refusal.code, fields=refusal.fields)
     command = replace(invocation, options=select_phases(invocation.options, refusal.other_phases)).format_run()
     # In JSON the command has its own key, and the message still ends with the fix for the refused phases.
     fields: dict[str, object] = {
+        **refusal.fields,
         "message": "\n".join(lines),
         "other_phases": list(refusal.other_phases),
         "other_phases_command": command,

@@ -65,16 +65,19 @@ def test_cancelled_rerun_names_the_abort() -> None:
 
 
 @pytest.mark.parametrize(
-    ("code", "last_lines", "command"),
+    ("code", "next_command", "command"),
     [
-        ("preflight-failed", "NEXT      stressor preflight --prepare cpu", "stressor preflight --prepare cpu"),
-        ("preflight-failed", "NEXT      fix it, then run:\n  stressor run cpu", "stressor preflight cpu --inventory i"),
+        ("preflight-failed", "stressor preflight --prepare cpu", "stressor preflight --prepare cpu"),
+        ("preflight-failed", "stressor run cpu", "stressor preflight cpu --inventory i"),
+        ("plan-out-of-date", "stressor plan cpu --out p --force", "stressor plan cpu --out p --force"),
         ("max-duration-exceeded", "", "stressor plan cpu --inventory i"),
         ("storage-not-isolated", "", "stressor preflight cpu --inventory i"),
     ],
 )
-def test_refused_night_ends_with_a_command_for_its_own_suite(code: str, last_lines: str, command: str) -> None:
-    refused = NightlyResult(3, 1.0, report={"code": code, "message": f"REFUSED: the reason\n{last_lines}"})
+def test_refused_night_ends_with_a_command_for_its_own_suite(code: str, next_command: str, command: str) -> None:
+    refused = NightlyResult(
+        3, 1.0, report={"code": code, "message": "REFUSED: the reason", "next_command": next_command}
+    )
     refused = replace(refused, plan_args=list_plan_args(("cpu", "--inventory", "i", "--max-duration", "2h")))
     assert render_nightly_text(refused).endswith(f"NEXT      {command}\n")
     assert "REFUSED: the reason" in render_notification(refused)["text"]
@@ -92,6 +95,8 @@ def test_night_with_refused_phases_ends_with_a_nightly_command_for_the_others(ar
     report = {
         "code": "preflight-failed",
         "message": "REFUSED\nNEXT      stressor etcd snapshot",
+        "problem": "REFUSED",
+        "next_command": "stressor etcd snapshot",
         "other_phases": ["a", "b"],
     }
     command = build_other_phases_command(report, ["/bin/stressor", *args.split()], ())

@@ -148,6 +148,8 @@ def test_named_node_is_not_passed_over(operator, reason):
     FAULTS[reason](operator.cluster)
     refusal = operator.refuse("run s.yaml --phases named")
     assert (refusal.code, "w1" in str(refusal)) == ("preflight-failed", True)
+    assert str(refusal).startswith(f"{refusal.fields['problem']}\nNEXT ")
+    assert str(refusal).endswith(f" {refusal.fields['next_command']}")
 
 
 def test_i5_departed_worker_stays_in_the_lifeline_file(operator):
@@ -273,7 +275,9 @@ def test_saved_plan_keeps_its_nodes_and_ignores_unused_ones(operator):
     assert (plan.steps[0].nodes, [node.name for node in plan.excluded_nodes]) == (("w2",), ["w1"])
     assert "cannot be changed in a saved plan" in str(operator.invoke("run p.json --exclude-node w2").exception)
     operator.cluster.get_node("w2")["status"]["nodeInfo"]["kubeletVersion"] = "v1.37.0"
-    assert operator.refuse("run p.json").code == "plan-out-of-date"
+    refusal = operator.refuse("run p.json")
+    assert refusal.code == "plan-out-of-date"
+    assert refusal.fields["next_command"].endswith("--out p.json --force")
     set_ready(operator.cluster, "w2", "False")
     assert "node w2 is not ready" in str(operator.refuse("run p.json"))
 

@@ -54,7 +54,7 @@ def test_a_refused_key_is_one_failure_for_all_hosts_with_its_consequences():
     assert lines[:2] == ["FAIL      SSH and sudo  0/3 hosts", "unknown   hosts         0/3 hosts, 3 not reached"]
     assert lines[5:9] == failure
     assert lines[10:] == ["FAIL      cluster c is not ready: 1 failure", *next_step]
-    assert render_refusal(result).splitlines()[1:] == [*failure, *next_step]
+    assert render_refusal(result).splitlines()[1:] == failure
     assert len(json.loads(render_preflight_json(result))["findings"]) == 12
     assert render_preflight_text(result, show_all=True).count("-> ") == 9
 
