@@ -26,7 +26,7 @@ _POLL_S = 0.05
 _KILL_ROUNDS = 100
 """A process of another user, or one blocked on a disk, may never die."""
 _PR_SET_CHILD_SUBREAPER = 36
-_CANNOT_START = 127
+CANNOT_START = 127
 _HANDLED = (signal.SIGCHLD, signal.SIGTERM, signal.SIGINT)
 
 
@@ -79,7 +79,7 @@ def _run_reaper(proxy: int, max_memory_bytes: int, keep_on_success: bool, argv: 
     except OSError as error:
         signal.signal(signal.SIGTTOU, signal.SIG_IGN)
         print(f"{argv[0]} cannot be started: {error.strerror}", file=sys.stderr)
-        return _CANNOT_START
+        return CANNOT_START
     code = _wait_for_child(program, proxy)
     if code != 0 or not keep_on_success:
         _kill_descendants()

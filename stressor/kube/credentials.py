@@ -72,6 +72,7 @@ class RefreshingSource:
         self._changed = threading.Condition()
         self._current: Credential | None = None
         self._error: str | None = None
+        self._is_plugin_missing = False
         self._is_fetching = False
         self._fetch_count = 0
         self._timer: threading.Timer | None = None
@@ -85,7 +86,8 @@ class RefreshingSource:
             self._changed.wait_for(lambda: self._has_valid_credential() or not self._is_fetching, wait_s)
             if self._current is not None and self._has_valid_credential():
                 return self._current
-            raise CredentialError(self._error or f"{self._name} has not returned a credential within {wait_s:.3g} s")
+            message = self._error or f"{self._name} has not returned a credential within {wait_s:.3g} s"
+            raise CredentialError(message, is_plugin_missing=self._is_plugin_missing)
 
     def replace_rejected(self, rejected: Credential, wait_s: float) -> Credential | None:
         """See CredentialSource. Other requests keep the rejected credential, because other servers may accept it."""
@@ -119,14 +121,15 @@ class RefreshingSource:
 
     def _refresh(self) -> None:
         started_s, result = now_s(), f"{self._name} failed unexpectedly"
-        credential = None
+        credential, is_plugin_missing = None, False
         try:
             credential = self._fetch(self._fetch_count == 0)
         except CredentialError as error:
-            result = str(error)
+            result, is_plugin_missing = str(error), error.is_plugin_missing
         finally:
             with self._changed:
                 self._is_fetching = False
+                self._is_plugin_missing = is_plugin_missing
                 self._fetch_count += 1
                 self._changed.notify_all()
                 if credential is None:

@@ -18,7 +18,7 @@ from typing import IO, Any
 
 from stressor.common.concurrency import Deadline
 from stressor.common.fs import create_memory_file
-from stressor.common.supervisor import build_prefix
+from stressor.common.supervisor import CANNOT_START, build_prefix
 from stressor.kube.kubeconfig import read_pem
 from stressor.kube.model import Credential, CredentialError, KubeLogin
 
@@ -41,7 +41,8 @@ def run_plugin(login: KubeLogin, *, may_prompt: bool) -> Credential:
     try:
         return parse_exec_credential(_read_plugin_output(login, may_prompt), login.user["exec"]["apiVersion"])
     except (OSError, ValueError) as error:
-        raise CredentialError(f"{describe_plugin(login)} failed: {error}") from None
+        message = f"{describe_plugin(login)} failed: {error}"
+        raise CredentialError(message, is_plugin_missing=isinstance(error, FileNotFoundError)) from None
 
 
 def parse_exec_credential(output: bytes, api_version: str) -> Credential:
@@ -108,7 +109,8 @@ def _read_plugin_output(login: KubeLogin, may_prompt: bool) -> bytes:
             process.wait()
         if code != 0:
             message = " ".join(os.pread(stderr.fileno(), _MAX_OUTPUT_BYTES, 0).decode(errors="replace").split())
-            raise ValueError(f"exit code {code}: {mask_secrets(message, plugin)[-300:]}".removesuffix(": "))
+            problem = f"exit code {code}: {mask_secrets(message, plugin)[-300:]}".removesuffix(": ")
+            raise FileNotFoundError(problem) if code == CANNOT_START else ValueError(problem)
         return os.pread(stdout.fileno(), _MAX_OUTPUT_BYTES, 0)
 
 

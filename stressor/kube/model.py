@@ -182,6 +182,10 @@ class AdmissionChanged(KubeError):
 class CredentialError(KubeError):
     """A credential plugin or token file gave no valid credential, so no request was sent."""
 
+    def __init__(self, message: str, *, is_plugin_missing: bool = False) -> None:
+        super().__init__(message)
+        self.is_plugin_missing = is_plugin_missing
+
 
 class UntrustedServerError(KubeError):
     """The server's certificate failed verification, so no request was sent."""

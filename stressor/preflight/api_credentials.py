@@ -32,5 +32,8 @@ def _check_plugin(kubeconfig: Kubeconfig) -> CheckFinding:
         open_credential_source(login)
     except (ConfigError, CredentialError) as error:
         plugin = kubeconfig.user.exec
-        return credentials.report_failed_plugin(str(error), plugin.install_hint if plugin else "")
+        is_missing = isinstance(error, CredentialError) and error.is_plugin_missing
+        return credentials.report_failed_plugin(
+            str(error), plugin.install_hint if plugin else "", is_missing=is_missing
+        )
     return credentials.report_working_plugin(login.user["exec"]["command"])

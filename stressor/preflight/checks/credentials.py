@@ -54,7 +54,7 @@ def report_working_plugin(command: str) -> CheckFinding:
     return _CHECK.ok(f"credential plugin {command} works, and runs again before its credential expires")
 
 
-def report_failed_plugin(problem: str, install_hint: str) -> CheckFinding:
+def report_failed_plugin(problem: str, install_hint: str, *, is_missing: bool) -> CheckFinding:
     """The kubeconfig's `installHint` applies only to a plugin that is missing."""
-    hint = " ".join(install_hint.split()) if "cannot be started" in problem else ""
+    hint = " ".join(install_hint.split()) if is_missing else ""
     return _CHECK.fail_unknown(problem, hint or CREDENTIAL_REMEDY, code="api-credential-failed")

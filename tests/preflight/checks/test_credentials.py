@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 import yaml
 
+from stressor.cluster.api_checks import CREDENTIAL_REMEDY
 from stressor.common.checks import CheckLevel
 from stressor.model import Inventory
 from stressor.preflight.checks import credentials
@@ -70,3 +71,17 @@ def test_a_plugin_is_run_and_its_token_need_not_outlast_the_run(tmp_path, comman
     finding = check_user(tmp_path, {"exec": {**plugin, "installHint": "install it"}})
     assert (finding.level, command.lstrip(".") in finding.text) == (level, True)
     assert finding.remedy == ("" if level is CheckLevel.PASS else "install it")
+
+
+@pytest.mark.slow
+def test_a_plugin_that_started_gets_no_install_hint_whatever_it_prints(tmp_path):
+    args = ["-c", "echo the browser cannot be started >&2; exit 1"]
+    plugin = {
+        "apiVersion": "v1",
+        "command": "sh",
+        "args": args,
+        "interactiveMode": "Never",
+        "installHint": "install it",
+    }
+    finding = check_user(tmp_path, {"exec": plugin})
+    assert (finding.level, finding.remedy) == (CheckLevel.FAIL, CREDENTIAL_REMEDY)
