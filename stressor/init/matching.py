@@ -65,12 +65,16 @@ class DraftHost:
 
 @dataclass(frozen=True, slots=True)
 class MatchedHosts:
-    """The draft's hosts, notes on mismatches, and the nodes that no entry names (`unlisted`)."""
+    """The draft's hosts, notes on mismatches, and the nodes that no entry names (`unlisted`).
+
+    `omissions` are those of the notes that name an entry without a role.
+    """
 
     hosts: tuple[DraftHost, ...]
     notes: tuple[str, ...] = ()
     unlisted: tuple[DraftHost, ...] = ()
     workers_only: bool = False
+    omissions: tuple[str, ...] = ()
 
 
 def convert_nodes_to_entries(nodes: Sequence[NodeFacts]) -> tuple[HostEntry, ...]:
@@ -122,7 +126,7 @@ def match_hosts_to_nodes(
     control_plane = [host.name for host in hosts if Role.CONTROL_PLANE in host.roles]
     workers_only = decide_workers_only(control_plane, nodes, is_declared=declares_workers_only)
     unlisted = tuple(matcher.find_unlisted_nodes())
-    return MatchedHosts(hosts, tuple(matcher.notes), unlisted, workers_only)
+    return MatchedHosts(hosts, tuple(matcher.notes), unlisted, workers_only, tuple(matcher.omissions))
 
 
 def draft_node_hosts(nodes: Sequence[NodeFacts]) -> tuple[DraftHost, ...]:
@@ -161,6 +165,7 @@ class _HostMatcher:
     errors: list[str] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
     claimed: dict[str, str] = field(default_factory=dict)
+    omissions: list[str] = field(default_factory=list)
 
     def match_hosts(self, entries: Sequence[HostEntry], *, keep_all: bool) -> tuple[DraftHost, ...]:
         """Return the draft hosts. Raises ConfigError with the errors of all entries."""
@@ -178,7 +183,9 @@ class _HostMatcher:
             return None
         roles = self._resolve_roles(entry, node)
         if not roles and not keep_all:
-            self.notes.append(f"left out: {entry.name}, which is in no recognised group")
+            note = f"left out: {entry.name}, which is in no recognised group"
+            self.notes.append(note)
+            self.omissions.append(note)
             return None
         problem = validate_host_name(entry.name)
         if problem is not None:

@@ -57,7 +57,6 @@ from stressor.inventory.ssh_config import normalize_config_path
 from stressor.inventory.workers_only import WORKERS_ONLY
 from stressor.kube.model import NodeFacts
 
-_OMITTED_PREFIX = "left out"
 _DECLARE_BY_HAND = (
     "add the hosts to the group `bystanders` yourself, or set stressor_bystanders_none: REASON in the vars of `all`"
 )
@@ -268,7 +267,6 @@ def _build_draft(
     )
     uid, uid_problem = resolve_cluster_uid(source, api)
     cluster, cluster_note = _choose_cluster_name(options, source, api, uid)
-    omitted = (note for note in matched.notes if note.startswith(_OMITTED_PREFIX))
     draft = InventoryDraft(
         cluster=cluster,
         hosts=matched.hosts,
@@ -284,7 +282,7 @@ def _build_draft(
         distro_reason=distro_reason,
         api_port=api.guess_apiserver_port(matched.hosts),
         unlisted=matched.unlisted,
-        omissions=(*source.notes, *omitted),
+        omissions=(*source.notes, *matched.omissions),
         ssh_config=resolver.config_path,
         workers_only=matched.workers_only,
     )

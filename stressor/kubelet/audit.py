@@ -108,12 +108,16 @@ class SettingSeverity(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class SettingFinding:
-    """The evaluation of one setting. `fix` says how to correct or inspect it on this distribution, if needed."""
+    """The evaluation of one setting. `fix` says how to correct or inspect it on this distribution, if needed.
+
+    `is_memory_threshold`: it evaluates the hard eviction threshold for memory.
+    """
 
     severity: SettingSeverity
     setting: str
     reason: str
     fix: str = ""
+    is_memory_threshold: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,18 +176,16 @@ def _audit_eviction(config: NodeConfig, kubelet: KubeletConfig, hard: Mapping[st
     is_too_low = MEMORY_SIGNAL in hard and _is_threshold_low(hard[MEMORY_SIGNAL])
     wanted = missing | ({MEMORY_SIGNAL: UPSTREAM_EVICTION_HARD[MEMORY_SIGNAL]} if is_too_low else {})
     if not wanted:
-        return SettingFinding(
-            SettingSeverity.GOOD, "evictionHard", f"evicts below {MEMORY_SIGNAL} {hard[MEMORY_SIGNAL]}"
-        )
+        reason = f"evicts below {MEMORY_SIGNAL} {hard[MEMORY_SIGNAL]}"
+        return SettingFinding(SettingSeverity.GOOD, "evictionHard", reason, is_memory_threshold=True)
     fix = format_kubelet_fix(config.origin, "evictionHard", wanted, {**hard, **wanted})
     if MEMORY_SIGNAL in missing:
-        return SettingFinding(
-            SettingSeverity.SERIOUS, "evictionHard", _explain_missing_threshold(config, kubelet, hard), fix
-        )
+        reason = _explain_missing_threshold(config, kubelet, hard)
+        return SettingFinding(SettingSeverity.SERIOUS, "evictionHard", reason, fix, is_memory_threshold=True)
     reason = f"no {', '.join(missing)}: no pods are evicted when a disk fills up"
     if is_too_low:
         reason = f"{MEMORY_SIGNAL} {hard[MEMORY_SIGNAL]} is below the upstream default of {wanted[MEMORY_SIGNAL]}"
-    return SettingFinding(SettingSeverity.MINOR, "evictionHard", reason, fix)
+    return SettingFinding(SettingSeverity.MINOR, "evictionHard", reason, fix, is_memory_threshold=is_too_low)
 
 
 def _explain_missing_threshold(config: NodeConfig, kubelet: KubeletConfig, hard: Mapping[str, str]) -> str:

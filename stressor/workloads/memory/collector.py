@@ -174,9 +174,7 @@ def _audit_kubelet(text: str) -> tuple[Mapping[str, object], ...]:
     return tuple(
         {"severity": finding.severity, "setting": finding.setting, "reason": finding.reason, "fix": finding.fix}
         for finding in findings
-        if finding.severity is SettingSeverity.SERIOUS
-        or finding.setting == "kubelet"
-        or audit.MEMORY_SIGNAL in finding.reason
+        if finding.severity is SettingSeverity.SERIOUS or finding.setting == "kubelet" or finding.is_memory_threshold
     )
 
 
