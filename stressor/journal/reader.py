@@ -19,6 +19,8 @@ from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
 
 JOURNAL_SCHEMA, PACKED_SCHEMA = 1, 3
 """A run's journal has PACKED_SCHEMA. Version 2 added packed rows, and 3 summaries and the probe's errors."""
+SIMULATED_ARGV = ("stressor", "demo", "--simulated")
+"""Every release records a simulated run with exactly this command line."""
 MAX_IN_MEMORY_BYTES = 2**19
 """Larger journals are read from disk on demand, because unpacked records take a hundred times the file's size."""
 
@@ -49,6 +51,10 @@ class JournalHeader:
     revision: str = ""
     build_url: str = ""
     saved_plan_args: tuple[str, ...] = ()
+
+    @property
+    def is_simulated(self) -> bool:
+        return tuple(self.argv) == SIMULATED_ARGV
 
 
 @dataclass(frozen=True)

@@ -20,7 +20,7 @@ from stressor.common.supervisor import build_supervised_argv
 from stressor.common.text import WIDTH, format_row
 from stressor.controller.effects import RecordDecision
 from stressor.errors import StressorError
-from stressor.journal.reader import JournalHeader, read_journal
+from stressor.journal.reader import SIMULATED_ARGV, JournalHeader, read_journal
 from stressor.journal.records import JournalRecord
 from stressor.journal.writer import JournalWriter
 from stressor.lab.simulation.capacity import create_capacity_search
@@ -103,7 +103,7 @@ def _write_html_report(journal_path: Path) -> Path:
 
 
 def build_simulated_header(plan: Plan, unix_s: float, boot_s: float, story: str = SIMULATION_NOTICE) -> JournalHeader:
-    origin = ("demo", "simulator", ("stressor", "demo", "--simulated"), story, os.getpid())
+    origin = ("demo", "simulator", SIMULATED_ARGV, story, os.getpid())
     return JournalHeader(plan.run, plan.cluster, plan.suite, unix_s, boot_s, *origin, version=__version__)
 
 

@@ -134,7 +134,7 @@ def test_status_and_watch_repeat_the_progress_line(tmp_path):
     assert OUTAGE_TEXT in render_status_text(report, 1.0, misses)
     dashboard = DashboardState()
     dashboard.apply_records(build_journal(items).records)
-    assert dashboard.events[-1] == (1.0, f"MISSED {OUTAGE_TEXT}")
+    assert (dashboard.events[-1].at_s, dashboard.events[-1].text) == (1.0, f"MISSED {OUTAGE_TEXT}")
 
 
 @pytest.mark.parametrize(

@@ -14,9 +14,10 @@ from stressor.controller.machine import SILENCE_LIMIT_S
 from stressor.controller.state import STOPPED_STAGES, Stage
 from stressor.controller.thresholds import GateMonitor, GateState, evaluate_gate
 from stressor.journal.reader import JournalHeader
+from stressor.journal.records import RecordKind
 from stressor.model import Comparison, Gate, GateAction
 from stressor.report.search_text import format_answer
-from stressor.report.tui.state import SPARKLINE_WINDOW_S, DashboardState, format_step_params
+from stressor.report.tui.state import SPARKLINE_WINDOW_S, DashboardEvent, DashboardState, format_step_params
 
 # Gate rows, with the last minute as a sparkline.
 
@@ -223,7 +224,7 @@ def _justify_pair(left: str, right: str, width: int) -> str:
 def _render_header(header: JournalHeader, dashboard: DashboardState, now_s: float, width: int) -> Iterator[ScreenLine]:
     name = f"run {header.run}  cluster {header.cluster}  suite {header.suite}"
     yield ScreenLine(_justify_pair(name, format_time_of_day(header, now_s), width), LineStyle.HEADING)
-    if header.reason.startswith("SIMULATED"):
+    if header.is_simulated:
         notice = textwrap.wrap(escape_to_ascii(header.reason), width)[:MAX_NOTICE_LINES]
         yield from (ScreenLine(line, LineStyle.WARNING) for line in notice)
     safety = _render_safety_state(dashboard, now_s)
@@ -428,7 +429,8 @@ def _render_events(header: JournalHeader, dashboard: DashboardState, width: int,
     """Render the latest events. The abort reason stays visible, however many follow it."""
     max_lines = max(1, min(MAX_ABORT_LINES, available - 1))
     rendered = (
-        _render_event(f"{format_time_of_day(header, at_s)} ", text, width, max_lines) for at_s, text in dashboard.events
+        _render_event(f"{format_time_of_day(header, event.at_s)} ", event, width, max_lines)
+        for event in dashboard.events
     )
     lines = list(enumerate(line for event_lines in rendered for line in event_lines))
     lines.sort(key=lambda entry: entry[1].style is LineStyle.ERROR)
@@ -436,10 +438,11 @@ def _render_events(header: JournalHeader, dashboard: DashboardState, width: int,
     return [ScreenLine(""), *(line for _, line in visible)] if visible else []
 
 
-def _render_event(when: str, text: str, width: int, max_lines: int) -> list[ScreenLine]:
-    if not text.startswith("ABORT"):
-        return [ScreenLine(when + text, LineStyle.WARNING if text.startswith("WARN") else LineStyle.PLAIN)]
-    first, *rest = textwrap.wrap(escape_to_ascii(text), max(1, width - len(when)))
+def _render_event(when: str, event: DashboardEvent, width: int, max_lines: int) -> list[ScreenLine]:
+    if event.kind != RecordKind.STOP_LOAD:
+        style = LineStyle.WARNING if event.kind == RecordKind.WARN_OPERATOR else LineStyle.PLAIN
+        return [ScreenLine(when + event.text, style)]
+    first, *rest = textwrap.wrap(escape_to_ascii(event.text), max(1, width - len(when)))
     lines = [when + first, *(" " * len(when) + line for line in rest)]
     if len(lines) > max_lines:
         lines[max_lines - 1 :] = [f"{lines[max_lines - 1]} ~"]

@@ -83,6 +83,15 @@ SPARKLINE_WINDOW_S = 60.0
 MAX_EVENTS = 200
 
 
+@dataclass(frozen=True, slots=True)
+class DashboardEvent:
+    """A line of the event list. `kind` is that of the record that it describes."""
+
+    at_s: float
+    text: str
+    kind: str
+
+
 @dataclass(slots=True)
 class DashboardState:
     """Times are seconds since the run's anchor. `step` is the latest started step; `cause` stopped the run.
@@ -107,7 +116,7 @@ class DashboardState:
     proofs: ProofTracker = field(default_factory=ProofTracker)
     skipped: set[str] = field(default_factory=set)
     timings: StepTimings = field(default_factory=StepTimings)
-    events: deque[tuple[float, str]] = field(default_factory=lambda: deque(maxlen=MAX_EVENTS))
+    events: deque[DashboardEvent] = field(default_factory=lambda: deque(maxlen=MAX_EVENTS))
     event_count: int = 0
     requests: LiveRequests = field(default_factory=LiveRequests)
     searches: SearchTracker = field(default_factory=SearchTracker)
@@ -121,7 +130,7 @@ class DashboardState:
             if handler := _HANDLERS.get(record.kind):
                 handler(self, record)
             if self.finish is None and (text := self._describe_event(record)) and self._is_new_event(text):
-                self.events.append((record.t, text))
+                self.events.append(DashboardEvent(record.t, text, record.kind))
                 self.event_count += 1
 
     def is_silent(self, now_s: float) -> bool:
@@ -185,7 +194,7 @@ class DashboardState:
         return record.kind in (RecordKind.START_LOAD, RecordKind.LOAD_FINISHED)
 
     def _is_new_event(self, text: str) -> bool:
-        return not self.events or self.events[-1][1] != text
+        return not self.events or self.events[-1].text != text
 
     def _enter_stage(self, stage: Stage, at_s: float) -> None:
         if self.stage not in STOPPED_STAGES or stage in STOPPED_STAGES:

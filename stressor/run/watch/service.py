@@ -13,8 +13,10 @@ import click
 
 from stressor.common.text import RULE, escape_to_ascii, format_row
 from stressor.errors import ExitCode
+from stressor.journal.records import RecordKind
 from stressor.report.text import render_run_summary
 from stressor.report.tui.render import format_time_of_day, render_progress_line
+from stressor.report.tui.state import DashboardEvent
 from stressor.run.evaluation import evaluate_run, fetch_stop_headline
 from stressor.run.progress import LOG_STATUS_INTERVAL_S, LONG_STAGE_S, LONG_STATUS_INTERVAL_S
 from stressor.run.watch.follow_up import wait_for_follow_up
@@ -120,9 +122,10 @@ def _print_events(follower: RunFollower, *, as_json: bool) -> None:
             return
         new_events = list(dashboard.events)[count - dashboard.event_count :] if dashboard.event_count > count else []
         if missed := dashboard.event_count - count - len(new_events):
-            new_events.insert(0, (new_events[0][0], f"{missed} earlier events are in the journal"))
-        for at_s, text in new_events:
-            _print_record("event", at_s, f"{format_time_of_day(header, at_s)} {text}", as_json)
+            notice = f"{missed} earlier events are in the journal"
+            new_events.insert(0, DashboardEvent(new_events[0].at_s, notice, RecordKind.TEXT))
+        for event in new_events:
+            _print_record("event", event.at_s, f"{format_time_of_day(header, event.at_s)} {event.text}", as_json)
         is_long_stage = follower.now_s - dashboard.since_s > LONG_STAGE_S
         interval_s = LONG_STATUS_INTERVAL_S if is_long_stage else LOG_STATUS_INTERVAL_S
         status = (dashboard.stage, dashboard.is_silent(follower.now_s), follower.now_s // interval_s)

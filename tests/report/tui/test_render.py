@@ -73,8 +73,8 @@ def test_only_sparklines_use_block_elements() -> None:
 
 
 def test_a_simulated_run_says_so_in_every_frame() -> None:
-    header = replace(journals.HEADER, reason="SIMULATED: no real host")
-    assert render_frame(header, build_state_at(1.0), 1.0, Viewport())[1].text == "SIMULATED: no real host"
+    header = replace(journals.HEADER, argv=("stressor", "demo", "--simulated"), reason="no real host")
+    assert render_frame(header, build_state_at(1.0), 1.0, Viewport())[1].text == "no real host"
 
 
 def test_i4_a_run_that_is_silent_is_neither_armed_nor_ok() -> None:
