@@ -51,16 +51,23 @@ METHOD_TIMEOUT_S = 180.0
 """Longer than any method takes. Hosts that have not answered by then are reported as unverified."""
 INTERRUPTED_QUIT_WAIT_S = 1.0
 """Time for guards to acknowledge a quit after an interrupt. A live guard needs milliseconds."""
+_SCRIPT_HOST_WIDTH = 14
+_SCRIPT_KILL_COUNT = re.compile(r"(\d+) processes killed")
 
 
 def parse_script_line(host: str, line: str) -> HostProof | None:
-    """Return None if the line is not about `host`."""
-    start = f"  {sanitize_ascii(host):<14} "
+    """Parse the abort script's result for a host. Return None if the line is not about `host`.
+
+    The line is a format, not a message: two spaces, the padded host name,
+    a HostState and a detail. The detail of STOPPED is `N processes killed`. `print_result` in abort/abort_head.sh
+    writes it, and tests/abort/test_script_line.py checks both ends.
+    """
+    start = f"  {sanitize_ascii(host):<{_SCRIPT_HOST_WIDTH}} "
     state, _, rest = line.removeprefix(start).partition(" ")
     if not line.startswith(start) or state not in tuple(HostState):
         return None
     detail = rest.strip()
-    count = re.match(r"(\d+) processes killed", detail)
+    count = _SCRIPT_KILL_COUNT.match(detail)
     return HostProof(host, HostState(state), int(count[1]) if count else 0, detail=detail)
 
 
