@@ -16,7 +16,7 @@ from stressor.plan.ramps import RampGrid, build_grid, count_max_steps
 from stressor.plan.search_ranges import LEVELS_PER_RISE, count_search_steps, get_ceiling, list_search_amounts
 from stressor.plan.turns import build_turns
 from stressor.workloads.base.scaling import LoadScale, UsableResources, is_relative
-from stressor.workloads.base.spec import Params, parse_int_param, parse_ratio_param
+from stressor.workloads.base.spec import ParamError, Params, parse_int_param, parse_ratio_param
 from stressor.workloads.cpu import spec as cpu_spec
 from stressor.workloads.registry import WORKLOADS, get_workload
 
@@ -30,14 +30,17 @@ _CPU = cpu_spec.SCALE
 _TOLERANCE = 1e-9
 
 
-def validate_level_params(params: Params, step: Params) -> tuple[str, ...]:
+def validate_level_params(params: Params, step: Params) -> tuple[ParamError, ...]:
     """Return an error for each amount that is set in two ways. A step's `cpu` may replace its phase's `workers`."""
-    return tuple(
-        f"`{other}` cannot be used with `{scale.param}`, which sets it: remove one of them"
-        for scale in _SCALES
-        for other in scale.other_params
-        if (scale.param in step and other in step) or (scale.param in params and other in {**params, **step})
-    )
+    errors = []
+    for scale in _SCALES:
+        for other in scale.other_params:
+            is_step_conflict = scale.param in step and other in step
+            is_phase_conflict = scale.param in params and (other in params or other in step)
+            if is_step_conflict or is_phase_conflict:
+                message = f"`{other}` cannot be used with `{scale.param}`, which sets it: remove one of them"
+                errors.append(ParamError(message, (other, scale.param)))
+    return tuple(errors)
 
 
 def has_planned_levels(phase: Phase) -> bool:

@@ -74,6 +74,7 @@ from stressor.plan.search_ranges import is_capacity_search, select_search
 from stressor.plan.turns import build_turns, validate_leader_nodes, validate_turn_limits
 from stressor.plan.workers_only import NO_CONTROL_PLANE, NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
+from stressor.workloads.base.spec import IndivisibleLoad
 from stressor.workloads.base.workload import Workload
 from stressor.workloads.registry import WORKLOADS, WORKLOADS_BY_KIND
 
@@ -326,14 +327,13 @@ class _SuiteValidator:
             if not isinstance(step, dict):
                 continue
             merged = _filter_scalars({**params, **step})
-            for text in workload.validate_params(merged) or validate_level_params(params, step):
-                summary = text.split(" (", 1)[0]
-                named = next((key for key in step if f"`{key}`" in summary), None)
+            for error in workload.validate_params(merged) or validate_level_params(params, step):
+                named = next((key for key in step if key in error.names), None)
                 if named is not None:
-                    yield self._make_error((*location, "steps", index, named), text)
+                    yield self._make_error((*location, "steps", index, named), error.message)
                     continue
-                named = next((key for key in params if f"`{key}`" in summary), "")
-                yield self._make_error((*location, "params", named), text)
+                named = next((key for key in params if key in error.names), "")
+                yield self._make_error((*location, "params", named), error.message)
 
     def _validate_workers_only(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
         """Refuse a phase that needs the control plane, if the inventory has only workers."""
@@ -547,8 +547,9 @@ class _SuiteValidator:
         try:
             build_turns(kind, _filter_scalars(params), nodes, 1, 0)
         except ValueError as error:
-            named = next((key for key in params if f"`{key}`" in str(error)), None)
-            field_location = ("placement", "turns") if named is None else ("params", named)
+            field_location = ("placement", "turns")
+            if isinstance(error, IndivisibleLoad) and error.name in params:
+                field_location = ("params", error.name)
             yield self._make_error((*location, *field_location), str(error))
 
     def _select_node_names(self, placement: dict[str, object]) -> tuple[str, ...]:

@@ -250,8 +250,10 @@ def _validate_workload(phase: Phase) -> Iterator[str]:
         yield f"unknown kind `{phase.kind}`"
         return
     for step in phase.steps:
-        yield from kind.validate_params({**phase.params, **step})
-        yield from () if phase.levels else validate_level_params(phase.params, step)
+        errors = kind.validate_params({**phase.params, **step})
+        if not phase.levels:
+            errors += validate_level_params(phase.params, step)
+        yield from (error.message for error in errors)
     signal_names = {signal.name for signal in SIGNALS}
     yield from (f"unknown signal `{g.signal}`" for g in phase.gates if g.signal not in signal_names)
 

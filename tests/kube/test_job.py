@@ -18,6 +18,7 @@ from stressor.kube.job import (
 )
 from stressor.model import Step
 from stressor.workloads.registry import WORKLOADS, get_workload
+from tests.support.param_errors import list_messages
 
 IN_PODS = [module.kind for module in WORKLOADS if not module.get_requirements(module.defaults).on_host]
 STEP = Step(3, "disk ramp", "disk", ("w-1",), {}, 0.0, 10.0, 0.0, 60.0, ())
@@ -275,7 +276,7 @@ def test_complaint_14_deleted_pod_is_not_replaced(kind: str) -> None:
 def test_complaint_18_a_phase_chooses_no_stressor_and_no_option(kind: str) -> None:
     module = get_workload(kind)
     for name in ("io-uring", "io_uring", "ioengine", "stressor", "options", "args"):
-        (error,) = module.validate_params({name: "4"})
+        (error,) = list_messages(module.validate_params({name: "4"}))
         assert error.startswith(f"unknown parameter `{name}`")
     assert not any("uring" in arg for arg in module.build_command(module.defaults, 10.0))
 

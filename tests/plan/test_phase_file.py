@@ -21,13 +21,14 @@ from stressor.model import (
     Suite,
 )
 from stressor.plan.phase_file import load_suite
+from stressor.workloads.base.spec import ParamError
 from stressor.workloads.registry import get_workload
 
 
-def validate_two_params(params: Mapping[str, ParamValue]) -> tuple[str, ...]:
-    unknown = [f"unknown parameter `{key}`" for key in params if key not in ("workers", "load")]
+def validate_two_params(params: Mapping[str, ParamValue]) -> tuple[ParamError, ...]:
+    unknown = [ParamError(f"unknown parameter `{key}`", (key,)) for key in params if key not in ("workers", "load")]
     if not isinstance(params.get("workers"), int):
-        unknown.append("`workers` must be a whole number")
+        unknown.append(ParamError("`workers` must be a whole number", ("workers",)))
     return tuple(unknown)
 
 

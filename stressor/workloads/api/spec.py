@@ -10,6 +10,7 @@ from stressor.kube.job import RUN_LABEL, STEP_LABEL, LoadRequirements, build_job
 from stressor.model import ApiVerb, LoadResult, Step, Verdict
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import (
+    ParamError,
     Params,
     ParamValidator,
     find_param_errors,
@@ -43,10 +44,10 @@ _CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     errors = tuple(find_param_errors(params, _CHECKS).values())
     if not errors and sum(_parse_shares(params)) > 1.0:
-        return ("`watches` and `lists` add up to more than 100%",)
+        return (ParamError("`watches` and `lists` add up to more than 100%", ("watches", "lists")),)
     return errors
 
 

@@ -47,7 +47,7 @@ def _find_problems(step: Step, plan: Plan, inventory: Inventory) -> Iterator[str
     elif not servers:
         yield "no control-plane host has an `apiserver_url`: set it in the inventory"
     if syntax_errors := spec.validate_params({"servers": ",".join(servers)}):
-        yield from syntax_errors
+        yield from (error.message for error in syntax_errors)
     elif not inventory.workers_only:
         yield from validate_targets(step, plan, inventory)
     if others := [node for node in step.nodes if Role.WORKER not in inventory.get_host(node).roles]:

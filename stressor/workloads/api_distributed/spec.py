@@ -10,6 +10,7 @@ from stressor.workloads.api_distributed.histogram import format_bucket_bounds
 from stressor.workloads.api_distributed.script import GENERATOR_SCRIPT
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.spec import (
+    ParamError,
     Params,
     ParamValidator,
     find_param_errors,
@@ -81,7 +82,7 @@ _CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     return tuple(find_param_errors(params, _CHECKS).values())
 
 

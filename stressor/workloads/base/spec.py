@@ -2,17 +2,33 @@
 
 import difflib
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
 
 from stressor.common import units
 from stressor.controller.election_timeout import ELECTION_MARGIN_S
 from stressor.model import Comparison, Gate, GateAction, ParamValue
 
-# Parameters arrive as written (`40%`, `64MiB`). Every error names its parameter in backticks, so that the phase file
-# loader can point at the line.
+# Parameters arrive as written (`40%`, `64MiB`).
 
 Params = Mapping[str, ParamValue]
 ParamValidator = Callable[[ParamValue], str | None]
 """Returns an error message that follows the parameter's name, or None if the value is valid."""
+
+
+@dataclass(frozen=True, slots=True)
+class ParamError:
+    """A validation error. `names` are the parameters that it is about, so that the loader can point at their line."""
+
+    message: str
+    names: tuple[str, ...]
+
+
+class IndivisibleLoad(ValueError):
+    """The parameter `name` cannot be divided among the nodes."""
+
+    def __init__(self, message: str, name: str) -> None:
+        super().__init__(message)
+        self.name = name
 
 
 def parse_size_param(value: ParamValue) -> int:
@@ -65,14 +81,14 @@ def validate_bool(value: ParamValue) -> str | None:
     return None if isinstance(value, bool) else f"must be true or false: {value!r}"
 
 
-def find_param_errors(params: Params, validators: Mapping[str, ParamValidator]) -> dict[str, str]:
-    """Return a message for each unknown or invalid parameter, by name."""
+def find_param_errors(params: Params, validators: Mapping[str, ParamValidator]) -> dict[str, ParamError]:
+    """Return an error for each unknown or invalid parameter, by name."""
     errors = {}
     for name, value in params.items():
         if name not in validators:
-            errors[name] = f"unknown parameter `{name}`{_suggest_param(name, validators)}"
+            errors[name] = ParamError(f"unknown parameter `{name}`{_suggest_param(name, validators)}", (name,))
         elif (problem := validators[name](value)) is not None:
-            errors[name] = f"`{name}` {problem}"
+            errors[name] = ParamError(f"`{name}` {problem}", (name,))
     return errors
 
 

@@ -13,7 +13,7 @@ from stressor.workloads.base.evidence_gaps import EvidenceGap, PlannedEvidence
 from stressor.workloads.base.paced_pods import PodPacing
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.search_spec import SearchSpec
-from stressor.workloads.base.spec import Params
+from stressor.workloads.base.spec import ParamError, Params
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +31,7 @@ class Workload:
     kind: str
     """The value of `kind` in a phase file."""
     defaults: Params
-    validate_params: Callable[[Params], tuple[str, ...]]
+    validate_params: Callable[[Params], tuple[ParamError, ...]]
     """Returns the errors in a step's merged parameters. Each names its parameter in backticks."""
     get_requirements: Callable[[Params], LoadRequirements]
     build_command: Callable[[Params, float], tuple[str, ...]]

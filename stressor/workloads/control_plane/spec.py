@@ -17,7 +17,14 @@ from stressor.common.units import format_duration
 from stressor.controller.rate_limit import ETCDCTL, GATEWAY, PERF_LOADS, get_load_name, is_gateway_client
 from stressor.kube.job import LoadRequirements
 from stressor.model import LoadResult, Verdict
-from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors, require_choice, validate_bool
+from stressor.workloads.base.spec import (
+    ParamError,
+    Params,
+    ParamValidator,
+    find_param_errors,
+    require_choice,
+    validate_bool,
+)
 
 KIND = "control_plane"
 DEFAULTS: Params = {"load": "s", "defrag": False, "client": ETCDCTL}
@@ -53,10 +60,14 @@ _GATEWAY_LOADS = ("s", "m")
 """Each gateway client is a thread of the process that must be able to stop the run in time."""
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     errors = tuple(find_param_errors(params, _CHECKS).values())
     if not errors and is_gateway_client(params) and get_load_name(params) not in _GATEWAY_LOADS:
-        return (f"`load` must be s or m with client gateway (larger loads need etcdctl): {params['load']!r}",)
+        return (
+            ParamError(
+                f"`load` must be s or m with client gateway (larger loads need etcdctl): {params['load']!r}", ("load",)
+            ),
+        )
     return errors
 
 

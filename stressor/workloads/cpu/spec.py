@@ -11,6 +11,8 @@ from stressor.model import LoadResult, ParamValue
 from stressor.workloads.base import stress_ng
 from stressor.workloads.base.scaling import LoadScale, allow_relative
 from stressor.workloads.base.spec import (
+    IndivisibleLoad,
+    ParamError,
     Params,
     ParamValidator,
     find_param_errors,
@@ -51,10 +53,10 @@ _REQUEST_CHECKS: Mapping[str, ParamValidator] = {
 """A soak does not take these."""
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     errors = find_param_errors(params, {**CHECKS, **_REQUEST_CHECKS})
     if "max_request" in params and params.get("request_level") is not True:
-        errors.setdefault("max_request", "`max_request` requires request_level: true")
+        errors.setdefault("max_request", ParamError("`max_request` requires request_level: true", ("max_request",)))
     return tuple(errors.values())
 
 
@@ -80,14 +82,14 @@ def get_max_request_cores(params: Mapping[str, object]) -> float:
 
 
 def divide_workers(params: Params, nodes: int) -> Params:
-    """Divide the workers equally among `nodes`. Raise ValueError if they do not divide."""
+    """Divide the workers equally among `nodes`. Raise IndivisibleLoad if they do not divide."""
     if "cpu" in params:
         return {}  # Divided when planning has replaced it with workers.
     workers = parse_int_param({**DEFAULTS, **params}["workers"])
     if workers % nodes:
         next_multiple = nodes * -(-workers // nodes)
         text = f"`workers`: {workers} cannot be divided equally among {nodes} nodes: use {next_multiple}"
-        raise ValueError(text)
+        raise IndivisibleLoad(text, "workers")
     return {"workers": workers // nodes}
 
 

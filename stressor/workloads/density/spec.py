@@ -11,6 +11,7 @@ from stressor.kube.job import MIB, LoadRequirements
 from stressor.model import LoadResult, ParamValue, Verdict
 from stressor.workloads.base.scaling import LoadScale, UsableResources, allow_relative, is_relative
 from stressor.workloads.base.spec import (
+    ParamError,
     Params,
     ParamValidator,
     find_param_errors,
@@ -62,7 +63,7 @@ _CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     return tuple(find_param_errors(params, _CHECKS).values())
 
 

@@ -16,6 +16,7 @@ from stressor.kube.job import MARK_MOUNT, MIB, SCRATCH_MOUNT, LoadRequirements
 from stressor.model import Comparison, Gate, GateAction, ParamValue, Verdict
 from stressor.stats.histogram import P99_MIN_COUNT
 from stressor.workloads.base.spec import (
+    ParamError,
     Params,
     ParamValidator,
     find_param_errors,
@@ -123,17 +124,20 @@ CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     errors = find_param_errors(params, CHECKS)
     merged = {**DEFAULTS, **params}
     sizes_valid = "size" not in errors and "block" not in errors
     if sizes_valid and parse_size_param(merged["block"]) > parse_size_param(merged["size"]):
-        errors["block"] = "`block` is larger than `size`"
+        errors["block"] = ParamError("`block` is larger than `size`", ("block", "size"))
     if "host_path" in params and "storage_class" in params:
-        errors.setdefault("storage_class", "`storage_class` and `host_path` are mutually exclusive")
+        errors.setdefault(
+            "storage_class",
+            ParamError("`storage_class` and `host_path` are mutually exclusive", ("storage_class", "host_path")),
+        )
     if "profile" not in errors:
         for name, text in _find_profile_conflicts(DiskProfile(str(merged["profile"])), params, merged).items():
-            errors.setdefault(name, text)
+            errors.setdefault(name, ParamError(text, (name,)))
     return tuple(errors.values())
 
 

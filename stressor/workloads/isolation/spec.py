@@ -8,6 +8,7 @@ from collections.abc import Mapping
 
 from stressor.kube.job import LoadRequirements
 from stressor.workloads.base.spec import (
+    ParamError,
     Params,
     ParamValidator,
     find_param_errors,
@@ -33,7 +34,7 @@ _CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     location = {name: value for name, value in params.items() if name in _LOCATION_PARAMS}
     return (*find_param_errors(params, _CHECKS).values(), *disk_spec.validate_params(location))
 

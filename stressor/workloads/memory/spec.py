@@ -13,6 +13,7 @@ from stressor.model import LoadResult, Verdict
 from stressor.workloads.base import stress_ng
 from stressor.workloads.base.scaling import LoadScale, allow_relative, is_relative
 from stressor.workloads.base.spec import (
+    ParamError,
     Params,
     ParamValidator,
     find_param_errors,
@@ -43,7 +44,7 @@ _FILL_CHECKS: Mapping[str, ParamValidator] = {"fill_workers": require_range(pars
 """stress-ng divides `--vm-bytes` among this many workers."""
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     return tuple(find_param_errors(params, {**CHECKS, **_VERDICT_CHECKS, **_FILL_CHECKS}).values())
 
 

@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping
 from stressor.kube.job import MARK_MOUNT, PEER, LoadRequirements
 from stressor.model import LoadResult, Verdict
 from stressor.workloads.base.spec import (
+    ParamError,
     Params,
     ParamValidator,
     find_param_errors,
@@ -61,14 +62,16 @@ _CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     errors = find_param_errors(params, _CHECKS)
     if {**DEFAULTS, **params}["protocol"] == "tcp":
         for name in _UDP_ONLY_PARAMS:
             if params.get(name, DEFAULTS.get(name)) != DEFAULTS.get(name):
-                errors.setdefault(name, f"`{name}` requires protocol: udp")
+                errors.setdefault(name, ParamError(f"`{name}` requires protocol: udp", (name,)))
     elif "rate_mbps" in params:
-        errors.setdefault("rate_mbps", "`rate_mbps` requires protocol: tcp; use `rate_pps`")
+        errors.setdefault(
+            "rate_mbps", ParamError("`rate_mbps` requires protocol: tcp; use `rate_pps`", ("rate_mbps", "rate_pps"))
+        )
     return tuple(errors.values())
 
 

@@ -12,7 +12,7 @@ from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.base.etcd_space import add_size_margin, compute_usable_bytes
 from stressor.workloads.base.paced_pods import build_sleep_command
 from stressor.workloads.base.scaling import LoadScale
-from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors
+from stressor.workloads.base.spec import ParamError, Params, ParamValidator, find_param_errors
 
 KIND = "pod_rate"
 PARAM = "starts_per_s"
@@ -55,7 +55,7 @@ def _validate_rate(value: ParamValue) -> str | None:
 _CHECKS: Mapping[str, ParamValidator] = {PARAM: _validate_rate}
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     return tuple(find_param_errors(params, _CHECKS).values())
 
 

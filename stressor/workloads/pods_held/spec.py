@@ -8,7 +8,14 @@ from stressor.kube.job import LoadRequirements
 from stressor.model import Comparison, Inventory, LoadLimit, Objective, Plan, Step
 from stressor.workloads.base.paced_pods import IDLE_POD, count_free_slots
 from stressor.workloads.base.scaling import LoadScale, allow_relative, is_relative
-from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors, parse_int_param, require_range
+from stressor.workloads.base.spec import (
+    ParamError,
+    Params,
+    ParamValidator,
+    find_param_errors,
+    parse_int_param,
+    require_range,
+)
 
 KIND = "pods_held"
 PARAM = "held_pods"
@@ -26,7 +33,7 @@ _CHECKS: Mapping[str, ParamValidator] = {
 }
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     return tuple(find_param_errors(params, _CHECKS).values())
 
 

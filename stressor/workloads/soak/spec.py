@@ -10,7 +10,7 @@ from stressor.common.verdict import merge_verdicts
 from stressor.kube.job import LoadRequirements
 from stressor.model import LoadResult
 from stressor.workloads.base import stress_ng
-from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors
+from stressor.workloads.base.spec import ParamError, Params, ParamValidator, find_param_errors
 from stressor.workloads.cpu import spec as cpu_spec
 from stressor.workloads.memory import spec as memory_spec
 from stressor.workloads.soak import parts
@@ -21,7 +21,7 @@ DEFAULTS: Params = {**cpu_spec.DEFAULTS, **memory_spec.DEFAULTS}
 CHECKS: Mapping[str, ParamValidator] = {**cpu_spec.CHECKS, **memory_spec.CHECKS, **parts.CHECKS}
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     return tuple(find_param_errors(params, CHECKS).values())
 
 

@@ -10,7 +10,7 @@ from dataclasses import replace
 
 from stressor.kube.job import LoadRequirements
 from stressor.model import LoadResult, Verdict
-from stressor.workloads.base.spec import Params, ParamValidator, find_param_errors
+from stressor.workloads.base.spec import ParamError, Params, ParamValidator, find_param_errors
 from stressor.workloads.disk import fio
 from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.soak import spec as soak_spec
@@ -32,7 +32,7 @@ _SCRIPT = (
 _EXIT_CODES_LINE = re.compile(r"^ended: stress-ng (\d+), fio (\d+)$", re.MULTILINE)
 
 
-def validate_params(params: Params) -> tuple[str, ...]:
+def validate_params(params: Params) -> tuple[ParamError, ...]:
     errors = find_param_errors(params, _CHECKS).values()
     return tuple(dict.fromkeys((*errors, *disk_spec.validate_params(_select_disk_params(params)))))
 

@@ -6,6 +6,7 @@ from stressor.kube.job import RUN_LABEL, STEP_LABEL
 from stressor.lab.simulation.scenarios import make_step
 from stressor.model import ParamValue
 from stressor.workloads.api import spec as api_spec
+from tests.support.param_errors import list_messages
 
 STEP = make_step(3, kind="api")
 
@@ -23,7 +24,7 @@ STEP = make_step(3, kind="api")
     ],
 )
 def test_each_error_names_its_parameter(params: dict[str, ParamValue], text: str) -> None:
-    (error,) = api_spec.validate_params(params)
+    (error,) = list_messages(api_spec.validate_params(params))
     assert error.startswith(text)
 
 

@@ -41,6 +41,7 @@ from stressor.workloads.api_distributed.histogram import BOUNDS_US, estimate_qua
 from stressor.workloads.base.search_result import evaluate_search
 from stressor.workloads.registry import TRAITS_BY_KIND, get_workload, list_unmet_requirements
 from tests.run.test_launcher import LauncherHarness
+from tests.support.param_errors import list_messages
 from tests.support.phase_evidence import HOLD_S, build_phase, build_step
 from tests.support.plan_inputs import INVENTORY, NODE3
 from tests.support.search_evidence import LIMIT_STEP, build_search, change_step, change_trial
@@ -112,7 +113,7 @@ def test_suites_phase_plans_an_open_loop_from_10_to_2000_requests(tmp_path):
 
 @pytest.mark.parametrize("writes", ["5%", "100%", "many"])
 def test_invalid_share_of_writes_is_named(writes):
-    assert spec.validate_params({"writes": writes})[0].startswith("`writes`")
+    assert list_messages(spec.validate_params({"writes": writes}))[0].startswith("`writes`")
 
 
 @pytest.mark.parametrize(

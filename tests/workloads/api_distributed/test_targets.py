@@ -7,6 +7,7 @@ import pytest
 from stressor.model import Role, Route
 from stressor.plan.overview import render_risks
 from stressor.workloads.api_distributed import planning, spec
+from tests.support.param_errors import list_messages
 from tests.support.plan_inputs import INVENTORY, NODE3, NODE4
 from tests.workloads.api_distributed.test_workload import plan_phase
 
@@ -55,7 +56,7 @@ def test_unwatched_target_is_refused(host, servers, params, message):
 
 @pytest.mark.parametrize("reason", ["", " ", True, 1])
 def test_reason_must_be_text(reason):
-    assert "must be text" in spec.validate_params({"load_balancer_reason": reason})[0]
+    assert "must be text" in list_messages(spec.validate_params({"load_balancer_reason": reason}))[0]
 
 
 def test_short_plan_shows_targets_and_reason_once():

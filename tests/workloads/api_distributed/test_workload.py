@@ -15,6 +15,7 @@ from stressor.workloads.api_distributed.analysis import evaluate_phase
 from stressor.workloads.api_distributed.histogram import BOUNDS_US
 from stressor.workloads.base.analysis import StepFact, TimeWindow
 from tests.run.test_launcher import LauncherHarness
+from tests.support.param_errors import list_messages
 from tests.support.phase_evidence import HOLD_S, build_phase, build_series, build_step
 from tests.support.plan_inputs import INVENTORY, NODE3, NODE4
 
@@ -77,7 +78,7 @@ def test_plan_is_refused(server, changes, message):
 
 @pytest.mark.parametrize("servers", ["10.0.0.1", "https://a/b", "https://u@a", "https://a:x", "https://[", "https://"])
 def test_token_is_sent_only_to_a_plain_https_address(servers):
-    assert "must list URLs" in spec.validate_params({"servers": servers})[0]
+    assert "must list URLs" in list_messages(spec.validate_params({"servers": servers}))[0]
 
 
 def test_only_generator_pods_get_a_token_and_a_role():

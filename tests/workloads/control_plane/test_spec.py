@@ -4,6 +4,7 @@ import pytest
 
 from stressor.model import LoadResult, ParamValue, Verdict
 from stressor.workloads.control_plane import spec as control_plane_spec
+from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "etcdctl"
@@ -43,7 +44,7 @@ def parse_output(text: str, exit_code: int | None) -> LoadResult:
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert control_plane_spec.validate_params(params) == (text,)
+    assert list_messages(control_plane_spec.validate_params(params)) == (text,)
 
 
 def test_valid_parameters_have_no_errors() -> None:

@@ -11,6 +11,7 @@ from stressor.workloads.base.scaling import UsableResources
 from stressor.workloads.cpu import search, spec
 from stressor.workloads.registry import evaluate_phase, get_workload
 from tests.plan.test_levels import plan_phase  # noqa: F401
+from tests.support.param_errors import list_messages
 from tests.support.search_evidence import add_series, build_search
 from tests.workloads.cpu.test_spec import read_fixture
 
@@ -90,4 +91,4 @@ def test_request_on_a_member_needs_three_watched_members(plan_phase, tmp_path, n
 
 
 def test_max_request_alone_is_refused():
-    assert spec.validate_params({"max_request": 2}) == ("`max_request` requires request_level: true",)
+    assert list_messages(spec.validate_params({"max_request": 2})) == ("`max_request` requires request_level: true",)

@@ -4,6 +4,7 @@ import pytest
 
 from stressor.model import ParamValue, Verdict
 from stressor.workloads.cpu import spec as cpu_spec
+from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "stress_ng"
@@ -32,7 +33,7 @@ def read_fixture(name: str) -> str:
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert cpu_spec.validate_params(params) == (text,)
+    assert list_messages(cpu_spec.validate_params(params)) == (text,)
 
 
 def test_valid_parameters_have_no_errors() -> None:

@@ -4,6 +4,7 @@ import pytest
 
 from stressor.model import ParamValue, Verdict
 from stressor.workloads.density import spec as density_spec
+from tests.support.param_errors import list_messages
 
 
 @pytest.mark.parametrize(
@@ -19,7 +20,7 @@ from stressor.workloads.density import spec as density_spec
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert density_spec.validate_params(params) == (text,)
+    assert list_messages(density_spec.validate_params(params)) == (text,)
 
 
 def test_valid_parameters_have_no_errors() -> None:

@@ -6,6 +6,7 @@ from stressor.model import ParamValue, Verdict
 from stressor.workloads.disk import fio
 from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.registry import get_workload
+from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "fio"
@@ -46,12 +47,12 @@ def read_fixture(name: str) -> str:
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert disk_spec.validate_params(params) == (text,)
+    assert list_messages(disk_spec.validate_params(params)) == (text,)
 
 
 @pytest.mark.parametrize("path", ["/", "/a/../etc", "/a/", "//a", "/a/./b"])
 def test_host_path_must_be_normalized(path: str) -> None:
-    (text,) = disk_spec.validate_params({"host_path": path})
+    (text,) = list_messages(disk_spec.validate_params({"host_path": path}))
     assert text.startswith("`host_path` must be a plain path")
 
 

@@ -5,6 +5,7 @@ import pytest
 from stressor.model import ParamValue
 from stressor.workloads.isolation import spec as isolation_spec
 from stressor.workloads.isolation.analysis import PulseArm
+from tests.support.param_errors import list_messages
 
 
 def build_arm_command(arm: PulseArm, **params: ParamValue) -> tuple[str, ...]:
@@ -36,7 +37,7 @@ def test_pulse_rate_stays_below_probe_rate() -> None:
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert isolation_spec.validate_params(params) == (text,)
+    assert list_messages(isolation_spec.validate_params(params)) == (text,)
 
 
 def test_valid_parameters_have_no_errors() -> None:

@@ -15,6 +15,7 @@ import pytest
 from stressor.model import ParamValue, Verdict
 from stressor.workloads.memory import spec as memory_spec
 from stressor.workloads.registry import evaluate_phase
+from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR
 from tests.support.phase_evidence import build_phase, build_step
 
@@ -35,13 +36,13 @@ def read_fixture(name: str) -> str:
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert memory_spec.validate_params(params) == (text,)
+    assert list_messages(memory_spec.validate_params(params)) == (text,)
 
 
 @pytest.mark.parametrize(("value", "is_valid"), [("40%", True), ("100%", True), ("0%", False), ("101%", False)])
 def test_a_percentage_of_the_node_is_accepted_up_to_100(value: str, is_valid: bool) -> None:
     errors = () if is_valid else (f"`bytes` must be 1% to 100%: {value!r}",)
-    assert memory_spec.validate_params({"bytes": value}) == errors
+    assert list_messages(memory_spec.validate_params({"bytes": value})) == errors
 
 
 def test_command_holds_requested_bytes() -> None:

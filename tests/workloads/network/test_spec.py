@@ -5,6 +5,7 @@ import pytest
 from stressor.kube.job import PEER
 from stressor.model import ParamValue, Verdict
 from stressor.workloads.network import spec as network_spec
+from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "iperf3"
@@ -31,7 +32,7 @@ def read_fixture(name: str) -> str:
     ],
 )
 def test_invalid_parameters_are_reported(params: dict[str, ParamValue], text: str) -> None:
-    assert network_spec.validate_params(params) == (text,)
+    assert list_messages(network_spec.validate_params(params)) == (text,)
 
 
 def test_valid_parameters_have_no_errors() -> None:

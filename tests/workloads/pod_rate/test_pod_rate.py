@@ -14,6 +14,7 @@ from stressor.preflight.checks.rbac import list_run_permissions
 from stressor.workloads.pod_rate import spec
 from stressor.workloads.registry import POD_WATCH_KINDS, TRAITS_BY_KIND
 from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phase
+from tests.support.param_errors import list_messages
 from tests.support.plan_inputs import INVENTORY
 
 SEARCH = {"hold_s": 120.0, "deadline_s": 240.0, "ramp_range": RampRange(growth="25%")}
@@ -108,7 +109,7 @@ def test_plan_is_refused_if_a_short_trial_cannot_reach_every_node():
 
 @pytest.mark.parametrize("rate", [0.4, 21, True, "2/s", "50%", float("nan")])
 def test_invalid_rate_names_its_parameter(rate):
-    (error,) = spec.validate_params({"starts_per_s": rate})
+    (error,) = list_messages(spec.validate_params({"starts_per_s": rate}))
     assert error.startswith("`starts_per_s` ")
 
 

@@ -14,6 +14,7 @@ from stressor.workloads.memory import spec as memory_spec
 from stressor.workloads.registry import get_workload
 from stressor.workloads.soak import spec as soak_spec
 from stressor.workloads.soak_disk import spec as soak_disk_spec
+from tests.support.param_errors import list_messages
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "stress_ng"
@@ -43,7 +44,7 @@ def test_pod_limits_cover_cpu_and_memory_load() -> None:
 
 
 def test_cpu_and_memory_errors_are_reported_together() -> None:
-    errors = soak_spec.validate_params({"workers": 0, "bytes": "much", "rate_iops": 10})
+    errors = list_messages(soak_spec.validate_params({"workers": 0, "bytes": "much", "rate_iops": 10}))
     assert len(errors) == 3
     assert "unknown parameter `rate_iops`" in errors[2]
 
@@ -81,8 +82,10 @@ def test_soak_disk_is_rate_limited_by_default() -> None:
 
 def test_invalid_disk_parameters_are_reported() -> None:
     both: dict[str, ParamValue] = {"host_path": "/a", "storage_class": "b"}
-    assert soak_disk_spec.validate_params(both) == ("`storage_class` and `host_path` are mutually exclusive",)
-    assert soak_disk_spec.validate_params({"size": "1B"}) == ("`size` must be 1MiB to 64GiB: '1B'",)
+    assert list_messages(soak_disk_spec.validate_params(both)) == (
+        "`storage_class` and `host_path` are mutually exclusive",
+    )
+    assert list_messages(soak_disk_spec.validate_params({"size": "1B"})) == ("`size` must be 1MiB to 64GiB: '1B'",)
     assert len(soak_disk_spec.validate_params({"profile": "write"})) == 1
 
 
