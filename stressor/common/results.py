@@ -121,7 +121,17 @@ class CurveGap:
 
 @wire.names(
     renamed={"bottleneck": "binds", "measurements": "figures"},
-    optional=["capacity", "curve", "requests", "events", "soak", "curve_gaps"],
+    optional=[
+        "capacity",
+        "curve",
+        "requests",
+        "events",
+        "soak",
+        "curve_gaps",
+        "is_cpu_ramp",
+        "no_knee_up_to_cores",
+        "startup_limit_s",
+    ],
 )
 @dataclass(frozen=True, slots=True)
 class PhaseResult:
@@ -130,6 +140,9 @@ class PhaseResult:
 
     `measured`, `limit`, `bottleneck` and `confidence` are short scorecard cells, and may be empty. `curve` is latency
     against load, in the unit of `capacity`. `requests` is None without the latency probe.
+
+    `is_cpu_ramp`: a CPU phase was evaluated as a ramp, whatever the outcome. `no_knee_up_to_cores`: the highest load of
+    such a ramp, if it had no knee. `startup_limit_s`: a density ramp's limit for the p99 of pod startup.
     """
 
     phase: str
@@ -148,6 +161,9 @@ class PhaseResult:
     events: tuple[TimelineEvent, ...] = ()
     soak: SoakSummary | None = None
     curve_gaps: tuple[CurveGap, ...] = ()
+    is_cpu_ramp: bool = False
+    no_knee_up_to_cores: float | None = None
+    startup_limit_s: float | None = None
 
 
 @wire.names(optional=["lost_boot_ids"])

@@ -12,6 +12,7 @@ from stressor.model import AcceptedFailure
 _STORAGE_OVERRIDE = re.compile(r"; (allowed (?:because the inventory says|by the operator:) .*)", re.DOTALL)
 _ACCEPTED_FAILURE = re.compile(r"\S+: (?P<check>\S+): .*?; accepted: (?P<reason>.*)")
 _SLOW_THRESHOLD = re.compile(r"took more than (\d+(?:\.\d+)?) s")
+_STARTUP_LIMIT = re.compile(r"every pod starts, p99 under (\d+(?:\.\d+)?) s")
 _PROBE_ERROR = re.compile(r"first failed request to (?P<server>.+?): (?P<error>.+)", re.DOTALL)
 
 
@@ -39,6 +40,12 @@ def parse_accepted_failure(note: str) -> AcceptedFailure:
 def parse_slow_threshold_s(detail: str) -> float | None:
     """Return `Sample.threshold` from the detail of a count of slow fsyncs."""
     match = _SLOW_THRESHOLD.search(detail)
+    return float(match[1]) if match else None
+
+
+def parse_startup_limit_s(limit: str) -> float | None:
+    """Return `PhaseResult.startup_limit_s` from the result's `limit` cell."""
+    match = _STARTUP_LIMIT.search(limit)
     return float(match[1]) if match else None
 
 

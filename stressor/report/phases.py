@@ -356,7 +356,7 @@ def _iter_sustained_loads(report: RunReport) -> Iterator[SustainedLoad]:
             if load := derive_search_load(report.run, phase, steps[0].nodes if steps else ()):
                 yield load
             continue
-        if not steps or (phase.kind == CPU and not cpu_analysis.is_ramp_result(phase)):
+        if not steps or (phase.kind == CPU and not phase.is_cpu_ramp):
             continue
         identity = (report.run, phase.phase, phase.kind, steps[0].nodes)
         if share := derive_capacity_share(phase):
@@ -383,7 +383,7 @@ def _get_sustained_cores(phase: PhaseResult) -> _AmountAndReason:
         (measurement for measurement in phase.measurements if measurement.name == cpu_analysis.KNEE_CORES), None
     )
     if knee is None or knee.value is None:
-        top = cpu_analysis.get_load_without_knee(phase)
+        top = phase.no_knee_up_to_cores
         if top is None:
             return None, "its highest load is unknown"
         return (CPU_SHARE * top, f"{CPU_SHARE:.0%} of {format_number(top, 2)} busy cores per node, with no knee")

@@ -222,6 +222,7 @@ def parse_phase_result(data: RecordData) -> PhaseResult:
     """Parse a phase result from a journal or a JSON report."""
     events = [_try_decode(TimelineEvent, event) for event in get_mappings(data, "events")]
     gaps = [_try_decode(CurveGap, gap) for gap in get_mappings(data, "curve_gaps")]
+    startup_limit_s = get_number(data, "startup_limit_s") or legacy_text.parse_startup_limit_s(get_text(data, "limit"))
     return PhaseResult(
         phase=get_text(data, "phase"),
         kind=get_text(data, "kind"),
@@ -239,6 +240,9 @@ def parse_phase_result(data: RecordData) -> PhaseResult:
         events=tuple(event for event in events if event is not None),
         soak=_try_decode(SoakSummary, get_mapping(data, "soak")),
         curve_gaps=tuple(gap for gap in gaps if gap is not None),
+        is_cpu_ramp=data.get("is_cpu_ramp") is True,
+        no_knee_up_to_cores=get_number(data, "no_knee_up_to_cores"),
+        startup_limit_s=startup_limit_s,
     )
 
 

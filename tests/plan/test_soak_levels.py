@@ -265,3 +265,10 @@ def test_levels_add_no_part_and_keep_the_disk_rate_of_a_soak_without_parts(tmp_p
 def test_capacity_of_an_inconclusive_phase_gives_no_level(tmp_path: Path) -> None:
     soak = apply_capacities(tmp_path, FULL_SOAK.replace("NODES", "n1"), Verdict.UNKNOWN)
     assert [level.params for level in soak.levels] == [{}] * 6
+
+
+def test_soak_level_does_not_depend_on_the_wording_of_a_ramps_result(source: PlanSource) -> None:
+    report = make_first_report(FLAT)
+    reworded = replace(report.phases[0], measured="latency stayed flat")
+    resumed_source, _ = resume_from_report(replace(report, phases=(reworded, *report.phases[1:])), source)
+    assert "70% of 2 busy cores per node, with no knee" in render_plan(resumed_source)

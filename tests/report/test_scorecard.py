@@ -14,6 +14,7 @@ from stressor.model import AcceptedFailure, Inventory, StopReason, Verdict
 from stressor.report import json, markdown, text
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport
+from stressor.report.records import parse_phase_result
 from stressor.report.scorecard import list_overrides, rank_findings, render_scorecard, summarize_overrides
 from stressor.report.text import render_run_summary
 from stressor.storage.isolation import Isolation, IsolationFinding, decide_storage_load
@@ -254,3 +255,9 @@ def test_accepted_failures_of_an_old_journal_are_grouped_by_check() -> None:
         "preflight failed: clock, 2 times; accepted: no NTP; ticket 7",
         "preflight failed: odd",
     ]
+
+
+def test_startup_limit_of_a_stored_result_is_read_from_its_field_or_else_from_old_text() -> None:
+    old = {"limit": "every pod starts, p99 under 2.5 s"}
+    assert parse_phase_result(old).startup_limit_s == 2.5
+    assert parse_phase_result({"limit": "reworded", "startup_limit_s": 4}).startup_limit_s == 4.0

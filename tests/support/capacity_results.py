@@ -34,6 +34,7 @@ DENSITY = PhaseResult(
     PASS,
     "100 pods per node",
     "every pod starts, p99 under 5 s",
+    startup_limit_s=5.0,
     measurements=tuple(
         Measurement(f"startup_{stage}_{name}_s", median_s * factor, "a watch")
         for stage, median_s in (("scheduler", 0.08), ("kubelet", 1.9))

@@ -220,10 +220,7 @@ class Trace:
     colour: int
     path: str
     span: str
-
-    @property
-    def is_constant(self) -> bool:
-        return bool(self.path) and " to " not in self.span
+    is_constant: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -298,10 +295,7 @@ def _build_chart(timeline: Timeline, signal: str, fired: bool, min_top: float = 
         signal=signal,
         meaning=next((spec.meaning for spec in SIGNALS if spec.name == signal), ""),
         top=top,
-        traces=tuple(
-            Trace(name, order.index(name), _build_svg_path(sources[name], top), _format_range(signal, sources[name]))
-            for name in drawn
-        ),
+        traces=tuple(_build_trace(signal, name, order.index(name), sources[name], top) for name in drawn),
         hidden=len(sources) - len(drawn),
         gates=gates,
         marks=tuple(mark for mark in timeline.marks if mark.signal in ("", signal)),
@@ -322,11 +316,15 @@ def _score_health(buckets: Mapping[int, Bucket], low_is_bad: bool) -> float:
     return min((b.low if low_is_bad else -b.high for b in buckets.values()), default=-math.inf)
 
 
-def _format_range(signal: str, buckets: Mapping[int, Bucket]) -> str:
+def _build_trace(signal: str, source: str, colour: int, buckets: Mapping[int, Bucket], top: float) -> Trace:
+    path = _build_svg_path(buckets, top)
     if not buckets:
-        return "no value"
-    ends = (min(b.low for b in buckets.values()), max(b.high for b in buckets.values()))
-    return " to ".join(dict.fromkeys(format_signal_value(signal, end) for end in ends))
+        return Trace(source, colour, path, "no value", is_constant=False)
+    low = format_signal_value(signal, min(bucket.low for bucket in buckets.values()))
+    high = format_signal_value(signal, max(bucket.high for bucket in buckets.values()))
+    if low == high:
+        return Trace(source, colour, path, low, is_constant=bool(path))
+    return Trace(source, colour, path, f"{low} to {high}", is_constant=False)
 
 
 def _build_svg_path(buckets: Mapping[int, Bucket], top: float) -> str:

@@ -22,7 +22,6 @@ from stressor.workloads.registry import POD_STARTUP_KINDS, SOAK_KINDS
 
 _CONTRAST = re.compile(r"(without_load_)?(\w+)_against_(\w+)_ratio")
 _STARTUP_STAGE = re.compile(r"(startup_)?(total|scheduler|kubelet|sandbox|container)_(p50|p90|p99)_s")
-_STARTUP_LIMIT = re.compile(r"p99 under ([\d.]+) s")
 _STAGES = {
     "total": "Total: created to running",
     "scheduler": "Scheduler: created to scheduled",
@@ -165,8 +164,8 @@ def _get_highest_s(curve: Sequence[CurvePoint], limit: Marker | None) -> float:
 def _find_latency_limit(phase: PhaseResult, curve: Sequence[CurvePoint]) -> Marker | None:
     """Each server's limit is a multiple of its own idle latency. Draw that of the server that slowed down most."""
     if phase.kind in POD_STARTUP_KINDS:
-        stated = _STARTUP_LIMIT.search(phase.limit)
-        return Marker(float(stated[1]), f"limit for the p99: {stated[1]} s") if stated else None
+        p99_s = phase.startup_limit_s
+        return None if p99_s is None else Marker(p99_s, f"limit for the p99: {p99_s:g} s")
     idle_s = {point.series: point.value_s for point in curve if point.load == 0 and point.value_s > 0}
     if not idle_s:
         return None

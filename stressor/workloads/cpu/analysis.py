@@ -31,7 +31,13 @@ from stressor.workloads.base.capacity import describe_latency_bounds, describe_n
 from stressor.workloads.base.probe_latency import ProbedServer, list_probed_servers
 from stressor.workloads.base.requests import describe_first_outage
 from stressor.workloads.cpu import knee, leader_effect, placement
-from stressor.workloads.cpu.cores import BusyCores, find_ramp_invalid_reasons, format_cores, measure_busy_cores
+from stressor.workloads.cpu.cores import (
+    BusyCores,
+    find_ramp_invalid_reasons,
+    format_cores,
+    measure_busy_cores,
+    round_cores,
+)
 
 CPU_PRESSURE_SIGNAL = "psi_cpu_some_ratio"
 RAMP_SIGNALS: Mapping[str, tuple[str, str]] = {
@@ -47,7 +53,6 @@ HINGE_SEED = 1
 
 KNEE_CORES, HINGE_CORES = knee.KNEE_CORES, "hinge_cores"
 _LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {RAMP_SIGNALS[READYZ_LATENCY_SIGNAL][0]}")
-_NO_KNEE = re.compile(r"no knee up to (\S+) busy cores (?:a|per) node")
 
 RampOutcome = Knee | NoKnee | InconclusiveRamp
 
@@ -62,7 +67,8 @@ def evaluate_cpu_phase(phase: PhaseEvidence) -> PhaseResult:
 def _evaluate_steps(phase: PhaseEvidence) -> PhaseResult:
     servers = list_probed_servers(phase)
     if is_ramp(phase):
-        return _evaluate_probed_ramp(phase, servers) if servers else _evaluate_ramp(phase)
+        result = _evaluate_probed_ramp(phase, servers) if servers else _evaluate_ramp(phase)
+        return replace(result, is_cpu_ramp=True)
     if any(step.leader for step in phase.steps):
         return placement.evaluate_leader_rotation(phase, partial(_find_rotation_invalid_reasons, phase))
     placements = {step.nodes for step in phase.steps}
@@ -128,6 +134,7 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
         limit=f"{SLO_RATIO:g} times the baseline latency",
         bottleneck="CPU" if isinstance(outcome, Knee) else "",
         confidence=_format_confidence(phase),
+        no_knee_up_to_cores=round_cores(outcome.up_to) if isinstance(outcome, NoKnee) else None,
         measurements=(
             *_measure_knee(outcome, server),
             *api_latency.measure_recovery_time(recoveries),
@@ -256,19 +263,6 @@ def list_unmeasured_cores(result: PhaseResult) -> list[float]:
     """Return the busy cores of a ramp's levels whose client latency is unknown."""
     unknown = [measurement.name for measurement in result.measurements if measurement.value is None]
     return [float(matched[1]) for matched in map(_LATENCY_AT.fullmatch, unknown) if matched]
-
-
-def is_ramp_result(result: PhaseResult) -> bool:
-    """Return whether a CPU phase was evaluated as a ramp, whatever the outcome."""
-    return result.measured.startswith(("knee", "no knee ")) or any(
-        measurement.name == KNEE_CORES for measurement in result.measurements
-    )
-
-
-def get_load_without_knee(result: PhaseResult) -> float | None:
-    """Return the highest load of a ramp that had no knee, or None for any other result."""
-    match = _NO_KNEE.match(result.measured)
-    return float(match[1]) if match else None
 
 
 def _measure_knee(outcome: RampOutcome, server: str) -> Iterator[Measurement]:

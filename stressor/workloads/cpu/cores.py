@@ -43,6 +43,11 @@ def format_cores(load: float) -> str:
     return f"{format_number(load, 2)} busy cores per node"
 
 
+def round_cores(load: float) -> float:
+    """Round as `format_cores` does, so that a soak's level follows from the number that the report shows."""
+    return float(format_number(load, 2))
+
+
 def find_ramp_invalid_reasons(phase: PhaseEvidence, step: StepEvidence) -> tuple[str, ...]:
     """Return why a step is invalid. In a ramp, all steps must also have the same etcd leader."""
     reasons = find_invalid_reasons(phase, step)

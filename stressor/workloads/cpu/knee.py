@@ -19,7 +19,7 @@ from stressor.workloads.base.probe_latency import (
 )
 from stressor.workloads.base.requests import describe_first_outage
 from stressor.workloads.base.slowdown import append_latency_change
-from stressor.workloads.cpu.cores import find_ramp_invalid_reasons, format_cores, measure_busy_cores
+from stressor.workloads.cpu.cores import find_ramp_invalid_reasons, format_cores, measure_busy_cores, round_cores
 
 KNEE_CORES = "knee_cores"
 RESOURCE, UNIT = "CPU", "cores"
@@ -34,6 +34,10 @@ def evaluate_probed_ramp(phase: PhaseEvidence, servers: Sequence[ProbedServer]) 
     estimate = capacity.estimate_knee(bounds)
     doubts = (*_find_gaps(phase, bounds, estimate, invalid), *_find_other_cause(bounds, estimate, recoveries))
     knee = None if doubts else estimate
+    no_knee_up_to_cores = None
+    # A ramp that ended in an outage has no knee either, but its highest load is no safe base for a soak.
+    if not doubts and knee is None and bounds.exceeded is None:
+        no_knee_up_to_cores = round_cores(bounds.carried.level.load if bounds.carried else 0.0)
     return PhaseResult(
         phase=phase.phase,
         kind=phase.kind,
@@ -57,6 +61,7 @@ def evaluate_probed_ramp(phase: PhaseEvidence, servers: Sequence[ProbedServer]) 
         capacity=None if doubts else _build_capacity(phase, bounds),
         curve=capacity.build_curve(phase, bounds),
         curve_gaps=capacity.find_curve_gaps(phase, bounds),
+        no_knee_up_to_cores=no_knee_up_to_cores,
     )
 
 
@@ -128,7 +133,6 @@ def _find_other_cause(
 
 
 def _summarize_ramp(bounds: CapacityRange, knee: KneeEstimate | None) -> str:
-    """Without a knee, `is_ramp_result` and `get_load_without_knee` read the first words of this text."""
     if knee is None and bounds.exceeded is not None:
         return f"knee: none before an API outage; {capacity.describe_bounds(bounds, format_cores)}"
     if knee is None:

@@ -85,7 +85,7 @@ def _summarize_ramp(
 ) -> PhaseResult:
     first, limit_s = levels[0], get_ramp_limit_s(phase)
     limit = "every pod starts" if limit_s is None else f"every pod starts, p99 under {limit_s:g} s"
-    result = replace(first.startup, limit=limit, reasons=(), findings=())
+    result = replace(first.startup, limit=limit, startup_limit_s=limit_s, reasons=(), findings=())
     if capacity is None:
         pulls = dict.fromkeys(describe_image_pulls(step) for step in phase.steps)
         reasons = (*invalid, *filter(None, pulls)) or ("no level has a result from its pods",)

@@ -11,7 +11,6 @@ from stressor.model import ProbeVerb, Ramp, RampLevel, RampStop, RampStopReason,
 from stressor.stats.knee import interpolate_crossing
 from stressor.stats.latency import count_by_bucket
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
-from stressor.workloads.cpu.analysis import get_load_without_knee, is_ramp_result
 from stressor.workloads.cpu.cores import measure_busy_cores
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase, build_step
@@ -65,7 +64,7 @@ def test_search_gives_capacity_knee_and_curve() -> None:
     assert "latency starts to rise between 0.5 and 0." in result.measured
     assert [point.load for point in result.curve if point.series == "cp-a"] == [0, 0.25, 0.5, 0.6, 0.65, 0.75]
     assert {point.series for point in result.curve} == set(SERVERS)
-    assert is_ramp_result(result)
+    assert result.is_cpu_ramp
 
 
 @pytest.mark.slow
@@ -79,7 +78,7 @@ def test_flat_ramp_passes_without_a_knee_in_five_runs() -> None:
         phase = build_ramp((25, 50, 75, 100), lambda _: 1.0, seed=seed)
         result = evaluate_phase(replace(phase, ramp_stop=RampStop(RampStopReason.CEILING, "")))
         assert (result.verdict, get_knee(result)) == (Verdict.PASS, None)
-        assert get_load_without_knee(result) == 1.0
+        assert result.no_knee_up_to_cores == 1.0
         assert "ramp-ceiling-reached" in list_codes(result)
 
 
