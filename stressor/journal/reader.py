@@ -13,20 +13,19 @@ from typing import Any, BinaryIO
 from stressor import wire
 from stressor.errors import JournalError
 from stressor.journal.digest import DigestBuilder, JournalDigest, digest_records
-from stressor.journal.records import CHECKPOINT_KIND, FREQUENT_KINDS, PACKED_KINDS, SAMPLE_KIND, JournalRecord
+from stressor.journal.records import FREQUENT_KINDS, PACKED_KINDS, JournalRecord, RecordKind
 from stressor.journal.sections import Section, find_sections, is_checkpoint, read_lines, trim_summary
 from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
 
 JOURNAL_SCHEMA, PACKED_SCHEMA = 1, 3
 """A run's journal has PACKED_SCHEMA. Version 2 added packed rows, and 3 summaries and the probe's errors."""
+SIMULATED_ARGV = ("stressor", "demo", "--simulated")
+"""Every release records a simulated run with exactly this command line."""
 MAX_IN_MEMORY_BYTES = 2**19
 """Larger journals are read from disk on demand, because unpacked records take a hundred times the file's size."""
 
 
-@wire.names(
-    "run cluster suite anchor_unix_s anchor_boot_s who host argv reason pid schema whence version",
-    "revision build_url saved_plan_args?",
-)
+@wire.names(renamed={"user": "who", "origin": "whence"}, optional=["saved_plan_args"])
 @dataclass(frozen=True, slots=True)
 class JournalHeader:
     """A run's metadata.
@@ -52,6 +51,10 @@ class JournalHeader:
     revision: str = ""
     build_url: str = ""
     saved_plan_args: tuple[str, ...] = ()
+
+    @property
+    def is_simulated(self) -> bool:
+        return tuple(self.argv) == SIMULATED_ARGV
 
 
 @dataclass(frozen=True)
@@ -117,10 +120,10 @@ def read_journal(path: Path, max_in_memory_bytes: int = MAX_IN_MEMORY_BYTES, *, 
         try:
             for number, line in read_lines(file, sections, use_summaries=use_summaries):
                 if is_checkpoint(line):
-                    builder.add_summary(parse_line(trim_summary(line, (SAMPLE_KIND,)), path, number))
+                    builder.add_summary(parse_line(trim_summary(line, (RecordKind.SAMPLE_TAKEN,)), path, number))
                     continue
                 record = parse_line(line, path, number)
-                last = last if record.kind == CHECKPOINT_KIND else line
+                last = last if record.kind == RecordKind.CHECKPOINT else line
                 if record.kind in PACKED_KINDS:
                     builder.add_rows(record)
                 else:

@@ -104,7 +104,7 @@ class LimitRangeFacts:
     limits: tuple[LimitFacts, ...]
 
 
-@wire.names("created_unix_s scheduled_unix_s networked_unix_s started_unix_s")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class PodTimes:
     """Pod startup timestamps in whole Unix seconds; None if not reported.
@@ -181,6 +181,10 @@ class AdmissionChanged(KubeError):
 
 class CredentialError(KubeError):
     """A credential plugin or token file gave no valid credential, so no request was sent."""
+
+    def __init__(self, message: str, *, is_plugin_missing: bool = False) -> None:
+        super().__init__(message)
+        self.is_plugin_missing = is_plugin_missing
 
 
 class UntrustedServerError(KubeError):

@@ -58,9 +58,7 @@ _PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
 _REMEDY = "create a new plan with stressor plan PHASEFILE --out FILE"
 
 
-@wire.names(
-    "written_unix_s phasefile inventory_path phases max_duration_s footing levels_from overrides? written_suite?"
-)
+@wire.names(renamed={"inputs": "footing"}, optional=["overrides", "written_suite"])
 @dataclass(frozen=True, slots=True)
 class PlanFile:
     """A saved plan. `inputs` holds its suite, steps and everything they depend on.
@@ -252,8 +250,10 @@ def _validate_workload(phase: Phase) -> Iterator[str]:
         yield f"unknown kind `{phase.kind}`"
         return
     for step in phase.steps:
-        yield from kind.validate_params({**phase.params, **step})
-        yield from () if phase.levels else validate_level_params(phase.params, step)
+        errors = kind.validate_params({**phase.params, **step})
+        if not phase.levels:
+            errors += validate_level_params(phase.params, step)
+        yield from (error.message for error in errors)
     signal_names = {signal.name for signal in SIGNALS}
     yield from (f"unknown signal `{g.signal}`" for g in phase.gates if g.signal not in signal_names)
 

@@ -23,6 +23,7 @@ from stressor.cluster.identity import WrongCluster, store_cluster_uid
 from stressor.cluster.lifeline_update import list_findings, publish_inventory, update_lifeline
 from stressor.common.checks import Check, CheckFinding, CheckLevel, sort_by_host
 from stressor.common.excluded_nodes import describe_excluded_nodes
+from stressor.common.text import format_next_step
 from stressor.common.workers_only import ETCD_NOT_WATCHED
 from stressor.config.settings import ELECTION_TIMEOUT_S, load_settings
 from stressor.controller.election_timeout import compute_slow_fsync_s, resolve_slow_fsync_s
@@ -39,7 +40,7 @@ from stressor.kube.scheduling import SCHEDULING_CHECK
 from stressor.kubelet import audit
 from stressor.kubelet.audit import KubeletConfig
 from stressor.kubelet.collector import NodeConfigCheck, SettingsRecorder, fetch_kubelet_configs
-from stressor.model import TRIP_LIMITS, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
+from stressor.model import TRIP_LIMITS, AcceptedFailure, Host, Inventory, Plan, Role, Suite, Transport, TripLimit
 from stressor.plan.advised_options import FixableRefusal
 from stressor.plan.excluded_nodes import exclude_nodes, is_plain_worker, list_unused_workers
 from stressor.plan.fitting import NOTHING_TO_MEASURE, NOTHING_TO_MEASURE_CODE, FittedSuite
@@ -517,7 +518,7 @@ def parse_accept_options(options: Sequence[str]) -> Mapping[str, str]:
 
 def require_preflight(
     request: PreflightRequest, reasons: Mapping[str, str], echo: Callable[[str], None]
-) -> tuple[str, ...]:
+) -> tuple[AcceptedFailure, ...]:
     """Run preflight, print a summary, and return the accepted failures for the report.
 
     Raises Refused if any failure was not accepted.
@@ -527,10 +528,18 @@ def require_preflight(
     failed = sort_by_host((f for f in findings if f.level is CheckLevel.FAIL), ())
     unaccepted = [finding for finding in failed if finding.check not in reasons]
     if unaccepted:
-        message = render_refusal(_build_result(request, unaccepted, 0.0))
+        result = _build_result(request, unaccepted, 0.0)
+        problem, next_step = render_refusal(result), result.next_step
+        message = "\n".join((problem, *format_next_step(next_step)))
+        fields: dict[str, object] = {"problem": problem, "next_command": next_step.command}
         phases = list_refused_phases(unaccepted, request.suite)
-        raise FixableRefusal(message, (), code="preflight-failed", phases=phases)
-    return tuple(f"{f.host or 'cluster'}: {f.check}: {f.text}; accepted: {reasons[f.check]}" for f in failed)
+        raise FixableRefusal(message, (), code="preflight-failed", phases=phases, fields=fields)
+    accepted = []
+    for finding in failed:
+        reason = reasons[finding.check]
+        note = f"{finding.host or 'cluster'}: {finding.check}: {finding.text}; accepted: {reason}"
+        accepted.append(AcceptedFailure(finding.check, reason, note))
+    return tuple(accepted)
 
 
 def _build_cluster_checks(request: PreflightRequest) -> Mapping[str, ClusterCheck]:

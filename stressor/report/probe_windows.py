@@ -1,6 +1,5 @@
 """Read the latency probe's histograms from a journal."""
 
-import re
 import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
@@ -9,9 +8,9 @@ from itertools import starmap
 from typing import Any
 
 from stressor.journal.reader import Journal
-from stressor.journal.records import JournalRecord
+from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import ProbeVerb, ProbeWindow
-from stressor.report import records
+from stressor.report import legacy_text, records
 from stressor.report.model import RecordData
 from stressor.workloads.base.analysis import PhaseEvidence
 
@@ -21,8 +20,7 @@ _MIN_IDLE_S = 0.5
 _MAX_BUCKET, _MAX_COUNT = 1000, 100_000
 """Far above what the probe sends in five minutes. Larger values are damage, and would overflow or exhaust memory."""
 _FIRST_ERROR_SCHEMA = 3
-_OLD_ERROR_NOTE = re.compile(r"first failed request to (?P<server>.+?): (?P<error>.+)", re.DOTALL)
-"""Journals before _FIRST_ERROR_SCHEMA have a server's first error only in this note."""
+"""Older journals have a server's first error only in a note."""
 _OLD_ERROR_MARGIN_S = 2.0
 """A window that starts this long after the note may have failed for another reason."""
 
@@ -31,7 +29,7 @@ def add_probe_evidence(journal: Journal, phases: Iterable[PhaseEvidence]) -> tup
     """Give each phase the probe's windows. Where the probe starts or stops writing between two phases, the idle time
     before that belongs to the first phase, and the rest to the second."""
     windows = read_probe_windows(journal) if journal.digest.may_have_probe_data else ()
-    switches_s = [record.t for record in journal.filter_records(("effect.GrantProbe",))][1:]
+    switches_s = [record.t for record in journal.filter_records((RecordKind.GRANT_PROBE,))][1:]
     return tuple(replace(_trim_idle_windows(phase, switches_s), probe=windows) for phase in phases)
 
 
@@ -48,7 +46,7 @@ def _trim_idle_windows(phase: PhaseEvidence, switches_s: Iterable[float]) -> Pha
 def read_probe_windows(journal: Journal) -> tuple[ProbeWindow, ...]:
     """Return the windows in time order. A damaged one is left out whole: a part of it could look fast."""
     windows: list[ProbeWindow] = []
-    for record in journal.read_summarized(("event.ProbeMeasured",)):
+    for record in journal.read_summarized((RecordKind.PROBE_MEASURED,)):
         windows += parse_probe_record(record)
     if journal.header is not None and journal.header.schema < _FIRST_ERROR_SCHEMA:
         _add_errors_from_notes(journal, windows)
@@ -57,14 +55,15 @@ def read_probe_windows(journal: Journal) -> tuple[ProbeWindow, ...]:
 
 def _add_errors_from_notes(journal: Journal, windows: list[ProbeWindow]) -> None:
     """Give each server's first error to its windows that had failed by then. The note names no request type."""
-    for note in journal.filter_records(("note.Text",)):
-        match = _OLD_ERROR_NOTE.search(records.get_text(note.data, "text"))
-        if match is None:
+    for note in journal.filter_records((RecordKind.TEXT,)):
+        failure = legacy_text.parse_probe_error(records.get_text(note.data, "text"))
+        if failure is None:
             continue
+        server, error = failure
         for index, window in enumerate(windows):
             lacks_error = (window.errors or window.timeouts) and not window.first_error
-            if lacks_error and window.server == match["server"] and window.from_s <= note.t + _OLD_ERROR_MARGIN_S:
-                windows[index] = replace(window, first_error=match["error"])
+            if lacks_error and window.server == server and window.from_s <= note.t + _OLD_ERROR_MARGIN_S:
+                windows[index] = replace(window, first_error=error)
 
 
 def _parse_window(data: RecordData) -> Iterator[ProbeWindow]:

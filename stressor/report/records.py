@@ -25,6 +25,7 @@ from stressor.controller.dependencies import ResumedRun, SustainedLoad
 from stressor.controller.effects import SkipPhase
 from stressor.controller.election_timeout import DEFAULT_TIMEOUT_S
 from stressor.model import (
+    AcceptedFailure,
     Comparison,
     DeferredPhase,
     ExcludedNode,
@@ -40,6 +41,7 @@ from stressor.model import (
     UnmeasuredPhase,
     Verdict,
 )
+from stressor.report import legacy_text
 from stressor.report.model import (
     BreachFact,
     CapacityLine,
@@ -159,7 +161,27 @@ def parse_plan_summary(data: RecordData) -> PlanFact:
         spare_steps=sum(step.get("spare") is True for step in steps),
         unmeasured=tuple(map(_parse_unmeasured, get_mappings(data, "unmeasured"))),
         excluded_nodes=parse_excluded_nodes(data),
+        storage_overrides=_parse_storage_overrides(data),
+        accepted_failures=_parse_accepted_failures(data),
     )
+
+
+def _parse_storage_overrides(plan: RecordData) -> tuple[str, ...]:
+    if isinstance(plan.get("storage_overrides"), list):
+        return get_texts(plan, "storage_overrides")
+    return legacy_text.parse_storage_overrides(get_texts(plan, "storage_notes"))
+
+
+def _parse_accepted_failures(plan: RecordData) -> tuple[AcceptedFailure, ...]:
+    """Return one failure for each note, so that a missing or damaged field hides no override (I12)."""
+    stored = {get_text(entry, "note"): entry for entry in get_mappings(plan, "accepted_failures")}
+    failures = []
+    for note in get_texts(plan, "accepted"):
+        if entry := stored.get(note):
+            failures.append(AcceptedFailure(get_text(entry, "check"), get_text(entry, "reason"), note))
+        else:
+            failures.append(legacy_text.parse_accepted_failure(note))
+    return tuple(failures)
 
 
 def parse_excluded_nodes(data: RecordData) -> tuple[ExcludedNode, ...]:
@@ -200,6 +222,7 @@ def parse_phase_result(data: RecordData) -> PhaseResult:
     """Parse a phase result from a journal or a JSON report."""
     events = [_try_decode(TimelineEvent, event) for event in get_mappings(data, "events")]
     gaps = [_try_decode(CurveGap, gap) for gap in get_mappings(data, "curve_gaps")]
+    startup_limit_s = get_number(data, "startup_limit_s") or legacy_text.parse_startup_limit_s(get_text(data, "limit"))
     return PhaseResult(
         phase=get_text(data, "phase"),
         kind=get_text(data, "kind"),
@@ -217,6 +240,9 @@ def parse_phase_result(data: RecordData) -> PhaseResult:
         events=tuple(event for event in events if event is not None),
         soak=_try_decode(SoakSummary, get_mapping(data, "soak")),
         curve_gaps=tuple(gap for gap in gaps if gap is not None),
+        is_cpu_ramp=data.get("is_cpu_ramp") is True,
+        no_knee_up_to_cores=get_number(data, "no_knee_up_to_cores"),
+        startup_limit_s=startup_limit_s,
     )
 
 

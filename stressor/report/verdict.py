@@ -17,8 +17,7 @@ from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
 
-VERDICT_KIND = "note.Verdict"
-RULES_KIND, RULES_VERSION = "note.VerdictRules", 3
+RULES_VERSION = 3
 """A journal is evaluated by the rules that it names. Without this record, it follows version 1."""
 PHASE_FAILURE_RULES = 2
 """From this version on, a failed phase raises the controller's exit code 6 to 7."""
@@ -26,7 +25,7 @@ OBJECTIVE_RULES = 3
 """From this version on, failed and slow requests count against the objective."""
 
 
-@wire.names("exit_code summary")
+@wire.names()
 @dataclass(frozen=True, slots=True)
 class RunVerdict:
     """How a run ended."""
