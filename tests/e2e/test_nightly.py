@@ -29,7 +29,7 @@ LIMIT_S = 60.0 * float(os.environ.get("STRESSOR_EVIDENCE_MIN", "55"))
 @pytest.mark.timeout(LIMIT_S + RUN_TIMEOUT_S + 60)
 def test_evidence_nightly(bed: LabHarness, record: Callable[[object], None]) -> None:
     """Runs for up to an hour; a second call at the same commit resumes. The kubelets are throttled
-    once at the start and the page is rendered after each night, so that faults show up early."""
+    once at the start and the result is evaluated after each night, so that faults show up early."""
     folder, end_s = resolve_lab_paths().state / "evidence", time.monotonic() + LIMIT_S
     done = load_checkpoint(folder, "nightly")
     store = locate_checkpoint(folder, "nightly").with_suffix(".db")
@@ -43,7 +43,7 @@ def test_evidence_nightly(bed: LabHarness, record: Callable[[object], None]) -> 
             assert not (problem := find_reason_to_stop([*done.values()])), problem
             if night["figures"]:
                 interim = collect_evidence([*done.values()], store)
-                "\n".join(page.render(interim))
+                page.evaluate_nightly(interim)
     assert plan is None, "more runs are needed: run the experiment again"
     results = collect_evidence([*done.values()], store)
     record(results)
