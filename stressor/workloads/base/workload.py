@@ -32,7 +32,7 @@ class Workload:
     """The value of `kind` in a phase file."""
     defaults: Params
     validate_params: Callable[[Params], tuple[ParamError, ...]]
-    """Returns the errors in a step's merged parameters. Each names its parameter in backticks."""
+    """Returns the errors in a step's merged parameters."""
     get_requirements: Callable[[Params], LoadRequirements]
     build_command: Callable[[Params, float], tuple[str, ...]]
     """Returns the tool's command line for that many seconds of load. Load without a pod needs a driver in `run`."""
