@@ -156,13 +156,15 @@ def test_smoke_passes_after_the_printed_advice_and_disturbs_no_other_pod(operato
 @pytest.mark.evidence
 @pytest.mark.timeout(SMOKE_LIMIT_S + CAPACITY_LIMIT_S + 2 * NIGHT_LIMIT_S, func_only=True)
 def test_evidence_in_use(operator, record):
-    """Smoke, the CPU search and two nights, between which a worker leaves. `-s` shows the output."""
+    """Smoke and two nights, between which the CPU search runs and a worker leaves. `-s` shows the output."""
     containers, staying_containers = read_team_containers(), read_team_containers([STAYING_WORKER])
     prepare_as_advised(operator)
     run_smoke(operator)
-    capacity = operator.run("run", "capacity", "--phases", "cpu", timeout_s=CAPACITY_LIMIT_S)
     # Without the option, the first nine nights exit with 6, and advise it.
     argv, first_night = run_night(operator, ["nightly", "nightly", "--pass-while-learning", "-o", "json"])
+    # The rest takes half an hour, and compares with this night.
+    assert first_night["exit_code"] == 0
+    capacity = operator.run("run", "capacity", "--phases", "cpu", timeout_s=CAPACITY_LIMIT_S)
     assert read_team_containers() == containers
 
     remove_worker(operator.lab, LEAVING_WORKER)
