@@ -115,7 +115,13 @@ def prepare_as_advised(operator):
     assert parse_next_command(ready) == ["run", "capacity"]
 
 
+def list_run_namespaces():
+    """An earlier test on the same lab may have left one: a stopped run keeps its namespace until `cleanup`."""
+    return set(list_names("namespaces", "--selector=stressor.dev/run"))
+
+
 def run_smoke(operator):
+    earlier_namespaces = list_run_namespaces()
     result = operator.run("run", "smoke")
     assert result.returncode == 0
     assert f"admission adds containers to the load pods ({SIDECAR_NAME})" in unwrap_text(result.stderr + result.stdout)
@@ -123,7 +129,7 @@ def run_smoke(operator):
     assert [phase["verdict"] for phase in report["phases"]] == ["pass"] * 4
     assert map_exclusions(report["plan"]) == PASSED_OVER
     assert "EXCLUDED no load on worker-c (NotReady); windows-a (Windows)" in unwrap_text(operator.succeed("report"))
-    assert list_names("namespaces", "--selector=stressor.dev/run") == []
+    assert list_run_namespaces() <= earlier_namespaces
 
 
 def run_night(operator, argv):
@@ -158,6 +164,7 @@ def test_smoke_passes_after_the_printed_advice_and_disturbs_no_other_pod(operato
 def test_evidence_in_use(operator, record):
     """Smoke and two nights, between which the CPU search runs and a worker leaves. `-s` shows the output."""
     containers, staying_containers = read_team_containers(), read_team_containers([STAYING_WORKER])
+    earlier_namespaces = list_run_namespaces()
     prepare_as_advised(operator)
     run_smoke(operator)
     # Without the option, the first nine nights exit with 6, and advise it.
@@ -178,4 +185,4 @@ def test_evidence_in_use(operator, record):
     assert second_night["figures_that_count"] > 0
     assert map_exclusions(first_night) == PASSED_OVER
     assert map_exclusions(second_night) == {**PASSED_OVER, LEAVING_WORKER: "departed"}
-    assert list_names("namespaces", "--selector=stressor.dev/run") == []
+    assert list_run_namespaces() <= earlier_namespaces
