@@ -28,6 +28,7 @@ from stressor.ssh.base import (
     require_usable_addresses,
 )
 from stressor.ssh.command import (
+    BEGIN,
     FileTransferMixin,
     build_outcome,
     explain_start_failure,
@@ -153,7 +154,8 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
         returncode = session.wait_for_status()
         connection.close()
         channel.close()
-        if returncode is None:
+        # With BEGIN, the command did start, but after the deadline.
+        if returncode is None or BEGIN in session.out:
             return TimedOut(self.host.name, deadline.elapsed_s())
         raise explain_start_failure(self.host, returncode, bytes(session.err))
 

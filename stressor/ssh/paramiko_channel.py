@@ -139,19 +139,23 @@ class ParamikoSession:
         # `recv_exit_status` ignores time-outs (paramiko issue #1815).
         if not self._has_ended():
             return None
+        # The deadline can end the reading just before the last output arrives. With a status, the caller would take
+        # the part for the whole. The session has ended, so this read is bounded.
+        self._drain_output()
         if not self._channel.status_event.wait(self._deadline.remaining_s()):
             return None
         status: int = self._channel.exit_status
-        return status if status >= 0 else self._infer_status()
+        # sshd sends no status if a signal killed the command, and may send the status before the last output.
+        if status < 0 or not self._channel.eof_received:
+            self._require_connection()
+        return status if status >= 0 else _NO_STATUS
 
-    def _infer_status(self) -> int:
-        # sshd sends no status if a signal killed the command. A broken connection looks the same until paramiko notices
-        # it.
+    def _require_connection(self) -> None:
+        """A broken connection looks like a closed session until paramiko notices it."""
         transport = self._channel.get_transport()
         transport.join(_SETTLE_S)
         if not transport.is_active():
             raise SshError(UnreachableReason.LOST, "the connection was lost while the command ran")
-        return _NO_STATUS
 
 
 class ParamikoChannel:
