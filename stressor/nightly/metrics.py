@@ -20,7 +20,7 @@ from stressor.state.lifeline import get_journal_path, get_state_dir
 
 QUERIES_TIMEOUT_S = 300.0
 """For all queries of a run together; the default of `stressor metrics`."""
-_DEPENDENT_OPTIONS = ("prometheus", "metrics_phase", "set", "step", "token_file", "ca_file")
+_DEPENDENT_OPTIONS = ("prometheus", "metrics_phase", "step", "token_file", "ca_file")
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +35,8 @@ class NightlyMetricsOptions:
 def parse_metrics_options(options: Mapping[str, Any]) -> NightlyMetricsOptions | None:
     """Return None without --metrics. Raises UsageError or ConfigError."""
     if options["metrics"] is None:
+        if options["set"]:
+            raise click.UsageError("--set needs --metrics. To set a key of a phase, write `-- --set PHASE.KEY=VALUE`")
         for name in _DEPENDENT_OPTIONS:
             if options[name]:
                 raise click.UsageError(f"--{name.replace('_', '-')} needs --metrics")

@@ -165,6 +165,8 @@ def _render_markdown_lines(nightly: NightlyResult) -> Iterator[str]:
             "",
             f"Or run only the phases that were not refused: {escape_markdown(nightly.other_phases_command)}",
         )
+    if nightly.advised_command:
+        yield from ("", f"To follow the run's advice: {escape_markdown(nightly.advised_command)}")
     if missed := describe_missed_requests(nightly):
         yield from ("", "Failed and slow requests:", "")
         yield from (f"- {escape_markdown(description)}" for description in missed)

@@ -21,7 +21,7 @@ from stressor.history.model import StoredRun
 from stressor.history.render import count_valid_measurements
 from stressor.model import Verdict
 from stressor.nightly import run_details
-from stressor.plan.advised_options import render_other_phases_command
+from stressor.plan.advised_options import render_advised_command, render_other_phases_command
 from stressor.regression import render as regression_render
 from stressor.regression.detect import RegressionUpdate, RerunOutcome
 from stressor.regression.model import RunHistory
@@ -65,7 +65,8 @@ class NightlyResult:
     and notifications only format them. `rerun` has no history. `unmeasured` maps each Prometheus metric without a
     value to the reason. `report` is the JSON document of the run, and `plan_args` select its phases and inventory.
     With `pass_while_learning`, a history that is too short to evaluate is not inconclusive.
-    `other_phases_command` runs the phases that a refusal does not concern.
+    `other_phases_command` runs the phases that a refusal does not concern, and `advised_command` has the settings that
+    an inconclusive run advises.
     """
 
     run_exit_code: int
@@ -85,6 +86,7 @@ class NightlyResult:
     plan_args: Sequence[str] = ()
     pass_while_learning: bool = False
     other_phases_command: str = ""
+    advised_command: str = ""
 
     @property
     def is_learning(self) -> bool:
@@ -257,6 +259,8 @@ def _render_text_lines(nightly: NightlyResult) -> Iterator[str]:
         yield from format_next_step(NextStep(suggest_next_command(nightly)))
     if nightly.other_phases_command:
         yield from render_other_phases_command(nightly.other_phases_command)
+    if nightly.advised_command:
+        yield from render_advised_command(nightly.advised_command)
 
 
 def suggest_next_command(nightly: NightlyResult) -> str:
@@ -302,6 +306,8 @@ def render_nightly_json(nightly: NightlyResult) -> str:
         payload["lost_baselines"] = list(nightly.context.lost_baselines)
     if nightly.other_phases_command:
         payload["other_phases_command"] = nightly.other_phases_command
+    if nightly.advised_command:
+        payload["advised_command"] = nightly.advised_command
     return render_json_document(exit_code_to_verdict(code), code, suggest_next_command(nightly) or None, payload)
 
 

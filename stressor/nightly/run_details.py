@@ -2,14 +2,16 @@
 
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import pairwise
 
+from stressor.common.phase_change import PhaseChange
 from stressor.common.results import PhaseResult
 from stressor.common.text import format_name_list
 from stressor.controller.quorum import QuorumStatus
 from stressor.errors import ExitCode
-from stressor.model import PROVEN, ExcludedNode, OperatorStop, StopReason
+from stressor.model import PROVEN, ExcludedNode, OperatorStop, StopReason, Verdict
 from stressor.report import records
-from stressor.report.rerun_command import replace_option
+from stressor.report.rerun_command import add_change, replace_option
 
 MAX_REFUSAL_LINES = 6
 
@@ -44,8 +46,42 @@ def build_other_phases_command(report: Mapping[str, object], argv: Sequence[str]
     phases = records.get_texts(report, "other_phases")
     if not phases:
         return ""
-    args = argv[1:] if "nightly" in argv[1:] else ("nightly", *run_args)
+    args = _get_nightly_args(argv, run_args)
     return shlex.join(("stressor", *replace_option(args, "--phases", ",".join(phases))))
+
+
+def build_advised_command(report: Mapping[str, object], argv: Sequence[str], run_args: Sequence[str]) -> str:
+    """Return the `nightly` command with the settings that the run advises for its inconclusive phases, or ""."""
+    changes = list(_list_advised_changes(report, run_args[0]))
+    if not changes:
+        return ""
+    args = list(_get_nightly_args(argv, run_args))
+    if "--" not in args:
+        # Before this, `nightly` takes --set for a variable of its metrics profile.
+        args.append("--")
+    for change in changes:
+        args = add_change(args, change)
+    return shlex.join(("stressor", *args))
+
+
+def _list_advised_changes(report: Mapping[str, object], phasefile: str) -> Iterator[PhaseChange]:
+    inconclusive = {phase.phase for phase in parse_phases(report) if phase.verdict is Verdict.UNKNOWN}
+    for fix in records.get_mappings(records.get_mapping(report, "headline"), "fixes"):
+        phase = records.get_text(fix, "phase")
+        fix_args = shlex.split(records.get_text(fix, "command"))
+        # A saved plan takes no settings. Its fixes name the phase file that it came from.
+        if phase not in inconclusive or phasefile not in fix_args:
+            continue
+        settings = []
+        for option, value in pairwise(fix_args):
+            if option == "--set" and value.startswith(f"{phase}."):
+                settings.append(value.removeprefix(f"{phase}."))
+        if settings:
+            yield PhaseChange(phase, tuple(settings))
+
+
+def _get_nightly_args(argv: Sequence[str], run_args: Sequence[str]) -> Sequence[str]:
+    return argv[1:] if "nightly" in argv[1:] else ("nightly", *run_args)
 
 
 def list_excluded_nodes(report: Mapping[str, object]) -> tuple[ExcludedNode, ...]:

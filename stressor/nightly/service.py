@@ -91,6 +91,9 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
         if outcome.exit_code in NOT_STARTED_CODES:
             command = run_details.build_other_phases_command(outcome.report, sys.argv, request.run_args)
             first = replace(first, plan_args=list_plan_args(request.run_args), other_phases_command=command)
+        if outcome.exit_code == ExitCode.INCONCLUSIVE:
+            command = run_details.build_advised_command(outcome.report, sys.argv, request.run_args)
+            first = replace(first, advised_command=command)
         first = add_profile_diffs(first, request.profiles, outcome, env)
         rerun = None if outcome.was_signalled else request.rerun
         with rerun_suspects(first, rerun, location, env, notifier.silence_alerts, query_metrics) as nightly:

@@ -1,15 +1,17 @@
 """What a night says after a refusal, a stop and a recovery."""
 
 import json
+import shlex
 from dataclasses import replace
 from typing import Any
 
 import pytest
 
+from stressor.nightly.cli import nightly_command
 from stressor.nightly.notifications import build_notifications, build_source
 from stressor.nightly.rerun import list_plan_args
-from stressor.nightly.result import NightlyResult, format_rerun_headline, render_nightly_text
-from stressor.nightly.run_details import build_other_phases_command
+from stressor.nightly.result import NightlyResult, format_rerun_headline, render_nightly_json, render_nightly_text
+from stressor.nightly.run_details import build_advised_command, build_other_phases_command
 from stressor.notify.messages import render_json_notification, render_slack_messages
 from stressor.report.builder import build_report
 from stressor.report.json import render_json_report
@@ -102,6 +104,35 @@ def test_night_with_refused_phases_ends_with_a_nightly_command_for_the_others(ar
     command = build_other_phases_command(report, ["/bin/stressor", *args.split()], ())
     lines = render_nightly_text(NightlyResult(3, 1.0, report=report, other_phases_command=command)).splitlines()
     assert (lines[-3], lines[-1].strip()) == ("NEXT      stressor etcd snapshot", f"stressor {expected}")
+
+
+def build_report_with_fix(verdict):
+    fix = {"phase": "memory", "command": "stressor run s --set cpu.hold=9s --set memory.hold=2m --output json"}
+    return {"phases": [{"phase": "memory", "verdict": verdict}], "headline": {"fixes": [fix]}}
+
+
+@pytest.mark.parametrize(
+    ("args", "expected"),
+    [
+        ("nightly s --junit j.xml", "nightly s --junit j.xml -- --set memory.hold=2m"),
+        ("nightly s --set job=etcd", "nightly s --set job=etcd -- --set memory.hold=2m"),
+        ("nightly -- s --set memory.hold=1m --set cpu.hold=9s", "nightly -- s --set cpu.hold=9s --set memory.hold=2m"),
+    ],
+)
+def test_inconclusive_night_ends_with_a_nightly_command_that_measures_for_longer(args, expected):
+    command = build_advised_command(build_report_with_fix("unknown"), ["/bin/stressor", *args.split()], ("s",))
+
+    night = NightlyResult(6, 1.0, advised_command=command)
+    assert render_nightly_text(night).splitlines()[-1].strip() == f"stressor {expected}"
+    assert json.loads(render_nightly_json(night))["advised_command"] == f"stressor {expected}"
+    run_args = nightly_command.make_context("nightly", shlex.split(command)[2:]).params["run_args"]
+    assert (run_args[0], run_args[-2:]) == ("s", ("--set", "memory.hold=2m"))
+
+
+@pytest.mark.parametrize(("verdict", "phasefile"), [("pass", "s"), ("fail", "s"), ("unknown", "plan.json")])
+def test_no_settings_are_advised_for_a_decided_phase_or_a_saved_plan(verdict, phasefile):
+    argv = ["/bin/stressor", "nightly", phasefile]
+    assert build_advised_command(build_report_with_fix(verdict), argv, (phasefile,)) == ""
 
 
 def test_suggested_preflight_keeps_the_excluded_nodes() -> None:
