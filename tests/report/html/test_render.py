@@ -16,6 +16,7 @@ from stressor.report import json as as_json
 from stressor.report.builder import build_report
 from stressor.report.html.charts import MAX_BUCKETS, SignalChart, Timeline, build_signal_charts
 from stressor.report.html.render import render_html_report
+from stressor.signals.registry import SIGNALS
 from tests.report.tui.test_render import load_incident_records
 from tests.support import journals
 from tests.support.capacity_results import build_suite_journal
@@ -167,7 +168,7 @@ def test_advice_keeps_its_case_because_it_may_be_a_command() -> None:
 @pytest.mark.slow
 def test_an_hour_of_ten_hosts_is_below_one_and_a_half_mib() -> None:
     page = render_html_report(build_soak_journal())
-    assert page.count("<path") == 210
+    assert page.count("<path") == 10 * len(SIGNALS)
     assert len(page.encode()) < 1.5 * 2**20
 
 
