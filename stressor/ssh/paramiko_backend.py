@@ -155,7 +155,7 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
         connection.close()
         channel.close()
         # With BEGIN, the command did start, but after the deadline.
-        if returncode is None or BEGIN in session.out:
+        if returncode is None or BEGIN in bytes(session.out):
             return TimedOut(self.host.name, deadline.elapsed_s())
         raise explain_start_failure(self.host, returncode, bytes(session.err))
 
