@@ -24,6 +24,10 @@ _THREADS = 256
 HOLD_POLL_S = 0.05
 """How often a held flush checks whether it is released."""
 
+_UNLINKED_PREFIX = ".fuse_hidden"
+"""libfuse gives this name to a file that is unlinked while open. The kernel reports a close only later, so this also
+happens to a file that was just closed. etcd does that to test a new directory, then requires it to be empty."""
+
 _STAT_FIELDS = (
     "st_atime_ns st_ctime_ns st_mtime_ns st_gid st_mode st_nlink st_size st_uid st_ino st_blocks st_blksize st_rdev"
 ).split()
@@ -78,7 +82,9 @@ class PassThroughOperations:
 
     def readdir(self, path: str, fh: int) -> Iterator[str]:
         yield from (".", "..")
-        yield from os.listdir(self._to_backing_path(path))
+        for name in os.listdir(self._to_backing_path(path)):
+            if not name.startswith(_UNLINKED_PREFIX):
+                yield name
 
     def readlink(self, path: str) -> str:
         return os.readlink(self._to_backing_path(path))
@@ -107,7 +113,12 @@ class PassThroughOperations:
         return 0
 
     def rmdir(self, path: str) -> int:
-        os.rmdir(self._to_backing_path(path))
+        directory = Path(self._to_backing_path(path))
+        entries = list(directory.iterdir())
+        if all(entry.name.startswith(_UNLINKED_PREFIX) for entry in entries):
+            for entry in entries:
+                entry.unlink(missing_ok=True)
+        directory.rmdir()
         return 0
 
     def rename(self, old: str, new: str) -> int:
