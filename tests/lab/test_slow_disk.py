@@ -4,7 +4,7 @@ import pytest
 
 from tests.support.faulty_disks import slow_disk
 
-pytestmark = [pytest.mark.slow, pytest.mark.ci]
+pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.ci]
 
 
 def test_unlinked_open_file_leaves_its_directory_empty(tmp_path):
