@@ -1,7 +1,8 @@
 """Chooses which routes to try for a host, and caches the ones that work.
 
 A candidate is a route plus a transport: the inventory's, or OpenSSH after a paramiko failure that OpenSSH may avoid. A
-detour uses another responsive host as a jump host when no direct route works.
+detour uses another responsive host as a jump host when no direct route works. Guards never use one, because they must
+not depend on another host under test.
 """
 
 import threading

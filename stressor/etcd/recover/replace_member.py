@@ -1,8 +1,9 @@
 """Plan R5b: replace a member whose raft log is damaged, while the others hold the quorum.
 
 The order is remove, move the data aside, add; otherwise a member that never starts would count for the quorum. The join
-flags are verified before the data is moved. An interrupted replacement is detected by a marker file
-in the data directory, and resumed according to the member list. replace.sh implements the steps.
+flags are verified before the data is moved; without them, kubeadm's first node would start a new, empty cluster. An
+interrupted replacement is detected by a marker file in the data directory, and resumed according to the member list.
+replace.sh implements the steps.
 """
 
 import re

@@ -117,6 +117,7 @@ def build_safety_gates(election_timeout_s: float) -> tuple[Gate, ...]:
     """
     above, below = Comparison.ABOVE, Comparison.BELOW
     return (
+        # The leader gates alone would miss a slow disk: a leader with very slow fsyncs can keep its leadership.
         Gate("etcd_wal_fsync_slow_count", above, 0.0),
         Gate("etcd_wal_fsync_p99_s", above, FSYNC_P99_LIMIT_S, hold_s=10.0),
         Gate("etcd_has_leader", below, 1.0, hold_s=election_timeout_s + ELECTION_MARGIN_S),

@@ -161,6 +161,7 @@ def _build_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
         reset += (f"--data-dir={root_dir}",)
     # A reset leaves this file, which blocks the next reset until the server has started normally.
     clear_flag = build_move_aside(f"{db_dir}/reset-flag", f"{backup_dir}/reset-flag")
+    # The unit's flags are not filled in, because they may hold the server token.
     advice = "Add the other flags of its unit, if any. It is done when it asks for a restart without --cluster-reset"
     if inputs.has_survivor:
         description = f"reset to one member, with its data. {advice}"
