@@ -85,7 +85,7 @@ class VersionChange:
 
 
 def find_version_changes(before: StoredRun, after: StoredRun) -> tuple[VersionChange, ...]:
-    """Return the version changes of the components that both runs recorded."""
+    """Return the version changes of the components that both runs recorded, also those that came with new nodes."""
     new = {(entry.node, entry.component): entry.version for entry in after.versions}
     changes: dict[tuple[str, str, str], list[str]] = {}
     if before.version and after.version and before.version != after.version:
@@ -94,7 +94,8 @@ def find_version_changes(before: StoredRun, after: StoredRun) -> tuple[VersionCh
         new_version = new.get((entry.node, entry.component), entry.version)
         if new_version != entry.version:
             changes.setdefault((entry.component, entry.version, new_version), []).append(entry.node)
-    return tuple(VersionChange(*change, tuple(nodes)) for change, nodes in changes.items())
+    in_place = [VersionChange(*change, tuple(nodes)) for change, nodes in changes.items()]
+    return (*in_place, *_find_new_node_versions(before, after))
 
 
 def compare_runs(before: StoredRun, after: StoredRun) -> tuple[MeasurementDifference, ...]:
@@ -243,7 +244,7 @@ def diff_runs(good: StoredRun, bad: StoredRun) -> RunDiff:
     """Ignore what differs in every run, such as IDs, times and build URLs."""
     revisions = (good.job.revision, bad.job.revision)
     return RunDiff(
-        (*find_version_changes(good, bad), *_find_new_node_versions(good, bad)),
+        find_version_changes(good, bad),
         revisions if all(revisions) and len(set(revisions)) == 2 else (),
         bool(good.plan and bad.plan) and good.plan != bad.plan,
         not (good.versions and bad.versions),

@@ -132,3 +132,10 @@ def test_version_change_lists_affected_nodes() -> None:
         VersionChange("kubelet", "v1.33", "v1.34", ("n1", "n2")),
     )
     assert find_version_changes(old, replace(_build_run(), version="")) == ()
+
+
+def test_upgrade_by_node_replacement_is_a_version_change() -> None:
+    old = replace(_build_run(), versions=(ComponentVersion("old-node", "kubelet", "v1.33"),))
+    new = replace(_build_run(), versions=(ComponentVersion("new-node", "kubelet", "v1.34"),))
+
+    assert find_version_changes(old, new) == (VersionChange("kubelet", "v1.33", "v1.34", ("new-node",)),)
