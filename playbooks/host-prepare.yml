@@ -3,7 +3,8 @@
 #
 #   ansible-playbook -i INVENTORY playbooks/host-prepare.yml --check --diff -e stressor_sshd=true
 #
-# stressor_scratch=true    creates the inventory's scratch_dir, where disk phases write as uid 65534
+# stressor_scratch=true    creates the inventory's scratch_dir, where disk phases write as uid 65534,
+#                          and labels it for SELinux, even if it exists
 # stressor_sudo_user=NAME  passwordless sudo for NAME: /etc/sudoers.d/stressor (use -K the first time)
 # stressor_sshd=true       lets sshd accept many logins at once: /etc/ssh/sshd_config.d/10-stressor.conf
 # stressor_undo=true       removes these two files; the scratch folder stays, because it may hold data

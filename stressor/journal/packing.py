@@ -2,7 +2,7 @@
 
 A line of kind PACKED_ROWS has the rows of about half a second. A row is `[layout, time, ...]`, with times in whole
 milliseconds since the line's `t`. Layouts and repeated texts are numbered, and defined in the first line that uses
-them since the last checkpoint. docs/reference/cli.md describes the rows.
+them since the last checkpoint. FORMAT.md describes the rows.
 """
 
 import math

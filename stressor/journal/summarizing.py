@@ -103,7 +103,7 @@ class WindowSummary:
         self._probe_windows.append(replace(window, from_s=from_s, to_s=to_s))
 
     def build_data(self) -> dict[str, object]:
-        """Return the summary as docs/reference/cli.md describes it."""
+        """Return the summary as FORMAT.md describes it."""
         series_rows = []
         for (signal, source), series in self._series.items():
             series.close_group()
