@@ -3,24 +3,30 @@
 The operator therefore sees any refusal and its exit code. After that the run continues without a terminal.
 """
 
-import re
+import json
+import os
 import signal
 import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import IO
 
 import click
 
 from stressor.common.fs import create_memory_file
 from stressor.common.lenient_json import parse_json_object
+from stressor.common.log import TextStream
 from stressor.common.text import render_json_document
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.controller.state import RunState, Stage
 from stressor.errors import ExitCode
 
-_RUN_LINE = re.compile(r"RUN (\S+)  suite ")
-_ARMED_LINE = re.compile(r"\S+ +\S+s  ARMED  ")
+DETACHED_VARIABLE = "_STRESSOR_DETACHED"
+"""Set for the run that `--detach` starts, which then reports when it is armed."""
+_ARMED_RUN_KEY = "armed_run"
 
 
 @dataclass(frozen=True, slots=True)
@@ -29,6 +35,34 @@ class DetachResult:
 
     run: str | None
     exit_code: int
+
+
+@dataclass(slots=True)
+class ArmingReporter:
+    """An observer of the controller that tells `start_detached` when all guards are armed. `screen` must never block.
+
+    Its record shares stderr with the progress lines, so that all earlier lines are relayed before the parent exits.
+    """
+
+    screen: TextStream
+    is_detached: bool
+    _has_reported: bool = field(default=False, init=False)
+
+    def observe_event(self, state: RunState, _event: ev.Event, _effects: tuple[fx.Effect, ...]) -> None:
+        if self.is_detached and state.stage is Stage.BASELINE and not self._has_reported:
+            self._has_reported = True
+            self.screen.write(format_armed_record(state.plan.run))
+
+
+def format_armed_record(run: str) -> str:
+    """Return one line of JSON. It is for `parse_armed_record`, and is not shown to the operator."""
+    return json.dumps({_ARMED_RUN_KEY: run}) + "\n"
+
+
+def parse_armed_record(line: bytes) -> str | None:
+    """Return the ID of the armed run, or None for any other line."""
+    run = parse_json_object(line).get(_ARMED_RUN_KEY)
+    return run if isinstance(run, str) else None
 
 
 def rebuild_arguments(ctx: click.Context, *, without: Sequence[str]) -> Iterator[str]:
@@ -56,9 +90,10 @@ def start_detached(argv: Sequence[str], stdout: IO[bytes]) -> DetachResult:
     After Ctrl-C or SIGTERM, follow it to its end. If the terminal closes before arming, stop the run, because the
     operator would never learn that it is running.
     """
-    run, signals_received = None, list[int]()
+    signals_received: list[int] = []
+    env = {**os.environ, DETACHED_VARIABLE: "1"}
     child = subprocess.Popen(
-        argv, stdin=subprocess.DEVNULL, stdout=stdout, stderr=subprocess.PIPE, start_new_session=True
+        argv, stdin=subprocess.DEVNULL, stdout=stdout, stderr=subprocess.PIPE, start_new_session=True, env=env
     )
 
     def forward_signal(number: int, _frame: object) -> None:
@@ -69,16 +104,15 @@ def start_detached(argv: Sequence[str], stdout: IO[bytes]) -> DetachResult:
     signal.signal(signal.SIGTERM, forward_signal)
     signal.signal(signal.SIGHUP, forward_signal)
     assert child.stderr is not None
-    for raw in child.stderr:
-        line = raw.decode(errors="replace")
-        try:
-            click.echo(line, err=True, nl=False)
-        except OSError:
-            forward_signal(signal.SIGTERM, None)
-        if run_match := _RUN_LINE.match(line):
-            run = run_match[1]
-        if run is not None and _ARMED_LINE.match(line) and not signals_received:
-            return DetachResult(run, ExitCode.PASS)
+    for line in child.stderr:
+        armed_run = parse_armed_record(line)
+        if armed_run is None:
+            try:
+                click.echo(line.decode(errors="replace"), err=True, nl=False)
+            except OSError:
+                forward_signal(signal.SIGTERM, None)
+        elif not signals_received:
+            return DetachResult(armed_run, ExitCode.PASS)
     code = child.wait()
     return DetachResult(None, code if code >= 0 else 128 - code)
 

@@ -1,5 +1,6 @@
 """Assemble the components of a run from its request. `execution` starts and stops them."""
 
+import os
 import queue
 import sys
 from collections.abc import Callable, Mapping
@@ -27,6 +28,7 @@ from stressor.model import Inventory, Plan, StopReason, Taint
 from stressor.plan.soak_runs import SoakInputs
 from stressor.report.request_lines import MISSES_TOPIC
 from stressor.run.control_server import ControlServer
+from stressor.run.detach import DETACHED_VARIABLE, ArmingReporter
 from stressor.run.early_verdict import EarlyVerdict
 from stressor.run.event_log import EventLogger
 from stressor.run.executor import EffectExecutor
@@ -154,6 +156,7 @@ def build_components(
         lambda _, event, __: packer.flush_if_due(event.at_s) if isinstance(event, Tick) else None,
         server_stats.observe_event,
         output.printer.observe_event,
+        ArmingReporter(request.screen, is_detached=DETACHED_VARIABLE in os.environ).observe_event,
         EventLogger(request.log).observe_event,
         control.observe_event,
         request.observer.observe_event,
