@@ -267,8 +267,9 @@ def _build_executor(
 
 def _build_cleanup_command(run: str, suspend_only: bool) -> tuple[str, ...]:
     argv = (sys.executable, "-m", "stressor", "cleanup", "--run", run)
-    flags = ("--suspend", "--timeout", "20") if suspend_only else ("--keep-lock", "--timeout", "30")
-    return (*argv, *flags)
+    if suspend_only:
+        return (*argv, "--suspend", "--timeout", "20")
+    return (*argv, "--keep-lock", "--timeout", "30", "--output", "json")
 
 
 def _build_soak_observer(request: RunRequest, clock: BootClock, record_fact: FactRecorder) -> RunObserver:

@@ -135,7 +135,8 @@ def test_cleanup_started_by_the_run_keeps_the_lock(cleanup_env: CleanupEnv) -> N
     lease_args = {"holder": "ann@desk", "run": "r1", "abort_command": "stressor abort"}
     kube.acquire_lease(**lease_args, expires_s=60, deadline_s=5.0)
     command = _build_cleanup_command("r1", suspend_only=False)
-    assert run_isolated(*command, state=cleanup_env.state).returncode == 0
+    done = run_isolated(*command, state=cleanup_env.state)
+    assert (done.returncode, json.loads(done.stdout)["objects_left"]) == (0, [])
     assert kube.read_lease(deadline_s=5.0) is not None
     assert cleanup_env.run_stressor("cleanup", "--run", "r1").returncode == 0
     assert kube.read_lease(deadline_s=5.0) is None

@@ -9,7 +9,6 @@ from stressor.state.lifeline import RunEntry
 
 
 def format_cleanup_text(result: CleanupResult) -> str:
-    """A run that calls cleanup itself keeps the first LEFT line and the last line."""
     lines = []
     if result.deleted is not None:
         summary = f"{result.deleted} objects deleted" if result.deleted else "nothing found"
