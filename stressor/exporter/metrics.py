@@ -5,6 +5,7 @@ from collections.abc import Mapping, Sequence, Set
 from types import MappingProxyType
 
 from stressor.common.results import PhaseResult
+from stressor.common.series_names import split_condition
 from stressor.history.model import StoredMeasurement, StoredPhase, StoredRun
 from stressor.history.search_answers import is_lower_bound, is_search_answer
 from stressor.regression.detect import AcknowledgedRegression
@@ -115,8 +116,8 @@ def _add_measurement(
     families: MetricFamilies, stored: StoredMeasurement, source: str, labels: Mapping[str, str]
 ) -> None:
     """Move a condition prefix (`at 0.41 cores: `) into the source label, so metric names survive plan changes."""
-    condition, colon, name = stored.measurement.name.rpartition(": ")
-    source = f"{condition}{colon}{source}"
+    condition, name = split_condition(stored.measurement.name)
+    source = f"{condition}{source}"
     add_in_base_units(families, MEASUREMENT_PREFIX, name, stored.measurement.value, source=source, **labels)
 
 

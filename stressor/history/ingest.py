@@ -11,9 +11,9 @@ from stressor import __version__, wire
 from stressor.cluster.config_snapshot import ConfigSnapshot, ConfigTopic, deserialize_snapshot
 from stressor.common.ci import CiJob
 from stressor.common.results import Measurement, PhaseResult
+from stressor.common.series_names import STEP_REFERENCE, format_step
 from stressor.errors import JournalError
 from stressor.history.measurements import (
-    STEP_REFERENCE,
     has_sound_measurements,
     list_sound_measurements,
     name_ramp_levels,
@@ -201,7 +201,7 @@ def _renumber_steps(phase: PhaseResult, first: int) -> PhaseResult:
     """Number the phase's steps from 0, so that adding a step to another phase does not shift its series."""
 
     def renumber_step(text: str) -> str:
-        return STEP_REFERENCE.sub(lambda match: f"{match[1]}step {int(match[2]) - first}", text)
+        return STEP_REFERENCE.sub(lambda match: match[1] + format_step(int(match[2]) - first), text)
 
     measurements = tuple(
         replace(measurement, source=renumber_step(measurement.source)) for measurement in phase.measurements

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from stressor.common.results import MIN_READINGS_RATIO, Measurement, PhaseResult
+from stressor.common.series_names import STEP_REFERENCE, find_step
 from stressor.history.model import CAPACITY_PREFIX
 from stressor.history.search_answers import is_search_answer
 from stressor.model import Verdict
@@ -12,15 +13,7 @@ from stressor.report import records
 from stressor.report.model import RecordData
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
-STEP_REFERENCE = re.compile(r"(^|, )step (\d{1,9})(?=$|: )")
-"""How a measurement's source ends, and how the reason for an invalid step begins."""
 CAPACITY_SOURCE = "the highest level carried"
-
-
-def find_step(text: str) -> int | None:
-    """Return the index of the step that a source or a reason names."""
-    match = STEP_REFERENCE.search(text)
-    return int(match[2]) if match else None
 
 
 def has_sound_measurements(phase: PhaseResult, started: Sequence[RecordData], planned: int) -> bool:

@@ -15,7 +15,14 @@ from stressor.report.model import RecordData
 from stressor.report.ramp_records import parse_decision
 
 NOT_RUN = "not run"
+"""`PhaseResult.measured` of a pending phase. This is a format, not a message: released journals and JSON reports have
+no other mark for such a phase, so it must not be reworded."""
 _SKIPPED_PREFIX = "skipped: "
+
+
+def is_phase_pending(phase: PhaseResult) -> bool:
+    """Return whether the phase has neither started nor been skipped, so that a later run may still run it."""
+    return phase.measured == NOT_RUN
 
 
 def list_phase_results(journal: Journal, results: Iterable[PhaseResult]) -> tuple[PhaseResult, ...]:
@@ -137,7 +144,9 @@ def _add_level_notes(phase: PhaseResult, levels: Mapping[str, tuple[str, ...]]) 
 
 def _list_deferred_phases(progress: _PlanProgress, own_results: tuple[PhaseResult, ...]) -> Iterator[PhaseResult]:
     """Yield the deferred phases, as skipped if the finished run already rules them out."""
-    verdicts = {entry.phase: entry.verdict for entry in own_results if progress.has_ended and entry.measured != NOT_RUN}
+    verdicts = {
+        entry.phase: entry.verdict for entry in own_results if progress.has_ended and not is_phase_pending(entry)
+    }
     skip_reasons = {
         entry.phase: entry.reason
         for entry in select_runnable_phases(progress.deferred, {**progress.inherited, **verdicts})[1]

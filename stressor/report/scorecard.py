@@ -8,7 +8,7 @@ from stressor.common.table import render_table
 from stressor.common.text import WIDTH, escape_to_ascii, format_item, format_row, wrap_command
 from stressor.model import Verdict
 from stressor.report.model import RunReport
-from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
+from stressor.report.phase_progress import is_phase_pending, list_inherited_phases
 from stressor.report.resume_command import build_resume_command
 
 SCORECARD_COLUMNS = ("phase", "measured", "limit", "verdict", "bottleneck", "confidence")
@@ -110,7 +110,7 @@ def get_resume_hint(report: RunReport) -> tuple[tuple[str, ...], str]:
     An interrupted soak is always listed, because its command first checks that the run has ended and its load is dead.
     """
     has_ended = report.exit_code is not None and all(proof.proven for proof in report.proofs)
-    remaining = tuple(phase.phase for phase in report.phases if phase.measured == NOT_RUN)
+    remaining = tuple(phase.phase for phase in report.phases if is_phase_pending(phase))
     soaks = tuple(phase.phase for phase in report.phases if phase.soak is not None and phase.soak.is_resumable)
     if soaks:
         return (*soaks, *remaining), build_resume_command(report.run, report.suite, report.argv)

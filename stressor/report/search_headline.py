@@ -17,7 +17,7 @@ from stressor.report.capacity import (
     was_stopped,
 )
 from stressor.report.model import CapacityLine, Fix, Headline, Outcome, RunReport, UnmeasuredFact
-from stressor.report.phase_progress import NOT_RUN
+from stressor.report.phase_progress import NOT_RUN, is_phase_pending
 from stressor.report.search_advice import LOWER_CEILING_CODE, NO_ANSWER_CODE
 from stressor.report.search_phases import get_resource_name
 from stressor.report.search_text import (
@@ -71,7 +71,7 @@ def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[P
 def build_resource_line(phase: PhaseResult) -> CapacityLine:
     """Only a search that passed shows a number as its answer."""
     capacity, search = phase.capacity, get_search(phase)
-    if phase.measured == NOT_RUN:
+    if is_phase_pending(phase):
         return CapacityLine(phase.phase, get_resource_name(phase.kind), phase.verdict, NOT_RUN, "")
     if capacity is None or search is None:
         return _build_line_without_search(phase)

@@ -29,7 +29,7 @@ from stressor.report.model import (
     StepFact,
     StopFact,
 )
-from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
+from stressor.report.phase_progress import is_phase_pending, list_inherited_phases
 from stressor.report.proofs import ProofTracker
 from stressor.report.resume_command import build_resume_command
 from stressor.report.search_progress import SearchTracker
@@ -417,7 +417,7 @@ def _choose_next_command(
     if started and not cleaned:
         return f"stressor cleanup --run {header.run}"
     completed = builder.stop is None and builder.exit_code is not None and started
-    if completed and any(phase.measured == NOT_RUN for phase in phases):
+    if completed and any(is_phase_pending(phase) for phase in phases):
         return build_resume_command(header.run, header.suite, header.argv)
     return f"stressor report {header.run}"
 

@@ -43,7 +43,7 @@ from stressor.report.model import (
     StopFact,
 )
 from stressor.report.operator_stop import format_run_verdict
-from stressor.report.phase_progress import NOT_RUN
+from stressor.report.phase_progress import is_phase_pending
 from stressor.report.recovery import render_recovery_details, render_recovery_outcome
 from stressor.report.request_details import render_request_details, render_trials
 from stressor.report.scorecard import list_all_phases, render_phase_lines, render_scorecard, render_short_scorecard
@@ -360,7 +360,7 @@ def render_run_summary(
         yield escape_to_ascii(f"{'RESUME':<9} {soak_resume_command}")
     if not is_capacity:
         yield verdict_line
-    has_waiting_phases = any(phase.measured == NOT_RUN for phase in phases)
+    has_waiting_phases = any(is_phase_pending(phase) for phase in phases)
     next_command = _choose_next_command(run, finish, headline, recovery, resume_command if has_waiting_phases else "")
     # Not wrapped, so that it can be copied.
     yield escape_to_ascii(f"{'NEXT':<9} {next_command}")

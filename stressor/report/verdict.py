@@ -15,7 +15,7 @@ from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.journal.records import JournalRecord
 from stressor.model import Verdict
 from stressor.report import records
-from stressor.report.phase_progress import NOT_RUN, list_inherited_phases
+from stressor.report.phase_progress import is_phase_pending, list_inherited_phases
 
 RULES_VERSION = 3
 """A journal is evaluated by the rules that it names. Without this record, it follows version 1."""
@@ -86,7 +86,7 @@ def _worsen(result: RunVerdict, verdicts: Iterable[Verdict], reason: str) -> Run
 
 
 def _describe_phases(phases: tuple[PhaseResult, ...]) -> str:
-    waiting = [phase.phase for phase in phases if phase.measured == NOT_RUN]
+    waiting = [phase.phase for phase in phases if is_phase_pending(phase)]
     measured = merge_verdicts(phase.verdict for phase in phases if phase.phase not in waiting)
     rest = f"; still to be run: {', '.join(waiting)}" if waiting else ""
     return f"what was measured: {measured}{rest}"

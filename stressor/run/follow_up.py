@@ -18,7 +18,7 @@ from stressor.model import Plan
 from stressor.plan.service import PlanSource, restrict_to_phases
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport
-from stressor.report.phase_progress import NOT_RUN
+from stressor.report.phase_progress import is_phase_pending
 from stressor.state.lifeline import get_journal_path, get_lifeline_path, get_state_dir, read_lifeline
 from stressor.state.lookup import find_journal, find_run_entry
 
@@ -83,7 +83,7 @@ def is_reservation_kept(exit_code: int, *, was_stop_requested: bool) -> bool:
 
 def is_follow_up_due(plan: Plan, source: PlanSource, exit_code: int, phases: Sequence[PhaseResult]) -> bool:
     """Return whether the run of `plan` completed and has left a deferred phase that can run."""
-    waiting = {phase.phase for phase in phases if phase.measured == NOT_RUN}
+    waiting = {phase.phase for phase in phases if is_phase_pending(phase)}
     return (
         exit_code in COMPLETED_CODES and any(phase.name in waiting for phase in plan.deferred) and source.has_follow_up
     )
@@ -107,7 +107,7 @@ def select_run_to_resume(run: str, source: PlanSource) -> str:
     if (
         is_same_suite
         and report.exit_code in COMPLETED_CODES
-        and all(phase.measured != NOT_RUN for phase in report.phases)
+        and all(not is_phase_pending(phase) for phase in report.phases)
     ):
         raise ChainComplete(report)
     return run if report.run == given.run else report.run

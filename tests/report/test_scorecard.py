@@ -14,6 +14,7 @@ from stressor.model import AcceptedFailure, Inventory, StopReason, Verdict
 from stressor.report import json, markdown, text
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport
+from stressor.report.phase_progress import is_phase_pending
 from stressor.report.records import parse_phase_result
 from stressor.report.scorecard import list_overrides, rank_findings, render_scorecard, summarize_overrides
 from stressor.report.text import render_run_summary
@@ -169,6 +170,12 @@ def use_longer_plan(items: list[tuple[float, str, object]]) -> list[tuple[float,
 
 def summarize_phases(report: RunReport) -> list[tuple[str, Verdict, str]]:
     return [(item.phase, item.verdict, item.measured) for item in report.phases]
+
+
+@pytest.mark.parametrize(("measured", "is_pending"), [("not run", True), ("skipped: cpu failed", False), ("", False)])
+def test_pending_phase_is_recognised_in_a_released_record(measured: str, is_pending: bool) -> None:
+    phase = parse_phase_result({"phase": "soak", "kind": "soak", "verdict": "unknown", "measured": measured})
+    assert is_phase_pending(phase) is is_pending
 
 
 def test_unreached_phase_is_listed_and_can_be_resumed() -> None:

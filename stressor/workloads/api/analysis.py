@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.series_names import format_step, format_step_reason, format_step_source
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.rate_limit import DEFAULT_RATE_PER_S
@@ -186,9 +187,9 @@ def _collect_measurements(
         steps = [entry for entry in steps if entry.step is phase.steps[0]]
         readiness = [entry for entry in readiness if entry.name.startswith("quiet_") or "flap" in entry.name]
     for entry in steps:
-        label = capacity.FIRST_LEVEL if phase.ramp else f"step {entry.step.index}"
+        label = capacity.FIRST_LEVEL if phase.ramp else format_step(entry.step.index)
         for measurement in _measure_step_and_verbs(phase, entry):
-            yield replace(measurement, source=measurement.source.replace(f"step {entry.step.index}", label))
+            yield replace(measurement, source=measurement.source.replace(format_step(entry.step.index), label))
         if bounds.servers:
             label = capacity.FIRST_LEVEL if phase.ramp else f"at {_format_rate(entry.rate_per_s)}"
             yield measure_slowest_median(label, bounds.servers, entry.step.held)
@@ -240,7 +241,7 @@ def _measure_step_and_verbs(phase: PhaseEvidence, api_step: ApiStep) -> Iterator
     yield from measure_api_step(api_step.step, api_step.server_stats)
     if api_step.step.held is not None:
         yield from api_latency.measure_verb_latencies(
-            phase, (api_step.step.held,), source_suffix=f", step {api_step.step.index}"
+            phase, (api_step.step.held,), source_suffix=format_step_source("", api_step.step.index)
         )
 
 
@@ -287,11 +288,11 @@ def _describe_missing_metrics(api_steps: Sequence[ApiStep]) -> Iterator[str]:
     for api_step in api_steps:
         for stats in api_step.server_stats:
             if stats.served is None:
-                yield f"step {api_step.step.index}: no request metrics from {stats.server}: {stats.error}"
+                yield format_step_reason(api_step.step.index, f"no request metrics from {stats.server}: {stats.error}")
                 continue
             for verb in _find_untimed_verbs(api_step.step.results, stats.server, stats.served):
                 message = f"{stats.server} reports no latency for {verb} requests"
-                yield f"step {api_step.step.index}: {message}"
+                yield format_step_reason(api_step.step.index, message)
 
 
 def _find_untimed_verbs(results: Sequence[LoadResult], server: str, served: ServedRequests) -> Iterator[ApiVerb]:

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from stressor.common.results import Measurement
+from stressor.common.series_names import format_step_source
 from stressor.common.units import format_duration
 from stressor.model import ApiVerb, LoadResult
 from stressor.workloads.api.parse import PriorityLevelStats, RequestLatencies, ServedRequests
@@ -76,7 +77,7 @@ def measure_request_count(step: StepEvidence) -> Measurement:
         int(sum(result.metrics.get(f"requests_{kind}_count", 0.0) for result in step.results))
         for kind in ("made", "asked")
     )
-    source = f"this run's clients, step {step.index}"
+    source = format_step_source("this run's clients", step.index)
     return Measurement("requests_made_count", float(made), source, made, planned)
 
 
@@ -122,7 +123,7 @@ def _measure_server_latency(
         return
     by_server = [(stats.server, stats.verbs[verb]) for stats in server_stats if verb in stats.verbs]
     server, latencies = max(by_server, key=lambda entry: entry[1].p99_s, default=("the API servers", None))
-    source = f"apiserver_request_duration_seconds of {server}, step {step.index}"
+    source = format_step_source(f"apiserver_request_duration_seconds of {server}", step.index)
     expected = next((_get_client_count(entry, verb) for entry in step.results if entry.node == server), None)
     p50_s, p99_s, count = (latencies.p50_s, latencies.p99_s, latencies.count) if latencies else (None, None, 0)
     yield Measurement(f"api_{verb}_p50_s", p50_s, source, count, expected)
@@ -140,7 +141,7 @@ def measure_client_latency(step: StepEvidence, verb: ApiVerb) -> Iterator[Measur
     if not results:
         return
     slowest = max(results, key=lambda result: result.metrics[f"client_{verb}_p99_s"])
-    source = f"this run's clients of {slowest.node}, step {step.index}"
+    source = format_step_source(f"this run's clients of {slowest.node}", step.index)
     for name in (f"client_{verb}_p50_s", f"client_{verb}_p99_s"):
         yield Measurement(name, slowest.metrics.get(name), source, _get_client_count(slowest, verb))
 
@@ -150,7 +151,7 @@ def _measure_rejections(step: StepEvidence, server_stats: Sequence[ApiServerStat
     reported = [stats.served.throttled for stats in server_stats if stats.served is not None]
     counts = [count for count in reported if count is not None]
     total = float(sum(counts)) if counts and len(counts) == len(server_stats) else None
-    source = f"apiserver_request_total, step {step.index}"
+    source = format_step_source("apiserver_request_total", step.index)
     return Measurement("api_429_count", total, source, len(counts), len(server_stats))
 
 
@@ -158,7 +159,7 @@ def _measure_flow_control(step: StepEvidence, server_stats: Sequence[ApiServerSt
     names = sorted({level.name for stats in server_stats for level in stats.levels})
     if not names:
         # The source identifies a series in the history, so its wording must not change.
-        source = f"no API server tells of flow control, step {step.index}"
+        source = format_step_source("no API server tells of flow control", step.index)
         yield Measurement("queue_wait_p99_s", None, source, 0, len(server_stats))
     for name in names:
         yield from _measure_priority_level(step, server_stats, name)
@@ -170,7 +171,7 @@ def _measure_priority_level(
     reporting = [entry for entry in server_stats if entry.served is not None and entry.served.levels is not None]
     matching = [(entry.server, lv) for entry in reporting for lv in entry.levels if lv.name == name]
     waits = [(server, level.waits) for server, level in matching if level.waits is not None]
-    source = f"priority level {name}, step {step.index}"
+    source = format_step_source(f"priority level {name}", step.index)
     if waits:
         server, slowest = max(waits, key=lambda entry: entry[1].p99_s)
         yield Measurement("queue_wait_p99_s", slowest.p99_s, f"{server}, {source}", slowest.count)

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import cast
 
 from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.series_names import format_step_source
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
@@ -179,7 +180,7 @@ def _report_step(totals: StepTotals) -> Iterator[Finding]:
 
 
 def _measure_step(totals: StepTotals) -> Iterator[Measurement]:
-    source, made = f"vegeta, step {totals.step.index}", round(totals.sum_metric(parse.MADE))
+    source, made = format_step_source("vegeta", totals.step.index), round(totals.sum_metric(parse.MADE))
     yield Measurement(parse.OFFERED, totals.offered_per_s, source, made)
     yield Measurement("requests_answered_per_s", totals.answered_per_s, source, made)
     yield Measurement("requests_failed_ratio", totals.failed_ratio, source, made)

@@ -13,6 +13,7 @@ from typing import Any, TypeVar, cast
 
 from stressor.common.results import MIN_READINGS_RATIO, Finding, PhaseResult
 from stressor.common.search_results import SearchTrial
+from stressor.common.series_names import format_step_reason
 from stressor.model import DEFAULT_OBJECTIVE, LoadResult, Objective, ProbeWindow, Ramp, RampStop, StepPart, Verdict
 
 READYZ_LATENCY_SIGNAL = "apiserver_readyz_s"
@@ -242,7 +243,7 @@ def sort_findings(findings: Iterable[Finding]) -> tuple[Finding, ...]:
 
 def format_step_reasons(invalid: Mapping[int, Iterable[str]]) -> tuple[str, ...]:
     """Prefix each reason with its step index."""
-    return tuple(f"step {index}: {reason}" for index, reasons in invalid.items() for reason in reasons)
+    return tuple(format_step_reason(index, reason) for index, reasons in invalid.items() for reason in reasons)
 
 
 def evaluate_load_only_phase(phase: PhaseEvidence) -> PhaseResult:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 from stressor.common.request_results import LatencyPoint, MissPeriod, ObjectiveWindow, RequestSummary, RequestType
 from stressor.common.results import Finding, PhaseResult
+from stressor.common.series_names import format_step_reason
 from stressor.common.text import format_name_list
 from stressor.common.verdict import merge_verdicts
 from stressor.model import API_ENDPOINT_SOURCE, MAX_PROBED_SERVERS, ProbeVerb, ProbeWindow, Verdict
@@ -246,11 +247,12 @@ def _describe_unmeasured_load(phase: PhaseEvidence, summary: RequestSummary | No
         for server in servers:
             longest_s = max(list_pauses_s((window for window in measured if window.server == server), span))
             if longest_s >= OUTAGE_S:
-                return (
-                    f"step {step.index}: the probe measured no {judged if summary else 'requests'} to {server} for "
+                reason = (
+                    f"the probe measured no {judged if summary else 'requests'} to {server} for "
                     f"{format_length(longest_s)} (limit {OUTAGE_S:g} s), which could hide an outage; see the run's "
                     "`probe` lines for the cause"
                 )
+                return format_step_reason(step.index, reason)
     return ""
 
 

@@ -4,6 +4,7 @@ readiness."""
 from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
+from stressor.common.series_names import format_step_source
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.controller.rate_limit import PERF_LOADS, get_load_name, is_gateway_client
@@ -258,7 +259,7 @@ def _report_stalls(phase: PhaseEvidence) -> Iterator[Finding]:
 def _measure_writes(valid_steps: Sequence[tuple[StepEvidence, WritePerf]]) -> Iterator[Measurement]:
     for step, perf in valid_steps:
         client = _GATEWAY_SOURCE if is_gateway_client(step.params) else "etcdctl check perf --load="
-        source = f"{client}{perf.load}, step {step.index}"
+        source = format_step_source(f"{client}{perf.load}", step.index)
         rate = perf.writes_per_s
         high = None if rate is None else rate + 1
         yield Measurement("etcd_writes_per_s", rate, source, low=rate, high=high)

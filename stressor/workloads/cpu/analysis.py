@@ -4,13 +4,13 @@ The verdict uses the latency probe, or without one the client-side /readyz laten
 latency, etcd fsyncs and CPU pressure are reported beside it.
 """
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from statistics import median
 
 from stressor.common.results import Capacity, Finding, LatencyChange, Measurement, PhaseResult
+from stressor.common.series_names import format_cores_prefix, format_step_reason, parse_cores
 from stressor.common.units import format_number
 from stressor.model import Verdict
 from stressor.stats.knee import MIN_SAMPLES, SLO_RATIO, InconclusiveRamp, Knee, NoKnee, RampStep, find_knee
@@ -52,7 +52,7 @@ HINGE_SEED = 1
 """Fixed, so that a journal always gives the same hinge interval."""
 
 KNEE_CORES, HINGE_CORES = knee.KNEE_CORES, "hinge_cores"
-_LATENCY_AT = re.compile(rf"at (\d+(?:\.\d+)?(?:e[+-]\d\d)?) cores: {RAMP_SIGNALS[READYZ_LATENCY_SIGNAL][0]}")
+_CLIENT_LATENCY_NAME = RAMP_SIGNALS[READYZ_LATENCY_SIGNAL][0]
 
 RampOutcome = Knee | NoKnee | InconclusiveRamp
 
@@ -122,7 +122,9 @@ def _evaluate_ramp(phase: PhaseEvidence) -> PhaseResult:
     recoveries = api_latency.evaluate_recoveries(phase)
     unrecovered = tuple(api_latency.describe_unrecovered_servers(recoveries))
     invalid = (
-        f"step {step.index}: {reason}" for step in phase.steps for reason in find_ramp_invalid_reasons(phase, step)
+        format_step_reason(step.index, reason)
+        for step in phase.steps
+        for reason in find_ramp_invalid_reasons(phase, step)
     )
     valid = not isinstance(outcome, InconclusiveRamp) and not unrecovered
     change = _measure_readyz_change(phase, server, outcome)
@@ -255,14 +257,22 @@ def _format_confidence(phase: PhaseEvidence) -> str:
 
 def get_ramp_latencies_s(result: PhaseResult) -> tuple[tuple[float, float], ...]:
     """Return (busy cores, client latency) from a ramp's measurements, in ascending order."""
-    matches = ((_LATENCY_AT.fullmatch(measurement.name), measurement.value) for measurement in result.measurements)
-    return tuple(sorted((float(matched[1]), value) for matched, value in matches if matched and value is not None))
+    points = []
+    for measurement in result.measurements:
+        cores = parse_cores(measurement.name, _CLIENT_LATENCY_NAME)
+        if cores is not None and measurement.value is not None:
+            points.append((cores, measurement.value))
+    return tuple(sorted(points))
 
 
 def list_unmeasured_cores(result: PhaseResult) -> list[float]:
     """Return the busy cores of a ramp's levels whose client latency is unknown."""
-    unknown = [measurement.name for measurement in result.measurements if measurement.value is None]
-    return [float(matched[1]) for matched in map(_LATENCY_AT.fullmatch, unknown) if matched]
+    unmeasured = []
+    for measurement in result.measurements:
+        cores = parse_cores(measurement.name, _CLIENT_LATENCY_NAME)
+        if cores is not None and measurement.value is None:
+            unmeasured.append(cores)
+    return unmeasured
 
 
 def _measure_knee(outcome: RampOutcome, server: str) -> Iterator[Measurement]:
@@ -290,7 +300,7 @@ def _measure_signals(phase: PhaseEvidence, achieved: Mapping[float | None, float
             if matching:
                 yield _measure_worst_host(achieved.get(load, load), windows, matching)
         yield from api_latency.measure_verb_latencies(
-            phase, windows, name_prefix=f"at {achieved.get(load, load):.2g} cores: "
+            phase, windows, name_prefix=format_cores_prefix(achieved.get(load, load))
         )
 
 
@@ -299,8 +309,7 @@ def _measure_worst_host(load: float, windows: Sequence[TimeWindow], candidates: 
     name, source = RAMP_SIGNALS[candidates[0].signal]
     host, value, count = find_highest_median(candidates, *windows)
     expected = sum(int(window.length_s / candidates[0].period_s) for window in windows)
-    # The name is the key of a series in the history, so its format must not change.
-    name = f"at {load:.2g} cores: {name}"
+    name = format_cores_prefix(load) + name
     return Measurement(name, value, source.format(host or candidates[0].source), count, expected)
 
 

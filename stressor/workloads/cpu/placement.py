@@ -12,6 +12,7 @@ from enum import StrEnum
 from statistics import fmean, median
 
 from stressor.common.results import Finding, Measurement, PhaseResult
+from stressor.common.series_names import format_step_reason
 from stressor.controller.arms import ArmComparison, ArmSample, compare_arms, format_arm_comparison
 from stressor.model import Verdict
 from stressor.stats.inference import count_pairs_needed
@@ -77,7 +78,9 @@ def evaluate_node_rotation(phase: PhaseEvidence, validate_step: StepValidator) -
 
 def _build_result(phase: PhaseEvidence, main: ArmComparison, reference: str, reasons: Sequence[str]) -> PhaseResult:
     """Build a result from the comparison that decides the verdict. `reasons` has one entry per step, empty if valid."""
-    invalid = tuple(f"step {step.index}: {reason}" for step, reason in zip(phase.steps, reasons, strict=True) if reason)
+    invalid = tuple(
+        format_step_reason(step.index, reason) for step, reason in zip(phase.steps, reasons, strict=True) if reason
+    )
     measured, confidence = "effect of load placement: unknown", ""
     if ratio := main.ratio:
         times = f"{ratio.ratio:.2f} ({ratio.low:.2f} to {ratio.high:.2f}) times"

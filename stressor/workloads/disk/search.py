@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.search_results import SearchTrial, TrialOutcome
+from stressor.common.series_names import format_step_reason
 from stressor.common.text import format_name_list
 from stressor.model import Comparison, Inventory, LoadLimit, LoadResult, Plan, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, sort_findings
@@ -72,7 +73,7 @@ def _describe_io_error(phase: PhaseEvidence) -> str:
     for step in phase.steps:
         for load in step.results:
             if load.verdict is Verdict.FAIL:
-                return f"step {step.index}: fio failed on {load.node}: {'; '.join(load.problems)}"
+                return format_step_reason(step.index, f"fio failed on {load.node}: {'; '.join(load.problems)}")
     return ""
 
 

@@ -17,6 +17,7 @@ from stressor.workloads.base.analysis import (
 from stressor.workloads.base.probe_latency import list_probed_servers
 from stressor.workloads.base.slowdown import review_slowdown_advice
 from stressor.workloads.memory import latency, parse
+from stressor.workloads.memory.kernel_log import OomLimit
 from stressor.workloads.memory.latency import MemoryLatency, format_size
 from stressor.workloads.memory.parse import SETUP_TOPIC, CollectionPoint, get_node_state
 
@@ -176,8 +177,9 @@ def report_notes(phase: PhaseEvidence) -> Iterator[Finding]:
     for step in phase.steps:
         for node in step.nodes:
             for victim in dict.fromkeys(parse.list_oom_victims(step, node)):
-                if victim.startswith("own "):
-                    text = f"{node}: {victim.removeprefix('own ')} was OOM-killed at its memory limit"
+                limit, process = parse.parse_oom_victim(victim)
+                if limit is OomLimit.OWN:
+                    text = f"{node}: {process} was OOM-killed at its memory limit"
                     yield Finding(Verdict.PASS, text, "raise the limit if the pod is yours", code="cgroup-oom-kill")
 
 

@@ -8,6 +8,7 @@ from stressor import wire
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts, parse_unsigned_int
 from stressor.workloads.base.analysis import StepEvidence, get_number
 from stressor.workloads.memory import kernel_log
+from stressor.workloads.memory.kernel_log import OomLimit
 
 SCRIPT_NAME = "memory"
 _COUNTERS_SCRIPT = """\
@@ -61,7 +62,20 @@ def _parse_oom_kills(lines: Sequence[str]) -> Iterator[str]:
     killed_pids = {kill.pid for kill in kills}
     kills += [task for task in kernel_log.parse_chosen_tasks(lines) if task.pid not in killed_pids]
     for kill in kills:
-        yield f"{kill.limit} {kill.victim}"
+        yield format_oom_victim(kill)
+
+
+def format_oom_victim(kill: kernel_log.LoggedKill) -> str:
+    """Return an item of `HostMemory.killed`. This is a format, not a message: released journals hold it."""
+    return f"{kill.limit} {kill.victim}"
+
+
+def parse_oom_victim(victim: str) -> tuple[OomLimit | None, str]:
+    """Return the limit and the process in a result of `format_oom_victim`. The limit is None if it is unknown."""
+    limit, _, process = victim.partition(" ")
+    if limit not in tuple(OomLimit):
+        return None, victim
+    return OomLimit(limit), process
 
 
 # Fact topics: "node" is one node at one moment, from the API or the host; "events" are those since the step began;
@@ -155,8 +169,9 @@ def _check_node_states(step: StepEvidence) -> Iterator[str]:
             yield f"{name} came under MemoryPressure"
         yield from _check_readiness(name, before, later)
         for victim in list_oom_victims(step, name):
-            if victim.startswith("node "):
-                yield f"{name}: out of memory: the kernel killed {victim.removeprefix('node ')}"
+            limit, process = parse_oom_victim(victim)
+            if limit is OomLimit.NODE:
+                yield f"{name}: out of memory: the kernel killed {process}"
 
 
 def describe_unready_nodes(step: StepEvidence) -> Iterator[str]:

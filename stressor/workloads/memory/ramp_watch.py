@@ -11,8 +11,9 @@ from dataclasses import dataclass, field
 
 from stressor.kube.model import EventFacts
 from stressor.kubelet.limits import compute_memory_reserve_bytes
+from stressor.workloads.memory.kernel_log import OomLimit
 from stressor.workloads.memory.latency import format_size
-from stressor.workloads.memory.parse import CollectionPoint, HostMemory, is_memory_eviction
+from stressor.workloads.memory.parse import CollectionPoint, HostMemory, is_memory_eviction, parse_oom_victim
 
 
 @dataclass(slots=True)
@@ -55,8 +56,8 @@ class RampWatch:
                 if victim in first.killed or kill_count == 0:
                     continue
                 victims[victim] = max(victims[victim], times_logged)
-                scope, _, process = victim.partition(" ")
-                if scope == "node":
+                limit, process = parse_oom_victim(victim)
+                if limit is OomLimit.NODE:
                     self._victim_faults[f"{node} ran out of memory, and the kernel killed {process}"] = None
             if when is CollectionPoint.AFTER:
                 self._final_kill_counts[node] = kill_count

@@ -9,6 +9,7 @@ import pytest
 
 from stressor.common.framing import parse_facts
 from stressor.workloads.memory import parse as memory_parse
+from stressor.workloads.memory.kernel_log import LoggedKill, OomLimit
 from stressor.workloads.memory.parse import HostMemory
 
 SHELLS = {"dash": ["dash"], "bash": ["bash"], "busybox": ["busybox", "ash"]}
@@ -98,3 +99,13 @@ def test_group_kill_lists_every_counted_victim(limit: str, whose: str) -> None:
     killed = parse_lines(build_kill_line(limit, "java", 7), *lines).killed
     assert killed == (f"{whose} java[7]", f"{whose} sh[6]", f"{whose} java[7]")
     assert parse_lines(*lines).killed == (), "without a summary line, the limit is unknown"
+
+
+@pytest.mark.parametrize(("limit", "stored"), [(OomLimit.NODE, "node a b[7]"), (OomLimit.OWN, "own a b[7]")])
+def test_oom_victim_is_stored_as_released_and_read_back(limit: OomLimit, stored: str) -> None:
+    assert memory_parse.format_oom_victim(LoggedKill("a b", "7", limit)) == stored
+    assert memory_parse.parse_oom_victim(stored) == (limit, "a b[7]")
+
+
+def test_oom_victim_in_another_format_has_no_limit() -> None:
+    assert memory_parse.parse_oom_victim("java[7]") == (None, "java[7]")
