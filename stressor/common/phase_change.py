@@ -4,7 +4,10 @@ import shlex
 from collections.abc import Iterable
 from dataclasses import dataclass
 
+from stressor import wire
 
+
+@wire.names(optional=["settings", "soak_for_s"])
 @dataclass(frozen=True, slots=True)
 class PhaseChange:
     """`settings` are KEY=VALUE, as in `--set PHASE.KEY=VALUE`. `soak_for_s` is the value of `--for`."""

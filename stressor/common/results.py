@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from stressor import wire
+from stressor.common.phase_change import PhaseChange
 from stressor.common.request_results import LatencyPoint, RequestSummary, RequestType
 from stressor.common.search_results import SearchSummary
 from stressor.common.soak_results import SoakSummary, TimelineEvent
@@ -31,14 +32,14 @@ class Measurement:
     high: float | None = None
 
 
-@wire.names(optional=["code", "settings", "command"])
+@wire.names(optional=["code", "settings", "command", "change"])
 @dataclass(frozen=True, slots=True)
 class Finding:
     """An observation for the operator, with advice and a stable `code`. Lists are sorted most severe first.
 
     `severity` is FAIL if it must be fixed before production, UNKNOWN if it could not be determined, and PASS if it is
     informational. `settings` are the values that the advice gives keys of the phase, as KEY=VALUE. `command` runs the
-    suite again as the advice says.
+    suite again as the advice says, and `change` is what that command changes in the phase.
     """
 
     severity: Verdict
@@ -47,6 +48,7 @@ class Finding:
     code: str = ""
     settings: tuple[str, ...] = ()
     command: str = ""
+    change: PhaseChange | None = None
 
 
 @wire.names(renamed={"request_type": "type"})

@@ -2,7 +2,6 @@
 
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import pairwise
 
 from stressor.common.phase_change import PhaseChange
 from stressor.common.results import PhaseResult
@@ -52,7 +51,7 @@ def build_other_phases_command(report: Mapping[str, object], argv: Sequence[str]
 
 def build_advised_command(report: Mapping[str, object], argv: Sequence[str], run_args: Sequence[str]) -> str:
     """Return the `nightly` command with the settings that the run advises for its inconclusive phases, or ""."""
-    changes = list(_list_advised_changes(report, run_args[0]))
+    changes = list(_list_advised_changes(report))
     if not changes:
         return ""
     args = list(_get_nightly_args(argv, run_args))
@@ -64,20 +63,15 @@ def build_advised_command(report: Mapping[str, object], argv: Sequence[str], run
     return shlex.join(("stressor", *args))
 
 
-def _list_advised_changes(report: Mapping[str, object], phasefile: str) -> Iterator[PhaseChange]:
+def _list_advised_changes(report: Mapping[str, object]) -> Iterator[PhaseChange]:
+    if report.get("is_saved_plan") is True:
+        # A saved plan takes no settings. Its fixes are for the phase file that it came from.
+        return
     inconclusive = {phase.phase for phase in parse_phases(report) if phase.verdict is Verdict.UNKNOWN}
-    for fix in records.get_mappings(records.get_mapping(report, "headline"), "fixes"):
-        phase = records.get_text(fix, "phase")
-        fix_args = shlex.split(records.get_text(fix, "command"))
-        # A saved plan takes no settings. Its fixes name the phase file that it came from.
-        if phase not in inconclusive or phasefile not in fix_args:
-            continue
-        settings = []
-        for option, value in pairwise(fix_args):
-            if option == "--set" and value.startswith(f"{phase}."):
-                settings.append(value.removeprefix(f"{phase}."))
-        if settings:
-            yield PhaseChange(phase, tuple(settings))
+    for data in records.get_mappings(records.get_mapping(report, "headline"), "fixes"):
+        change = records.parse_fix(data).change
+        if change is not None and change.settings and change.phase in inconclusive:
+            yield change
 
 
 def _get_nightly_args(argv: Sequence[str], run_args: Sequence[str]) -> Sequence[str]:

@@ -75,7 +75,7 @@ def add_advice_commands(report: RunReport, journal: Journal) -> RunReport:
             findings.insert(0, _MEASURE_LONGER)
         for index, finding in enumerate(findings):
             if run_args and (change := choose_change(finding, phase, own_steps)):
-                findings[index] = replace(finding, command=build_rerun_command(run_args, change))
+                findings[index] = replace(finding, command=build_rerun_command(run_args, change), change=change)
         phases.append(replace(phase, findings=tuple(findings)))
     return replace(report, phases=tuple(phases))
 

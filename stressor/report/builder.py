@@ -43,4 +43,5 @@ def build_report(journal: Journal) -> RunReport:
     """Build the report. Records of unknown kinds are listed and otherwise ignored."""
     report = summarize_run(journal, evaluate_phases(journal))
     report = add_search_advice(add_advice_commands(report, journal), journal)
-    return replace(report, stop=report.stop and add_stop_evidence(report.stop, journal))
+    is_saved_plan = journal.header is not None and bool(journal.header.saved_plan_args)
+    return replace(report, stop=report.stop and add_stop_evidence(report.stop, journal), is_saved_plan=is_saved_plan)

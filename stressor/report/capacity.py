@@ -140,7 +140,7 @@ def rank_fixes(phases: Sequence[PhaseResult], first: Sequence[Fix] = ()) -> tupl
         for finding in phase.findings:
             if (rank := _rank_fix(phase, finding)) is not None:
                 turns[phase.phase, rank] += 1
-                fix = Fix(phase.phase, finding.text, finding.advice, finding.command)
+                fix = Fix(phase.phase, finding.text, finding.advice, finding.command, finding.change)
                 ranked.append(((rank, turns[phase.phase, rank]), fix))
     distinct: dict[str, Fix] = {}
     for fix in (*first, *(fix for _, fix in sorted(ranked, key=lambda entry: entry[0]))):

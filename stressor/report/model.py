@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor import wire
+from stressor.common.phase_change import PhaseChange
 from stressor.common.results import PhaseResult
 from stressor.controller.dependencies import ResumedRun
 from stressor.model import PROVEN, AcceptedFailure, ExcludedNode, HostState, OperatorStop, Verdict
@@ -265,7 +266,8 @@ class RecoveryFact:
 
 
 @wire.names(
-    renamed={"user": "who", "is_truncated": "cut", "manual_abort_commands": "by_hand"}, optional=["search_status"]
+    renamed={"user": "who", "is_truncated": "cut", "manual_abort_commands": "by_hand"},
+    optional=["search_status", "is_saved_plan"],
 )
 @dataclass(frozen=True, slots=True)
 class RunReport:
@@ -274,6 +276,7 @@ class RunReport:
     `exit_code` is None if the run was killed or is still running. `phases` includes planned phases that never started.
     `manual_abort_commands` has, for each route, an abort command that needs no files. `continued` is the run that this
     one resumes. `search_status` has a line for each capacity search that an unfinished run has begun.
+    `is_saved_plan`: the run was started from a saved plan, which takes no --set.
     """
 
     run: str
@@ -305,6 +308,7 @@ class RunReport:
     unknown_kinds: tuple[str, ...]
     continued: ResumedRun | None
     search_status: tuple[str, ...] = ()
+    is_saved_plan: bool = False
 
 
 class Outcome(StrEnum):
@@ -337,15 +341,19 @@ class CapacityLine:
     command: str = ""
 
 
-@wire.names(optional=["command"])
+@wire.names(optional=["command", "change"])
 @dataclass(frozen=True, slots=True)
 class Fix:
-    """Something to fix. Either `problem` or `action` may be empty. `command` carries out the action."""
+    """Something to fix. Either `problem` or `action` may be empty.
+
+    `command` carries out the action, and `change` is what that command changes in the phase.
+    """
 
     phase: str
     problem: str
     action: str
     command: str = ""
+    change: PhaseChange | None = None
 
 
 @wire.names(

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import TypeVar
 
+from stressor.common.phase_change import PhaseChange
 from stressor.common.request_results import RequestSummary
 from stressor.common.results import (
     Capacity,
@@ -291,10 +292,7 @@ def parse_headline(data: RecordData) -> Headline | None:
         sentences=get_texts(data, "sentences"),
         capacities=tuple(map(_parse_capacity_line, get_mappings(data, "capacities"))),
         bottleneck=get_text(data, "bottleneck"),
-        fixes=tuple(
-            Fix(get_text(fix, "phase"), get_text(fix, "problem"), get_text(fix, "action"), get_text(fix, "command"))
-            for fix in get_mappings(data, "fixes")
-        ),
+        fixes=tuple(map(parse_fix, get_mappings(data, "fixes"))),
         operator_stop=parse_operator_stop(get_text(data, "operator_stop")),
         objective=get_text(data, "objective"),
         misses=get_texts(data, "misses"),
@@ -307,6 +305,23 @@ def parse_headline(data: RecordData) -> Headline | None:
         safety=get_text(data, "safety"),
         next_command=get_text(data, "next_command"),
     )
+
+
+def parse_fix(data: RecordData) -> Fix:
+    """Parse one of the fixes in the headline of a JSON report."""
+    return Fix(
+        phase=get_text(data, "phase"),
+        problem=get_text(data, "problem"),
+        action=get_text(data, "action"),
+        command=get_text(data, "command"),
+        change=_parse_phase_change(get_mapping(data, "change")),
+    )
+
+
+def _parse_phase_change(data: RecordData) -> PhaseChange | None:
+    if not data:
+        return None
+    return PhaseChange(get_text(data, "phase"), get_texts(data, "settings"), get_number(data, "soak_for_s"))
 
 
 def parse_operator_stop(value: str | None) -> OperatorStop | None:
@@ -391,6 +406,7 @@ def _parse_finding(data: RecordData) -> Finding:
         code=get_text(data, "code"),
         settings=get_texts(data, "settings"),
         command=get_text(data, "command"),
+        change=_parse_phase_change(get_mapping(data, "change")),
     )
 
 

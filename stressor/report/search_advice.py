@@ -107,10 +107,11 @@ def _advise_lower_ceiling(phase: PhaseResult, ramp: Ramp, run_args: Sequence[str
     if first_level > 0 and ceiling < ramp.levels[first_level].value:
         # The phase may set its own start, which must not be above the ceiling.
         settings.append(f"ramp.from={_format_setting(halve_load(ceiling), ramp.unit)}")
-    command = build_rerun_command(run_args, PhaseChange(phase.phase, tuple(settings))) if run_args else ""
+    change = PhaseChange(phase.phase, tuple(settings)) if run_args else None
+    command = "" if change is None else build_rerun_command(run_args, change)
     advice = f"when the cluster is healthy again, search up to {format_amount(ceiling, ramp.unit)} in a new run"
     text = f"a gate stopped the search at {format_amount(stopped_at, ramp.unit)}"
-    finding = Finding(Verdict.FAIL, text, advice, LOWER_CEILING_CODE, tuple(settings), command)
+    finding = Finding(Verdict.FAIL, text, advice, LOWER_CEILING_CODE, tuple(settings), command, change)
     return replace(phase, findings=(*phase.findings, finding))
 
 

@@ -7,12 +7,16 @@ from typing import Any
 
 import pytest
 
+from stressor.common.phase_change import PhaseChange
+from stressor.common.results import Finding, PhaseResult
+from stressor.model import Verdict
 from stressor.nightly.cli import nightly_command
 from stressor.nightly.notifications import build_notifications, build_source
 from stressor.nightly.rerun import list_plan_args
 from stressor.nightly.result import NightlyResult, format_rerun_headline, render_nightly_json, render_nightly_text
-from stressor.nightly.run_details import build_advised_command, build_other_phases_command
+from stressor.nightly.run_details import build_advised_command, build_other_phases_command, parse_phases
 from stressor.notify.messages import render_json_notification, render_slack_messages
+from stressor.report.advice import add_advice_commands
 from stressor.report.builder import build_report
 from stressor.report.json import render_json_report
 from tests.support import journals
@@ -107,7 +111,7 @@ def test_night_with_refused_phases_ends_with_a_nightly_command_for_the_others(ar
 
 
 def build_report_with_fix(verdict):
-    fix = {"phase": "memory", "command": "stressor run s --set cpu.hold=9s --set memory.hold=2m --output json"}
+    fix = {"phase": "memory", "change": {"phase": "memory", "settings": ["hold=2m"]}}
     return {"phases": [{"phase": "memory", "verdict": verdict}], "headline": {"fixes": [fix]}}
 
 
@@ -129,10 +133,25 @@ def test_inconclusive_night_ends_with_a_nightly_command_that_measures_for_longer
     assert (run_args[0], run_args[-2:]) == ("s", ("--set", "memory.hold=2m"))
 
 
-@pytest.mark.parametrize(("verdict", "phasefile"), [("pass", "s"), ("fail", "s"), ("unknown", "plan.json")])
-def test_no_settings_are_advised_for_a_decided_phase_or_a_saved_plan(verdict, phasefile):
-    argv = ["/bin/stressor", "nightly", phasefile]
-    assert build_advised_command(build_report_with_fix(verdict), argv, (phasefile,)) == ""
+@pytest.mark.parametrize(("verdict", "is_saved_plan"), [("pass", False), ("fail", False), ("unknown", True)])
+def test_no_settings_are_advised_for_a_decided_phase_or_a_saved_plan(verdict, is_saved_plan):
+    report = {**build_report_with_fix(verdict), "is_saved_plan": is_saved_plan}
+    assert build_advised_command(report, ["/bin/stressor", "nightly", "s"], ("s",)) == ""
+
+
+@pytest.mark.parametrize("saved_plan_args", [(), ("phases/demo.yaml",)], ids=["phase file", "saved plan"])
+def test_advised_change_reaches_nightly_through_the_json_report(saved_plan_args, monkeypatch):
+    monkeypatch.setattr(journals, "HEADER", replace(journals.HEADER, saved_plan_args=saved_plan_args))
+    journal = journals.build_journal(journals.build_passed_run())
+    name = journals.STEP.phase
+    finding = Finding(Verdict.UNKNOWN, "too few samples", "measure for longer", settings=("hold=2m",))
+    phase = PhaseResult(name, journals.STEP.kind, Verdict.UNKNOWN, "no answer", findings=(finding,))
+    report = add_advice_commands(replace(build_report(journal), phases=(phase,)), journal)
+    document = json.loads(render_json_report(report))
+
+    assert parse_phases(document)[0].findings[-1].change == PhaseChange(name, ("hold=2m",))
+    command = build_advised_command(document, ["/bin/stressor", "nightly", "s"], ("s",))
+    assert command == ("" if saved_plan_args else f"stressor nightly s -- --set {name}.hold=2m")
 
 
 def test_suggested_preflight_keeps_the_excluded_nodes() -> None:
