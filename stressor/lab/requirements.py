@@ -59,7 +59,12 @@ def check_disk_space(paths: LabPaths, is_cache_cold: bool) -> list[str]:
 
 
 def _check_memory() -> list[str]:
-    free = read_available_memory_bytes() / _GIB
+    available_bytes = read_available_memory_bytes()
+    if available_bytes is None:
+        return [
+            f"available memory is unknown, {MEMORY_GIB} GiB needed: use a kernel with MemAvailable in /proc/meminfo"
+        ]
+    free = available_bytes / _GIB
     if free >= MEMORY_GIB:
         return []
     return [f"{free:.1f} GiB of memory available, {MEMORY_GIB} GiB needed: stop other programs"]

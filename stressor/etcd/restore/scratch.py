@@ -41,8 +41,16 @@ class ScratchSpace:
         """Raises RestoreRefused."""
         needed_bytes, free_bytes = size_bytes * FREE_SPACE_FACTOR, shutil.disk_usage(self.folder).free
         if self.is_memory:
+            available_bytes = read_available_memory_bytes()
+            if available_bytes is None:
+                # The size of a tmpfs does not show that the memory is there (I11).
+                reason = (
+                    f"the available memory is unknown (/proc/meminfo has no MemAvailable), and {self.folder} needs "
+                    f"{needed_bytes / _MIB:.0f} MiB"
+                )
+                raise RestoreRefused("no-space", reason, next_step=self.advice)
             # The other half is for a temporary etcd, and for whatever else runs on this machine.
-            free_bytes = min(free_bytes, read_available_memory_bytes() // 2)
+            free_bytes = min(free_bytes, available_bytes // 2)
         if free_bytes < needed_bytes:
             sizes = f"{free_bytes / _MIB:.0f} MiB to spare, and {needed_bytes / _MIB:.0f} MiB are needed"
             raise RestoreRefused("no-space", f"{self.folder} has {sizes}", next_step=self.advice)
