@@ -11,17 +11,19 @@ from enum import StrEnum
 from stressor import wire
 
 
-@wire.names()
+@wire.names(optional=["is_node_full"])
 @dataclass(frozen=True, slots=True)
 class PendingPod:
     """Why no pod has started on `node`. `reason` and `message` are Kubernetes' own where it gives
-    any. `blocked`: waiting is not expected to help."""
+    any. `blocked`: waiting is not expected to help. `is_node_full`: the scheduler or the kubelet
+    found too few free resources."""
 
     node: str
     reason: str
     message: str
     remedy: str
     blocked: bool
+    is_node_full: bool = False
 
 
 ParamValue = str | int | float | bool

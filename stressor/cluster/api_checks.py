@@ -46,6 +46,7 @@ class ReadyzResult:
     problem: str = ""
     kind: ApiProblem | None = None
     way: str = "directly"
+    is_tunnelled: bool = False
 
 
 def check_api_servers(results: Sequence[ReadyzResult]) -> tuple[CheckFinding, ...]:
@@ -56,7 +57,7 @@ def check_api_servers(results: Sequence[ReadyzResult]) -> tuple[CheckFinding, ..
 
 
 def _summarize_tunnels(results: Sequence[ReadyzResult]) -> Iterator[CheckFinding]:
-    tunnelled = [result for result in results if result.status == 200 and result.way.startswith(THROUGH_SSH)]
+    tunnelled = [result for result in results if result.status == 200 and result.is_tunnelled]
     for way in dict.fromkeys(result.way for result in tunnelled):
         yield _CHECK.ok(f"probed {way}: {', '.join(result.host for result in tunnelled if result.way == way)}")
 

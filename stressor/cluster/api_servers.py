@@ -166,7 +166,8 @@ class ApiServers:
         if _is_usable(direct.result) or direct.result.kind is ApiProblem.CREDENTIAL or not has_ssh:
             return direct
         try:
-            return self._select_tunnel(host, target, direct.result)
+            access = self._select_tunnel(host, target, direct.result)
+            return replace(access, result=replace(access.result, is_tunnelled=True))
         except (KubeError, RemoteError) as error:
             problem = f"{_describe_failure(direct.result)}; through SSH: {error}"
             kind = ApiProblem.FORWARDING if isinstance(error, _ForwardingForbidden) else direct.result.kind

@@ -75,8 +75,9 @@ def diagnose_pod(node: str, pod: PodFacts) -> PendingPod | None:
         never_ran = pod.exit_code is None or pod.reason == "ContainerStatusUnknown"
         if not reason or not never_ran or reason == "DeadlineExceeded":
             return None
-        remedy = _FIX_CAPACITY if reason.startswith("OutOf") else _FIX_REJECTION
-        return _build_cause(node, reason, message, remedy)
+        is_node_full = reason.startswith("OutOf")
+        remedy = _FIX_CAPACITY if is_node_full else _FIX_REJECTION
+        return _build_cause(node, reason, message, remedy, is_node_full=is_node_full)
     return None if pod.container_state == "terminated" else _diagnose_waiting_pod(node, pod)
 
 
@@ -96,22 +97,16 @@ def _diagnose_waiting_pod(node: str, pod: PodFacts) -> PendingPod:
         return _build_cause(node, pod.reason, pod.message, _FIX_VOLUME, blocked=False)
     # The part about preemption repeats the count of nodes and names no further cause.
     message = pod.message.partition(" preemption: ")[0]
-    remedy = _choose_scheduling_remedy(message)
-    return _build_cause(node, pod.reason, message, remedy, blocked=not pod.nominated_node)
+    # The scheduler's message covers all nodes. It checks cordons and taints before the node selector, so those may
+    # belong to other nodes. A lack of capacity is the selected node's.
+    is_node_full = _NO_CAPACITY.search(message) is not None
+    remedy = _FIX_CAPACITY if is_node_full else _choose_scheduling_remedy(message)
+    return _build_cause(node, pod.reason, message, remedy, blocked=not pod.nominated_node, is_node_full=is_node_full)
 
 
 def _choose_scheduling_remedy(message: str) -> str:
-    """The scheduler's message covers all nodes. It checks cordons and taints before the node
-    selector, so those may belong to other nodes. A lack of capacity is the selected node's."""
-    if _NO_CAPACITY.search(message):
-        return _FIX_CAPACITY
     remedies = {"taint": _FIX_TAINT, "were unschedulable": _FIX_CORDON}
     return "; or ".join(fix for text, fix in remedies.items() if text in message) or _FIX_PLACEMENT
-
-
-def is_capacity_shortage(cause: PendingPod) -> bool:
-    """Return whether the scheduler or the kubelet found the node full."""
-    return cause.remedy == _FIX_CAPACITY
 
 
 def is_pull_failure(cause: PendingPod) -> bool:
@@ -151,8 +146,10 @@ def diagnose_job(node: str, job: JobFacts, *, events_forbidden: bool) -> Pending
     return _build_cause(node, "NoPodCreated", message, remedy, blocked=refused and events_forbidden)
 
 
-def _build_cause(node: str, reason: str, message: str, remedy: str, *, blocked: bool = True) -> PendingPod:
-    return PendingPod(node, shorten_message(reason), shorten_message(message), remedy, blocked)
+def _build_cause(
+    node: str, reason: str, message: str, remedy: str, *, blocked: bool = True, is_node_full: bool = False
+) -> PendingPod:
+    return PendingPod(node, shorten_message(reason), shorten_message(message), remedy, blocked, is_node_full)
 
 
 def shorten_sandbox_error(text: str) -> str:

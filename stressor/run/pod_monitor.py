@@ -20,7 +20,6 @@ from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import START_BY_S
 from stressor.errors import KubeError
 from stressor.guard.script import is_pod_uid
-from stressor.kube import pod_causes
 from stressor.kube.job import RUN_LABEL, build_job_name, strip_job_number
 from stressor.kube.job_inspector import JobInspector
 from stressor.kube.model import Kube, PodFacts
@@ -236,7 +235,7 @@ class PodMonitor:
     def _allow_capacity_wait(self, cause: model.PendingPod, step: Step, pods: Sequence[PodFacts]) -> model.PendingPod:
         """A full node does not block a step that fills it on purpose, nor one that waits for the
         pods of an earlier step to release their resources."""
-        if not pod_causes.is_capacity_shortage(cause):
+        if not cause.is_node_full:
             return cause
         hostname = self.hostname(cause.node)
         earlier = {build_job_name(self.plan.run, index, hostname) for index in range(step.index)}

@@ -138,7 +138,7 @@ def find_obstacle(ledger: PodLedger, job: PacedJob) -> PodObstacle:
     for pod in job.late_pods or ():
         cause = pod_causes.diagnose_pod(job.node, pod)
         reason = f"{cause.reason}: {cause.message}" if cause is not None and cause.blocked else ""
-        if cause is not None and pod_causes.is_capacity_shortage(cause):
+        if cause is not None and cause.is_node_full:
             return PodObstacle("node's allocatable resources", reason)
         if not pod.node:
             return PodObstacle("scheduler", reason)

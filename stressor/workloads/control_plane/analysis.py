@@ -138,7 +138,6 @@ def _get_name_for_command(phase: PhaseEvidence, key: str) -> str:
 
 SLOW_MEAN_FSYNC_S = 0.010
 """The etcd FAQ wants the fsync p99 below this. A mean above it means that the disk limits all writes."""
-_NOT_DISK = "not the disk"
 _GATEWAY_SOURCE = "own client over the JSON gateway, SSH hop included, load "
 
 
@@ -217,13 +216,22 @@ def _format_limit(perfs: Sequence[WritePerf]) -> str:
 
 def _find_bottleneck(phase: PhaseEvidence, failed_steps: Sequence[StepEvidence]) -> str:
     """Name the leader's disk if its fsyncs were slow in the steps that fell short."""
-    fsyncs = [(host, mean_s) for step in failed_steps for host, mean_s in _list_leader_fsyncs(phase, step)]
-    if not fsyncs:
+    slowest = _find_slowest_leader_fsync(phase, failed_steps)
+    if slowest is None:
         return ""
-    host, mean_s = max(fsyncs, key=lambda entry: entry[1])
-    if mean_s < SLOW_MEAN_FSYNC_S:
-        return f"{_NOT_DISK}: fsync takes {format_duration(mean_s)} on {host}"
-    return f"etcd's disk: fsync takes {format_duration(mean_s)} on {host}"
+    host, mean_s = slowest
+    cause = "not the disk" if mean_s < SLOW_MEAN_FSYNC_S else "etcd's disk"
+    return f"{cause}: fsync takes {format_duration(mean_s)} on {host}"
+
+
+def _find_slowest_leader_fsync(phase: PhaseEvidence, steps: Sequence[StepEvidence]) -> tuple[str, float] | None:
+    """Return the leader with the highest mean WAL fsync time in these steps, and that time; None if it is unknown."""
+    fsyncs: list[tuple[str, float]] = []
+    for step in steps:
+        fsyncs.extend(_list_leader_fsyncs(phase, step))
+    if not fsyncs:
+        return None
+    return max(fsyncs, key=lambda entry: entry[1])
 
 
 def _list_leader_fsyncs(phase: PhaseEvidence, step: StepEvidence) -> Iterator[tuple[str, float]]:
@@ -276,7 +284,9 @@ def _collect_findings(
         if lines:
             severity = Verdict.FAIL if perf.target_per_s == smallest else Verdict.PASS
             text = f"etcd did not sustain {perf.target_per_s} writes/s: {'; '.join(lines)}"
-            advice = _choose_advice(perf, _find_bottleneck(phase, [step]))
+            slowest = _find_slowest_leader_fsync(phase, [step])
+            is_disk_fast = slowest is not None and slowest[1] < SLOW_MEAN_FSYNC_S
+            advice = _choose_advice(perf, is_disk_fast=is_disk_fast)
             yield Finding(severity, text, advice, code="etcd-write-rate-not-sustained")
     yield from ready
     yield from _report_gateway_client([step for step, _ in valid_steps if is_gateway_client(step.params)])
@@ -296,9 +306,9 @@ def _report_gateway_client(steps: Sequence[StepEvidence]) -> Iterator[Finding]:
     yield Finding(Verdict.PASS, text, code="etcd-gateway-client-used")
 
 
-def _choose_advice(perf: WritePerf, bottleneck: str) -> str:
+def _choose_advice(perf: WritePerf, *, is_disk_fast: bool) -> str:
     if perf.target_per_s == PERF_LOADS["s"].writes_per_s:
         other = "check the members' CPU, the network between them, and occasional slow fsyncs"
-        remedy = other if bottleneck.startswith(_NOT_DISK) else "give etcd a dedicated SSD"
+        remedy = other if is_disk_fast else "give etcd a dedicated SSD"
         return f"this is the minimum that the etcd project recommends: {remedy}"
     return "keep the cluster below the size that this load represents"
