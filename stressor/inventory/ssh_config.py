@@ -17,7 +17,6 @@ from typing import Any, TypeVar
 from stressor.common.addresses import is_ip_address
 from stressor.common.concurrency import Deadline
 from stressor.config.values import parse_host_address
-from stressor.errors import ConfigError
 from stressor.inventory import proxy_command, ssh_client
 from stressor.inventory.route_settings import (
     DEFAULT_SSH_CONFIG,
@@ -25,12 +24,10 @@ from stressor.inventory.route_settings import (
     SSH_CONFIG_WORDS,
     RouteSettings,
     build_literal_hop,
-    list_unresolved_names,
 )
 from stressor.inventory.ssh_client import ResolutionError, SshOptions
 from stressor.model import Route
 from stressor.ssh import identities
-from stressor.ssh.base import list_hops
 from stressor.ssh.host_keys import parse_known_hosts
 from stressor.ssh.identities import KeyFile
 
@@ -296,33 +293,6 @@ def normalize_config_path(value: str | os.PathLike[str] | None, env: Mapping[str
     if value is None or value in SSH_CONFIG_WORDS:
         return str(value or DEFAULT_SSH_CONFIG)
     return os.path.abspath(ssh_client.expand_home(os.fspath(value), ssh_client.get_home(env)))
-
-
-def resolve_route(
-    name: str,
-    *,
-    config_path: str | os.PathLike[str] | None = None,
-    env: Mapping[str, str],
-    user: str | None = None,
-    port: int | None = None,
-    key_path: str | None = None,
-    known_hosts_path: str | None = None,
-    jumps: Sequence[RouteSettings] | None = None,
-) -> Route:
-    """Return the route that `ssh NAME` would take. The keyword values win over ssh_config. Raises ConfigError.
-
-    `config_path` is a file, `none`, or the user's own ssh_config (None or `default`).
-    """
-    resolver = RouteResolver(normalize_config_path(config_path, env), env)
-    try:
-        settings = RouteSettings(parse_host_address(name), port, user, key_path, None, known_hosts_path)
-        (route,) = resolver.resolve_routes((replace(settings, jumps=None if jumps is None else tuple(jumps)),))
-    except (ResolutionError, ValueError) as error:
-        raise ConfigError((f"host `{name}`: {error}",)) from error
-    if list_unresolved_names((route,)):
-        reason = resolver.dns_errors[list_hops(route)[0].address]
-        raise ConfigError((f"host `{name}`: {reason}: add a HostName to ssh_config, or use an IP address",))
-    return route
 
 
 def is_known_name(name: str, *, config_path: str | os.PathLike[str] | None = None, env: Mapping[str, str]) -> bool:

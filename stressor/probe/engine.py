@@ -149,23 +149,6 @@ class ProbeEngine:
             request.is_skipped = True
 
 
-def measure_latency(
-    servers: Sequence[ProbeServer], settings: ProbeSettings, duration_s: float
-) -> tuple[ProbeWindow, ...]:
-    """Probe from this process for `duration_s`, without a controller. For comparisons with other tools."""
-    engine, windows = ProbeEngine(servers, settings), list[ProbeWindow]()
-    engine.warm_up()
-    engine.grant = Grant(read_boot_time_s() + duration_s, may_write=True)
-    timer = threading.Timer(duration_s + 1.0 + settings.give_up_s + 4 * _POLL_PERIOD_S, engine.stop)
-    timer.start()
-    try:
-        engine.run(windows.extend)
-    finally:
-        timer.cancel()
-        engine.stop()
-    return tuple(windows)
-
-
 def _sleep_until(at_s: float) -> None:
     if (wait_s := at_s - read_boot_time_s()) > 0:
         time.sleep(wait_s)

@@ -18,8 +18,8 @@ from stressor.common.checks import (
     sort_by_host,
 )
 from stressor.model import Host, Route
-from stressor.preflight.checks.registry import HOST_CHECKS, get_host_check
-from tests.support.host_readings import frame_facts, read_fixture
+from stressor.preflight.checks.registry import HOST_CHECKS
+from tests.support.host_readings import frame_facts, get_host_check, read_fixture
 
 HOST = Host("cp-1", (Route("10.0.0.1"),), scratch_dir="/srv/a b", etcd_data_dir="/var/lib/etcd")
 
@@ -101,9 +101,6 @@ def test_i4_output_without_facts_never_passes(name: str) -> None:
 def test_check_names_are_unique() -> None:
     names = [host_check.NAME for host_check in HOST_CHECKS]
     assert len(set(names)) == len(names)
-    assert [get_host_check(name) for name in names] == list(HOST_CHECKS)
-    with pytest.raises(KeyError):
-        get_host_check("no-such")
 
 
 @pytest.mark.parametrize("host_check", HOST_CHECKS, ids=lambda host_check: host_check.NAME)

@@ -10,9 +10,10 @@ import pytest
 
 from stressor.cluster.api_servers import ApiServers
 from stressor.probe import spec
-from stressor.probe.engine import ProbeServer, ProbeSettings, measure_latency
+from stressor.probe.engine import ProbeServer, ProbeSettings
 from stressor.stats.latency import list_latencies_s
 from tests.e2e.harness import find_vegeta
+from tests.support.probe_runs import measure_latency
 
 pytestmark = [pytest.mark.lab, pytest.mark.evidence, pytest.mark.timeout(900)]
 

@@ -7,17 +7,30 @@ import threading
 
 import pytest
 
+from stressor.config.values import parse_host_address
 from stressor.errors import ConfigError
 from stressor.inventory import ssh_client
-from stressor.inventory.ssh_config import is_known_name, resolve_route
+from stressor.inventory.route_settings import RouteSettings, list_unresolved_names
+from stressor.inventory.ssh_client import ResolutionError
+from stressor.inventory.ssh_config import RouteResolver, is_known_name, normalize_config_path
 from stressor.model import Route
+from stressor.ssh.base import list_hops
 from tests.support.ssh_access import copy_with_passphrase, running_agent
 from tests.support.ssh_home import SshHome
 from tests.support.sshd import make_key
 
 
-def resolve(name: str = "node", **settings: object) -> Route:
-    return resolve_route(name, env=os.environ, **settings)  # type: ignore[arg-type]
+def resolve(name="node", *, user=None, port=None, key_path=None, known_hosts_path=None):
+    """Return the route that `ssh NAME` would take. Raises ConfigError with the resolver's message."""
+    resolver = RouteResolver(normalize_config_path(None, os.environ), os.environ)
+    try:
+        settings = RouteSettings(parse_host_address(name), port, user, key_path, None, known_hosts_path)
+        (route,) = resolver.resolve_routes((settings,))
+    except (ResolutionError, ValueError) as error:
+        raise ConfigError((str(error),)) from error
+    if list_unresolved_names((route,)):
+        raise ConfigError((resolver.dns_errors[list_hops(route)[0].address],))
+    return route
 
 
 def list_logins(route: Route) -> list[str]:

@@ -20,7 +20,6 @@ from stressor.probe.engine import (
     ProbeServer,
     ProbeSettings,
     generate_schedule,
-    measure_latency,
     read_boot_time_s,
 )
 from stressor.probe.messages import Grant, receive_message, send_message
@@ -28,6 +27,7 @@ from stressor.probe.pool import WARM_CONNECTIONS
 from stressor.stats.latency import list_latencies_s
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.probe.api_server import RecordingServer, wait_until
+from tests.support.probe_runs import measure_latency
 
 
 def build_server(url: str, objects: int = spec.OBJECTS_PER_SERVER) -> ProbeServer:

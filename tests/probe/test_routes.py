@@ -14,13 +14,14 @@ from stressor.kube.connection import ApiTarget, load_credentials
 from stressor.kube.model import Credential
 from stressor.model import API_ENDPOINT_SOURCE, Host, Inventory, Role, Route, Transport
 from stressor.probe import child
-from stressor.probe.engine import ProbeServer, ProbeSettings, measure_latency, read_boot_time_s
+from stressor.probe.engine import ProbeServer, ProbeSettings, read_boot_time_s
 from stressor.probe.messages import ProbeConfig, ProbeRoute, decode_config, encode_config
 from stressor.probe.process import ProbeProcess
 from stressor.probe.routes import select_probe_routes
 from stressor.ssh.base import Unreachable, UnreachableReason
 from tests.contract.kube.test_readyz import GOOD, login, serve_tls
 from tests.probe.api_server import RecordingServer, wait_until
+from tests.support.probe_runs import measure_latency
 from tests.support.sshd import running_sshd
 
 ENDPOINT = "https://127.0.0.1:8443/k8s/clusters/c"

@@ -3,17 +3,22 @@
 from stressor.common.checks import (
     CheckFinding,
     CheckLevel,
+    HostCheck,
     HostReading,
     ScriptFacts,
     ScriptOutput,
     evaluate_check,
     parse_facts,
 )
-from stressor.preflight.checks.registry import get_host_check
+from stressor.preflight.checks.registry import HOST_CHECKS
 from tests.support.paths import FIXTURE_DIR
 
 FIXTURES = FIXTURE_DIR / "checks"
 MAX_MESSAGE_CHARS = 120
+
+
+def get_host_check(name: str) -> HostCheck:
+    return {host_check.NAME: host_check for host_check in HOST_CHECKS}[name]
 
 
 def read_fixture(name: str) -> str:

@@ -30,8 +30,3 @@ HOST_CHECKS: tuple[HostCheck, ...] = (
     free_disk,
     etcd_snapshot,
 )
-
-
-def get_host_check(name: str) -> HostCheck:
-    """Return the host check called `name`. Raises KeyError if there is none."""
-    return {host_check.NAME: host_check for host_check in HOST_CHECKS}[name]
