@@ -16,7 +16,16 @@ from stressor.etcd.model import ClusterState, Diagnosis, MemberFacts, MemberStat
 from stressor.etcd.probes.facts import HostResponses
 from stressor.model import Host, Role, Route
 from stressor.net.tunnel import HostEndpoint
-from stressor.ssh.base import LOOPBACK, CommandOutcome, Completed, Remote, Stream, TimedOut, Unreachable
+from stressor.ssh.base import (
+    LOOPBACK,
+    CommandOutcome,
+    Completed,
+    Remote,
+    Stream,
+    TimedOut,
+    Unreachable,
+    UnreachableReason,
+)
 from tests.support.fake_ssh import FakeFault, FakeHost, FakeRemote, PortHandler
 from tests.support.paths import FIXTURE_DIR
 
@@ -203,6 +212,23 @@ def test_metrics_and_health_are_read_when_scripts_time_out() -> None:
     assert facts.linearizable[0].ok is True, "/health reads like a client"
     assert "processes: output incomplete after 6 s" in facts.problem
     assert result.members[0].state is MemberState.HEALTHY
+
+
+@pytest.mark.parametrize(
+    ("changes", "has_scan", "is_scan_missing"),
+    [
+        ({}, True, False),
+        ({"lacking": ("process_scan",)}, False, True),
+        ({"fault": FakeFault.UNREACHABLE}, False, False),
+        ({"commands": {("true",): Unreachable("n1", UnreachableReason.REFUSED, "Connection refused")}}, False, False),
+        ({"fault": FakeFault.KEY_CHANGED}, False, False),
+    ],
+    ids=["scan done", "scan timed out", "host silent", "SSH refused", "host key changed"],
+)
+def test_scan_is_missing_only_after_a_login_without_a_scan(changes, has_scan, is_scan_missing):
+    """Recovery and restore take a missing scan to mean that the host is on, and that etcd may run there."""
+    _, (member,) = diagnose_hosts(make_host(1, **changes))
+    assert (member.processes is not None, member.is_scan_missing) == (has_scan, is_scan_missing)
 
 
 def test_missing_root_is_reported_as_a_problem() -> None:
