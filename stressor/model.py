@@ -398,19 +398,20 @@ PROBE_WRITE_SHARE = 0.6
 """Of the probe's requests, where it may write."""
 
 
-@wire.names(optional=["warm_up_s", "confirm_steps"])
+@wire.names(optional=["warm_up_s", "confirm_steps", "wind_down_s"])
 @dataclass(frozen=True, slots=True)
 class RampLevel:
     """A load level that a ramp may choose: its size in the ramp's unit, and the parameters that produce it.
 
     `warm_up_s` is set if the level needs less time than the planned steps, which are at the ceiling. A capacity
-    search confirms the level with `confirm_steps` holds.
+    search confirms the level with `confirm_steps` holds. After a hold, its load takes `wind_down_s` to end.
     """
 
     value: float
     params: Mapping[str, ParamValue]
     warm_up_s: float | None = None
     confirm_steps: int = 1
+    wind_down_s: float = 0.0
 
 
 @wire.names()

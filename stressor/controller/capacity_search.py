@@ -49,7 +49,9 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
     capacity = state.capacity
     assert capacity.running is not None
     is_quiet = _is_quiet(state, at_s)
-    if not is_quiet and at_s - state.stage_since_s < QUIET_LIMIT_S:
+    # The next step can wait only briefly for these pods, and is not measured if they remain.
+    is_draining = state.is_paced and state.has_unfinished_pods
+    if (is_draining or not is_quiet) and at_s - state.stage_since_s < QUIET_LIMIT_S:
         return state, ()
     trial = judge_step(state, ramp, capacity.running)
     trials = (*capacity.trials, trial)

@@ -151,6 +151,15 @@ class PodsChecked:
     detail: str = ""
 
 
+@wire.names(tag="PodsListed")
+@dataclass(frozen=True, slots=True)
+class PodsListed:
+    """After paced pods have run: the API now shows, or no longer shows, an unfinished pod of the run."""
+
+    at_s: float
+    has_unfinished: bool
+
+
 @wire.names(tag="LoadSeen")
 @dataclass(frozen=True, slots=True)
 class LoadSeen:
@@ -261,6 +270,7 @@ Event = (
     | StartDropped
     | PodsPending
     | PodsChecked
+    | PodsListed
     | LoadSeen
     | LoadFinished
     | MemoryChecked

@@ -91,7 +91,7 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
             return _record_ack(state, event.host, event.at_s), ()
         case ev.LoadCreated() | ev.StartDropped() | ev.LoadSeen() | ev.LoadFinished():
             return _handle_load_event(state, event)
-        case ev.PodsPending() | ev.PodsChecked():
+        case ev.PodsPending() | ev.PodsChecked() | ev.PodsListed():
             return _handle_pods(state, event)
         case ev.LeaderMoved():
             return _handle_transfer_result(state, event)
@@ -302,7 +302,9 @@ def _start_load(state: RunState, at_s: float) -> Decision:
     return search.watch_load(state.monitor_gates(state.step.gates, at_s)), (fx.StartLoad(state.step, at_s),)
 
 
-def _handle_pods(state: RunState, event: ev.PodsPending | ev.PodsChecked) -> Decision:
+def _handle_pods(state: RunState, event: ev.PodsPending | ev.PodsChecked | ev.PodsListed) -> Decision:
+    if isinstance(event, ev.PodsListed):
+        return replace(state, has_unfinished_pods=event.has_unfinished), ()
     if isinstance(event, ev.PodsPending):
         return pod_start.handle_pending_pods(state, event)
     if loads := pod_coverage.find_unmarked_load(state):

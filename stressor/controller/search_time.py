@@ -45,7 +45,8 @@ def estimate_trial_s(ramp: Ramp, planned: Phase | Step, purpose: TrialPurpose, l
     level_warm_up_s = ramp.levels[level].warm_up_s
     warm_up_s = planned.warm_up_s if level_warm_up_s is None else level_warm_up_s
     wait_s = QUIET_S if purpose in (TrialPurpose.BISECT, TrialPurpose.REPRODUCE) else 0.0
-    return warm_up_s + length_s + USUAL_STEP_OVERHEAD_S + max(wait_s, planned.cool_down_s)
+    load_s = warm_up_s + length_s + ramp.levels[level].wind_down_s
+    return load_s + USUAL_STEP_OVERHEAD_S + max(wait_s, planned.cool_down_s)
 
 
 def _list_usual_trials(ramp: Ramp) -> list[tuple[TrialPurpose, int]]:

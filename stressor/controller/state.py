@@ -74,6 +74,7 @@ class RunState:
     `arrivals_until_s`: load may still start until then. None if all was seen or none was created.
     `pods`: pods per node in this step. `granted`: requests granted per server so far, or paced Jobs.
     `paced_since_s`: when this step's first paced Job was granted.
+    `has_unfinished_pods`: the last PodsListed. It only delays a trial, and is no evidence of load (I5).
     `pending_pods`: the API's last report on pods that have not started.
     `blocked_since_s`: when each node's pod was first reported as blocked.
     `unseen`: nodes that may have a pod that no scan or kill has found.
@@ -111,6 +112,7 @@ class RunState:
     unseen_load: Mapping[str, UnseenLoad] = field(default_factory=dict)
     granted: int = 0
     paced_since_s: float | None = None
+    has_unfinished_pods: bool = False
     kill_acked: frozenset[str] = frozenset()
     ssh_kill_sent_s: Mapping[str, float] = field(default_factory=dict)
     ssh_kills_pending: frozenset[str] = frozenset()

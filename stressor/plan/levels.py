@@ -86,16 +86,10 @@ def resolve_levels(phase: Phase, usable: UsableByHost) -> Phase:
     if not has_planned_levels(phase):
         return _ensure_paced_warm_up(phase)
     steps = tuple(_resolve_params(phase, params, usable) for params in _list_step_params(phase))
-    warm_up_s = max(
-        (
-            scale.estimate_warm_up_s(scale.measure_params(params))
-            for scale in list_sized_scales(phase)
-            for params in steps
-            if scale.param in params and not is_relative(params[scale.param])
-        ),
-        default=0.0,
-    )
-    phase = _ensure_warm_up(phase, warm_up_s)
+    for scale in list_sized_scales(phase):
+        resolved = [params for params in steps if scale.param in params and not is_relative(params[scale.param])]
+        if resolved:
+            phase = _allow_time_for(phase, scale, max(map(scale.measure_params, resolved)))
     if phase.turns is None:
         return replace(phase, params={}, steps=steps)
     turns = phase.turns
@@ -148,10 +142,11 @@ def _find_host_cores(phase: Phase, usable: UsableByHost, cores: float) -> float:
     return min(usable[node].host_cpu_cores or cores for node in phase.nodes)
 
 
-def _ensure_warm_up(phase: Phase, needed_s: float) -> Phase:
-    """Lengthen the warm-up, and the deadline with it, if a large node takes longer to fill."""
-    added_s = max(0.0, needed_s - phase.warm_up_s)
-    return replace(phase, warm_up_s=phase.warm_up_s + added_s, deadline_s=phase.deadline_s + added_s)
+def _allow_time_for(phase: Phase, scale: LoadScale, amount: float) -> Phase:
+    """Lengthen the warm-up and the deadline if a large node takes longer to fill, or to empty."""
+    added_s = max(0.0, scale.estimate_warm_up_s(amount) - phase.warm_up_s)
+    deadline_s = phase.deadline_s + added_s + scale.estimate_wind_down_s(amount)
+    return replace(phase, warm_up_s=phase.warm_up_s + added_s, deadline_s=deadline_s)
 
 
 def _ensure_paced_warm_up(phase: Phase) -> Phase:
@@ -160,7 +155,7 @@ def _ensure_paced_warm_up(phase: Phase) -> Phase:
     if workload.pacing is None or workload.scale is None:
         return phase
     largest = max(map(workload.scale.measure_params, _list_step_params(phase)))
-    return _ensure_warm_up(phase, workload.scale.estimate_warm_up_s(largest))
+    return _allow_time_for(phase, workload.scale, largest)
 
 
 def _resolve_ramp(phase: Phase, usable: UsableByHost) -> Phase:
@@ -222,7 +217,7 @@ def _resolve_search(phase: Phase, written: RampRange, usable: UsableByHost) -> P
 
 def _add_warm_ups(phase: Phase, scale: LoadScale, levels: tuple[RampLevel, ...]) -> tuple[Phase, tuple[RampLevel, ...]]:
     """Plan the phase for the ceiling's warm-up, and give each lower level its own."""
-    planned = _ensure_warm_up(phase, scale.estimate_warm_up_s(levels[-1].value))
+    planned = _allow_time_for(phase, scale, levels[-1].value)
     return planned, tuple(_shorten_warm_up(level, scale, phase.warm_up_s, planned.warm_up_s) for level in levels)
 
 
@@ -244,7 +239,7 @@ def _list_ramp_levels(
         params = _build_level_params(phase, scale, amount, usable, is_full=is_full)
         size = float(limit if is_full else scale.measure_params(params))
         if is_full or scale is not _CPU or size < limit:
-            levels[size] = RampLevel(size, params)
+            levels[size] = RampLevel(size, params, wind_down_s=scale.estimate_wind_down_s(size))
     return tuple(levels.values()) or (RampLevel(size, params),)
 
 

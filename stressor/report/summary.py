@@ -311,6 +311,7 @@ _IGNORED_KINDS = frozenset(
         RecordKind.STOP_REQUESTED,
         RecordKind.PODS_PENDING,
         RecordKind.PODS_CHECKED,
+        RecordKind.PODS_LISTED,
         RecordKind.MEMORY_CHECKED,
         RecordKind.LOAD_MISSED,
         RecordKind.GRANT_PROBE,

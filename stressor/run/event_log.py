@@ -61,8 +61,8 @@ def _log_event(log: Logger, event: ev.Event) -> None:
             write("api cleaned" if event.ok else "api not cleaned", detail=event.detail)
         case ev.Tick() | ev.GuardAcknowledged() | ev.PodsChecked() | ev.ProbeMeasured() | ev.MemoryChecked():
             pass
-        case ev.LoadMissed():
-            pass  # The step's end is logged with this reason.
+        case ev.LoadMissed() | ev.PodsListed():
+            pass  # The step's end is logged with its reason.
 
 
 _GuardEvent = ev.GuardArmed | ev.GuardRefused | ev.GuardLost | ev.GuardTripped

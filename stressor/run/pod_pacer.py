@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 
 from stressor.controller import effects as fx
+from stressor.controller import events as ev
 from stressor.errors import KubeError
 from stressor.kube.job import Manifest
 from stressor.kube.model import PodFacts
@@ -31,6 +32,10 @@ class UnmeasurableStepError(Exception):
     """The step could give no valid result, so it creates no pod. The message says why."""
 
 
+def _count_unfinished_pods(pods: Sequence[PodFacts]) -> int:
+    return sum(pod.is_owned_by_job and not pod.finished for pod in pods)
+
+
 @dataclass(slots=True)
 class PodPacer:
     """`start` runs in the launcher's thread, `grant` in the controller's, and `add_list` in the polling thread."""
@@ -38,6 +43,7 @@ class PodPacer:
     context: PacerContext
     _steps: tuple[PacedStep, ...] = field(default=(), init=False)
     _free_slots: dict[str, Mapping[str, int]] = field(default_factory=dict, init=False)
+    _has_unfinished_pods: bool = field(default=False, init=False)
 
     def start(self, step: Step, build_manifest: Callable[[PacedOrder], Manifest]) -> str | None:
         """Prepare the step, which creates nothing until it is granted. Return an error message, or None."""
@@ -73,6 +79,10 @@ class PodPacer:
         for paced in self._steps:
             if not paced.is_done:
                 paced.add_list(at_s, pods)
+        has_unfinished = _count_unfinished_pods(pods) > 0
+        if self._steps and has_unfinished != self._has_unfinished_pods:
+            self._has_unfinished_pods = has_unfinished
+            self.context.events.put(ev.PodsListed(at_s, has_unfinished))
 
     def _advance_until_done(self, paced: PacedStep) -> None:
         while not paced.is_done:
@@ -85,7 +95,7 @@ class PodPacer:
         until_s = context.clock.now_s() + DRAIN_LIMIT_S
         while True:
             pods = context.kube.list_pods(context.plan.run, context.plan.namespace, deadline_s=API_DEADLINE_S)
-            remaining = sum(pod.is_owned_by_job and not pod.finished for pod in pods)
+            remaining = _count_unfinished_pods(pods)
             # Deleting hundreds of Jobs keeps the Job controller busy, even if their pods have ended.
             is_deleting = not all(earlier.is_done for earlier in self._steps)
             is_late = context.clock.now_s() >= until_s

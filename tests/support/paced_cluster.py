@@ -54,6 +54,7 @@ class ClusterModel:
     """`setups_per_s` and `addresses` are the network plug-in's, per node. `creations_per_s` is the Job controller's.
 
     Without `has_guard_view`, no scan finds a pod. Admission removes the marks of pods after the first `marked_pods`.
+    For `teardown_s` after a pod's process has ended, the API shows it as running, even if its Job is deleted.
     """
 
     setups_per_s: float = math.inf
@@ -63,6 +64,7 @@ class ClusterModel:
     slots: int = 110
     has_guard_view: bool = True
     marked_pods: float = math.inf
+    teardown_s: float = 0.0
 
 
 @dataclass
@@ -85,6 +87,7 @@ class KubeletApi(MemoryApi):
         super().__init__()
         self.clock, self.model = clock, model
         self.pods, self.changed, self.starts_s, self.created_jobs = [], [], [], []
+        self._terminating = []
         self.created_pods = self.most_on_a_node = 0
         self._creator_free_s, self._plugin_free_s = 0.0, dict.fromkeys(NODES, 0.0)
         for node in NODES:
@@ -102,6 +105,8 @@ class KubeletApi(MemoryApi):
 
     def _remove_pods(self, job_name):
         super()._remove_pods(job_name)
+        for _, path, api_object in self._terminating:
+            self.objects[path] = api_object
         self.pods = [pod for pod in self.pods if pod.job["metadata"]["name"] != job_name]
 
     def advance(self):
@@ -115,6 +120,8 @@ class KubeletApi(MemoryApi):
                 self._run_entry_point(pod)
             if pod.is_running and now_s >= pod.end_s:
                 self.end_pod(pod, 0)
+        while self._terminating and self._terminating[0][0] <= now_s:
+            self.objects.pop(self._terminating.pop(0)[1])
         for node in NODES:
             self.most_on_a_node = max(self.most_on_a_node, sum(pod.node == node for pod in self.pods))
 
@@ -154,6 +161,11 @@ class KubeletApi(MemoryApi):
 
     def end_pod(self, pod, exit_code, **status):
         self.pods.remove(pod)
+        if self.model.teardown_s:
+            meta = pod.api_object["metadata"]
+            path = f"/api/v1/namespaces/{meta['namespace']}/pods/{meta['name']}"
+            self._terminating.append((self.clock.now_s() + self.model.teardown_s, path, pod.api_object))
+            return
         self._set_status(pod, "Failed" if exit_code else "Succeeded", {"terminated": {"exitCode": exit_code}}, **status)
 
     def _set_status(self, pod, phase, state, **status):

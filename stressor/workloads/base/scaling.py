@@ -48,6 +48,8 @@ class LoadScale:
     """Returns `Ramp.limits`."""
     estimate_warm_up_s: Callable[[float], float] = lambda amount: 0.0
     """Returns the time that the load needs to reach an amount."""
+    estimate_wind_down_s: Callable[[float], float] = lambda amount: 0.0
+    """Returns the time that an amount needs to end after the hold."""
     fills_memory: bool = False
     """Becomes `Ramp.fills_memory`."""
     other_params: tuple[str, ...] = ()

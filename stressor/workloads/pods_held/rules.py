@@ -12,9 +12,9 @@ from stressor.workloads.base.pod_ledger import PacedJob, PacedPod, PodLedger
 from stressor.workloads.pods_held.spec import READY_METRIC, STUCK_AFTER_S
 
 LINGER_S = 5.0
-"""Pods outlive the hold by this long, so that one more list shows them running."""
+"""The first pods outlive the hold by this long, so that one more list shows them running."""
 END_BY_S = 12.0
-"""After the hold, the entry point ends the pods that started late. The last checks must have answered by then."""
+"""After the hold, the entry point ends a first pod that started late. The last checks must have answered by then."""
 _NORMAL_EXIT_CODES = (0, 124)
 """Of `sleep`, and of the entry point's `timeout`."""
 
@@ -23,6 +23,16 @@ def find_hold_back_reason(ledger: PodLedger, node: str, size: int, at_s: float) 
     if any(job.is_abandoned for job in ledger.iter_node_jobs(node)):
         return f"a pod on {node} was not ready within {STUCK_AFTER_S:g} s"
     return ""
+
+
+def compute_release_s(ledger: PodLedger, at_s: float) -> float:
+    """Return until when the pod of a Job that is requested at `at_s` is needed.
+
+    Pods end at the pace at which they were added. If all ended together, the kubelet and the runtime would get a burst
+    that is far heavier than the level, and that can make a node unready.
+    """
+    assert ledger.began_s is not None
+    return ledger.hold_end_s + max(0.0, at_s - ledger.began_s)
 
 
 def list_stuck_jobs(ledger: PodLedger, at_s: float) -> list[PacedJob]:
@@ -92,8 +102,8 @@ PACING = PodPacing(
     needs_free_slots=False,
     needs_node_checks=True,
     find_hold_back_reason=find_hold_back_reason,
-    compute_run_s=lambda ledger, at_s: ledger.hold_end_s + LINGER_S - at_s,
-    compute_end_by_s=lambda ledger, at_s: ledger.hold_end_s + END_BY_S,
+    compute_run_s=lambda ledger, at_s: compute_release_s(ledger, at_s) + LINGER_S - at_s,
+    compute_end_by_s=lambda ledger, at_s: compute_release_s(ledger, at_s) + END_BY_S,
     list_stuck_jobs=list_stuck_jobs,
     find_fault=find_fault,
     is_complete=is_complete,

@@ -61,6 +61,10 @@ def estimate_warm_up_s(pods: float) -> float:
     return pods / NODE_RATE_PER_S + STUCK_AFTER_S
 
 
+def estimate_wind_down_s(pods: float) -> float:
+    return pods / NODE_RATE_PER_S
+
+
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
     for step in plan.steps:
         if step.kind == KIND and len(step.nodes) > MAX_NODES:
@@ -71,7 +75,7 @@ def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
 
 
 def describe_step(step: Step) -> Iterator[str]:
-    yield f"adds {NODE_RATE_PER_S:g} pods a second to each node during the warm-up; all end with the hold"
+    yield f"adds {NODE_RATE_PER_S:g} pods a second to each node during the warm-up; they end at the same rate"
 
 
 def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
@@ -90,4 +94,5 @@ SCALE = LoadScale(
     default_ceiling="80%",
     get_usable=lambda node, params: count_free_slots(node.free),
     estimate_warm_up_s=estimate_warm_up_s,
+    estimate_wind_down_s=estimate_wind_down_s,
 )

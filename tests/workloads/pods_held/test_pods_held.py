@@ -2,6 +2,7 @@
 
 import io
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 from click.testing import CliRunner
@@ -129,7 +130,22 @@ def test_i4_hold_whose_end_was_not_observed_does_not_pass(missing):
 
 def test_warm_up_and_deadline_grow_with_a_fixed_number_of_pods():
     (step,) = plan_paced_phase("pods_held", params={"held_pods": 50}).steps
-    assert (step.warm_up_s, step.deadline_s) == (120.0, 260.0)
+    assert (step.warm_up_s, step.deadline_s) == (120.0, 360.0)
+
+
+def test_pods_end_at_the_pace_at_which_they_were_added():
+    run = PacedRun("pods_held", params={"held_pods": 100})
+    run.run_until(lambda: len(run.api.starts_s) == 200)
+    ends_s = sorted(pod.end_s for pod in run.api.list_running("n1"))
+    assert ends_s[0] > run.steps[0].ledger.hold_end_s
+    assert min(later - earlier for earlier, later in pairwise(ends_s)) == pytest.approx(2.0, abs=0.5)
+    assert (run.run_to_end().finish.exit_code, run.evaluate().verdict) == (ExitCode.PASS, Verdict.PASS)
+
+
+def test_search_waits_for_pods_that_are_slow_to_go():
+    run, capacity = search(ClusterModel(slots=10, teardown_s=70.0))
+    assert (capacity.carried, capacity.search.ended_by) == (8, SearchLimit.CEILING)
+    assert all(event.result.verdict is Verdict.PASS for event in run.list_events(ev.LoadFinished))
 
 
 def test_too_many_nodes_are_refused():
