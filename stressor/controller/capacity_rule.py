@@ -16,8 +16,9 @@ from stressor.controller.ramp import MAX_INVALID_STEPS, format_level
 from stressor.controller.trial_limits import STALL_STEPS, STEERING_PURPOSES, TRIES, compute_trial_s
 from stressor.model import GateAction, Ramp, RampStop, RampStopReason, SearchRules
 
-FALLBACK_LEVELS = (0, 1, 3, 7)
-"""How far below the highest good level each confirmation is tried. A short trial passes a slowly growing queue."""
+FALLBACK_LEVELS = (0, 1, 3, 7, 15, 31)
+"""How far below the highest good level each confirmation is tried: down to a quarter of its load. A short trial passes
+a slowly growing queue, and often falls between the stalls of a server that is short of CPU."""
 MAX_UNTESTED_LEVELS = 1
 """Between the answer and the lowest bad level. With the default growth, they are then at most 10% apart. A search
 that does not bisect has far coarser levels, and leaves none untested."""

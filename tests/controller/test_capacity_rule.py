@@ -73,10 +73,11 @@ SCRIPTS = {
         RampStopReason.NEAR_GATE,
         17,
     ),
-    "nothing is confirmed": (
-        f"{UP_TO_22}, confirm 22 margin, confirm 21 margin, confirm 19 margin, confirm 15 margin",
-        RampStopReason.UNCONFIRMED,
-        None,
+    "fallback far below the short trials": (
+        f"{UP_TO_22}, confirm 22 margin, confirm 21 margin, confirm 19 margin, confirm 15 margin, confirm 7, "
+        "confirm 11, confirm 13",
+        RampStopReason.NEAR_GATE,
+        13,
     ),
     "lowest level is bad": (
         "rise 15 missed, bisect 0 missed, reproduce 0 missed, reproduce 0 missed",
@@ -112,6 +113,14 @@ def test_scripted_outcomes_give_the_expected_trials_and_end(name):
     script, reason, level = SCRIPTS[name]
     _, stop = follow_script(script)
     assert (stop.reason, stop.confirmed_level) == (reason, level)
+
+
+def test_search_gives_up_at_a_quarter_of_its_highest_good_level():
+    levels = tuple(RampLevel(100 * 1.25 ** (level / 5), {"level": level}) for level in range(41))
+    ramp = replace(RAMP, levels=levels, rules=SearchRules(0.25, first_level=39))
+    script = "rise 39, " + ", ".join(f"confirm {level} margin" for level in (40, 39, 38, 36, 32, 24, 8))
+    _, stop = follow_script(script, ramp)
+    assert (stop.reason, stop.confirmed_level) == (RampStopReason.UNCONFIRMED, None)
 
 
 def test_search_by_quarters_leaves_no_level_untested_above_its_answer():

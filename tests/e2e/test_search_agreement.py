@@ -15,10 +15,10 @@ from tests.e2e.vegeta_alone import SLOW_SECONDS, meets_objective, open_vegeta, s
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(3600, func_only=True)]
 
-QUOTA_CORES = 0.5
-"""For each control-plane node. The rest of two cores is for the workers and for stressor."""
-API_HOLD_S, POD_HOLD_S, THROUGHPUT_S = 60, 120, 15
-API_SETTINGS = {"hold": f"{API_HOLD_S}s", "ramp.from": 60}
+QUOTA_CORES = 0.75
+"""For each control-plane node. With 0.5, the loaded server stalls for a second now and then, far below its limit."""
+API_HOLD_S, POD_HOLD_S, THROUGHPUT_S = 120, 120, 15
+API_SETTINGS = {"hold": f"{API_HOLD_S}s", "ramp.from": 100}
 POD_SETTINGS = {"hold": f"{POD_HOLD_S}s", "ramp.from": 1}
 OVERLOAD, MAX_SPREAD = 1.5, 0.2
 

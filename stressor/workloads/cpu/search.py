@@ -71,7 +71,9 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     # The objective is about writes, and reads say little about etcd's write path.
     if capacity is None or capacity.carried is None or capacity.exceeded is None or not phase.has_probe_writes:
         return result
-    text = f"at {format_number(capacity.exceeded, 3)} busy cores on {format_name_list(nodes)}, {capacity.limited_by}"
+    # `exceeded` is the offered load. Pods on a saturated node get less.
+    offered = format_number(capacity.exceeded, 3)
+    text = f"when pods on {format_name_list(nodes)} tried to use {offered} cores, {capacity.limited_by}"
     advice = (
         f"keep pod CPU usage there below {format_number(capacity.carried, 3)} cores, "
         "with CPU limits, a quota or a taint"

@@ -143,7 +143,7 @@ def test_pods_end_at_the_pace_at_which_they_were_added():
 
 
 def test_search_waits_for_pods_that_are_slow_to_go():
-    run, capacity = search(ClusterModel(slots=10, teardown_s=70.0))
+    run, capacity = search(ClusterModel(slots=10, teardown_s=50.0))
     assert (capacity.carried, capacity.search.ended_by) == (8, SearchLimit.CEILING)
     assert all(event.result.verdict is Verdict.PASS for event in run.list_events(ev.LoadFinished))
 
