@@ -94,6 +94,8 @@ class Vegeta:
         options = (
             *("-format=json", f"-targets={targets_file}", f"-output={output}", f"-root-certs={self.folder / 'ca'}"),
             *(f"-rate={rate}", f"-duration={duration_s}s", f"-max-workers={in_flight}", f"-timeout={TIMEOUT_S}s"),
+            # As in a search: enough HTTP/2 connections for all workers, and no burst of handshakes after a stall.
+            f"-max-connections={math.ceil(in_flight / 100) + 1}",
         )
         results = []
         with subprocess.Popen((find_vegeta(), "attack", "-max-body=0", *options)) as process:

@@ -36,6 +36,8 @@ OPEN_LOOP, SERVER_NAMES = "open_loop", "server_names"
 """Parameters that planning adds to the steps of a search. A phase file cannot set them."""
 OPEN_LOOP_IN_FLIGHT_S = 2
 """A search allows the requests of this many seconds in flight, so that slower answers do not lower its rate."""
+HTTP2_STREAMS = 100
+"""The requests in flight that an API server allows on one connection by default."""
 
 
 def list_servers(params: Params) -> tuple[str, ...]:
@@ -152,7 +154,13 @@ def _format_rate_options(params: Params, percent: int) -> str:
     """Format vegeta's options for `percent` of the pod's requests. vegeta takes only a whole number of requests."""
     requests_per_100_s = get_count(params, "requests_per_s") * percent
     in_flight = max(1, count_connections(params) * percent // 100)
-    limits = " ".join(f"-{name}={in_flight}" for name in ("max-workers", "max-connections", "connections"))
+    connections = in_flight
+    # A load balancer may speak only HTTP/1.1, where few connections would limit the rate.
+    if params.get(OPEN_LOOP) and LOAD_BALANCER_REASON not in params:
+        # Go opens a connection for every request that finds none free. After a stall of one second on the lab, those
+        # 200 TLS handshakes kept the server slow for six, which is long enough to fire the readiness gate.
+        connections = math.ceil(in_flight / HTTP2_STREAMS) + 1
+    limits = f"-max-workers={in_flight} -max-connections={connections} -connections={connections}"
     return f"-rate={requests_per_100_s}/100s {limits}"
 
 

@@ -107,8 +107,13 @@ def test_suites_phase_plans_an_open_loop_from_10_to_2000_requests(tmp_path):
     assert [ramp.levels[index].value for index in (0, ramp.rules.first_level, -1)] == [10, 50, 2000]
     assert {limit.limit for limit in ramp.rules.limits if limit.metric.endswith("p99_s")} == {0.5}
     command = " ".join(spec.build_command(plan.steps[0].params, 120.0))
-    assert "-rate=140000/100s -max-workers=2800 " in command
-    assert "-rate=60000/100s -max-workers=1200 " in command
+    assert "-rate=140000/100s -max-workers=2800 -max-connections=29 " in command
+    assert "-rate=60000/100s -max-workers=1200 -max-connections=13 " in command
+
+
+def test_search_behind_a_load_balancer_has_a_connection_for_each_request():
+    params = {**spec.SCALE.build_params(100), spec.LOAD_BALANCER_REASON: "it has only this cluster's servers"}
+    assert "-max-workers=200 -max-connections=200 " in " ".join(spec.build_command(params, 120.0))
 
 
 @pytest.mark.parametrize("writes", ["5%", "100%", "many"])
