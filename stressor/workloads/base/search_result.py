@@ -8,7 +8,14 @@ from dataclasses import replace
 
 from stressor.common.request_results import RequestType
 from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, Measurement, PhaseResult
-from stressor.common.search_results import IDLE_LEVEL, SearchLimit, SearchSummary, SearchTrial, TrialPurpose
+from stressor.common.search_results import (
+    IDLE_LEVEL,
+    SearchLimit,
+    SearchSummary,
+    SearchTrial,
+    TrialOutcome,
+    TrialPurpose,
+)
 from stressor.common.text import format_name_list
 from stressor.controller.ramp import format_level
 from stressor.model import Ramp, RampStop, RampStopReason, Verdict
@@ -133,7 +140,14 @@ def _describe_idle_problem(phase: PhaseEvidence) -> str:
 def list_confirmations(phase: PhaseEvidence) -> list[SearchTrial]:
     """Return the good full-length trials that the answer rests on."""
     level = None if phase.ramp_stop is None else phase.ramp_stop.confirmed_level
-    return [trial for trial in phase.trials if trial.level == level and trial.is_good and trial.purpose in _CONFIRMING]
+    confirmations: list[SearchTrial] = []
+    for trial in phase.trials:
+        if trial.level == level and trial.outcome is TrialOutcome.MISSED:
+            # The search starts its count again. With the earlier holds, the report would hide that miss among them.
+            confirmations.clear()
+        elif trial.level == level and trial.is_good and trial.purpose in _CONFIRMING:
+            confirmations.append(trial)
+    return confirmations
 
 
 def find_limit_trial(phase: PhaseEvidence) -> SearchTrial | None:

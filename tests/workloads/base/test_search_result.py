@@ -31,6 +31,13 @@ def test_confirmed_level_is_the_answer():
     assert [(entry.name, entry.value) for entry in result.measurements] == [("capacity_cores", 200)]
 
 
+def test_confirmation_before_a_miss_at_its_level_does_not_count():
+    *earlier, confirmed, idle_check = SEARCH.trials
+    missed = replace(confirmed, outcome=TrialOutcome.MISSED, missed=4)
+    result = evaluate_phase(replace(SEARCH, trials=(*earlier, confirmed, missed, confirmed, idle_check)))
+    assert (result.capacity.search.confirmed_s, result.capacity.search.sent) == (20, 120)
+
+
 @pytest.mark.parametrize(("achieved", "carried"), [(185.0, 185.0), (204.0, 200.0)])
 def test_answer_is_above_neither_the_level_nor_the_achieved_load(achieved, carried):
     assert evaluate_phase(change_trial(SEARCH, CONFIRM_STEP, achieved=achieved)).capacity.carried == carried
