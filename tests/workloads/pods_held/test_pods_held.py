@@ -134,8 +134,9 @@ def test_warm_up_and_deadline_grow_with_a_fixed_number_of_pods():
 
 
 def test_pods_end_at_the_pace_at_which_they_were_added():
-    run = PacedRun("pods_held", params={"held_pods": 100})
-    run.run_until(lambda: len(run.api.starts_s) == 200)
+    # The written deadline leaves 15 s after the hold, and the pods need 30.
+    run = PacedRun("pods_held", params={"held_pods": 15}, deadline_s=35.0)
+    run.run_until(lambda: len(run.api.starts_s) == 30)
     ends_s = sorted(pod.end_s for pod in run.api.list_running("n1"))
     assert ends_s[0] > run.steps[0].ledger.hold_end_s
     assert min(later - earlier for earlier, later in pairwise(ends_s)) == pytest.approx(2.0, abs=0.5)
