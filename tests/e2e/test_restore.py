@@ -42,6 +42,8 @@ etcdutl snapshot restore /run/backup.db --data-dir=/var/lib/etcd/restored --name
 @pytest.fixture
 def cluster(bed):
     """The lab with a lifeline file. Its storage is memory, so the copies are removed afterwards."""
+    # The state directory outlives the lab. A restore that failed on an earlier lab would be continued on this one.
+    (resolve_lab_paths().state.parent / "restore/lab/unfinished.json").unlink(missing_ok=True)
     bed.stressor("preflight", str(ROOT / "phases" / "demo-cpu.yaml"))
     yield bed
     nodes = list_nodes()
