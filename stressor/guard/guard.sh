@@ -91,10 +91,11 @@ end_step() {
     set_clear KILLED
     # A running scan may have recorded more.
     [ -z "$QUEUE" ] || read_known_cgroups
-    QUICK=yes TALLY=$DIR/ended
-    kill_known
+    QUICK=yes TALLY=$DIR/ended es_ordered=$NOW
+    # Dozens of pods can take seconds, and the run stops if main is silent for 3 s. The worker's job kills the rest.
+    kill_known $((NOW + 30))
     QUICK=no TALLY=''
-    request_scan end "$1"
+    request_scan end "$1" "$es_ordered"
 }
 
 # release_scan: start the scan of a held kill. Without the client's request, check_watchers does so within 1.5 s.

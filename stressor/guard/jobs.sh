@@ -15,9 +15,10 @@ queue_job() {
     echo "job $JOBS $1 ${3:-$NOW}" >&7
 }
 
-# request_scan WHAT SEQ: queue a watch, a proof or a step's end. Clients repeat these every second, so on a host where
-# they take longer, the queue would grow without end. There, a repeated request is answered as unknown.
+# request_scan WHAT SEQ [ORDERED]: queue a watch, a proof or a step's end. Clients repeat these every second, so on a
+# host where they take longer, the queue would grow without end. There, a repeated request is answered as unknown.
 request_scan() {
+    rq_ordered=${3:-$NOW}
     # shellcheck disable=SC2086
     set -- "$1" "$2" $QUEUE
     if [ "${3:-none}" = "$OBSERVED_JOB" ] && [ $((ADVANCED_AT - SCAN_STARTED)) -ge 50 ]; then
@@ -28,7 +29,7 @@ request_scan() {
             ;;
         esac
     fi
-    queue_job "$1" "$2"
+    queue_job "$1" "$2" "$rq_ordered"
 }
 
 parse_queue_entry() {

@@ -28,6 +28,19 @@ record_cgroup() {
     { printf '%s\n' "$1" >>"$DIR/known"; } 2>/dev/null
 }
 
+# forget_removed_cgroups: main reads every record after every job, and a search of pod starts adds thousands.
+# Call this only after a clean proof, because a kill that reads the file meanwhile misses records.
+forget_removed_cgroups() {
+    # After a kill, other shells record cgroups too.
+    [ ! -e "$DIR/tombstone" ] && put "$DIR/known" '' || return 0
+    set_list KNOWN
+    set_clear KNOWN KNOWN_DIRS
+    for fr_entry in $WORDS; do
+        parse_known_entry "$fr_entry"
+        [ ! -d "$CG" ] || record_cgroup "$fr_entry"
+    done
+}
+
 # prefer_rep BASE -> NEAR: compare namespaces with this marked process first.
 prefer_rep() {
     NEAR=''
@@ -55,7 +68,7 @@ read_killed_pids() {
     return 0
 }
 
-# kill_known: kill the recorded cgroups, without a scan or a fork.
+# kill_known [UNTIL]: kill the recorded cgroups, without a scan or a fork. Leave the rest once the uptime is UNTIL.
 kill_known() {
     forget_namespaces
     set_list KNOWN
@@ -65,6 +78,9 @@ kill_known() {
         NEAR=''
         is_same_process "$REP" "$REP_START" && prefer_rep "$REP"
         kill_cgroup "$KIND" "$CG"
+        [ -n "${1:-}" ] || continue
+        now
+        [ "$NOW" -lt "$1" ] || break
     done
     return 0
 }
@@ -234,6 +250,7 @@ job() {
         now
         prove no $((NOW + 30)) || return 0
         report "$2"
+        [ "$QUIET" = no ] || forget_removed_cgroups
         ;;
     kill | end)
         compute_report_due "$2"

@@ -10,6 +10,7 @@ from stressor.common.polling import poll_while
 from stressor.common.request_results import RequestType
 from stressor.common.search_results import SearchLimit
 from stressor.journal.reader import read_journal
+from stressor.kube.job import RUN_LABEL
 from stressor.lab.paths import SCRATCH_DIR, list_stock_hosts, resolve_lab_paths
 from stressor.lab.pod_network_limits import count_pod_addresses
 from stressor.lab.throttled_disk import BURST_S
@@ -18,7 +19,14 @@ from stressor.report.probe_windows import read_probe_windows
 from stressor.state.lifeline import get_journal_path, get_state_dir
 from tests.e2e.access import WORKERS, start_stock_lab
 from tests.e2e.early_ends import measure_early_ends
-from tests.e2e.searches import SEARCH_LIMIT_S, build_search_options, get_api_load, run_search, wait_until_settled
+from tests.e2e.searches import (
+    SEARCH_LIMIT_S,
+    build_search_options,
+    get_api_load,
+    list_stops,
+    run_search,
+    wait_until_settled,
+)
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.timeout(SEARCH_LIMIT_S + 600, func_only=True)]
 
@@ -207,3 +215,39 @@ def test_i3_abort_while_a_bad_level_ends_stops_the_search(stock, tmp_path):
     assert stop.data["breach"] is None
     assert "effect.RecordDecision" not in between
     assert [record for record in records if record.kind == "effect.StartLoad" and record.t > ended_s] == []
+
+
+@pytest.mark.timeout(600, func_only=True)
+def test_miss_with_many_held_pods_ends_only_the_trial(stock, tmp_path):
+    """The guards must keep answering while they kill the pods, which takes the lab's workers several seconds."""
+    pods = 60
+    wait_until_settled(stock)
+    settings = {"hold": "50s", "ramp.from": pods, "ramp.to": pods}
+    run = stock.start("capacity", *build_search_options("pods-held", settings), log=tmp_path / "run.log")
+    path = get_journal_path(get_state_dir(stock.make_env()), run.name)
+
+    def count_running_pods():
+        selector = ("-l", f"{RUN_LABEL}={run.name}", "--field-selector=status.phase=Running")
+        return len(stock.kubectl("get", "pods", "-A", *selector, "-o", "name").split())
+
+    def is_trial_running():
+        after_end = path.read_bytes().partition(b'"effect.EndStep"')[2]
+        return run.process.poll() is None and b'"effect.RecordDecision"' not in after_end
+
+    try:
+        poll_while(lambda: run.process.poll() is None and count_running_pods() < pods * len(WORKERS), 300.0, 10.0)
+        plant_limit(stock, "writerate", ["all"], 5)
+        wait_for_early_end(run, 60.0)
+        stock.heal()
+        poll_while(is_trial_running, 90.0, 1.0)
+        journal = read_journal(path)
+        print(run.read_output())
+        assert list_stops(journal) == []
+        assert not is_trial_running()
+        proofs = [record.data["proof"] for record in journal.filter_records(("event.HostProven",))]
+        assert {proof["host"] for proof in proofs if proof["stopped"] >= pods} == set(WORKERS)
+    finally:
+        stock.heal()
+        stock.stressor("abort", "--run", run.name)
+        run.wait_for_exit()
+        run.clean_up()

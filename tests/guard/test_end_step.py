@@ -1,5 +1,7 @@
 """`end STEP` kills real processes, and leaves the guard armed for the next step."""
 
+from contextlib import ExitStack
+
 import pytest
 
 from stressor.guard.script import GuardShell, build_guard_command
@@ -14,6 +16,13 @@ pytestmark = pytest.mark.slow
 
 SLEEPER_COUNT = 3
 """Of a tree's eight processes, only these must be killed. A parent may exit by itself once its child is dead."""
+EACH_CGROUP_TAKES_1_S = """
+lift_blkio_limits() {
+    now
+    slow_until=$((NOW + 100))
+    while [ "$NOW" -lt "$slow_until" ]; do now; done
+}"""
+"""Imitates a starved node with many pods."""
 
 
 def end_step(client, step, first_sequence):
@@ -71,6 +80,41 @@ def test_recorded_load_is_ended_although_the_scan_hangs(state):
         assert not [line for line in client.lines if line.startswith("! proof")]
         proof = client.wait_for_proof(3)
         assert (proof.state, proof.detail) == (HostState.UNVERIFIED, "no-scan-answer")
+
+
+def test_guard_answers_while_it_ends_many_pods(state):
+    run = new_run_id()
+    with ExitStack() as stack:
+        pods = []
+        for _ in range(4):
+            group = stack.enter_context(temporary_cgroup(FREEZER))
+            pods.append(stack.enter_context(start_process_tree(volume_run=run, cgroups=[group])))
+        client = stack.enter_context(start_changed_guard(state, run, EACH_CGROUP_TAKES_1_S))
+        assert watch_load(client).cgroups == len(pods)
+        client.request("30 end 0")
+        assert client.request("31 beat") == "31 ok beat"
+        assert any(pod.pids for pod in pods), "the heartbeat waited for the last pod"
+        assert eventually(lambda: not any(pod.pids for pod in pods), within_s=15)
+        client.wait_for_proof(30)
+        assert end_step(client, 0, 100).state is HostState.STOPPED
+
+
+def test_clean_proof_forgets_only_removed_cgroups(state, shell):
+    run = new_run_id()
+    known = state / run / "known"
+    with start_guard(state, shell) as client, temporary_cgroup(FREEZER) as kept:
+        client.arm(run)
+        with start_process_tree(volume_run=run, cgroups=[kept]):
+            with temporary_cgroup(FREEZER) as removed, start_process_tree(volume_run=run, cgroups=[removed]):
+                assert watch_load(client).cgroups == 2
+            client.request("30 prove")
+            assert client.wait_for_proof(30).state is HostState.SURVIVORS
+            assert str(removed) in known.read_text()
+            assert end_step(client, 0, 100).state in PROVEN
+        client.request("200 prove")
+        assert client.wait_for_proof(200).state is HostState.CLEAN
+        (record,) = known.read_text().split()
+        assert str(kept) in record
 
 
 def test_kill_during_a_slow_end_is_acknowledged_and_proven(state):
