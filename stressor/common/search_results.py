@@ -1,5 +1,6 @@
 """The trials of a capacity search, and the summary of them that reports show."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import StrEnum
 
@@ -69,6 +70,17 @@ class SearchTrial:
     @property
     def is_good(self) -> bool:
         return self.outcome is TrialOutcome.GOOD
+
+
+def list_good_trials_since_miss(trials: Iterable[SearchTrial], level: int | None) -> list[SearchTrial]:
+    """A miss refutes a level's earlier trials. Counted with the later ones, they would hide it."""
+    good: list[SearchTrial] = []
+    for trial in trials:
+        if trial.level == level and trial.outcome is TrialOutcome.MISSED:
+            good.clear()
+        elif trial.level == level and trial.is_good:
+            good.append(trial)
+    return good
 
 
 class SearchLimit(StrEnum):

@@ -10,7 +10,13 @@ from collections.abc import Generator, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
-from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
+from stressor.common.search_results import (
+    IDLE_LEVEL,
+    SearchTrial,
+    TrialOutcome,
+    TrialPurpose,
+    list_good_trials_since_miss,
+)
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.ramp import MAX_INVALID_STEPS, format_level
 from stressor.controller.trial_limits import STALL_STEPS, STEERING_PURPOSES, TRIES, compute_trial_s
@@ -173,14 +179,7 @@ class _Search:
         self.confirmed = level
 
     def _count_confirmations(self, level: int) -> int:
-        """Count the good confirmations since the level's last miss."""
-        count = 0
-        for trial in self.trials:
-            if trial.level == level and trial.outcome is TrialOutcome.MISSED:
-                count = 0
-            elif trial.level == level and trial.is_good and trial.purpose is TrialPurpose.CONFIRM:
-                count += 1
-        return count
+        return sum(trial.purpose is TrialPurpose.CONFIRM for trial in list_good_trials_since_miss(self.trials, level))
 
     def _has_stall(self, level: int) -> bool:
         return any(trial.has_stall and trial.level <= level for trial in self.trials)

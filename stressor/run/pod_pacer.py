@@ -76,11 +76,13 @@ class PodPacer:
 
     def add_list(self, at_s: float, pods: Sequence[PodFacts]) -> None:
         """Add a list of all the run's pods, which arrived at `at_s`."""
+        if not self._steps:
+            return
         for paced in self._steps:
             if not paced.is_done:
                 paced.add_list(at_s, pods)
         has_unfinished = _count_unfinished_pods(pods) > 0
-        if self._steps and has_unfinished != self._has_unfinished_pods:
+        if has_unfinished != self._has_unfinished_pods:
             self._has_unfinished_pods = has_unfinished
             self.context.events.put(ev.PodsListed(at_s, has_unfinished))
 

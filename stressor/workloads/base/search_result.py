@@ -13,8 +13,8 @@ from stressor.common.search_results import (
     SearchLimit,
     SearchSummary,
     SearchTrial,
-    TrialOutcome,
     TrialPurpose,
+    list_good_trials_since_miss,
 )
 from stressor.common.text import format_name_list
 from stressor.controller.ramp import format_level
@@ -140,14 +140,7 @@ def _describe_idle_problem(phase: PhaseEvidence) -> str:
 def list_confirmations(phase: PhaseEvidence) -> list[SearchTrial]:
     """Return the good full-length trials that the answer rests on."""
     level = None if phase.ramp_stop is None else phase.ramp_stop.confirmed_level
-    confirmations: list[SearchTrial] = []
-    for trial in phase.trials:
-        if trial.level == level and trial.outcome is TrialOutcome.MISSED:
-            # The search starts its count again. With the earlier holds, the report would hide that miss among them.
-            confirmations.clear()
-        elif trial.level == level and trial.is_good and trial.purpose in _CONFIRMING:
-            confirmations.append(trial)
-    return confirmations
+    return [trial for trial in list_good_trials_since_miss(phase.trials, level) if trial.purpose in _CONFIRMING]
 
 
 def find_limit_trial(phase: PhaseEvidence) -> SearchTrial | None:
