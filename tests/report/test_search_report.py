@@ -25,6 +25,7 @@ from stressor.report.junit import render_junit_report
 from stressor.report.markdown import render_markdown_report
 from stressor.report.screen import MAX_LINES, render_screen_report
 from stressor.report.search_advice import add_search_advice
+from stressor.report.search_text import describe_search_end
 from stressor.report.text import render_run_summary, render_text_report
 from stressor.run.notifications import build_end_notification
 from tests.support.search_runs import NO_DISK, build_search_journal, build_search_report, list_records, replace_search
@@ -63,6 +64,13 @@ def test_answer_has_its_limit_and_confirmation_and_no_incident(render):
     assert f"CPU at {cpu.exceeded:g} cores: {cpu.limited_by}" in flatten(text)
     assert "at least" not in text
     assert "IDLE      met the objective before and after each search" in text
+
+
+@pytest.mark.parametrize(("share", "prefix"), [(1.0, ""), (0.6, "trying to use ")])
+def test_limit_of_starved_cpu_load_is_marked_as_offered(share, prefix):
+    cpu = build_search_report("limited").phases[0].capacity
+    trials = tuple(replace(trial, achieved=share * trial.value) for trial in cpu.search.trials)
+    assert describe_search_end(cpu, replace(cpu.search, trials=trials)).startswith(f"{prefix}{cpu.exceeded:g} ")
 
 
 def test_expected_misses_reach_no_notification_or_junit_but_stay_in_the_details():
