@@ -31,9 +31,11 @@ def operator(tmp_path):
     home.write_kubeconfig(lab)
     operator = Operator(lab, tmp_path)
     yield operator
-    operator.run("cleanup")
-    if get_runs_dir(get_state_dir(operator.env)).exists():
-        shutil.copytree(get_runs_dir(get_state_dir(operator.env)), tmp_path / "runs")
+    runs = get_runs_dir(get_state_dir(operator.env))
+    if runs.exists():
+        shutil.copytree(runs, tmp_path / "runs")
+        for run in runs.iterdir():
+            operator.run("cleanup", "--run", run.name)
     shutil.rmtree(lab.paths.access)
 
 
@@ -67,7 +69,7 @@ def test_evidence_quick_start(operator, record):
     first_answer_s = round(journal.header.anchor_unix_s + searches[0].trials[-1].to_s - started_unix_s)
     answers = {name: f"{phase.capacity.carried:g} {phase.capacity.unit}" for name, phase in answered.items()}
     times_s = {"took_s": took_s, "first_answer_s": first_answer_s}
-    record({"exit_code": exit_code, **times_s, "report_lines": len(lines), "answers": answers})
+    record({"exit_code": exit_code, **times_s, "report_lines": len(lines), "answers": answers, "report": lines})
 
     assert list_stops(journal) == []
     assert exit_code == 0
