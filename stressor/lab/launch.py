@@ -14,6 +14,8 @@ from pathlib import Path
 from stressor.lab.errors import LabError
 from stressor.lab.state import LabProcess, LabState, is_alive, read_start_time
 
+DISK_SERVER_PRIORITY = ("nice", "-n", "-10")
+"""Otherwise a sync would include the server's wait for one of the machine's busy cores."""
 _WAIT_THEN_EXEC = 'read -r word && [ "$word" = go ] && exec "$@" </dev/null'
 _EXIT_LIMIT_S = 20.0
 

@@ -9,15 +9,13 @@ from stressor.common.polling import poll_while
 from stressor.lab import host as lab_host
 from stressor.lab.components import LabNode
 from stressor.lab.errors import LabError
-from stressor.lab.launch import kill_recorded, launch_recorded
+from stressor.lab.launch import DISK_SERVER_PRIORITY, kill_recorded, launch_recorded
 from stressor.lab.paths import SCRATCH_DIR
 from stressor.lab.process import run_checked, run_unchecked
 from stressor.lab.state import is_alive
 from stressor.lab.throttled_disk import SOURCE_NAME
 
 _MOUNT_LIMIT_S = 15.0
-_HIGH_PRIORITY = ("nice", "-n", "-10")
-"""Otherwise a sync would include the server's wait for one of the machine's busy cores."""
 _DETACH_SCRIPT = """\
 if grep -q " $1 .* - fuse[^ ]* $2 " /proc/self/mountinfo; then umount --lazy --no-canonicalize "$1"; fi
 """
@@ -35,7 +33,7 @@ def add_volume(node: LabNode, iops: float) -> None:
     server = (sys.executable, "-m", "stressor.lab.throttled_disk", str(backing), str(mount), str(iops))
     env = {"PYTHONPATH": str(Path(__file__).resolve().parents[2]), "PYTHONDONTWRITEBYTECODE": "1"}
     log = node.paths.logs / f"volume-{node.host.name}.log"
-    process = launch_recorded(node.state, _get_role(node), (*_HIGH_PRIORITY, *server), log, env=env)
+    process = launch_recorded(node.state, _get_role(node), (*DISK_SERVER_PRIORITY, *server), log, env=env)
     poll_while(lambda: is_alive(process) and not os.path.ismount(mount), _MOUNT_LIMIT_S, 0.05)
     if not os.path.ismount(mount):
         raise LabError(f"the volume of {node.host.name} did not mount: see {log}")

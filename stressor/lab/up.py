@@ -31,7 +31,7 @@ from stressor.lab.components import LabNode
 from stressor.lab.down import take_down
 from stressor.lab.errors import LabError, LabRefused, LabUnhealthy
 from stressor.lab.faults import RunningLab
-from stressor.lab.launch import launch_recorded
+from stressor.lab.launch import DISK_SERVER_PRIORITY, launch_recorded
 from stressor.lab.paths import SUBNET, LabHost, LabPaths, select_control_plane
 from stressor.lab.presets import Flavour, ProfileName, get_base_profile, get_profile
 from stressor.lab.state import LabRecord, LabState, is_alive, read_boot_id, write_atomic
@@ -110,7 +110,7 @@ def _start_slow_disk(state: LabState, paths: LabPaths) -> None:
     slow_disk.set_delay_ms(paths.slow_disk_delay_file, slow_disk.DEFAULT_DELAY_MS)
     state.append("mounts", str(paths.slow_disk_mount))
     path_args = map(str, (paths.slow_disk_backing, paths.slow_disk_mount, paths.slow_disk_delay_file))
-    argv = [sys.executable, "-m", "stressor.lab.slow_disk", *path_args]
+    argv = [*DISK_SERVER_PRIORITY, sys.executable, "-m", "stressor.lab.slow_disk", *path_args]
     package_root = str(Path(__file__).resolve().parents[2])
     env = {"PYTHONPATH": package_root, "PYTHONDONTWRITEBYTECODE": "1"}
     process = launch_recorded(state, "spindle", argv, paths.logs / "spindle.log", env=env)
