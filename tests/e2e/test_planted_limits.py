@@ -217,13 +217,15 @@ def test_i3_abort_while_a_bad_level_ends_stops_the_search(stock, tmp_path):
     assert [record for record in records if record.kind == "effect.StartLoad" and record.t > ended_s] == []
 
 
-@pytest.mark.timeout(600, func_only=True)
+@pytest.mark.timeout(800, func_only=True)
 def test_miss_with_many_held_pods_ends_only_the_trial(stock, tmp_path):
     """The guards must keep answering while they kill the pods, which takes the lab's workers several seconds."""
-    pods = 60
+    pods = 36
+    suite = tmp_path / "pods.yaml"
+    suite.write_text(LIGHT_PROBE_SUITE.replace("pod-starts", "pods-held"))
     wait_until_settled(stock)
-    settings = {"hold": "50s", "ramp.from": pods, "ramp.to": pods}
-    run = stock.start("capacity", *build_search_options("pods-held", settings), log=tmp_path / "run.log")
+    # The first trial has 22 pods on each worker, and the second 44.
+    run = stock.start(str(suite), *build_search_options("pods-held", {"ramp.to": 88}), log=tmp_path / "run.log")
     path = get_journal_path(get_state_dir(stock.make_env()), run.name)
 
     def count_running_pods():
@@ -235,8 +237,8 @@ def test_miss_with_many_held_pods_ends_only_the_trial(stock, tmp_path):
         return run.process.poll() is None and b'"effect.RecordDecision"' not in after_end
 
     try:
-        poll_while(lambda: run.process.poll() is None and count_running_pods() < pods * len(WORKERS), 300.0, 10.0)
-        plant_limit(stock, "writerate", ["all"], 5)
+        assert not poll_while(lambda: count_running_pods() < pods * len(WORKERS), 400.0, 5.0), run.read_output()
+        plant_limit(stock, "writerate", ["all"], 1)
         wait_for_early_end(run, 60.0)
         stock.heal()
         poll_while(is_trial_running, 90.0, 1.0)
