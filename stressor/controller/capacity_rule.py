@@ -19,7 +19,7 @@ from stressor.common.search_results import (
 )
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.ramp import MAX_INVALID_STEPS, format_level
-from stressor.controller.trial_limits import STALL_STEPS, STEERING_PURPOSES, TRIES, compute_trial_s
+from stressor.controller.trial_limits import CONFIRMING_PURPOSES, STALL_STEPS, STEERING_PURPOSES, TRIES, compute_trial_s
 from stressor.model import GateAction, Ramp, RampStop, RampStopReason, SearchRules
 
 FALLBACK_LEVELS = (0, 1, 3, 7, 15, 31)
@@ -174,15 +174,21 @@ class _Search:
         while self._count_confirmations(level) < self.ramp.levels[level].confirm_steps:
             if not (yield from self._measure_until_good(level, TrialPurpose.CONFIRM)):
                 return
-        if self._has_stall(level) and not (yield from self._outlast_stalls(level)):
+        if self._may_stall(level) and not (yield from self._outlast_stalls(level)):
             return
         self.confirmed = level
 
     def _count_confirmations(self, level: int) -> int:
         return sum(trial.purpose is TrialPurpose.CONFIRM for trial in list_good_trials_since_miss(self.trials, level))
 
-    def _has_stall(self, level: int) -> bool:
-        return any(trial.has_stall and trial.level <= level for trial in self.trials)
+    def _may_stall(self, level: int) -> bool:
+        for trial in self.trials:
+            # A stall that failed a higher level's confirmation may have nothing to do with the load. The search would
+            # then go lower until one confirmation falls between two stalls, and pass a cluster without capacity.
+            has_failed_confirmation = trial.purpose in CONFIRMING_PURPOSES and trial.outcome is TrialOutcome.MISSED
+            if trial.has_stall and (trial.level <= level or has_failed_confirmation):
+                return True
+        return False
 
     def _outlast_stalls(self, level: int) -> _Trials[bool]:
         """A confirmation can fall between two stalls. Hold for longer, and count all misses together."""

@@ -11,6 +11,7 @@ from stressor.model import Objective
 
 STEERING_PURPOSES = frozenset({TrialPurpose.RISE, TrialPurpose.BISECT})
 """These short trials only choose the next level. No answer rests on them."""
+CONFIRMING_PURPOSES = frozenset({TrialPurpose.CONFIRM, TrialPurpose.OUTLAST_STALLS})
 STALL_STEPS = 5
 """A level that stalls disturbed is held this many more times: 600 s, twice the usual period of compactions."""
 TRIES = 2
@@ -23,7 +24,7 @@ _CHECK_SHARE = 1 / 2
 
 def compute_trial_s(purpose: TrialPurpose, hold_s: float) -> float:
     """Return 15 s to steer, 60 s to reproduce or to check the idle cluster, and 120 s to confirm."""
-    if purpose in (TrialPurpose.CONFIRM, TrialPurpose.OUTLAST_STALLS):
+    if purpose in CONFIRMING_PURPOSES:
         return hold_s
     share = _STEERING_SHARE if purpose in STEERING_PURPOSES else _CHECK_SHARE
     # Whole seconds, because the load tools round their run time.

@@ -91,6 +91,11 @@ SCRIPTS = {
     ),
     "generator falls behind": ("rise 15, rise 20 short, rise 20 short, confirm 20 short", RampStopReason.SHORTFALL, 20),
     "stray shortfall": ("rise 15, rise 20 short, rise 20, rise 25, confirm 30", RampStopReason.CEILING, 30),
+    "stall fails a higher confirmation": (
+        f"{UP_TO_22}, confirm 22 stalled, confirm 22 missed, confirm 21" + ", outlast 21" * 5,
+        RampStopReason.BRACKETED,
+        21,
+    ),
     "stall below the answer": (
         "rise 15 stalled, bisect 0, bisect 5, bisect 10, bisect 12, bisect 13, bisect 14, reproduce 15, "
         "rise 20, rise 25, confirm 30" + ", outlast 30" * 5,

@@ -66,6 +66,12 @@ def test_i12_cluster_without_capacity_gets_no_answer(model):
     assert (outcome.has_answer, outcome.has_gate_fired) == (False, False)
 
 
+@pytest.mark.slow
+def test_i12_lower_level_is_not_confirmed_between_two_stalls():
+    """With this seed, stalls fail four confirmations, and the fifth has none."""
+    assert not simulate_search("stall every minute", "api", seed=6).has_answer
+
+
 def test_i12_report_fails_a_cluster_that_is_unhealthy_at_idle():
     sim = create_model_search(API_MODELS["unhealthy at idle"], "cpu", 1)
     assert sim.run() == ExitCode.FAILED

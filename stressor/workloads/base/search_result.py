@@ -18,6 +18,7 @@ from stressor.common.search_results import (
 )
 from stressor.common.text import format_name_list
 from stressor.controller.ramp import format_level
+from stressor.controller.trial_limits import CONFIRMING_PURPOSES
 from stressor.model import Ramp, RampStop, RampStopReason, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.base.limiting_component import find_limiting_component
@@ -43,7 +44,6 @@ _FAILURE_ADVICE = {
     BELOW_LOWEST_LEVEL: "run `stressor diagnose`, and remove the cause before you measure again",
     "capacity-out-of-memory": "check that the node and its pods have recovered before you run the phase again",
 }
-_CONFIRMING = (TrialPurpose.CONFIRM, TrialPurpose.OUTLAST_STALLS)
 
 
 def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
@@ -140,7 +140,8 @@ def _describe_idle_problem(phase: PhaseEvidence) -> str:
 def list_confirmations(phase: PhaseEvidence) -> list[SearchTrial]:
     """Return the good full-length trials that the answer rests on."""
     level = None if phase.ramp_stop is None else phase.ramp_stop.confirmed_level
-    return [trial for trial in list_good_trials_since_miss(phase.trials, level) if trial.purpose in _CONFIRMING]
+    good_trials = list_good_trials_since_miss(phase.trials, level)
+    return [trial for trial in good_trials if trial.purpose in CONFIRMING_PURPOSES]
 
 
 def find_limit_trial(phase: PhaseEvidence) -> SearchTrial | None:
@@ -157,6 +158,8 @@ def _add_answer(phase: PhaseEvidence, ramp: Ramp, stop: RampStop, spec: SearchSp
     is_bounded = limit_trial is not None and ended_by in (SearchLimit.OBJECTIVE, SearchLimit.MARGIN)
     exceeded = limit_trial.value if limit_trial is not None and is_bounded else None
     p99s_s = [trial.p99_s for trial in confirmations if trial.p99_s is not None]
+    has_long_hold = any(trial.purpose is TrialPurpose.OUTLAST_STALLS for trial in confirmations)
+    has_stall = any(trial.has_stall and trial.level <= confirmations[0].level for trial in phase.trials)
     assert result.capacity is not None
     assert result.capacity.search is not None
     summary = replace(
@@ -166,7 +169,7 @@ def _add_answer(phase: PhaseEvidence, ramp: Ramp, stop: RampStop, spec: SearchSp
         sent=sum(trial.sent for trial in confirmations),
         missed=sum(trial.missed for trial in confirmations),
         p99_s=max(p99s_s) if len(p99s_s) == len(confirmations) else None,
-        is_disturbed=any(trial.purpose is TrialPurpose.OUTLAST_STALLS for trial in confirmations),
+        is_disturbed=has_long_hold and has_stall,
     )
     limited_by = "" if limit_trial is None else limit_trial.detail or limit_trial.shortfall
     capacity = replace(result.capacity, carried=carried, exceeded=exceeded, limited_by=limited_by, search=summary)
