@@ -74,5 +74,7 @@ def test_the_abort_latency_is_quoted_as_recorded():
 def test_the_readme_shows_the_capacity_answer_as_recorded():
     readme = (results.ROOT / "README.md").read_text()
     shown = readme.partition("```text\n")[2].partition("```")[0]
-    assert '"carried"' in shown
-    assert shown in (results.ROOT / "docs/evidence/planted-write-rate-36.json").read_text()
+    search = json.loads((results.ROOT / "docs/evidence/api-rate-against-vegeta.json").read_text())["figures"]["search"]
+    assert f"RUN       {search['run']} " in shown
+    assert f"API rate    {search['carried']:g} requests/s" in shown
+    assert f"; {search['exceeded']:g} missed the objective" in shown
