@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import subprocess
 import sys
 import threading
 import time
@@ -9,6 +10,10 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Generic, TypeVar
+
+# exec can block on a disk. With vfork(2), Python before 3.11.4 (Debian 12 has 3.11.2) then blocks all threads, so no
+# deadline would hold. With fork(2), only the caller blocks.
+subprocess._USE_VFORK = False  # type: ignore[misc]  # documented as a switch
 
 T = TypeVar("T")
 

@@ -21,10 +21,6 @@ from stressor.ssh.base import (
 )
 from stressor.ssh.command import BEGIN, OutputBuffer, ProcessResult
 
-# exec can block on a disk. With vfork(2), Python before 3.11.4 (Debian 12 has 3.11.2) then blocks all threads. With
-# fork(2), only the caller blocks.
-subprocess._USE_VFORK = False  # type: ignore[misc]  # documented as a switch
-
 ChildProcess = subprocess.Popen[bytes]
 
 _CHUNK_BYTES = 65536
