@@ -69,6 +69,7 @@ read_killed_pids() {
 }
 
 # kill_known [UNTIL]: kill the recorded cgroups, without a scan or a fork. Leave the rest once the uptime is UNTIL.
+# shellcheck disable=SC2120 # UNTIL is passed in guard.sh
 kill_known() {
     forget_namespaces
     set_list KNOWN
