@@ -72,10 +72,15 @@ def set_scope(result: PhaseResult, scope: str) -> PhaseResult:
 
 
 def set_component(result: PhaseResult, component: str) -> PhaseResult:
+    """Record what limited the search. Without an answer the report has no LIMIT line, so the advice names it."""
     assert result.capacity is not None
     assert result.capacity.search is not None
     summary = replace(result.capacity.search, component=component)
-    return replace(result, capacity=replace(result.capacity, search=summary))
+    findings = list(result.findings)
+    for index, finding in enumerate(findings):
+        if component and finding.code == BELOW_LOWEST_LEVEL:
+            findings[index] = replace(finding, advice=f"check what limited it ({component}), then measure again")
+    return replace(result, capacity=replace(result.capacity, search=summary), findings=tuple(findings))
 
 
 def withdraw_answer(result: PhaseResult, *reasons: str) -> PhaseResult:

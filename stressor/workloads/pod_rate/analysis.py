@@ -3,12 +3,12 @@
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.common.results import Capacity, Finding, PhaseResult
+from stressor.common.results import Finding, PhaseResult
 from stressor.common.search_results import TrialOutcome
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.workloads.base.paced_pods import evaluate_fixed_levels, list_outcomes, list_step_outcomes
-from stressor.workloads.base.search_result import find_limit_trial, list_confirmations
+from stressor.workloads.base.search_result import find_limit_trial, list_confirmations, set_component, set_scope
 from stressor.workloads.pod_rate.spec import CONFIRMING_STARTS, START_LIMIT_S
 
 
@@ -29,17 +29,16 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     """Add the scope, what limited the rate, and how many starts confirm it."""
     capacity = result.capacity
     assert capacity is not None
-    assert capacity.search is not None
     workers = len(phase.steps[0].nodes)
-    capacity = replace(capacity, scope=f"on {workers} worker{'' if workers == 1 else 's'}")
-    capacity = _add_limit(phase, capacity)
+    result = set_scope(result, f"on {workers} worker{'' if workers == 1 else 's'}")
+    result = _add_limit(phase, result)
     if capacity.carried is None:
-        return replace(result, capacity=capacity)
+        return result
     starts = 0
     for trial in list_confirmations(phase):
         starts += sum(outcome.pods for outcome in list_step_outcomes(phase, trial.step))
     measured = f"{result.measured}: {starts} pods started, each within {START_LIMIT_S:g} s"
-    result = replace(result, capacity=capacity, measured=measured)
+    result = replace(result, measured=measured)
     if starts >= CONFIRMING_STARTS:
         return result
     text = f"the answer rests on {starts} starts; a claim of 99% needs {CONFIRMING_STARTS}"
@@ -47,16 +46,15 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     return replace(result, findings=(*result.findings, note))
 
 
-def _add_limit(phase: PhaseEvidence, capacity: Capacity) -> Capacity:
-    trial = find_limit_trial(phase)
-    if trial is None or capacity.search is None:
-        return capacity
+def _add_limit(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    trial, capacity = find_limit_trial(phase), result.capacity
+    if trial is None or capacity is None:
+        return result
     for outcome in list_step_outcomes(phase, trial.step):
         if trial.shortfall and outcome.shortfall:
-            return replace(capacity, limited_by=outcome.shortfall)
+            return replace(result, capacity=replace(capacity, limited_by=outcome.shortfall))
         if trial.outcome is TrialOutcome.MISSED and outcome.component:
             limited_by = f"{trial.detail} ({outcome.reason})" if outcome.reason else trial.detail
-            return replace(
-                capacity, limited_by=limited_by, search=replace(capacity.search, component=outcome.component)
-            )
-    return capacity
+            result = replace(result, capacity=replace(capacity, limited_by=limited_by))
+            return set_component(result, outcome.component)
+    return result

@@ -37,6 +37,13 @@ def test_search_finds_the_rate_of_a_slow_network_plugin(truth):
     assert int(result.measured.split(": ")[1].split()[0]) >= spec.CONFIRMING_STARTS
 
 
+def test_search_that_fails_at_its_lowest_rate_names_the_component():
+    run = PacedRun("pod_rate", ClusterModel(setups_per_s=0.1), **SEARCH).run_to_end()
+    result = run.evaluate()
+    assert (result.verdict, result.capacity.carried) == (Verdict.FAIL, None)
+    assert "network plug-in" in result.findings[0].advice
+
+
 def test_healthy_cluster_reaches_the_ceiling():
     _, result = search(ClusterModel(), 2.5, 3)
     assert (result.capacity.carried, result.capacity.search.ended_by) == (3, SearchLimit.CEILING)
