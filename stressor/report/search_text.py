@@ -21,7 +21,8 @@ _OUTCOMES = {
     TrialOutcome.MARGIN: "reached a safety margin",
     TrialOutcome.INVALID: "not measured",
 }
-_STARVED_SHARE = 0.9
+_FULL_LOAD_SHARE = 0.9
+"""A load that got less of its level leaves a gap to the next level that is wider than the search's 10%."""
 
 
 def get_search(phase: PhaseResult) -> SearchSummary | None:
@@ -48,15 +49,15 @@ def describe_search_end(capacity: Capacity, search: SearchSummary) -> str:
     level = format_amount(capacity.exceeded, capacity.unit)
     if capacity.unit != "bytes":
         level = format_amount(capacity.exceeded, "")
-    if capacity.unit == "cores" and any(map(_is_starved, search.trials)):
+    if capacity.unit == "cores" and any(map(_is_below_its_level, search.trials)):
         # The answer is what the load got, so a bare number would read as a gap that the search left untested.
         level = f"trying to use {level}"
     outcome = TrialOutcome.MARGIN if search.ended_by is SearchLimit.MARGIN else TrialOutcome.MISSED
     return f"{level} {_OUTCOMES[outcome]}"
 
 
-def _is_starved(trial: SearchTrial) -> bool:
-    return trial.is_good and trial.achieved is not None and trial.achieved < _STARVED_SHARE * trial.value
+def _is_below_its_level(trial: SearchTrial) -> bool:
+    return trial.is_good and trial.achieved is not None and trial.achieved < _FULL_LOAD_SHARE * trial.value
 
 
 def describe_confirmation(search: SearchSummary) -> str:

@@ -7,7 +7,15 @@ import pytest
 from stressor.common.search_results import SearchLimit, TrialOutcome, TrialPurpose
 from stressor.model import ProbeVerb, ProbeWindow, RampStop, RampStopReason, Verdict
 from stressor.workloads.registry import evaluate_phase
-from tests.support.search_evidence import BRACKETED, CONFIRM_STEP, LIMIT_STEP, build_search, change_step, change_trial
+from tests.support.search_evidence import (
+    BRACKETED,
+    CONFIRM_STEP,
+    LIMIT_STEP,
+    RISE_STEP,
+    build_search,
+    change_step,
+    change_trial,
+)
 
 SEARCH = build_search()
 
@@ -36,6 +44,13 @@ def test_confirmation_before_a_miss_at_its_level_does_not_count():
     missed = replace(confirmed, outcome=TrialOutcome.MISSED, missed=4)
     result = evaluate_phase(replace(SEARCH, trials=(*earlier, confirmed, missed, confirmed, idle_check)))
     assert (result.capacity.search.confirmed_s, result.capacity.search.sent) == (20, 120)
+
+
+@pytest.mark.parametrize(("stalled_step", "is_disturbed"), [(RISE_STEP, True), (LIMIT_STEP, False)])
+def test_only_a_stall_at_or_below_the_answer_disturbs_it(stalled_step, is_disturbed):
+    outlasted = change_trial(SEARCH, CONFIRM_STEP, purpose=TrialPurpose.OUTLAST_STALLS)
+    result = evaluate_phase(change_trial(outlasted, stalled_step, has_stall=True))
+    assert (result.capacity.carried, result.capacity.search.is_disturbed) == (200, is_disturbed)
 
 
 @pytest.mark.parametrize(("achieved", "carried"), [(185.0, 185.0), (204.0, 200.0)])
