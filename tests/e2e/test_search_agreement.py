@@ -19,7 +19,7 @@ QUOTA_CORES = 0.75
 """For each control-plane node. With 0.5, the loaded server stalls for a second now and then, far below its limit."""
 API_HOLD_S, POD_HOLD_S, THROUGHPUT_S = 120, 120, 15
 API_SETTINGS = {"hold": f"{API_HOLD_S}s", "ramp.from": 100}
-POD_SETTINGS = {"hold": f"{POD_HOLD_S}s", "ramp.from": 1}
+POD_SETTINGS = {"hold": f"{POD_HOLD_S}s", "ramp.from": 0.5}
 OVERLOAD, MAX_SPREAD = 1.5, 0.2
 
 
