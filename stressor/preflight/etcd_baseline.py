@@ -48,5 +48,10 @@ class BaselineSampler:
         windows: list[tuple[Sample, ...]] = []
         while len(windows) < MAX_WINDOWS and not (windows and is_window_healthy(windows[-1])):
             self.sleep(WINDOW_S)
-            windows.append(reader.read(self.now_s()))
+            had_answered = reader.has_answered
+            samples = reader.read(self.now_s())
+            # The first answer only begins a window. Through a jump host, the login can outlast several scrapes.
+            is_first_answer = reader.has_answered and not had_answered
+            if not is_first_answer:
+                windows.append(samples)
         return tuple(windows)

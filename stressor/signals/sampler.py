@@ -79,6 +79,10 @@ class EtcdReader:
     slow_above_s: float
     _before: etcd.EtcdScrape | None = field(default=None, init=False)
 
+    @property
+    def has_answered(self) -> bool:
+        return self._before is not None
+
     def read(self, at_s: float) -> tuple[Sample, ...]:
         """Return the samples for the window since the last successful scrape."""
         try:

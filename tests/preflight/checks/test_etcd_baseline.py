@@ -107,6 +107,20 @@ def test_idle_member_is_sampled_again_before_it_is_unknown() -> None:
     assert len(slept) == 2
 
 
+def test_member_that_first_answers_the_last_scrape_still_gets_a_window():
+    counts = iter((None, None, None, 10, 12))
+
+    def scrape_after_slow_login(_deadline_s):
+        count = next(counts)
+        if count is None:
+            raise RemoteError("no response within 1 s")
+        return render_metrics(count)
+
+    read = BaselineSampler(0.5, lambda _: None, lambda: 0.0).read({"node1": scrape_after_slow_login})
+    (finding,) = etcd.check_etcd_baseline("node1", read["node1"])
+    assert finding.level is CheckLevel.PASS, finding.text
+
+
 def test_a_member_that_never_syncs_or_answers_is_unknown() -> None:
     def refuses(_deadline_s: float) -> bytes:
         raise RemoteError("connection refused")
