@@ -64,13 +64,23 @@ _COMPONENTS_BY_MARGIN_SIGNAL = {
 }
 
 
-def find_limiting_component(phase: PhaseEvidence, limit: SearchTrial | None, confirmed: SearchTrial | None) -> str:
-    """Name every component that the signals show in the trial `limit`, or return "".
+@dataclass(frozen=True, slots=True)
+class LimitingComponent:
+    """`name` is "" if the signals show none. `advice` is set where stressor has a command for this component."""
+
+    name: str = ""
+    advice: str = ""
+
+
+def find_limiting_component(
+    phase: PhaseEvidence, limit: SearchTrial | None, confirmed: SearchTrial | None
+) -> LimitingComponent:
+    """Name every component that the signals show in the trial `limit`.
 
     `confirmed` is a trial at the answer's level. Without one, `limit` is compared only with the idle cluster.
     """
     if limit is None or limit.outcome not in (TrialOutcome.MISSED, TrialOutcome.MARGIN):
-        return ""
+        return LimitingComponent()
     window = _get_limit_window(phase, limit)
     references = _list_reference_windows(phase, confirmed)
     # Any slow component fills the queues, so they count only if the wait alone takes much of the allowed time.
@@ -91,8 +101,11 @@ def find_limiting_component(phase: PhaseEvidence, limit: SearchTrial | None, con
     for webhook in _list_slowed_webhooks(phase, window, references):
         hosts_by_component[f"the admission webhook {webhook}"] = []
     if server := _find_only_failing_server(phase, limit):
-        hosts_by_component["only the API server"] = [server]
-    return "; ".join(_describe_components(hosts_by_component))
+        hosts_by_component["the API server"] = [server]
+    name = "; ".join(_describe_components(hosts_by_component))
+    if _ETCD_DISK in hosts_by_component or _ETCD_LEADER in hosts_by_component:
+        return LimitingComponent(name, f"run `stressor diagnose` to check what limited it ({name}), then measure again")
+    return LimitingComponent(name)
 
 
 def _describe_components(hosts_by_component: dict[str, list[str]]) -> Iterator[str]:

@@ -62,7 +62,8 @@ def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
     else:
         result = _add_answer(phase, ramp, stop, spec, result)
     confirmed = next(iter(list_confirmations(phase)), None)
-    result = set_component(result, find_limiting_component(phase, find_limit_trial(phase), confirmed))
+    component = find_limiting_component(phase, find_limit_trial(phase), confirmed)
+    result = set_component(result, component.name, component.advice)
     return spec.complete_result(phase, result)
 
 
@@ -71,15 +72,16 @@ def set_scope(result: PhaseResult, scope: str) -> PhaseResult:
     return replace(result, capacity=replace(result.capacity, scope=scope))
 
 
-def set_component(result: PhaseResult, component: str) -> PhaseResult:
+def set_component(result: PhaseResult, component: str, advice: str = "") -> PhaseResult:
     """Record what limited the search. Without an answer the report has no LIMIT line, so the advice names it."""
     assert result.capacity is not None
     assert result.capacity.search is not None
     summary = replace(result.capacity.search, component=component)
+    advice = advice or f"check what limited it ({component}), then measure again"
     findings = list(result.findings)
     for index, finding in enumerate(findings):
         if component and finding.code == BELOW_LOWEST_LEVEL:
-            findings[index] = replace(finding, advice=f"check what limited it ({component}), then measure again")
+            findings[index] = replace(finding, advice=advice)
     return replace(result, capacity=replace(result.capacity, search=summary), findings=tuple(findings))
 
 

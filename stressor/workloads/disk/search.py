@@ -7,20 +7,14 @@ even on a device that would serve more writers in parallel.
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.common.results import Finding, PhaseResult
+from stressor.common.results import PhaseResult
 from stressor.common.search_results import SearchTrial, TrialOutcome
 from stressor.common.series_names import format_step_reason
 from stressor.common.text import format_name_list
 from stressor.model import Comparison, Inventory, LoadLimit, LoadResult, Plan, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, sort_findings
 from stressor.workloads.base.scaling import LoadScale
-from stressor.workloads.base.search_result import (
-    BELOW_LOWEST_LEVEL,
-    find_limit_trial,
-    set_component,
-    set_scope,
-    withdraw_answer,
-)
+from stressor.workloads.base.search_result import find_limit_trial, set_component, set_scope, withdraw_answer
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import parse_int_param
 from stressor.workloads.disk import spec
@@ -64,8 +58,7 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
         # The controller counts a failed load as a miss, but a full or broken disk says nothing about its speed.
         return withdraw_answer(result, error)
     if slow_nodes := _list_slow_disk_nodes(phase, find_limit_trial(phase)):
-        result = set_component(result, f"the load's disk on {format_name_list(slow_nodes)}")
-        result = replace(result, findings=tuple(map(_advise_faster_disk, result.findings)))
+        result = set_component(result, f"the load's disk on {format_name_list(slow_nodes)}", _SLOW_DISK_ADVICE)
     return result
 
 
@@ -95,10 +88,6 @@ def _is_limited_by_disk(load: LoadResult, offered_iops: float) -> bool:
     iops = load.metrics.get(_IOPS_METRIC, 0.0)
     waiting_share = iops * load.metrics.get("fdatasync_mean_s", 0.0)
     return iops < MIN_IOPS_RATIO * offered_iops and waiting_share >= MIN_WAITING_SHARE
-
-
-def _advise_faster_disk(finding: Finding) -> Finding:
-    return replace(finding, advice=_SLOW_DISK_ADVICE) if finding.code == BELOW_LOWEST_LEVEL else finding
 
 
 SCALE = LoadScale(

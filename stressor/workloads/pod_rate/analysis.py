@@ -48,7 +48,8 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
 
 def _add_limit(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     trial, capacity = find_limit_trial(phase), result.capacity
-    if trial is None or capacity is None:
+    assert capacity is not None
+    if trial is None:
         return result
     for outcome in list_step_outcomes(phase, trial.step):
         if trial.shortfall and outcome.shortfall:

@@ -60,6 +60,15 @@ def test_webhook_is_named_only_if_it_slowed_down_at_the_limit():
         assert find_component(add_webhook(*means_s)) == "", means_s
 
 
+@pytest.mark.parametrize(("signal", "low", "high", "component"), PLANTED[:2])
+def test_failure_at_the_lowest_level_advises_a_diagnosis_only_for_etcd(signal, low, high, component):
+    phase = add_series(HEALTHY, signal, "cp-b", low, low, high)
+    stop = replace(phase.ramp_stop, confirmed_level=None)
+    (finding,) = evaluate_phase(replace(phase, ramp_stop=stop)).findings
+    assert component in finding.advice
+    assert ("`stressor diagnose`" in finding.advice) == (signal == FSYNC)
+
+
 def test_leader_change_is_named():
     assert find_component(add_series(HEALTHY, "etcd_leader_changes_count", "cp-b", 0.0, 0.0, 1.0)) == "etcd's leader"
 
@@ -84,7 +93,7 @@ def test_pressure_on_a_worker_does_not_explain_the_probes_misses():
     assert find_component(change_trial(phase, LIMIT_STEP, missed=2)) == ""
 
 
-@pytest.mark.parametrize(("slow", "component"), [({"cp-a"}, "only the API server on cp-a"), ({"cp-a", "cp-c"}, "")])
+@pytest.mark.parametrize(("slow", "component"), [({"cp-a"}, "the API server on cp-a"), ({"cp-a", "cp-c"}, "")])
 def test_one_server_is_named_only_if_the_others_were_fast(slow, component):
     phase = add_probe(HEALTHY, lambda server, step: 6.0 if server in slow and step.index == LIMIT_STEP else 1.0)
     assert find_component(change_trial(phase, LIMIT_STEP, missed=4)) == component
