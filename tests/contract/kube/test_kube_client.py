@@ -18,6 +18,9 @@ from stressor.kube.client import connect_cluster
 from stressor.kube.model import KubeLogin
 from tests.contract.kube.conftest import login
 
+TIMED_OUT = r"GET /api/v1/namespaces/kube-system: .*(no response within|deadline) 0\.(2|1\d*) s"
+"""The message gives the time that was left for the request, which is slightly less than the operation's 0.2 s."""
+
 
 def serve_connections(handler: Callable[[socket.socket], None]) -> Iterator[tuple[str, list[int]]]:
     """Serve each loopback connection with `handler`. Yield the URL and a list with one item per connection."""
@@ -95,8 +98,7 @@ def test_complaint_39_a_silent_server_costs_the_deadline_once(silent: tuple[str,
     url, seen = silent
     kube = connect_cluster(login(url))
     started_s = time.monotonic()
-    # The message gives the time that was left for this request, which is slightly less than the operation's.
-    with pytest.raises(KubeError, match=r"GET /api/v1/namespaces/kube-system: .* 0\.(2|1\d*) s"):
+    with pytest.raises(KubeError, match=TIMED_OUT):
         kube.get_cluster_uid(deadline_s=0.2)
     assert 0.15 < time.monotonic() - started_s < SOON_S
     time.sleep(0.3)
@@ -106,7 +108,7 @@ def test_complaint_39_a_silent_server_costs_the_deadline_once(silent: tuple[str,
 def test_a_trickling_server_is_cut_off_by_the_wall_clock(trickling: tuple[str, list[int]]) -> None:
     kube = connect_cluster(login(trickling[0]))
     started_s = time.monotonic()
-    with pytest.raises(KubeError, match=r"no response within|\(deadline "):
+    with pytest.raises(KubeError, match=TIMED_OUT):
         kube.get_cluster_uid(deadline_s=0.2)
     assert time.monotonic() - started_s < SOON_S
 
