@@ -166,20 +166,44 @@ class _Search:
             level = min(max(0, highest_good - distance), self.highest_safe)
             if self.confirmed is None and level < self.lowest_barred:
                 yield from self._confirm(level)
+        yield from self._close_gap()
+
+    def _close_gap(self) -> _Trials[None]:
+        """Bisect from the confirmed level up to the lowest bad one.
+
+        The hold after stalls takes as long as five confirmations, so only the highest level that passes gets it.
+        """
         max_untested = MAX_UNTESTED_LEVELS if self.ramp.stride > 1 else 0
-        while self.confirmed is not None and self.lowest_barred - self.confirmed > max_untested + 1:
-            yield from self._confirm((self.confirmed + self.lowest_barred) // 2)
+        while self.confirmed is not None:
+            candidates = range(self.confirmed, self.lowest_barred)
+            highest = max(filter(self._has_all_confirmations, candidates), default=self.confirmed)
+            if self.lowest_barred - highest > max_untested + 1:
+                level = (highest + self.lowest_barred) // 2
+                has_passed = yield from self._pass_confirmations(level)
+                if has_passed and not self._may_stall(level):
+                    self.confirmed = level
+            elif highest > self.confirmed:
+                yield from self._confirm(highest)
+            else:
+                return
 
     def _confirm(self, level: int) -> _Trials[None]:
-        while self._count_confirmations(level) < self.ramp.levels[level].confirm_steps:
-            if not (yield from self._measure_until_good(level, TrialPurpose.CONFIRM)):
-                return
+        if not (yield from self._pass_confirmations(level)):
+            return
         if self._may_stall(level) and not (yield from self._outlast_stalls(level)):
             return
         self.confirmed = level
 
-    def _count_confirmations(self, level: int) -> int:
-        return sum(trial.purpose is TrialPurpose.CONFIRM for trial in list_good_trials_since_miss(self.trials, level))
+    def _pass_confirmations(self, level: int) -> _Trials[bool]:
+        while not self._has_all_confirmations(level):
+            if not (yield from self._measure_until_good(level, TrialPurpose.CONFIRM)):
+                return False
+        return True
+
+    def _has_all_confirmations(self, level: int) -> bool:
+        good_trials = list_good_trials_since_miss(self.trials, level)
+        confirmations = sum(trial.purpose is TrialPurpose.CONFIRM for trial in good_trials)
+        return confirmations >= self.ramp.levels[level].confirm_steps
 
     def _may_stall(self, level: int) -> bool:
         for trial in self.trials:

@@ -52,6 +52,10 @@ def follow_script(script, ramp=RAMP, idle=()):
 
 
 UP_TO_22 = "rise 15, rise 20, rise 25 margin, bisect 22, bisect 23 margin"
+CLIMB_TO_13 = (
+    f"{UP_TO_22}, confirm 22 stalled, confirm 22 margin, confirm 21 margin, confirm 19 margin, confirm 15 margin, "
+    "confirm 7" + ", outlast 7" * 5 + ", confirm 11, confirm 13"
+)
 SCRIPTS = {
     "ceiling": ("rise 15, rise 20, rise 25, confirm 30", RampStopReason.CEILING, 30),
     "miss is reproduced twice": (
@@ -96,6 +100,13 @@ SCRIPTS = {
         RampStopReason.BRACKETED,
         21,
     ),
+    "only the top of a climb gets a second long hold": (CLIMB_TO_13 + ", outlast 13" * 5, RampStopReason.NEAR_GATE, 13),
+    "long hold fails at the top of a climb": (
+        f"{CLIMB_TO_13}, outlast 13 missed" + ", outlast 11" * 5,
+        RampStopReason.BRACKETED,
+        11,
+    ),
+    "election bars the top of a climb": (f"{CLIMB_TO_13} election", RampStopReason.NEAR_GATE, 7),
     "stall below the answer": (
         "rise 15 stalled, bisect 0, bisect 5, bisect 10, bisect 12, bisect 13, bisect 14, reproduce 15, "
         "rise 20, rise 25, confirm 30" + ", outlast 30" * 5,
