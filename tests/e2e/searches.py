@@ -15,7 +15,8 @@ from tests.e2e.capacity import read_cpu_ticks
 from tests.e2e.early_ends import measure_early_ends
 from tests.e2e.harness import wait_for
 
-SEARCH_LIMIT_S = 1800.0
+SEARCH_LIMIT_S = 3600.0
+"""A search starts no trial after 50 minutes. Its last trial, the idle checks and the cleanup fit into the rest."""
 STOP_LIMIT_S = 4.0
 
 

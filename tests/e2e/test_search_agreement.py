@@ -10,10 +10,12 @@ from stressor.lab.state import LabState
 from tests.e2e import paced_kubectl
 from tests.e2e.access import CONTROL_PLANE, WORKERS, Operator, start_profile, start_stock_lab
 from tests.e2e.capacity import limit_cpu
-from tests.e2e.searches import get_api_load, run_search, wait_until_settled
+from tests.e2e.searches import SEARCH_LIMIT_S, get_api_load, run_search, wait_until_settled
 from tests.e2e.vegeta_alone import SLOW_SECONDS, meets_objective, open_vegeta, summarize_probe
 
-pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(3600, func_only=True)]
+TEST_LIMIT_S = 2 * SEARCH_LIMIT_S + 900
+"""The longest test runs two searches of its own, and prepares the bastion."""
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mark.timeout(TEST_LIMIT_S, func_only=True)]
 
 QUOTA_CORES = 0.75
 """For each control-plane node. With 0.5, the loaded server stalls for a second now and then, far below its limit."""
