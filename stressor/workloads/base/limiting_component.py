@@ -66,10 +66,10 @@ _COMPONENTS_BY_MARGIN_SIGNAL = {
 
 @dataclass(frozen=True, slots=True)
 class LimitingComponent:
-    """`name` is "" if the signals show none. `advice` is set where stressor has a command for this component."""
+    """`names` is empty if the signals show no component."""
 
-    name: str = ""
-    advice: str = ""
+    names: tuple[str, ...] = ()
+    includes_etcd: bool = False
 
 
 def find_limiting_component(
@@ -102,10 +102,8 @@ def find_limiting_component(
         hosts_by_component[f"the admission webhook {webhook}"] = []
     if server := _find_only_failing_server(phase, limit):
         hosts_by_component["the API server"] = [server]
-    name = "; ".join(_describe_components(hosts_by_component))
-    if _ETCD_DISK in hosts_by_component or _ETCD_LEADER in hosts_by_component:
-        return LimitingComponent(name, f"run `stressor diagnose` to check what limited it ({name}), then measure again")
-    return LimitingComponent(name)
+    includes_etcd = _ETCD_DISK in hosts_by_component or _ETCD_LEADER in hosts_by_component
+    return LimitingComponent(tuple(_describe_components(hosts_by_component)), includes_etcd)
 
 
 def _describe_components(hosts_by_component: dict[str, list[str]]) -> Iterator[str]:

@@ -21,7 +21,7 @@ from stressor.controller.ramp import format_level
 from stressor.controller.trial_limits import CONFIRMING_PURPOSES
 from stressor.model import Ramp, RampStop, RampStopReason, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence
-from stressor.workloads.base.limiting_component import find_limiting_component
+from stressor.workloads.base.limiting_component import LimitingComponent, find_limiting_component
 from stressor.workloads.base.requests import describe_first_outage, describe_outage_during
 from stressor.workloads.base.search_spec import SearchSpec
 
@@ -61,10 +61,13 @@ def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
         result = _add_missing_answer(phase, ramp, result)
     else:
         result = _add_answer(phase, ramp, stop, spec, result)
-    confirmed = next(iter(list_confirmations(phase)), None)
-    component = find_limiting_component(phase, find_limit_trial(phase), confirmed)
-    result = set_component(result, component.name, component.advice)
+    result = set_component(result, find_component_from_signals(phase))
     return spec.complete_result(phase, result)
+
+
+def find_component_from_signals(phase: PhaseEvidence) -> LimitingComponent:
+    confirmed = next(iter(list_confirmations(phase)), None)
+    return find_limiting_component(phase, find_limit_trial(phase), confirmed)
 
 
 def set_scope(result: PhaseResult, scope: str) -> PhaseResult:
@@ -72,15 +75,18 @@ def set_scope(result: PhaseResult, scope: str) -> PhaseResult:
     return replace(result, capacity=replace(result.capacity, scope=scope))
 
 
-def set_component(result: PhaseResult, component: str, advice: str = "") -> PhaseResult:
+def set_component(result: PhaseResult, component: LimitingComponent, advice: str = "") -> PhaseResult:
     """Record what limited the search. Without an answer the report has no LIMIT line, so the advice names it."""
     assert result.capacity is not None
     assert result.capacity.search is not None
-    summary = replace(result.capacity.search, component=component)
-    advice = advice or f"check what limited it ({component}), then measure again"
+    names = "; ".join(component.names)
+    summary = replace(result.capacity.search, component=names)
+    if not advice:
+        action = "run `stressor diagnose` to check" if component.includes_etcd else "check"
+        advice = f"{action} what limited it ({names}), then measure again"
     findings = list(result.findings)
     for index, finding in enumerate(findings):
-        if component and finding.code == BELOW_LOWEST_LEVEL:
+        if names and finding.code == BELOW_LOWEST_LEVEL:
             findings[index] = replace(finding, advice=advice)
     return replace(result, capacity=replace(result.capacity, search=summary), findings=tuple(findings))
 

@@ -13,6 +13,7 @@ from stressor.common.series_names import format_step_reason
 from stressor.common.text import format_name_list
 from stressor.model import Comparison, Inventory, LoadLimit, LoadResult, Plan, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, sort_findings
+from stressor.workloads.base.limiting_component import LimitingComponent
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.search_result import find_limit_trial, set_component, set_scope, withdraw_answer
 from stressor.workloads.base.search_spec import SearchSpec
@@ -58,7 +59,8 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
         # The controller counts a failed load as a miss, but a full or broken disk says nothing about its speed.
         return withdraw_answer(result, error)
     if slow_nodes := _list_slow_disk_nodes(phase, find_limit_trial(phase)):
-        result = set_component(result, f"the load's disk on {format_name_list(slow_nodes)}", _SLOW_DISK_ADVICE)
+        slow_disk = LimitingComponent((f"the load's disk on {format_name_list(slow_nodes)}",))
+        result = set_component(result, slow_disk, _SLOW_DISK_ADVICE)
     return result
 
 

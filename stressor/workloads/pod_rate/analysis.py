@@ -8,7 +8,13 @@ from stressor.common.search_results import TrialOutcome
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.workloads.base.paced_pods import evaluate_fixed_levels, list_outcomes, list_step_outcomes
-from stressor.workloads.base.search_result import find_limit_trial, list_confirmations, set_component, set_scope
+from stressor.workloads.base.search_result import (
+    find_component_from_signals,
+    find_limit_trial,
+    list_confirmations,
+    set_component,
+    set_scope,
+)
 from stressor.workloads.pod_rate.spec import CONFIRMING_STARTS, START_LIMIT_S
 
 
@@ -57,5 +63,7 @@ def _add_limit(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
         if trial.outcome is TrialOutcome.MISSED and outcome.component:
             limited_by = f"{trial.detail} ({outcome.reason})" if outcome.reason else trial.detail
             result = replace(result, capacity=replace(capacity, limited_by=limited_by))
-            return set_component(result, outcome.component)
+            # A slow etcd delays every stage of a pod's start, so the late stage must not hide what the signals show.
+            from_signals = find_component_from_signals(phase)
+            return set_component(result, replace(from_signals, names=(outcome.component, *from_signals.names)))
     return result

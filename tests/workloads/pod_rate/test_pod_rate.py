@@ -11,10 +11,14 @@ from stressor.controller.schedule import validate_plan
 from stressor.errors import ExitCode
 from stressor.model import RampRange, Verdict
 from stressor.preflight.checks.rbac import list_run_permissions
+from stressor.report.phases import collect_evidence
+from stressor.workloads.base.search_result import find_limit_trial
 from stressor.workloads.pod_rate import spec
-from stressor.workloads.registry import POD_WATCH_KINDS, TRAITS_BY_KIND
+from stressor.workloads.registry import POD_WATCH_KINDS, TRAITS_BY_KIND, evaluate_phase
+from tests.support.journals import build_journal
 from tests.support.paced_cluster import ClusterModel, PacedRun, plan_paced_phase
 from tests.support.param_errors import list_messages
+from tests.support.phase_evidence import build_series
 from tests.support.plan_inputs import INVENTORY
 
 SEARCH = {"hold_s": 120.0, "deadline_s": 240.0, "ramp_range": RampRange(growth="25%")}
@@ -42,6 +46,17 @@ def test_search_that_fails_at_its_lowest_rate_names_the_component():
     result = run.evaluate()
     assert (result.verdict, result.capacity.carried) == (Verdict.FAIL, None)
     assert "network plug-in" in result.findings[0].advice
+
+
+def test_late_pod_does_not_hide_a_leader_change():
+    run = PacedRun("pod_rate", ClusterModel(setups_per_s=0.1), **SEARCH).run_to_end()
+    (phase,) = collect_evidence(build_journal(run.items))
+    limit = find_limit_trial(phase)
+    signal = "etcd_leader_changes_count"
+    changes = build_series(signal, "cp-a", {limit.from_s: 0.0, limit.to_s: 1.0})
+    result = evaluate_phase(replace(phase, series={**phase.series, (signal, "cp-a"): changes}))
+    for text in ("`stressor diagnose`", "network plug-in", "etcd's leader"):
+        assert text in result.findings[0].advice
 
 
 def test_healthy_cluster_reaches_the_ceiling():
