@@ -163,10 +163,22 @@ class _Search:
 
     def _confirm_at_or_below(self, highest_good: int) -> _Trials[None]:
         for distance in FALLBACK_LEVELS:
-            level = min(max(0, highest_good - distance), self.highest_safe)
+            level = max(0, min(highest_good - distance, self._find_highest_fallback()))
             if self.confirmed is None and level < self.lowest_barred:
                 yield from self._confirm(level)
         yield from self._close_gap()
+
+    def _find_highest_fallback(self) -> int:
+        """Return the highest level that may be confirmed while none is.
+
+        A signal that neared its gate at a load that had been good does not follow the load closely, so the next lower
+        level could fire the gate. The search goes a whole rise lower, and returns only by way of confirmations.
+        """
+        bad = self.lowest_bad
+        if bad is None or not bad.margin_signal:
+            return self.highest_safe
+        was_good = any(trial.is_good and trial.level >= bad.level for trial in self.trials)
+        return min(self.highest_safe, bad.level - self.ramp.stride) if was_good else self.highest_safe
 
     def _close_gap(self) -> _Trials[None]:
         """Bisect from the confirmed level up to the lowest bad one.

@@ -29,6 +29,7 @@ RESULTS = {
     "missed": {"outcome": TrialOutcome.MISSED, "missed": 1},
     "stalled": {"outcome": TrialOutcome.MISSED, "missed": 9, "has_stall": True},
     "margin": {"outcome": TrialOutcome.MARGIN},
+    "fsync": {"outcome": TrialOutcome.MARGIN, "margin_signal": "etcd_wal_fsync_p99_s"},
     "election": {"outcome": TrialOutcome.MARGIN, "margin_signal": LEADER_CHANGES_SIGNAL},
     "invalid": {"outcome": TrialOutcome.INVALID},
 }
@@ -82,6 +83,21 @@ SCRIPTS = {
         "confirm 11, confirm 13",
         RampStopReason.NEAR_GATE,
         13,
+    ),
+    "signal that follows the load is approached to the next level": (
+        "rise 15, rise 20, rise 25 fsync, bisect 22, bisect 23 fsync, confirm 22",
+        RampStopReason.NEAR_GATE,
+        22,
+    ),
+    "signal that jumps at a good level sends the search a rise lower": (
+        f"{UP_TO_22}, confirm 22 fsync, confirm 17, confirm 19, confirm 20",
+        RampStopReason.NEAR_GATE,
+        20,
+    ),
+    "signal that jumps twice": (
+        f"{UP_TO_22}, confirm 22 fsync, confirm 17 fsync, confirm 12, confirm 14, confirm 15",
+        RampStopReason.NEAR_GATE,
+        15,
     ),
     "lowest level is bad": (
         "rise 15 missed, bisect 0 missed, reproduce 0 missed, reproduce 0 missed",
@@ -176,7 +192,7 @@ def search_randomly(seed):
     levels = tuple(replace(level, confirm_steps=rng.choice((1, 1, 3))) for level in ramp.levels)
     budget = rng.choice((None, None, 900 * levels[-1].value))
     ramp = replace(ramp, levels=levels, rules=replace(ramp.rules, load_budget=budget))
-    weights = (rng.choice((5, 20, 60)), 0.3, 4, 1, 1, 0.3, 1)
+    weights = (rng.choice((5, 20, 60)), 0.3, 4, 1, 1, 1, 0.3, 1)
     trials = []
     while isinstance(choice := choose_next_trial(ramp, HOLD_S, trials), NextTrial):
         (result,) = rng.choices(tuple(RESULTS), weights)

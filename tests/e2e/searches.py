@@ -1,6 +1,7 @@
 """Run searches of the suite `capacity` on the lab, and check their safety from the journal."""
 
 import json
+import shutil
 import subprocess
 import time
 from dataclasses import dataclass
@@ -111,7 +112,10 @@ def run_search(env, phase, settings, *options, folder=None, suite="capacity") ->
     if exit_code:
         subprocess.run((*FROM_CHECKOUT, "cleanup", "--run", run), **run_command)
     # All of it is read now, because a change of the lab's profile deletes an operator's state.
-    journal = read_journal(get_journal_path(get_state_dir(env), run), max_in_memory_bytes=2**27)
+    journal_path = get_journal_path(get_state_dir(env), run)
+    journal = read_journal(journal_path, max_in_memory_bytes=2**27)
+    if exit_code and folder:
+        print(f"journal: {shutil.copy(journal_path, folder)}")
     (result,) = (result for result in build_report(journal).phases if result.phase == phase)
     if result.capacity is None or result.capacity.search is None:
         pytest.fail(f"{phase} did not search (exit {exit_code}): {result.measured} {result.reasons}")
