@@ -24,8 +24,10 @@ def test_every_write_changes_one_of_a_bounded_number_of_objects(tmp_path):
 
 
 def test_slow_writes_keep_their_rate_and_never_overlap(tmp_path):
+    # The imitated server speaks only HTTP/1.1. A search has enough connections for that only behind a load balancer.
+    params = {**WRITING, spec.LOAD_BALANCER_REASON: "it has only this cluster's servers"}
     with serve_requests(tmp_path, write_s=1.3) as server:
-        result, totals = run_generator(find_vegeta(), tmp_path, server.server_port, WRITING, 6.0)
+        result, totals = run_generator(find_vegeta(), tmp_path, server.server_port, params, 6.0)
     assert (result.verdict, server.overlaps) == (Verdict.PASS, 0)
     assert totals["requests_offered_per_s"] == pytest.approx(40, abs=1)
     assert totals["reads_p99_s"] < 1.0 < totals["writes_p99_s"]
