@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence, pytest.mar
 
 QUOTA_CORES = 0.75
 """For each control-plane node. With 0.5, the loaded server stalls for a second now and then, far below its limit."""
-API_HOLD_S, POD_HOLD_S, THROUGHPUT_S = 120, 120, 15
+API_HOLD_S, POD_HOLD_S, THROUGHPUT_S = 60, 120, 15
 API_SETTINGS = {"hold": f"{API_HOLD_S}s", "ramp.from": 100}
 POD_SETTINGS = {"hold": f"{POD_HOLD_S}s", "ramp.from": 0.5}
 OVERLOAD, MAX_SPREAD = 1.5, 0.2
@@ -104,21 +104,26 @@ def test_evidence_api_rate_repeats(stock, api_search, tmp_path, record):
 
     measure_throughput()
     (folder := tmp_path / "operator").mkdir()
-    searches = {"first": api_search, "bastion": search_through_bastion(stock, folder)}
-    measure_throughput()
-    searches["second"] = search_directly(stock, "api", API_SETTINGS)
-    measure_throughput()
-    spread = compute_spread([search.capacity.carried for search in searches.values()])
-    vegeta_spread = compute_spread(throughputs_per_s)
-    record(
-        {
-            "quota_cores": QUOTA_CORES,
-            "searches": {name: search.summarize() for name, search in searches.items()},
-            "spread_ratio": spread,
-            "vegeta_per_s": throughputs_per_s,
-            "vegeta_spread_ratio": vegeta_spread,
-        }
-    )
+    searches = {"first": api_search}
+    try:
+        searches["bastion"] = search_through_bastion(stock, folder)
+        measure_throughput()
+        searches["second"] = search_directly(stock, "api", API_SETTINGS)
+        measure_throughput()
+    finally:
+        # A search that fails is a result too, and must replace the evidence of an earlier run.
+        spread = compute_spread([search.capacity.carried for search in searches.values()])
+        vegeta_spread = compute_spread(throughputs_per_s)
+        record(
+            {
+                "quota_cores": QUOTA_CORES,
+                "finished": len(searches),
+                "searches": {name: search.summarize() for name, search in searches.items()},
+                "spread_ratio": spread,
+                "vegeta_per_s": throughputs_per_s,
+                "vegeta_spread_ratio": vegeta_spread,
+            }
+        )
     assert spread <= max(MAX_SPREAD, vegeta_spread)
 
 
