@@ -70,6 +70,8 @@ class LimitingComponent:
 
     names: tuple[str, ...] = ()
     includes_etcd: bool = False
+    advice: str = ""
+    """What to do if even the lowest level was too much, where a kind of load knows better than "check it"."""
 
 
 def find_limiting_component(

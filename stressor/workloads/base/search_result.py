@@ -61,13 +61,16 @@ def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
         result = _add_missing_answer(phase, ramp, result)
     else:
         result = _add_answer(phase, ramp, stop, spec, result)
-    result = set_component(result, find_component_from_signals(phase))
+    result = _set_component(result, _find_component(phase, spec))
     return spec.complete_result(phase, result)
 
 
-def find_component_from_signals(phase: PhaseEvidence) -> LimitingComponent:
+def _find_component(phase: PhaseEvidence, spec: SearchSpec) -> LimitingComponent:
+    """Join what the load and the signals show. A slow etcd slows the load too, so the load's view must not hide it."""
     confirmed = next(iter(list_confirmations(phase)), None)
-    return find_limiting_component(phase, find_limit_trial(phase), confirmed)
+    from_signals = find_limiting_component(phase, find_limit_trial(phase), confirmed)
+    from_load = spec.find_component(phase)
+    return LimitingComponent((*from_load.names, *from_signals.names), from_signals.includes_etcd, from_load.advice)
 
 
 def set_scope(result: PhaseResult, scope: str) -> PhaseResult:
@@ -75,15 +78,16 @@ def set_scope(result: PhaseResult, scope: str) -> PhaseResult:
     return replace(result, capacity=replace(result.capacity, scope=scope))
 
 
-def set_component(result: PhaseResult, component: LimitingComponent, advice: str = "") -> PhaseResult:
+def _set_component(result: PhaseResult, component: LimitingComponent) -> PhaseResult:
     """Record what limited the search. Without an answer the report has no LIMIT line, so the advice names it."""
     assert result.capacity is not None
     assert result.capacity.search is not None
     names = "; ".join(component.names)
     summary = replace(result.capacity.search, component=names)
-    if not advice:
-        action = "run `stressor diagnose` to check" if component.includes_etcd else "check"
-        advice = f"{action} what limited it ({names}), then measure again"
+    if component.includes_etcd:
+        advice = f"run `stressor diagnose` to check what limited it ({names}), then measure again"
+    else:
+        advice = component.advice or f"check what limited it ({names}), then measure again"
     findings = list(result.findings)
     for index, finding in enumerate(findings):
         if names and finding.code == BELOW_LOWEST_LEVEL:

@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from stressor.common.results import PhaseResult
 from stressor.model import Gate, LoadLimit, Objective, ParamValue
 from stressor.workloads.base.analysis import PhaseEvidence
+from stressor.workloads.base.limiting_component import LimitingComponent
 from stressor.workloads.base.scaling import LoadScale, UsableResources
 from stressor.workloads.base.spec import Params
 
@@ -37,5 +38,7 @@ class SearchSpec:
     """Returns the `load_budget` of a search that planning gave none."""
     count_confirm_steps: Callable[[float, float], int] = lambda amount, hold_s: 1
     """Returns how many holds confirm an amount, if the load's own objective needs more samples than one gives."""
+    find_component: Callable[[PhaseEvidence], LimitingComponent] = lambda phase: LimitingComponent()
+    """Returns the limit that the load's own results show. It is named before those that the signals show."""
     complete_result: Callable[[PhaseEvidence, PhaseResult], PhaseResult] = lambda phase, result: result
     """Adds what only this kind knows, such as the answer's scope. The result may have no answer."""

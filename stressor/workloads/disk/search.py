@@ -15,7 +15,7 @@ from stressor.model import Comparison, Inventory, LoadLimit, LoadResult, Plan, V
 from stressor.workloads.base.analysis import PhaseEvidence, sort_findings
 from stressor.workloads.base.limiting_component import LimitingComponent
 from stressor.workloads.base.scaling import LoadScale
-from stressor.workloads.base.search_result import find_limit_trial, set_component, set_scope, withdraw_answer
+from stressor.workloads.base.search_result import find_limit_trial, set_scope, withdraw_answer
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import parse_int_param
 from stressor.workloads.disk import spec
@@ -58,10 +58,15 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     if error := _describe_io_error(phase):
         # The controller counts a failed load as a miss, but a full or broken disk says nothing about its speed.
         return withdraw_answer(result, error)
-    if slow_nodes := _list_slow_disk_nodes(phase, find_limit_trial(phase)):
-        slow_disk = LimitingComponent((f"the load's disk on {format_name_list(slow_nodes)}",))
-        result = set_component(result, slow_disk, _SLOW_DISK_ADVICE)
     return result
+
+
+def find_slow_disk(phase: PhaseEvidence) -> LimitingComponent:
+    slow_nodes = _list_slow_disk_nodes(phase, find_limit_trial(phase))
+    # A full or broken disk says nothing about speed.
+    if not slow_nodes or _describe_io_error(phase):
+        return LimitingComponent()
+    return LimitingComponent((f"the load's disk on {format_name_list(slow_nodes)}",), advice=_SLOW_DISK_ADVICE)
 
 
 def _describe_io_error(phase: PhaseEvidence) -> str:
@@ -113,5 +118,6 @@ SEARCH = SearchSpec(
     # A level passes with 90% of its rate, so the level itself may be above what the disk can do.
     achieved_metric=_IOPS_METRIC,
     margins=spec.DISK_GATES,
+    find_component=find_slow_disk,
     complete_result=complete_result,
 )

@@ -7,14 +7,9 @@ from stressor.common.results import Finding, PhaseResult
 from stressor.common.search_results import TrialOutcome
 from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
-from stressor.workloads.base.paced_pods import evaluate_fixed_levels, list_outcomes, list_step_outcomes
-from stressor.workloads.base.search_result import (
-    find_component_from_signals,
-    find_limit_trial,
-    list_confirmations,
-    set_component,
-    set_scope,
-)
+from stressor.workloads.base.limiting_component import LimitingComponent
+from stressor.workloads.base.paced_pods import NodeOutcome, evaluate_fixed_levels, list_outcomes, list_step_outcomes
+from stressor.workloads.base.search_result import find_limit_trial, list_confirmations, set_scope
 from stressor.workloads.pod_rate.spec import CONFIRMING_STARTS, START_LIMIT_S
 
 
@@ -52,18 +47,28 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     return replace(result, findings=(*result.findings, note))
 
 
+def find_late_stage(phase: PhaseEvidence) -> LimitingComponent:
+    late = _find_late_node(phase)
+    return LimitingComponent() if late is None else LimitingComponent((late.component,))
+
+
+def _find_late_node(phase: PhaseEvidence) -> NodeOutcome | None:
+    """Return a node whose pod was late at a known stage, if a miss ended the search."""
+    trial = find_limit_trial(phase)
+    if trial is None or trial.outcome is not TrialOutcome.MISSED:
+        return None
+    return next((outcome for outcome in list_step_outcomes(phase, trial.step) if outcome.component), None)
+
+
 def _add_limit(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     trial, capacity = find_limit_trial(phase), result.capacity
     assert capacity is not None
     if trial is None:
         return result
+    if late := _find_late_node(phase):
+        limited_by = f"{trial.detail} ({late.reason})" if late.reason else trial.detail
+        return replace(result, capacity=replace(capacity, limited_by=limited_by))
     for outcome in list_step_outcomes(phase, trial.step):
         if trial.shortfall and outcome.shortfall:
             return replace(result, capacity=replace(capacity, limited_by=outcome.shortfall))
-        if trial.outcome is TrialOutcome.MISSED and outcome.component:
-            limited_by = f"{trial.detail} ({outcome.reason})" if outcome.reason else trial.detail
-            result = replace(result, capacity=replace(capacity, limited_by=limited_by))
-            # A slow etcd delays every stage of a pod's start, so the late stage must not hide what the signals show.
-            from_signals = find_component_from_signals(phase)
-            return set_component(result, replace(from_signals, names=(outcome.component, *from_signals.names)))
     return result

@@ -29,6 +29,7 @@ WORKLOAD = Workload(
         build_limits=spec.build_limits,
         achieved_metric=spec.RATE_METRIC,
         count_confirm_steps=spec.count_confirm_steps,
+        find_component=analysis.find_late_stage,
         complete_result=analysis.complete_result,
     ),
     fit_to_etcd_space=spec.fit_to_etcd_space,

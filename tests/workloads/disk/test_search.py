@@ -9,10 +9,12 @@ from stressor.controller.capacity_rule import NextTrial, choose_next_trial
 from stressor.errors import ConfigError
 from stressor.inventory.schema import load_inventory
 from stressor.model import DEFAULT_OBJECTIVE, Comparison, GateAction, LoadResult, RampStop, RampStopReason, Verdict
+from stressor.workloads.base.search_result import find_limit_trial
 from stressor.workloads.disk import fio, search, spec
 from stressor.workloads.registry import evaluate_phase
 from tests.plan.test_levels import plan_phase  # noqa: F401
 from tests.support.paths import FIXTURE_DIR
+from tests.support.phase_evidence import build_series
 from tests.support.search_evidence import LIMIT_STEP, build_search, change_step
 
 PHASE = "name: disk, kind: disk, placement: {role: worker, count: 1}, hold: 120s, deadline: 180s"
@@ -96,6 +98,16 @@ def test_disk_that_is_slow_at_the_lowest_level_fails_with_advice():
     result = evaluate_phase(replace(set_limit_result(SEARCH, 300, 0.001, 0.04), ramp_stop=stop))
     assert result.verdict is Verdict.FAIL
     assert "faster" in result.findings[0].advice
+
+
+def test_slow_disk_does_not_hide_a_leader_change():
+    stop = RampStop(RampStopReason.BRACKETED, "sync p99", None, LIMIT_STEP)
+    phase = replace(set_limit_result(SEARCH, 300, 0.001, 0.04), ramp_stop=stop)
+    limit, signal = find_limit_trial(phase), "etcd_leader_changes_count"
+    changes = build_series(signal, "cp-a", {limit.from_s: 0.0, limit.to_s: 1.0})
+    result = evaluate_phase(replace(phase, series={**phase.series, (signal, "cp-a"): changes}))
+    assert result.capacity.search.component == "the load's disk on w1; etcd's leader"
+    assert "`stressor diagnose`" in result.findings[0].advice
 
 
 def test_io_error_is_no_limit():
