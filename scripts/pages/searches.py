@@ -9,6 +9,7 @@ from stressor.lab.simulation.api_models import API_MODELS
 MAX_BELOW, MAX_ABOVE, STOP_LIMIT_S = 0.15, 0.05, 4
 MAX_SPREAD, MAX_MISS_SHARE, SLOW_SECONDS = 0.2, 0.01, 4
 MIN_ANSWERED_SHARE = 0.95
+API_SEARCH_COUNT = 3
 FIRST_ANSWER_LIMIT_S, MAX_REPORT_LINES = 600, 40
 QUICK_START_PHASES = {"cpu", "memory", "api", "pods-held", "pod-starts", "network"}
 
@@ -32,6 +33,8 @@ def _evaluate_api_repeats(data: Data) -> Evaluation:
     rates = format_range((search["carried"] for search in data["searches"].values()), ".0f")
     spread, vegeta_spread = data["spread_ratio"], data["vegeta_spread_ratio"]
     text = f"{rates} requests/s: spread {spread:.0%}, vegeta's {vegeta_spread:.0%}"
+    if data["finished"] < API_SEARCH_COUNT:
+        return f"{rates} requests/s; only {data['finished']} of {API_SEARCH_COUNT} searches ended well", False
     return text, spread <= max(MAX_SPREAD, vegeta_spread)
 
 
