@@ -7,7 +7,7 @@ built-in 120 s, the default objective and six writes a second.
 import math
 
 from stressor.common.search_results import TrialPurpose
-from stressor.model import Objective
+from stressor.model import DEFAULT_OBJECTIVE, Objective
 
 STEERING_PURPOSES = frozenset({TrialPurpose.RISE, TrialPurpose.BISECT})
 """These short trials only choose the next level. No answer rests on them."""
@@ -41,6 +41,16 @@ def count_allowed_misses(purpose: TrialPurpose, requests: float, objective: Obje
         return _count_confirmable_misses(round(requests), miss_rate)
     steps = STALL_STEPS if purpose is TrialPurpose.OUTLAST_STALLS else 1
     return math.floor(round(miss_rate * requests * steps, 6))
+
+
+def get_provable_share(objective: Objective) -> float:
+    """No number of requests shows 100%, so that is held to the default's share."""
+    return objective.share if objective.share < 1 else DEFAULT_OBJECTIVE.share
+
+
+def count_needed_requests(share: float) -> int:
+    """A share of 99% needs 299 requests without a miss. With fewer, a worse level passes too often."""
+    return math.ceil(math.log(FALSE_CONFIRMATION_RATE, share))
 
 
 def _count_confirmable_misses(requests: int, miss_rate: float) -> int:

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 
 from stressor.common.phase_change import PhaseChange
 from stressor.common.units import format_number
-from stressor.controller.trial_limits import FALSE_CONFIRMATION_RATE
+from stressor.controller.trial_limits import count_needed_requests, get_provable_share
 from stressor.model import DEFAULT_OBJECTIVE, Phase, Plan, ProbeVerb
 from stressor.plan.levels import UsableByHost, resolve_levels
 from stressor.plan.objective_rows import list_objective_phases
@@ -35,14 +35,11 @@ def _find_gaps(phases: Sequence[Phase], usable: UsableByHost, plan: Plan) -> Ite
 
 
 def _find_short_confirmation(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
-    """A share of 99% needs 299 requests without a miss. With fewer, a worse level passes too often."""
     phase = planned.phase
-    share = (phase.objective or DEFAULT_OBJECTIVE).share
     if not planned.probe_per_s:
         return
-    # No number of requests shows 100%, so that is held to the default's.
-    provable_share = share if share < 1 else DEFAULT_OBJECTIVE.share
-    needed = math.ceil(math.log(FALSE_CONFIRMATION_RATE, provable_share))
+    provable_share = get_provable_share(phase.objective or DEFAULT_OBJECTIVE)
+    needed = count_needed_requests(provable_share)
     requests = math.floor(round(phase.hold_s * planned.probe_per_s, 6))
     if requests < needed:
         needed_s = math.ceil(needed / planned.probe_per_s)

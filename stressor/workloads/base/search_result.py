@@ -18,7 +18,7 @@ from stressor.common.search_results import (
 )
 from stressor.common.text import format_name_list
 from stressor.controller.ramp import format_level
-from stressor.controller.trial_limits import CONFIRMING_PURPOSES
+from stressor.controller.trial_limits import CONFIRMING_PURPOSES, count_needed_requests, get_provable_share
 from stressor.model import Ramp, RampStop, RampStopReason, Verdict
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.base.limiting_component import LimitingComponent, find_limiting_component
@@ -62,7 +62,7 @@ def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
     else:
         result = _add_answer(phase, ramp, stop, spec, result)
     result = _set_component(result, _find_component(phase, spec))
-    return spec.complete_result(phase, result)
+    return _note_few_requests(phase, spec.complete_result(phase, result))
 
 
 def _find_component(phase: PhaseEvidence, spec: SearchSpec) -> LimitingComponent:
@@ -197,6 +197,21 @@ def _add_answer(phase: PhaseEvidence, ramp: Ramp, stop: RampStop, spec: SearchSp
         capacity=capacity,
         measurements=(Measurement(spec.measurement, carried, SEARCH_SOURCE, n=summary.sent),),
     )
+
+
+def _note_few_requests(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """The plan warns of a short `hold` too, but whoever reads the report may not have seen the plan."""
+    capacity = result.capacity
+    if capacity is None or capacity.search is None or capacity.carried is None:
+        return result
+    share = get_provable_share(phase.objective)
+    sent, needed = capacity.search.sent, count_needed_requests(share)
+    # Without any request the probe was off, and a longer hold would not help.
+    if sent == 0 or sent >= needed:
+        return result
+    text = f"the answer rests on {sent} requests; a claim of {share * 100:g}% needs {needed}"
+    note = Finding(Verdict.PASS, text, "raise the phase's `hold`", code="capacity-requests-few")
+    return replace(result, findings=(*result.findings, note))
 
 
 def _add_missing_answer(phase: PhaseEvidence, ramp: Ramp, result: PhaseResult) -> PhaseResult:

@@ -39,6 +39,13 @@ def test_confirmed_level_is_the_answer():
     assert [(entry.name, entry.value) for entry in result.measurements] == [("capacity_cores", 200)]
 
 
+@pytest.mark.parametrize(("sent", "has_note"), [(298, True), (299, False)])
+def test_answer_says_if_too_few_requests_confirm_it(sent, has_note):
+    result = evaluate_phase(change_trial(SEARCH, CONFIRM_STEP, sent=sent))
+    notes = [finding.text for finding in result.findings if finding.code == "capacity-requests-few"]
+    assert notes == [f"the answer rests on {sent} requests; a claim of 99% needs 299"] * has_note
+
+
 def test_confirmation_before_a_miss_at_its_level_does_not_count():
     *earlier, confirmed, idle_check = SEARCH.trials
     missed = replace(confirmed, outcome=TrialOutcome.MISSED, missed=4)
