@@ -6,6 +6,7 @@ from stressor.model import Verdict
 from stressor.workloads.api_distributed import spec
 from tests.e2e.harness import find_vegeta
 from tests.support.api_generator import run_generator, serve_requests
+from tests.support.http2_server import serve_http2
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster]
 WRITING = {**spec.SCALE.build_params(40), "writes": "30%"}
@@ -31,6 +32,17 @@ def test_slow_writes_keep_their_rate_and_never_overlap(tmp_path):
     assert (result.verdict, server.overlaps) == (Verdict.PASS, 0)
     assert totals["requests_offered_per_s"] == pytest.approx(40, abs=1)
     assert totals["reads_p99_s"] < 1.0 < totals["writes_p99_s"]
+
+
+def test_slow_writes_keep_their_rate_over_a_few_http2_connections(tmp_path):
+    """120 writes a second that take 1.3 s are more than one connection's streams."""
+    params = {**WRITING, **spec.SCALE.build_params(400)}
+    with serve_http2(tmp_path, write_s=1.3) as server:
+        result, totals = run_generator(find_vegeta(), tmp_path, server.server_address[1], params, 6.0)
+    assert (result.verdict, totals["requests_error_ratio"]) == (Verdict.PASS, 0)
+    assert totals["requests_offered_per_s"] == pytest.approx(400, rel=0.025)
+    assert totals["reads_p99_s"] < 1.0 < totals["writes_p99_s"] < 2.0
+    assert len(server.connections) < 20, "HTTP/1.1 would need one for each of 156 writes in flight"
 
 
 def test_default_load_only_reads(tmp_path):
