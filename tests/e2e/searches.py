@@ -19,6 +19,14 @@ from tests.e2e.harness import wait_for
 SEARCH_LIMIT_S = 3600.0
 """A search starts no trial after 50 minutes. Its last trial, the idle checks and the cleanup fit into the rest."""
 STOP_LIMIT_S = 4.0
+LIGHT_PROBE_SUITE = """\
+suite: pods
+baseline: 2s
+probe: {requests_per_s: 2}
+phases:
+  - {from: capacity, phases: [pod-starts]}
+"""
+"""The full probe keeps one of the lab's two cores busy. Too little is then left to start pods at a steady rate."""
 
 
 def list_stops(journal):

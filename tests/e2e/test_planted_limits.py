@@ -20,6 +20,7 @@ from stressor.state.lifeline import get_journal_path, get_state_dir
 from tests.e2e.access import WORKERS, start_stock_lab
 from tests.e2e.early_ends import measure_early_ends
 from tests.e2e.searches import (
+    LIGHT_PROBE_SUITE,
     SEARCH_LIMIT_S,
     build_search_options,
     get_api_load,
@@ -35,14 +36,6 @@ START_SHARE, CEILING_SHARE = 0.78, 1.17
 """Of the true value. Both are outside the tolerance, so a search that stays at either fails."""
 USUAL_PROBE_WRITES_PER_S, USUAL_WRITE_SHARE = 18, 0.3
 """These only choose where an API search starts. The true value comes from the run's plan."""
-LIGHT_PROBE_SUITE = """\
-suite: pods
-baseline: 2s
-probe: {requests_per_s: 2}
-phases:
-  - {from: capacity, phases: [pod-starts]}
-"""
-"""The full probe keeps one of the lab's two cores busy. CPU then limits pod starts before a planted rate does."""
 WAITING_ABORT = """\
 import sys
 import stressor.abort.cli, stressor.abort.service

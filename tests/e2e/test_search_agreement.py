@@ -10,7 +10,7 @@ from stressor.lab.state import LabState
 from tests.e2e import paced_kubectl
 from tests.e2e.access import CONTROL_PLANE, WORKERS, Operator, start_profile, start_stock_lab
 from tests.e2e.capacity import limit_cpu
-from tests.e2e.searches import SEARCH_LIMIT_S, get_api_load, run_search, wait_until_settled
+from tests.e2e.searches import LIGHT_PROBE_SUITE, SEARCH_LIMIT_S, get_api_load, run_search, wait_until_settled
 from tests.e2e.vegeta_alone import SLOW_SECONDS, meets_objective, open_vegeta, summarize_probe
 
 TEST_LIMIT_S = 2 * SEARCH_LIMIT_S + 900
@@ -37,9 +37,9 @@ def api_search(stock):
     return search_directly(stock, "api", API_SETTINGS)
 
 
-def search_directly(lab, phase, settings):
+def search_directly(lab, phase, settings, suite="capacity"):
     wait_until_settled(lab)
-    return check_search(run_search(lab.make_env(), phase, settings))
+    return check_search(run_search(lab.make_env(), phase, settings, suite=suite))
 
 
 def search_through_bastion(lab, folder):
@@ -128,14 +128,17 @@ def test_evidence_api_rate_repeats(stock, api_search, tmp_path, record):
 
 
 def test_evidence_pod_rate_against_kubectl(stock, tmp_path, record):
-    search = search_directly(stock, "pod-starts", POD_SETTINGS)
+    suite = tmp_path / "pods.yaml"
+    suite.write_text(LIGHT_PROBE_SUITE)
+    search = search_directly(stock, "pod-starts", POD_SETTINGS, str(suite))
+    probe_rate_per_s = round(search.plan["probe_rate_per_s"])
     assert sorted(search.first_step["nodes"]) == WORKERS
     paths = resolve_lab_paths()
     program = LabState.load(paths.state_file).record.facts["programs"]["kubectl"]
 
     def hold_rate(rate_per_s):
         wait_until_settled(stock)
-        with open_vegeta(stock, tmp_path) as vegeta, vegeta.probe(POD_HOLD_S) as probe:
+        with open_vegeta(stock, tmp_path) as vegeta, vegeta.probe(POD_HOLD_S, probe_rate_per_s) as probe:
             kubectl = (program, f"--kubeconfig={paths.kubeconfig}", f"--namespace={vegeta.namespace}")
             starts = paced_kubectl.start_pods(kubectl, stock.inventory.load_image, WORKERS, rate_per_s, POD_HOLD_S)
         measurements = starts | summarize_probe(probe)

@@ -71,9 +71,9 @@ class Vegeta:
             writes += 1
         return targets
 
-    def list_probe_targets(self, duration_s):
+    def list_probe_targets(self, duration_s, server_rate_per_s):
         targets = []
-        for number in range(round(PROBE_RATE_PER_S * duration_s)):
+        for number in range(round(server_rate_per_s * duration_s)):
             # Multiplying by 3 spreads the writes over each ten requests.
             position = 3 * number % 10
             for index, server in enumerate(self.servers):
@@ -107,9 +107,9 @@ class Vegeta:
         encoded = subprocess.run((find_vegeta(), "encode", "-to=json", output), capture_output=True, check=True)
         results += map(parse_result, encoded.stdout.splitlines())
 
-    def probe(self, duration_s):
-        rate_per_s = PROBE_RATE_PER_S * len(self.servers)
-        targets = self.list_probe_targets(duration_s)
+    def probe(self, duration_s, server_rate_per_s=PROBE_RATE_PER_S):
+        rate_per_s = server_rate_per_s * len(self.servers)
+        targets = self.list_probe_targets(duration_s, server_rate_per_s)
         return self.attack("probe", targets, rate_per_s, duration_s, TIMEOUT_S * rate_per_s)
 
     def hold_rate(self, servers, write_share, rate_per_s, duration_s):
