@@ -64,7 +64,7 @@ def test_bad_level_that_was_never_ended_counts_until_the_end_of_its_hold():
 
 def test_vegeta_has_the_share_of_writes_and_never_repeats_a_value(tmp_path):
     vegeta = Vegeta(tmp_path, "n", "token", ["https://a", "https://b"])
-    load, probe = vegeta.list_load_targets(["https://a"], 0.3, 1000, 7), vegeta.list_probe_targets(10)
+    load, probe = vegeta.list_load_targets(["https://a"], 0.3, 1000, 7), vegeta.list_probe_targets(10, 10)
     assert len({target["body"] for target in load if target["method"] == "PATCH"}) == 300
     assert sum(target["url"].endswith("/resourcequotas") for target in load) == 350
     assert (len(probe), sum(target["method"] == "PATCH" for target in probe)) == (200, 120)
