@@ -149,7 +149,7 @@ def _classify_search_answers(old: Measurement, new: Measurement) -> tuple[Differ
     if is_lower_bound(old) and is_lower_bound(new):
         return DifferenceStatus.UNKNOWN if is_large else DifferenceStatus.NONE, "no limit found in either"
     size = f"{abs(change):.0%} {'lower' if change < 0 else 'higher'}"
-    spread = f"repeated searches differ by up to {REPEAT_SPREAD:.0%}"
+    spread = f"only a change of over {REPEAT_SPREAD:.0%} counts"
     if is_lower_bound(old) or is_lower_bound(new):
         higher = old if change < 0 else new
         if is_large and is_lower_bound(higher):
@@ -157,7 +157,7 @@ def _classify_search_answers(old: Measurement, new: Measurement) -> tuple[Differ
         return DifferenceStatus.UNKNOWN, f"only {'B' if is_lower_bound(old) else 'A'} found a limit; no change is shown"
     if is_large:
         return DifferenceStatus.PROVEN, f"{size}; {spread}"
-    return DifferenceStatus.NONE, f"no change is shown: {size}, but {spread}" if change else "the same answer"
+    return DifferenceStatus.NONE, f"no change is shown: {size}, and {spread}" if change else "the same answer"
 
 
 def _iter_measurements(run: StoredRun) -> Iterator[tuple[StoredPhase, StoredMeasurement]]:

@@ -11,7 +11,7 @@ from stressor.report.capacity import format_amount
 from stressor.workloads.base.search_result import SEARCH_SOURCE
 
 REPEAT_SPREAD = 0.2
-"""Repeated searches on an unchanged cluster differ by up to about this share, although levels lie 4.6 % apart."""
+"""The assumed spread of repeated searches on an unchanged cluster. Nodes that share their cores can exceed it."""
 CEILING_TOLERANCE = 0.1
 """A ceiling that is a share of spare memory or of etcd's free quota is never the same twice."""
 
