@@ -29,6 +29,7 @@ from stressor.report.search_text import (
 )
 from stressor.report.signal_text import describe_breach
 from stressor.report.stop_evidence import get_breach
+from stressor.workloads.base.search_result import FEW_REQUESTS
 from stressor.workloads.registry import SOAK_KINDS
 
 NOT_MEASURED = "not measured"
@@ -78,6 +79,9 @@ def build_resource_line(phase: PhaseResult) -> CapacityLine:
     if phase.verdict is Verdict.PASS:
         detail = "; ".join(filter(None, (capacity.scope, describe_search_end(capacity, search))))
         amount, evidence = format_answer(capacity), describe_confirmation(search)
+        # Notes appear only with --verbose, but this one weakens the answer itself.
+        if any(finding.code == FEW_REQUESTS for finding in phase.findings):
+            evidence += "; too few requests"
         return CapacityLine(phase.phase, capacity.resource, phase.verdict, amount, detail, evidence)
     unconfirmed = describe_unconfirmed(capacity, search)
     if capacity.carried is not None:

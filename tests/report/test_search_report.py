@@ -60,7 +60,7 @@ def test_answer_has_its_limit_and_confirmation_and_no_incident(render):
     assert rows.count("FIX") == 1
     assert f"keep pod CPU usage there below {cpu.carried:g} cores" in flatten(text)
     assert f"CPU {cpu.carried:g} cores on " in flatten(text)
-    assert re.search(r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms", text)
+    assert re.search(r"confirmed for 24 s: 0 of \d+ missed, p99 \d+ ms; too few requests", text)
     assert f"CPU at {cpu.exceeded:g} cores: {cpu.limited_by}" in flatten(text)
     assert "at least" not in text
     assert "IDLE      met the objective before and after each search" in text
@@ -136,7 +136,7 @@ def test_generator_component_and_stalls_are_named():
     memory = replace(memory, capacity=replace(memory.capacity, exceeded=None))
     text = flatten(render_screen_report(replace(report, phases=(cpu, memory))))
     assert "limited by etcd's disk" in text
-    assert "; disturbed Memory at least 24 GiB" in text
+    assert "; disturbed; too few requests Memory at least 24 GiB" in text
     assert "ended at the generator's limit" in text
 
 

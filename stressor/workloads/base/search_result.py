@@ -27,6 +27,7 @@ from stressor.workloads.base.search_spec import SearchSpec
 
 SEARCH_SOURCE = "capacity search"
 BELOW_LOWEST_LEVEL = "capacity-below-lowest-level"
+FEW_REQUESTS = "capacity-requests-few"
 _LIMITS = {
     RampStopReason.BRACKETED: SearchLimit.OBJECTIVE,
     RampStopReason.NEAR_GATE: SearchLimit.MARGIN,
@@ -210,7 +211,7 @@ def _note_few_requests(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult
     if sent == 0 or sent >= needed:
         return result
     text = f"the answer rests on {sent} requests; a claim of {share * 100:g}% needs {needed}"
-    note = Finding(Verdict.PASS, text, "raise the phase's `hold`", code="capacity-requests-few")
+    note = Finding(Verdict.PASS, text, "raise the phase's `hold`", code=FEW_REQUESTS)
     return replace(result, findings=(*result.findings, note))
 
 
