@@ -61,8 +61,8 @@ class RecordingHandler(BaseHTTPRequestHandler):
 
 
 @contextmanager
-def serve_requests(folder, write_s=0.0):
-    with RecordingServer(write_certificate(folder / "ca.crt", "CN=api", 600), write_s) as server:
+def serve_requests(folder, write_s=0.0, server_type=RecordingServer):
+    with server_type(write_certificate(folder / "ca.crt", "CN=api", 600), write_s) as server:
         threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
         try:
             yield server

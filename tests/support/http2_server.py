@@ -2,9 +2,8 @@
 
 import socketserver
 import ssl
-import threading
 import time
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from select import select
 
 from h2.config import H2Configuration
@@ -12,10 +11,8 @@ from h2.connection import H2Connection
 from h2.events import DataReceived, RequestReceived
 from h2.settings import SettingCodes
 
-from tests.support.certificates import write_certificate
-
 MAX_STREAMS = 100
-"""The lowest limit that an API server sets for one connection."""
+"""The requests in flight that an API server allows on one connection by default."""
 POLL_S = 0.01
 
 
@@ -63,13 +60,3 @@ class Http2Handler(socketserver.BaseRequestHandler):
             if due_s <= time.monotonic():
                 self.protocol.send_headers(stream, [(":status", "200")], end_stream=True)
                 del self.due_s_by_stream[stream]
-
-
-@contextmanager
-def serve_http2(folder, write_s):
-    with Http2Server(write_certificate(folder / "ca.crt", "CN=api", 600), write_s) as server:
-        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
-        try:
-            yield server
-        finally:
-            server.shutdown()

@@ -6,7 +6,7 @@ from stressor.model import Verdict
 from stressor.workloads.api_distributed import spec
 from tests.e2e.harness import find_vegeta
 from tests.support.api_generator import run_generator, serve_requests
-from tests.support.http2_server import serve_http2
+from tests.support.http2_server import Http2Server
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster]
 WRITING = {**spec.SCALE.build_params(40), "writes": "30%"}
@@ -37,7 +37,7 @@ def test_slow_writes_keep_their_rate_and_never_overlap(tmp_path):
 def test_slow_writes_keep_their_rate_over_a_few_http2_connections(tmp_path):
     """120 writes a second that take 1.3 s are more than one connection's streams."""
     params = {**WRITING, **spec.SCALE.build_params(400)}
-    with serve_http2(tmp_path, write_s=1.3) as server:
+    with serve_requests(tmp_path, write_s=1.3, server_type=Http2Server) as server:
         result, totals = run_generator(find_vegeta(), tmp_path, server.server_address[1], params, 6.0)
     assert (result.verdict, totals["requests_error_ratio"]) == (Verdict.PASS, 0)
     assert totals["requests_offered_per_s"] == pytest.approx(400, rel=0.025)
