@@ -31,10 +31,11 @@ def _evaluate_planted_limit(search: Data) -> Evaluation:
 
 def _evaluate_api_repeats(data: Data) -> Evaluation:
     rates = format_range((search["carried"] for search in data["searches"].values()), ".0f")
+    finished = len(data["searches"])
+    if finished < API_SEARCH_COUNT:
+        return f"{rates} requests/s; only {finished} of {API_SEARCH_COUNT} searches ended well", False
     spread, vegeta_spread = data["spread_ratio"], data["vegeta_spread_ratio"]
     text = f"{rates} requests/s: spread {spread:.0%}, vegeta's {vegeta_spread:.0%}"
-    if data["finished"] < API_SEARCH_COUNT:
-        return f"{rates} requests/s; only {data['finished']} of {API_SEARCH_COUNT} searches ended well", False
     return text, spread <= max(MAX_SPREAD, vegeta_spread)
 
 

@@ -117,7 +117,6 @@ def test_evidence_api_rate_repeats(stock, api_search, tmp_path, record):
         record(
             {
                 "quota_cores": QUOTA_CORES,
-                "finished": len(searches),
                 "searches": {name: search.summarize() for name, search in searches.items()},
                 "spread_ratio": spread,
                 "vegeta_per_s": throughputs_per_s,

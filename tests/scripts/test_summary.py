@@ -13,7 +13,8 @@ SEARCH = {"truth": 1.0, "error_ratio": -0.1, "carried": 0.9, "ended_by": "object
 CLEAN_RUN = {"load_miss_ratio": 0.0, "probe_miss_ratio": 0.01, "slow_seconds": 0}
 CONFIRMED = {"search": SEARCH, "at_answer": CLEAN_RUN, "above": {**CLEAN_RUN, "load_miss_ratio": 0.2}}
 SLOW_MARGIN = {**CONFIRMED, "search": {**SEARCH, "ended_by": "margin"}, "above": {**CLEAN_RUN, "slow_seconds": 9}}
-REPEATS = {"finished": 3, "searches": {"first": SEARCH}, "spread_ratio": 0.25, "vegeta_spread_ratio": 0.3}
+SEARCHES = dict.fromkeys(("first", "bastion", "second"), SEARCH)
+REPEATS = {"searches": SEARCHES, "spread_ratio": 0.25, "vegeta_spread_ratio": 0.3}
 ANSWERS = dict.fromkeys(("cpu", "memory", "api", "pods-held", "pod-starts", "network"), "1 unit")
 QUICK_START = {"exit_code": 0, "took_s": 3600, "first_answer_s": 500, "report_lines": 30, "answers": ANSWERS}
 MODEL = {"model": "sharp knee", "runs": 100, "answers": 99, "share": {"median": 0.9, "max": 1.0}, "gates": 0}
@@ -37,7 +38,7 @@ def make_transcript(*last_exit_codes):
         ("Planted pods/s", [SEARCH, {**SEARCH, "stop_s": [4.1]}], Status.MISSED),
         ("API searches agree", [REPEATS], Status.MET),
         ("API searches agree", [{**REPEATS, "vegeta_spread_ratio": 0.1}], Status.MISSED),
-        ("API searches agree", [{**REPEATS, "finished": 1}], Status.MISSED),
+        ("API searches agree", [{**REPEATS, "searches": {"first": SEARCH}}], Status.MISSED),
         ("API rate against vegeta", [CONFIRMED], Status.MET),
         ("API rate against vegeta", [SLOW_MARGIN], Status.UNDECIDED),
         ("Pod rate against kubectl", [{**CONFIRMED, "above": CLEAN_RUN}], Status.MISSED),
