@@ -201,7 +201,7 @@ def _add_answer(phase: PhaseEvidence, ramp: Ramp, stop: RampStop, spec: SearchSp
 
 
 def _note_few_requests(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
-    """The plan warns of a short `hold` too, but whoever reads the report may not have seen the plan."""
+    """The plan warns of a short `hold` too, but an operator may see only the report."""
     capacity = result.capacity
     if capacity is None or capacity.search is None or capacity.carried is None:
         return result
