@@ -29,7 +29,7 @@ from stressor.report.search_text import (
 )
 from stressor.report.signal_text import describe_breach
 from stressor.report.stop_evidence import get_breach
-from stressor.workloads.base.search_result import FEW_REQUESTS
+from stressor.workloads.base.search_result import FEW_POD_STARTS, FEW_REQUESTS
 from stressor.workloads.registry import SOAK_KINDS
 
 NOT_MEASURED = "not measured"
@@ -79,9 +79,12 @@ def build_resource_line(phase: PhaseResult) -> CapacityLine:
     if phase.verdict is Verdict.PASS:
         detail = "; ".join(filter(None, (capacity.scope, describe_search_end(capacity, search))))
         amount, evidence = format_answer(capacity), describe_confirmation(search)
-        # Notes appear only with --verbose, but this one weakens the answer itself.
-        if any(finding.code == FEW_REQUESTS for finding in phase.findings):
+        # Notes appear only with --verbose, but these weaken the answer itself.
+        codes = {finding.code for finding in phase.findings}
+        if FEW_REQUESTS in codes:
             evidence += "; too few requests"
+        if FEW_POD_STARTS in codes:
+            evidence += "; too few pod starts"
         return CapacityLine(phase.phase, capacity.resource, phase.verdict, amount, detail, evidence)
     unconfirmed = describe_unconfirmed(capacity, search)
     if capacity.carried is not None:

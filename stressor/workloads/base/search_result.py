@@ -28,6 +28,7 @@ from stressor.workloads.base.search_spec import SearchSpec
 SEARCH_SOURCE = "capacity search"
 BELOW_LOWEST_LEVEL = "capacity-below-lowest-level"
 FEW_REQUESTS = "capacity-requests-few"
+FEW_POD_STARTS = "pod-starts-few"
 _LIMITS = {
     RampStopReason.BRACKETED: SearchLimit.OBJECTIVE,
     RampStopReason.NEAR_GATE: SearchLimit.MARGIN,

@@ -9,7 +9,7 @@ from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.workloads.base.limiting_component import LimitingComponent
 from stressor.workloads.base.paced_pods import NodeOutcome, evaluate_fixed_levels, list_outcomes, list_step_outcomes
-from stressor.workloads.base.search_result import find_limit_trial, list_confirmations, set_scope
+from stressor.workloads.base.search_result import FEW_POD_STARTS, find_limit_trial, list_confirmations, set_scope
 from stressor.workloads.pod_rate.spec import CONFIRMING_STARTS, START_LIMIT_S
 
 
@@ -43,7 +43,7 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     if starts >= CONFIRMING_STARTS:
         return result
     text = f"the answer rests on {starts} starts; a claim of 99% needs {CONFIRMING_STARTS}"
-    note = Finding(Verdict.PASS, text, "raise the phase's `hold`", code="pod-starts-few")
+    note = Finding(Verdict.PASS, text, "raise the phase's `hold`", code=FEW_POD_STARTS)
     return replace(result, findings=(*result.findings, note))
 
 

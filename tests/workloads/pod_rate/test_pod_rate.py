@@ -12,6 +12,7 @@ from stressor.errors import ExitCode
 from stressor.model import RampRange, Verdict
 from stressor.preflight.checks.rbac import list_run_permissions
 from stressor.report.phases import collect_evidence
+from stressor.report.search_headline import build_resource_line
 from stressor.workloads.base.search_result import find_limit_trial
 from stressor.workloads.pod_rate import spec
 from stressor.workloads.registry import POD_WATCH_KINDS, TRAITS_BY_KIND, evaluate_phase
@@ -39,6 +40,14 @@ def test_search_finds_the_rate_of_a_slow_network_plugin(truth):
     assert (capacity.scope, capacity.search.ended_by) == ("on 2 workers", SearchLimit.OBJECTIVE)
     assert "network plug-in" in capacity.search.component
     assert int(result.measured.split(": ")[1].split()[0]) >= spec.CONFIRMING_STARTS
+
+
+def test_short_report_says_if_too_few_starts_confirm_the_answer(monkeypatch):
+    run, result = search(ClusterModel(setups_per_s=5.0), 2.5, 2.5)
+    assert "too few" not in repr(build_resource_line(result))
+    # That confirmation had about 300 starts.
+    monkeypatch.setattr("stressor.workloads.pod_rate.analysis.CONFIRMING_STARTS", 400)
+    assert "; too few pod starts" in repr(build_resource_line(run.evaluate()))
 
 
 def test_search_that_fails_at_its_lowest_rate_names_the_component():
