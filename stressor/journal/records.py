@@ -64,6 +64,7 @@ class RecordKind(StrEnum):
     TEXT = "note.Text"
     FACT = "note.Fact"
     VERDICT = "note.Verdict"
+    CLEANUP_REPEATED = "note.CleanupRepeated"
     RECOVERY_BEGUN = "note.RecoveryBegun"
     RECOVERY_MESSAGE = "note.RecoveryTold"
     RECOVERY_ENDED = "note.RecoveryEnded"

@@ -301,6 +301,7 @@ _HANDLERS: Mapping[str, Callable[[_ReportBuilder, JournalRecord], None]] = {
     RecordKind.KILL_OVER_SSH: _ReportBuilder.on_fallback_kill,
     RecordKind.CLEAN_UP: _ReportBuilder.on_cleaning,
     RecordKind.CLEANUP_DONE: _ReportBuilder.on_cleaned,
+    RecordKind.CLEANUP_REPEATED: _ReportBuilder.on_cleaned,
     RecordKind.FINISH: _ReportBuilder.on_end,
     RecordKind.VERDICT: _ReportBuilder.on_verdict,
     RecordKind.VERDICT_RULES: _ReportBuilder.on_rules,

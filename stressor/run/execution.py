@@ -33,6 +33,7 @@ from stressor.run.monitors import start_monitors
 from stressor.run.post_run import PostRunRecovery, SpaceReclaimer
 from stressor.run.progress import describe_late_load_killers
 from stressor.run.recorder import RunRecorder
+from stressor.run.slow_cleanup import has_paced_pods, repeat_cleanup
 from stressor.ssh.connect import preload_abort_modules
 from stressor.state.lifeline import RunEntry, get_journal_path, get_state_dir, record_run
 from stressor.state.mark_ended import mark_runs_ended
@@ -201,7 +202,7 @@ def _check_etcd_after_run(
         request.inventory,
         clock.now_s,
         lambda kind, data: journal.append(kind, clock.now_s(), data),
-        _build_etcd_line_printer(request, clock),
+        _build_line_printer(request, clock, "etcd"),
         request.screen.write,
         disk_hangs=disk_hangs,
     )
@@ -213,14 +214,24 @@ def _check_etcd_after_run(
 
 def _clean_up_after_run(request: RunRequest, recorder: RunRecorder, probe: LatencyProbe, finish: Finish) -> None:
     probe.delete_unused_namespace()
-    print_line = _build_etcd_line_printer(request, recorder.clock)
+    _finish_slow_cleanup(request, recorder)
+    print_line = _build_line_printer(request, recorder.clock, "etcd")
     SpaceReclaimer(request.plan, recorder.record_fact, print_line, request.run_child).reclaim_space(finish)
 
 
-def _build_etcd_line_printer(request: RunRequest, clock: BootClock) -> Callable[[str], None]:
+def _finish_slow_cleanup(request: RunRequest, recorder: RunRecorder) -> None:
+    if not request.cleanup.is_unfinished or not has_paced_pods(request.plan) or request.was_stop_requested():
+        return
+    print_line = _build_line_printer(request, recorder.clock, "api")
+    cleanup = repeat_cleanup(request.plan.run, request.run_child, print_line)
+    data = {"ok": cleanup.ok, "detail": cleanup.detail}
+    recorder.journal.append(RecordKind.CLEANUP_REPEATED, recorder.clock.now_s(), data)
+
+
+def _build_line_printer(request: RunRequest, clock: BootClock, subject: str) -> Callable[[str], None]:
     """The steps after a run print even if a second Ctrl-C has closed the run's display."""
     printer = create_printer(request, clock)
-    return lambda line: printer.print_line(clock.now_s(), f"etcd   {line}")
+    return lambda line: printer.print_line(clock.now_s(), f"{subject:<6} {line}")
 
 
 def _convert_error(error: BaseException) -> RunVerdict:

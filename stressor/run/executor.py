@@ -3,24 +3,20 @@
 Guard commands are non-blocking writes. Everything else runs in threads that report back with events.
 """
 
-import os
-import subprocess
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Protocol, assert_never
 
 from stressor.abort.kill import SshKiller
 from stressor.common.clock import Clock
-from stressor.common.lenient_json import parse_json_object
-from stressor.common.text import escape_to_ascii
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.guard.pool import GuardPool, backdate_proof
 from stressor.guard.script import build_unseen_args
 from stressor.model import Breach, Host, HostProof, HostState, Plan
-from stressor.report import records
+from stressor.run.cleanup_process import run_cleanup_process
 from stressor.run.latency_probe import LatencyProbe
 from stressor.run.launcher import LoadLauncher
 from stressor.ssh.dialer import NO_THREAD, try_start_thread
@@ -148,42 +144,3 @@ class EffectExecutor:
         self.guards.quit()
         self.guards.wait_for_quit(DISARM_DEADLINE_S)
         self.guards.close()
-
-
-def run_cleanup_process(argv: tuple[str, ...], budget_s: float) -> tuple[bool, str]:
-    """Run a cleanup for at most `budget_s`. Return whether it succeeded, and one line about the result.
-
-    A slower child is left to its own timeout, because killing it would leave the API objects behind.
-    """
-    child = subprocess.Popen(
-        argv,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.PIPE,
-        start_new_session=True,
-        env={**os.environ, "NO_COLOR": "1"},
-    )
-    try:
-        output, errors = child.communicate(timeout=budget_s)
-    except subprocess.TimeoutExpired:
-        return False, f"still running after {budget_s:g} s"
-    is_ok = child.returncode == 0
-    document = parse_json_object(output)
-    if "objects_left" in document:
-        return is_ok, _describe_cleanup(document)
-    # A suspension prints one line of text. A cleanup that ended with an error has no result, only a message.
-    text = output if is_ok else errors
-    lines = text.decode("utf-8", "replace").strip().splitlines()
-    return is_ok, lines[-1] if lines else ""
-
-
-def _describe_cleanup(document: Mapping[str, object]) -> str:
-    """Summarize the JSON of `stressor cleanup`: the first thing that remains, and the command that removes it."""
-    problems = []
-    for host in records.get_mappings(document, "hosts"):
-        if host.get("tidied") is not True:
-            problems.append(records.get_text(host, "detail"))
-    problems.extend(records.get_texts(document, "objects_left"))
-    if not problems:
-        return f"CLEAN  nothing of run {records.get_text(document, 'run')} is left"
-    return f"LEFT   {escape_to_ascii(problems[0])}; NEXT   {records.get_text(document, 'next_command')}"

@@ -27,6 +27,7 @@ from stressor.kube.pull_secret import PullSecret
 from stressor.model import Inventory, Plan, StopReason, Taint
 from stressor.plan.soak_runs import SoakInputs
 from stressor.report.request_lines import MISSES_TOPIC
+from stressor.run.cleanup_process import build_cleanup_command
 from stressor.run.control_server import ControlServer
 from stressor.run.detach import DETACHED_VARIABLE, ArmingReporter
 from stressor.run.early_verdict import EarlyVerdict
@@ -45,6 +46,7 @@ from stressor.run.pod_pacer import PodPacer
 from stressor.run.post_run import EtcdHealthObserver
 from stressor.run.progress import ProgressPrinter
 from stressor.run.recorder import PrintingRecorder, RunRecorder
+from stressor.run.slow_cleanup import CleanupObserver
 from stressor.run.subcommand import SubcommandResult, run_subcommand
 from stressor.signals.sampler import Sampler
 from stressor.ssh.connect import connect, connect_with_fallback
@@ -105,6 +107,7 @@ class RunRequest:
     saved_plan_args: tuple[str, ...] = ()
     events: EventQueue = field(default_factory=queue.SimpleQueue)
     observer: EtcdHealthObserver = field(default_factory=EtcdHealthObserver)
+    cleanup: CleanupObserver = field(default_factory=CleanupObserver)
     notifier: RunNotifier = field(default_factory=RunNotifier)
 
     def was_stop_requested(self) -> bool:
@@ -160,6 +163,7 @@ def build_components(
         EventLogger(request.log).observe_event,
         control.observe_event,
         request.observer.observe_event,
+        request.cleanup.observe_event,
         _build_soak_observer(request, clock, output.record_fact),
         _build_miss_observer(request, output),
         request.notifier.observe_event,
@@ -258,18 +262,11 @@ def _build_executor(
         guards,
         launcher,
         killer,
-        partial(_build_cleanup_command, plan.run),
+        partial(build_cleanup_command, plan.run),
         output.printer.print_warning,
         leader_mover,
         probe,
     )
-
-
-def _build_cleanup_command(run: str, suspend_only: bool) -> tuple[str, ...]:
-    argv = (sys.executable, "-m", "stressor", "cleanup", "--run", run)
-    if suspend_only:
-        return (*argv, "--suspend", "--timeout", "20")
-    return (*argv, "--keep-lock", "--timeout", "30", "--output", "json")
 
 
 def _build_soak_observer(request: RunRequest, clock: BootClock, record_fact: FactRecorder) -> RunObserver:

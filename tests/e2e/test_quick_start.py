@@ -59,8 +59,9 @@ def test_evidence_quick_start(operator, record):
 
     lines = operator.succeed("report").splitlines()
     journal = read_journal(get_journal_path(get_state_dir(operator.env), operator.read_report()["run"]))
+    report = build_report(journal)
     answered = {}
-    for phase in build_report(journal).phases:
+    for phase in report.phases:
         if phase.capacity is not None and phase.capacity.carried is not None:
             answered[phase.phase] = phase
     searches = [Search(journal, phase) for phase in answered.values() if phase.capacity.search]
@@ -73,6 +74,7 @@ def test_evidence_quick_start(operator, record):
 
     assert list_stops(journal) == []
     assert exit_code == 0
+    assert report.cleanup.ok, report.cleanup.detail
     assert len(lines) <= MAX_REPORT_LINES
     judged = {name: get_judged_type(phase) for name, phase in answered.items()}
     assert judged == dict.fromkeys(MEASURED_PHASES, RequestType.WRITES)

@@ -14,7 +14,7 @@ from stressor.kube.job import build_namespace_manifests
 from stressor.model import Host, Route
 from stressor.run.cleanup.render import format_cleanup_json, format_cleanup_text
 from stressor.run.cleanup.service import CleanupResult
-from stressor.run.factory import _build_cleanup_command
+from stressor.run.cleanup_process import build_cleanup_command
 from stressor.state import lifeline
 from stressor.state.lifeline import Lifeline, RunEntry
 from tests.contract.kube.conftest import serve
@@ -134,7 +134,7 @@ def test_cleanup_started_by_the_run_keeps_the_lock(cleanup_env: CleanupEnv) -> N
     kube = ApiKube(cleanup_env.api)
     lease_args = {"holder": "ann@desk", "run": "r1", "abort_command": "stressor abort"}
     kube.acquire_lease(**lease_args, expires_s=60, deadline_s=5.0)
-    command = _build_cleanup_command("r1", suspend_only=False)
+    command = build_cleanup_command("r1", suspend_only=False)
     done = run_isolated(*command, state=cleanup_env.state)
     assert (done.returncode, json.loads(done.stdout)["objects_left"]) == (0, [])
     assert kube.read_lease(deadline_s=5.0) is not None

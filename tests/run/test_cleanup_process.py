@@ -6,7 +6,7 @@ import pytest
 
 from stressor.run.cleanup.render import format_cleanup_json
 from stressor.run.cleanup.service import CleanupResult
-from stressor.run.executor import run_cleanup_process
+from stressor.run.cleanup_process import run_cleanup_process
 
 CLEAN = CleanupResult("c", "r1", {"n1": None}, 3, ())
 
