@@ -3,13 +3,15 @@
 from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.controller.capacity_rule import list_rises
 from stressor.controller.capacity_state import QUIET_S
-from stressor.controller.trial_limits import TRIES, compute_trial_s
+from stressor.controller.trial_limits import STALL_STEPS, TRIES, compute_trial_s
 from stressor.model import Phase, Ramp, Step
 
 USUAL_STEP_OVERHEAD_S = 4.0
 """What a step takes on the lab beyond its planned time: starting its pods, and proving that they have ended."""
 MIN_TIME_BUDGET_S = 50 * 60.0
 """Twice the longest usual search. With this, the six built-in searches end within a credential's common 8 hours."""
+MAX_DISTURBED_BUDGET_S = 100 * 60.0
+"""With more, the built-in suite on nodes with 250 pod slots would outlast those 8 hours."""
 _BUDGET_HOLDS, _BUDGET_USUAL_TIMES = 25, 2
 _BISECTIONS = 3
 _PURPOSES_IN_ORDER = tuple(TrialPurpose)
@@ -18,7 +20,10 @@ _PURPOSES_IN_ORDER = tuple(TrialPurpose)
 def compute_time_budget_s(ramp: Ramp, phase: Phase) -> float:
     """Return how long a search may go on choosing trials. Long holds, and nodes that fill slowly, get more time."""
     usual_s = estimate_search_s(ramp, phase)
-    return max(MIN_TIME_BUDGET_S, _BUDGET_HOLDS * phase.hold_s, _BUDGET_USUAL_TIMES * usual_s)
+    # Each step of the hold after a stall builds its load again. For pods held, that takes longer than a usual search.
+    stall_step_s = estimate_trial_s(ramp, phase, TrialPurpose.OUTLAST_STALLS, len(ramp.levels) - 1)
+    disturbed_s = min(usual_s + STALL_STEPS * stall_step_s, MAX_DISTURBED_BUDGET_S)
+    return max(MIN_TIME_BUDGET_S, _BUDGET_HOLDS * phase.hold_s, _BUDGET_USUAL_TIMES * usual_s, disturbed_s)
 
 
 def estimate_search_s(ramp: Ramp, planned: Phase | Step) -> float:

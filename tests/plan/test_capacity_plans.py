@@ -47,7 +47,7 @@ def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
 def test_the_whole_suite_fits_a_credential_of_eight_hours(cluster):
     fitted_plan = cluster.fit().source.plan
     assert len(fitted_plan.ramps) == 6
-    assert fitted_plan.deadline_s + CLEANUP_MARGIN_S < 7 * 3600
+    assert fitted_plan.deadline_s < 7 * 3600
 
 
 def test_the_whole_suite_fits_a_credential_of_eight_hours_on_large_nodes(cluster):

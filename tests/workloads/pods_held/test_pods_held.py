@@ -7,10 +7,12 @@ from itertools import pairwise
 import pytest
 from click.testing import CliRunner
 
-from stressor.common.search_results import SearchLimit
+from stressor.common.search_results import SearchLimit, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller.capacity_rule import NextTrial, choose_next_trial
 from stressor.controller.machine import start_run
+from stressor.controller.search_time import estimate_trial_s
 from stressor.errors import ExitCode
 from stressor.model import RampRange, Verdict
 from stressor.plan.cli import plan as plan_command
@@ -56,6 +58,23 @@ def test_answer_is_the_ready_count_if_addresses_run_out(addresses):
     last_decision = [decision for _, decision in run.list_effects(fx.RecordDecision) if decision.stop][-1]
     assert "pods was not reached: Ready pods on n1" in last_decision.text
     assert run.api.most_on_a_node <= addresses + spec.STUCK_AFTER_S * spec.NODE_RATE_PER_S + 1
+
+
+def test_search_has_time_to_outlast_a_stall():
+    """As on the lab: both confirmations of the ceiling stall while their pods start."""
+    plan = plan_paced_phase("pods_held", hold_s=120.0, deadline_s=240.0, **SEARCH)
+    ramp, trials, at_s = plan.ramps["p"], [], 0.0
+    while isinstance(choice := choose_next_trial(ramp, 120.0, trials), NextTrial):
+        assert at_s < ramp.rules.time_budget_s
+        trial = SearchTrial(choice.purpose, choice.level, ramp.levels[choice.level].value, TrialOutcome.GOOD)
+        if trial.value == 88 and choice.purpose is TrialPurpose.CONFIRM:
+            trial = replace(trial, outcome=TrialOutcome.MISSED, missed=7, has_stall=True)
+            at_s += plan.steps[0].warm_up_s
+        else:
+            at_s += estimate_trial_s(ramp, plan.steps[0], choice.purpose, choice.level)
+        trials.append(trial)
+    assert ramp.levels[choice.confirmed_level].value == 66
+    assert trials[-1].purpose is TrialPurpose.OUTLAST_STALLS
 
 
 def test_provisional_answer_is_that_of_the_report():
