@@ -5,7 +5,7 @@ Every write has a UID or resourceVersion precondition, so it cannot affect a new
 
 import time
 from collections import defaultdict
-from collections.abc import Callable, Generator, Mapping, Sequence
+from collections.abc import Callable, Collection, Generator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -311,8 +311,14 @@ class ApiKube(ReadOnlyKube):
         jobs = self._list_run_objects(get_kind_path("Job", namespace), run, RequestBudget("list jobs", deadline_s))
         return tuple(sorted(map(parse.parse_job, jobs), key=_BY_NAME))
 
-    def list_pods(self, run: str, namespace: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
-        pods = self._list_run_objects(get_kind_path("Pod", namespace), run, RequestBudget("list pods", deadline_s))
+    def list_pods(
+        self, run: str, namespace: str, *, deadline_s: float, except_steps: Collection[int] = ()
+    ) -> tuple[PodFacts, ...]:
+        selector = f"{RUN_LABEL}={validate_run_id(run)}"
+        if except_steps:
+            # `notin` also matches a pod from which admission removed the label.
+            selector += f",{STEP_LABEL} notin ({','.join(map(str, sorted(except_steps)))})"
+        pods = self._list_items(get_kind_path("Pod", namespace), selector, RequestBudget("list pods", deadline_s))
         return tuple(sorted(map(parse.parse_pod, pods), key=_BY_NAME))
 
     def watch_pods(

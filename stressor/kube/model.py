@@ -5,7 +5,7 @@ effect), and `KubeRefused` for an error status. A throttled request is repeated 
 `create_job`. The fake and the real client pass the same contract tests (tests/contract/kube).
 """
 
-from collections.abc import Generator, Mapping, Sequence
+from collections.abc import Collection, Generator, Mapping, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from typing import Any, Protocol
@@ -571,8 +571,10 @@ class Kube(Protocol):
         """List the run's Jobs in `namespace`, sorted by name."""
         ...
 
-    def list_pods(self, run: str, namespace: str, *, deadline_s: float) -> tuple[PodFacts, ...]:
-        """List the run's pods in `namespace`, sorted by name."""
+    def list_pods(
+        self, run: str, namespace: str, *, deadline_s: float, except_steps: Collection[int] = ()
+    ) -> tuple[PodFacts, ...]:
+        """List the run's pods in `namespace`, sorted by name. The server leaves out those of `except_steps`."""
         ...
 
     def watch_pods(

@@ -95,6 +95,8 @@ class JobWatcher:
     """The last poll failed, or waits for a Job's status. No pod event would cause the next poll."""
     _reported_jobs: set[str] = field(default_factory=set, init=False)
     """The Jobs whose result has been sent, and that have not been deleted."""
+    _settled_steps: set[int] = field(default_factory=set, init=False)
+    """Earlier steps whose pods are no longer listed."""
 
     def __post_init__(self) -> None:
         inspector = JobInspector(self.kube, self.plan.run, self.plan.namespace, self.clock)
@@ -143,7 +145,9 @@ class JobWatcher:
         pods_by_job: dict[str, list[PodFacts]] = defaultdict(list)
         self._has_pending_work = True
         self.trigger.begin_list()
-        pods = self.kube.list_pods(self.plan.run, self.plan.namespace, deadline_s=POLL_DEADLINE_S)
+        pods = self.kube.list_pods(
+            self.plan.run, self.plan.namespace, deadline_s=POLL_DEADLINE_S, except_steps=self._settled_steps
+        )
         listed_s = self.clock.now_s()
         self.startup_watcher.add_poll(pods)
         self._apply_ramp_level(expected)
@@ -161,7 +165,29 @@ class JobWatcher:
         for job in self._find_terminated_jobs(_list_idle_jobs(expected, pods_by_job)):
             self._report_finished(job, expected.pop(job))
         self._delete_held_jobs(pods)
+        self._settle_steps(expected, pods)
         self._has_pending_work = bool(_list_idle_jobs(expected, pods_by_job))
+
+    def _settle_steps(self, expected: Mapping[str, JobProgress], pods: Iterable[PodFacts]) -> None:
+        """Stop listing the earlier steps whose pods have all finished and whose results have all been sent.
+
+        A finished pod adds about 10 KB to every list, so a long run would load the API that it measures more and more.
+        """
+        current = self.monitor.get_started_step()
+        if current is None:
+            return
+        finished, unfinished = set(), {str(progress.step.index) for progress in expected.values()}
+        for pod in pods:
+            # Paced Jobs are never reported here. Their step stays listed, because one of them may still get a pod.
+            if pod.finished and pod.job in self._reported_jobs:
+                finished.add(pod.step)
+            else:
+                unfinished.add(pod.step)
+        settled = finished - unfinished
+        for step in self.plan.steps:
+            # The current step's pods are the evidence for its proof (I5).
+            if step.index < current.index and str(step.index) in settled:
+                self._settled_steps.add(step.index)
 
     def _delete_held_jobs(self, pods: Iterable[PodFacts]) -> None:
         """Delete the Jobs whose pods only a sidecar keeps running, so that the next step gets their resources.

@@ -132,6 +132,25 @@ def test_ramp_step_ends_with_the_pods_of_its_level_and_not_of_its_ceiling() -> N
     assert (result.verdict, result.metrics["pods_count"]) == (Verdict.PASS, 2.0)
 
 
+@pytest.mark.parametrize(
+    ("current_step", "running_pods", "listed_pods"),
+    [(1, 0, 0), (0, 0, 6), (1, 1, 6)],
+    ids=["earlier-step", "current-step", "earlier-step-with-a-running-pod"],
+)
+def test_only_finished_earlier_steps_are_no_longer_listed(current_step, running_pods, listed_pods) -> None:
+    bench = WatcherHarness(make_plan(STEP, replace(STEP, index=1)))
+    lists = []
+    bench.watcher.observe_pods = lambda _at_s, pods: lists.append(pods)
+    pods = [(node, index) for node in NODES for index in range(3)]
+    for node, index in pods[running_pods:]:
+        bench.finish_pod(node, index)
+    state = RunState(bench.plan, Stage.LOADING, 0.0, TRAITS_BY_KIND, started=True, step_index=current_step)
+    bench.watcher.monitor.observe_event(state, ev.Tick(0.0, 0.0), ())
+    for _ in range(2):
+        bench.watcher.poll_pods(bench.loads, bench.startups)
+    assert [len(pods) for pods in lists] == [6, listed_pods]
+
+
 def test_node_result_is_that_of_its_worst_pod() -> None:
     bench = WatcherHarness()
     for index in range(3):

@@ -6,6 +6,7 @@
 import itertools
 import json
 import queue
+import re
 import threading
 from collections.abc import Callable, Generator, Iterator, Mapping
 from dataclasses import dataclass, replace
@@ -413,9 +414,16 @@ def _is_collection(path: str) -> bool:
 
 
 def _matches_selectors(obj: Object, request: KubeRequest) -> bool:
-    """Match label selectors (`key`, `!key`, `key=value`) and field selectors (`path=value`, `path!=value`)."""
-    labels = obj["metadata"].get("labels", {})
-    key, equals, value = request.query.get("labelSelector", "").partition("=")
+    """Match label selectors (`key`, `!key`, `key=value`) and field selectors (`path=value`, `path!=value`).
+
+    A label selector may end with `,key notin (a,b)`.
+    """
+    labels, label_selector = obj["metadata"].get("labels", {}), request.query.get("labelSelector", "")
+    if exclusion := re.fullmatch(r"(.*),(\S+) notin \((.+)\)", label_selector):
+        label_selector, excluded_key, excluded_values = exclusion.groups()
+        if labels.get(excluded_key) in excluded_values.split(","):
+            return False
+    key, equals, value = label_selector.partition("=")
     fields = (selector for selector in request.query.get("fieldSelector", "").split(",") if selector)
     return (
         (not key or (key.removeprefix("!") in labels) != key.startswith("!"))

@@ -87,6 +87,20 @@ def test_a_job_makes_a_pod_on_its_node(cluster: Cluster) -> None:
     assert (job.suspended, job.condition) == (False, "")
 
 
+def test_list_leaves_out_the_pods_of_excepted_steps(cluster: Cluster) -> None:
+    def list_steps(*except_steps):
+        pods = cluster.kube.list_pods(
+            cluster.run, get_namespace(cluster), deadline_s=BUDGET_S, except_steps=except_steps
+        )
+        return sorted(pod.step for pod in pods)
+
+    create_namespace(cluster)
+    for index in (1, 11):
+        cluster.kube.create_job(make_job(cluster, index), deadline_s=BUDGET_S)
+    poll_until(list_steps, lambda steps: steps == ["1", "11"])
+    assert list_steps(1, 2) == ["11"]
+
+
 def test_repeating_a_creation_is_safe(cluster: Cluster) -> None:
     create_namespace(cluster)
     create_namespace(cluster)
