@@ -314,7 +314,7 @@ class ApiKube(ReadOnlyKube):
     def list_pods(
         self, run: str, namespace: str, *, deadline_s: float, except_steps: Collection[int] = ()
     ) -> tuple[PodFacts, ...]:
-        selector = f"{RUN_LABEL}={validate_run_id(run)}"
+        selector = _format_run_selector(run)
         if except_steps:
             # `notin` also matches a pod from which admission removed the label.
             selector += f",{STEP_LABEL} notin ({','.join(map(str, sorted(except_steps)))})"
@@ -324,7 +324,7 @@ class ApiKube(ReadOnlyKube):
     def watch_pods(
         self, run: str, namespace: str, step: int | None, *, duration_s: float, deadline_s: float
     ) -> Generator[bytes]:
-        selector = f"{RUN_LABEL}={validate_run_id(run)}"
+        selector = _format_run_selector(run)
         if step is not None:
             selector += f",{STEP_LABEL}={step}"
         query = {"watch": "true", "labelSelector": selector, "timeoutSeconds": str(round(duration_s))}
@@ -435,7 +435,7 @@ class ApiKube(ReadOnlyKube):
                 raise
 
     def _list_run_objects(self, path: str, run: str, budget: RequestBudget) -> list[dict[str, Any]]:
-        return self._list_items(path, f"{RUN_LABEL}={validate_run_id(run)}", budget)
+        return self._list_items(path, _format_run_selector(run), budget)
 
     def _list_leftovers(self, run: str, budget: RequestBudget, namespaces: Sequence[str] = ()) -> tuple[Leftover, ...]:
         """List the run's Jobs and pods in `namespaces` (default: all), and then its namespaces."""
@@ -552,3 +552,7 @@ def _format_micro_time(unix_s: float) -> str:
 
 def _is_quota_active(quota: Mapping[str, Any]) -> bool:
     return bool((quota.get("status") or {}).get("hard"))
+
+
+def _format_run_selector(run: str) -> str:
+    return f"{RUN_LABEL}={validate_run_id(run)}"
