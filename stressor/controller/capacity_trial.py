@@ -10,6 +10,7 @@ from stressor.common.text import format_signal_value
 from stressor.common.units import format_duration
 from stressor.controller import events as ev
 from stressor.controller.capacity_state import CapacityState, RunningTrial
+from stressor.controller.gate_margin import READY_SIGNAL, describe_unanswered_server
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.request_log import SLOW_SECONDS, SLOW_SHARE, RequestLog, ServerLog
 from stressor.controller.search_evidence import is_out_of_memory, list_load_problems
@@ -52,6 +53,8 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
     capacity = state.capacity
     if capacity.running is None:
         return state
+    if isinstance(event, ev.Tick):
+        state = _record_unanswered_server(state, event.at_s)
     if isinstance(event, ev.ProbeMeasured):
         capacity = _record_probe_windows(state, capacity.running, event)
     elif isinstance(event, ev.LoadMissed) and event.step == state.step.index and state.search.is_pending:
@@ -65,6 +68,18 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
         silence = describe_probe_silence(state, event.at_s)
         capacity = replace(capacity, probe_silence=silence) if silence else capacity
     return state if capacity is state.capacity else replace(state, capacity=capacity)
+
+
+def _record_unanswered_server(state: RunState, at_s: float) -> RunState:
+    """This margin also counts after the load has ended: the gate stays near until the server has worked off its queue,
+    and a repeat of the level could fire it."""
+    search = state.search
+    if not search.is_pending or search.near_gate:
+        return state
+    description = describe_unanswered_server(state.monitors, at_s)
+    if not description:
+        return state
+    return replace(state, search=replace(search, near_gate=description, near_signal=READY_SIGNAL))
 
 
 def describe_probe_silence(state: RunState, at_s: float) -> str:

@@ -12,12 +12,23 @@ from statistics import median
 from stressor.common.text import format_signal_value
 from stressor.controller.election_timeout import compute_slow_fsync_s
 from stressor.controller.persistent import MonitorSet, PersistentMap
-from stressor.controller.thresholds import GateMonitor, GateState, apply_sample, evaluate_gate
+from stressor.controller.thresholds import (
+    STALE_PERIODS,
+    GateMonitor,
+    GateState,
+    apply_sample,
+    evaluate_gate,
+    get_last_valid_s,
+)
 from stressor.model import Comparison, Gate, GateAction, Plan, Sample, Step, Trip
 
 NEAR_SHARE = 0.5
 IDLE_SAMPLES = 9
 """The idle value is the median of this many samples, so that one spike does not move it."""
+READY_SIGNAL = "apiserver_ready"
+MAX_UNANSWERED_S = 3.5
+"""Just over half of the 6 s after which readiness is stale. Two lost answers leave a gap of 3 s. A brief stall can
+cause that far below the capacity, so it takes a third."""
 _FSYNC_SIGNAL = "etcd_wal_fsync_p99_s"
 
 IdleValues = PersistentMap[tuple[str, str], tuple[float, ...]]
@@ -122,3 +133,22 @@ def check_margins(margins: MonitorSet[MarginMonitor], sample: Sample) -> tuple[M
 
     margins, _ = margins.update_series((sample.signal, sample.source), update_margin)
     return margins, descriptions[-1]
+
+
+def describe_unanswered_server(monitors: Iterable[GateMonitor], at_s: float) -> str:
+    """Describe an API server whose readiness gate is near to going stale, or return "".
+
+    An overloaded server does not say that it is unready: its /readyz times out. That gives no value, so the halfway
+    mark of the gate's limit never sees it.
+    """
+    for monitor in monitors:
+        if monitor.gate.signal != READY_SIGNAL or monitor.gate.action is not GateAction.STOP:
+            continue
+        unanswered_s = at_s - get_last_valid_s(monitor)
+        if unanswered_s > MAX_UNANSWERED_S:
+            stale_s = STALE_PERIODS * monitor.period_s
+            return (
+                f"the API server on {monitor.source} did not answer /readyz for {unanswered_s:.1f} s, "
+                f"and the gate stops the run after {stale_s:g} s"
+            )
+    return ""

@@ -88,11 +88,11 @@ def apply_sample_to_all(
 
 
 def evaluate_gate(monitor: GateMonitor, at_s: float) -> GateState:
-    if at_s - _get_last_valid_s(monitor) > STALE_PERIODS * monitor.period_s:
+    if at_s - get_last_valid_s(monitor) > STALE_PERIODS * monitor.period_s:
         return GateState.STALE
     if monitor.bad_since_s is None:
         return GateState.INACTIVE
-    held = _get_last_valid_s(monitor) - monitor.bad_since_s
+    held = get_last_valid_s(monitor) - monitor.bad_since_s
     return GateState.FIRING if held >= monitor.gate.hold_s else GateState.PENDING
 
 
@@ -100,13 +100,13 @@ def detect_breach(monitor: GateMonitor, at_s: float) -> Breach | None:
     """Return the breach if the gate is firing or stale at `at_s`."""
     state = evaluate_gate(monitor, at_s)
     if state is GateState.STALE:
-        return Breach(at_s, monitor.gate, monitor.source, None, _get_last_valid_s(monitor), stale=True)
+        return Breach(at_s, monitor.gate, monitor.source, None, get_last_valid_s(monitor), stale=True)
     if state is GateState.FIRING and monitor.bad_since_s is not None:
         return Breach(at_s, monitor.gate, monitor.source, monitor.value, monitor.bad_since_s)
     return None
 
 
-def _get_last_valid_s(monitor: GateMonitor) -> float:
+def get_last_valid_s(monitor: GateMonitor) -> float:
     return monitor.since_s if monitor.last_good_s is None else monitor.last_good_s
 
 

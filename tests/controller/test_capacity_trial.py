@@ -9,6 +9,7 @@ from stressor.common.search_results import TrialOutcome
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.capacity_state import QUIET_LIMIT_S, QUIET_S
+from stressor.controller.gate_margin import READY_SIGNAL
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.state import Stage
 from stressor.errors import ExitCode
@@ -31,6 +32,11 @@ EARLY_ENDS = {
     "miss": (lambda run: run.run_seconds(1, timeouts=1), TrialOutcome.MISSED, "1 write to cp-1 failed"),
     "slow writes": (lambda run: run.run_seconds(4, latency_s=0.6), TrialOutcome.MARGIN, "over 500 ms for 4 s"),
     "near a gate": (lambda run: run.send_sample(0.08, source=NODE).tick(), TrialOutcome.MARGIN, FSYNC_GATE.signal),
+    "unanswered readiness": (
+        lambda run: run.run_seconds(4, unanswered={READY_SIGNAL}).tick(),
+        TrialOutcome.MARGIN,
+        "cp-1 did not answer /readyz for 4.0 s, and the gate stops the run after 6 s",
+    ),
     "election": (lambda run: run.send_sample(1, LEADER_CHANGES_SIGNAL, NODE).tick(), TrialOutcome.MARGIN, "leader"),
     "load's own miss": (
         lambda run: run.send_events(ev.LoadMissed(run.at_s, 0, "a pod took 6 s")).tick(),
@@ -60,6 +66,21 @@ def test_step_that_can_no_longer_be_good_ends_at_once_and_a_lower_level_follows(
 def test_election_is_recorded_as_the_signal_of_the_margin():
     scenario = start_rise().send_sample(1, LEADER_CHANGES_SIGNAL, NODE).tick().prove_early_end()
     assert judge_step(scenario).margin_signal == LEADER_CHANGES_SIGNAL
+
+
+def test_brief_gaps_in_readiness_do_not_end_a_step():
+    scenario = start_scenario().start_load()
+    for _ in range(3):
+        scenario.run_seconds(3, unanswered={READY_SIGNAL}).run_seconds(1)
+    assert (scenario.stage, scenario.list_effects(fx.EndStep)) == (Stage.LOADING, [])
+
+
+@pytest.mark.parametrize(("seconds", "outcome"), [(2, TrialOutcome.MISSED), (3, TrialOutcome.MARGIN)])
+def test_server_that_stays_silent_after_the_load_turns_a_miss_into_a_margin(seconds, outcome):
+    scenario = start_rise().run_seconds(1, timeouts=1, unanswered={READY_SIGNAL}).prove_early_end()
+    trial = judge_step(scenario.run_seconds(seconds, unanswered={READY_SIGNAL}))
+    assert trial.outcome is outcome
+    assert (trial.margin_signal == READY_SIGNAL) == (outcome is TrialOutcome.MARGIN)
 
 
 def test_early_end_leaves_nothing_behind_for_the_next_step():

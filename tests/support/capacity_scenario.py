@@ -4,8 +4,8 @@ from dataclasses import dataclass, replace
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller.gate_margin import READY_SIGNAL
 from stressor.controller.state import Stage
-from stressor.lab.simulation.capacity_cluster import READY_SIGNAL
 from stressor.lab.simulation.capacity_runs import make_cpu_search, make_short_plan
 from stressor.lab.simulation.scenarios import ControllerScenario
 from stressor.model import ProbeVerb, ProbeWindow, Sample, Verdict
@@ -20,15 +20,16 @@ HOLD_S = 16.0
 class CapacityScenario(ControllerScenario):
     """Each second, the probe sends the requests that its last grant allows."""
 
-    def run_seconds(self, seconds, *, latency_s=0.01, is_probe_alive=True, **counts):
-        """`counts` are the errors, timeouts or skipped requests of each second."""
+    def run_seconds(self, seconds, *, latency_s=0.01, is_probe_alive=True, unanswered=(), **counts):
+        """`counts` are the errors, timeouts or skipped requests of each second. `unanswered` signals have no value."""
         for _ in range(seconds):
             self.at_s += 1.0
             for host in self.plan.guarded:
                 self.send_events(ev.GuardAcknowledged(self.at_s, host, "beat", 0.01))
             for signal, sources in self.plan.sources.items():
                 for source in sources:
-                    sample = Sample(self.at_s, signal, source, float(signal == READY_SIGNAL))
+                    value = None if signal in unanswered else float(signal == READY_SIGNAL)
+                    sample = Sample(self.at_s, signal, source, value)
                     self.send_events(ev.SampleTaken(self.at_s, sample))
             grants = self.list_effects(fx.GrantProbe)
             if grants and is_probe_alive:

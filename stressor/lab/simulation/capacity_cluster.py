@@ -4,6 +4,7 @@ import math
 from dataclasses import dataclass, field
 
 from stressor.controller import events as ev
+from stressor.controller.gate_margin import READY_SIGNAL
 from stressor.lab.simulation.api_models import SIGMA, STALL_RANGE_S, UNREADY_DELAY_S, ApiModel, Curve
 from stressor.lab.simulation.capacity_invariants import LEADER_CHANGES_SIGNAL, find_step_level
 from stressor.lab.simulation.cluster import SimCluster, SimFault
@@ -11,7 +12,6 @@ from stressor.lab.simulation.memory_ramp import MemoryRampCluster
 from stressor.model import DEFAULT_OBJECTIVE, PROBE_WRITE_SHARE, LoadResult, ProbeVerb, ProbeWindow, Step, Verdict
 from stressor.stats.latency import count_by_bucket
 
-READY_SIGNAL = "apiserver_ready"
 TIMEOUT_REPORT_DELAY_S = 1.25
 """The real probe reports a second with a timeout this long after its end, at the latest."""
 

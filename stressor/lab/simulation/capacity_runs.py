@@ -7,9 +7,10 @@ from dataclasses import replace
 
 from stressor.controller import schedule
 from stressor.controller.capacity_rule import list_rises
+from stressor.controller.gate_margin import READY_SIGNAL
 from stressor.controller.search_time import compute_time_budget_s
 from stressor.lab.simulation.api_models import API_MODELS, ApiModel
-from stressor.lab.simulation.capacity_cluster import READY_SIGNAL, CapacityCluster
+from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_invariants import LEADER_CHANGES_SIGNAL
 from stressor.lab.simulation.cluster import READYZ_SIGNAL, SimFault
 from stressor.lab.simulation.incident import ELECTION_TIMEOUT_S

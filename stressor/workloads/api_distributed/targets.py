@@ -5,10 +5,10 @@ from collections.abc import Iterator
 from urllib.parse import urlsplit
 
 from stressor.common.addresses import is_ip_address
+from stressor.controller.gate_margin import READY_SIGNAL
 from stressor.model import GateAction, Host, Inventory, Plan, Role, Step
 from stressor.workloads.api_distributed import spec
 
-_READY_SIGNAL = "apiserver_ready"
 _HTTPS_PORT = 443
 
 
@@ -60,8 +60,8 @@ def select_server(inventory: Inventory) -> str:
 def _list_watched_hosts(step: Step, plan: Plan) -> tuple[str, ...]:
     """Return the hosts whose API server stops the step when it is not ready."""
     for gate in step.gates:
-        if gate.signal == _READY_SIGNAL and gate.action is GateAction.STOP:
-            return plan.sources.get(_READY_SIGNAL, ())
+        if gate.signal == READY_SIGNAL and gate.action is GateAction.STOP:
+            return plan.sources.get(READY_SIGNAL, ())
     return ()
 
 
