@@ -48,6 +48,7 @@ from stressor.kube.model import (
     NodeImages,
     NodeRequests,
     PodFacts,
+    QuotaConflict,
     QuotaFacts,
     RunNamespace,
     StorageClassFacts,
@@ -474,7 +475,7 @@ class ApiKube(ReadOnlyKube):
             # A Job starts load, which a stop during the wait may forbid (I3).
             return self._request_json(request, budget, may_repeat=manifest["kind"] != "Job")
         except KubeRefused as error:
-            if error.status != CONFLICT:
+            if error.status != CONFLICT or isinstance(error, QuotaConflict):
                 raise
             existing = self._read_existing(manifest, budget)
             if parse.get_labels(existing).get(RUN_LABEL) != parse.get_labels(manifest).get(RUN_LABEL):

@@ -175,6 +175,17 @@ class KubeThrottled(KubeRefused):
         self.retry_after_s = retry_after_s
 
 
+class QuotaConflict(KubeThrottled):
+    """Admission lost the race to update the namespace's ResourceQuota (409), and refused to create an object.
+
+    As after a 429, nothing was stored and a repeat may succeed. See kubernetes/kubernetes#67761.
+    """
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message, retry_after_s=0.0)
+        self.status = HTTPStatus.CONFLICT
+
+
 class AdmissionChanged(KubeError):
     """A Job was stored, but admission changed its deadlines, marks, command or node."""
 

@@ -10,7 +10,7 @@ from typing import Any, Protocol, Self, runtime_checkable
 
 from stressor.errors import KubeError
 from stressor.kube import parse
-from stressor.kube.model import THROTTLED_REMEDY, KubeRefused, KubeThrottled
+from stressor.kube.model import THROTTLED_REMEDY, KubeRefused, KubeThrottled, QuotaConflict
 from stressor.kube.shape import RESPONSE_SHAPE, validate_shape
 from stressor.kube.throttling import MAX_RETRY_AFTER_S, repeat_while_throttled
 
@@ -88,24 +88,41 @@ def parse_response(request: KubeRequest, response: KubeResponse, *, deadline_s: 
 
 
 def raise_for_status(request: KubeRequest, response: KubeResponse, *, deadline_s: float) -> None:
-    """Raise KubeRefused for a status other than 2xx, and its subclass KubeThrottled for a 429 with Retry-After."""
+    """Raise KubeRefused for a status other than 2xx, and its subclass KubeThrottled if a repeat is safe."""
     if 200 <= response.status < 300:
         return
     message = f"{request}: {response.status} {_extract_message(response.body)} (deadline {deadline_s:g} s)"
     if response.status == HTTPStatus.TOO_MANY_REQUESTS and response.retry_after_s is not None:
         message += f"; the API server throttled it and asks to wait {response.retry_after_s:g} s: {THROTTLED_REMEDY}"
         raise KubeThrottled(message, response.retry_after_s)
+    if _is_quota_conflict(request, response):
+        raise QuotaConflict(f"{message}; other requests changed the namespace's quota at the same time: try again")
     raise KubeRefused(message, response.status)
+
+
+def _is_quota_conflict(request: KubeRequest, response: KubeResponse) -> bool:
+    """A create also gets 409 if its object exists. The reason is then AlreadyExists, even for a ResourceQuota."""
+    if request.method != "POST" or response.status != HTTPStatus.CONFLICT:
+        return False
+    status = _parse_status(response.body)
+    details = status.get("details")
+    return status.get("reason") == "Conflict" and isinstance(details, dict) and details.get("kind") == "resourcequotas"
+
+
+def _parse_status(body: bytes) -> dict[str, Any]:
+    """Return the fields of a Status object. A proxy's error page has none."""
+    try:
+        parsed = json.loads(body)
+    except (ValueError, RecursionError):
+        return {}
+    return parsed if isinstance(parsed, dict) else {}
 
 
 def _extract_message(body: bytes) -> str:
     """Return the message of a Status object, or else the start of the body."""
-    try:
-        parsed = json.loads(body)
-    except (ValueError, RecursionError):
-        parsed = None
-    if isinstance(parsed, dict) and isinstance(parsed.get("message"), str):
-        return str(parsed["message"])
+    message = _parse_status(body).get("message")
+    if isinstance(message, str):
+        return message
     return body[:200].decode("utf-8", "replace").strip() or "(empty response)"
 
 
@@ -168,13 +185,15 @@ class ApiReader:
         return client
 
     def _send(self, request: KubeRequest, budget: RequestBudget, *, may_repeat: bool = True) -> KubeResponse:
-        """Return the response, or raise KubeRefused for a 429. A throttled request is repeated within the budget."""
+        """Return the response. After a 429 or a quota conflict, repeat within the budget, then raise KubeRefused."""
 
         def send_once() -> KubeResponse:
             response = self._transport.send(request, deadline_s=budget.get_remaining_s())
             if response.status == HTTPStatus.TOO_MANY_REQUESTS:
                 # Only a 429 extends the deadline, so that a server that hangs is reported in the usual time.
                 budget.record_throttling(self._throttling_allowance_s)
+                raise_for_status(request, response, deadline_s=budget.deadline_s)
+            if _is_quota_conflict(request, response):
                 raise_for_status(request, response, deadline_s=budget.deadline_s)
             return response
 

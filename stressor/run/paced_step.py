@@ -20,7 +20,7 @@ from stressor.controller.rate_limit import GRANT_LIFETIME_S
 from stressor.errors import KubeError
 from stressor.guard.script import is_pod_uid
 from stressor.kube.job import Manifest, build_job_name
-from stressor.kube.model import AdmissionChanged, JobFacts, Kube, KubeRefused, NodeFacts, PodFacts
+from stressor.kube.model import AdmissionChanged, JobFacts, Kube, KubeRefused, NodeFacts, PodFacts, QuotaConflict
 from stressor.kube.pod_causes import shorten_sandbox_error
 from stressor.kube.throttling import get_poll_delay_s
 from stressor.model import LoadResult, Plan, StopReason, Verdict
@@ -44,6 +44,7 @@ NODE_CHECK_PERIOD_S = 10.0
 CREATE_ATTEMPTS = DELETE_ATTEMPTS = 3
 DELETE_RETRY_S = 2.0
 _GRANT_EXPIRED = "a Job's grant expired before stressor could send it; its machine is too busy"
+_QUOTA_CONFLICT = "the API server could not update the namespace's quota for a new Job"
 
 ThreadStarter = Callable[[Callable[[], None], str], bool]
 
@@ -176,15 +177,17 @@ class PacedStep:
         ledger.add_job(job)
         order = PacedOrder(number, node, size, run_s, start_by_s, end_by_s)
         if not self._send("create", partial(self._create_job, job, order, until_s)):
-            self._forget_job(job)
+            self._forget_job(job, _GRANT_EXPIRED)
 
     def _create_job(self, job: PacedJob, order: PacedOrder, until_s: float) -> None:
         """Runs in a request's thread. Creation is idempotent, so it is repeated while the grant lasts.
 
-        Under this much churn, the API server sometimes loses the race to update the namespace's quota.
+        Under this much churn, the API server sometimes loses the race to update the namespace's quota. That quota is
+        the run's own, so a Job that loses every time is left out, and is no miss.
         """
         context = self.context
         first_error: KubeError | None = None
+        left_out_reason = _GRANT_EXPIRED
         for _ in range(CREATE_ATTEMPTS):
             try:
                 manifest = self.build_manifest(order)
@@ -197,6 +200,8 @@ class PacedStep:
                 context.events.put(ev.StopRequested(context.clock.now_s(), StopReason.START_FAILED, str(error)))
                 first_error = error
                 break
+            except QuotaConflict:
+                left_out_reason = _QUOTA_CONFLICT
             except KubeError as error:
                 # Only the first answer can show that the Job does not exist, so a refusal is not repeated.
                 first_error = first_error or error
@@ -206,16 +211,16 @@ class PacedStep:
                 self._inbox.put(partial(self._record_stored_job, job, stored))
                 return
         if first_error is None:
-            self._inbox.put(partial(self._forget_job, job))
+            self._inbox.put(partial(self._forget_job, job, left_out_reason))
         else:
             self._inbox.put(partial(self._handle_failed_creation, job, first_error))
 
     def _record_stored_job(self, job: PacedJob, stored: JobFacts) -> None:
         self._stored[job.name] = stored
 
-    def _forget_job(self, job: PacedJob) -> None:
+    def _forget_job(self, job: PacedJob, reason: str) -> None:
         """Remove a Job that certainly does not exist."""
-        self.ledger.held_back.setdefault(job.node, _GRANT_EXPIRED)
+        self.ledger.held_back.setdefault(job.node, reason)
         self.ledger.remove_job(job)
 
     def _handle_failed_creation(self, job: PacedJob, error: KubeError) -> None:

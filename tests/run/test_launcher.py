@@ -23,7 +23,7 @@ from stressor.run.load_creation import MAX_CONCURRENT_CREATES
 from stressor.ssh.dialer import NO_THREAD
 from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.support.fake_clock import ManualClock
-from tests.support.fake_kube import ApiFault, FakeKube
+from tests.support.fake_kube import ApiFault, FakeKube, make_quota_conflict
 from tests.support.thread_limits import exhaust_threads
 
 STEP = make_step(params={"workers": 1, "load": "10%"}, kind="cpu")
@@ -172,6 +172,13 @@ def test_i11_job_that_was_stored_despite_a_4xx_answer_is_counted(status):
     bench.kube.api.inject_fault(ApiFault("POST", "/jobs", status, is_applied=True))
     bench.kube.api.inject_fault(ApiFault("GET", "/jobs/", 429))
     assert (bench.start().created, bench.count_jobs()) == (1, 1)
+
+
+def test_job_is_sent_again_after_a_conflict_on_the_quota():
+    bench = LauncherHarness()
+    bench.kube.api.inject_fault(make_quota_conflict("/jobs", times=2))
+    assert isinstance(bench.start(), ev.LoadCreated)
+    assert bench.count_jobs() == len(bench.plan.steps[0].nodes)
 
 
 def test_host_load_creates_no_job_and_has_the_same_preconditions() -> None:

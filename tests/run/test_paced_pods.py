@@ -19,7 +19,7 @@ from stressor.run.paced_step import PacerContext
 from stressor.run.pod_pacer import PodPacer
 from stressor.ssh.dialer import try_start_thread
 from tests.run.test_launcher import LauncherHarness
-from tests.support.fake_kube import ApiFault, FakeKube
+from tests.support.fake_kube import ApiFault, FakeKube, make_quota_conflict
 from tests.support.paced_cluster import NODES, ClusterModel, PacedRun, plan_paced_phase
 from tests.support.pod_events import encode_event
 
@@ -199,8 +199,22 @@ def test_i4_job_that_cannot_be_created_makes_the_step_inconclusive(status):
 
 def test_job_that_meets_a_conflict_on_the_quota_is_sent_again():
     run = start_pacing()
-    run.api.inject_fault(ApiFault("POST", "/jobs", 409))
+    run.api.inject_fault(make_quota_conflict("/jobs"))
     assert (run.run_to_end().finish.exit_code, len(run.api.created_jobs)) == (0, 40)
+
+
+def test_job_that_meets_a_conflict_every_time_is_left_out():
+    run = start_pacing()
+    run.api.inject_fault(make_quota_conflict("/jobs", times=3))
+    assert (run.run_to_end().finish.exit_code, len(run.api.created_jobs)) == (0, 39)
+
+
+def test_i4_step_whose_jobs_keep_meeting_conflicts_does_not_pass():
+    run = start_pacing()
+    run.api.inject_fault(make_quota_conflict("/jobs", times=30))
+    result = run.run_to_end().evaluate()
+    assert result.verdict is Verdict.UNKNOWN
+    assert "could not update the namespace's quota" in result.findings[0].text
 
 
 def test_i4_step_without_a_watch_creates_no_pod():

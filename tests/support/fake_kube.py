@@ -67,7 +67,7 @@ class ApiFault:
     """A fault for the next `times` requests of `method` whose path contains `path`.
 
     `status` 0 means no response (KubeError). With `is_applied`, the request still takes effect, and dry runs are
-    exempt.
+    exempt. `status_fields` are added to the Status in the response.
     """
 
     method: str
@@ -77,10 +77,17 @@ class ApiFault:
     is_applied: bool = False
     retry_after_s: float | None = None
     spares_dry_runs: bool = False
+    status_fields: Object | None = None
 
     def matches(self, request: KubeRequest) -> bool:
         is_exempt = (self.is_applied or self.spares_dry_runs) and "dryRun" in request.query
         return self.method == request.method and self.path in request.path and not is_exempt
+
+
+def make_quota_conflict(path, times=1):
+    """The answer to a create when admission cannot update the quota. A dry run does not update it."""
+    fields = {"reason": "Conflict", "details": {"name": "stressor", "kind": "resourcequotas"}}
+    return ApiFault("POST", path, 409, times, spares_dry_runs=True, status_fields=fields)
 
 
 class MemoryApi:
@@ -182,7 +189,8 @@ class MemoryApi:
             self._handle_request(request)
         if fault.status == 0:
             raise KubeError(f"{request}: no answer within {deadline_s:g} s")
-        response = self._build_response(fault.status, _failure_status(fault.status, "scripted"))
+        body = _failure_status(fault.status, "scripted") | (fault.status_fields or {})
+        response = self._build_response(fault.status, body)
         return replace(response, retry_after_s=fault.retry_after_s)
 
     def _next_fault(self, request: KubeRequest) -> ApiFault | None:

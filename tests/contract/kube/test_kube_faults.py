@@ -7,10 +7,10 @@ import pytest
 
 from stressor.errors import KubeError, LockHeld
 from stressor.kube.job import LoadRequirements, build_job_manifest, build_namespace_manifests
-from stressor.kube.model import KubeRefused, Lease
+from stressor.kube.model import KubeRefused, Lease, QuotaConflict
 from stressor.kube.transport import KubeRequest, KubeResponse, parse_response
 from stressor.model import Step
-from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi
+from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi, make_quota_conflict
 
 RUN = "r1"
 
@@ -73,6 +73,20 @@ def test_a_job_of_another_run_under_the_same_name_is_refused(kube: FakeKube) -> 
     with pytest.raises(KubeRefused) as refused:
         kube.create_job(make_job(), deadline_s=1.0)
     assert refused.value.status == 409
+
+
+def test_i3_job_that_meets_a_conflict_on_the_quota_is_not_repeated_by_the_client(kube):
+    kube.api.inject_fault(make_quota_conflict("jobs"))
+    with pytest.raises(QuotaConflict):
+        kube.create_job(make_job(), deadline_s=5.0)
+    assert kube.list_jobs(RUN, "n", deadline_s=1.0) == ()
+
+
+def test_namespace_is_set_up_despite_a_conflict_on_a_quota(api):
+    api.inject_fault(make_quota_conflict("/namespaces/n/"))
+    manifests = build_namespace_manifests(run=RUN, namespace="n", jobs=5, host_path=False)
+    FakeKube(api).apply_namespace(manifests, deadline_s=5.0)
+    assert {manifest["kind"] for manifest in manifests} <= {stored["kind"] for stored in api.objects.values()}
 
 
 def test_lists_are_read_to_their_last_page(kube: FakeKube, api: MemoryApi) -> None:
