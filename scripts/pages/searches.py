@@ -39,6 +39,16 @@ def _evaluate_api_repeats(data: Data) -> Evaluation:
     return text, spread <= max(MAX_SPREAD, vegeta_spread)
 
 
+def _evaluate_api_limit(data: Data) -> Evaluation:
+    met_per_s, missed_per_s, loops_ms = [], [], []
+    for hold in data["holds"]:
+        rates_per_s = met_per_s if hold["is_met"] else missed_per_s
+        rates_per_s.append(hold["offered_per_s"])
+        loops_ms.append(1000 * hold["loop_s"])
+    rates = f"met at up to {max(met_per_s):.0f} requests/s, missed from {min(missed_per_s):.0f}"
+    return f"{rates}; a fixed loop took {format_range(loops_ms, '.1f')} ms", None
+
+
 def _evaluate_confirmation(data: Data) -> Evaluation:
     search, above = data["search"], data["above"]
     misses_at_answer, misses_above = _get_miss_ratio(data["at_answer"]), _get_miss_ratio(above)
@@ -103,6 +113,7 @@ CASES = (
         _evaluate_api_repeats,
         "api-rate-repeats",
     ),
+    Case("api-limit", "vegeta's own API limit", _PEERS, "", _evaluate_api_limit, "api-limit-over-time"),
     Case("api-rate", "API rate against vegeta", _PEERS, _CONFIRMED, _evaluate_confirmation, "api-rate-against-vegeta"),
     Case(
         "pod-rate", "Pod rate against kubectl", _PEERS, _CONFIRMED, _evaluate_confirmation, "pod-rate-against-kubectl"

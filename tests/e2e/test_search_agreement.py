@@ -1,6 +1,7 @@
 """With nothing planted, capacity searches repeat, and stand-alone vegeta and kubectl confirm their answers."""
 
-from statistics import median
+import time
+from statistics import mean, median
 
 import pytest
 
@@ -10,6 +11,7 @@ from stressor.lab.state import LabState
 from tests.e2e import paced_kubectl
 from tests.e2e.access import CONTROL_PLANE, WORKERS, Operator, start_profile, start_stock_lab
 from tests.e2e.capacity import limit_cpu
+from tests.e2e.cpu_speed import sample_loop_times
 from tests.e2e.searches import LIGHT_PROBE_SUITE, SEARCH_LIMIT_S, get_api_load, run_search, wait_until_settled
 from tests.e2e.vegeta_alone import SLOW_SECONDS, meets_objective, open_vegeta, summarize_probe
 
@@ -23,6 +25,8 @@ API_HOLD_S, POD_HOLD_S, THROUGHPUT_S = 60, 120, 15
 API_SETTINGS = {"hold": f"{API_HOLD_S}s", "ramp.from": 100}
 POD_SETTINGS = {"hold": f"{POD_HOLD_S}s", "ramp.from": 0.5}
 OVERLOAD, MAX_SPREAD = 1.5, 0.2
+TRACKING_HOLDS, TRACKING_START_PER_S, TRACKING_STEP, TRACKING_PAUSE_S = 20, 250, 1.12, 10
+WRITE_SHARE = 0.3
 
 
 @pytest.fixture(scope="module")
@@ -124,6 +128,23 @@ def test_evidence_api_rate_repeats(stock, api_search, tmp_path, record):
             }
         )
     assert spread <= max(MAX_SPREAD, vegeta_spread)
+
+
+def test_evidence_api_limit_over_time(stock, tmp_path, record):
+    """Follow the lab's limit without stressor: the rate rises after a hold that meets the objective, and else falls."""
+    wait_until_settled(stock)
+    holds, rate_per_s = [], TRACKING_START_PER_S
+    with open_vegeta(stock, tmp_path) as vegeta:
+        for _ in range(TRACKING_HOLDS):
+            with sample_loop_times() as loop_times_s:
+                hold = vegeta.hold_rate(vegeta.servers[:1], WRITE_SHARE, rate_per_s, API_HOLD_S)
+            hold |= {"is_met": meets_objective(hold), "loop_s": round(mean(loop_times_s), 5)}
+            print(f"vegeta: {hold}", flush=True)
+            holds.append(hold)
+            rate_per_s = rate_per_s * TRACKING_STEP if hold["is_met"] else rate_per_s / TRACKING_STEP
+            time.sleep(TRACKING_PAUSE_S)
+    assert {hold["is_met"] for hold in holds} == {True, False}, "the rates never crossed the limit"
+    record({"quota_cores": QUOTA_CORES, "holds": holds})
 
 
 def test_evidence_pod_rate_against_kubectl(stock, tmp_path, record):
