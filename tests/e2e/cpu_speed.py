@@ -5,7 +5,7 @@ import time
 from contextlib import contextmanager
 
 LOOP_LENGTH, PERIOD_S = 100_000, 0.5
-"""About 1% of a core."""
+"""About 2% of a core."""
 
 
 def time_fixed_loop():

@@ -142,6 +142,7 @@ def test_evidence_api_limit_over_time(stock, tmp_path, record):
             print(f"vegeta: {hold}", flush=True)
             holds.append(hold)
             rate_per_s = rate_per_s * TRACKING_STEP if hold["is_met"] else rate_per_s / TRACKING_STEP
+            # As between a search's trials: the queue that an overload leaves must not fail the next hold.
             time.sleep(TRACKING_PAUSE_S)
     assert {hold["is_met"] for hold in holds} == {True, False}, "the rates never crossed the limit"
     record({"quota_cores": QUOTA_CORES, "holds": holds})
