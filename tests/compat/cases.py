@@ -15,11 +15,12 @@ import threading
 import time
 import urllib.request
 from contextlib import contextmanager
+from functools import partial
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from urllib.parse import parse_qsl, urlsplit
 
-from tests.compat.workspace import RELEASE, SECOND_RELEASE, TIMEOUT_S, open_workspace
+from tests.compat.workspace import RELEASE, SECOND_RELEASE, THIRD_RELEASE, TIMEOUT_S, open_workspace
 from tests.support.sshd import free_port
 
 COMMANDS = {
@@ -53,6 +54,15 @@ SECOND_COMMANDS = {
     "history-show-cpu": "history show _ --suite cpu",
     "history-import": "history import --store new.db",
 }
+THIRD_COMMANDS = {
+    **{f"report-{run.name}": f"report {run.name}" for run in sorted(THIRD_RELEASE.glob("state/runs/*"))},
+    "status": "status r6aba5d",
+    "compare": "compare r6aba5d r8552c8",
+    "history-list": "history list",
+    "history-show-soak": "history show _ --suite soak",
+    "history-show-capacity": "history show _ --suite capacity",
+}
+SEARCH_FILES = ("phases/capacity.yaml", "plans/capacity.plan", "plans/capacity-sized.plan")
 METRICS_PROFILES = sorted(path.stem for path in RELEASE.glob("phases/metrics/*.yaml"))
 STEP_KEYS = ("phase", "kind", "nodes", "params", "warm_up_s", "hold_s", "cool_down_s")
 
@@ -60,15 +70,36 @@ STEP_KEYS = ("phase", "kind", "nodes", "params", "warm_up_s", "hold_s", "cool_do
 def plan_phase_files(workspace):
     """Return the exit code and the planned steps of every released phase file."""
     names = sorted(path.name for path in workspace.path.glob("phases/*.yaml"))
-    # The demos of both releases name the hosts of this inventory.
+    # The demos of all releases name the hosts of this inventory.
     options = ["--inventory", str(RELEASE / "inventory.yaml"), "-o", "json"]
     results = workspace.run_batch([["plan", f"phases/{name}", *options] for name in names])
     return {name: summarize_plan(workspace.parse_output(*result)) for name, result in zip(names, results, strict=True)}
 
 
 def summarize_plan(output):
-    steps = [{key: step[key] for key in STEP_KEYS} for step in output["plan"]["steps"]]
+    """Leave out spare steps: how many a search needs is not part of the interface."""
+    steps = [{key: step[key] for key in STEP_KEYS} for step in output["plan"]["steps"] if not step.get("spare")]
     return {"exit_code": output["process_exit_code"], "step_count": len(steps), "steps": steps}
+
+
+def collect_search_limits(workspace):
+    """Return the deadlines, ceilings and load budgets of the capacity suite's phase file and saved plans."""
+    results = workspace.run_batch(
+        [["plan", name, "--inventory", "inventory.yaml", "-o", "json"] for name in SEARCH_FILES]
+    )
+    limits_by_file = {}
+    for name, (exit_code, stdout, stderr) in zip(SEARCH_FILES, results, strict=True):
+        assert exit_code == 0, f"{name}: {stderr}"
+        plan = json.loads(stdout)["plan"]
+        limits = {"run deadline_s": plan["deadline_s"]}
+        for phase, ramp in plan["ramps"].items():
+            limits[f"{phase} deadline_s"] = max(step["deadline_s"] for step in plan["steps"] if step["phase"] == phase)
+            limits[f"{phase} time_budget_s"] = ramp["rules"]["time_budget_s"]
+            limits[f"{phase} ceiling"] = max(level["value"] for level in ramp["levels"])
+            if ramp["rules"]["load_budget"] is not None:
+                limits[f"{phase} load_budget"] = ramp["rules"]["load_budget"]
+        limits_by_file[name] = limits
+    return limits_by_file
 
 
 def query_metrics_profile(workspace, name):
@@ -180,15 +211,24 @@ def collect_outputs(workspace):
     yield "metric-names", collect_series(workspace)
 
 
-def collect_second_outputs(workspace):
-    results = workspace.run_batch([[*command.split(), "-o", "json"] for command in SECOND_COMMANDS.values()])
-    for name, result in zip(SECOND_COMMANDS, results, strict=True):
+def collect_batch_outputs(workspace, commands):
+    results = workspace.run_batch([[*command.split(), "-o", "json"] for command in commands.values()])
+    for name, result in zip(commands, results, strict=True):
         yield name, workspace.parse_output(*result)
     yield "phase-files", plan_phase_files(workspace)
 
 
+def collect_third_outputs(workspace):
+    yield from collect_batch_outputs(workspace, THIRD_COMMANDS)
+    yield "search-limits", collect_search_limits(workspace)
+
+
 def record_outputs(release, executable):
-    collect = {RELEASE: collect_outputs, SECOND_RELEASE: collect_second_outputs}[release]
+    collect = {
+        RELEASE: collect_outputs,
+        SECOND_RELEASE: partial(collect_batch_outputs, commands=SECOND_COMMANDS),
+        THIRD_RELEASE: collect_third_outputs,
+    }[release]
     with tempfile.TemporaryDirectory() as path, open_workspace(Path(path), executable, release) as workspace:
         for name, output in collect(workspace):
             lines = (f"{json.dumps(key)}: {json.dumps(value)}" for key, value in output.items())

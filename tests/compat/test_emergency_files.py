@@ -63,6 +63,8 @@ def test_abort_through_released_lifeline_file_kills_load(workspace, run_id, star
             (route,) = host["routes"]
             assert route["address"] == "127.0.0.1"
             route |= {"port": sshd.port, "key_path": sshd.key_path, "host_key": sshd.host_key}
+            # The test's sshd has only this user.
+            route["user"], host["become"] = "root", False
         workspace.lifeline.write_text(json.dumps(lifeline))
         output = workspace.run_json("abort", "--run", run_id, "--budget", "30")
 

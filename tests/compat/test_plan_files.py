@@ -9,7 +9,7 @@ from tests.compat.workspace import RELEASES
 
 pytestmark = pytest.mark.slow
 PLAN_FILES = [
-    pytest.param(release, f"plans/{path.name}", id=f"{release.name}-{path.stem}")
+    pytest.param(release, f"plans/{path.name.removesuffix('.gz')}", id=f"{release.name}-{path.stem}")
     for release in RELEASES
     for path in sorted(release.glob("plans/*"))
 ]
@@ -33,11 +33,12 @@ def test_plan_file_has_no_false_drift(workspace, plan_file):
     assert differences == []
     assert result.returncode == 0, result.stderr
     output = json.loads(result.stdout)
-    assert "was saved by stressor 0.1.0" in output["notes"][0]
+    assert f"was saved by stressor {released['stressor_version']}" in output["notes"][0]
     assert output["plan"]["image"] == released["image"]
-    steps = output["plan"]["steps"]
+    steps = [step for step in output["plan"]["steps"] if not step.get("spare")]
+    released_steps = [step for step in released["steps"] if not step.get("spare")]
     for key in (*STEP_KEYS, "gates"):
-        assert [step[key] for step in steps] == [step[key] for step in released["steps"]]
+        assert [step[key] for step in steps] == [step[key] for step in released_steps]
 
 
 def test_plan_file_reports_real_drift(workspace):

@@ -4,7 +4,7 @@ import pytest
 import yaml
 
 from stressor.probe.spec import list_extra_object_permissions
-from tests.compat.cases import collect_second_outputs
+from tests.compat.cases import SECOND_COMMANDS, collect_batch_outputs
 from tests.compat.compare import assert_compatible
 from tests.compat.workspace import SECOND_RELEASE
 
@@ -17,7 +17,7 @@ def release():
 
 
 def test_stored_files_give_the_released_keys_and_values(workspace, release):
-    for name, output in collect_second_outputs(workspace):
+    for name, output in collect_batch_outputs(workspace, SECOND_COMMANDS):
         assert_compatible(name, output, release)
         if name.startswith("report-"):
             assert (output["unknown_kinds"], output["cut"]) == ([], False), name

@@ -15,7 +15,8 @@ from pathlib import Path
 
 RELEASE = Path(__file__).with_name("df6fafe")
 SECOND_RELEASE = Path(__file__).with_name("fcc26c1")
-RELEASES = (RELEASE, SECOND_RELEASE)
+THIRD_RELEASE = Path(__file__).with_name("633d3315")
+RELEASES = (RELEASE, SECOND_RELEASE, THIRD_RELEASE)
 STRESSOR = Path(sys.executable).with_name("stressor")
 TIMEOUT_S = 50
 
@@ -34,7 +35,8 @@ class Workspace:
 
     @property
     def lifeline(self):
-        return self.state / "lifeline" / "lab.json"
+        (path,) = self.state.glob("lifeline/*.json")
+        return path
 
     def build_environment(self, **variables):
         """Return an environment without the caller's settings, cluster, CI job or proxy."""
@@ -83,7 +85,7 @@ def open_workspace(path: Path, executable: Path = STRESSOR, release: Path = RELE
     """Unpack the released files into `path`. Every host in the lifeline file gets a closed loopback
     port. The inventory keeps its addresses: pass it only to `plan`, which opens no connection."""
     shutil.copytree(release, path, dirs_exist_ok=True, ignore=shutil.ignore_patterns("expected"))
-    for packed in list(path.glob("state/**/*.gz")):
+    for packed in list(path.glob("state/**/*.gz")) + list(path.glob("plans/*.gz")):
         packed.with_suffix("").write_bytes(gzip.decompress(packed.read_bytes()))
         packed.unlink()
     for entry in path.rglob("*"):

@@ -13,6 +13,8 @@ from tests.compat.workspace import RELEASES
 def test_released_plans_build_the_released_load_commands(release):
     commands = {}
     for path in release.glob("plans/*"):
+        if path.suffix == ".gz":
+            continue  # These hold searches, which choose each step's parameters and length during the run.
         commands[path.name] = []
         for step in read_plan(path).inputs.steps:
             argv = get_workload(step.kind).build_command(step.params, step.warm_up_s + step.hold_s)

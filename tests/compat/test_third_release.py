@@ -1,0 +1,53 @@
+"""The runs of 633d3315 keep their answers and verdicts, and its searches stay within their limits."""
+
+import json
+
+import pytest
+
+from tests.compat.cases import THIRD_COMMANDS, collect_batch_outputs, collect_search_limits
+from tests.compat.compare import assert_compatible
+from tests.compat.test_second_release import list_permissions
+from tests.compat.workspace import THIRD_RELEASE
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def release():
+    return THIRD_RELEASE
+
+
+def test_stored_files_give_the_released_keys_and_values(workspace, release):
+    for name, output in collect_batch_outputs(workspace, THIRD_COMMANDS):
+        assert_compatible(name, output, release)
+        if name.startswith("report-"):
+            assert (output["unknown_kinds"], output["cut"]) == ([], False), name
+
+
+def test_stored_capacity_run_shows_the_released_answers(workspace):
+    """`assert_compatible` takes these amounts for messages, and would accept any number in them."""
+    cpu, memory, api, *_ = workspace.run_json("report", "r3b7762")["headline"]["capacities"]
+
+    assert (cpu["verdict"], memory["verdict"], api["verdict"]) == ("pass", "pass", "unknown")
+    assert "0.503 cores" in cpu["amount"]
+    assert memory["amount"] == "1.17 GiB"
+    assert api["amount"] == "no answer"
+
+
+def test_searches_stay_within_the_released_deadlines_and_ceilings(workspace, release):
+    released = json.loads((release / "expected" / "search-limits.json").read_text())
+
+    current = collect_search_limits(workspace)
+
+    for name, limits in released.items():
+        for key, limit in limits.items():
+            assert current[name][key] <= limit, f"{name}: {key}"
+
+
+def test_released_role_has_every_permission_that_a_run_needs(workspace):
+    granted = list_permissions((workspace.path / "rbac-run.yaml").read_text())
+
+    needed = list_permissions(workspace.run("manifests", "rbac", "--profile", "run").stdout)
+
+    assert needed
+    assert needed - granted == set()
