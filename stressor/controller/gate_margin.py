@@ -3,8 +3,12 @@
 "Near" means halfway, in value and in time: the signal used more than half of the headroom between its idle value and
 the limit, for half of the gate's hold time. The next level could then use the other half. Measuring from the idle value
 leaves out signals that rest at their limit, such as etcd_has_leader, and those that were already high without load.
+
+etcd reports fsyncs in buckets, and the p99 of a scrape with under 100 fsyncs is the upper edge of the slowest one's
+bucket. A margin on that signal therefore lies on a bucket edge, and one or two scrapes do not count as a percentile.
 """
 
+import math
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from statistics import median
@@ -29,7 +33,11 @@ READY_SIGNAL = "apiserver_ready"
 MAX_UNANSWERED_S = 3.5
 """Just over half of the 6 s after which readiness is stale. Two lost answers leave a gap of 3 s. A brief stall can
 cause that far below the capacity, so it takes a third."""
-_FSYNC_SIGNAL = "etcd_wal_fsync_p99_s"
+MIN_SLOW_SCRAPES = 3
+"""In each slow scrape, over 1% of the fsyncs are slow. So three show a slow p99 over 200 fsyncs or more, without the
+wait for that many: a disk that takes 200 ms would need 40 s."""
+_FSYNC_SIGNAL, _FSYNC_MEAN_SIGNAL = "etcd_wal_fsync_p99_s", "etcd_wal_fsync_mean_s"
+_FSYNC_BUCKET_EDGES_S = tuple(0.001 * 2**exponent for exponent in range(14))
 
 IdleValues = PersistentMap[tuple[str, str], tuple[float, ...]]
 """The last samples before a phase, by signal and source."""
@@ -37,15 +45,28 @@ IdleValues = PersistentMap[tuple[str, str], tuple[float, ...]]
 
 @dataclass(frozen=True, slots=True)
 class MarginMonitor:
-    """Watches the halfway mark of `limit`. `owner` says what enforces that limit. Without one, it watches `limit`."""
+    """Watches the halfway mark of `limit`. `owner` says what enforces that limit. Without one, it watches `limit`.
+
+    `slow_scrapes` counts the step's fsync samples that were above the mark.
+    """
 
     monitor: GateMonitor
     limit: float
     owner: str
+    slow_scrapes: int = 0
 
     @property
     def series(self) -> tuple[str, str]:
         return self.monitor.series
+
+
+@dataclass(frozen=True, slots=True)
+class ReachedMargin:
+    """`signal` is that of the limit. `is_transient`: one or two slow fsyncs can explain it."""
+
+    signal: str
+    description: str
+    is_transient: bool
 
 
 def record_idle_value(idle: IdleValues, sample: Sample) -> IdleValues:
@@ -65,7 +86,27 @@ def build_margin_monitors(
         if monitor.gate.action is GateAction.STOP
     )
     trips = (_build_margin_monitor(monitor, "the guard", step, idle) for monitor in _list_trip_monitors(plan))
-    return MonitorSet.from_monitors((*gates, *trips, *_list_search_margins(plan, step, idle)))
+    margins: list[MarginMonitor] = []
+    for margin in (*gates, *trips):
+        gate = margin.monitor.gate
+        if gate.signal == _FSYNC_SIGNAL and gate.comparison is Comparison.ABOVE:
+            margins.extend(_align_fsync_margin(margin))
+        else:
+            margins.append(margin)
+    return MonitorSet.from_monitors((*margins, *_list_search_margins(plan, step, idle)))
+
+
+def _align_fsync_margin(margin: MarginMonitor) -> Iterator[MarginMonitor]:
+    """Move a halfway mark to a bucket edge. Inside a bucket, it would also fire on the fsyncs below it."""
+    monitor, gate = margin.monitor, margin.monitor.gate
+    if gate.hold_s:
+        edge_s = min((edge_s for edge_s in _FSYNC_BUCKET_EDGES_S if edge_s >= gate.limit), default=math.inf)
+        # That edge may be the gate's own limit. The mean is exact, so it still shows a disk that is past halfway.
+        yield replace(margin, monitor=replace(monitor, gate=replace(gate, signal=_FSYNC_MEAN_SIGNAL)))
+    else:
+        # One fsync over this limit stops the run. The next higher edge could leave no margin, so take the nearest.
+        edge_s = min(_FSYNC_BUCKET_EDGES_S, key=lambda edge_s: abs(edge_s - gate.limit))
+    yield replace(margin, monitor=replace(monitor, gate=replace(gate, limit=min(edge_s, margin.limit))))
 
 
 def _list_search_margins(plan: Plan, step: Step, idle: IdleValues) -> Iterator[MarginMonitor]:
@@ -113,26 +154,39 @@ def _build_margin_monitor(monitor: GateMonitor, owner: str, step: Step, idle: Id
     return MarginMonitor(replace(monitor, gate=near, bad_since_s=None), gate.limit, owner)
 
 
-def check_margins(margins: MonitorSet[MarginMonitor], sample: Sample) -> tuple[MonitorSet[MarginMonitor], str]:
-    """Apply a sample. Also return a description of the limit that it came near to, or ""."""
-    descriptions = [""]
+def check_margins(
+    margins: MonitorSet[MarginMonitor], sample: Sample
+) -> tuple[MonitorSet[MarginMonitor], ReachedMargin | None]:
+    """Apply a sample. Also return the margin that it reached, if any. A sustained one comes before a transient one."""
+    reached: list[ReachedMargin] = []
+    is_fsync = sample.signal in (_FSYNC_SIGNAL, _FSYNC_MEAN_SIGNAL)
 
     def update_margin(margin: MarginMonitor) -> MarginMonitor:
         monitor = apply_sample(margin.monitor, sample)
         if monitor is margin.monitor:
             return margin
+        slow_scrapes = margin.slow_scrapes
+        if is_fsync and monitor.bad_since_s is not None:
+            slow_scrapes += 1
         if monitor.value is not None and evaluate_gate(monitor, sample.at_s) is GateState.FIRING:
-            consequence = f"{margin.owner} stops the run" if margin.owner else "the search ends a step"
-            value = format_signal_value(sample.signal, monitor.value)
-            limit = format_signal_value(sample.signal, margin.limit)
-            descriptions.append(
-                f"{sample.signal} at {sample.source} reached {value}, "
-                f"and {consequence} {monitor.gate.comparison} {limit}"
-            )
-        return MarginMonitor(monitor, margin.limit, margin.owner)
+            is_transient = is_fsync and slow_scrapes < MIN_SLOW_SCRAPES
+            # A margin with a hold time stands for a percentile. On a quiet etcd, two fsyncs can span that time.
+            if not (is_transient and monitor.gate.hold_s):
+                signal = _FSYNC_SIGNAL if is_fsync else sample.signal
+                reached.append(ReachedMargin(signal, _describe_margin(margin, monitor.value), is_transient))
+        return MarginMonitor(monitor, margin.limit, margin.owner, slow_scrapes)
 
     margins, _ = margins.update_series((sample.signal, sample.source), update_margin)
-    return margins, descriptions[-1]
+    return margins, min(reversed(reached), key=lambda margin: margin.is_transient, default=None)
+
+
+def _describe_margin(margin: MarginMonitor, value: float) -> str:
+    gate = margin.monitor.gate
+    consequence = f"{margin.owner} stops the run" if margin.owner else "the search ends a step"
+    return (
+        f"{gate.signal} at {margin.monitor.source} reached {format_signal_value(gate.signal, value)}, "
+        f"and {consequence} {gate.comparison} {format_signal_value(gate.signal, margin.limit)}"
+    )
 
 
 def describe_unanswered_server(monitors: Iterable[GateMonitor], at_s: float) -> str:

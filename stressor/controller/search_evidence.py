@@ -64,10 +64,7 @@ def _record_sample(state: RunState, sample: Sample) -> SearchState:
     if not search.is_pending:
         is_before_phase = state.stage is Stage.BASELINE or (state.stage is Stage.COOLING and state.is_phase_complete)
         return replace(search, idle_values=record_idle_value(search.idle_values, sample)) if is_before_phase else search
-    margins, near_gate = check_margins(search.margins, sample)
-    search = replace(search, margins=margins)
-    if near_gate and not search.near_gate:
-        search = replace(search, near_gate=near_gate, near_signal=sample.signal)
+    search = record_margins(search, sample)
     if sample.signal == LEADER_CHANGES_SIGNAL and sample.value:
         return replace(search, has_leader_changed=True)
     if sample.signal == _IS_LEADER_SIGNAL and sample.value is not None:
@@ -76,11 +73,29 @@ def _record_sample(state: RunState, sample: Sample) -> SearchState:
     return search
 
 
+def record_margins(search: SearchState, sample: Sample) -> SearchState:
+    """Apply a sample to the step's margins, and keep the first one that is reached."""
+    margins, reached = check_margins(search.margins, sample)
+    search = replace(search, margins=margins)
+    if reached is None:
+        return search
+    # A transient margin lets the level run again, so it must not hide a sustained one that follows.
+    replaces_transient = search.is_near_gate_transient and not reached.is_transient
+    if search.near_gate and not replaces_transient:
+        return search
+    return replace(
+        search, near_gate=reached.description, near_signal=reached.signal, is_near_gate_transient=reached.is_transient
+    )
+
+
 def _begin_hold(state: RunState, at_s: float) -> SearchState:
     """The hold lasts from the end of the last node's warm-up until the first node's load is due to end."""
     search, step = state.search, state.step
     if rate_limit.is_request_load(step, state.traits):
         return replace(search, hold=LatencyLog(at_s, at_s + step.hold_s)) if state.granted else search
+    if state.is_pod_fill:
+        filled_s = state.filled_s
+        return search if filled_s is None else replace(search, hold=LatencyLog(filled_s, filled_s + step.hold_s))
     if state.seen and search.first_seen_s is None:
         search = replace(search, first_seen_s=at_s)
     # Paced pods reach their nodes in turn, and that is already their full load.

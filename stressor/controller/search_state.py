@@ -29,6 +29,7 @@ class SearchState:
     `trials`: the evaluated steps of the ramp, or of the written step that is being repeated.
     `level`: the index of the current or next step's level. `is_pending`: the step has started and is not yet evaluated.
     `first_seen_s`: when its load was first seen. `leaders`: the last etcd_is_leader sample of each member during it.
+    `is_near_gate_transient`: `near_gate` describes one slow fsync or stall, and no sustained margin was reached.
     `probe_until_s`: the end of the last probe window of each server.
     `quiet_since_s`: when latency was last still high after a load. The next baseline starts there.
     `checked_s`: when latencies were last compared. `announced`: the extensions of this idle period in the journal.
@@ -49,6 +50,7 @@ class SearchState:
     margins: MonitorSet[MarginMonitor] = field(default_factory=MonitorSet)
     near_gate: str = ""
     near_signal: str = ""
+    is_near_gate_transient: bool = False
     probe_until_s: Mapping[str, float] = field(default_factory=dict)
     quiet_since_s: float = 0.0
     checked_s: float = -1.0

@@ -10,6 +10,7 @@ from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Comparison, Gate, GateAction, Sample, Trip, TripLimit
 
 FSYNC = Gate("etcd_wal_fsync_p99_s", Comparison.ABOVE, 0.128, hold_s=10.0)
+LATENCY = Gate("apiserver_readyz_s", Comparison.ABOVE, 0.128, hold_s=10.0)
 LEADER = Gate("etcd_has_leader", Comparison.BELOW, 1.0, hold_s=3.0)
 ELECTIONS = Gate("etcd_leader_changes_count", Comparison.ABOVE, 1.0, window_s=300.0)
 
@@ -18,20 +19,21 @@ def find_near_limit(signal: str, monitors: Sequence[GateMonitor], idle: float, v
     sampled = make_plan(sources={signal: ("cp",)}, periods_s={signal: 1.0}, **plan)
     margins = build_margin_monitors(sampled, make_step(hold_s=8.0), monitors, {(signal, "cp"): (idle, 9.0, idle)})
     for second, value in enumerate(values):
-        margins, description = check_margins(margins, Sample(float(second), signal, "cp", value))
-        if description:
-            return description
+        margins, reached = check_margins(margins, Sample(float(second), signal, "cp", value))
+        if reached:
+            return reached.description
     return ""
 
 
 @pytest.mark.parametrize(
     ("gate", "idle", "values", "is_near"),
     [
-        pytest.param(FSYNC, 0.008, [0.08] * 8, True, id="past halfway"),
+        pytest.param(LATENCY, 0.008, [0.08] * 8, True, id="past halfway"),
+        pytest.param(FSYNC, 0.008, [0.128] * 8, False, id="a bucket that contains halfway"),
         pytest.param(FSYNC, 0.008, [0.2] * 5, True, id="beyond the limit without firing"),
-        pytest.param(FSYNC, 0.008, [0.06] * 8, False, id="below halfway"),
+        pytest.param(LATENCY, 0.008, [0.06] * 8, False, id="below halfway"),
         pytest.param(FSYNC, 0.008, [0.01, 0.2, 0.2, 0.01] * 2, False, id="spikes"),
-        pytest.param(FSYNC, 0.1, [0.11] * 8, False, id="as high when idle"),
+        pytest.param(LATENCY, 0.1, [0.11] * 8, False, id="as high when idle"),
         pytest.param(FSYNC, 0.5, [0.2] * 8, True, id="beyond the limit when idle"),
         pytest.param(LEADER, 1.0, [1.0] * 8, False, id="healthy at its limit"),
         pytest.param(LEADER, 1.0, [1.0, 0.0, 0.0, 0.0, 1.0], True, id="no leader for a while"),
