@@ -394,17 +394,21 @@ class Objective:
 
 DEFAULT_OBJECTIVE = Objective()
 MAX_PROBED_SERVERS = 9
+SEARCH_PROBE_PER_S = 9.2
+"""The probe's requests to all API servers together in a capacity search. Its 5.5 writes a second give a hold of 120 s
+the 630 that show 99% with two misses. More would take a noticeable share of what a small cluster can serve."""
 PROBE_WRITE_SHARE = 0.6
 """Of the probe's requests, where it may write."""
 
 
-@wire.names(optional=["warm_up_s", "confirm_steps", "wind_down_s"])
+@wire.names(optional=["warm_up_s", "confirm_steps", "wind_down_s", "usual_fill_s"])
 @dataclass(frozen=True, slots=True)
 class RampLevel:
     """A load level that a ramp may choose: its size in the ramp's unit, and the parameters that produce it.
 
     `warm_up_s` is set if the level needs less time than the planned steps, which are at the ceiling. A capacity
     search confirms the level with `confirm_steps` holds. After a hold, its load takes `wind_down_s` to end.
+    Where the node sets the pace, those times are limits, and the fill and the drain each take about `usual_fill_s`.
     """
 
     value: float
@@ -412,6 +416,7 @@ class RampLevel:
     warm_up_s: float | None = None
     confirm_steps: int = 1
     wind_down_s: float = 0.0
+    usual_fill_s: float | None = None
 
 
 @wire.names()
@@ -431,7 +436,7 @@ class LoadLimit:
     is_shortfall: bool = False
 
 
-@wire.names(optional=["time_budget_s"])
+@wire.names(optional=["time_budget_s", "backlog_metric", "is_rate", "has_final_margins"])
 @dataclass(frozen=True, slots=True)
 class SearchRules:
     """What makes a ramp a capacity search. It starts at `first_level`, and each rise adds the share `growth`.
@@ -440,6 +445,9 @@ class SearchRules:
     safety margins besides those of every search. One that only warns is ignored where it is already exceeded without
     load. One that stops ends the search. `load_budget` bounds the sum of each step's level times its seconds.
     No trial is chosen later than `time_budget_s` after the first one started. The run's deadline relies on that (I2).
+
+    With `backlog_metric`, which gives the load's mean latency, the controller bounds its requests in flight.
+    `is_rate`: the throughput is measured again after the confirmation. `has_final_margins`: none gets another try.
     """
 
     growth: float
@@ -449,6 +457,9 @@ class SearchRules:
     margins: tuple[Gate, ...] = ()
     load_budget: float | None = None
     time_budget_s: float | None = None
+    backlog_metric: str = ""
+    is_rate: bool = False
+    has_final_margins: bool = False
 
 
 @wire.names(optional=["fills_memory", "rules"])
@@ -496,7 +507,7 @@ class RampRange:
 class RampStopReason(StrEnum):
     """Why a ramp ended. BRACKETED: a bad level lies directly above the highest good one, or is the lowest level.
     SHORTFALL: the load could not reach a level. UNCONFIRMED: levels were good in short trials, but not in long ones.
-    ETCD_SPACE: etcd's database reached its safety margin."""
+    ETCD_SPACE: etcd's database reached its safety margin. SATURATED: the cluster served less than was offered."""
 
     BRACKETED = "bracketed"
     CEILING = "ceiling"
@@ -508,6 +519,7 @@ class RampStopReason(StrEnum):
     SHORTFALL = "shortfall"
     UNCONFIRMED = "unconfirmed"
     ETCD_SPACE = "etcd_space"
+    SATURATED = "saturated"
 
 
 @wire.names(optional=["confirmed_level", "limit_step"])
@@ -693,7 +705,7 @@ class GuardRules:
     limits: tuple[TripLimit, ...] = TRIP_LIMITS
 
 
-@wire.names(optional=["probe_rate_per_s", "follow_up", "soak_for_s", "unmeasured"])
+@wire.names(optional=["probe_rate_per_s", "follow_up", "soak_for_s", "unmeasured", "has_probe_budget"])
 @dataclass(frozen=True, slots=True)
 class Suite:
     """A phase file.
@@ -701,7 +713,8 @@ class Suite:
     `baseline_s` is the observation time without load before each phase. `recover_s` is the time allowed for automatic
     etcd recovery after a breach (None: only print the steps). `probe_rate_per_s` is 0 without a latency probe. With
     `follow_up`, deferred phases start automatically. `soak_for_s` is the value of --for, which the soaks already hold.
-    The `unmeasured` phases were removed from `phases`.
+    The `unmeasured` phases were removed from `phases`. `has_probe_budget`: the file has a capacity search and gives
+    no rate for the probe, so its searches use SEARCH_PROBE_PER_S.
     """
 
     name: str
@@ -714,6 +727,7 @@ class Suite:
     follow_up: bool = False
     soak_for_s: float | None = None
     unmeasured: tuple[UnmeasuredPhase, ...] = ()
+    has_probe_budget: bool = False
 
 
 @wire.names(optional=["omission_reason"])
@@ -791,6 +805,7 @@ class AcceptedFailure:
         "excluded_nodes",
         "storage_overrides",
         "accepted_failures",
+        "search_probe_rate_per_s",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -814,6 +829,7 @@ class Plan:
     `election_timeout_s`: the setting that the gates and `limits` are derived from.
     `member_timeouts_s`: the etcd members for which another election timeout is used.
     `probe_rate_per_s`: the latency probe's requests per API server (0: no probe).
+    `search_probe_rate_per_s`: in capacity searches, each server's share of SEARCH_PROBE_PER_S, or 0 for no change.
     `probe_write_phases`: in all other phases it only reads. `probe_note`: why it is off or limited.
     `probe_has_one_object`: the login may write only one ConfigMap per API server.
     `ramps`, `extensions`: by phase. Such a phase's `steps` are the most that it may run, each at its highest load.
@@ -860,11 +876,20 @@ class Plan:
     excluded_nodes: tuple[ExcludedNode, ...] = ()
     storage_overrides: tuple[str, ...] | None = None
     accepted_failures: tuple[AcceptedFailure, ...] = ()
+    search_probe_rate_per_s: float = 0.0
 
     def add_accepted_failures(self, failures: tuple[AcceptedFailure, ...]) -> "Plan":
         """Return the plan with these failures in both fields that record them."""
         notes = tuple(failure.note for failure in failures)
         return replace(self, accepted=self.accepted + notes, accepted_failures=self.accepted_failures + failures)
+
+    def has_probe_budget(self, phase: str) -> bool:
+        """Return whether the API servers share SEARCH_PROBE_PER_S in this phase, and are judged together."""
+        ramp = self.ramps.get(phase)
+        return bool(self.search_probe_rate_per_s) and ramp is not None and ramp.rules is not None
+
+    def get_probe_rate_per_s(self, phase: str) -> float:
+        return self.search_probe_rate_per_s if self.has_probe_budget(phase) else self.probe_rate_per_s
 
     def get_objective(self, phase: str) -> Objective:
         return self.objectives.get(phase, DEFAULT_OBJECTIVE)

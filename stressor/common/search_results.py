@@ -12,7 +12,11 @@ IDLE_LEVEL = -1
 
 
 class TrialPurpose(StrEnum):
-    """Why a trial ran. That decides its length, and how many misses it may have."""
+    """Why a trial ran. That decides its length, and how many misses it may have.
+
+    RECHECK repeats the highest rise after the confirmation. BISECT, REPRODUCE and OUTLAST_STALLS occur only in the
+    journals of 0.2.
+    """
 
     IDLE_BEFORE = "idle_before"
     RISE = "rise"
@@ -20,6 +24,7 @@ class TrialPurpose(StrEnum):
     REPRODUCE = "reproduce"
     CONFIRM = "confirm"
     OUTLAST_STALLS = "outlast_stalls"
+    RECHECK = "recheck"
     IDLE_AFTER = "idle_after"
 
 
@@ -32,7 +37,7 @@ class TrialOutcome(StrEnum):
     INVALID = "invalid"
 
 
-@wire.names(optional=["unknown"])
+@wire.names(optional=["unknown", "total_sent", "total_missed", "p50_s", "is_saturated", "is_transient"])
 @dataclass(frozen=True, slots=True)
 class SearchTrial:
     """One step of a capacity search, or one check of the idle cluster, which has IDLE_LEVEL and no `step`.
@@ -41,11 +46,15 @@ class SearchTrial:
     The trial lasted from `from_s` to `to_s`, and had its full load for `held_s`.
 
     `sent` and `missed` count the probe's requests to `server`, which had the most misses or else the highest p99.
-    `p99_s` is None if it falls on a request without an answer. `has_stall`: one second had several misses.
+    `p99_s` is None if it falls on a request without an answer. `has_stall`: several requests missed at once.
 
     `achieved` is the size that the load reported. `shortfall` says why it stayed below its level, or is empty.
     `margin_signal` is the signal that reached a safety margin, if one did. `unknown` is the most requests to one
     server whose result the probe could not measure.
+
+    `total_sent` and `total_missed` count the requests to all servers, and `p50_s` is the slowest server's median.
+    Journals of 0.2 lack them. `is_saturated`: the shortfall is the cluster's, because the load was waiting for answers.
+    `is_transient`: one stall or one slow fsync can explain why the trial was not good.
     """
 
     purpose: TrialPurpose
@@ -66,6 +75,11 @@ class SearchTrial:
     step: int | None = None
     margin_signal: str = ""
     unknown: int = 0
+    total_sent: int | None = None
+    total_missed: int | None = None
+    p50_s: float | None = None
+    is_saturated: bool = False
+    is_transient: bool = False
 
     @property
     def is_good(self) -> bool:
@@ -84,19 +98,32 @@ def list_good_trials_since_miss(trials: Iterable[SearchTrial], level: int | None
 
 
 class SearchLimit(StrEnum):
-    """What kept a search from going higher. Except after OBJECTIVE and MARGIN, the cluster may carry more.
+    """What kept a search from going higher. Except after OBJECTIVE, MARGIN and SATURATED, the cluster may carry more.
 
+    SATURATED: the cluster served less than was offered, while the load waited for its answers.
     NOT_MEASURED: a higher level ran twice without a valid result from the latency probe or from the load.
     """
 
     OBJECTIVE = "objective"
     MARGIN = "margin"
+    SATURATED = "saturated"
     CEILING = "ceiling"
     GENERATOR = "generator"
     NOT_MEASURED = "not_measured"
 
 
-@wire.names()
+@wire.names(
+    optional=[
+        "total_sent",
+        "total_missed",
+        "reached_before",
+        "reached_after",
+        "probe_writes_per_s",
+        "total_writes_per_s",
+        "load_p99_s",
+        "pod_starts",
+    ]
+)
 @dataclass(frozen=True, slots=True)
 class SearchSummary:
     """How a capacity search reached its answer. `ended_by` is None if it has none.
@@ -106,6 +133,13 @@ class SearchSummary:
     an answer. `component` names what the signals show as the limit, or is empty.
 
     `stop_reason` is None if the search did not reach its end. `last_load` is the size of the last step that started.
+
+    `total_sent` and `total_missed` count the confirmation's requests to all servers. A rate has `reached_before` and
+    `reached_after`: its throughput in a short trial before and after the confirmation, or None if none was measured.
+
+    An API rate also has the writes a second during its confirmation: `probe_writes_per_s` of the probe, and
+    `total_writes_per_s` of the load and the probe together. `load_p99_s` is that of the load's own writes.
+    A rate of pod starts has `pod_starts`: how many pods started during its confirmation.
     """
 
     ended_by: SearchLimit | None
@@ -121,3 +155,11 @@ class SearchSummary:
     objective: Objective = DEFAULT_OBJECTIVE
     stop_reason: RampStopReason | None = None
     last_load: float | None = None
+    total_sent: int | None = None
+    total_missed: int | None = None
+    reached_before: float | None = None
+    reached_after: float | None = None
+    probe_writes_per_s: float | None = None
+    total_writes_per_s: float | None = None
+    load_p99_s: float | None = None
+    pod_starts: int | None = None

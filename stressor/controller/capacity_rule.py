@@ -1,6 +1,6 @@
 """Choose the next trial of a capacity search, which finds the highest load that meets the objective.
 
-Short trials rise and bisect, longer ones reproduce a miss, and only full-length ones give the answer. The search is
+Short trials rise until the cluster falls behind, and a full-length one confirms a level below that. The search is
 written as a generator that yields each trial and receives its result. `choose_next_trial` replays all results so far,
 so it is a pure function (I9).
 """
@@ -18,21 +18,24 @@ from stressor.common.search_results import (
     list_good_trials_since_miss,
 )
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
-from stressor.controller.ramp import MAX_INVALID_STEPS, format_level
-from stressor.controller.trial_limits import CONFIRMING_PURPOSES, STALL_STEPS, STEERING_PURPOSES, TRIES, compute_trial_s
-from stressor.model import GateAction, Ramp, RampStop, RampStopReason, SearchRules
+from stressor.controller.ramp import format_level
+from stressor.controller.trial_limits import TRIES, compute_trial_s, get_provable_share
+from stressor.model import DEFAULT_OBJECTIVE, GateAction, Objective, Ramp, RampStop, RampStopReason, SearchRules
 
-FALLBACK_LEVELS = (0, 1, 3, 7, 15, 31)
-"""How far below the highest good level each confirmation is tried: down to a quarter of its load. A short trial passes
-a slowly growing queue, and often falls between the stalls of a server that is short of CPU."""
-MAX_UNTESTED_LEVELS = 1
-"""Between the answer and the lowest bad level. With the default growth, they are then at most 10% apart. A search
-that does not bisect has far coarser levels, and leaves none untested."""
+SERVED_SHARE = 0.9
+"""Of the highest throughput. A queue needs this much spare capacity to stay short."""
+RETREAT_SHARES = (0.85, 0.85, 0.7, 0.5)
+"""Of the level that was not confirmed, for each further try. Together they go down to a quarter of the load."""
+FILL_RETREAT_SHARE = 0.75
+"""Of the memory or the pods that a fill had reached when it missed."""
+MAX_EXTRA_HOLDS = 2
+"""A search with too many misses in all may confirm its level this many more times."""
 _DESCENT_RISES = 3
 """Without a good level, the search goes down by this many rises, which about halves the load."""
 _ROUNDING = 1.02
-"""A load tool rounds its levels, so a full rise may be slightly more than the growth."""
+"""A load tool rounds its levels, so one may be slightly above the amount that it stands for."""
 _STOP_REASONS = {
+    TrialOutcome.GOOD: RampStopReason.SHORTFALL,
     TrialOutcome.MISSED: RampStopReason.BRACKETED,
     TrialOutcome.MARGIN: RampStopReason.NEAR_GATE,
     TrialOutcome.INVALID: RampStopReason.INVALID_STEP,
@@ -41,11 +44,10 @@ _STOP_REASONS = {
 
 @dataclass(frozen=True, slots=True)
 class NextTrial:
-    """`spent_misses` count against its allowance. `good` and `bad` are the levels that bound the answer so far."""
+    """`good` and `bad` are the levels that bound the answer so far."""
 
     level: int
     purpose: TrialPurpose
-    spent_misses: int = 0
     good: int | None = None
     bad: int | None = None
 
@@ -54,21 +56,21 @@ _T = TypeVar("_T")
 _Trials = Generator[NextTrial, SearchTrial, _T]
 
 
-class _BudgetError(Exception):
-    """The plan allows no further trial. The message says why."""
+class _SearchEndError(Exception):
+    """No further trial may run. The message says why."""
 
-    reason = RampStopReason.STEP_LIMIT
-
-
-class _EtcdSpaceError(_BudgetError):
-    reason = RampStopReason.ETCD_SPACE
+    def __init__(self, reason: RampStopReason, detail: str) -> None:
+        super().__init__(detail)
+        self.reason = reason
 
 
-def choose_next_trial(ramp: Ramp, hold_s: float, trials: Sequence[SearchTrial]) -> NextTrial | RampStop:
-    """Return the trial that follows `trials`, or the end of the search. `hold_s` is the phase's."""
+def choose_next_trial(
+    ramp: Ramp, hold_s: float, trials: Sequence[SearchTrial], objective: Objective = DEFAULT_OBJECTIVE
+) -> NextTrial | RampStop:
+    """Return the trial that follows `trials`, or the end of the search. `hold_s` and `objective` are the phase's."""
     assert ramp.rules is not None
     idle = [trial for trial in trials if trial.level == IDLE_LEVEL]
-    search = _Search(ramp, ramp.rules, hold_s, idle).run()
+    search = _Search(ramp, ramp.rules, hold_s, objective, idle).run()
     try:
         next_trial = next(search)
         for trial in trials:
@@ -78,6 +80,11 @@ def choose_next_trial(ramp: Ramp, hold_s: float, trials: Sequence[SearchTrial]) 
         stop: RampStop = end.value
         return stop
     return next_trial
+
+
+def is_fill(ramp: Ramp) -> bool:
+    """Memory and held pods pass every lower level on the way to their ceiling, so they start there."""
+    return ramp.stride == 1
 
 
 def find_rise(ramp: Ramp, level: int) -> int:
@@ -99,220 +106,212 @@ def list_rises(ramp: Ramp) -> list[int]:
     return levels
 
 
+def list_good_rises(trials: Sequence[SearchTrial]) -> list[SearchTrial]:
+    return [trial for trial in trials if trial.purpose is TrialPurpose.RISE and trial.is_good]
+
+
+def find_peak_throughput(trials: Sequence[SearchTrial]) -> float | None:
+    """Return the most that a rise served while it met the objective."""
+    return max((trial.achieved for trial in list_good_rises(trials) if trial.achieved is not None), default=None)
+
+
+def _find_level_at_most(ramp: Ramp, amount: float) -> int:
+    """Return the lowest level if all are higher."""
+    return max((index for index, level in enumerate(ramp.levels) if level.value <= amount * _ROUNDING), default=0)
+
+
 @dataclass(slots=True)
 class _Search:
-    """`good` is the highest good level so far. `lowest_bad` is the trial that ruled out its level and all above it.
-    `top` is the ceiling, or the level that the load could not reach. `highest_safe` is lower after an election."""
+    """`limit` is the trial that keeps the search from going higher. `retried` are the outcomes that have had their one
+    more try after a stall."""
 
     ramp: Ramp
     rules: SearchRules
     hold_s: float
+    objective: Objective
     trials: list[SearchTrial]
-    good: int | None = None
-    lowest_bad: SearchTrial | None = None
+    limit: SearchTrial | None = None
     confirmed: int | None = None
-    shortfalls: list[SearchTrial] = field(default_factory=list)
-    top: int = field(init=False)
-    highest_safe: int = field(init=False)
-
-    def __post_init__(self) -> None:
-        self.top = self.highest_safe = len(self.ramp.levels) - 1
-
-    @property
-    def lowest_barred(self) -> int:
-        """The lowest level that may not run."""
-        barred = min(self.top, self.highest_safe) + 1
-        return barred if self.lowest_bad is None else min(barred, self.lowest_bad.level)
+    retried: set[TrialOutcome] = field(default_factory=set)
 
     def run(self) -> _Trials[RampStop]:
         try:
-            yield from self._find_highest_good_level()
-            if self.good is not None:
-                yield from self._confirm_at_or_below(self.good)
-        except _BudgetError as error:
+            level = yield from self._rise()
+            if level is not None:
+                yield from self._confirm_at_or_below(level)
+            yield from self._recheck_throughput()
+        except _SearchEndError as error:
             if self.confirmed is None:
                 return RampStop(error.reason, str(error))
         return self._conclude()
 
-    def _find_highest_good_level(self) -> _Trials[None]:
-        """Rise, bisect below a level that missed, and reproduce that miss. If it does not recur, rise again."""
-        suspects: list[int] = []
+    def _rise(self) -> _Trials[int | None]:
+        """Return the level to confirm, or None if even the lowest is not good."""
+        level = self.rules.first_level
+        good = None
         while True:
-            lower = -1 if self.good is None else self.good
-            upper = min((*suspects, self.lowest_barred))
-            if upper - lower > 1:
-                level, purpose = self._choose_level_below(upper)
-                trial = yield from self._measure(level, purpose)
-                if trial.outcome is TrialOutcome.MISSED:
-                    suspects.append(level)
-            elif upper < self.lowest_barred:
-                suspects.remove(upper)
-                yield from self._measure_until_good(upper, TrialPurpose.REPRODUCE)
-            else:
-                return
-
-    def _choose_level_below(self, upper: int) -> tuple[int, TrialPurpose]:
-        has_upper_bound = upper <= self.top
-        if self.good is None and has_upper_bound:
-            return max(0, upper - _DESCENT_RISES * self.ramp.stride), TrialPurpose.BISECT
-        rise = self.rules.first_level if self.good is None else find_rise(self.ramp, self.good)
-        if self.good is not None and has_upper_bound:
-            return min((self.good + upper) // 2, rise), TrialPurpose.BISECT
-        # No rise follows the ceiling, so it is confirmed at once. That saves filling a large node twice.
-        return rise, TrialPurpose.CONFIRM if rise == self.top else TrialPurpose.RISE
-
-    def _confirm_at_or_below(self, highest_good: int) -> _Trials[None]:
-        for distance in FALLBACK_LEVELS:
-            level = max(0, min(highest_good - distance, self._find_highest_fallback()))
-            if self.confirmed is None and level < self.lowest_barred:
-                yield from self._confirm(level)
-        yield from self._close_gap()
-
-    def _find_highest_fallback(self) -> int:
-        """Return the highest level that may be confirmed while none is.
-
-        A signal that neared its gate at a load that had been good does not follow the load closely, so the next lower
-        level could fire the gate. The search goes a whole rise lower, and returns only by way of confirmations.
-        """
-        bad = self.lowest_bad
-        if bad is None or not bad.margin_signal:
-            return self.highest_safe
-        was_good = any(trial.is_good and trial.level >= bad.level for trial in self.trials)
-        return min(self.highest_safe, bad.level - self.ramp.stride) if was_good else self.highest_safe
-
-    def _close_gap(self) -> _Trials[None]:
-        """Bisect from the confirmed level up to the lowest bad one.
-
-        The hold after stalls takes as long as five confirmations, so only the highest level that passes gets it.
-        """
-        max_untested = MAX_UNTESTED_LEVELS if self.ramp.stride > 1 else 0
-        while self.confirmed is not None:
-            candidates = range(self.confirmed, self.lowest_barred)
-            highest = max(filter(self._has_all_confirmations, candidates), default=self.confirmed)
-            if self.lowest_barred - highest > max_untested + 1:
-                level = (highest + self.lowest_barred) // 2
-                has_passed = yield from self._pass_confirmations(level)
-                if has_passed and not self._may_stall(level):
-                    self.confirmed = level
-            elif highest > self.confirmed:
-                yield from self._confirm(highest)
-            else:
-                return
-
-    def _confirm(self, level: int) -> _Trials[None]:
-        if not (yield from self._pass_confirmations(level)):
-            return
-        if self._may_stall(level) and not (yield from self._outlast_stalls(level)):
-            return
-        self.confirmed = level
-
-    def _pass_confirmations(self, level: int) -> _Trials[bool]:
-        while not self._has_all_confirmations(level):
-            if not (yield from self._measure_until_good(level, TrialPurpose.CONFIRM)):
-                return False
-        return True
-
-    def _has_all_confirmations(self, level: int) -> bool:
-        good_trials = list_good_trials_since_miss(self.trials, level)
-        confirmations = sum(trial.purpose is TrialPurpose.CONFIRM for trial in good_trials)
-        return confirmations >= self.ramp.levels[level].confirm_steps
-
-    def _may_stall(self, level: int) -> bool:
-        for trial in self.trials:
-            # A stall that failed a higher level's confirmation may have nothing to do with the load. The search would
-            # then go lower until one confirmation falls between two stalls, and pass a cluster without capacity.
-            has_failed_confirmation = trial.purpose in CONFIRMING_PURPOSES and trial.outcome is TrialOutcome.MISSED
-            if trial.has_stall and (trial.level <= level or has_failed_confirmation):
-                return True
-        return False
-
-    def _outlast_stalls(self, level: int) -> _Trials[bool]:
-        """A confirmation can fall between two stalls. Hold for longer, and count all misses together."""
-        for _ in range(STALL_STEPS):
-            trial = yield from self._measure(level, TrialPurpose.OUTLAST_STALLS)
-            if not trial.is_good:
-                self._rule_out(trial)
-                return False
-        return True
-
-    def _count_spent_misses(self, level: int, purpose: TrialPurpose) -> int:
-        """The long hold's steps share one allowance. An unknown request in a step that counts is a miss (I11)."""
-        if purpose is not TrialPurpose.OUTLAST_STALLS:
-            return 0
-        spent = 0
-        for trial in self.trials:
-            if trial.level == level and trial.purpose is purpose:
-                spent += trial.missed + (trial.unknown if trial.is_good else 0)
-        return spent
-
-    def _measure_until_good(self, level: int, purpose: TrialPurpose) -> _Trials[bool]:
-        """Rule the level out at its second miss with this purpose."""
-        while True:
-            trial = yield from self._measure(level, purpose)
+            if level == len(self.ramp.levels) - 1 and not self.rules.is_rate:
+                return level  # No rise follows the ceiling, and there is no throughput to measure.
+            trial = yield from self._measure(level, TrialPurpose.RISE)
+            if trial.is_good and trial.shortfall:
+                self.limit = trial
+                served = find_peak_throughput(self.trials) or 0.0
+                return min(level, _find_level_at_most(self.ramp, SERVED_SHARE * served))
             if trial.is_good:
-                return True
-            earlier = (other for other in self.trials if (other.level, other.purpose) == (level, purpose))
-            misses = sum(other.outcome is TrialOutcome.MISSED for other in earlier)
-            if trial.outcome is not TrialOutcome.MISSED or misses >= TRIES:
-                self._rule_out(trial)
-                return False
+                good, level = level, find_rise(self.ramp, level)
+                if level == good or self._is_barred(level):
+                    return good
+            else:
+                self.limit = trial
+                if good is not None and trial.margin_signal == LEADER_CHANGES_SIGNAL:
+                    return max(0, min(good, level - self.ramp.stride))
+                if good is not None or level == 0:
+                    return good
+                level = max(0, level - _DESCENT_RISES * self.ramp.stride)
+
+    def _is_barred(self, level: int) -> bool:
+        if self.limit is None:
+            return False
+        # The next election fires a gate without any warning, so the search does not rise again after one.
+        return level >= self.limit.level or self.limit.margin_signal == LEADER_CHANGES_SIGNAL
+
+    def _confirm_at_or_below(self, level: int) -> _Trials[None]:
+        failure = yield from self._confirm(level)
+        for share in RETREAT_SHARES:
+            if failure is None or failure.level == 0:
+                return
+            failure = yield from self._confirm(self._choose_lower_level(failure, share))
+
+    def _choose_lower_level(self, failure: SearchTrial, share: float) -> int:
+        amount = share * failure.value
+        if is_fill(self.ramp):
+            amount = FILL_RETREAT_SHARE * (failure.achieved or failure.value)
+        level = _find_level_at_most(self.ramp, amount)
+        # A signal that neared its gate at a load that had been good may do so just below it too, and fire the gate.
+        least_drop = self.ramp.stride if failure.outcome is TrialOutcome.MARGIN else 1
+        return max(0, min(level, failure.level - least_drop))
+
+    def _confirm(self, level: int) -> _Trials[SearchTrial | None]:
+        """Hold the level until it is confirmed. Otherwise return the trial that failed."""
+        needed_holds = self.ramp.levels[level].confirm_steps
+        while True:
+            trial = yield from self._measure(level, TrialPurpose.CONFIRM)
+            self._record_limit(trial)
+            if not self._has_passed(trial):
+                return trial
+            good_trials = list_good_trials_since_miss(self.trials, level)
+            holds = sum(other.purpose is TrialPurpose.CONFIRM for other in good_trials)
+            excess = self._describe_excess_misses(trial)
+            if holds >= needed_holds and not excess:
+                self.confirmed = level
+                return None
+            if holds >= needed_holds + MAX_EXTRA_HOLDS:
+                raise _SearchEndError(RampStopReason.UNCONFIRMED, excess)
+
+    def _record_limit(self, confirmation: SearchTrial) -> None:
+        """A small shortfall shows less about the cause than the saturation that ended the rise."""
+        was_saturated = self.limit is not None and self.limit.is_saturated
+        if not confirmation.is_good or (confirmation.shortfall and not was_saturated):
+            self.limit = confirmation
+
+    def _describe_excess_misses(self, confirmation: SearchTrial) -> str:
+        """Describe how the search's requests together miss the objective, or return "".
+
+        With several tries, one confirmation can fall between the stalls of a cluster that has no capacity at all.
+        """
+        allowed_share = 1 - get_provable_share(self.objective)
+        # However long it was, one stall counts only as much as it takes to fail a confirmation.
+        most_per_trial = math.ceil(allowed_share * confirmation.sent)
+        highest_good = max(trial.level for trial in self.trials if self._has_passed(trial))
+        sent = missed = 0
+        for trial in self.trials:
+            is_overload = trial.purpose is TrialPurpose.RISE and trial.level > highest_good
+            if not is_overload:
+                sent += trial.sent
+                missed += min(trial.missed, most_per_trial)
+        if missed <= max(most_per_trial, allowed_share * sent):
+            return ""
+        return (
+            f"over the whole search, at least {missed} of {sent} requests missed on the worst server"
+            f" (limit {allowed_share * 100:.3g}%), so the good holds may have fallen between stalls"
+        )
+
+    def _recheck_throughput(self) -> _Trials[None]:
+        """Repeat the highest good rise, to show how far the limit has moved since."""
+        if self.confirmed is None or self.limit is None or not self.rules.is_rate:
+            return
+        # After a margin, a higher load could fire the gate. Where nothing could be measured, nothing is safe (I4).
+        has_margin = any(trial.outcome is TrialOutcome.MARGIN for trial in self.trials)
+        if has_margin or self.limit.outcome is TrialOutcome.INVALID:
+            return
+        highest_rise = max(trial.level for trial in list_good_rises(self.trials))
+        # At the confirmed level, the confirmation has already measured that.
+        if highest_rise > self.confirmed:
+            yield from self._run_trial(highest_rise, TrialPurpose.RECHECK)
+
+    def _has_passed(self, trial: SearchTrial) -> bool:
+        if not trial.shortfall:
+            return trial.is_good
+        # Requests that a bounded generator could not send would have queued at a real client. Any other load is
+        # confirmed at the size that it reached.
+        return trial.purpose is TrialPurpose.CONFIRM and not self.rules.backlog_metric
 
     def _measure(self, level: int, purpose: TrialPurpose) -> _Trials[SearchTrial]:
-        """Run one trial. Repeat it if it was invalid, or if a short one did not reach its level."""
-        for _ in range(MAX_INVALID_STEPS):
-            self._check_budget(level, purpose)
-            bad = None if self.lowest_bad is None else self.lowest_bad.level
-            trial = yield NextTrial(level, purpose, self._count_spent_misses(level, purpose), self.good, bad)
-            self.trials.append(trial)
-            # One late pod is a large share of a short trial, and a shortfall ends the rise for good.
-            is_doubtful = trial.is_good and bool(trial.shortfall) and purpose in STEERING_PURPOSES
-            if trial.outcome is not TrialOutcome.INVALID and not is_doubtful:
-                break
+        """Run a trial, and repeat it where one result must not decide. Return the last."""
+        tries = 0
+        while True:
+            trial = yield from self._run_trial(level, purpose)
+            if self._has_passed(trial):
+                return trial
+            is_short_and_safe = purpose is TrialPurpose.RISE and trial.outcome is not TrialOutcome.MARGIN
+            if is_short_and_safe or trial.outcome is TrialOutcome.INVALID:
+                tries += 1
+                if tries >= TRIES:
+                    return trial
+            elif purpose is TrialPurpose.RISE and tries:
+                return trial  # A margin at a level that has just failed is no coincidence.
+            elif self._may_retry(trial):
+                self.retried.add(trial.outcome)
+            else:
+                return trial
+
+    def _may_retry(self, trial: SearchTrial) -> bool:
+        """One stall or slow fsync is no limit. But a repeated margin could fire the gate, so that is risked once."""
+        if trial.outcome is TrialOutcome.MARGIN and self.rules.has_final_margins:
+            return False
+        return trial.is_transient and trial.outcome not in self.retried
+
+    def _run_trial(self, level: int, purpose: TrialPurpose) -> _Trials[SearchTrial]:
+        self._check_budget(level, purpose)
+        bad = None if self.limit is None else self.limit.level
+        barred = len(self.ramp.levels) if bad is None else bad
+        good_levels = [trial.level for trial in self.trials if self._has_passed(trial) and 0 <= trial.level < barred]
+        trial = yield NextTrial(level, purpose, max(good_levels, default=None), bad)
+        self.trials.append(trial)
         if any(gate.signal == trial.margin_signal and gate.action is GateAction.STOP for gate in self.rules.margins):
             # etcd's database does not shrink when the load ends, so a lower level would only fill it further.
-            raise _EtcdSpaceError(trial.detail)
-        if trial.margin_signal == LEADER_CHANGES_SIGNAL:
-            # The next election fires a gate without any warning, so the search keeps well below this level.
-            rises = _DESCENT_RISES if self.good is None else 1
-            self.highest_safe = min(self.highest_safe, max(0, level - rises * self.ramp.stride))
-        if trial.is_good:
-            self.good = max(level, self.good or 0)
-            if trial.shortfall:
-                self.top = min(self.top, level)
-                self.shortfalls.append(trial)
-        elif trial.outcome is not TrialOutcome.MISSED:
-            # After a margin, a repeat could fire the gate. Above a level that cannot be measured, nothing is safe (I4).
-            self._rule_out(trial)
+            raise _SearchEndError(RampStopReason.ETCD_SPACE, trial.detail)
         return trial
-
-    def _rule_out(self, trial: SearchTrial) -> None:
-        if self.lowest_bad is None or trial.level < self.lowest_bad.level:
-            self.lowest_bad = trial
-        below = [other.level for other in self.trials if other.is_good and 0 <= other.level < self.lowest_barred]
-        self.good = max(below, default=None)
 
     def _check_budget(self, level: int, purpose: TrialPurpose) -> None:
         steps = [trial for trial in self.trials if trial.level != IDLE_LEVEL]
         if len(steps) >= self.ramp.max_steps:
-            raise _BudgetError(f"all {len(steps)} planned steps were used")
+            raise _SearchEndError(RampStopReason.STEP_LIMIT, f"all {len(steps)} planned steps were used")
         used = sum(trial.value * compute_trial_s(trial.purpose, self.hold_s) for trial in steps)
         needed = self.ramp.levels[level].value * compute_trial_s(purpose, self.hold_s)
         budget = math.inf if self.rules.load_budget is None else self.rules.load_budget
         if used + needed > budget:
-            raise _BudgetError(f"a step at {format_level(self.ramp, level)} would exceed the plan's budget of writes")
+            detail = f"a step at {format_level(self.ramp, level)} would exceed the plan's budget of writes"
+            raise _SearchEndError(RampStopReason.STEP_LIMIT, detail)
 
     def _conclude(self) -> RampStop:
-        bad = self.lowest_bad
-        if self.confirmed is None:
-            assert bad is not None
-            detail = f"at {format_level(self.ramp, bad.level)}, {bad.detail}"
-            if bad.level > 0:
-                return RampStop(RampStopReason.UNCONFIRMED, f"no level could be confirmed; {detail}", None, bad.step)
-            return RampStop(_STOP_REASONS[bad.outcome], f"the lowest level is not good: {detail}", None, bad.step)
-        for trial in reversed(self.shortfalls):
-            if self.confirmed >= trial.level:
-                return RampStop(RampStopReason.SHORTFALL, trial.shortfall, self.confirmed, trial.step)
-        if bad is None:
+        limit = self.limit if self.confirmed is not None else self.trials[-1]
+        if limit is None:
             return RampStop(RampStopReason.CEILING, "it reached its ceiling", self.confirmed)
-        detail = f"at {format_level(self.ramp, bad.level)}, {bad.detail}"
-        return RampStop(_STOP_REASONS[bad.outcome], detail, self.confirmed, bad.step)
+        reason = RampStopReason.SATURATED if limit.is_saturated else _STOP_REASONS[limit.outcome]
+        detail = f"at {format_level(self.ramp, limit.level)}, {limit.detail or limit.shortfall}"
+        if self.confirmed is not None:
+            return RampStop(reason, detail, self.confirmed, limit.step)
+        if limit.level > 0:
+            return RampStop(RampStopReason.UNCONFIRMED, f"no level could be confirmed; {detail}", None, limit.step)
+        return RampStop(reason, f"the lowest level is not good: {detail}", None, limit.step)

@@ -6,23 +6,22 @@ from dataclasses import replace
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.common.units import format_duration
 from stressor.controller import effects as fx
+from stressor.controller.backlog import MAX_IN_FLIGHT, compute_max_in_flight
 from stressor.controller.capacity_rule import NextTrial, choose_next_trial
 from stressor.controller.capacity_state import QUIET_LIMIT_S, QUIET_S, CapacityState
 from stressor.controller.capacity_trial import describe_probe_silence, judge_step, plan_trial
 from stressor.controller.latency_log import LatencyLog
 from stressor.controller.proving import prepare_next_step
 from stressor.controller.ramp import format_level
-from stressor.controller.spare_steps import drop_steps, list_spare_steps, set_level, shorten_hold
+from stressor.controller.spare_steps import drop_steps, list_spare_steps, set_level, set_param, shorten_hold
 from stressor.controller.state import RunState
 from stressor.controller.stop import Decision
-from stressor.model import Ramp, RampStop, RampStopReason, Verdict
+from stressor.model import Objective, Ramp, RampStop, RampStopReason, Verdict
 
 _ACTIONS = {
     TrialPurpose.RISE: "rising to",
-    TrialPurpose.BISECT: "trying",
-    TrialPurpose.REPRODUCE: "repeating",
     TrialPurpose.CONFIRM: "confirming",
-    TrialPurpose.OUTLAST_STALLS: "the API stalled earlier, so holding",
+    TrialPurpose.RECHECK: "measuring the throughput again at",
 }
 _OUTCOMES = {
     TrialOutcome.GOOD: "is good",
@@ -55,9 +54,10 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
         return state, ()
     trial = judge_step(state, ramp, capacity.running)
     trials = (*capacity.trials, trial)
-    choice = choose_next_trial(ramp, capacity.hold_s, trials)
+    objective = state.plan.get_objective(state.step.phase)
+    choice = choose_next_trial(ramp, capacity.hold_s, trials, objective)
     if isinstance(choice, NextTrial):
-        choice = _find_time_budget_stop(ramp, capacity.hold_s, trials, at_s) or choice
+        choice = _find_time_budget_stop(ramp, capacity.hold_s, trials, objective, at_s) or choice
     if not is_quiet:
         detail = f"{QUIET_LIMIT_S:g} s after the load ended, requests still missed or were not measured"
         choice = RampStop(RampStopReason.NOT_RECOVERED, detail, limit_step=trial.step)
@@ -74,7 +74,9 @@ def decide_next_step(state: RunState, ramp: Ramp, at_s: float) -> Decision:
     return state, (decision, *skipped)
 
 
-def _find_time_budget_stop(ramp: Ramp, hold_s: float, trials: Sequence[SearchTrial], at_s: float) -> RampStop | None:
+def _find_time_budget_stop(
+    ramp: Ramp, hold_s: float, trials: Sequence[SearchTrial], objective: Objective, at_s: float
+) -> RampStop | None:
     """End a search that has used its time. The run's deadline does not allow for another step (I2)."""
     assert ramp.rules is not None
     budget_s = ramp.rules.time_budget_s
@@ -83,7 +85,7 @@ def _find_time_budget_stop(ramp: Ramp, hold_s: float, trials: Sequence[SearchTri
     if budget_s is None or elapsed_s < budget_s:
         return None
     # Conclude as if no planned step were left, so that a level that is already confirmed stays the answer.
-    stop = choose_next_trial(replace(ramp, max_steps=len(loaded)), hold_s, trials)
+    stop = choose_next_trial(replace(ramp, max_steps=len(loaded)), hold_s, trials, objective)
     assert isinstance(stop, RampStop)
     if stop.confirmed_level is not None:
         return stop
@@ -103,8 +105,12 @@ def _is_quiet(state: RunState, at_s: float) -> bool:
 
 def _prepare_trial(state: RunState, ramp: Ramp, index: int, trial: NextTrial) -> RunState:
     capacity = state.capacity
-    running = plan_trial(state.plan, state.step.phase, trial.purpose, capacity.hold_s, trial.spent_misses)
+    running = plan_trial(state.plan, state.step.phase, trial.purpose, capacity.hold_s)
     state = shorten_hold(set_level(state, index, ramp, trial.level), index, running.length_s)
+    if ramp.rules is not None and ramp.rules.backlog_metric:
+        objective = state.plan.get_objective(running.phase)
+        bound = compute_max_in_flight(ramp.levels[trial.level].value, capacity.trials, objective)
+        state = set_param(state, index, MAX_IN_FLIGHT, bound)
     return replace(state, capacity=CapacityState(capacity.trials, capacity.hold_s, running))
 
 
@@ -112,7 +118,12 @@ def _continue_search(
     state: RunState, ramp: Ramp, trial: SearchTrial, choice: NextTrial
 ) -> tuple[RunState, fx.RecordDecision]:
     state = _prepare_trial(state, ramp, state.step.index + 1, choice)
-    text = f"{_describe_trial(ramp, trial)}; {_ACTIONS[choice.purpose]} {format_level(ramp, choice.level)}"
+    action = _ACTIONS[choice.purpose]
+    if choice.purpose is trial.purpose and choice.level == trial.level:
+        action = "repeating"
+    elif choice.purpose is TrialPurpose.RISE and choice.level < trial.level:
+        action = "trying"
+    text = f"{_describe_trial(ramp, trial)}; {action} {format_level(ramp, choice.level)}"
     good, bad = (None if level is None else ramp.levels[level].value for level in (choice.good, choice.bad))
     decision = fx.RecordDecision(state.step.phase, text, trial=trial, good=good, bad=bad)
     return state, replace(decision, next_purpose=choice.purpose, next_level=choice.level)
@@ -138,4 +149,4 @@ def _describe_trial(ramp: Ramp, trial: SearchTrial) -> str:
 
 def describe_counts(trial: SearchTrial) -> str:
     p99 = "" if trial.p99_s is None else f", p99 {format_duration(trial.p99_s)}"
-    return f"{trial.missed} of {trial.sent} missed in {trial.held_s:.0f} s{p99}"
+    return f"{trial.total_missed} of {trial.total_sent} missed in {trial.held_s:.0f} s{p99}"

@@ -14,12 +14,16 @@ QUIET_LIMIT_S = 60.0
 
 @dataclass(frozen=True, slots=True)
 class RunningTrial:
-    """The trial that runs or comes next. It lasts `length_s`, and each server may have `allowed_misses`."""
+    """The trial that runs or comes next. It lasts `length_s`, and each server may have `allowed_misses`.
+
+    With `is_pooled`, that is for all servers together, because none gets enough requests to be judged alone.
+    """
 
     phase: str
     purpose: TrialPurpose
     length_s: float
     allowed_misses: int
+    is_pooled: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,6 +9,7 @@ from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpo
 from stressor.common.text import format_signal_value
 from stressor.common.units import format_duration
 from stressor.controller import events as ev
+from stressor.controller.backlog import MAX_IN_FLIGHT, is_backlog_full
 from stressor.controller.capacity_state import CapacityState, RunningTrial
 from stressor.controller.gate_margin import READY_SIGNAL, describe_unanswered_server
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
@@ -17,7 +18,17 @@ from stressor.controller.search_evidence import is_out_of_memory, list_load_prob
 from stressor.controller.search_state import compute_probe_wait_s
 from stressor.controller.state import RunState, Stage
 from stressor.controller.trial_limits import STEERING_PURPOSES, compute_trial_s, count_allowed_misses
-from stressor.model import PROBE_WRITE_SHARE, Comparison, LoadLimit, Objective, Plan, Ramp, Verdict
+from stressor.model import (
+    PROBE_WRITE_SHARE,
+    SEARCH_PROBE_PER_S,
+    Comparison,
+    LoadLimit,
+    Objective,
+    Plan,
+    Ramp,
+    SearchRules,
+    Verdict,
+)
 from stressor.objective.misses import count_misses
 from stressor.objective.windows import Span, evaluate_server
 
@@ -25,6 +36,8 @@ MIN_HELD_SHARE, MIN_STEERING_HELD_SHARE = 0.8, 0.5
 """Of a trial's length, with the load on all nodes. They do not start together."""
 MAX_STEERING_UNKNOWN_SHARE = 0.1
 """A trial that only steers is valid with this share of skipped requests."""
+MAX_UNSERVED_SHARE, MIN_UNSERVED_S = 0.01, 1.0
+"""A bounded generator may end a confirmation behind by this share of it, and in any case by this time."""
 
 
 def find_capacity_ramp(plan: Plan, phase: str) -> Ramp | None:
@@ -37,11 +50,13 @@ def get_judged_type(plan: Plan, phase: str) -> RequestType:
     return RequestType.WRITES if phase in plan.probe_write_phases else RequestType.READS
 
 
-def plan_trial(plan: Plan, phase: str, purpose: TrialPurpose, hold_s: float, spent_misses: int = 0) -> RunningTrial:
+def plan_trial(plan: Plan, phase: str, purpose: TrialPurpose, hold_s: float) -> RunningTrial:
     length_s = compute_trial_s(purpose, hold_s)
     share = PROBE_WRITE_SHARE if get_judged_type(plan, phase) is RequestType.WRITES else 1.0
-    allowed = count_allowed_misses(purpose, share * plan.probe_rate_per_s * length_s, plan.get_objective(phase))
-    return RunningTrial(phase, purpose, length_s, allowed - spent_misses)
+    is_pooled = plan.has_probe_budget(phase)
+    rate_per_s = SEARCH_PROBE_PER_S if is_pooled else plan.probe_rate_per_s
+    allowed = count_allowed_misses(purpose, share * rate_per_s * length_s, plan.get_objective(phase))
+    return RunningTrial(phase, purpose, length_s, allowed, is_pooled)
 
 
 def open_request_log(plan: Plan, phase: str, from_s: float) -> RequestLog:
@@ -79,7 +94,8 @@ def _record_unanswered_server(state: RunState, at_s: float) -> RunState:
     description = describe_unanswered_server(state.monitors, at_s)
     if not description:
         return state
-    return replace(state, search=replace(search, near_gate=description, near_signal=READY_SIGNAL))
+    search = replace(search, near_gate=description, near_signal=READY_SIGNAL, is_near_gate_transient=True)
+    return replace(state, search=search)
 
 
 def describe_probe_silence(state: RunState, at_s: float) -> str:
@@ -142,13 +158,15 @@ def _describe_miss(state: RunState, running: RunningTrial) -> str:
 
 
 def describe_excess_misses(requests: RequestLog, running: RunningTrial) -> str:
-    """Describe the server with the most misses if it has more than are allowed, or return ""."""
-    if requests.most_misses <= running.allowed_misses:
+    """Describe the misses if there are more than are allowed, or return ""."""
+    missed = requests.total_misses if running.is_pooled else requests.most_misses
+    if missed <= running.allowed_misses:
         return ""
     server, log = max(requests.servers.items(), key=lambda entry: entry[1].missed)
-    subject = requests.judged.removesuffix("s") if log.missed == 1 else requests.judged
+    subject = requests.judged.removesuffix("s") if missed == 1 else requests.judged
     within = format_duration(requests.objective.within_s)
-    text = f"{log.missed} {subject} to {server} failed or took over {within} (limit {running.allowed_misses})"
+    target = server if log.missed == missed else "the API servers"
+    text = f"{missed} {subject} to {target} failed or took over {within} (limit {running.allowed_misses})"
     return f"{text}; first error: {log.first_error}" if log.first_error else text
 
 
@@ -165,20 +183,50 @@ def judge_step(state: RunState, ramp: Ramp, running: RunningTrial) -> SearchTria
     trial = replace(trial, from_s=state.load_since_s or 0.0, achieved=_find_achieved(state, ramp.rules.achieved_metric))
     if margin := _describe_margin(state):
         signal = LEADER_CHANGES_SIGNAL if state.search.has_leader_changed else state.search.near_signal
-        return replace(trial, outcome=TrialOutcome.MARGIN, detail=margin, margin_signal=signal)
+        trial = replace(trial, outcome=TrialOutcome.MARGIN, detail=margin, margin_signal=signal)
+        return replace(trial, is_transient=_is_margin_transient(state))
     if miss := _describe_miss(state, running):
-        return replace(trial, outcome=TrialOutcome.MISSED, detail=miss)
+        return replace(trial, outcome=TrialOutcome.MISSED, detail=miss, is_transient=trial.has_stall)
     if state.capacity.probe_silence:
         # The load was killed for this, so its own result says nothing about its level.
         return replace(trial, outcome=TrialOutcome.INVALID, detail=state.capacity.probe_silence)
     limits = [limit for limit in ramp.rules.limits if not limit.is_shortfall]
     if miss := next(_list_load_misses(state, limits, value), ""):
-        return replace(trial, outcome=TrialOutcome.MISSED, detail=miss)
+        return replace(trial, outcome=TrialOutcome.MISSED, detail=miss, is_transient=trial.has_stall)
     gaps = (*list_load_problems(state), *_list_missing_metrics(state, ramp), *list_probe_gaps(state, running, hold))
     if gaps:
         return replace(trial, outcome=TrialOutcome.INVALID, detail=gaps[0])
-    shortfalls = [limit for limit in ramp.rules.limits if limit.is_shortfall]
-    return replace(trial, shortfall=next(_list_exceeded_limits(state, shortfalls, value), ""))
+    return _add_shortfall(state, ramp.rules, running, trial)
+
+
+def _is_margin_transient(state: RunState) -> bool:
+    """Return whether one stall or one slow fsync explains every margin that the trial reached."""
+    search, requests = state.search, state.capacity.requests
+    has_done_harm = state.capacity.load_margin or any(map(is_out_of_memory, state.finished))
+    if has_done_harm or search.has_leader_changed or search.outages.outage:
+        return False
+    if search.near_gate:
+        return search.is_near_gate_transient
+    return requests.has_stall
+
+
+def _add_shortfall(state: RunState, rules: SearchRules, running: RunningTrial, trial: SearchTrial) -> SearchTrial:
+    """Record why a good trial stayed below its level, and whether the cluster was the cause."""
+    limits = [limit for limit in rules.limits if limit.is_shortfall]
+    if rules.backlog_metric and running.purpose is TrialPurpose.CONFIRM:
+        served_share = 1 - max(MAX_UNSERVED_SHARE, MIN_UNSERVED_S / running.length_s)
+        limits = [replace(limit, limit=served_share) for limit in limits]
+    shortfall = next(_list_exceeded_limits(state, limits, trial.value), "")
+    if not shortfall:
+        return trial
+    trial = replace(trial, shortfall=shortfall, is_transient=trial.has_stall)
+    latency_s = _find_achieved(state, rules.backlog_metric)
+    if trial.achieved is None or latency_s is None:
+        return trial
+    if not is_backlog_full(trial.achieved, latency_s, float(state.step.params[MAX_IN_FLIGHT])):
+        return trial
+    served = f"the API served only {trial.achieved:.0f} a second, in {format_duration(latency_s)} on average"
+    return replace(trial, shortfall=served, is_saturated=True)
 
 
 def add_request_counts(state: RunState, trial: SearchTrial, hold: Span) -> SearchTrial:
@@ -196,6 +244,9 @@ def add_request_counts(state: RunState, trial: SearchTrial, hold: Span) -> Searc
     unknown = max(requests.unknown for requests in servers)
     missed, _ = rank_server(worst)
     sent = worst.sent + missed - worst.missed
+    total_sent = sum(requests.sent - requests.missed for requests in servers) + log.total_misses
+    p50_s = max((requests.p50_s for requests in servers if requests.p50_s is not None), default=None)
+    trial = replace(trial, total_sent=total_sent, total_missed=log.total_misses, p50_s=p50_s)
     return replace(trial, server=worst.server, sent=sent, missed=missed, p99_s=worst.p99_s, unknown=unknown)
 
 
@@ -213,10 +264,25 @@ def list_probe_gaps(state: RunState, running: RunningTrial, hold: Span) -> Itera
     servers = _count_all_servers(state, hold)
     if not servers:
         yield "the latency probe measured no request"
+    if running.is_pooled and len(servers) > 1:
+        # A server without any result owes an unknown number of requests, so the others cannot stand in for it (I4).
+        servers = [*(requests for requests in servers if not requests.sent), _pool_requests(servers)]
     for requests in servers:
         if not _has_enough_results(requests, running, log.objective):
             total = requests.sent + requests.unknown
             yield f"the probe measured only {requests.sent} of {total} {log.judged} to {requests.server}"
+
+
+def _pool_requests(servers: list[ServerRequests]) -> ServerRequests:
+    return ServerRequests(
+        server="the API servers",
+        sent=sum(requests.sent for requests in servers),
+        failed=sum(requests.failed for requests in servers),
+        slow=sum(requests.slow for requests in servers),
+        unknown=sum(requests.unknown for requests in servers),
+        p50_s=None,
+        p99_s=None,
+    )
 
 
 def _has_enough_results(requests: ServerRequests, running: RunningTrial, objective: Objective) -> bool:
@@ -225,7 +291,9 @@ def _has_enough_results(requests: ServerRequests, running: RunningTrial, objecti
     if running.purpose in STEERING_PURPOSES:
         return requests.unknown <= MAX_STEERING_UNKNOWN_SHARE * (requests.sent + requests.unknown)
     if running.purpose is TrialPurpose.CONFIRM:
-        return evaluate_server(requests, objective) is Verdict.PASS
+        # The allowance was set for the planned requests. Fewer may not show the objective with as many misses.
+        is_shown = requests.missed <= count_allowed_misses(running.purpose, requests.sent, objective)
+        return is_shown and evaluate_server(requests, objective) is Verdict.PASS
     # The trial must hold even if every unknown request missed (I11).
     return requests.missed + requests.unknown <= running.allowed_misses
 

@@ -53,13 +53,17 @@ class GrantRequests:
     last: bool = False
 
 
-@wire.names(tag="GrantProbe")
+@wire.names(tag="GrantProbe", optional=["rate_per_s"])
 @dataclass(frozen=True, slots=True)
 class GrantProbe:
-    """Allow the latency probe to start requests until `until_s`. The journal keeps only changes of `may_write`."""
+    """Allow the latency probe to start requests until `until_s`. The journal keeps only changes of `may_write`.
+
+    `rate_per_s` replaces the plan's `probe_rate_per_s`, unless it is None.
+    """
 
     until_s: float
     may_write: bool
+    rate_per_s: float | None = None
 
 
 @wire.names(tag="StopProbe")
@@ -137,7 +141,10 @@ class SetBaseline:
 @wire.names(tag="EndStep", optional=["reason"])
 @dataclass(frozen=True, slots=True)
 class EndStep:
-    """Have guards kill a step's load, without a tombstone. `reason` is empty when the command is repeated."""
+    """Have guards kill a step's load, without a tombstone. `reason` is empty when the command is repeated.
+
+    Without `hosts` it kills nothing, and records that the step's pods are drained early.
+    """
 
     step: int
     hosts: tuple[str, ...]

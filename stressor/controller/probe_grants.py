@@ -9,7 +9,7 @@ from stressor.controller.rate_limit import GRANT_LIFETIME_S
 from stressor.controller.search_state import compute_probe_wait_s
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision
-from stressor.model import Plan
+from stressor.model import SEARCH_PROBE_PER_S, Plan
 
 MAX_BASELINE_DELAY_S = 10.0
 """With the time limit for arming, this fits the allowance that a run's deadline makes before the baseline."""
@@ -40,7 +40,7 @@ def add_probe_effects(event: ev.Event, decision: Decision) -> Decision:
             state = _restart_baseline(state, event)
         return state.with_changes(probe_until_s=event.windows[-1].to_s), effects
     if isinstance(event, ev.Tick) and state.stage is not Stage.ARMING:
-        return state, (fx.GrantProbe(event.at_s + GRANT_LIFETIME_S, _may_write(state, event.at_s)), *effects)
+        return state, (_build_grant(state, event.at_s), *effects)
     return decision
 
 
@@ -63,11 +63,21 @@ def _restart_baseline(state: RunState, first: ev.ProbeMeasured) -> RunState:
     return replace(state, stage_since_s=state.stage_since_s + min(delay_s, MAX_BASELINE_DELAY_S))
 
 
-def _may_write(state: RunState, at_s: float) -> bool:
+def _build_grant(state: RunState, at_s: float) -> fx.GrantProbe:
+    plan, phase = state.plan, _find_probed_phase(state, at_s)
+    rate_per_s = None
+    if plan.has_probe_budget(phase):
+        # Behind a proxy the probe has one series, however many servers were planned.
+        servers = len(state.search.probe_until_s)
+        rate_per_s = SEARCH_PROBE_PER_S / servers if servers else plan.search_probe_rate_per_s
+    return fx.GrantProbe(at_s + GRANT_LIFETIME_S, phase in plan.probe_write_phases, rate_per_s)
+
+
+def _find_probed_phase(state: RunState, at_s: float) -> str:
     """The end of a cool-down is the next phase's baseline, and gets the same requests as that phase."""
     if state.capacity.running is not None and state.capacity.is_checking_idle:
-        return state.capacity.running.phase in state.plan.probe_write_phases
+        return state.capacity.running.phase
     step = state.step
     if state.stage is Stage.COOLING and at_s - state.stage_since_s >= step.cool_down_s - state.plan.baseline_s:
         step = next(iter(state.upcoming_steps), step)
-    return step.phase in state.plan.probe_write_phases
+    return step.phase

@@ -9,8 +9,8 @@ from stressor.model import DEFAULT_OBJECTIVE, Objective, ProbeWindow
 from stressor.objective.misses import count_misses, get_request_type
 from stressor.objective.windows import Span, count_requests
 
-STALL_MISSES = 3
-"""This many misses in one second are a stall: they are not independent, so a short hold says little about them."""
+STALL_MISSES, STALL_SPAN_S = 3, 2.5
+"""So many missed reads and writes, on any servers, in seconds that start this close together, are one stall."""
 SLOW_SHARE, SLOW_SECONDS = 0.5, 4
 """The safety margin: most requests take over this share of the objective's time, for this many seconds in a row. A
 queue is then building, and readiness would give only 1.5 s of warning."""
@@ -23,7 +23,7 @@ class ServerLog:
     windows: tuple[ProbeWindow, ...] = ()
     missed: int = 0
     first_error: str = ""
-    has_stall: bool = False
+    miss_times_s: tuple[float, ...] = ()
     slow_seconds: int = 0
     longest_slow: int = 0
 
@@ -42,8 +42,14 @@ class RequestLog:
         return max((log.missed for log in self.servers.values()), default=0)
 
     @property
+    def total_misses(self) -> int:
+        return sum(log.missed for log in self.servers.values())
+
+    @property
     def has_stall(self) -> bool:
-        return any(log.has_stall for log in self.servers.values())
+        times_s = sorted(at_s for log in self.servers.values() for at_s in log.miss_times_s)
+        spans = zip(times_s, times_s[STALL_MISSES - 1 :], strict=False)
+        return any(last_s - first_s <= STALL_SPAN_S for first_s, last_s in spans)
 
     def add_windows(self, windows: Iterable[ProbeWindow], to_s: float) -> "RequestLog":
         """Add the windows that start before `to_s`."""
@@ -62,9 +68,11 @@ class RequestLog:
         slow_limit = Objective(SLOW_SHARE * self.objective.within_s, self.objective.share)
         sent = missed = slow = 0
         first_error = log.first_error
+        miss_times_s = log.miss_times_s
         for window in windows:
+            count = count_misses(window, self.objective)
+            miss_times_s += (window.from_s,) * count.missed
             if get_request_type(window) is self.judged:
-                count = count_misses(window, self.objective)
                 sent += count.sent
                 missed += count.missed
                 slow += count_misses(window, slow_limit).slow
@@ -77,7 +85,7 @@ class RequestLog:
             windows=(*log.windows, *windows),
             missed=log.missed + missed,
             first_error=first_error,
-            has_stall=log.has_stall or missed >= STALL_MISSES,
+            miss_times_s=miss_times_s,
             slow_seconds=slow_seconds,
             longest_slow=max(log.longest_slow, slow_seconds),
         )

@@ -3,27 +3,21 @@
 from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.controller.capacity_rule import list_rises
 from stressor.controller.capacity_state import QUIET_S
-from stressor.controller.trial_limits import STALL_STEPS, TRIES, compute_trial_s
+from stressor.controller.trial_limits import compute_trial_s
 from stressor.model import Phase, Ramp, Step
 
 USUAL_STEP_OVERHEAD_S = 4.0
 """What a step takes on the lab beyond its planned time: starting its pods, and proving that they have ended."""
 MIN_TIME_BUDGET_S = 50 * 60.0
-"""Twice the longest usual search. With this, the six built-in searches end within a credential's common 8 hours."""
-MAX_DISTURBED_BUDGET_S = 100 * 60.0
-"""With more, the built-in suite on nodes with 250 pod slots would outlast those 8 hours."""
+"""With this, the six built-in searches end within a credential's common 8 hours."""
 _BUDGET_HOLDS, _BUDGET_USUAL_TIMES = 25, 2
-_BISECTIONS = 3
 _PURPOSES_IN_ORDER = tuple(TrialPurpose)
 
 
 def compute_time_budget_s(ramp: Ramp, phase: Phase) -> float:
     """Return how long a search may go on choosing trials. Long holds, and nodes that fill slowly, get more time."""
     usual_s = estimate_search_s(ramp, phase)
-    # Each step of the hold after a stall builds its load again. For pods held, that takes longer than a usual search.
-    stall_step_s = estimate_trial_s(ramp, phase, TrialPurpose.OUTLAST_STALLS, len(ramp.levels) - 1)
-    disturbed_s = min(usual_s + STALL_STEPS * stall_step_s, MAX_DISTURBED_BUDGET_S)
-    return max(MIN_TIME_BUDGET_S, _BUDGET_HOLDS * phase.hold_s, _BUDGET_USUAL_TIMES * usual_s, disturbed_s)
+    return max(MIN_TIME_BUDGET_S, _BUDGET_HOLDS * phase.hold_s, _BUDGET_USUAL_TIMES * usual_s)
 
 
 def estimate_search_s(ramp: Ramp, planned: Phase | Step) -> float:
@@ -49,22 +43,21 @@ def estimate_trial_s(ramp: Ramp, planned: Phase | Step, purpose: TrialPurpose, l
         return QUIET_S + length_s
     level_warm_up_s = ramp.levels[level].warm_up_s
     warm_up_s = planned.warm_up_s if level_warm_up_s is None else level_warm_up_s
-    wait_s = QUIET_S if purpose in (TrialPurpose.BISECT, TrialPurpose.REPRODUCE) else 0.0
     load_s = warm_up_s + length_s + ramp.levels[level].wind_down_s
-    return load_s + USUAL_STEP_OVERHEAD_S + max(wait_s, planned.cool_down_s)
+    return load_s + USUAL_STEP_OVERHEAD_S + planned.cool_down_s
 
 
 def _list_usual_trials(ramp: Ramp) -> list[tuple[TrialPurpose, int]]:
-    """List the trials of a search that rises to its ceiling, and finds a limit there if it can bisect."""
+    """List the trials of a search that rises to its ceiling, and finds a limit there if it is a rate."""
     rises = list_rises(ramp)
     ceiling = rises[-1]
     trials = [(TrialPurpose.IDLE_BEFORE, IDLE_LEVEL)]
-    trials += [(TrialPurpose.RISE, level) for level in rises[:-1]]
-    if ramp.stride > 1:
-        trials += [(TrialPurpose.BISECT, ceiling)] * _BISECTIONS
-        trials += [(TrialPurpose.REPRODUCE, ceiling)] * TRIES
+    is_rate = ramp.rules is not None and ramp.rules.is_rate
+    trials += [(TrialPurpose.RISE, level) for level in (rises if is_rate else rises[:-1])]
     # A low level may need several confirmations, and the answer is not known yet.
     middle_level = rises[len(rises) // 2]
     trials += [(TrialPurpose.CONFIRM, ceiling)] * ramp.levels[middle_level].confirm_steps
+    if is_rate:
+        trials.append((TrialPurpose.RECHECK, ceiling))
     trials.append((TrialPurpose.IDLE_AFTER, IDLE_LEVEL))
     return trials

@@ -4,7 +4,7 @@ from dataclasses import replace
 from itertools import takewhile
 
 from stressor.controller.state import RunState
-from stressor.model import Ramp, Step, Verdict
+from stressor.model import ParamValue, Ramp, Step, Verdict
 
 
 def list_spare_steps(state: RunState) -> tuple[Step, ...]:
@@ -17,6 +17,11 @@ def set_level(state: RunState, index: int, ramp: Ramp, level: int) -> RunState:
     warm_up_s = step.warm_up_s if chosen.warm_up_s is None else min(step.warm_up_s, chosen.warm_up_s)
     state = _replace_step(state, replace(step, params={**step.params, **chosen.params}, warm_up_s=warm_up_s))
     return replace(state, search=replace(state.search, level=level))
+
+
+def set_param(state: RunState, index: int, name: str, value: ParamValue) -> RunState:
+    step = state.plan.steps[index]
+    return _replace_step(state, replace(step, params={**step.params, name: value}))
 
 
 def shorten_hold(state: RunState, index: int, hold_s: float) -> RunState:

@@ -1,7 +1,7 @@
 """How long each trial of a capacity search lasts, and how many misses it may have.
 
 All lengths derive from the phase's `hold`, which is that of a confirmation. The figures in the comments are for the
-built-in 120 s, the default objective and six writes a second.
+built-in 120 s, the default objective and 5.5 writes a second.
 """
 
 import math
@@ -9,13 +9,11 @@ import math
 from stressor.common.search_results import TrialPurpose
 from stressor.model import DEFAULT_OBJECTIVE, Objective
 
-STEERING_PURPOSES = frozenset({TrialPurpose.RISE, TrialPurpose.BISECT})
-"""These short trials only choose the next level. No answer rests on them."""
+STEERING_PURPOSES = frozenset({TrialPurpose.RISE, TrialPurpose.BISECT, TrialPurpose.RECHECK})
+"""These short trials choose a level or measure a throughput. No answer rests on them."""
 CONFIRMING_PURPOSES = frozenset({TrialPurpose.CONFIRM, TrialPurpose.OUTLAST_STALLS})
-STALL_STEPS = 5
-"""A level that stalls disturbed is held this many more times: 600 s, twice the usual period of compactions."""
 TRIES = 2
-"""One burst of errors can fail any trial, so a level or the idle cluster is bad only if it fails twice."""
+"""One burst of errors can fail any trial, so a rise or the idle cluster is bad only if it fails twice."""
 FALSE_CONFIRMATION_RATE = 0.05
 """At most this share of confirmations pass a level that misses exactly as often as the objective allows."""
 _STEERING_SHARE, _MIN_STEERING_S = 1 / 8, 8.0
@@ -23,7 +21,7 @@ _CHECK_SHARE = 1 / 2
 
 
 def compute_trial_s(purpose: TrialPurpose, hold_s: float) -> float:
-    """Return 15 s to steer, 60 s to reproduce or to check the idle cluster, and 120 s to confirm."""
+    """Return 15 s to steer, 60 s to check the idle cluster, and 120 s to confirm."""
     if purpose in CONFIRMING_PURPOSES:
         return hold_s
     share = _STEERING_SHARE if purpose in STEERING_PURPOSES else _CHECK_SHARE
@@ -32,15 +30,11 @@ def compute_trial_s(purpose: TrialPurpose, hold_s: float) -> float:
 
 
 def count_allowed_misses(purpose: TrialPurpose, requests: float, objective: Objective) -> int:
-    """Return the misses that one server may have among `requests`: 0 to steer, 3 to reproduce and 2 to confirm.
-
-    For OUTLAST_STALLS, `requests` are those of one step, and the result is for all its steps together.
-    """
+    """Return the misses that are allowed among `requests`: 0 to steer, 3 for the idle cluster and 2 to confirm."""
     miss_rate = 1 - objective.share
     if purpose is TrialPurpose.CONFIRM:
         return _count_confirmable_misses(round(requests), miss_rate)
-    steps = STALL_STEPS if purpose is TrialPurpose.OUTLAST_STALLS else 1
-    return math.floor(round(miss_rate * requests * steps, 6))
+    return math.floor(round(miss_rate * requests, 6))
 
 
 def get_provable_share(objective: Objective) -> float:

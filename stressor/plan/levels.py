@@ -206,11 +206,15 @@ def _resolve_search(phase: Phase, written: RampRange, usable: UsableByHost) -> P
         achieved_metric=spec.achieved_metric,
         margins=(*spec.margins, *written.margins),
         load_budget=spec.compute_default_budget(phase.params) if written.load_budget is None else written.load_budget,
+        backlog_metric=spec.backlog_metric,
+        is_rate=spec.is_rate,
+        # Slow storage may be another cluster's too, and load that is blocked on it cannot be killed.
+        has_final_margins=workload.touches_storage,
     )
     stride = 1 if spec.start is None else LEVELS_PER_RISE
     ramp = Ramp(unit, levels, stride, 1, available, fills_memory=scale.fills_memory, rules=rules)
     most_confirm_steps = max(level.confirm_steps for level in levels)
-    max_steps = count_search_steps(len(list_rises(ramp)), most_confirm_steps, bisects=stride > 1)
+    max_steps = count_search_steps(len(list_rises(ramp)), most_confirm_steps)
     rules = replace(rules, time_budget_s=compute_time_budget_s(ramp, phase))
     return replace(phase, ramp=replace(ramp, max_steps=max_steps, rules=rules))
 

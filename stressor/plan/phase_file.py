@@ -138,6 +138,8 @@ def _build_suite(entry: SuiteEntry, inventory: Inventory | None, selected: Colle
             phases.append(_complete_search(_build_phase(phase, inventory), inventory))
     guard = GuardRules(entry.guard.beat, entry.guard.limits)
     suite = Suite(entry.suite, entry.baseline, tuple(phases), path, guard, entry.recover, entry.probe, entry.follow_up)
+    if "probe" not in entry.model_fields_set and any(map(is_capacity_search, phases)):
+        suite = replace(suite, has_probe_budget=True)
     return replace(suite, unmeasured=tuple(unmeasured))
 
 

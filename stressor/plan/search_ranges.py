@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import replace
 
 from stressor.common.units import try_parse_percent
-from stressor.controller.trial_limits import STALL_STEPS, TRIES
+from stressor.controller.capacity_rule import MAX_EXTRA_HOLDS, RETREAT_SHARES
 from stressor.model import ParamValue, Phase, Plan, RampRange
 from stressor.workloads.base.scaling import LoadScale, is_relative
 from stressor.workloads.base.search_spec import SearchSpec
@@ -20,9 +20,9 @@ LEVELS_PER_RISE = 5
 """With the default growth, levels lie 4.6% apart."""
 FLOOR_SHARE = 0.2
 """If its first level is bad, a search goes down as far as this share of it."""
-EQUAL_RISES = 4
-_BISECTION_STEPS, _NOISY_RISES, _CONFIRMED_LEVELS = 3, 3, 4
-"""The plan has steps for this many rises with a stray miss, and for confirmations at this many levels."""
+FILL_LEVELS = 4
+_SPARE_STEPS = 10
+"""For the trials that are repeated, the way down from a first level that is not good, and the recheck."""
 
 
 def is_capacity_search(phase: Phase) -> bool:
@@ -58,7 +58,10 @@ def validate_search_range(ramp: RampRange, workload: Workload) -> Iterator[tuple
     if growth is None or not MIN_GROWTH <= growth <= MAX_GROWTH:
         yield "growth", f"`growth` must be {MIN_GROWTH:.0%} to {MAX_GROWTH:.0%}: {ramp.growth!r}"
     if ramp.start is not None and spec.start is None:
-        yield "from", f"`from` cannot be used: a search of kind `{workload.kind}` rises by quarters of `to`"
+        yield (
+            "from",
+            f"`from` cannot be used: a search of kind `{workload.kind}` fills the node up to `to` in one trial",
+        )
         return
     problems = {}
     for key, value in (("from", ramp.start), ("to", ramp.ceiling)):
@@ -99,8 +102,8 @@ def list_search_amounts(
     whole = 100.0 if available is None else available
     ceiling = min(_resolve_amount(get_ceiling(ramp, spec), scale, whole), math.inf if available is None else available)
     if spec.start is None:
-        amounts = [ceiling * number / EQUAL_RISES for number in range(1, EQUAL_RISES + 1)]
-        return amounts, amounts[0]
+        amounts = [ceiling * number / FILL_LEVELS for number in range(1, FILL_LEVELS + 1)]
+        return amounts, ceiling
     if ramp.start is None:
         # A lowered ceiling is usually near a known limit, so the search must not start at it.
         start = min(_resolve_amount(spec.start, scale, whole), ceiling / 2)
@@ -116,8 +119,7 @@ def list_search_amounts(
     return [*(start * ratio**exponent for exponent in range(lowest, highest + 1)), ceiling], start
 
 
-def count_search_steps(rises: int, most_confirm_steps: int, *, bisects: bool) -> int:
+def count_search_steps(rises: int, most_confirm_steps: int) -> int:
     """Return the steps that a search may use. One that needs more is inconclusive."""
-    steps_per_miss = (_BISECTION_STEPS if bisects else 0) + TRIES
-    steering = rises + (1 + _NOISY_RISES if bisects else 1) * steps_per_miss
-    return steering + _CONFIRMED_LEVELS * TRIES + 2 * (most_confirm_steps - 1) + STALL_STEPS
+    confirmations = (1 + len(RETREAT_SHARES)) * most_confirm_steps + MAX_EXTRA_HOLDS
+    return rises + confirmations + _SPARE_STEPS

@@ -79,12 +79,14 @@ def read_boot_time_s() -> float:
     return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
-def generate_schedule(settings: ProbeSettings, start_s: float, rng: random.Random) -> Iterator[_DueRequest]:
+def generate_schedule(
+    verbs: Sequence[ProbeVerb], get_rate_per_s: Callable[[], float], start_s: float, rng: random.Random
+) -> Iterator[_DueRequest]:
     """Yield requests at intervals of 0.5 to 1.5 times the mean, so that they cannot lock onto a periodic stall."""
     due_s = start_s
     while True:
-        for verb in rng.sample(settings.verbs, len(settings.verbs)):
-            due_s += rng.uniform(0.5, 1.5) / settings.rate_per_s
+        for verb in rng.sample(verbs, len(verbs)):
+            due_s += rng.uniform(0.5, 1.5) / get_rate_per_s()
             yield _DueRequest(due_s, verb)
 
 
@@ -109,7 +111,9 @@ class ProbeEngine:
         """Send the granted requests and `report` each finished second, until `stop` is called."""
         rng = random.Random()
         now_s = wake_s = read_boot_time_s()
-        schedules = {client: generate_schedule(self.settings, now_s, rng) for client in self._clients}
+        schedules = {
+            client: generate_schedule(self.settings.verbs, self._get_rate_per_s, now_s, rng) for client in self._clients
+        }
         upcoming = {client: next(schedule) for client, schedule in schedules.items()}
         while not self.stopped.is_set():
             previous_s, now_s = now_s, read_boot_time_s()
@@ -136,6 +140,9 @@ class ProbeEngine:
     def is_granted(self, verb: ProbeVerb, at_s: float) -> bool:
         grant = self.grant
         return not self.stopped.is_set() and at_s < grant.until_s and (grant.may_write or verb is not ProbeVerb.WRITE)
+
+    def _get_rate_per_s(self) -> float:
+        return min(self.settings.rate_per_s, self.grant.rate_per_s or math.inf)
 
     def _dispatch_request(self, client: "_ServerClient", due: _DueRequest, now_s: float) -> None:
         verb = ProbeVerb.GET if due.verb is ProbeVerb.WRITE and not self.grant.may_write else due.verb

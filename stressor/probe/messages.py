@@ -57,11 +57,15 @@ class CredentialRejected:
 
 
 class Grant(NamedTuple):
-    """Permission to start requests before `until_s`, on the first `object_count` ConfigMaps of each server."""
+    """Permission to start requests before `until_s`, on the first `object_count` ConfigMaps of each server.
+
+    `rate_per_s` can lower the rate with which the probe was started.
+    """
 
     until_s: float
     may_write: bool
     object_count: int = OBJECTS_PER_SERVER
+    rate_per_s: float | None = None
 
 
 Message = Grant | Credential | Ready | CredentialRejected | list[ProbeWindow]
@@ -116,7 +120,7 @@ def receive_message(channel: socket.socket) -> Message | None:
 def _encode_message(message: Message) -> tuple[object, ...]:
     match message:
         case Grant():
-            return "grant", message.until_s, message.may_write, message.object_count
+            return "grant", message.until_s, message.may_write, message.object_count, message.rate_per_s
         case Credential():
             return "credential", message.authorization, message.client_pem.hex(), message.expires_unix_s
         case list():
@@ -127,8 +131,8 @@ def _encode_message(message: Message) -> tuple[object, ...]:
 
 def _decode_message(fields: list[Any]) -> Message:
     match fields:
-        case "grant", until_s, may_write, object_count:
-            return Grant(until_s, may_write, object_count)
+        case "grant", until_s, may_write, object_count, rate_per_s:
+            return Grant(until_s, may_write, object_count, rate_per_s)
         case "credential", authorization, client_pem, expires_unix_s:
             return Credential(authorization, bytes.fromhex(client_pem), expires_unix_s)
         case "windows", *windows:

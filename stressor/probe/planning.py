@@ -6,7 +6,7 @@ from itertools import pairwise
 
 from stressor.common.bystanders import describe_bystander_remedy
 from stressor.kube.model import AccessQuery, AccessResult
-from stressor.model import Inventory, Plan, Role
+from stressor.model import SEARCH_PROBE_PER_S, Inventory, Plan, Role
 from stressor.probe import spec
 from stressor.storage.isolation import check_bystanders_declared
 
@@ -21,6 +21,10 @@ def list_probe_hosts(inventory: Inventory) -> tuple[str, ...]:
     return tuple(host.name for host in inventory.hosts if host.apiserver_url and Role.BYSTANDER not in host.roles)
 
 
+def _count_probed_servers(inventory: Inventory) -> int:
+    return min(max(1, len(list_probe_hosts(inventory))), spec.MAX_SERVERS)
+
+
 def list_needed_permissions(namespace: str, inventory: Inventory) -> tuple[AccessQuery, ...]:
     return spec.list_probe_permissions(namespace, max(1, len(list_probe_hosts(inventory))))
 
@@ -30,7 +34,7 @@ def list_extra_object_checks(namespace: str, inventory: Inventory) -> tuple[Acce
 
     The last object of each server stands for the others: 200 access reviews would time out on a distant cluster.
     """
-    server_count = min(max(1, len(list_probe_hosts(inventory))), spec.MAX_SERVERS)
+    server_count = _count_probed_servers(inventory)
     names = [spec.list_object_names(server_index)[-1] for server_index in range(server_count)]
     return tuple(AccessQuery("patch", "configmaps", namespace=namespace, name=name, is_optional=True) for name in names)
 
@@ -67,6 +71,13 @@ def add_probe(plan: Plan, rate_per_s: float, inventory: Inventory, storage_kinds
     return select_write_phases(plan, storage_kinds, find_read_only_reason(inventory))
 
 
+def share_probe_budget(plan: Plan, inventory: Inventory) -> Plan:
+    """Divide the probe's requests in a capacity search among the API servers."""
+    if not plan.probe_rate_per_s or not any(ramp.rules for ramp in plan.ramps.values()):
+        return plan
+    return replace(plan, search_probe_rate_per_s=SEARCH_PROBE_PER_S / _count_probed_servers(inventory))
+
+
 def select_write_phases(plan: Plan, storage_kinds: Collection[str], read_only_reason: str) -> Plan:
     """Let the probe write in all but storage phases, or in none if there is a reason."""
     phases = () if read_only_reason else (step.phase for step in plan.steps if step.kind not in storage_kinds)
@@ -85,7 +96,8 @@ def describe_missing_permission(results: Sequence[AccessResult]) -> str:
 
 
 def remove_probe(plan: Plan, reason: str) -> Plan:
-    return replace(plan, probe_rate_per_s=0.0, probe_write_phases=(), probe_note=f"off: {reason}")
+    plan = replace(plan, probe_rate_per_s=0.0, search_probe_rate_per_s=0.0)
+    return replace(plan, probe_write_phases=(), probe_note=f"off: {reason}")
 
 
 def describe_probe(plan: Plan) -> str:
@@ -97,7 +109,10 @@ def describe_probe(plan: Plan) -> str:
 
 def _list_probe_facts(plan: Plan) -> Iterator[str]:
     servers = "the API endpoint" if plan.workers_only else "each API server"
-    yield f"{plan.probe_rate_per_s:g} requests/s to {servers}"
+    if not all(plan.has_probe_budget(step.phase) for step in plan.steps):
+        yield f"{plan.probe_rate_per_s:g} requests/s to {servers}"
+    if plan.search_probe_rate_per_s:
+        yield f"{SEARCH_PROBE_PER_S:g} requests/s in all during a search"
     if not plan.probe_write_phases:
         yield plan.probe_note or "it only reads during storage phases"
         return

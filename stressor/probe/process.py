@@ -68,9 +68,16 @@ class ProbeProcess:
         """Wait until the connections are open, the process has ended or READY_LIMIT_S has passed."""
         self._ready.wait(READY_LIMIT_S)
 
-    def grant(self, until_s: float, *, may_write: bool, object_count: int = OBJECTS_PER_SERVER) -> None:
+    def grant(
+        self,
+        until_s: float,
+        *,
+        may_write: bool,
+        object_count: int = OBJECTS_PER_SERVER,
+        rate_per_s: float | None = None,
+    ) -> None:
         if not self._stopped.is_set():
-            messages.send_message(self._channel, Grant(until_s, may_write, object_count))
+            messages.send_message(self._channel, Grant(until_s, may_write, object_count, rate_per_s))
 
     def stop(self) -> None:
         """End the probe for good (I3). It sees the same end of the channel as when this process is killed."""

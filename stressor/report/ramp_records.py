@@ -36,14 +36,16 @@ def _parse_ramp(data: RecordData) -> Ramp:
 def _parse_level(data: RecordData, value: float) -> RampLevel:
     params = {name: p for name, p in get_mapping(data, "params").items() if isinstance(p, str | int | float)}
     confirm_steps = get_int(data, "confirm_steps") or 1
-    return RampLevel(value, params, warm_up_s=get_number(data, "warm_up_s"), confirm_steps=confirm_steps)
+    warm_up_s, usual_fill_s = get_number(data, "warm_up_s"), get_number(data, "usual_fill_s")
+    return RampLevel(value, params, warm_up_s=warm_up_s, confirm_steps=confirm_steps, usual_fill_s=usual_fill_s)
 
 
 def _parse_rules(data: RecordData) -> SearchRules | None:
     """Reports need only what shows the search's path. The trials carry the effect of the other rules."""
     if not data:
         return None
-    return SearchRules(get_number(data, "growth") or 0.0, get_int(data, "first_level") or 0)
+    is_rate = data.get("is_rate") is True
+    return SearchRules(get_number(data, "growth") or 0.0, get_int(data, "first_level") or 0, is_rate=is_rate)
 
 
 def parse_decision(data: RecordData) -> RecordDecision:

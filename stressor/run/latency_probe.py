@@ -96,7 +96,9 @@ class LatencyProbe:
             self._report_problem(f"cannot start: {NO_THREAD}")
         if self._object_count:
             until_s = self._run.clock.anchor_s + effect.until_s
-            self._process.grant(until_s, may_write=effect.may_write, object_count=self._object_count)
+            self._process.grant(
+                until_s, may_write=effect.may_write, object_count=self._object_count, rate_per_s=effect.rate_per_s
+            )
 
     def observe_event(self, _state: RunState, _event: ev.Event, effects: tuple[fx.Effect, ...]) -> None:
         self._has_run_cleanup |= any(isinstance(effect, fx.CleanUp) for effect in effects)

@@ -11,6 +11,7 @@ from stressor.workloads.api import rates, spec
 from stressor.workloads.api.step_stats import API_SERVED_TOPIC
 from stressor.workloads.base import api_rate
 from stressor.workloads.base.analysis import PhaseEvidence
+from stressor.workloads.base.api_answer import add_write_rates
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import Params
 
@@ -28,10 +29,12 @@ def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
 
 def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     """Add the scope. At the generator's cap no higher ceiling can be set, so the generator ended the search."""
+    write_percent = spec.get_write_percent(cast(Params, phase.steps[0].params))
+    result = add_write_rates(phase, result, write_percent * len(phase.steps[0].nodes))
     assert phase.ramp is not None
     assert result.capacity is not None
     assert result.capacity.search is not None
-    writes = api_rate.describe_writes(spec.get_write_percent(cast(Params, phase.steps[0].params)))
+    writes = api_rate.describe_writes(write_percent)
     capacity = replace(result.capacity, scope=f"{_describe_target(phase)}, {writes}")
     summary = result.capacity.search
     if summary.ended_by is SearchLimit.CEILING and phase.ramp.levels[-1].value >= spec.MAX_RATE_PER_S:
@@ -58,5 +61,6 @@ SEARCH = SearchSpec(
     ceiling=spec.MAX_RATE_PER_S,
     build_limits=build_limits,
     achieved_metric=api_rate.OFFERED,
+    is_rate=True,
     complete_result=complete_result,
 )

@@ -22,6 +22,8 @@ MADE, FAILED, REFUSED = "requests_made_count", "requests_failed_count", "request
 OFFERED, IN_FLIGHT = api_rate.OFFERED, "requests_in_flight_count"
 WRITES_MADE, WRITE_ERRORS = "writes_made_count", "writes_error_count"
 READ_P99 = "reads_p99_s"
+MEAN_LATENCY = "requests_mean_latency_s"
+"""Of the reads or the writes, whichever were slower, and of a node's slowest pod."""
 START_SPREAD = "start_spread_s"
 _STARTED, _READ_BUCKET, _WRITE_BUCKET = "started_unix_s", "bucket_", "write_bucket_"
 _DENIED_STATUSES = ("401", "403", "404")
@@ -85,6 +87,7 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
         metrics[FAILED] += report.failed
         metrics[REFUSED] += report.refused
         metrics[IN_FLIGHT] += report.get_seconds("latencies", "total") / max(report.ran_s, requested_s)
+        metrics[MEAN_LATENCY] = max(metrics[MEAN_LATENCY], report.get_seconds("latencies", "total") / report.made)
         prefix = _READ_BUCKET if report is reads else _WRITE_BUCKET
         metrics.update({f"{prefix}{bound}": count for bound, count in report.buckets.items() if count})
         if report.failed:
@@ -116,7 +119,7 @@ def add_up_pods(results: Collection[LoadResult]) -> PodTotals:
     """
     totals = defaultdict[str, float](float)
     for name, value in (item for result in results for item in result.metrics.items()):
-        totals[name] += value
+        totals[name] = max(totals[name], value) if name == MEAN_LATENCY else totals[name] + value
     if starts_s := [result.metrics[_STARTED] for result in results if result.metrics]:
         del totals[_STARTED]
         totals[START_SPREAD] = max(starts_s) - min(starts_s)

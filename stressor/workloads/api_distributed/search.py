@@ -10,6 +10,7 @@ from stressor.model import Comparison, LoadLimit, Objective, Verdict
 from stressor.workloads.api_distributed import budget, parse, spec
 from stressor.workloads.base import api_rate
 from stressor.workloads.base.analysis import PhaseEvidence
+from stressor.workloads.base.api_answer import add_write_rates
 from stressor.workloads.base.search_result import BELOW_LOWEST_LEVEL, find_limit_trial
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import Params
@@ -30,6 +31,7 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
         target += " together"
     scope = f"{target}, {api_rate.describe_writes(spec.get_write_percent(params))}"
     result = replace(result, capacity=replace(result.capacity, scope=scope))
+    result = add_write_rates(phase, result, spec.get_write_percent(params))
     if _has_generator_run_out_of_memory(phase):
         return _blame_generator(result)
     return result
@@ -65,6 +67,8 @@ SEARCH = SearchSpec(
     is_only_ramp=True,
     build_limits=build_limits,
     achieved_metric=api_rate.OFFERED,
+    is_rate=True,
+    backlog_metric=parse.MEAN_LATENCY,
     compute_default_budget=budget.compute_default_budget,
     complete_result=complete_result,
 )

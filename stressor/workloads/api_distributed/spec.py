@@ -4,6 +4,7 @@ import math
 from collections.abc import Mapping
 from urllib.parse import urlsplit
 
+from stressor.controller.backlog import MAX_BACKLOG_S, MAX_IN_FLIGHT
 from stressor.kube.job import MIB, LoadRequirements
 from stressor.model import ParamValue
 from stressor.workloads.api_distributed.histogram import format_bucket_bounds
@@ -34,8 +35,6 @@ MIN_WRITE_PERCENT, MAX_WRITE_PERCENT = 10, 90
 """At the lowest rate, reads and writes then each have one request a second."""
 OPEN_LOOP, SERVER_NAMES = "open_loop", "server_names"
 """Parameters that planning adds to the steps of a search. A phase file cannot set them."""
-OPEN_LOOP_IN_FLIGHT_S = 2
-"""A search allows the requests of this many seconds in flight, so that slower answers do not lower its rate."""
 HTTP2_STREAMS = 100
 """The requests in flight that an API server allows on one connection by default."""
 
@@ -113,7 +112,8 @@ def count_objects(params: Params) -> int:
 def count_connections(params: Params) -> int:
     """Return one pod's limit on requests in flight."""
     if params.get(OPEN_LOOP) and "connections" not in params:
-        return OPEN_LOOP_IN_FLIGHT_S * get_count(params, "requests_per_s")
+        planned = MAX_BACKLOG_S * get_count(params, "requests_per_s")
+        return parse_int_param(params.get(MAX_IN_FLIGHT, planned))
     return get_count(params, "connections")
 
 
@@ -153,7 +153,10 @@ def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
 def _format_rate_options(params: Params, percent: int) -> str:
     """Format vegeta's options for `percent` of the pod's requests. vegeta takes only a whole number of requests."""
     requests_per_100_s = get_count(params, "requests_per_s") * percent
-    in_flight = max(1, count_connections(params) * percent // 100)
+    exact_in_flight = count_connections(params) * percent / 100
+    # A search's bound is small, and rounding it down would lower the answer. A written one is never exceeded.
+    is_search_bound = MAX_IN_FLIGHT in params and "connections" not in params
+    in_flight = math.ceil(exact_in_flight) if is_search_bound else max(1, math.floor(exact_in_flight))
     connections = in_flight
     # A load balancer may speak only HTTP/1.1, where few connections would limit the rate.
     if params.get(OPEN_LOOP) and LOAD_BALANCER_REASON not in params:

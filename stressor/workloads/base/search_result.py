@@ -17,6 +17,7 @@ from stressor.common.search_results import (
     list_good_trials_since_miss,
 )
 from stressor.common.text import format_name_list
+from stressor.controller.capacity_rule import find_peak_throughput
 from stressor.controller.ramp import format_level
 from stressor.controller.trial_limits import CONFIRMING_PURPOSES, count_needed_requests, get_provable_share
 from stressor.model import Ramp, RampStop, RampStopReason, Verdict
@@ -32,13 +33,16 @@ FEW_POD_STARTS = "pod-starts-few"
 _LIMITS = {
     RampStopReason.BRACKETED: SearchLimit.OBJECTIVE,
     RampStopReason.NEAR_GATE: SearchLimit.MARGIN,
+    RampStopReason.SATURATED: SearchLimit.SATURATED,
     RampStopReason.CEILING: SearchLimit.CEILING,
     RampStopReason.SHORTFALL: SearchLimit.GENERATOR,
     RampStopReason.INVALID_STEP: SearchLimit.NOT_MEASURED,
 }
+_CLUSTER_LIMITS = (SearchLimit.OBJECTIVE, SearchLimit.MARGIN, SearchLimit.SATURATED)
 _FAILURE_CODES = {
     RampStopReason.BRACKETED: BELOW_LOWEST_LEVEL,
     RampStopReason.NEAR_GATE: BELOW_LOWEST_LEVEL,
+    RampStopReason.SATURATED: BELOW_LOWEST_LEVEL,
     RampStopReason.OUT_OF_MEMORY: "capacity-out-of-memory",
 }
 """Without an answer, these ends fail the phase. Every other leaves it inconclusive."""
@@ -69,6 +73,8 @@ def evaluate_search(phase: PhaseEvidence, spec: SearchSpec) -> PhaseResult:
 
 def _find_component(phase: PhaseEvidence, spec: SearchSpec) -> LimitingComponent:
     """Join what the load and the signals show. A slow etcd slows the load too, so the load's view must not hide it."""
+    if _is_limit_one_disturbance(phase):
+        return LimitingComponent()
     confirmed = next(iter(list_confirmations(phase)), None)
     from_signals = find_limiting_component(phase, find_limit_trial(phase), confirmed)
     from_load = spec.find_component(phase)
@@ -169,15 +175,46 @@ def find_limit_trial(phase: PhaseEvidence) -> SearchTrial | None:
     return next((trial for trial in phase.trials if step is not None and trial.step == step), None)
 
 
+def _is_limit_one_disturbance(phase: PhaseEvidence) -> bool:
+    """Return whether the search ended on a stall or slow fsync that it could not repeat. That shows no limit (I12)."""
+    limit = find_limit_trial(phase)
+    if limit is None or not limit.is_transient:
+        return False
+    for trial in phase.trials:
+        if trial is not limit and trial.level == limit.level and (trial.shortfall or not trial.is_good):
+            return False
+    return True
+
+
+def _add_totals(summary: SearchSummary, confirmations: Sequence[SearchTrial]) -> SearchSummary:
+    """Add the requests to all servers, which the journals of 0.2 lack."""
+    sent = missed = 0
+    for trial in confirmations:
+        if trial.total_sent is None or trial.total_missed is None:
+            return summary
+        sent += trial.total_sent
+        missed += trial.total_missed
+    return replace(summary, total_sent=sent, total_missed=missed)
+
+
+def _add_throughputs(summary: SearchSummary) -> SearchSummary:
+    reached_after = None
+    for trial in summary.trials:
+        if trial.purpose is TrialPurpose.RECHECK and trial.is_good:
+            reached_after = trial.achieved
+    return replace(summary, reached_before=find_peak_throughput(summary.trials), reached_after=reached_after)
+
+
 def _add_answer(phase: PhaseEvidence, ramp: Ramp, stop: RampStop, spec: SearchSpec, result: PhaseResult) -> PhaseResult:
     confirmations = list_confirmations(phase)
     achieved = [trial.achieved for trial in confirmations if trial.achieved is not None]
     carried = min((confirmations[0].value, *achieved))
     ended_by, limit_trial = _LIMITS[stop.reason], find_limit_trial(phase)
-    is_bounded = limit_trial is not None and ended_by in (SearchLimit.OBJECTIVE, SearchLimit.MARGIN)
+    is_bounded = ended_by in _CLUSTER_LIMITS and not _is_limit_one_disturbance(phase)
     exceeded = limit_trial.value if limit_trial is not None and is_bounded else None
     p99s_s = [trial.p99_s for trial in confirmations if trial.p99_s is not None]
-    has_long_hold = any(trial.purpose is TrialPurpose.OUTLAST_STALLS for trial in confirmations)
+    # 0.2 called a search disturbed only after its long hold. Its trials have no totals.
+    counts_stalls = any(trial.total_sent or trial.purpose is TrialPurpose.OUTLAST_STALLS for trial in confirmations)
     has_stall = any(trial.has_stall and trial.level <= confirmations[0].level for trial in phase.trials)
     assert result.capacity is not None
     assert result.capacity.search is not None
@@ -188,8 +225,11 @@ def _add_answer(phase: PhaseEvidence, ramp: Ramp, stop: RampStop, spec: SearchSp
         sent=sum(trial.sent for trial in confirmations),
         missed=sum(trial.missed for trial in confirmations),
         p99_s=max(p99s_s) if len(p99s_s) == len(confirmations) else None,
-        is_disturbed=has_long_hold and has_stall,
+        is_disturbed=counts_stalls and has_stall,
     )
+    summary = _add_totals(summary, confirmations)
+    if ramp.rules is not None and ramp.rules.is_rate and ended_by is not SearchLimit.CEILING:
+        summary = _add_throughputs(summary)
     limited_by = "" if limit_trial is None else limit_trial.detail or limit_trial.shortfall
     capacity = replace(result.capacity, carried=carried, exceeded=exceeded, limited_by=limited_by, search=summary)
     return replace(
@@ -207,7 +247,7 @@ def _note_few_requests(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult
     if capacity is None or capacity.search is None or capacity.carried is None:
         return result
     share = get_provable_share(phase.objective)
-    sent, needed = capacity.search.sent, count_needed_requests(share)
+    sent, needed = capacity.search.total_sent or capacity.search.sent, count_needed_requests(share)
     # Without any request the probe was off, and a longer hold would not help.
     if sent == 0 or sent >= needed:
         return result
@@ -242,7 +282,7 @@ def _find_highest_unrefuted(trials: Sequence[SearchTrial]) -> SearchTrial | None
     latest = {trial.level: trial for trial in trials if trial.level != IDLE_LEVEL}
     best = None
     for level in sorted(latest):
-        if not latest[level].is_good:
+        if not latest[level].is_good or latest[level].is_saturated:
             break
         best = latest[level]
     return best

@@ -20,7 +20,7 @@ class SearchSpec:
     measurement: str
     """The name of the answer in the history. It ends in the unit."""
     start: ParamValue | None
-    """None: the levels are quarters of the ceiling, and the search does not bisect between them."""
+    """None: the search fills the node up to the ceiling. After a miss, its levels are quarters of that."""
     ceiling: ParamValue
     is_only_ramp: bool = False
     """Whether the kind has no ramp by latency, so that every `ramp` of it is a capacity search."""
@@ -32,6 +32,10 @@ class SearchSpec:
     """Returns what the load itself must meet, besides the objective."""
     achieved_metric: str = ""
     """The metric of a node's result that gives the load's real size. The answer is never above it."""
+    is_rate: bool = False
+    """Whether the answer also gives the throughput before and after its confirmation."""
+    backlog_metric: str = ""
+    """The metric that gives the load's mean latency, if the load obeys `controller.backlog`."""
     margins: tuple[Gate, ...] = ()
     """Safety margins besides those of every search."""
     compute_default_budget: Callable[[Params], float | None] = lambda params: None

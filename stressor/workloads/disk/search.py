@@ -117,6 +117,7 @@ SEARCH = SearchSpec(
     build_limits=lambda params, objective: _LIMITS,
     # A level passes with 90% of its rate, so the level itself may be above what the disk can do.
     achieved_metric=_IOPS_METRIC,
+    is_rate=True,
     margins=spec.DISK_GATES,
     find_component=find_slow_disk,
     complete_result=complete_result,
