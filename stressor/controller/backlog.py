@@ -32,8 +32,8 @@ def compute_max_in_flight(rate_per_s: float, trials: Sequence[SearchTrial], obje
             # A confirmation keeps the bound with which its throughput was measured.
             highest_per_s = max(highest_per_s, trial.value)
     wanted_s = max(MIN_BACKLOG_S, IDLE_MEDIANS * idle_median_s)
-    backlog_s = min(wanted_s, MAX_OBJECTIVE_SHARE * objective.within_s, MAX_BACKLOG_S)
-    return math.ceil(round(highest_per_s * backlog_s, 6))
+    longest_s = min(MAX_OBJECTIVE_SHARE * objective.within_s, MAX_BACKLOG_S)
+    return math.ceil(round(min(highest_per_s * wanted_s, rate_per_s * longest_s), 6))
 
 
 def is_backlog_full(served_per_s: float, mean_latency_s: float, max_in_flight: float) -> bool:

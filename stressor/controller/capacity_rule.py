@@ -201,11 +201,12 @@ class _Search:
                 return trial
             good_trials = list_good_trials_since_miss(self.trials, level)
             holds = sum(other.purpose is TrialPurpose.CONFIRM for other in good_trials)
-            excess = self._describe_excess_misses(trial)
+            is_last_hold = holds >= needed_holds + MAX_EXTRA_HOLDS
+            excess = self._describe_excess_misses(trial, self._list_counted_trials(level, is_last_hold=is_last_hold))
             if holds >= needed_holds and not excess:
                 self.confirmed = level
                 return None
-            if holds >= needed_holds + MAX_EXTRA_HOLDS:
+            if is_last_hold:
                 raise _SearchEndError(RampStopReason.UNCONFIRMED, excess)
 
     def _record_limit(self, confirmation: SearchTrial) -> None:
@@ -214,22 +215,27 @@ class _Search:
         if not confirmation.is_good or (confirmation.shortfall and not was_saturated):
             self.limit = confirmation
 
-    def _describe_excess_misses(self, confirmation: SearchTrial) -> str:
-        """Describe how the search's requests together miss the objective, or return "".
+    def _list_counted_trials(self, level: int, *, is_last_hold: bool) -> list[SearchTrial]:
+        """Return the trials that must together meet the objective, before `level` is the answer.
 
-        With several tries, one confirmation can fall between the stalls of a cluster that has no capacity at all.
+        With several tries, one confirmation can fall between the stalls of a cluster that has no capacity at all. So
+        the failed ones count, until enough good holds in a row show that their higher load was the cause.
         """
+        if is_last_hold:
+            return [trial for trial in self.trials if trial.level <= level]
+        highest_good = max(trial.level for trial in self.trials if self._has_passed(trial))
+        return [trial for trial in self.trials if trial.purpose is not TrialPurpose.RISE or trial.level <= highest_good]
+
+    def _describe_excess_misses(self, confirmation: SearchTrial, trials: Sequence[SearchTrial]) -> str:
+        """Describe how the worst servers of `trials` together miss the objective, or return ""."""
         allowed_share = 1 - get_provable_share(self.objective)
         # However long it was, one stall counts only as much as it takes to fail a confirmation.
-        most_per_trial = math.ceil(allowed_share * confirmation.sent)
-        highest_good = max(trial.level for trial in self.trials if self._has_passed(trial))
+        most_per_stall = math.ceil(allowed_share * confirmation.sent)
         sent = missed = 0
-        for trial in self.trials:
-            is_overload = trial.purpose is TrialPurpose.RISE and trial.level > highest_good
-            if not is_overload:
-                sent += trial.sent
-                missed += min(trial.missed, most_per_trial)
-        if missed <= max(most_per_trial, allowed_share * sent):
+        for trial in trials:
+            sent += trial.sent
+            missed += min(trial.missed, most_per_stall) if trial.has_stall else trial.missed
+        if missed <= max(most_per_stall, allowed_share * sent):
             return ""
         return (
             f"over the whole search, at least {missed} of {sent} requests missed on the worst server"
@@ -245,8 +251,8 @@ class _Search:
         if has_margin or self.limit.outcome is TrialOutcome.INVALID:
             return
         highest_rise = max(trial.level for trial in list_good_rises(self.trials))
-        # At the confirmed level, the confirmation has already measured that.
-        if highest_rise > self.confirmed:
+        # The confirmation has measured its own level, and more than twice that load would be a jump into an overload.
+        if 0 < highest_rise - self.confirmed <= _DESCENT_RISES * self.ramp.stride:
             yield from self._run_trial(highest_rise, TrialPurpose.RECHECK)
 
     def _has_passed(self, trial: SearchTrial) -> bool:

@@ -45,7 +45,8 @@ def _parse_rules(data: RecordData) -> SearchRules | None:
     if not data:
         return None
     is_rate = data.get("is_rate") is True
-    return SearchRules(get_number(data, "growth") or 0.0, get_int(data, "first_level") or 0, is_rate=is_rate)
+    growth, first_level = get_number(data, "growth") or 0.0, get_int(data, "first_level") or 0
+    return SearchRules(growth, first_level, load_budget=get_number(data, "load_budget"), is_rate=is_rate)
 
 
 def parse_decision(data: RecordData) -> RecordDecision:

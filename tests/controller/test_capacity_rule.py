@@ -2,6 +2,7 @@
 
 import random
 from dataclasses import replace
+from itertools import pairwise
 
 import pytest
 
@@ -16,20 +17,17 @@ HOLD_S = 120.0
 LEVELS = tuple(RampLevel(100 * 1.25 ** (level / 5), {"level": level}) for level in range(31))
 RAMP = Ramp("requests/s", LEVELS, 5, 40, rules=SearchRules(0.25, first_level=15))
 QUARTERS = make_memory_search(16).ramp
-PURPOSES = {
-    "rise": TrialPurpose.RISE,
-    "bisect": TrialPurpose.BISECT,
-    "reproduce": TrialPurpose.REPRODUCE,
-    "confirm": TrialPurpose.CONFIRM,
-    "outlast": TrialPurpose.OUTLAST_STALLS,
-}
+RATE = replace(RAMP, rules=replace(RAMP.rules, is_rate=True, backlog_metric="latency_s"))
+WRITES_PER_S = 5.5 / 3
+IDLE = SearchTrial(TrialPurpose.IDLE_BEFORE, IDLE_LEVEL, 0.0, TrialOutcome.GOOD, sent=110)
 RESULTS = {
     "good": {"outcome": TrialOutcome.GOOD},
     "short": {"outcome": TrialOutcome.GOOD, "shortfall": "the generator fell behind"},
+    "saturated": {"outcome": TrialOutcome.GOOD, "shortfall": "the API fell behind", "is_saturated": True},
     "missed": {"outcome": TrialOutcome.MISSED, "missed": 1},
-    "stalled": {"outcome": TrialOutcome.MISSED, "missed": 9, "has_stall": True},
+    "stalled": {"outcome": TrialOutcome.MISSED, "missed": 9, "sent": 12, "has_stall": True, "is_transient": True},
     "margin": {"outcome": TrialOutcome.MARGIN},
-    "fsync": {"outcome": TrialOutcome.MARGIN, "margin_signal": "etcd_wal_fsync_p99_s"},
+    "fsync": {"outcome": TrialOutcome.MARGIN, "margin_signal": "etcd_wal_fsync_p99_s", "is_transient": True},
     "election": {"outcome": TrialOutcome.MARGIN, "margin_signal": LEADER_CHANGES_SIGNAL},
     "invalid": {"outcome": TrialOutcome.INVALID},
 }
@@ -37,139 +35,89 @@ RESULTS = {
 
 def make_trial(ramp, choice, result, step, **changes):
     value = ramp.levels[choice.level].value
-    return SearchTrial(choice.purpose, choice.level, value, step=step, **{**RESULTS[result], **changes})
+    served = 0.88 * value if "shortfall" in RESULTS[result] else value
+    counts = {"achieved": served, "sent": round(WRITES_PER_S * compute_trial_s(choice.purpose, HOLD_S))}
+    return SearchTrial(choice.purpose, choice.level, value, step=step, **{**counts, **RESULTS[result], **changes})
 
 
-def follow_script(script, ramp=RAMP, idle=()):
+def follow_script(script, ramp=RAMP, idle=(IDLE,)):
     """Check each "PURPOSE LEVEL [RESULT]" against the rule's choice. Return the trials and the choice after them."""
     trials = list(idle)
     for number, entry in enumerate(filter(None, script.split(", "))):
         purpose, level, result = (*entry.split(), "good")[:3]
         choice = choose_next_trial(ramp, HOLD_S, trials)
         assert isinstance(choice, NextTrial), (entry, choice)
-        assert (choice.purpose, choice.level) == (PURPOSES[purpose], int(level)), entry
+        assert (choice.purpose, choice.level) == (purpose, int(level)), entry
         trials.append(make_trial(ramp, choice, result, number))
     return trials, choose_next_trial(ramp, HOLD_S, trials)
 
 
-UP_TO_22 = "rise 15, rise 20, rise 25 margin, bisect 22, bisect 23 margin"
-CLIMB_TO_13 = (
-    f"{UP_TO_22}, confirm 22 stalled, confirm 22 margin, confirm 21 margin, confirm 19 margin, confirm 15 margin, "
-    "confirm 7" + ", outlast 7" * 5 + ", confirm 11, confirm 13"
-)
+DISK = replace(RAMP, rules=replace(RAMP.rules, is_rate=True, has_final_margins=True))
+UP_TO_20 = "rise 15, rise 20, rise 25 missed, rise 25 missed"
+SATURATED = "rise 15, rise 20, rise 25 saturated, rise 25 saturated"
+STALLS = "rise 15 stalled, rise 15, rise 20 stalled, rise 20, rise 25"
 SCRIPTS = {
-    "ceiling": ("rise 15, rise 20, rise 25, confirm 30", RampStopReason.CEILING, 30),
-    "miss is reproduced twice": (
-        "rise 15, rise 20 missed, bisect 17, bisect 18 missed, reproduce 18 missed, reproduce 18 missed, confirm 17",
-        RampStopReason.BRACKETED,
-        17,
+    "ceiling": (RAMP, "rise 15, rise 20, rise 25, confirm 30", "ceiling", 30),
+    "ceiling of a rate": (RATE, "rise 15, rise 20, rise 25, rise 30, confirm 30", "ceiling", 30),
+    "second miss": (RAMP, f"{UP_TO_20}, confirm 20", "bracketed", 20),
+    "stray miss": (RAMP, "rise 15, rise 20 missed, rise 20, rise 25, confirm 30", "ceiling", 30),
+    "stray shortfall": (RAMP, "rise 15, rise 20 short, rise 20, rise 25, confirm 30", "ceiling", 30),
+    "saturation": (RATE, f"{SATURATED}, confirm 20, recheck 25 saturated", "saturated", 20),
+    "margin in the recheck": (RATE, f"{SATURATED}, confirm 20, recheck 25 margin", "saturated", 20),
+    "load falls behind": (RATE, f"{SATURATED}, confirm 20 short, confirm 16, recheck 25", "saturated", 16),
+    "slow generator": (RATE, "rise 15, rise 20 short, rise 20 short, confirm 15, recheck 20", "shortfall", 15),
+    "missed confirmation": (RAMP, f"{UP_TO_20}, confirm 20 missed, confirm 16", "bracketed", 16),
+    "one stall": (RAMP, f"{UP_TO_20}, confirm 20 stalled, confirm 20", "bracketed", 20),
+    "one slow fsync": (RAMP, "rise 15, rise 20 fsync, rise 20, rise 25, confirm 30", "ceiling", 30),
+    "second slow fsync": (RAMP, "rise 15 fsync, rise 15, rise 20 fsync, confirm 15", "near_gate", 15),
+    "slow fsync after a miss": (RAMP, "rise 15, rise 20 missed, rise 20 fsync, confirm 15", "near_gate", 15),
+    "slow fsync under disk load": (DISK, "rise 15, rise 20 fsync, confirm 15", "near_gate", 15),
+    "other margin": (RATE, "rise 15, rise 20 margin, confirm 15", "near_gate", 15),
+    "election while confirming": (RAMP, f"{UP_TO_20}, confirm 20 election, confirm 15", "near_gate", 15),
+    "election at the first level": (RAMP, "rise 15 election, rise 0, confirm 0", "near_gate", 0),
+    "first level is bad": (RAMP, "rise 15 margin, rise 0, rise 5, rise 10, confirm 10", "near_gate", 10),
+    "lowest level is bad": (RAMP, "rise 15 margin, rise 0 missed, rise 0 missed", "bracketed", None),
+    "nothing is measured": (RAMP, "rise 15 invalid, " * 2 + "rise 0 invalid, " * 2, "invalid_step", None),
+    "two stalls need another hold": (RAMP, f"{STALLS}, confirm 30, confirm 30", "ceiling", 30),
+    "many stalls need three holds": (
+        RAMP,
+        f"{STALLS}, confirm 30 stalled, confirm 30 stalled" + ", confirm 26" * 3,
+        "bracketed",
+        26,
     ),
-    "stray miss": (
-        "rise 15, rise 20 missed, bisect 17, bisect 18, bisect 19, reproduce 20 missed, reproduce 20, "
-        "rise 25, confirm 30",
-        RampStopReason.CEILING,
-        30,
-    ),
-    "margin is not repeated": (f"{UP_TO_22}, confirm 22", RampStopReason.NEAR_GATE, 22),
-    "second confirmation": (f"{UP_TO_22}, confirm 22 missed, confirm 22", RampStopReason.NEAR_GATE, 22),
-    "fallback": (f"{UP_TO_22}, confirm 22 missed, confirm 22 missed, confirm 21", RampStopReason.BRACKETED, 21),
-    "gap after a fallback is closed": (
-        f"{UP_TO_22}, confirm 22 margin, confirm 21 margin, confirm 19 margin, confirm 15, confirm 17",
-        RampStopReason.NEAR_GATE,
-        17,
-    ),
-    "fallback far below the short trials": (
-        f"{UP_TO_22}, confirm 22 margin, confirm 21 margin, confirm 19 margin, confirm 15 margin, confirm 7, "
-        "confirm 11, confirm 13",
-        RampStopReason.NEAR_GATE,
-        13,
-    ),
-    "signal that follows the load is approached to the next level": (
-        "rise 15, rise 20, rise 25 fsync, bisect 22, bisect 23 fsync, confirm 22",
-        RampStopReason.NEAR_GATE,
-        22,
-    ),
-    "signal that jumps at a good level sends the search a rise lower": (
-        f"{UP_TO_22}, confirm 22 fsync, confirm 17, confirm 19, confirm 20",
-        RampStopReason.NEAR_GATE,
-        20,
-    ),
-    "signal that jumps twice": (
-        f"{UP_TO_22}, confirm 22 fsync, confirm 17 fsync, confirm 12, confirm 14, confirm 15",
-        RampStopReason.NEAR_GATE,
-        15,
-    ),
-    "lowest level is bad": (
-        "rise 15 missed, bisect 0 missed, reproduce 0 missed, reproduce 0 missed",
-        RampStopReason.BRACKETED,
-        None,
-    ),
-    "invalid step is repeated once": (
-        "rise 15 invalid, rise 15 invalid, bisect 0 invalid, bisect 0 invalid",
-        RampStopReason.INVALID_STEP,
-        None,
-    ),
-    "generator falls behind": ("rise 15, rise 20 short, rise 20 short, confirm 20 short", RampStopReason.SHORTFALL, 20),
-    "stray shortfall": ("rise 15, rise 20 short, rise 20, rise 25, confirm 30", RampStopReason.CEILING, 30),
-    "stall fails a higher confirmation": (
-        f"{UP_TO_22}, confirm 22 stalled, confirm 22 missed, confirm 21" + ", outlast 21" * 5,
-        RampStopReason.BRACKETED,
-        21,
-    ),
-    "only the top of a climb gets a second long hold": (CLIMB_TO_13 + ", outlast 13" * 5, RampStopReason.NEAR_GATE, 13),
-    "long hold fails at the top of a climb": (
-        f"{CLIMB_TO_13}, outlast 13 missed" + ", outlast 11" * 5,
-        RampStopReason.BRACKETED,
-        11,
-    ),
-    "election bars the top of a climb": (f"{CLIMB_TO_13} election", RampStopReason.NEAR_GATE, 7),
-    "stall below the answer": (
-        "rise 15 stalled, bisect 0, bisect 5, bisect 10, bisect 12, bisect 13, bisect 14, reproduce 15, "
-        "rise 20, rise 25, confirm 30" + ", outlast 30" * 5,
-        RampStopReason.CEILING,
-        30,
-    ),
-    "election at the first level": ("rise 15 election, bisect 0, confirm 0", RampStopReason.NEAR_GATE, 0),
-    "election while rising": ("rise 15, rise 20, rise 25 election, confirm 20", RampStopReason.NEAR_GATE, 20),
-    "election while confirming": (f"{UP_TO_22}, confirm 22 election, confirm 17", RampStopReason.NEAR_GATE, 17),
-    "election while bisecting": (
-        "rise 15, rise 20, rise 25 margin, bisect 22 election, bisect 16, bisect 17, confirm 17",
-        RampStopReason.NEAR_GATE,
-        17,
-    ),
+    "one fill": (QUARTERS, "confirm 3", "ceiling", 3),
+    "fill with a shortage": (QUARTERS, "confirm 3 short", "shortfall", 3),
+    "fill that misses": (QUARTERS, "confirm 3 missed, confirm 2 margin, confirm 1", "near_gate", 1),
 }
 
 
 @pytest.mark.parametrize("name", SCRIPTS)
 def test_scripted_outcomes_give_the_expected_trials_and_end(name):
-    script, reason, level = SCRIPTS[name]
-    _, stop = follow_script(script)
+    ramp, script, reason, level = SCRIPTS[name]
+    _, stop = follow_script(script, ramp)
     assert (stop.reason, stop.confirmed_level) == (reason, level)
 
 
 def test_search_gives_up_at_a_quarter_of_its_highest_good_level():
     levels = tuple(RampLevel(100 * 1.25 ** (level / 5), {"level": level}) for level in range(41))
     ramp = replace(RAMP, levels=levels, rules=SearchRules(0.25, first_level=39))
-    script = "rise 39, " + ", ".join(f"confirm {level} margin" for level in (40, 39, 38, 36, 32, 24, 8))
+    script = "rise 39, " + ", ".join(f"confirm {level} missed" for level in (40, 36, 32, 24, 8))
     _, stop = follow_script(script, ramp)
     assert (stop.reason, stop.confirmed_level) == (RampStopReason.UNCONFIRMED, None)
 
 
-def test_search_by_quarters_leaves_no_level_untested_above_its_answer():
-    script = "rise 0, rise 1, rise 2, confirm 3 margin, confirm 2 margin, confirm 1"
-    assert follow_script(script, QUARTERS)[1].confirmed_level == 1
-    ramp = replace(RAMP, levels=LEVELS[:5], stride=1, rules=SearchRules(0.25, 3))
-    script = "rise 3, confirm 4 margin, confirm 3 margin, confirm 2 margin, confirm 0, confirm 1"
-    assert follow_script(script, ramp)[1].confirmed_level == 1
+def test_i12_server_that_misses_a_few_in_every_trial_gets_no_answer():
+    trials = [replace(IDLE, missed=3)]
+    while isinstance(choice := choose_next_trial(QUARTERS, HOLD_S, trials), NextTrial):
+        trials.append(make_trial(QUARTERS, choice, "good", len(trials), missed=2))
+    assert (choice.reason, choice.confirmed_level) == (RampStopReason.UNCONFIRMED, None)
+    assert "9 of 770 requests missed" in choice.detail
 
 
-def test_i11_long_hold_shares_one_allowance_among_misses_and_unknown_requests():
-    stall = SearchTrial(TrialPurpose.IDLE_BEFORE, IDLE_LEVEL, 0.0, TrialOutcome.MISSED, has_stall=True)
-    trials, choice = follow_script("rise 15, rise 20, rise 25, confirm 30", idle=[stall])
-    assert (choice.purpose, choice.spent_misses) == (TrialPurpose.OUTLAST_STALLS, 0)
-    trials.append(make_trial(RAMP, choice, "good", 4, missed=7, unknown=5))
-    trials.append(make_trial(RAMP, choice, "invalid", 5, missed=9, unknown=300))
-    assert choose_next_trial(RAMP, HOLD_S, trials).spent_misses == 7 + 5 + 9
+def test_fill_that_misses_on_its_way_goes_below_what_it_reached():
+    first = choose_next_trial(QUARTERS, HOLD_S, ())
+    trial = make_trial(QUARTERS, first, "missed", 0, achieved=0.7 * QUARTERS.levels[-1].value)
+    assert choose_next_trial(QUARTERS, HOLD_S, [trial]).level == 1
 
 
 @pytest.mark.parametrize(
@@ -192,7 +140,7 @@ def search_randomly(seed):
     levels = tuple(replace(level, confirm_steps=rng.choice((1, 1, 3))) for level in ramp.levels)
     budget = rng.choice((None, None, 900 * levels[-1].value))
     ramp = replace(ramp, levels=levels, rules=replace(ramp.rules, load_budget=budget))
-    weights = (rng.choice((5, 20, 60)), 0.3, 4, 1, 1, 1, 0.3, 1)
+    weights = (rng.choice((5, 20, 60)), 0.3, 0.3, 4, 1, 1, 1, 0.3, 1)
     trials = []
     while isinstance(choice := choose_next_trial(ramp, HOLD_S, trials), NextTrial):
         (result,) = rng.choices(tuple(RESULTS), weights)
@@ -205,12 +153,20 @@ def searches():
     return [search_randomly(seed) for seed in range(150)]
 
 
-def test_no_level_runs_at_or_above_a_margin_again(searches):
+def find_retried_margin(trials):
+    for trial, following in pairwise(trials):
+        if trial.outcome is TrialOutcome.MARGIN and trial.is_transient and following.level == trial.level:
+            return trial
+    return None
+
+
+def test_no_level_runs_at_or_above_a_margin_again_except_once_after_a_stall(searches):
     for ramp, trials, _ in searches:
         barred = len(ramp.levels)
+        retried = find_retried_margin(trials)
         for trial in trials:
             assert trial.level < barred
-            if trial.outcome is TrialOutcome.MARGIN:
+            if trial.outcome is TrialOutcome.MARGIN and trial is not retried:
                 barred = trial.level
             if trial.margin_signal == LEADER_CHANGES_SIGNAL:
                 barred = min(barred, max(1, trial.level - ramp.stride + 1))
@@ -242,9 +198,8 @@ def test_i12_answer_rests_on_full_confirmations_below_every_margin(searches):
         last_miss = max((trial.step for trial in at_level if trial.outcome is TrialOutcome.MISSED), default=-1)
         purposes = [trial.purpose for trial in at_level if trial.is_good and trial.step > last_miss]
         assert purposes.count(TrialPurpose.CONFIRM) >= ramp.levels[level].confirm_steps
-        if any(trial.has_stall and trial.level <= level for trial in trials):
-            assert purposes.count(TrialPurpose.OUTLAST_STALLS) == 5
-        assert all(trial.level > level for trial in trials if trial.outcome is TrialOutcome.MARGIN)
+        margins = [trial for trial in trials if trial.outcome is TrialOutcome.MARGIN]
+        assert all(trial.level > level or trial is find_retried_margin(trials) for trial in margins)
 
 
 def test_full_database_ends_the_search_instead_of_trying_a_lower_level():

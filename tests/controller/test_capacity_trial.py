@@ -52,7 +52,7 @@ EARLY_ENDS = {
 
 
 @pytest.mark.parametrize("name", EARLY_ENDS)
-def test_step_that_can_no_longer_be_good_ends_at_once_and_a_lower_level_follows(name):
+def test_step_that_can_no_longer_be_good_ends_at_once_and_only_a_miss_or_a_stall_is_repeated(name):
     cause, outcome, detail = EARLY_ENDS[name]
     scenario = cause(start_rise())
     ended_s, (end,) = scenario.at_s, scenario.list_effects(fx.EndStep)
@@ -60,7 +60,10 @@ def test_step_that_can_no_longer_be_good_ends_at_once_and_a_lower_level_follows(
     assert detail in end.reason
     assert (trial.outcome, trial.detail, trial.to_s) == (outcome, end.reason, ended_s)
     assert scenario.at_s - ended_s >= QUIET_S
-    assert scenario.state.search.level < trial.level
+    if name in ("miss", "load's own miss", "unanswered readiness"):
+        assert scenario.state.search.level == trial.level
+    else:
+        assert scenario.state.search.level < trial.level
 
 
 def test_election_is_recorded_as_the_signal_of_the_margin():

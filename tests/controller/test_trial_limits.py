@@ -6,7 +6,7 @@ from stressor.common.search_results import TrialPurpose
 from stressor.controller.trial_limits import compute_trial_s, count_allowed_misses
 from stressor.model import DEFAULT_OBJECTIVE, Objective
 
-WRITES_PER_S = 6
+WRITES_PER_S = 5.5
 
 
 @pytest.mark.parametrize(
@@ -14,10 +14,8 @@ WRITES_PER_S = 6
     [
         (TrialPurpose.IDLE_BEFORE, 60, 3),
         (TrialPurpose.RISE, 15, 0),
-        (TrialPurpose.BISECT, 15, 0),
-        (TrialPurpose.REPRODUCE, 60, 3),
         (TrialPurpose.CONFIRM, 120, 2),
-        (TrialPurpose.OUTLAST_STALLS, 120, 36),
+        (TrialPurpose.RECHECK, 15, 0),
         (TrialPurpose.IDLE_AFTER, 60, 3),
     ],
 )

@@ -33,6 +33,14 @@ def join_lines(result):
     return " ".join(result.stdout.split())
 
 
+def test_short_hold_is_warned_of_by_the_writes_to_all_servers(cluster):
+    text = join_lines(run_plan("capacity", "--set", "cpu.hold=30s"))
+    assert "gives 165 requests to judge on all API servers, and showing 99% takes 299: use 55 s or more" in text
+    assert text.count("may report too high a capacity") == 1
+    assert "on all API servers together" in text
+    assert "SEARCH memory: one fill to a ceiling of 75% of spare memory" in text
+
+
 def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
     result = run_plan("capacity")
     assert (result.exit_code, cluster.kube.api.requests) == (0, [])
@@ -40,7 +48,7 @@ def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
     assert result.stdout.count("SEARCH") == 6
     minutes = [int(text) for text in re.findall(r"up to \d+ +(\d+)m\d\ds", result.stdout)]
     assert len(minutes) == 6
-    assert 5 <= min(minutes) <= max(minutes) <= 25
+    assert 4 <= min(minutes) <= max(minutes) <= 12
     assert len(result.stdout.splitlines()) <= 44
 
 
@@ -56,6 +64,13 @@ def test_the_whole_suite_fits_a_credential_of_eight_hours_on_large_nodes(cluster
     large_plan = apply_usable_resources(source, {host.name: large for host in source.inventory.hosts}).plan
     assert large_plan.ramps["memory"].levels[-1].value > 300 * 2**30
     assert large_plan.deadline_s + CLEANUP_MARGIN_S < 8 * 3600
+
+
+@pytest.mark.parametrize(("probe", "search_rate"), [("", 9.2 / 3), ("probe: {requests_per_s: 10}\n", 10)])
+def test_only_a_search_without_a_written_rate_shares_the_probes_budget(cluster, probe, search_rate):
+    (cluster.folder / "own.yaml").write_text(f"suite: own\n{probe}phases:\n  - {{from: capacity}}\n")
+    fitted_plan = cluster.fit(suite="own.yaml").source.plan
+    assert (fitted_plan.get_probe_rate_per_s("api"), fitted_plan.get_probe_rate_per_s("network")) == (search_rate, 10)
 
 
 def test_the_verbose_plan_does_not_list_spare_steps(cluster):
@@ -76,10 +91,10 @@ def test_the_verbose_plan_says_what_a_pods_token_allows(cluster, args, token):
     assert f"seccomp RuntimeDefault, {token}" in join_lines(run_plan(*args, "--verbose"))
 
 
-@pytest.mark.parametrize(("hold", "is_warned"), [("49s", True), ("50s", False)])
+@pytest.mark.parametrize(("hold", "is_warned"), [("54s", True), ("55s", False)])
 def test_a_hold_with_fewer_than_299_requests_gets_a_warning(cluster, hold, is_warned):
     output = join_lines(run_plan("capacity", "--phases", "cpu", "--set", f"cpu.hold={hold}"))
-    assert ("gives 294 requests" in output, "WARN" in output) == (is_warned, is_warned)
+    assert ("gives 298 requests" in output, "WARN" in output) == (is_warned, is_warned)
 
 
 def test_an_offline_plan_knows_what_the_inventory_shows(cluster):
@@ -102,7 +117,7 @@ def saved_plan(cluster):
 
 
 def test_a_saved_plan_keeps_its_nodes_and_what_it_left_out(cluster, saved_plan):
-    assert json.loads(saved_plan.read_text())["stressor_plan"] == 7
+    assert json.loads(saved_plan.read_text())["stressor_plan"] == 8
     cluster.leaders, cluster.isolation = ("cp3",), Isolation.DISJOINT
     source = cluster.fit(suite="saved.plan").source
     assert source.plan.steps == read_plan(saved_plan).inputs.steps

@@ -50,11 +50,11 @@ def test_cpu_rises_from_a_quarter_to_all_cores_by_at_most_the_growth(plan_search
 
 
 @pytest.mark.parametrize("gib", [4, 30, 512])
-def test_memory_rises_by_quarters_of_its_ceiling(plan_search, gib):
+def test_memory_starts_at_its_ceiling_and_can_fall_by_quarters(plan_search, gib):
     ramp = plan_search("memory", memory_bytes=gib * GIB)
     quarters = [0.75 * gib * GIB * number / 4 for number in (1, 2, 3, 4)]
     assert [level.value for level in ramp.levels] == pytest.approx(quarters, rel=0.01)
-    assert (ramp.stride, ramp.rules.first_level, ramp.fills_memory) == (1, 0, True)
+    assert (ramp.stride, ramp.rules.first_level, ramp.fills_memory) == (1, 3, True)
 
 
 @pytest.mark.parametrize(
@@ -78,7 +78,7 @@ def test_a_written_range_never_exceeds_its_ceiling_or_the_node(plan_search, sett
     ("phase", "settings", "unit", "start", "ceiling"),
     [
         ("cpu", (), "%", 25, 100),
-        ("memory", (), "%", 19, 75),
+        ("memory", (), "%", 75, 75),
         ("cpu", ("ramp.to=4",), "cores", 2, 4),
         ("cpu", ("ramp.from=1", "ramp.to=4"), "cores", 1, 4),
     ],
@@ -102,7 +102,7 @@ def test_offline_levels_are_percentages_unless_the_ceiling_is_an_amount(
         ("cpu", ("ramp.to=many",), "`to` "),
         ("cpu", ("ramp.from=80%", "ramp.to=50%"), "`from` must not be above `to`"),
         ("cpu", ("extend.hold=240s",), "`extend` cannot be used with a capacity search"),
-        ("memory", ("ramp.from=10%",), "rises by quarters"),
+        ("memory", ("ramp.from=10%",), "in one trial"),
         ("disk", ("ramp.to=IOPS",), "`to` "),
         ("disk", ("ramp.to=50%",), "`to` "),
         ("network", ("steps=null", "ramp.growth=25%"), "has no capacity search"),

@@ -36,7 +36,7 @@ def build_server(url: str, objects: int = spec.OBJECTS_PER_SERVER) -> ProbeServe
 
 
 def test_i10_schedule_keeps_the_declared_rate_and_mix_at_random_intervals():
-    requests = list(itertools.islice(generate_schedule(ProbeSettings(10.0), 0.0, random.Random(1)), 1000))
+    requests = list(itertools.islice(generate_schedule(spec.VERB_MIX, lambda: 10.0, 0.0, random.Random(1)), 1000))
     intervals_s = [b.due_s - a.due_s for a, b in itertools.pairwise(requests)]
     assert requests[-1].due_s == pytest.approx(100.0, rel=0.03)
     assert (min(intervals_s), max(intervals_s)) == pytest.approx((0.05, 0.15), abs=0.002)

@@ -34,7 +34,7 @@ class ProbeHarness:
         self.probe.start_process(None, SimpleNamespace(load_identity=lambda: (None, None)))
         self.probe.attach(clock, LoadLauncher(PLAN, clock, None, journal, None, self.kube, str), self.notes.put)
 
-    def record_grant(self, until_s, *, may_write, object_count):
+    def record_grant(self, until_s, *, may_write, object_count, rate_per_s):
         self.object_counts.append(object_count)
 
     def grant(self):

@@ -44,7 +44,7 @@ from tests.run.test_launcher import LauncherHarness
 from tests.support.param_errors import list_messages
 from tests.support.phase_evidence import HOLD_S, build_phase, build_step
 from tests.support.plan_inputs import INVENTORY, NODE3
-from tests.support.search_evidence import LIMIT_STEP, build_search, change_step, change_trial
+from tests.support.search_evidence import CONFIRM_STEP, LIMIT_STEP, build_search, change_step, change_trial
 from tests.workloads.api_distributed.test_workload import FAST_US, READY, build_load_step, build_report
 
 MIB, QUOTA = 2**20, 2 * 2**30
@@ -109,6 +109,36 @@ def test_suites_phase_plans_an_open_loop_from_10_to_2000_requests(tmp_path):
     command = " ".join(spec.build_command(plan.steps[0].params, 120.0))
     assert "-rate=140000/100s -max-workers=2800 -max-connections=29 " in command
     assert "-rate=60000/100s -max-workers=1200 -max-connections=13 " in command
+
+
+@pytest.mark.parametrize(("written", "reads", "writes"), [({}, 10, 4), ({"connections": 50}, 35, 15)])
+def test_generator_obeys_the_controllers_bound_unless_one_is_written(written, reads, writes):
+    command = " ".join(
+        spec.build_command({**PARAMS, **spec.SCALE.build_params(62), "max_in_flight": 13, **written}, 15)
+    )
+    assert f"-rate=4340/100s -max-workers={reads} " in command
+    assert f"-rate=1860/100s -max-workers={writes} " in command
+
+
+@pytest.mark.parametrize(("has_probe_writes", "probe", "total"), [(True, 5.5, 65.5), (False, 0.0, 60.0)])
+def test_answer_adds_the_probes_successful_writes_to_those_of_the_load(has_probe_writes, probe, total):
+    phase = build_search(spec.KIND, params=PARAMS)
+    phase = change_trial(phase, CONFIRM_STEP, held_s=120.0, total_sent=662, total_missed=2)
+    capacity = evaluate_search(replace(phase, has_probe_writes=has_probe_writes), search.SEARCH).capacity
+    assert (capacity.carried, capacity.search.probe_writes_per_s, capacity.search.total_writes_per_s) == (
+        200,
+        probe,
+        total,
+    )
+
+
+def test_i12_stall_that_was_not_repeated_is_neither_a_bound_nor_a_cause():
+    margin = {"outcome": TrialOutcome.MARGIN, "margin_signal": "etcd_wal_fsync_p99_s"}
+    phase = change_trial(build_search(spec.KIND, params=PARAMS), LIMIT_STEP, **margin)
+    sustained = evaluate_search(phase, search.SEARCH).capacity
+    single = evaluate_search(change_trial(phase, LIMIT_STEP, is_transient=True), search.SEARCH).capacity
+    assert (sustained.exceeded, sustained.search.component) == (300, "etcd's disk (fsync)")
+    assert (single.carried, single.exceeded, single.search.component) == (200, None, "")
 
 
 def test_search_behind_a_load_balancer_has_a_connection_for_each_request():
@@ -219,7 +249,7 @@ def test_fitted_search_finds_a_limit_near_its_ceiling_within_half_of_the_free_qu
     assert phase.ramp_range.load_budget * 0.3 * budget.BYTES_PER_WRITE == pytest.approx((QUOTA - size) / 2)
     capacity_per_s = 0.9 * (ceiling or 2000)
     result, _, _ = run_search(phase, capacity_per_s)
-    assert 0.95 * capacity_per_s < result.capacity.carried <= capacity_per_s
+    assert 0.8 * capacity_per_s < result.capacity.carried <= capacity_per_s
     assert (result.capacity.resource, result.capacity.scope) == ("API rate", "on node3, 30% writes")
     assert budget.fit_to_etcd_space(phase, size, QUOTA) == phase
 

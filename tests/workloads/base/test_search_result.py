@@ -98,7 +98,12 @@ def test_stopped_run_names_its_best_level_as_unconfirmed():
 @pytest.mark.parametrize("reason", RampStopReason)
 def test_search_without_a_confirmed_level_never_passes(reason):
     result = evaluate_phase(replace(SEARCH, ramp_stop=RampStop(reason, "the cause", None, LIMIT_STEP)))
-    has_failed = reason in (RampStopReason.BRACKETED, RampStopReason.NEAR_GATE, RampStopReason.OUT_OF_MEMORY)
+    has_failed = reason in (
+        RampStopReason.BRACKETED,
+        RampStopReason.NEAR_GATE,
+        RampStopReason.SATURATED,
+        RampStopReason.OUT_OF_MEMORY,
+    )
     assert_no_answer(result, Verdict.FAIL if has_failed else Verdict.UNKNOWN)
     assert "the cause" in (result.bottleneck, *result.reasons)
 

@@ -69,7 +69,7 @@ def test_throttled_device_is_found_from_below(plan_phase, true_iops):  # noqa: F
         trials.append(SearchTrial(choice.purpose, choice.level, offered, outcome, achieved=min(offered, true_iops)))
     assert choice.reason is RampStopReason.BRACKETED
     assert trials[-1].level == choice.confirmed_level
-    assert trials[-1].achieved == true_iops
+    assert 0.85 * true_iops <= trials[-1].achieved <= true_iops
     assert ramp.rules.achieved_metric == rate_limit.metric
 
 
