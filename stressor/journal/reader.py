@@ -17,8 +17,8 @@ from stressor.journal.records import FREQUENT_KINDS, PACKED_KINDS, JournalRecord
 from stressor.journal.sections import Section, find_sections, is_checkpoint, read_lines, trim_summary
 from stressor.journal.unpacking import DAMAGE_ERRORS, RowDecoder, unpack_summary
 
-JOURNAL_SCHEMA, PACKED_SCHEMA = 1, 3
-"""A run's journal has PACKED_SCHEMA. Version 2 added packed rows, and 3 summaries and the probe's errors."""
+JOURNAL_SCHEMA, PACKED_SCHEMA = 1, 4
+"""A run's journal has PACKED_SCHEMA. FORMAT.md says what each version added."""
 SIMULATED_ARGV = ("stressor", "demo", "--simulated")
 """Every release records a simulated run with exactly this command line."""
 MAX_IN_MEMORY_BYTES = 2**19

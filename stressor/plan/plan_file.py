@@ -45,12 +45,12 @@ from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
-SCHEMAS = (1, 2, 3, 4, 5, 6, 7)
+SCHEMAS = (1, 2, 3, 4, 5, 6, 7, 8)
 """Version 2 adds tolerations; version 3 adds the etcd role, `no_etcd_reason` and
 `ceph_secondary_pools`; version 4 adds workers-only mode and a host's etcd certificates and election timeout;
 version 5 adds the latency probe, ramps, extensions and relative levels; version 6 adds objectives, --for and --set;
 version 7 adds capacity searches, optional phases, excluded nodes, nodes that the cluster decides, labels and
-annotations.
+annotations; version 8 adds the probe's budget in searches, and the limits kept from an earlier saved plan.
 A plan is written with the lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
@@ -132,6 +132,10 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
 
 def _choose_schema(plan: PlanFile) -> int:
     inventory = plan.inputs.inventory
+    if plan.inputs.suite.has_probe_budget:
+        return 8
+    if any(phase.max_steps is not None or phase.max_warm_up_s is not None for phase in plan.inputs.suite.phases):
+        return 8
     if plan.written_suite is not None or plan.inputs.suite.unmeasured:
         return 7
     if inventory.excluded_nodes or inventory.object_metadata:
@@ -228,7 +232,11 @@ def _validate_objective(phase: Phase) -> Iterator[str]:
 
 
 def _validate_search_limits(phase: Phase) -> Iterator[str]:
-    """No phase file can set these. Planning takes them from the cluster."""
+    """No phase file can set these. Planning takes them from the cluster, or from an earlier saved plan."""
+    if phase.max_steps is not None and phase.max_steps < 1:
+        yield f"its limit of {phase.max_steps} steps is below 1"
+    if phase.max_warm_up_s is not None and phase.max_warm_up_s < phase.warm_up_s:
+        yield f"its warm-up of {phase.warm_up_s:g}s is above its limit of {phase.max_warm_up_s:g}s"
     ramp = phase.ramp_range
     if ramp is None:
         return

@@ -53,13 +53,15 @@ from stressor.plan.overrides import SuiteOverrides, parse_overrides
 from stressor.plan.phase_file import load_suite
 from stressor.plan.placement import LOAD_ROLES
 from stressor.plan.plan_file import PlanFile, is_plan_file, read_plan
+from stressor.plan.saved_limits import add_saved_limits, apply_saved_limits, drop_unused_spare_steps
+from stressor.plan.search_ranges import is_capacity_search
 from stressor.plan.suites import format_phase_file_argument
-from stressor.probe.planning import add_probe
+from stressor.probe.planning import add_probe, share_probe_budget
 from stressor.report.builder import build_report
 from stressor.report.model import RunReport
 from stressor.report.phases import list_sustained_loads
 from stressor.report.scorecard import list_all_phases
-from stressor.signals.registry import SIGNALS
+from stressor.signals.registry import list_suite_signals
 from stressor.ssh.base import SshError, list_hops
 from stressor.ssh.host_keys import load_trusted_keys
 from stressor.state.lookup import find_journal
@@ -85,12 +87,13 @@ def make_plan(
     exactly two nodes.
     """
     immediate, deferred = split_deferred_phases(suite.phases, SOAK_KINDS)
+    resolved = replace(suite, phases=tuple(apply_saved_limits(resolve_levels(phase, usable)) for phase in immediate))
     plan = schedule.build_plan(
-        replace(suite, phases=tuple(resolve_levels(phase, usable) for phase in immediate)),
+        resolved,
         inventory,
         run=run,
         image=select_load_image(image, inventory),
-        signals=SIGNALS,
+        signals=list_suite_signals(resolved),
         safety_gates=build_safety_gates(election_timeout_s),
         kind_gates={workload.kind: workload.gates for workload in WORKLOADS},
         storage_notes=tuple(storage_notes),
@@ -100,6 +103,8 @@ def make_plan(
     if errors := dict(_validate_node_pairs(plan)):
         raise PlacementError(tuple(f"{suite.source_path}: {text}" for text in errors), tuple(errors.values()))
     plan = add_probe(plan, suite.probe_rate_per_s, inventory, list_storage_kinds())
+    if suite.has_probe_budget:
+        plan = share_probe_budget(plan, inventory)
     timeouts_s = map_member_timeouts_s(inventory.hosts, election_timeout_s)
     levels = {phase.name: tuple(level.explanation for level in phase.levels) for phase in immediate if phase.levels}
     return replace(
@@ -596,7 +601,7 @@ def _load_saved_plan(
 ) -> PlanSource:
     _reject_fixed_options(path, options)
     plan = read_plan(path)
-    planned = plan.inputs
+    planned = replace(plan.inputs, suite=add_saved_limits(plan.inputs))
     # A saved plan is self-contained, so no config file is read.
     inventory = open_inventory(Path(options.inventory or plan.inventory_path), options.resolve)
     on_inventory(inventory)
@@ -612,15 +617,19 @@ def _load_saved_plan(
     )
     source = replace(source, is_saved_plan=True, levels_from=plan.levels_from, overrides=plan.overrides)
     # The version alone is not drift. This version has just derived the steps and gates again, so any change that it
-    # makes to them is still refused.
-    comparable = replace(planned, cluster=None, stressor_version=__version__)
+    # makes to them is still refused, except that a search may need fewer spare steps.
+    steps = drop_unused_spare_steps(planned, source.plan.steps)
+    comparable = replace(planned, steps=steps, cluster=None, stressor_version=__version__)
     differences = detect_drift(comparable, source.inputs)
     _refuse_drift(str(path), _build_replan_command(str(path), source), differences)
     notes = []
     if planned.stressor_version != __version__:
+        effect = "its steps, gates and hosts are unchanged"
+        if any(map(is_capacity_search, planned.suite.phases)):
+            effect = "its gates and hosts are unchanged, and its searches run within the saved ceilings and deadlines"
         notes.append(
             f"{path} was saved by stressor {escape_to_ascii(planned.stressor_version)}, and this is {__version__};"
-            " its steps, gates and hosts are unchanged"
+            f" {effect}"
         )
     notes.extend(_describe_phase_file_changes(plan, inventory))
     return replace(source, notes=(*notes, *source.notes))
@@ -661,7 +670,13 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
     if not plan.inputs.suite.probe_rate_per_s and suite.probe_rate_per_s == PROBE_DEFAULT_PER_S:
         # A plan from a release without the probe has none, although its phase file is unchanged.
         suite = replace(suite, probe_rate_per_s=0.0)
-    for difference in detect_suite_drift(plan.written_suite or plan.inputs.suite, replace(suite, phases=phases)):
+    if not plan.inputs.suite.has_probe_budget:
+        # Before version 8 of the plan file, searches had no probe budget. They keep the rate that was reviewed.
+        suite = replace(suite, has_probe_budget=False)
+    saved = plan.written_suite or plan.inputs.suite
+    # No phase file can set these limits.
+    saved = replace(saved, phases=tuple(replace(phase, max_steps=None, max_warm_up_s=None) for phase in saved.phases))
+    for difference in detect_suite_drift(saved, replace(suite, phases=phases)):
         yield f"{path} has changed; using the saved steps: {difference}"
 
 

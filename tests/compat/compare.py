@@ -50,7 +50,8 @@ def _find_missing_items(released, current, path):
 
 
 def _find_missing_keys(released, current, path):
-    released_keys = {key for item in released for key in item}
+    """A key that only some released items have is optional."""
+    released_keys = set.intersection(*map(set, released)) if released else set()
     for key in sorted({key for item in current for key in released_keys - item.keys()}):
         yield f"{path}[].{key} is missing"
 

@@ -29,7 +29,9 @@ def test_stored_capacity_run_shows_the_released_answers(workspace):
     cpu, memory, api, *_ = workspace.run_json("report", "r3b7762")["headline"]["capacities"]
 
     assert (cpu["verdict"], memory["verdict"], api["verdict"]) == ("pass", "pass", "unknown")
-    assert "0.503 cores" in cpu["amount"]
+    # An answer at the ceiling gives the level first, and then the CPU that the load got.
+    assert "1 core" in cpu["amount"]
+    assert "0.503 cores" in cpu["evidence"]
     assert memory["amount"] == "1.17 GiB"
     assert api["amount"] == "no answer"
 

@@ -109,8 +109,8 @@ def test_damage_before_the_last_line_names_its_line(tmp_path: Path) -> None:
 
 def test_a_newer_schema_is_refused_and_unknown_kinds_are_kept(tmp_path: Path) -> None:
     raw = write_journal(tmp_path / "j.jsonl")
-    with pytest.raises(JournalError, match="schema 4 is newer"):
-        parse_journal(raw.replace(b'"schema":1', b'"schema":4'), "j")
+    with pytest.raises(JournalError, match="schema 5 is newer"):
+        parse_journal(raw.replace(b'"schema":1', b'"schema":5'), "j")
     more = raw + b'{"t":9,"kind":"event.Unheard","data":{"x":1}}\n'
     assert parse_journal(more, "j").records[-1].kind == "event.Unheard"
 

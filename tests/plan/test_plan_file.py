@@ -83,7 +83,7 @@ def test_every_field_round_trips(tmp_path: Path) -> None:
         if not location.endswith(("known_hosts+", "jumps+", "gates+", ".3.above", ".turns"))
         and not location.endswith(("levels+", "tolerations+", "parts+", "usable+", "unmeasured+", "excluded_nodes+"))
         and not location.endswith((".ramp", ".ramp_range", ".extension", ".objective", ".node_choice"))
-        and not location.endswith("object_metadata+")
+        and not location.endswith(("object_metadata+", ".max_steps", ".max_warm_up_s"))
         and not list(_validate_inputs(inputs))
     }
     assert len(others) > 80
@@ -155,9 +155,9 @@ def test_an_edited_value_is_refused(tmp_path: Path) -> None:
     assert "does not match its sha256" in read_error(path)
 
 
-@pytest.mark.parametrize("schema", [0, 8, "1", None, True])
+@pytest.mark.parametrize("schema", [0, 9, "1", None, True])
 def test_another_format_is_refused(tmp_path: Path, schema: object) -> None:
-    assert "(supported: 1 to 7)" in read_error(write_edited(tmp_path, {"stressor_plan": schema}))
+    assert "(supported: 1 to 8)" in read_error(write_edited(tmp_path, {"stressor_plan": schema}))
 
 
 @pytest.mark.parametrize(
