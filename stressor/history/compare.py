@@ -9,9 +9,11 @@ from math import isfinite
 from stressor import wire
 from stressor.cluster.config_snapshot import NO_CONFIG_CHANGES, ConfigDiff, diff_snapshots
 from stressor.common.results import Measurement
+from stressor.common.search_results import SearchLimit
 from stressor.history.model import NOT_MEASURED, SearchConditions, StoredMeasurement, StoredPhase, StoredRun
 from stressor.history.search_answers import (
     REPEAT_SPREAD,
+    describe_ceiling_latency,
     find_search_difference,
     get_search_conditions,
     is_lower_bound,
@@ -19,6 +21,7 @@ from stressor.history.search_answers import (
     list_caveats,
 )
 from stressor.report.capacity import format_amount
+from stressor.report.search_text import NODE_UNITS
 
 MeasurementKey = tuple[str, str, str]
 """Phase, name and source."""
@@ -127,6 +130,13 @@ def _compare_search_answers(
         result = "no limit found in either" if is_lower_bound(old) and is_lower_bound(new) else "not compared"
         return replace(difference, status=DifferenceStatus.UNKNOWN, note=f"{answers}: {result}; {reason}")
     status, result = _classify_search_answers(old, new)
+    old_range, new_range = old_search.answer_range, new_search.answer_range
+    if status is DifferenceStatus.PROVEN and old_range and new_range and old_range.has_overlap(new_range):
+        # A lower bound leaves open how far above its range the limit lies.
+        status = DifferenceStatus.UNKNOWN if is_lower_bound(old) or is_lower_bound(new) else DifferenceStatus.NONE
+        result = "no change is shown: the ranges overlap"
+    if latency := describe_ceiling_latency(old_search, new_search):
+        status, result = DifferenceStatus.NONE, f"{result}; {latency}"
     caveats = list_caveats(old_search, new_search)
     if caveats and status is DifferenceStatus.PROVEN:
         status = DifferenceStatus.UNPROVEN
@@ -137,6 +147,14 @@ def _format_answer(side: ComparedValue, search: SearchConditions | None) -> str:
     if side.measurement is None or side.value is None or side.invalid_reason:
         return "no answer"
     amount = format_amount(side.value, search.unit if search else "")
+    if search is not None and search.answer_range is not None:
+        if search.ended_by is SearchLimit.CEILING and search.unit in NODE_UNITS:
+            filled = search.ceiling if search.unit == "cores" else side.value
+            return f"filled to {format_amount(filled, search.unit)}"
+        if not is_lower_bound(side.measurement):
+            unit = search.unit if search.unit == "bytes" else ""
+            low, high = format_amount(search.answer_range.low, unit), format_amount(search.answer_range.high, unit)
+            return f"{amount} (range {low} to {high})"
     return f"at least {amount}" if is_lower_bound(side.measurement) else amount
 
 

@@ -26,6 +26,7 @@ from stressor.history.model import (
     StoredPhase,
     StoredRun,
 )
+from stressor.history.search_answers import add_search_result
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Verdict
@@ -125,11 +126,11 @@ def _read_search_conditions(plan: RecordData, phases: Sequence[PhaseResult]) -> 
     steps = {records.get_text(step, "phase"): step for step in records.get_mappings(plan, "steps")}
     for phase in phases:
         search = get_search(phase)
-        if search is None or phase.phase not in ramps or phase.phase not in steps:
+        if phase.capacity is None or search is None or phase.phase not in ramps or phase.phase not in steps:
             continue
         step, ramp = records.parse_step(steps[phase.phase]), ramps[phase.phase]
         ceiling = ramp.levels[-1]
-        by_phase[phase.phase] = SearchConditions(
+        conditions = SearchConditions(
             kind=step.kind,
             params={name: str(value) for name, value in step.params.items() if name not in ceiling.params},
             nodes=step.nodes,
@@ -139,7 +140,9 @@ def _read_search_conditions(plan: RecordData, phases: Sequence[PhaseResult]) -> 
             judged=search.judged,
             ended_by=search.ended_by,
             is_disturbed=search.is_disturbed,
+            probe_rate_per_s=records.get_number(plan, "search_probe_rate_per_s") or 0.0,
         )
+        by_phase[phase.phase] = add_search_result(conditions, phase.capacity, search)
     return by_phase
 
 

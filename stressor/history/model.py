@@ -3,6 +3,7 @@
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from enum import StrEnum
 from types import MappingProxyType
 
 from stressor import wire
@@ -67,10 +68,34 @@ class StoredPhase:
     measurements: tuple[StoredMeasurement, ...] = ()
 
 
+class SearchMethod(StrEnum):
+    """How a capacity search chose its levels. Release 0.2 used BISECTION."""
+
+    BISECTION = "bisection"
+    SATURATION = "saturation"
+
+
 @wire.names()
 @dataclass(frozen=True, slots=True)
+class AnswerRange:
+    """The loads between which a capacity search saw the cluster's limit."""
+
+    low: float
+    high: float
+
+    def has_overlap(self, other: "AnswerRange") -> bool:
+        """Ranges that touch overlap: a limit near a level falls on either side of it by chance."""
+        return self.low <= other.high and other.low <= self.high
+
+
+@wire.names(optional=["method", "probe_rate_per_s", "answer_range", "p50_s", "p99_s"])
+@dataclass(frozen=True, slots=True)
 class SearchConditions:
-    """How a capacity search measured. `params` are those of its load that no level changes."""
+    """How a capacity search measured. `params` are those of its load that no level changes.
+
+    `method` is None if no trial ran. The later fields have no value under BISECTION. `probe_rate_per_s` is 0 if the
+    probe had the run's rate. `p50_s` and `p99_s` are the probe's latencies while the answer was confirmed.
+    """
 
     kind: str
     params: Mapping[str, str]
@@ -81,6 +106,11 @@ class SearchConditions:
     judged: RequestType
     ended_by: SearchLimit | None
     is_disturbed: bool
+    method: SearchMethod | None = SearchMethod.BISECTION
+    probe_rate_per_s: float = 0.0
+    answer_range: AnswerRange | None = None
+    p50_s: float | None = None
+    p99_s: float | None = None
 
 
 @wire.names(optional=["searches", "nodes"])

@@ -1,19 +1,27 @@
 """Compare the answers of capacity searches across runs: which were measured alike, and what a difference means."""
 
 import math
+from dataclasses import replace
 
-from stressor.common.results import Measurement
-from stressor.common.search_results import SearchLimit
+from stressor.common.results import Capacity, Measurement
+from stressor.common.search_results import SearchLimit, SearchSummary, TrialPurpose
 from stressor.common.text import format_name_list
-from stressor.history.model import SearchConditions, StoredRun
+from stressor.common.units import format_duration
+from stressor.history.model import AnswerRange, SearchConditions, SearchMethod, StoredRun
 from stressor.objective.render import format_objective
 from stressor.report.capacity import format_amount
+from stressor.report.search_text import NODE_UNITS
 from stressor.workloads.base.search_result import SEARCH_SOURCE
 
 REPEAT_SPREAD = 0.2
 """The assumed spread of repeated searches on an unchanged cluster. Nodes that share their cores can exceed it."""
 CEILING_TOLERANCE = 0.1
 """A ceiling that is a share of spare memory or of etcd's free quota is never the same twice."""
+MAX_LEVEL_RATIO = 1.4
+"""The next level is 25% higher, and a load may get only 90% of its own. A bad level further above the answer was
+offered but never reached, and a range up to it would hide a real loss."""
+MIN_LATENCY_RATIO, MIN_LATENCY_CHANGE_S = 1.5, 0.005
+"""The median latency at a ceiling must differ by both. Its p99 rests on a few requests, so it decides nothing."""
 
 
 def is_search_answer(source: str) -> bool:
@@ -29,12 +37,60 @@ def get_search_conditions(run: StoredRun, phase: str) -> SearchConditions | None
     return None if run.conditions is None else run.conditions.searches.get(phase)
 
 
+def add_search_result(conditions: SearchConditions, capacity: Capacity, search: SearchSummary) -> SearchConditions:
+    """Add the search's method, and the range and latency of its answer."""
+    if not search.trials:
+        return replace(conditions, method=None)
+    if all(trial.total_sent is None for trial in search.trials):
+        return conditions
+    conditions = replace(conditions, method=SearchMethod.SATURATION)
+    if capacity.carried is None:
+        return conditions
+    confirmations = [trial for trial in search.trials if trial.purpose is TrialPurpose.CONFIRM and trial.is_good]
+    return replace(
+        conditions,
+        answer_range=_build_answer_range(capacity.carried, capacity.exceeded, conditions.ceiling, search),
+        p50_s=confirmations[-1].p50_s if confirmations else None,
+        p99_s=search.p99_s,
+    )
+
+
+def _build_answer_range(held: float, exceeded: float | None, ceiling: float, search: SearchSummary) -> AnswerRange:
+    reached = [rate for rate in (search.reached_before, search.reached_after) if rate is not None]
+    loads = [held, *reached]
+    # A saturated cluster has shown its throughput. Any other limit may lie anywhere up to the next level.
+    has_measured_limit = search.ended_by is SearchLimit.SATURATED and bool(reached)
+    if search.ended_by is SearchLimit.CEILING:
+        loads.append(ceiling)
+    elif exceeded is not None and not has_measured_limit:
+        loads.append(min(exceeded, MAX_LEVEL_RATIO * held))
+    return AnswerRange(min(loads), max(loads))
+
+
+def describe_ceiling_latency(old: SearchConditions, new: SearchConditions) -> str:
+    """Compare the probe's latency in two like searches that both held their ceiling; otherwise return ""."""
+    if {old.ended_by, new.ended_by} != {SearchLimit.CEILING} or old.p50_s is None or new.p50_s is None:
+        return ""
+    faster_s, slower_s = sorted((old.p50_s, new.p50_s))
+    result = "no change in latency is shown"
+    if slower_s > MIN_LATENCY_RATIO * faster_s and slower_s - faster_s > MIN_LATENCY_CHANGE_S:
+        result = f"{new.judged} are {'slower' if new.p50_s > old.p50_s else 'faster'}"
+    text = f"at that load, {result}: median {format_duration(old.p50_s)} -> {format_duration(new.p50_s)}"
+    if old.p99_s is not None and new.p99_s is not None:
+        text += f", p99 {format_duration(old.p99_s)} -> {format_duration(new.p99_s)}"
+    return text
+
+
 def find_search_difference(old: SearchConditions, new: SearchConditions) -> str:
     """Return why two searches answered different questions, or "".
 
     Node names are left out: etcd's leader moves, and an upgrade may replace every node. A node's size shows in the
     ceiling.
     """
+    if old.method and new.method and old.method is not new.method:
+        return f"stressor's search method changed from {old.method} to {new.method}"
+    if old.probe_rate_per_s != new.probe_rate_per_s:
+        return "the latency probe's rate during the search changed"
     old_objective, new_objective = (format_objective(search.objective, search.judged) for search in (old, new))
     if old_objective != new_objective:
         return f"the objective changed from {old_objective} to {new_objective}"
@@ -45,10 +101,20 @@ def find_search_difference(old: SearchConditions, new: SearchConditions) -> str:
         return f"the load's parameters changed: {format_name_list(changed)}"
     if len(old.nodes) != len(new.nodes):
         return f"the number of loaded nodes changed from {len(old.nodes)} to {len(new.nodes)}"
-    if not math.isclose(old.ceiling, new.ceiling, rel_tol=CEILING_TOLERANCE):
+    if not math.isclose(old.ceiling, new.ceiling, rel_tol=CEILING_TOLERANCE) and not _is_far_below_ceiling(old, new):
         old_ceiling, new_ceiling = (format_amount(search.ceiling, search.unit) for search in (old, new))
         return f"the ceiling changed from {old_ceiling} to {new_ceiling}"
     return ""
+
+
+def _is_far_below_ceiling(old: SearchConditions, new: SearchConditions) -> bool:
+    """Return whether the lower of two ceilings had no part in its search's answer."""
+    if new.unit in NODE_UNITS and set(old.nodes) != set(new.nodes):
+        return False  # Another node with another ceiling has another size.
+    lower, higher = sorted((old, new), key=lambda search: search.ceiling)
+    # One run without an answer must not end the series.
+    answer = lower.answer_range or higher.answer_range
+    return answer is not None and answer.high < (1 - CEILING_TOLERANCE) * lower.ceiling
 
 
 def find_series_break(run: StoredRun, latest: StoredRun, phase: str) -> str:

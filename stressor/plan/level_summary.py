@@ -60,9 +60,13 @@ def _describe_search(phase: Phase, ramp: Ramp, rules: SearchRules) -> str:
     assert scale is not None
     start, ceiling = ramp.levels[rules.first_level].value, ramp.levels[-1].value
     if ramp.unit == PERCENT_UNIT:
-        text = f"from {start:g}% to a ceiling of {ceiling:g}% of {_RESOURCE_NAMES[scale.param]}"
+        start_text, ceiling_text = f"{start:g}%", f"{ceiling:g}% of {_RESOURCE_NAMES[scale.param]}"
     else:
-        text = f"from {scale.format_amount(start)} to a ceiling of {scale.format_amount(ceiling)}"
+        start_text, ceiling_text = scale.format_amount(start), scale.format_amount(ceiling)
+    if workload.search is not None and workload.search.start is None:
+        text = f"one fill to a ceiling of {ceiling_text}"
+    else:
+        text = f"from {start_text} to a ceiling of {ceiling_text}"
     if workload.fit_to_etcd_space is None:
         return text
     if phase.ramp_range is None or not phase.ramp_range.margins:

@@ -49,17 +49,20 @@ def _describe_objective(plan: Plan, phase: str) -> str:
     if not (workload.is_soak or workload.judges_written_objective or has_search(plan, phase)):
         return f"{requests} count as slow after {within}; only a soak is judged by their share"
     servers = "the API endpoint" if plan.workers_only else "each API server"
+    if plan.has_probe_budget(phase) and not plan.workers_only:
+        servers = "all API servers together"
     return f"{objective.share * 100:g}% of {requests} succeed within {within}, on {servers}"
 
 
 def _estimate_history_bytes(plan: Plan, inventory: Inventory) -> float:
-    writing_s = 0.0
+    requests_per_server = 0.0
     for step in plan.steps:
         if step.phase not in plan.probe_write_phases:
             continue
+        rate_per_s = plan.get_probe_rate_per_s(step.phase)
         if not has_search(plan, step.phase):
-            writing_s += step.warm_up_s + step.hold_s
+            requests_per_server += rate_per_s * (step.warm_up_s + step.hold_s)
         elif not step.is_spare:
-            writing_s += estimate_search_s(plan.ramps[step.phase], step)
+            requests_per_server += rate_per_s * estimate_search_s(plan.ramps[step.phase], step)
     servers = max(1, len(list_probe_hosts(inventory)))
-    return writing_s * plan.probe_rate_per_s * WRITE_SHARE * servers * _REVISION_BYTES
+    return requests_per_server * WRITE_SHARE * servers * _REVISION_BYTES

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from stressor.common.phase_change import PhaseChange
 from stressor.common.units import format_number
 from stressor.controller.trial_limits import count_needed_requests, get_provable_share
-from stressor.model import DEFAULT_OBJECTIVE, Phase, Plan, ProbeVerb
+from stressor.model import DEFAULT_OBJECTIVE, SEARCH_PROBE_PER_S, Phase, Plan, ProbeVerb
 from stressor.plan.levels import UsableByHost, resolve_levels
 from stressor.plan.objective_rows import list_objective_phases
 from stressor.plan.search_ranges import has_search, is_capacity_search
@@ -24,17 +24,20 @@ def _find_gaps(phases: Sequence[Phase], usable: UsableByHost, plan: Plan) -> Ite
     for phase in phases:
         cool_down_s = next(step.cool_down_s for step in reversed(plan.steps) if step.phase == phase.name)
         share = probe_spec.WRITE_SHARE if phase.name in plan.probe_write_phases else _READ_ONLY_GET_SHARE
-        planned = PlannedEvidence(resolve_levels(phase, usable), baseline_s, cool_down_s, share * plan.probe_rate_per_s)
+        is_pooled = plan.has_probe_budget(phase.name)
+        rate_per_s = SEARCH_PROBE_PER_S if is_pooled else plan.probe_rate_per_s
+        planned = PlannedEvidence(resolve_levels(phase, usable), baseline_s, cool_down_s, share * rate_per_s)
         # A capacity search compares nothing with a baseline.
-        find_gaps = (
-            _find_short_confirmation if is_capacity_search(phase) else get_workload(phase.kind).find_evidence_gaps
-        )
-        for gap in dict.fromkeys(find_gaps(planned)):
+        if is_capacity_search(phase):
+            gaps = list(_find_short_confirmation(planned, "all API servers" if is_pooled else "each API server"))
+        else:
+            gaps = list(get_workload(phase.kind).find_evidence_gaps(planned))
+        for gap in dict.fromkeys(gaps):
             yield phase.name, gap
         baseline_s = cool_down_s
 
 
-def _find_short_confirmation(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
+def _find_short_confirmation(planned: PlannedEvidence, servers: str) -> Iterator[EvidenceGap]:
     phase = planned.phase
     if not planned.probe_per_s:
         return
@@ -44,7 +47,7 @@ def _find_short_confirmation(planned: PlannedEvidence) -> Iterator[EvidenceGap]:
     if requests < needed:
         needed_s = math.ceil(needed / planned.probe_per_s)
         text = (
-            f"a `hold` of {format_number(phase.hold_s)} s gives {requests} requests to judge on each API server, and"
+            f"a `hold` of {format_number(phase.hold_s)} s gives {requests} requests to judge on {servers}, and"
             f" showing {provable_share * 100:g}% takes {needed}: use {needed_s} s or more"
         )
         yield EvidenceGap(text, PhaseChange(phase.name, (f"hold={needed_s}s",)))

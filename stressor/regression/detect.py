@@ -9,7 +9,13 @@ from struct import pack
 from types import MappingProxyType
 
 from stressor import wire
-from stressor.regression.model import MetricSeries, RunHistory, get_data_points, select_metrics
+from stressor.regression.model import (
+    MetricSeries,
+    RunHistory,
+    drop_overlapping_changes,
+    get_data_points,
+    select_metrics,
+)
 from stressor.regression.node_changes import flag_node_changes, has_series_ended, is_undecided
 from stressor.stats.changepoint import (
     ChangePoint,
@@ -156,6 +162,8 @@ def evaluate_regressions(
         previous = detect_changes_cached(points[:-1], metric.rules, cache.get(name))
         current = detect_changes(points, metric.rules, previous.checkpoint)
         new_cache[name] = cache_evaluation(points, metric.rules, current)
+        previous = drop_overlapping_changes(previous, metric.ranges[:-1])
+        current = drop_overlapping_changes(current, metric.ranges)
         if has_series_ended(metric, current, since):
             continue
         # An ack for a metric applies to all of its series, so that it still matches after the metric is split.

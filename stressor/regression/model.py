@@ -3,8 +3,9 @@
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
+from statistics import median
 
-from stressor.history.model import CAPACITY_PREFIX, PROMETHEUS_PREFIXES
+from stressor.history.model import CAPACITY_PREFIX, PROMETHEUS_PREFIXES, AnswerRange
 from stressor.stats.changepoint import (
     MIN_DATA_POINTS,
     DataPoint,
@@ -36,6 +37,7 @@ class MetricSeries:
     which are empty if they were not recorded. It also sets `ended_at`, for a series that the latest run does not
     continue: the position of the first run that did not. `end_reason` says why, unless the series' host has left. An
     ended series whose name is in use again gets another name, and keeps its former one as its `family`.
+    The answers of a capacity search have each run's range in `ranges`.
     """
 
     values: tuple[float | None, ...]
@@ -48,6 +50,7 @@ class MetricSeries:
     nodes: tuple[tuple[str, ...], ...] = ()
     ended_at: int | None = None
     end_reason: str = ""
+    ranges: tuple[AnswerRange | None, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,9 +73,40 @@ def select_metrics(history: RunHistory, names: Sequence[str]) -> RunHistory:
 
 def evaluate_history(history: RunHistory) -> dict[str, MetricEvaluation]:
     """Detect the changes of every metric."""
-    return {
-        name: detect_changes(get_data_points(history, metric), metric.rules) for name, metric in history.metrics.items()
-    }
+    return {name: evaluate_series(history, metric) for name, metric in history.metrics.items()}
+
+
+def evaluate_series(history: RunHistory, metric: MetricSeries) -> MetricEvaluation:
+    evaluation = detect_changes(get_data_points(history, metric), metric.rules)
+    return drop_overlapping_changes(evaluation, metric.ranges)
+
+
+def drop_overlapping_changes(evaluation: MetricEvaluation, ranges: Sequence[AnswerRange | None]) -> MetricEvaluation:
+    """Drop the changes of a search's answer after which its median range still overlaps the earlier ones.
+
+    Every segment since the last real change counts as earlier, so that several small losses add up to one.
+    """
+    if not any(ranges) or not evaluation.changes:
+        return evaluation
+    starts = [change.first_after for change in evaluation.changes]
+    earlier_ranges = [_compute_median_range(ranges[: starts[0]])]
+    changes = []
+    for change, end in zip(evaluation.changes, [*starts[1:], len(ranges)], strict=True):
+        after = _compute_median_range(ranges[change.first_after : end])
+        # An unknown range must not hide a regression (I11).
+        if after is not None and all(before is not None and before.has_overlap(after) for before in earlier_ranges):
+            earlier_ranges.append(after)
+        else:
+            changes.append(change)
+            earlier_ranges = [after]
+    return replace(evaluation, changes=tuple(changes))
+
+
+def _compute_median_range(ranges: Sequence[AnswerRange | None]) -> AnswerRange | None:
+    measured = [answer for answer in ranges if answer is not None]
+    if not measured:
+        return None
+    return AnswerRange(median(answer.low for answer in measured), median(answer.high for answer in measured))
 
 
 def flag_infinite_values(history: RunHistory, results: Mapping[str, MetricEvaluation]) -> dict[str, MetricEvaluation]:

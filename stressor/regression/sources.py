@@ -18,7 +18,7 @@ from stressor.history import store as history_store
 from stressor.history.compare import RunDiff, diff_runs
 from stressor.history.conditions import ComparableRuns, select_comparable_runs, select_last_comparable_runs
 from stressor.history.model import CAPACITY_PREFIX, HistoryMetric, StoredPhase, StoredRun
-from stressor.history.search_answers import REPEAT_SPREAD, is_search_answer
+from stressor.history.search_answers import REPEAT_SPREAD, get_search_conditions, is_search_answer
 from stressor.history.store import EMPTY_COLUMN_CACHE, ColumnCache, HistoryStore, StoredSeries
 from stressor.model import Verdict
 from stressor.regression import detect
@@ -27,7 +27,7 @@ from stressor.regression.model import (
     HistoryRun,
     MetricSeries,
     RunHistory,
-    get_data_points,
+    evaluate_series,
     infer_worse_direction,
     is_spread_measurement,
 )
@@ -118,7 +118,7 @@ def read_suite_history(
         is_expected = _is_metric_expected(metric, phases[metric.phase])
         if is_too_new and not is_expected:
             continue
-        current = _build_series(metric, phases[metric.phase].kind, series, nodes, defaults)
+        current = _build_series(metric, phases[metric.phase].kind, series, runs, nodes, defaults)
         if not is_expected:
             host_left_at = _find_first_run_without_host(metric, series, nodes, all_series)
             unmeasured = _end_series(current, "the latest run did not measure it")
@@ -185,7 +185,7 @@ def _read_earlier_series(
             earlier = {}
             for name, (metric, series) in zip(_build_metric_names(tuple(kept)), kept.items(), strict=True):
                 if _count_values(series.values) >= MIN_DATA_POINTS:
-                    earlier[name] = _end_series(_build_series(metric, kind, series, nodes, defaults), reason)
+                    earlier[name] = _end_series(_build_series(metric, kind, series, runs, nodes, defaults), reason)
             replaced = _list_replaced_metrics(earlier, {phase_name: kind}, last)
             yield from ((name, series) for name, series in earlier.items() if name not in replaced)
 
@@ -224,7 +224,7 @@ def _is_superseded(history: RunHistory, series: MetricSeries, newer_series: Sequ
 
 
 def _detect_regressions(history: RunHistory, series: MetricSeries) -> list[ChangePoint]:
-    evaluation = changepoint.detect_changes(get_data_points(history, series), series.rules)
+    evaluation = evaluate_series(history, series)
     return [change for change in evaluation.changes if change.regression]
 
 
@@ -249,13 +249,20 @@ def _read_phase_kind(store: HistoryStore, run: StoredRun, phase_name: str) -> st
 
 
 def _build_series(
-    metric: HistoryMetric, kind: str, series: StoredSeries, nodes: tuple[tuple[str, ...], ...], defaults: DetectionRules
+    metric: HistoryMetric,
+    kind: str,
+    series: StoredSeries,
+    runs: Sequence[StoredRun],
+    nodes: tuple[tuple[str, ...], ...],
+    defaults: DetectionRules,
 ) -> MetricSeries:
-    if is_search_answer(metric.source):
-        rules = _derive_search_rules(series, defaults)
-    else:
-        rules = _derive_rules(metric.name, kind, series, defaults)
-    return MetricSeries(series.values, rules, nodes=nodes)
+    if not is_search_answer(metric.source):
+        return MetricSeries(series.values, _derive_rules(metric.name, kind, series, defaults), nodes=nodes)
+    ranges = []
+    for run, value in zip(runs, series.values, strict=True):
+        search = get_search_conditions(run, metric.phase)
+        ranges.append(None if search is None or value is None else search.answer_range)
+    return MetricSeries(series.values, _derive_search_rules(series, defaults), nodes=nodes, ranges=tuple(ranges))
 
 
 def _end_series(series: MetricSeries, reason: str) -> MetricSeries:

@@ -65,10 +65,13 @@ def render_resource(line: CapacityLine) -> list[str]:
     indent = _RESOURCE_WIDTH + 1
     lines = wrap_hanging(f"{line.resource:<{_RESOURCE_WIDTH}} {answer}", indent)
     if line.evidence:
-        lines += truncate_lines(wrap_hanging(" " * indent + line.evidence, indent), _MAX_RESOURCE_TEXT_LINES)
+        evidence = wrap_hanging(" " * indent + line.evidence, indent)
+        # An answer's evidence ends with what weakens it, so only the reason for a missing answer is shortened.
+        lines += evidence if line.verdict is Verdict.PASS else truncate_lines(evidence, _MAX_RESOURCE_TEXT_LINES)
     if line.command:
         # Not wrapped, so that it can be copied.
-        lines.append(" " * indent + escape_to_ascii(line.command))
+        label = "go higher: " if line.verdict is Verdict.PASS else ""
+        lines.append(" " * indent + label + escape_to_ascii(line.command))
     return lines
 
 

@@ -85,7 +85,8 @@ def _render_headline(headline: Headline) -> Iterator[str]:
         if line.evidence:
             yield f"  - {escape_markdown(line.evidence)}"
         if line.command:
-            yield f"  - {_format_command(line.command)}"
+            label = "go higher: " if line.verdict is Verdict.PASS else ""
+            yield f"  - {label}{_format_command(line.command)}"
     yield from _render_list("Limits", headline.limits)
     for label, text in (("Search", headline.expected_misses), ("Idle", headline.idle), ("Safety", headline.safety)):
         if text:

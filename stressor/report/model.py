@@ -329,7 +329,7 @@ class CapacityLine:
     """One phase's answer in words. `detail` is the scope and the node's total, the limit, or why it is unknown.
 
     In a capacity run, `evidence` is a search's confirmation or why it has no answer, and `command` enables a resource
-    that was not measured.
+    that was not measured, or raises the ceiling of one that passed.
     """
 
     phase: str

@@ -1,28 +1,38 @@
-"""What to do after a capacity search without an answer, and the command that does it."""
+"""What to do after a capacity search without an answer or at its ceiling, and the command that does it."""
 
+import math
 from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.common.phase_change import PhaseChange
 from stressor.common.results import Finding, PhaseResult
-from stressor.common.search_results import SearchSummary, TrialPurpose
+from stressor.common.search_results import SearchLimit, SearchSummary, TrialPurpose
 from stressor.common.units import format_number
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Ramp, RampStopReason, Verdict
+from stressor.report import records
 from stressor.report.capacity import format_amount, was_stopped
-from stressor.report.model import RunReport
+from stressor.report.model import RecordData, RunReport
 from stressor.report.ramp_records import parse_ramps
 from stressor.report.rerun_command import build_rerun_command, get_run_args, select_phases
 from stressor.report.search_text import get_search
 from stressor.report.stop_evidence import get_breach
+from stressor.workloads.api_distributed.budget import TYPICAL_SEARCH_HOLDS
+from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 LOWER_CEILING_CODE, NO_ANSWER_CODE = "capacity-lower-ceiling", "capacity-no-answer"
+AT_CEILING_CODE = "capacity-at-ceiling"
+_CEILING_FACTOR, _MIN_CEILING_FACTOR = 2.0, 1.1
+"""The advice doubles a ceiling where it can. A rise of under a tenth is not worth a run."""
+_MAX_FILL_PERCENT = 90
+"""Of spare memory or free pod slots. Unlike CPU, the load does not give these up when another pod needs them."""
 _RETRY = "measure again while nothing else loads the cluster"
 _ADVICE_BY_STOP_REASON = {
     RampStopReason.STEP_LIMIT: _RETRY,
     RampStopReason.UNCONFIRMED: _RETRY,
+    RampStopReason.SATURATED: _RETRY,
     RampStopReason.ETCD_SPACE: "run `stressor etcd compact` and `stressor etcd defrag` before you measure again",
     RampStopReason.NOT_RECOVERED: "wait until `stressor diagnose` finds the cluster healthy, then measure again",
 }
@@ -30,20 +40,21 @@ _OTHER_ADVICE = "find the cause in the trials of `stressor report --verbose`, re
 
 
 def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
-    """Return the report with advice on each search that a gate stopped or that was inconclusive."""
+    """Return the report with advice on each search that a gate stopped, was inconclusive or reached its ceiling."""
     # More load is never suggested while this run's may be alive.
     is_over = report.exit_code is not None and all(proof.proven for proof in report.proofs)
     if journal.header is None or not is_over or not any(map(get_search, report.phases)):
         return report
     run_args = get_run_args(journal.header)
+    plan: RecordData = {}
+    for record in journal.filter_records((RecordKind.PLAN,)):
+        plan = record.data
+    ramps = parse_ramps(plan)
     if report.stop is None:
-        return _advise_after_completion(report, run_args)
+        return _advise_after_completion(_advise_higher_ceilings(report, plan, run_args), run_args)
     breach = get_breach(report.stop)
     if breach is None or breach.stale or not report.steps:
         return report  # The load is not known to have caused this stop.
-    ramps = {}
-    for record in journal.filter_records((RecordKind.PLAN,)):
-        ramps = parse_ramps(record.data)
     phases = []
     for phase in report.phases:
         is_stopped_search = was_stopped(phase) and phase.phase in ramps
@@ -65,6 +76,51 @@ def _advise_after_completion(report: RunReport, run_args: Sequence[str]) -> RunR
         elif command:
             next_command = command
     return replace(report, phases=phases, next_command=next_command)
+
+
+def _advise_higher_ceilings(report: RunReport, plan: RecordData, run_args: Sequence[str]) -> RunReport:
+    if report.verdict is Verdict.FAIL:
+        return report  # More load is not suggested for a cluster that has just failed.
+    return replace(report, phases=tuple(_advise_higher_ceiling(phase, plan, run_args) for phase in report.phases))
+
+
+def _advise_higher_ceiling(phase: PhaseResult, plan: RecordData, run_args: Sequence[str]) -> PhaseResult:
+    search, workload = get_search(phase), WORKLOADS_BY_KIND.get(phase.kind)
+    if phase.verdict is not Verdict.PASS or search is None or search.ended_by is not SearchLimit.CEILING:
+        return phase
+    ramp = parse_ramps(plan).get(phase.phase)
+    if ramp is None or workload is None or workload.scale is None:
+        return phase
+    is_storage_separate = records.get_mapping(plan, "storage_apart") and not plan.get("storage_overrides")
+    if workload.touches_storage and not is_storage_separate:
+        return phase  # etcd may be on that disk, so only the operator chooses its ceiling.
+    holds_s = {step.phase: step.hold_s for step in records.parse_plan(plan).steps}
+    ceiling = _choose_higher_ceiling(ramp, workload.scale, holds_s.get(phase.phase))
+    if not ceiling:
+        return phase
+    settings = (f"ramp.to={ceiling}",)
+    change = PhaseChange(phase.phase, settings) if run_args else None
+    command = "" if change is None else build_rerun_command(select_phases(run_args, [phase.phase]), change)
+    text = f"the objective held at the ceiling of {format_amount(ramp.levels[-1].value, ramp.unit)}"
+    advice = f"to search higher, set `ramp.to` to {ceiling}"
+    finding = Finding(Verdict.PASS, text, advice, AT_CEILING_CODE, settings, command, change)
+    return replace(phase, findings=(*phase.findings, finding))
+
+
+def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale, hold_s: float | None) -> str:
+    """Return a value for `ramp.to`, or "" if the node, the generator or etcd's quota allows no higher one."""
+    current = ramp.levels[-1].value
+    higher = min(_CEILING_FACTOR * current, scale.maximum)
+    if scale.get_usable is not None:
+        if not ramp.available:
+            return ""
+        max_percent = 100 if ramp.unit == "cores" else _MAX_FILL_PERCENT
+        percent = math.floor(min(max_percent, 100 * higher / ramp.available))
+        return f"{percent}%" if percent / 100 * ramp.available >= _MIN_CEILING_FACTOR * current else ""
+    if ramp.unit == "requests/s" and ramp.rules is not None and ramp.rules.load_budget is not None and hold_s:
+        # Planning would lower any ceiling above this, to keep the writes within etcd's quota.
+        higher = min(higher, ramp.rules.load_budget // (TYPICAL_SEARCH_HOLDS * hold_s))
+    return _format_setting(higher, ramp.unit) if higher >= _MIN_CEILING_FACTOR * current else ""
 
 
 def _advise_retry(phase: PhaseResult, command: str) -> PhaseResult:
@@ -98,13 +154,15 @@ def _advise_lower_ceiling(phase: PhaseResult, ramp: Ramp, run_args: Sequence[str
     def halve_load(amount: float) -> float:
         return scale.measure_params(scale.build_params(max(scale.minimum, amount / 2)))
 
-    good = [trial.value for trial in search.trials if trial.is_good and 0 < trial.value <= (search.unconfirmed or 0.0)]
+    served = [trial for trial in search.trials if trial.is_good and not trial.is_saturated]
+    good = [trial.value for trial in served if 0 < trial.value <= (search.unconfirmed or 0.0)]
     ceiling = max((amount for amount in good if amount < stopped_at), default=halve_load(stopped_at))
     if ceiling >= stopped_at:
         return phase
     settings = [f"ramp.to={_format_setting(ceiling, ramp.unit)}"]
     first_level = min(ramp.rules.first_level, len(ramp.levels) - 1)
-    if first_level > 0 and ceiling < ramp.levels[first_level].value:
+    has_start = workload.search is not None and workload.search.start is not None
+    if has_start and first_level > 0 and ceiling < ramp.levels[first_level].value:
         # The phase may set its own start, which must not be above the ceiling.
         settings.append(f"ramp.from={_format_setting(halve_load(ceiling), ramp.unit)}")
     change = PhaseChange(phase.phase, tuple(settings)) if run_args else None

@@ -18,7 +18,7 @@ from stressor.report.capacity import (
 )
 from stressor.report.model import CapacityLine, Fix, Headline, Outcome, RunReport, UnmeasuredFact
 from stressor.report.phase_progress import NOT_RUN, is_phase_pending
-from stressor.report.search_advice import LOWER_CEILING_CODE, NO_ANSWER_CODE
+from stressor.report.search_advice import AT_CEILING_CODE, LOWER_CEILING_CODE, NO_ANSWER_CODE
 from stressor.report.search_phases import get_resource_name
 from stressor.report.search_text import (
     describe_confirmation,
@@ -78,14 +78,15 @@ def build_resource_line(phase: PhaseResult) -> CapacityLine:
         return _build_line_without_search(phase)
     if phase.verdict is Verdict.PASS:
         detail = "; ".join(filter(None, (capacity.scope, describe_search_end(capacity, search))))
-        amount, evidence = format_answer(capacity), describe_confirmation(search)
+        amount, evidence = format_answer(capacity), describe_confirmation(capacity, search)
         # Notes appear only with --verbose, but these weaken the answer itself.
         codes = {finding.code for finding in phase.findings}
         if FEW_REQUESTS in codes:
             evidence += "; too few requests"
         if FEW_POD_STARTS in codes:
-            evidence += "; too few pod starts"
-        return CapacityLine(phase.phase, capacity.resource, phase.verdict, amount, detail, evidence)
+            evidence += "; too few pod starts to claim 99%"
+        command = next((finding.command for finding in phase.findings if finding.code == AT_CEILING_CODE), "")
+        return CapacityLine(phase.phase, capacity.resource, phase.verdict, amount, detail, evidence, command)
     unconfirmed = describe_unconfirmed(capacity, search)
     if capacity.carried is not None:
         unconfirmed = f"{format_amount(capacity.carried, capacity.unit)} held {search.confirmed_s:.0f} s"

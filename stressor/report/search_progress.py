@@ -30,6 +30,7 @@ _ACTIVITIES = {
     TrialPurpose.REPRODUCE: "repeating",
     TrialPurpose.CONFIRM: "confirming",
     TrialPurpose.OUTLAST_STALLS: "holding after stalls",
+    TrialPurpose.RECHECK: "rechecking",
     TrialPurpose.IDLE_AFTER: "checking the idle cluster again",
 }
 
@@ -95,7 +96,8 @@ class SearchProgress:
         if suspects and (self.bad is None or min(suspects) < self.bad):
             clauses.append(f"missed at {format_amount(min(suspects), unit)}")
         elif self.bad is not None:
-            clauses.append(f"bad at {format_amount(self.bad, unit)}")
+            is_saturated = self.bad in latest and latest[self.bad].is_saturated
+            clauses.append(f"{'saturated' if is_saturated else 'bad'} at {format_amount(self.bad, unit)}")
         else:
             clauses.append(f"ceiling {format_amount(self.ramp.levels[-1].value, unit)}")
         return ", ".join(clauses)
@@ -122,7 +124,7 @@ class SearchProgress:
         if answer is None or answer.search is None:
             return "no answer"
         end = describe_search_end(answer, answer.search)
-        return f"{format_answer(answer)}; {end}; {describe_confirmation(answer.search)}"
+        return f"{format_answer(answer)}; {end}; {describe_confirmation(answer, answer.search)}"
 
     def estimate_remaining_s(self, now_s: float) -> float:
         """Return the time that a search usually still needs. The plan's spare steps are only its worst case."""

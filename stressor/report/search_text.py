@@ -3,9 +3,11 @@
 from stressor.common.request_results import RequestType
 from stressor.common.results import Capacity, PhaseResult
 from stressor.common.search_results import SearchLimit, SearchSummary, SearchTrial, TrialOutcome, TrialPurpose
-from stressor.common.units import format_duration
+from stressor.common.units import format_duration, format_number
 from stressor.report.capacity import format_amount
 
+NODE_UNITS = frozenset({"cores", "bytes", "pods"})
+"""A search in one of these units fills a node. Every other search measures a rate."""
 _PURPOSES = {
     TrialPurpose.IDLE_BEFORE: "idle before",
     TrialPurpose.RISE: "rise",
@@ -13,6 +15,7 @@ _PURPOSES = {
     TrialPurpose.REPRODUCE: "repeat",
     TrialPurpose.CONFIRM: "confirm",
     TrialPurpose.OUTLAST_STALLS: "hold after stalls",
+    TrialPurpose.RECHECK: "recheck",
     TrialPurpose.IDLE_AFTER: "idle after",
 }
 _OUTCOMES = {
@@ -21,8 +24,11 @@ _OUTCOMES = {
     TrialOutcome.MARGIN: "reached a safety margin",
     TrialOutcome.INVALID: "not measured",
 }
+_NOT_CONFIRMED = "not confirmed"
+"""A trial ends at its first few misses. They are too few to show that the level misses the objective (I12)."""
+_NOT_SERVED = "not served in full"
 _FULL_LOAD_SHARE = 0.9
-"""A load that got less of its level leaves a gap to the next level that is wider than the search's 10%."""
+"""If a load got less of its level, the report tells the two amounts apart."""
 
 
 def get_search(phase: PhaseResult) -> SearchSummary | None:
@@ -30,10 +36,30 @@ def get_search(phase: PhaseResult) -> SearchSummary | None:
     return None if phase.capacity is None else phase.capacity.search
 
 
+def get_miss_counts(result: SearchSummary | SearchTrial) -> tuple[int, int]:
+    """Return the probe's missed and sent requests to all servers. A journal of 0.2 has only the worst server's."""
+    if result.total_missed is None or result.total_sent is None:
+        return result.missed, result.sent
+    return result.total_missed, result.total_sent
+
+
+def _find_filled_level(capacity: Capacity) -> float | None:
+    """Return the ceiling to which a search filled its node. None for a rate, and for a search that ended lower."""
+    search = capacity.search
+    if search is None or search.ended_by is not SearchLimit.CEILING or capacity.unit not in NODE_UNITS:
+        return None
+    if capacity.unit != "cores":
+        return capacity.carried
+    # On a full node the load gets only the CPU that other processes leave, so `carried` is below the level.
+    return max((trial.value for trial in search.trials if trial.is_good), default=capacity.carried)
+
+
 def format_answer(capacity: Capacity) -> str:
     """Return the confirmed load with its unit. Without a bad level above it, the cluster may carry more."""
     if capacity.carried is None:
         return "no answer"
+    if (filled := _find_filled_level(capacity)) is not None:
+        return f"filled to {format_amount(filled, capacity.unit)}"
     amount = format_amount(capacity.carried, capacity.unit)
     return f"at least {amount}" if capacity.exceeded is None else amount
 
@@ -41,7 +67,7 @@ def format_answer(capacity: Capacity) -> str:
 def describe_search_end(capacity: Capacity, search: SearchSummary) -> str:
     """Say what kept a search with an answer from going higher."""
     if search.ended_by is SearchLimit.CEILING:
-        return "ended at the ceiling"
+        return "the objective held" if capacity.unit in NODE_UNITS else "ended at the ceiling"
     if search.ended_by is SearchLimit.NOT_MEASURED:
         return "a higher level could not be measured"
     if capacity.exceeded is None:
@@ -52,24 +78,68 @@ def describe_search_end(capacity: Capacity, search: SearchSummary) -> str:
     if capacity.unit == "cores" and any(map(_is_below_its_level, search.trials)):
         # The answer is what the load got, so a bare number would read as a gap that the search left untested.
         level = f"trying to use {level}"
-    outcome = TrialOutcome.MARGIN if search.ended_by is SearchLimit.MARGIN else TrialOutcome.MISSED
-    return f"{level} {_OUTCOMES[outcome]}"
+    if search.ended_by is SearchLimit.SATURATED:
+        return f"{level} {_NOT_SERVED}"
+    if search.ended_by is SearchLimit.MARGIN:
+        return f"{level} {_OUTCOMES[TrialOutcome.MARGIN]}"
+    return f"{level} {_NOT_CONFIRMED}"
 
 
 def _is_below_its_level(trial: SearchTrial) -> bool:
     return trial.is_good and trial.achieved is not None and trial.achieved < _FULL_LOAD_SHARE * trial.value
 
 
-def describe_confirmation(search: SearchSummary) -> str:
+def describe_confirmation(capacity: Capacity, search: SearchSummary) -> str:
     """Give counts and duration, never a confidence: stalls make the requests depend on each other."""
-    text = f"confirmed for {search.confirmed_s:.0f} s: {search.missed:,} of {search.sent:,} missed"
+    missed, sent = get_miss_counts(search)
+    requests = f"{missed:,} of {sent:,} missed"
     if search.p99_s is not None:
-        text += f", p99 {format_duration(search.p99_s)}"
+        requests += f", p99 {format_duration(search.p99_s)}"
+    if capacity.unit in NODE_UNITS or capacity.carried is None:
+        clauses = [f"confirmed for {search.confirmed_s:.0f} s: {requests}"]
+    else:
+        held = f"held {format_amount(capacity.carried, capacity.unit)} for {search.confirmed_s:.0f} s"
+        clauses = [held, _describe_throughput(search), requests]
+    clauses += _list_load_details(capacity, search)
+    text = "; ".join(filter(None, clauses))
     if search.is_disturbed:
         text += "; disturbed"
     if search.judged is RequestType.READS:
         text += "; judged on reads"
     return text
+
+
+def _describe_throughput(search: SearchSummary) -> str:
+    amounts = []
+    for reached, when in ((search.reached_before, "before"), (search.reached_after, "after")):
+        if reached is not None:
+            amounts.append(f"{format_number(reached, 3)} {when}")
+    return f"reached {' and '.join(amounts)}" if amounts else ""
+
+
+def _list_load_details(capacity: Capacity, search: SearchSummary) -> list[str]:
+    details = []
+    filled = _find_filled_level(capacity)
+    if filled is not None and capacity.carried is not None and capacity.carried < _FULL_LOAD_SHARE * filled:
+        details.append(f"the load got {format_amount(capacity.carried, capacity.unit)}")
+    if search.load_p99_s is not None:
+        details.append(f"the load's own p99 {format_duration(search.load_p99_s)}")
+    if search.total_writes_per_s is not None:
+        writes = f"{format_number(search.total_writes_per_s, 3)} writes/s"
+        if search.probe_writes_per_s:
+            writes += f", including the probe's {format_number(search.probe_writes_per_s, 2)}"
+        details.append(writes)
+    if search.pod_starts is not None:
+        details.append(f"{search.pod_starts:,} {'pod' if search.pod_starts == 1 else 'pods'} started")
+    return details
+
+
+def _describe_outcome(trial: SearchTrial) -> str:
+    if trial.is_good and trial.is_saturated:
+        return _NOT_SERVED
+    if trial.outcome is TrialOutcome.MISSED and trial.step is not None:
+        return _NOT_CONFIRMED
+    return _OUTCOMES[trial.outcome]
 
 
 def describe_unconfirmed(capacity: Capacity, search: SearchSummary) -> str:
@@ -84,11 +154,14 @@ def describe_trial(trial: SearchTrial, unit: str) -> str:
     subject = _PURPOSES[trial.purpose]
     if trial.step is not None:
         subject += f" at {format_amount(trial.value, unit)}"
-    clauses = [f"{subject}: {_OUTCOMES[trial.outcome]}"]
+    clauses = [f"{subject}: {_describe_outcome(trial)}"]
     if trial.sent:
         p99 = "unknown" if trial.p99_s is None else format_duration(trial.p99_s)
-        clauses.append(
-            f"{trial.missed:,} of {trial.sent:,} missed on {trial.server} in {trial.held_s:.0f} s, p99 {p99}"
-        )
+        missed, sent = get_miss_counts(trial)
+        requests = f"{missed:,} of {sent:,} missed"
+        if trial.total_sent is None:
+            clauses.append(f"{requests} on {trial.server} in {trial.held_s:.0f} s, p99 {p99}")
+        else:
+            clauses.append(f"{requests} in {trial.held_s:.0f} s, p99 {p99} on {trial.server}")
     clauses += filter(None, (trial.detail, trial.shortfall))
     return "; ".join(clauses)

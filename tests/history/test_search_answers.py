@@ -10,6 +10,7 @@ from stressor.common.search_results import SearchLimit
 from stressor.exporter.metrics import build_finished_run_metrics
 from stressor.history.compare import DifferenceStatus, compare_runs
 from stressor.history.ingest import build_stored_run
+from stressor.history.model import AnswerRange
 from stressor.history.render import render_comparison
 from stressor.history.store import open_store
 from stressor.model import Objective, Verdict
@@ -31,7 +32,8 @@ def build_run(value, *, is_bound=False, day=0, **conditions):
     (phase,) = run.phases
     (stored,) = phase.measurements
     answer = replace(stored.measurement, value=value, low=value, high=None if is_bound else value * 1.046)
-    searches = {"cpu": replace(run.conditions.searches["cpu"], **conditions)}
+    answer_range = AnswerRange(value, answer.high or value)
+    searches = {"cpu": replace(run.conditions.searches["cpu"], answer_range=answer_range, **conditions)}
     return replace(
         run,
         run=f"r{day}",
@@ -78,7 +80,8 @@ def test_difference_claims_only_what_the_bounds_show(before, after, status, word
         ({"judged": RequestType.READS}, UNKNOWN, "of reads"),
         ({"kind": "api"}, UNKNOWN, "generator changed"),
         ({"params": {"write_share": "0%"}}, UNKNOWN, "write_share"),
-        ({"ceiling": 4.0}, UNKNOWN, "ceiling changed"),
+        ({"ceiling": 2.2}, UNKNOWN, "ceiling changed"),
+        ({"probe_rate_per_s": 1.0}, UNKNOWN, "probe's rate"),
         ({"nodes": ("a", "b")}, UNKNOWN, "number of loaded nodes"),
         ({"nodes": ("cp-2",)}, UNPROVEN, "A loaded cp-1, but B cp-2"),
         ({"is_disturbed": True}, UNPROVEN, "stalls disturbed B"),

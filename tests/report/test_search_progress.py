@@ -73,10 +73,12 @@ def test_screen_shows_the_idle_check_the_range_and_earlier_answers():
     assert f"done  cpu {cpu.carried:g} cores" in render_screen(memory.search.trials[1].to_s)
 
 
-@pytest.mark.parametrize("at_s", [8.0, 100.0, 300.0])
+@pytest.mark.parametrize("at_s", [8.0, 50.0, 90.0])
 def test_remaining_time_is_near_the_real_one_and_far_below_the_plan(at_s):
-    cluster = simulate("limited")
-    estimate_s = replay_dashboard(at_s).estimate_remaining(at_s).run_s
+    """The estimate counts on one fill, so this run has no memory search that must retreat."""
+    cluster, dashboard = simulate("reads"), DashboardState()
+    dashboard.apply_records([record for record in list_records("reads") if record.t <= at_s])
+    estimate_s = dashboard.estimate_remaining(at_s).run_s
     assert 0.4 < estimate_s / (cluster.ended_s - at_s) < 2.5
     assert estimate_s < sum(step.warm_up_s + step.hold_s for step in cluster.plan.steps) / 3
 
@@ -106,7 +108,8 @@ def test_every_kind_has_a_provisional_answer_from_its_journal_records(tmp_path, 
         tracker.apply_effect(fx.RecordDecision(phase, "", stop=stop, trial=trial), 1.0)
         tracker.apply_effect(fx.RecordDecision(phase, "", trial=idle), 2.0)
         is_capped = phase == "api" and not has_vegeta
-        assert ("generator's limit" if is_capped else "ended at the ceiling") in search.describe_answer()
+        at_ceiling = "the objective held" if phase in ("cpu", "memory", "pods-held") else "ended at the ceiling"
+        assert ("generator's limit" if is_capped else at_ceiling) in search.describe_answer()
 
 
 def test_status_shows_the_trial_and_not_the_spare_steps():

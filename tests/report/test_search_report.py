@@ -53,7 +53,7 @@ def test_answer_has_its_limit_and_confirmation_and_no_incident(render):
     cpu = report.phases[0].capacity
     text = render(report)
     rows = [line.split()[0] for line in text.splitlines() if line[0].isalpha()]
-    assert 4.0 < cpu.carried <= 4.8 < cpu.exceeded
+    assert 0.75 * 4.8 < cpu.carried <= 4.8 < cpu.exceeded
     assert [row for row in rows if row not in ("RUN", "DETAILS", "FIX")] == [
         *("VERDICT", "Result:", "OBJECTIVE", "CPU", "Memory", "LIMIT", "SEARCH", "IDLE", "SAFETY", "NEXT")
     ]
@@ -101,16 +101,16 @@ def test_i12_miss_while_idle_is_reported_in_a_run_that_passed():
     journal_records[index] = replace(journal_records[index], data=data)
     report = build_report(build_search_journal("limited", records=journal_records))
     assert report.verdict is Verdict.PASS
-    assert re.search(r"MISSED +cpu: .*: 1 of \d+ reads failed", render_screen_report(report))
+    assert re.search(r"MISSED +cpu: .*: 1 of \d+ (reads|writes) failed", render_screen_report(report))
 
 
-def test_ceiling_on_reads_is_a_labelled_lower_bound_without_advice():
+def test_ceiling_on_reads_is_labelled_and_gives_no_advice():
     report = build_search_report("reads")
     advice = Finding(Verdict.PASS, "slow", "tune it", code="node-eviction-config")
     phase = replace(report.phases[0], findings=(advice,))
     text = flatten(render_screen_report(replace(report, phases=(phase,))))
-    assert "CPU at least 8 cores" in text
-    assert "ended at the ceiling" in text
+    assert "CPU filled to 8 cores" in text
+    assert "the objective held" in text
     assert "judged on reads" in text
     assert "FIX" not in text
     on_writes = replace(build_search_report("limited").phases[0], findings=(advice,))
@@ -138,6 +138,17 @@ def test_generator_component_and_stalls_are_named():
     assert "limited by etcd's disk" in text
     assert "; disturbed; too few requests Memory at least 24 GiB" in text
     assert "ended at the generator's limit" in text
+
+
+def test_html_answer_at_a_ceiling_has_the_command_that_raises_it():
+    header, plan, *others = list_records("reads")
+    ramps = {"cpu": {**plan.data["ramps"]["cpu"], "available": 32.0}}
+    journal = build_search_journal(
+        "reads", records=[header, replace(plan, data={**plan.data, "ramps": ramps}), *others]
+    )
+    command = "stressor run capacity -i lab.yaml --phases cpu --set cpu.ramp.to=50%"
+    assert f"go higher: <code>{command}</code>" in render_html_report(journal)
+    assert f"go higher: {command}" in render_summary(build_report(journal))
 
 
 @both_texts

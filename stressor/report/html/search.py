@@ -8,7 +8,7 @@ from stressor.common.text import format_compact
 from stressor.common.units import format_duration, format_number
 from stressor.report.capacity import format_amount
 from stressor.report.html.plots import LineChart, Marker, Point, build_axis
-from stressor.report.search_text import describe_trial, format_answer
+from stressor.report.search_text import describe_trial, format_answer, get_miss_counts
 
 _HEADROOM = 1.05
 _ReadValue = Callable[[SearchTrial], float | None]
@@ -45,7 +45,7 @@ def build_search_charts(capacity: Capacity, search: SearchSummary, *, has_passed
     )
     miss_chart = LineChart(
         title="Misses against load",
-        caption=f"The share of those {search.judged} that failed or were too slow. Too many end a trial early.",
+        caption=f"The share of the probe's {search.judged} that failed or were too slow. Too many end a trial early.",
         x_label=x_label,
         x=x,
         y=build_axis(_HEADROOM * max((allowed_percent, *(point.y for point in misses))), _format_percent),
@@ -61,7 +61,8 @@ def _get_p99_s(trial: SearchTrial) -> float | None:
 
 
 def _get_missed_percent(trial: SearchTrial) -> float | None:
-    return None if trial.outcome is TrialOutcome.INVALID or not trial.sent else 100 * trial.missed / trial.sent
+    missed, sent = get_miss_counts(trial)
+    return None if trial.outcome is TrialOutcome.INVALID or not sent else 100 * missed / sent
 
 
 def _format_percent(percent: float) -> str:
