@@ -5,7 +5,7 @@ A load is a share of the search's ceiling. Latency is log-normal. Above a sharp 
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import StrEnum
 from statistics import NormalDist
 
@@ -16,8 +16,23 @@ SIGMA = 0.5
 """The standard deviation of the logarithm of a request's latency."""
 SLOWDOWN_AT_KNEE = 10.0
 STALL_RANGE_S = (1.5, 3.0)
-UNREADY_DELAY_S = 2.0
-"""With a longer queue, the servers fail their readiness checks. The gate on those fires after 3 s."""
+PAUSE_RANGE_S = (0.5, 2.0)
+DRIFT_PERIOD_S = 600.0
+SLOTS_PER_S = 10
+SLOT_S = 1 / SLOTS_PER_S
+"""The load and the queue are constant for this long."""
+
+
+@dataclass(frozen=True, slots=True)
+class RequestSlot:
+    """A request's latency is log-normal around `median_s`, plus `wait_s`."""
+
+    median_s: float
+    wait_s: float
+
+    @property
+    def mean_s(self) -> float:
+        return self.wait_s + self.median_s * math.exp(SIGMA**2 / 2)
 
 
 class Curve(StrEnum):
@@ -32,7 +47,11 @@ class Curve(StrEnum):
 @dataclass(frozen=True, slots=True)
 class ApiModel:
     """`link_s` is added to every request. All servers stall together at random times, `stall_period_s` apart on
-    average. `has_capacity` is false if even the idle cluster misses the objective."""
+    average. `has_capacity` is false if even the idle cluster misses the objective.
+
+    The knee moves up and down by the share `drift`. An API generator pauses at random times, `pause_period_s` apart on
+    average. One server fails `one_server_error_share` of its requests, in addition to `error_share`.
+    """
 
     curve: Curve
     knee: float = 0.5
@@ -40,10 +59,14 @@ class ApiModel:
     error_share: float = 0.0002
     stall_period_s: float = math.inf
     has_capacity: bool = True
+    drift: float = 0.0
+    drift_offset_s: float = 0.0
+    pause_period_s: float = math.inf
+    one_server_error_share: float = 0.0
 
     @property
     def capacity(self) -> float | None:
-        """The highest load that meets the objective, up to the ceiling."""
+        """The highest load that meets the objective, up to the ceiling. With drift, this is its mean."""
         if not self.has_capacity:
             return None
         return 1.0 if self.curve is Curve.FLAT else min(1.0, self.knee)
@@ -51,6 +74,11 @@ class ApiModel:
     @property
     def is_quiet(self) -> bool:
         return self.has_capacity and math.isinf(self.stall_period_s)
+
+    def apply_drift(self, at_s: float) -> "ApiModel":
+        """Return the model with the knee that it has at `at_s`."""
+        swing = math.sin(math.tau * (at_s + self.drift_offset_s) / DRIFT_PERIOD_S)
+        return replace(self, knee=self.knee * (1.0 + self.drift * swing), drift=0.0)
 
     def compute_median_s(self, load: float) -> float:
         """Return the median latency without the link, the queue and stalls."""
@@ -75,7 +103,10 @@ API_MODELS: Mapping[str, ApiModel] = {
     "soft knee": ApiModel(Curve.SOFT),
     "no knee": ApiModel(Curve.FLAT),
     "80 ms link": ApiModel(Curve.SHARP, link_s=0.08),
+    "drift": ApiModel(Curve.SHARP, drift=0.2),
+    "drift and generator pauses": ApiModel(Curve.SHARP, drift=0.2, pause_period_s=60.0),
     "stall every five minutes": ApiModel(Curve.SHARP, stall_period_s=300.0),
     "stall every minute": ApiModel(Curve.SHARP, stall_period_s=60.0, has_capacity=False),
     "unhealthy at idle": ApiModel(Curve.SHARP, error_share=0.03, has_capacity=False),
+    "one unhealthy server": ApiModel(Curve.SHARP, error_share=0.0, one_server_error_share=0.03, has_capacity=False),
 }

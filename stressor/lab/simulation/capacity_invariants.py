@@ -1,10 +1,11 @@
 """Check capacity searches from the controller's events and effects alone, without its code or constants."""
 
+import math
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
-from stressor.common.search_results import TrialOutcome, TrialPurpose
+from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.errors import ExitCode
@@ -19,11 +20,17 @@ MIN_MEASURED_SHARE = 0.6
 BLIND_LIMIT_S = 8.0
 """How long a search may keep its load while the probe reports nothing."""
 LEADER_CHANGES_SIGNAL = "etcd_leader_changes_count"
+MAX_IN_FLIGHT = "max_in_flight"
+MAX_BACKLOG_S = 1.0
+"""Of the level's requests. Behind a longer queue, /readyz times out."""
 
 
 @dataclass(slots=True)
 class ObservedStep:
-    """What the events showed of one step of a search. `seen_s` is when a guard first saw its load on each node."""
+    """What the events showed of one step of a search. `seen_s` is when a guard first saw its load on each node.
+
+    `may_retry`: its margin does not count as reached, provided that the next step repeats its level.
+    """
 
     step: Step
     level: int
@@ -36,6 +43,7 @@ class ObservedStep:
     is_running: bool = True
     ended_early_s: float | None = None
     has_reached_margin: bool = False
+    may_retry: bool = False
     has_leader_changed: bool = False
 
     @property
@@ -131,7 +139,7 @@ class CapacityChecker:
         if trial.is_good and trial.purpose is TrialPurpose.IDLE_AFTER:
             self.idle_after.add(decision.phase)
         if trial.outcome is TrialOutcome.MARGIN:
-            self.steps[-1].has_reached_margin = True
+            self._record_margin(plan.ramps[decision.phase], trial)
         if decision.stop is None or decision.stop.confirmed_level is None:
             return
         self.answered.add(decision.phase)
@@ -141,6 +149,16 @@ class CapacityChecker:
             yield f"level {level} is the answer without its full confirmations (I12)"
         if any(step.has_reached_margin and step.level <= level for step in self.steps):
             yield f"level {level} is the answer although it is not below a safety margin (I12)"
+
+    def _record_margin(self, ramp: Ramp, trial: SearchTrial) -> None:
+        """A repeated margin could fire the gate, so a search may risk that once, and only after a transient one."""
+        assert ramp.rules is not None
+        current = self.steps[-1]
+        has_retried = any(step.may_retry for step in self.steps)
+        if has_retried or ramp.rules.has_final_margins or current.has_leader_changed or not trial.is_transient:
+            current.has_reached_margin = True
+        else:
+            current.may_retry = True
 
     def _check_start(self, plan: Plan, step: Step, at_s: float) -> Iterator[str]:
         if self.steps and self.steps[-1].step.phase != step.phase:
@@ -155,10 +173,16 @@ class CapacityChecker:
             yield f"a step started less than {RECOVERY_S:g} s after an early end"
         # SearchChecker refuses a step that is at none of the levels.
         level = find_step_level(ramp, step)
-        if level is not None:
-            yield from self._check_level(ramp, level)
-            verb = ProbeVerb.WRITE if step.phase in plan.probe_write_phases else ProbeVerb.GET
-            self.steps.append(ObservedStep(step, level, verb))
+        if level is None:
+            return
+        if self.steps and self.steps[-1].may_retry and level != self.steps[-1].level:
+            self.steps[-1].may_retry, self.steps[-1].has_reached_margin = False, True
+        in_flight = float(step.params.get(MAX_IN_FLIGHT, math.inf))
+        if ramp.rules.backlog_metric and in_flight > MAX_BACKLOG_S * ramp.levels[level].value:
+            yield f"level {level} may have {in_flight:g} requests in flight (limit {MAX_BACKLOG_S:g} s of its rate)"
+        yield from self._check_level(ramp, level)
+        verb = ProbeVerb.WRITE if step.phase in plan.probe_write_phases else ProbeVerb.GET
+        self.steps.append(ObservedStep(step, level, verb))
 
     def _check_level(self, ramp: Ramp, level: int) -> Iterator[str]:
         assert ramp.rules is not None
@@ -167,6 +191,11 @@ class CapacityChecker:
                 yield f"level {level} ran after level {earlier.level} had reached a safety margin"
             if earlier.has_leader_changed and level > max(0, earlier.level - ramp.stride):
                 yield f"level {level} ran less than one rise below a leader change at level {earlier.level}"
+        if ramp.stride == 1:
+            # A fill starts at its ceiling, and passes each lower level on the way.
+            if self.steps and level > self.steps[-1].level:
+                yield f"a fill rose from level {self.steps[-1].level} to {level}"
+            return
         if level <= ramp.rules.first_level:
             return
         highest = max((earlier.level for earlier in self.steps if earlier.is_complete), default=None)

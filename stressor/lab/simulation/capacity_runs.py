@@ -6,10 +6,8 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
 
 from stressor.controller import schedule
-from stressor.controller.capacity_rule import list_rises
 from stressor.controller.gate_margin import READY_SIGNAL
-from stressor.controller.search_time import compute_time_budget_s
-from stressor.lab.simulation.api_models import API_MODELS, ApiModel
+from stressor.lab.simulation.api_models import API_MODELS, DRIFT_PERIOD_S, ApiModel
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
 from stressor.lab.simulation.capacity_invariants import LEADER_CHANGES_SIGNAL
 from stressor.lab.simulation.cluster import READYZ_SIGNAL, SimFault
@@ -23,28 +21,29 @@ from stressor.model import (
     Inventory,
     Phase,
     Plan,
-    Ramp,
-    RampLevel,
     RampRange,
     Role,
-    SearchRules,
     SignalSpec,
     SignalSubject,
     Suite,
 )
 from stressor.plan.levels import resolve_levels
-from stressor.plan.search_ranges import DEFAULT_GROWTH, LEVELS_PER_RISE, count_search_steps
+from stressor.plan.search_ranges import DEFAULT_GROWTH
+from stressor.probe.planning import share_probe_budget
 from stressor.signals.registry import SIGNALS
+from stressor.workloads.api_distributed.budget import fit_to_etcd_space
+from stressor.workloads.base.etcd_space import remove_size_margin
 from stressor.workloads.base.scaling import UsableResources
 from stressor.workloads.base.spec import build_safety_gates
 
 CONTROL_PLANE = ("cp-1", "cp-2", "cp-3")
 GIB = 2**30
+ETCD_SIZE_BYTES, ETCD_QUOTA_BYTES = GIB // 4, 2 * GIB
 NODE_CORES = (2, 4, 8, 16, 32, 64, 128)
 NODE_MEMORY_GIB = (4, 16, 64, 256, 512)
 HOLD_S, SHORT_HOLD_S = 120.0, 12.0
 """The built-in suite's hold, and one that keeps a run with faults cheap."""
-KNEE_RANGES: Mapping[str, tuple[float, float]] = {"api": (0.2, 0.6), "cpu": (0.2, 0.6), "memory": (0.3, 0.9)}
+KNEE_RANGES: Mapping[str, tuple[float, float]] = {"api": (0.05, 0.6), "cpu": (0.2, 0.6), "memory": (0.3, 0.9)}
 """By resource, as a share of the ceiling. A memory search has no level below a quarter of it."""
 _FSYNC_SIGNAL = SignalSpec(FSYNC_GATE.signal, SignalSubject.ETCD, 1.0, "fsync latency")
 
@@ -60,17 +59,14 @@ def make_memory_search(memory_gib: int, hold_s: float = HOLD_S) -> Phase:
 
 
 def make_api_search(hold_s: float = HOLD_S) -> Phase:
-    """Build a search from 50 requests a second, between 10 and 1,000."""
-    growth, start, ceiling = 0.25, 50, 1000
-    ratio = (1 + growth) ** (1 / LEVELS_PER_RISE)
-    rates = sorted({min(ceiling, round(start * ratio**exponent)) for exponent in (*range(-36, 67), 68)})
-    levels = tuple(RampLevel(rate, {"requests_per_s": rate}) for rate in rates)
-    rules = SearchRules(growth, rates.index(start))
-    ramp = Ramp("requests/s", levels, LEVELS_PER_RISE, 1, rules=rules)
-    max_steps = count_search_steps(len(list_rises(ramp)), 1, bisects=True)
-    phase = _make_phase("api", "api_distributed", hold_s)
-    rules = replace(rules, time_budget_s=compute_time_budget_s(ramp, phase))
-    return replace(phase, ramp=replace(ramp, max_steps=max_steps, rules=rules))
+    """Build a search of the default range, with the built-in suite's share of writes."""
+    phase = replace(_make_phase("api", "api_distributed", hold_s), ramp_range=RampRange(growth=DEFAULT_GROWTH))
+    params = {"pods": 1, "writes": "30%", "servers": f"https://{CONTROL_PLANE[0]}.invalid"}
+    fitted = fit_to_etcd_space(replace(phase, params=params), ETCD_SIZE_BYTES, ETCD_QUOTA_BYTES)
+    assert fitted is not None
+    assert fitted.ramp_range is not None
+    # The budget of writes applies, but etcd's size is not simulated.
+    return resolve_levels(replace(fitted, ramp_range=remove_size_margin(fitted.ramp_range)), {})
 
 
 def _make_phase(name: str, kind: str, hold_s: float) -> Phase:
@@ -89,29 +85,33 @@ def make_capacity_plan(
     hosts = [Host(name, (), roles, etcd_metrics_url=url, apiserver_url=url) for name in servers]
     if len(hosts) == 1:
         hosts.append(Host("other", (), frozenset({Role.BYSTANDER})))
+    inventory = Inventory("simulated", tuple(hosts))
     gates = (*build_safety_gates(ELECTION_TIMEOUT_S), FSYNC_GATE)
     plan = schedule.build_plan(
         Suite("capacity", baseline_s, phases),
-        Inventory("simulated", tuple(hosts)),
+        inventory,
         run=run,
         image="none",
         signals=[spec for spec in (*SIGNALS, _FSYNC_SIGNAL) if spec.name in signals],
         safety_gates=tuple(gate for gate in gates if gate.signal in signals),
     )
-    return replace(plan, probe_rate_per_s=PROBE_RATE_PER_S, probe_write_phases=tuple(phase.name for phase in phases))
+    plan = replace(plan, probe_rate_per_s=PROBE_RATE_PER_S, probe_write_phases=tuple(phase.name for phase in phases))
+    return share_probe_budget(plan, inventory)
 
 
-def create_model_search(model: ApiModel, resource: str, seed: int) -> CapacityCluster:
+def create_model_search(
+    model: ApiModel, resource: str, seed: int, signals: Collection[str] = (READY_SIGNAL,)
+) -> CapacityCluster:
     """Create a full-length search without faults. The knee and the size of the node are drawn from the seed."""
     rng = random.Random(seed)
-    api = replace(model, knee=rng.uniform(*KNEE_RANGES[resource]))
+    api = replace(model, knee=rng.uniform(*KNEE_RANGES[resource]), drift_offset_s=rng.uniform(0.0, DRIFT_PERIOD_S))
     if resource == "cpu":
         phase = make_cpu_search(rng.choice(NODE_CORES))
     elif resource == "memory":
         phase = make_memory_search(rng.choice(NODE_MEMORY_GIB))
     else:
         phase = make_api_search()
-    return CapacityCluster(seed, rng, make_capacity_plan(phase), api=api)
+    return CapacityCluster(seed, rng, make_capacity_plan(phase, signals=signals), api=api)
 
 
 def make_short_plan(*phases: Phase, baseline_s: float = 6.0) -> Plan:

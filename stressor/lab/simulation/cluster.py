@@ -643,7 +643,7 @@ class SimCluster:
         return step if self.at_s - 0.5 < until_s + self.latency.linger_s else None
 
     def _measure_probe(self) -> None:
-        rate_per_s = self.plan.probe_rate_per_s
+        rate_per_s = self._probe.get_rate_per_s(self.plan)
         if not self._probe.is_sending(self.at_s) or self.at_s >= self.latency.probe_until_s:
             return
         windows = (
@@ -656,14 +656,17 @@ class SimCluster:
         if measured := tuple(windows):
             self._dispatch_event(ev.ProbeMeasured(self.at_s, measured))
 
+    def _read_samples(self) -> Iterator[Sample]:
+        for signal, sources in self.plan.sources.items():
+            for source in sources:
+                yield Sample(self.at_s, signal, source, self.read_signal(signal, source))
+
     def _take_samples(self) -> None:
         if not self._is_running():
             return
         if not self._has_fault(SimFault.PROBE_DEAD):
-            for signal, sources in self.plan.sources.items():
-                for source in sources:
-                    reading = Sample(self.at_s, signal, source, self.read_signal(signal, source))
-                    self._dispatch_event(ev.SampleTaken(self.at_s, reading))
+            for sample in self._read_samples():
+                self._dispatch_event(ev.SampleTaken(self.at_s, sample))
         self._measure_probe()
         self._schedule(1.0, self._take_samples)
 

@@ -18,6 +18,7 @@ class SimProbe:
 
     until_s: float = -math.inf
     may_write: bool = False
+    rate_per_s: float | None = None
     decided_s: float = 0.0
     load_phase: str | None = None
     has_run_stopped: bool = False
@@ -31,6 +32,7 @@ class SimProbe:
         match effect:
             case fx.GrantProbe():
                 self.until_s, self.may_write = effect.until_s, effect.may_write
+                self.rate_per_s = effect.rate_per_s
             case fx.StopProbe():
                 self.until_s = -math.inf
             case fx.StartLoad():
@@ -39,6 +41,9 @@ class SimProbe:
                 self.has_run_stopped = True
             case _:
                 pass
+
+    def get_rate_per_s(self, plan: Plan) -> float:
+        return plan.probe_rate_per_s if self.rate_per_s is None else self.rate_per_s
 
     def is_sending(self, at_s: float) -> bool:
         return at_s < self.until_s
@@ -53,7 +58,7 @@ class SimProbe:
             yield "a probe request more than 1 s after the controller's last decision (I2)"
         if self.has_run_stopped:
             yield "a probe request after the stop (I3)"
-        if not plan.probe_rate_per_s:
+        if not plan.probe_rate_per_s or self.rate_per_s not in (None, plan.search_probe_rate_per_s):
             yield "a probe request that the plan does not declare (I10)"
         if self.may_write and self.load_phase not in (None, *plan.probe_write_phases):
             yield f"a probe write during {self.load_phase} (I10)"

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.lab.simulation.capacity_invariants import CapacityChecker
+from stressor.lab.simulation.capacity_invariants import MAX_IN_FLIGHT, CapacityChecker
 from stressor.model import Comparison, GateAction, Plan, Sample, Step, Verdict
 
 NEAR_RATIO = 0.75
@@ -68,12 +68,14 @@ class SearchChecker:
         if self.step is None or self.step.phase != step.phase:
             self.levels = []
         params = [{**planned.params, **level.params} for level in ramp.levels]
-        if step.params not in params:
+        # CapacityChecker has the rule for the one parameter that a search adds.
+        level_params = {name: value for name, value in step.params.items() if name != MAX_IN_FLIGHT}
+        if level_params not in params:
             yield f"{step.params} is not a level of the ramp, and may exceed its ceiling"
             return
         if ramp.rules is not None:
             return  # CapacityChecker has the rules for its levels.
-        level = params.index(dict(step.params))
+        level = params.index(level_params)
         if level > max(self.levels, default=-1) + ramp.stride:
             yield f"the ramp rose to level {level}, by more than its stride"
         if self.levels and level > self.levels[-1] and not self.passed >= set(step.nodes):
