@@ -207,8 +207,9 @@ class SlowDiskOperations(PassThroughOperations):
         while host and _get_hold_file(self._delay_file, host).exists():
             self._sleep(HOLD_POLL_S)
         with self._flush_lock:
+            # The delay is the whole flush. A real one would wait for every node's writes to the machine's disk, so a
+            # worker's pod starts would stall etcd. No lab outlives a reboot, so its data need not be durable.
             self._sleep(read_delay_ms(self._delay_file) / 1000.0)
-            sync(handle)
         return 0
 
 
