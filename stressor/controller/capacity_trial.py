@@ -114,6 +114,9 @@ def _record_probe_windows(state: RunState, running: RunningTrial, event: ev.Prob
         if count_misses(window, state.plan.get_objective(running.phase)).missed:
             last_miss_s = max(last_miss_s, window.to_s)
     to_s = capacity.requests.from_s + running.length_s if capacity.is_checking_idle else _get_load_end_s(state)
+    if state.is_draining and state.stage is Stage.LOADING:
+        # Pods still run, so slow requests must still reach the margin that kills them.
+        to_s = math.inf
     return replace(capacity, requests=capacity.requests.add_windows(event.windows, to_s), last_miss_s=last_miss_s)
 
 
@@ -133,6 +136,11 @@ def find_early_end_reason(state: RunState) -> str:
         return margin
     # Without the probe, nothing would end an overload before it fires a gate (I4).
     return _describe_miss(state, running) or state.capacity.probe_silence
+
+
+def is_kill_needed(state: RunState) -> bool:
+    """Return whether load that ends early may not drain: it reached a margin, or nothing would show one (I4)."""
+    return bool(_describe_margin(state) or state.capacity.probe_silence)
 
 
 def _describe_margin(state: RunState) -> str:
@@ -180,6 +188,10 @@ def judge_step(state: RunState, ramp: Ramp, running: RunningTrial) -> SearchTria
     hold = (min(state.search.hold.from_s, to_s), to_s)
     trial = SearchTrial(running.purpose, level, value, TrialOutcome.GOOD, step=state.step.index)
     trial = add_request_counts(state, trial, hold)
+    if state.is_pod_fill and state.capacity.early_end_s is not None:
+        # It may have had no hold, and its misses would then seem to be all of its requests.
+        since_first_pod = (min(state.capacity.requests.from_s, to_s), to_s)
+        trial = replace(add_request_counts(state, trial, since_first_pod), held_s=trial.held_s)
     trial = replace(trial, from_s=state.load_since_s or 0.0, achieved=_find_achieved(state, ramp.rules.achieved_metric))
     if margin := _describe_margin(state):
         signal = LEADER_CHANGES_SIGNAL if state.search.has_leader_changed else state.search.near_signal

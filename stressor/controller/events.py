@@ -160,6 +160,15 @@ class PodsListed:
     has_unfinished: bool
 
 
+@wire.names(tag="PodsFilled")
+@dataclass(frozen=True, slots=True)
+class PodsFilled:
+    """A step that fills its nodes adds no more pods, and each is Ready or given up. Its hold begins."""
+
+    at_s: float
+    step: int
+
+
 @wire.names(tag="LoadSeen")
 @dataclass(frozen=True, slots=True)
 class LoadSeen:
@@ -271,6 +280,7 @@ Event = (
     | PodsPending
     | PodsChecked
     | PodsListed
+    | PodsFilled
     | LoadSeen
     | LoadFinished
     | MemoryChecked

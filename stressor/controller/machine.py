@@ -91,7 +91,7 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
             return _record_ack(state, event.host, event.at_s), ()
         case ev.LoadCreated() | ev.StartDropped() | ev.LoadSeen() | ev.LoadFinished():
             return _handle_load_event(state, event)
-        case ev.PodsPending() | ev.PodsChecked() | ev.PodsListed():
+        case ev.PodsPending() | ev.PodsChecked() | ev.PodsListed() | ev.PodsFilled():
             return _handle_pods(state, event)
         case ev.LeaderMoved():
             return _handle_transfer_result(state, event)
@@ -203,7 +203,7 @@ def _advance_stage(state: RunState, at_s: float) -> Decision:
         case Stage.MOVING:
             return _await_leader(state, at_s)
         case Stage.APPEARING | Stage.LOADING if reason := _find_early_end_reason(state):
-            return step_end.end_step(state, at_s, reason)
+            return _end_step_early(state, at_s, reason)
         case Stage.STARTING | Stage.APPEARING | Stage.LOADING:
             return _supervise_load(state, at_s)
         case Stage.ENDING:
@@ -219,6 +219,12 @@ def _find_early_end_reason(state: RunState) -> str:
     reason = faults[0] if faults else capacity_trial.find_early_end_reason(state)
     # Paced pods that cannot start on one node must not go on piling up, so their miss does not wait for LOADING.
     return reason or (state.capacity.load_miss if state.is_paced else "")
+
+
+def _end_step_early(state: RunState, at_s: float, reason: str) -> Decision:
+    if not state.is_pod_fill or capacity_trial.is_kill_needed(state):
+        return step_end.end_step(state, at_s, reason)
+    return _supervise_load(state, at_s) if state.is_draining else step_end.drain_step(state, at_s, reason)
 
 
 def _advance_idle_stage(state: RunState, at_s: float) -> Decision:
@@ -299,10 +305,13 @@ def _start_load(state: RunState, at_s: float) -> Decision:
     is_granted = rate_limit.is_request_load(state.step, state.traits) or state.is_paced
     until_s = None if is_granted else at_s + stop.START_BY_S
     state = replace(state, pods=1, granted=0, paced_since_s=None, arrivals_until_s=until_s)
+    state = replace(state, filled_s=None, is_draining=False)
     return search.watch_load(state.monitor_gates(state.step.gates, at_s)), (fx.StartLoad(state.step, at_s),)
 
 
-def _handle_pods(state: RunState, event: ev.PodsPending | ev.PodsChecked | ev.PodsListed) -> Decision:
+def _handle_pods(state: RunState, event: ev.PodsPending | ev.PodsChecked | ev.PodsListed | ev.PodsFilled) -> Decision:
+    if isinstance(event, ev.PodsFilled):
+        return (replace(state, filled_s=event.at_s) if event.step == state.step.index else state), ()
     if isinstance(event, ev.PodsListed):
         return replace(state, has_unfinished_pods=event.has_unfinished), ()
     if isinstance(event, ev.PodsPending):

@@ -18,11 +18,13 @@ def grant_due_jobs(state: RunState, at_s: float) -> tuple[RunState, tuple[GrantR
     """Grant the Jobs due since the last grant. There is no large backlog, because a late tick stops the run."""
     schedule = state.pod_schedule
     assert schedule is not None
+    if state.filled_s is not None or state.is_draining:
+        return state, ()
     since_s = at_s if state.paced_since_s is None else state.paced_since_s
     due = schedule.count_due_jobs(at_s - since_s)
     if due <= state.granted:
         return state, ()
-    grant = GrantRequests(state.step.index, due - state.granted, at_s + GRANT_LIFETIME_S, last=due == schedule.jobs)
+    grant = GrantRequests(state.step.index, due - state.granted, at_s + GRANT_LIFETIME_S, last=due == schedule.grants)
     # From its first grant on, a node may have a pod that scans miss (`pod_coverage`).
     new_nodes = frozenset(schedule.nodes[state.granted : due])
     state = replace(

@@ -14,6 +14,9 @@ class PodSchedule:
     """`jobs` Jobs, numbered from 0, go to `nodes` in turn. They have `pods_per_job` pods on average.
 
     The entry point refuses to start a pod more than `start_within_s` after its Job's grant has expired.
+
+    A fill has `fill_s`. It gets grants for up to that long, and leaves one unused while its node is busy. A Job has the
+    number of its grant. The pods stay until they are drained.
     """
 
     nodes: tuple[str, ...]
@@ -21,6 +24,18 @@ class PodSchedule:
     jobs_per_s: float
     pods_per_job: float = 1.0
     start_within_s: float
+    fill_s: float | None = None
+
+    @property
+    def is_fill(self) -> bool:
+        return self.fill_s is not None
+
+    @property
+    def grants(self) -> int:
+        """The most Jobs that are granted. No more than `jobs` of them are created."""
+        if self.fill_s is None:
+            return self.jobs
+        return max(self.jobs, math.floor(self.fill_s * self.jobs_per_s))
 
     @property
     def length_s(self) -> float:
@@ -28,7 +43,7 @@ class PodSchedule:
 
     def count_due_jobs(self, elapsed_s: float) -> int:
         """Return how many Jobs are due `elapsed_s` after the first."""
-        return min(self.jobs, math.floor(round(elapsed_s * self.jobs_per_s, _ROUNDING_DIGITS)) + 1)
+        return min(self.grants, math.floor(round(elapsed_s * self.jobs_per_s, _ROUNDING_DIGITS)) + 1)
 
     def get_node(self, number: int) -> str:
         return self.nodes[number % len(self.nodes)]

@@ -44,6 +44,8 @@ def estimate_trial_s(ramp: Ramp, planned: Phase | Step, purpose: TrialPurpose, l
     level_warm_up_s = ramp.levels[level].warm_up_s
     warm_up_s = planned.warm_up_s if level_warm_up_s is None else level_warm_up_s
     load_s = warm_up_s + length_s + ramp.levels[level].wind_down_s
+    if (fill_s := ramp.levels[level].usual_fill_s) is not None:
+        load_s = length_s + 2 * fill_s
     return load_s + USUAL_STEP_OVERHEAD_S + planned.cool_down_s
 
 

@@ -74,6 +74,7 @@ class RunState:
     `arrivals_until_s`: load may still start until then. None if all was seen or none was created.
     `pods`: pods per node in this step. `granted`: requests granted per server so far, or paced Jobs.
     `paced_since_s`: when this step's first paced Job was granted.
+    `filled_s`: when its fill was done. `is_draining`: the fill missed, and its pods are being deleted in turn.
     `has_unfinished_pods`: the last PodsListed. It only delays a trial, and is no evidence of load (I5).
     `pending_pods`: the API's last report on pods that have not started.
     `blocked_since_s`: when each node's pod was first reported as blocked.
@@ -112,6 +113,8 @@ class RunState:
     unseen_load: Mapping[str, UnseenLoad] = field(default_factory=dict)
     granted: int = 0
     paced_since_s: float | None = None
+    filled_s: float | None = None
+    is_draining: bool = False
     has_unfinished_pods: bool = False
     kill_acked: frozenset[str] = frozenset()
     ssh_kill_sent_s: Mapping[str, float] = field(default_factory=dict)
@@ -138,6 +141,11 @@ class RunState:
     @property
     def is_paced(self) -> bool:
         return self.traits[self.step.kind].schedule_pods is not None
+
+    @property
+    def is_pod_fill(self) -> bool:
+        schedule = self.pod_schedule
+        return schedule is not None and schedule.is_fill
 
     @property
     def has_several_pods(self) -> bool:
@@ -238,6 +246,8 @@ def _estimate_step_remaining_s(state: RunState, at_s: float) -> float:
             return max(0.0, state.plan.baseline_s - elapsed_s) + sum_planned_s((step,))
         case Stage.MOVING:  # A restore comes after the step.
             return 0.0 if state.leader_state.is_restoring else sum_planned_s((step,))
+        case Stage.LOADING if state.filled_s is not None:
+            return max(0.0, state.filled_s + step.hold_s - at_s) + step.cool_down_s
         case Stage.LOADING:
             return max(0.0, load_s - elapsed_s) + step.cool_down_s
         case Stage.ENDING | Stage.PROVING:

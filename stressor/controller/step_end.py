@@ -17,11 +17,22 @@ def end_step(state: RunState, at_s: float, reason: str) -> Decision:
     """Kill the step's pods and withdraw its grants. Its launch must be over, so it must be APPEARING or LOADING."""
     # The load was cut short, so nothing that it reports can pass (I4).
     state = replace(state, verdicts=(*state.verdicts, Verdict.UNKNOWN))
-    state = replace(state, capacity=replace(state.capacity, early_end_s=at_s))
+    if not state.is_draining:
+        state = replace(state, capacity=replace(state.capacity, early_end_s=at_s))
     state, kills = _kill_on_all_nodes(state, at_s, reason)
     if not rate_limit.is_request_load(state.step, state.traits) and not state.is_paced:
         return state, kills
     return state, (fx.GrantRequests(state.step.index, 0, at_s, last=True), *kills)
+
+
+def drain_step(state: RunState, at_s: float, reason: str) -> Decision:
+    """Withdraw the grants of a fill that missed, so that `run.paced_step` deletes its pods in turn.
+
+    Killing them together would load the node far more than holding them. The step stays in its stage, where its
+    deadline, the margins and the gates still kill it.
+    """
+    state = replace(state, is_draining=True, capacity=replace(state.capacity, early_end_s=at_s))
+    return state, (fx.GrantRequests(state.step.index, 0, at_s, last=True), fx.EndStep(state.step.index, (), reason))
 
 
 def _kill_on_all_nodes(state: RunState, at_s: float, reason: str = "") -> Decision:

@@ -23,6 +23,7 @@ class RecordKind(StrEnum):
     LOAD_SEEN = "event.LoadSeen"
     MEMORY_CHECKED = "event.MemoryChecked"
     PODS_CHECKED = "event.PodsChecked"
+    PODS_FILLED = "event.PodsFilled"
     PODS_LISTED = "event.PodsListed"
     PODS_PENDING = "event.PodsPending"
     PROBE_MEASURED = "event.ProbeMeasured"

@@ -190,6 +190,8 @@ def _resolve_search(phase: Phase, written: RampRange, usable: UsableByHost) -> P
     phase = replace(phase, params={**phase.params, **fitted})
     available = find_smallest_amount(map_usable_amounts(phase, scale, usable))
     amounts, start = list_search_amounts(written, spec, scale, available)
+    floor = min(scale.compute_search_floor(phase), amounts[-1])
+    amounts = [max(floor, amount) for amount in amounts]
     if available is None and is_relative(get_ceiling(written, spec)):
         percentages = dict.fromkeys(max(1, round(amount)) for amount in amounts)
         unit, levels = PERCENT_UNIT, tuple(RampLevel(percent, {scale.param: f"{percent}%"}) for percent in percentages)
@@ -243,7 +245,8 @@ def _list_ramp_levels(
         params = _build_level_params(phase, scale, amount, usable, is_full=is_full)
         size = float(limit if is_full else scale.measure_params(params))
         if is_full or scale is not _CPU or size < limit:
-            levels[size] = RampLevel(size, params, wind_down_s=scale.estimate_wind_down_s(size))
+            wind_down_s, usual_fill_s = scale.estimate_wind_down_s(size), scale.estimate_usual_fill_s(size)
+            levels[size] = RampLevel(size, params, wind_down_s=wind_down_s, usual_fill_s=usual_fill_s)
     return tuple(levels.values()) or (RampLevel(size, params),)
 
 

@@ -93,6 +93,8 @@ class PhaseLoadTracker:
             self.steps, self._warm_up_s = self.steps + 1, float(step["warm_up_s"])
         elif _has_kind(kind, RecordKind.LOAD_FINISHED, RecordKind.PROVE_CLEAN, RecordKind.END_STEP):
             self.load = PhaseLoadState.AWAITED
+        elif _has_kind(kind, RecordKind.PODS_FILLED):
+            self._warm_at_s = time.monotonic()
         elif self.load is PhaseLoadState.STARTING and _is_load(kind, line):
             self.load, self._warm_at_s = PhaseLoadState.ON, time.monotonic() + self._warm_up_s
 

@@ -169,6 +169,14 @@ class _EvidenceBuilder:
         self.until_s[index] = from_s + info.hold_s
         self.steps[index] = replace(step, held=TimeWindow(from_s, from_s))
 
+    def on_filled(self, record: JournalRecord) -> None:
+        """The hold of a fill begins when its pods are Ready. The warm-up is only the limit for that."""
+        index = records.get_int(record.data, "step")
+        if index is None or index not in self.steps or self.steps[index].stopped or self.steps[index].is_cut_short:
+            return
+        self.until_s[index] = record.t + self.step_info[index].hold_s
+        self.steps[index] = replace(self.steps[index], held=TimeWindow(record.t, record.t))
+
     def on_finished(self, record: JournalRecord) -> None:
         index = records.get_int(record.data, "step")
         if index is None or index not in self.steps:
@@ -255,6 +263,7 @@ _EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], Non
     RecordKind.GUARD_ARMED: _EvidenceBuilder.on_armed,
     RecordKind.LEADER_MOVED: _EvidenceBuilder.on_leader_moved,
     RecordKind.LOAD_SEEN: _EvidenceBuilder.on_seen,
+    RecordKind.PODS_FILLED: _EvidenceBuilder.on_filled,
     RecordKind.GRANT_REQUESTS: _EvidenceBuilder.on_granted,
     RecordKind.LOAD_FINISHED: _EvidenceBuilder.on_finished,
     RecordKind.HOST_PROVEN: _EvidenceBuilder.on_proven,

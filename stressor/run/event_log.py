@@ -61,7 +61,7 @@ def _log_event(log: Logger, event: ev.Event) -> None:
             write("api cleaned" if event.ok else "api not cleaned", detail=event.detail)
         case ev.Tick() | ev.GuardAcknowledged() | ev.PodsChecked() | ev.ProbeMeasured() | ev.MemoryChecked():
             pass
-        case ev.LoadMissed() | ev.PodsListed():
+        case ev.LoadMissed() | ev.PodsListed() | ev.PodsFilled():
             pass  # The step's end is logged with its reason.
 
 

@@ -4,10 +4,11 @@ One thread calls `advance`, and only that thread changes the state. Each API req
 answers through the inbox, so that a slow API delays neither a grant nor the report of a miss.
 """
 
+import math
 import queue
 import threading
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -27,6 +28,7 @@ from stressor.model import LoadResult, Plan, StopReason, Verdict
 from stressor.run.load_creation import PacedOrder, is_final_refusal
 from stressor.run.pod_monitor import describe_unmarked_pod
 from stressor.ssh.dialer import NO_THREAD
+from stressor.workloads.base import pod_fill
 from stressor.workloads.base.driver import FactRecorder
 from stressor.workloads.base.paced_pods import (
     PACED_TOPIC,
@@ -82,6 +84,7 @@ class PacedStep:
     _inbox: queue.SimpleQueue[Callable[[], None]] = field(default_factory=queue.SimpleQueue, init=False)
     _withdrawn: threading.Event = field(default_factory=threading.Event, init=False)
     _fault: StepFault | None = field(default=None, init=False)
+    _metrics_at_fault: dict[str, Mapping[str, float]] = field(default_factory=dict, init=False)
     _requests: Counter[str] = field(default_factory=Counter, init=False)
     _stored: dict[str, JobFacts] = field(default_factory=dict, init=False)
     _failed_deletions: Counter[str] = field(default_factory=Counter, init=False)
@@ -118,6 +121,8 @@ class PacedStep:
             self._close(StepFault(Verdict.UNKNOWN, "its load was ended early"))
         if not self.is_closed:
             self._judge_pods(at_s)
+        elif self._is_draining() and not self.context.halted.is_set():
+            self._advance_drain(at_s)
         self.ledger.close_jobs(at_s)
         if self.is_closed and not self._requests["create"]:
             self._report_nodes_without_jobs()
@@ -159,19 +164,22 @@ class PacedStep:
             ledger.began_s = grant.until_s - GRANT_LIFETIME_S
         first = ledger.granted
         ledger.granted += grant.count
-        for number in range(first, min(ledger.granted, ledger.schedule.jobs)):
+        for number in range(first, min(ledger.granted, ledger.schedule.grants)):
             if not self.is_closed:
                 self._order_job(number, grant.until_s)
 
     def _order_job(self, number: int, until_s: float) -> None:
         ledger, at_s = self.ledger, self.context.clock.now_s()
         node, size = ledger.schedule.get_node(number), ledger.schedule.count_job_pods(number)
+        if ledger.schedule.is_fill and not pod_fill.is_job_wanted(ledger, node):
+            return
         if reason := self.pacing.find_hold_back_reason(ledger, node, size, at_s):
             ledger.held_back.setdefault(node, reason)
             return
         # The controller derives the same start deadline from the grant (`controller.pod_grants`).
         start_by_s = until_s + ledger.schedule.start_within_s
-        run_s, end_by_s = self.pacing.compute_run_s(ledger, at_s), self.pacing.compute_end_by_s(ledger, at_s)
+        run_s = self.pacing.compute_run_s(ledger, node, at_s)
+        end_by_s = self.pacing.compute_end_by_s(ledger, node, at_s)
         name = build_job_name(self.context.plan.run, ledger.step.index, self.context.hostname(node), number=number)
         job = PacedJob(name, node, size, at_s, end_by_s)
         ledger.add_job(job)
@@ -257,12 +265,19 @@ class PacedStep:
             job.abandon()
         if fault := self.pacing.find_fault(ledger, at_s):
             self._close(fault)
+        elif ledger.schedule.is_fill and ledger.filled_s is None and pod_fill.is_fill_done(ledger, at_s):
+            pod_fill.end_fill(ledger, at_s)
+            self._next_node_check_s = min(self._next_node_check_s, ledger.hold_end_s)
+            self.context.events.put(ev.PodsFilled(at_s, ledger.step.index))
         elif self.pacing.is_complete(ledger, at_s):
             self._close(None)
-        elif self.pacing.needs_node_checks and at_s >= self._next_node_check_s and not self._requests["nodes"]:
+        elif self.pacing.needs_node_checks:
             # One check falls on the end of the hold, and is repeated every second if it fails.
-            hold_end_s = ledger.hold_end_s
-            self._next_node_check_s = min(at_s + NODE_CHECK_PERIOD_S, hold_end_s if at_s < hold_end_s else at_s + 1.0)
+            self._check_nodes(at_s, next_by_s=ledger.hold_end_s if at_s < ledger.hold_end_s else at_s + 1.0)
+
+    def _check_nodes(self, at_s: float, next_by_s: float = math.inf) -> None:
+        if at_s >= self._next_node_check_s and not self._requests["nodes"]:
+            self._next_node_check_s = min(at_s + NODE_CHECK_PERIOD_S, next_by_s)
             self._send("nodes", partial(self._list_nodes, at_s))
 
     def _list_nodes(self, requested_s: float) -> None:
@@ -280,9 +295,17 @@ class PacedStep:
     def _close(self, fault: StepFault | None) -> None:
         if self.is_closed:
             return
-        self.is_closed, self._fault = True, fault
+        self.is_closed = True
         if fault is None:
             return
+        if self.ledger.schedule.is_fill:
+            # A search chooses its next level below the count that the fill reached.
+            for node in self.ledger.step.nodes:
+                self._metrics_at_fault[node] = self.pacing.build_metrics(self.ledger, node)
+        self._report_fault(fault)
+
+    def _report_fault(self, fault: StepFault) -> None:
+        self._fault = fault
         if fault.job is not None:
             fault.job.abandon()
         if fault.verdict is Verdict.FAIL:
@@ -291,8 +314,23 @@ class PacedStep:
 
     # --- deleting
 
+    def _is_draining(self) -> bool:
+        """After a margin, the pods of a fill must go at once instead."""
+        has_margin = self._fault is not None and self._fault.is_margin
+        return self.is_closed and self.ledger.schedule.is_fill and not has_margin
+
+    def _advance_drain(self, at_s: float) -> None:
+        pod_fill.release_due_jobs(self.ledger, at_s)
+        if self._fault is None or not self.ledger.open_jobs:
+            return
+        # A miss can be the first sign of a failing node, which must not keep its pods for a whole drain.
+        if margin := pod_fill.find_node_margin(self.ledger):
+            self._report_fault(margin)
+        else:
+            self._check_nodes(at_s)
+
     def _list_deletable_jobs(self) -> list[JobFacts]:
-        """Return the Jobs that have ended or were given up, and all of them after a fault."""
+        """Return the Jobs that have ended or were given up, and all of them after a fault, unless they are drained."""
         deletable = []
         open_names = {job.name for job in self.ledger.open_jobs}
         for name, stored in self._stored.items():
@@ -300,7 +338,11 @@ class PacedStep:
             # Until a list has shown that the node's pods kept their marks, its Jobs are the only evidence (I5).
             if job.node not in self.ledger.listed_nodes or self._failed_deletions[name] >= DELETE_ATTEMPTS:
                 continue
-            if self._fault is not None or job.is_abandoned or name not in open_names:
+            if self._is_draining():
+                is_unwanted = job.released_s is not None or not job.has_started
+            else:
+                is_unwanted = self._fault is not None
+            if is_unwanted or job.is_abandoned or name not in open_names:
                 deletable.append(stored)
         # The newest go first, because their pods are still queued.
         return deletable[::-1]
@@ -362,8 +404,8 @@ class PacedStep:
     def _build_result(self, node: str) -> LoadResult:
         ledger, fault = self.ledger, self._fault
         if fault is not None:
-            # The metrics of a step that was cut short say nothing about its level.
-            return LoadResult(node, fault.verdict, {}, (fault.detail,))
+            # The rate of a step that was cut short says nothing about its level, so only a fill has metrics.
+            return LoadResult(node, fault.verdict, self._metrics_at_fault.get(node, {}), (fault.detail,))
         if not self.pacing.count_pods(ledger, node):
             return LoadResult(
                 node, Verdict.UNKNOWN, {}, (f"it got no pod: {ledger.held_back.get(node, 'none was due')}",)

@@ -210,6 +210,9 @@ class PodMonitor:
         state = self._state
         if state is None or state.stage not in _STEADY_STAGES or state.unseen:
             return True
+        if state.stage is Stage.LOADING and state.filled_s is not None and not state.is_draining:
+            # Held pods rarely change, and a list of all of them is large.
+            return self.clock.now_s() >= state.filled_s + state.step.hold_s
         for step in (state.step, *state.upcoming_steps):
             if step.kind in POD_STARTUP_KINDS or get_workload(step.kind).pacing is not None:
                 return True

@@ -268,7 +268,8 @@ def _format_effect(effect: fx.Effect) -> str | None:
         case fx.MoveLeader():
             return f"LEADER transferring etcd leadership to {effect.to}; no load pod is running"
         case fx.EndStep() if effect.reason:
-            return f"END    killing this step's load: {effect.reason}"
+            action = "killing" if effect.hosts else "draining"
+            return f"END    {action} this step's load: {effect.reason}"
         case fx.StopLoad():
             return f"ABORT  {effect.reason}: {effect.detail}"
         case fx.KillOverSsh():

@@ -87,7 +87,7 @@ class KubeletApi(MemoryApi):
         super().__init__()
         self.clock, self.model = clock, model
         self.pods, self.changed, self.starts_s, self.created_jobs = [], [], [], []
-        self._terminating = []
+        self._terminating, self.ends_s = [], []
         self.created_pods = self.most_on_a_node = 0
         self._creator_free_s, self._plugin_free_s = 0.0, dict.fromkeys(NODES, 0.0)
         for node in NODES:
@@ -104,6 +104,9 @@ class KubeletApi(MemoryApi):
             self.pods.append(SimPod(job, name, node, self._creator_free_s))
 
     def _remove_pods(self, job_name):
+        for pod in list(self.pods):
+            if pod.is_running and pod.job["metadata"]["name"] == job_name:
+                self.end_pod(pod, 143)
         super()._remove_pods(job_name)
         for _, path, api_object in self._terminating:
             self.objects[path] = api_object
@@ -161,6 +164,7 @@ class KubeletApi(MemoryApi):
 
     def end_pod(self, pod, exit_code, **status):
         self.pods.remove(pod)
+        self.ends_s.append(self.clock.now_s())
         if self.model.teardown_s:
             meta = pod.api_object["metadata"]
             path = f"/api/v1/namespaces/{meta['namespace']}/pods/{meta['name']}"
@@ -215,7 +219,7 @@ class PacedRun:
         self.steps, self.held, self.finish = [], [], None
         self.is_hung = self.holds_requests = False
         self.has_watch = self.has_lists = True
-        self.fsync_s = 0.005
+        self.fsync_s, self.writes_s = 0.005, [0.015] * 6
         shared = (self.plan, self.clock, self.events)
         kube, halted = FakeKube(self.api), VirtualHalt(self.clock, self.steps)
         self.pacer = PodPacer(PacerContext(*shared, kube, str, self.record_fact, halted, self.start_thread))
@@ -298,7 +302,7 @@ class PacedRun:
             self.events.put(ev.GuardAcknowledged(now_s, host, "beat", 0.01))
         self.events.put(ev.SampleTaken(now_s, Sample(now_s, FSYNC_GATE.signal, "cp", self.fsync_s)))
         if self.plan.probe_rate_per_s:
-            window = ProbeWindow("cp", ProbeVerb.WRITE, now_s - 1, now_s, count_by_bucket([0.015] * 6))
+            window = ProbeWindow("cp", ProbeVerb.WRITE, now_s - 1, now_s, count_by_bucket(self.writes_s))
             self.events.put(ev.ProbeMeasured(now_s, (window,)))
 
     def _handle_events(self):

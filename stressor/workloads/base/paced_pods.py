@@ -88,9 +88,9 @@ class PodPacing:
     needs_node_checks: bool
     find_hold_back_reason: Callable[[PodLedger, str, int, float], str]
     """Returns why a granted Job with that node and size must not be created, or ""."""
-    compute_run_s: Callable[[PodLedger, float], float]
-    """Returns how long the pods of a new Job sleep."""
-    compute_end_by_s: Callable[[PodLedger, float], float]
+    compute_run_s: Callable[[PodLedger, str, float], float]
+    """Returns how long the pods of a new Job on that node sleep."""
+    compute_end_by_s: Callable[[PodLedger, str, float], float]
     """Returns when the pods of a new Job are ended, however late they start."""
     list_stuck_jobs: Callable[[PodLedger, float], list[PacedJob]] = lambda ledger, at_s: []
     """Returns the Jobs to abandon while the step goes on."""

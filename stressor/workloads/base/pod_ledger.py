@@ -30,6 +30,7 @@ class PacedJob:
 
     `deleted_s` is when the API confirmed that the Job does not exist. `late_pods` is set once the Job is given up,
     and has the last facts of the pods that had not started. Deleting the Job then overwrites their status.
+    `released_s` is when a drain chose the Job for deletion.
     """
 
     name: str
@@ -40,6 +41,7 @@ class PacedJob:
     pods: dict[str, PacedPod] = field(default_factory=dict)
     deleted_s: float | None = None
     late_pods: tuple[PodFacts, ...] | None = None
+    released_s: float | None = None
 
     @property
     def is_abandoned(self) -> bool:
@@ -71,6 +73,7 @@ class PodLedger:
     `free_slots`: by node, how many of these pods fitted before the phase. `held_back`: by node, the first reason why a
     granted Job was not created. `unready_nodes` were ready before the step, and `nodes_listed_s` is the last check.
     `sandbox_errors`: the messages of FailedCreatePodSandBox events, by pod name.
+    `filled_s`: when a fill was done.
     """
 
     step: Step
@@ -86,10 +89,16 @@ class PodLedger:
     unready_nodes: list[str] = field(default_factory=list)
     nodes_listed_s: float = 0.0
     sandbox_errors: dict[str, str] = field(default_factory=dict)
+    filled_s: float | None = None
+
+    @property
+    def warm_up_end_s(self) -> float:
+        return math.inf if self.began_s is None else self.began_s + self.step.warm_up_s
 
     @property
     def hold_end_s(self) -> float:
-        return math.inf if self.began_s is None else self.began_s + self.step.warm_up_s + self.step.hold_s
+        """Until a fill is done, this is the latest end of its hold."""
+        return (self.warm_up_end_s if self.filled_s is None else self.filled_s) + self.step.hold_s
 
     def remove_job(self, job: PacedJob) -> None:
         del self.jobs[job.name]

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from stressor import wire
 from stressor.common.units import try_parse_percent
 from stressor.kube.capacity import FreeResources
-from stressor.model import ParamValue
+from stressor.model import ParamValue, Phase
 from stressor.workloads.base.spec import Params, ParamValidator, parse_ratio_param, require_range
 
 
@@ -50,6 +50,10 @@ class LoadScale:
     """Returns the time that the load needs to reach an amount."""
     estimate_wind_down_s: Callable[[float], float] = lambda amount: 0.0
     """Returns the time that an amount needs to end after the hold."""
+    estimate_usual_fill_s: Callable[[float], float | None] = lambda amount: None
+    """Returns `RampLevel.usual_fill_s`."""
+    compute_search_floor: Callable[[Phase], float] = lambda phase: 0.0
+    """Returns the lowest amount that a capacity search can measure on the phase's nodes."""
     fills_memory: bool = False
     """Becomes `Ramp.fills_memory`."""
     other_params: tuple[str, ...] = ()

@@ -28,18 +28,20 @@ def _judge_shortfall(step: StepEvidence) -> Iterator[Finding]:
 
 def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     """Add the scope, what limited the rate, and how many starts confirm it."""
+    nodes = phase.steps[0].nodes
+    result = set_scope(result, f"per worker ({nodes[0]})" if len(nodes) == 1 else f"on {len(nodes)} workers")
+    result = _add_limit(phase, result)
     capacity = result.capacity
     assert capacity is not None
-    workers = len(phase.steps[0].nodes)
-    result = set_scope(result, f"on {workers} worker{'' if workers == 1 else 's'}")
-    result = _add_limit(phase, result)
+    assert capacity.search is not None
     if capacity.carried is None:
         return result
     starts = 0
     for trial in list_confirmations(phase):
         starts += sum(outcome.pods for outcome in list_step_outcomes(phase, trial.step))
     measured = f"{result.measured}: {starts} pods started, each within {START_LIMIT_S:g} s"
-    result = replace(result, measured=measured)
+    summary = replace(capacity.search, pod_starts=starts)
+    result = replace(result, measured=measured, capacity=replace(capacity, search=summary))
     if starts >= CONFIRMING_STARTS:
         return result
     text = f"the answer rests on {starts} starts; a claim of 99% needs {CONFIRMING_STARTS}"

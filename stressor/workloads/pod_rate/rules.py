@@ -63,6 +63,9 @@ def _describe_miss(job: PacedJob, at_s: float) -> str:
 
 
 def is_complete(ledger: PodLedger, at_s: float) -> bool:
+    # At a low rate, the last pod ends before the hold does.
+    if at_s < ledger.hold_end_s:
+        return False
     return ledger.granted >= ledger.schedule.jobs and all(job.has_started for job in ledger.open_jobs)
 
 
@@ -95,8 +98,8 @@ PACING = PodPacing(
     needs_free_slots=True,
     needs_node_checks=False,
     find_hold_back_reason=find_hold_back_reason,
-    compute_run_s=lambda ledger, at_s: POD_LIFE_S,
-    compute_end_by_s=lambda ledger, at_s: at_s + START_WITHIN_S + POD_LIFE_S + _END_MARGIN_S,
+    compute_run_s=lambda ledger, node, at_s: POD_LIFE_S,
+    compute_end_by_s=lambda ledger, node, at_s: at_s + START_WITHIN_S + POD_LIFE_S + _END_MARGIN_S,
     find_fault=find_fault,
     is_complete=is_complete,
     count_pods=count_started_pods,

@@ -16,8 +16,10 @@ from stressor.workloads.base.spec import ParamError, Params, ParamValidator, fin
 
 KIND = "pod_rate"
 PARAM = "starts_per_s"
-MIN_RATE_PER_S, MAX_RATE_PER_S = 0.5, 20.0
-DEFAULTS: Params = {PARAM: MIN_RATE_PER_S}
+MIN_RATE_PER_S, MAX_RATE_PER_S = 0.1, 20.0
+DEFAULT_RATE_PER_S = 0.5
+RATE_RESOLUTION_PER_S = 0.01
+DEFAULTS: Params = {PARAM: DEFAULT_RATE_PER_S}
 START_LIMIT_S = 5.0
 """The upstream SLO for pod startup."""
 POD_LIFE_S = 5.0
@@ -30,6 +32,7 @@ for each Job and three for each pod."""
 SLOT_SHARE = 0.8
 CONFIRMING_STARTS = 299
 """With one miss in a hundred, so many starts without a miss have a chance of under 5%."""
+MAX_CONFIRM_STEPS = 2
 MIN_ACHIEVED_SHARE = 0.9
 RATE_METRIC = "pod_starts_per_s"
 MIN_ETCD_SPACE_BYTES = 32 * 2**20
@@ -117,7 +120,15 @@ def describe_step(step: Step) -> Iterator[str]:
 
 
 def count_confirm_steps(rate_per_s: float, hold_s: float) -> int:
-    return round_up(CONFIRMING_STARTS / (rate_per_s * hold_s))
+    """A second hold is worth its time only if it completes the starts for a claim of 99%."""
+    needed = round_up(CONFIRMING_STARTS / (rate_per_s * hold_s))
+    return needed if needed <= MAX_CONFIRM_STEPS else 1
+
+
+def compute_lowest_rate(phase: Phase) -> float:
+    """Return the lowest rate at which a rise has a pod for every node. It never raises the search's start."""
+    rise_s = phase.warm_up_s + compute_trial_s(TrialPurpose.RISE, phase.hold_s)
+    return min(DEFAULT_RATE_PER_S, (len(phase.nodes) - 1) / rise_s + RATE_RESOLUTION_PER_S)
 
 
 def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
@@ -137,4 +148,5 @@ SCALE = LoadScale(
     minimum=MIN_RATE_PER_S,
     maximum=MAX_RATE_PER_S,
     default_ceiling=MAX_RATE_PER_S,
+    compute_search_floor=compute_lowest_rate,
 )

@@ -8,8 +8,9 @@ from collections.abc import Mapping
 
 from stressor.model import Verdict
 from stressor.workloads.base.paced_pods import PodPacing, StepFault, find_image_fault
+from stressor.workloads.base.pod_fill import find_node_margin
 from stressor.workloads.base.pod_ledger import PacedJob, PacedPod, PodLedger
-from stressor.workloads.pods_held.spec import READY_METRIC, STUCK_AFTER_S
+from stressor.workloads.pods_held.spec import READY_METRIC, STUCK_AFTER_S, estimate_wind_down_s
 
 LINGER_S = 5.0
 """The first pods outlive the hold by this long, so that one more list shows them running."""
@@ -25,14 +26,14 @@ def find_hold_back_reason(ledger: PodLedger, node: str, size: int, at_s: float) 
     return ""
 
 
-def compute_release_s(ledger: PodLedger, at_s: float) -> float:
-    """Return until when the pod of a Job that is requested at `at_s` is needed.
+def compute_expiry_s(ledger: PodLedger, node: str) -> float:
+    """Return until when the node's next pod may be needed. A drain usually deletes it much earlier.
 
-    Pods end at the pace at which they were added. If all ended together, the kubelet and the runtime would get a burst
-    that is far heavier than the level, and that can make a node unready.
+    The pods expire in turn. If all ended together, the kubelet and the runtime would get a burst that is far heavier
+    than the level, and that can make a node unready.
     """
-    assert ledger.began_s is not None
-    return ledger.hold_end_s + max(0.0, at_s - ledger.began_s)
+    earlier_pods = len(list(ledger.iter_node_jobs(node)))
+    return ledger.hold_end_s + estimate_wind_down_s(earlier_pods)
 
 
 def list_stuck_jobs(ledger: PodLedger, at_s: float) -> list[PacedJob]:
@@ -46,9 +47,7 @@ def list_stuck_jobs(ledger: PodLedger, at_s: float) -> list[PacedJob]:
 
 
 def find_fault(ledger: PodLedger, at_s: float) -> StepFault | None:
-    if ledger.unready_nodes:
-        return StepFault(Verdict.FAIL, f"node {ledger.unready_nodes[0]} is no longer ready", is_margin=True)
-    if fault := find_image_fault(ledger) or _find_empty_node(ledger):
+    if fault := find_node_margin(ledger) or find_image_fault(ledger) or _find_empty_node(ledger):
         return fault
     hold_end_s = ledger.hold_end_s
     if at_s >= hold_end_s + END_BY_S:
@@ -59,8 +58,8 @@ def find_fault(ledger: PodLedger, at_s: float) -> StepFault | None:
                 continue
             has_slept_to_end = pod.facts.exit_code in _NORMAL_EXIT_CODES and ledger.listed_s >= hold_end_s
             if not has_slept_to_end and (loss := _describe_loss(pod)):
-                # What evicted or killed this pod could take another team's next time.
-                was_killed = bool(pod.facts.ended_by) or pod.facts.container_state == "terminated"
+                # What killed this pod could take another team's next time.
+                was_killed = pod.facts.container_state == "terminated"
                 detail = f"a pod on {job.node} did not stay ready: {loss}"
                 return StepFault(Verdict.FAIL, detail, is_margin=was_killed)
     return None
@@ -76,8 +75,6 @@ def _find_empty_node(ledger: PodLedger) -> StepFault | None:
 
 def _describe_loss(pod: PacedPod) -> str:
     facts = pod.facts
-    if facts.ended_by:
-        return facts.ended_by
     if pod.is_gone or facts.deleting:
         return "it was deleted"
     if facts.container_state != "running":
@@ -102,8 +99,8 @@ PACING = PodPacing(
     needs_free_slots=False,
     needs_node_checks=True,
     find_hold_back_reason=find_hold_back_reason,
-    compute_run_s=lambda ledger, at_s: compute_release_s(ledger, at_s) + LINGER_S - at_s,
-    compute_end_by_s=lambda ledger, at_s: compute_release_s(ledger, at_s) + END_BY_S,
+    compute_run_s=lambda ledger, node, at_s: compute_expiry_s(ledger, node) + LINGER_S - at_s,
+    compute_end_by_s=lambda ledger, node, at_s: compute_expiry_s(ledger, node) + END_BY_S,
     list_stuck_jobs=list_stuck_jobs,
     find_fault=find_fault,
     is_complete=is_complete,

@@ -21,11 +21,18 @@ KIND = "pods_held"
 PARAM = "held_pods"
 DEFAULTS: Params = {PARAM: 10}
 MIN_PODS, MAX_PODS = 1, 500
-NODE_RATE_PER_S = 0.5
+NODE_RATE_PER_S = 1.0
+"""The highest rate at which a node gets or loses pods."""
+SLOW_NODE_RATE_PER_S = 0.25
+"""The warm-up is long enough to fill a node that starts pods at this rate."""
+EXPIRY_RATE_PER_S = 0.5
+"""Pods that are not deleted end by themselves at this rate."""
+MAX_JOBS_PER_S = 3.0
+"""Each pod has its own Job. With its default rate limit, the Job controller keeps up with this many."""
 STUCK_AFTER_S = 20.0
 """A pod that is not ready this long after its Job was requested is given up. By then a kubelet has tried again."""
 MAX_NODES = 6
-"""Each pod has its own Job. With its default rate limit, the Job controller keeps up with three a second."""
+"""So many nodes can lose pods at EXPIRY_RATE_PER_S within MAX_JOBS_PER_S."""
 READY_METRIC = "pods_ready_count"
 
 _CHECKS: Mapping[str, ParamValidator] = {
@@ -51,18 +58,19 @@ def build_schedule(step: Step) -> PodSchedule:
     return PodSchedule(
         nodes=step.nodes,
         jobs=count_held_pods(step.params) * len(step.nodes),
-        jobs_per_s=NODE_RATE_PER_S * len(step.nodes),
+        jobs_per_s=min(NODE_RATE_PER_S * len(step.nodes), MAX_JOBS_PER_S),
         start_within_s=STUCK_AFTER_S,
+        fill_s=step.warm_up_s - STUCK_AFTER_S,
     )
 
 
 def estimate_warm_up_s(pods: float) -> float:
-    """When the hold begins, every pod is either ready or given up."""
-    return pods / NODE_RATE_PER_S + STUCK_AFTER_S
+    """Return the longest time for a fill. After it, every pod is either ready or given up."""
+    return pods / SLOW_NODE_RATE_PER_S + STUCK_AFTER_S
 
 
 def estimate_wind_down_s(pods: float) -> float:
-    return pods / NODE_RATE_PER_S
+    return pods / EXPIRY_RATE_PER_S
 
 
 def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
@@ -75,7 +83,7 @@ def validate_plan(plan: Plan, inventory: Inventory) -> Iterator[str]:
 
 
 def describe_step(step: Step) -> Iterator[str]:
-    yield f"adds {NODE_RATE_PER_S:g} pods a second to each node during the warm-up; they end at the same rate"
+    yield f"adds and deletes at most {NODE_RATE_PER_S:g} pod a second on each node; the warm-up ends when all are Ready"
 
 
 def build_limits(params: Params, objective: Objective) -> tuple[LoadLimit, ...]:
@@ -95,4 +103,5 @@ SCALE = LoadScale(
     get_usable=lambda node, params: count_free_slots(node.free),
     estimate_warm_up_s=estimate_warm_up_s,
     estimate_wind_down_s=estimate_wind_down_s,
+    estimate_usual_fill_s=lambda pods: pods / NODE_RATE_PER_S,
 )

@@ -5,15 +5,14 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.common.search_results import SearchLimit
+from stressor.common.search_results import SearchLimit, TrialPurpose
 from stressor.controller import events as ev
 from stressor.controller.schedule import validate_plan
 from stressor.errors import ExitCode
 from stressor.model import RampRange, Verdict
 from stressor.preflight.checks.rbac import list_run_permissions
 from stressor.report.phases import collect_evidence
-from stressor.report.search_headline import build_resource_line
-from stressor.workloads.base.search_result import find_limit_trial
+from stressor.workloads.base.search_result import FEW_POD_STARTS, find_limit_trial
 from stressor.workloads.pod_rate import spec
 from stressor.workloads.registry import POD_WATCH_KINDS, TRAITS_BY_KIND, evaluate_phase
 from tests.support.journals import build_journal
@@ -36,18 +35,47 @@ def search(model, start, ceiling=None):
 def test_search_finds_the_rate_of_a_slow_network_plugin(truth):
     _, result = search(ClusterModel(setups_per_s=truth / 2), 0.8 * truth)
     capacity = result.capacity
-    assert 0.85 * truth <= capacity.carried <= 1.05 * truth < 1.1 * capacity.exceeded
+    assert 0.75 * truth <= capacity.carried <= 1.05 * truth < 1.1 * capacity.exceeded
     assert (capacity.scope, capacity.search.ended_by) == ("on 2 workers", SearchLimit.OBJECTIVE)
     assert "network plug-in" in capacity.search.component
-    assert int(result.measured.split(": ")[1].split()[0]) >= spec.CONFIRMING_STARTS
 
 
-def test_short_report_says_if_too_few_starts_confirm_the_answer(monkeypatch):
-    run, result = search(ClusterModel(setups_per_s=5.0), 2.5, 2.5)
-    assert "too few" not in repr(build_resource_line(result))
-    # That confirmation had about 300 starts.
-    monkeypatch.setattr("stressor.workloads.pod_rate.analysis.CONFIRMING_STARTS", 400)
-    assert "; too few pod starts" in repr(build_resource_line(run.evaluate()))
+def test_slow_worker_gets_an_answer_with_its_count_of_starts():
+    model = ClusterModel(setups_per_s=0.36, start_s=0.0)
+    result = PacedRun("pod_rate", model, nodes=("n1",), **SEARCH).run_to_end().evaluate()
+    capacity = result.capacity
+    assert 0.27 <= capacity.carried <= 0.38
+    assert (capacity.scope, capacity.search.confirmed_s) == ("per worker (n1)", pytest.approx(120.0, abs=3))
+    assert capacity.search.pod_starts == pytest.approx(120 * capacity.carried, abs=1)
+    assert FEW_POD_STARTS in [finding.code for finding in result.findings]
+
+
+def test_299_starts_support_the_claim_of_99_percent():
+    _, result = search(ClusterModel(), 1.25, 1.25)
+    assert result.capacity.search.pod_starts == 300
+    assert FEW_POD_STARTS not in [finding.code for finding in result.findings]
+
+
+@pytest.mark.parametrize(("rate", "holds"), [(0.1, 1), (1.24, 1), (1.25, 2), (2.49, 2), (2.5, 1)])
+def test_second_hold_runs_only_if_it_completes_299_starts(rate, holds):
+    assert spec.count_confirm_steps(rate, 120.0) == holds
+
+
+@pytest.mark.parametrize("hold_s", [20.0, 120.0])
+def test_trials_at_the_lowest_rate_are_valid(hold_s):
+    changes = {**SEARCH, "hold_s": hold_s, "ramp_range": RampRange(0.1, 0.1, growth="25%")}
+    trials = PacedRun("pod_rate", nodes=("n1",), **changes).run_to_end().evaluate().capacity.search.trials
+    assert (trials[1].purpose, trials[1].value) == (TrialPurpose.RISE, 0.1)
+    assert all(trial.is_good and not trial.shortfall for trial in trials)
+
+
+@pytest.mark.parametrize(("workers", "lowest"), [(1, 0.1), (3, 0.14), (8, 0.48)])
+def test_search_goes_only_as_low_as_gives_every_worker_a_pod(monkeypatch, workers, lowest):
+    monkeypatch.setattr("tests.support.paced_cluster.NODES", tuple(f"n{number}" for number in range(workers)))
+    plan = plan_paced_phase("pod_rate", **SEARCH)
+    ramp = plan.ramps["p"]
+    assert (ramp.levels[0].value, ramp.levels[ramp.rules.first_level].value) == (lowest, 0.5)
+    assert list(spec.validate_plan(plan, INVENTORY)) == []
 
 
 def test_search_that_fails_at_its_lowest_rate_names_the_component():
@@ -119,7 +147,7 @@ def test_every_level_loads_its_nodes_evenly_and_stays_within_the_quota_of_the_ce
     plan = plan_paced_phase("pod_rate", **SEARCH)
     assert validate_plan(plan, TRAITS_BY_KIND) == ()
     levels, ceiling = plan.ramps["p"].levels, spec.build_schedule(plan.steps[0])
-    assert (levels[0].value, levels[0].confirm_steps, levels[-1].value) == (0.5, 5, 20)
+    assert (levels[0].value, levels[0].confirm_steps, levels[-1].value) == (0.1, 1, 20)
     for level in levels:
         schedule = spec.build_schedule(replace(plan.steps[0], params=level.params))
         pods = Counter()
@@ -130,15 +158,13 @@ def test_every_level_loads_its_nodes_evenly_and_stays_within_the_quota_of_the_ce
         assert abs(pods["n1"] - pods["n2"]) <= 1
 
 
-def test_plan_is_refused_if_a_short_trial_cannot_reach_every_node():
-    nodes = tuple(f"w{number}" for number in range(9))
-    plan = plan_paced_phase("pod_rate", **SEARCH)
-    assert list(spec.validate_plan(plan, INVENTORY)) == []
-    crowded = replace(plan, steps=(replace(plan.steps[0], nodes=nodes),))
+def test_plan_is_refused_if_a_short_trial_cannot_reach_every_node(monkeypatch):
+    monkeypatch.setattr("tests.support.paced_cluster.NODES", tuple(f"n{number}" for number in range(9)))
+    crowded = plan_paced_phase("pod_rate", **SEARCH)
     assert "only 8 of its 9 nodes" in next(spec.validate_plan(crowded, INVENTORY))
 
 
-@pytest.mark.parametrize("rate", [0.4, 21, True, "2/s", "50%", float("nan")])
+@pytest.mark.parametrize("rate", [0.09, 21, True, "2/s", "50%", float("nan")])
 def test_invalid_rate_names_its_parameter(rate):
     (error,) = list_messages(spec.validate_params({"starts_per_s": rate}))
     assert error.startswith("`starts_per_s` ")

@@ -7,22 +7,23 @@ from itertools import pairwise
 import pytest
 from click.testing import CliRunner
 
-from stressor.common.search_results import SearchLimit, SearchTrial, TrialOutcome, TrialPurpose
+from stressor.common.search_results import SearchLimit, TrialOutcome
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.controller.capacity_rule import NextTrial, choose_next_trial
 from stressor.controller.machine import start_run
 from stressor.controller.search_time import estimate_trial_s
 from stressor.errors import ExitCode
 from stressor.model import RampRange, Verdict
 from stressor.plan.cli import plan as plan_command
+from stressor.report.phases import collect_evidence
 from stressor.report.search_progress import SearchTracker
 from stressor.report.search_text import describe_search_end
 from stressor.run.progress import ProgressPrinter
+from stressor.workloads.base.pod_fill import MAX_PODS_IN_PROGRESS
 from stressor.workloads.pods_held import spec
 from stressor.workloads.registry import TRAITS_BY_KIND
 from tests.plan.test_overview import INVENTORY
-from tests.support.fake_kube import ApiFault
+from tests.support.fake_kube import ApiFault, make_quota_conflict
 from tests.support.journals import build_journal
 from tests.support.paced_cluster import NO_ADDRESS, ClusterModel, PacedRun, plan_paced_phase
 
@@ -39,7 +40,29 @@ def search(model, denied=()):
 
 def hold_pods():
     run = PacedRun("pods_held", params={"held_pods": 3})
-    return run.run_until(lambda: len(run.api.starts_s) == 6).run_for(25.0)
+    return run.run_until(lambda: len(run.api.starts_s) == 6).run_for(5.0)
+
+
+def fill_one_node(hold_s=20.0, **model):
+    return PacedRun("pods_held", ClusterModel(**model), nodes=("n1",), hold_s=hold_s, deadline_s=hold_s + 120, **SEARCH)
+
+
+def miss_during_fill():
+    """Return a search that has begun to drain about 30 of its 40 pods."""
+    run = fill_one_node(slots=50)
+    run.run_until(lambda: len(run.api.starts_s) == 30)
+    healthy_s, run.writes_s = run.writes_s, [2.0, *run.writes_s[1:]]
+    run.run_until(lambda: run.state.is_draining)
+    run.writes_s = healthy_s
+    return run
+
+
+def list_kills(run):
+    return [end for _, end in run.list_effects(fx.EndStep) if end.hosts]
+
+
+def find_shortest_gap_s(times_s):
+    return min(later - earlier for earlier, later in pairwise(times_s))
 
 
 def test_healthy_nodes_hold_the_ceiling():
@@ -57,24 +80,94 @@ def test_answer_is_the_ready_count_if_addresses_run_out(addresses):
     assert capacity.limited_by.endswith(f"FailedCreatePodSandBox: {NO_ADDRESS}")
     last_decision = [decision for _, decision in run.list_effects(fx.RecordDecision) if decision.stop][-1]
     assert "pods was not reached: Ready pods on n1" in last_decision.text
-    assert run.api.most_on_a_node <= addresses + spec.STUCK_AFTER_S * spec.NODE_RATE_PER_S + 1
+    assert run.api.most_on_a_node <= addresses + MAX_PODS_IN_PROGRESS
 
 
-def test_search_has_time_to_outlast_a_stall():
-    """As on the lab: both confirmations of the ceiling stall while their pods start."""
-    plan = plan_paced_phase("pods_held", hold_s=120.0, deadline_s=240.0, **SEARCH)
-    ramp, trials, at_s = plan.ramps["p"], [], 0.0
-    while isinstance(choice := choose_next_trial(ramp, 120.0, trials), NextTrial):
-        assert at_s < ramp.rules.time_budget_s
-        trial = SearchTrial(choice.purpose, choice.level, ramp.levels[choice.level].value, TrialOutcome.GOOD)
-        if trial.value == 88 and choice.purpose is TrialPurpose.CONFIRM:
-            trial = replace(trial, outcome=TrialOutcome.MISSED, missed=7, has_stall=True)
-            at_s += plan.steps[0].warm_up_s
-        else:
-            at_s += estimate_trial_s(ramp, plan.steps[0], choice.purpose, choice.level)
-        trials.append(trial)
-    assert ramp.levels[choice.confirmed_level].value == 66
-    assert trials[-1].purpose is TrialPurpose.OUTLAST_STALLS
+@pytest.mark.parametrize("slots", [45, *(pytest.param(slots, marks=pytest.mark.slow) for slots in (95, 250))])
+@pytest.mark.timeout(240)
+def test_slow_node_reaches_its_ceiling_in_one_fill(slots):
+    run = fill_one_node(slots=slots, setups_per_s=0.36, start_s=0.0).run_to_end()
+    capacity = run.evaluate().capacity
+    assert (capacity.carried, capacity.search.ended_by) == (0.8 * slots, SearchLimit.CEILING)
+    assert len(run.api.created_jobs) == capacity.carried
+
+
+def test_69_pods_are_filled_held_in_full_and_drained_within_five_minutes():
+    run = fill_one_node(120.0, slots=87, setups_per_s=1.0, teardown_s=2.0).run_to_end()
+    (phase,) = collect_evidence(build_journal(run.items))
+    (trial,) = (trial for trial in phase.trials if trial.step is not None)
+    assert (trial.achieved, trial.held_s) == (69, 120.0)
+    held = phase.steps[0].held
+    assert max(run.api.starts_s) <= held.from_s == trial.to_s - 120.0
+    assert held.to_s == trial.to_s <= min(run.api.ends_s)
+    assert find_shortest_gap_s([at_s for at_s, _ in run.api.created_jobs]) >= 1.0
+    assert find_shortest_gap_s(run.api.ends_s) >= 1.0
+    took_s = run.list_effects(fx.ProveClean)[0][0] - trial.from_s
+    assert took_s < 300.0
+    estimate_s = estimate_trial_s(phase.ramp, run.plan.steps[0], trial.purpose, trial.level)
+    assert estimate_s == pytest.approx(took_s, rel=0.1)
+
+
+def test_i12_fill_that_outlasts_its_warm_up_is_only_a_lower_bound(monkeypatch):
+    # A plan saved by 0.2 has this warm-up.
+    monkeypatch.setattr(spec, "SLOW_NODE_RATE_PER_S", 0.5)
+    run = fill_one_node(slots=45, setups_per_s=0.36, start_s=0.0).run_to_end()
+    capacity = run.evaluate().capacity
+    assert (capacity.carried, capacity.exceeded) == (len(run.api.starts_s), None)
+    assert "within the warm-up of 92 s" in capacity.limited_by
+
+
+def test_miss_drains_the_pods_in_turn_and_reports_the_ready_count():
+    run = miss_during_fill()
+    jobs, started = len(run.api.created_jobs), len(run.api.starts_s)
+    run.run_until(lambda: run.list_events(ev.LoadFinished))
+    assert (len(run.api.created_jobs), list_kills(run)) == (jobs, [])
+    # A pod that no list had shown as Ready goes at once.
+    assert find_shortest_gap_s(run.api.ends_s[2:]) >= 1.0
+    phase = collect_evidence(build_journal(run.run_to_end().items))[0]
+    trial = next(trial for trial in phase.trials if trial.step == 0)
+    assert (trial.outcome, trial.achieved) == (TrialOutcome.MISSED, pytest.approx(started, abs=1))
+    assert (trial.held_s, trial.sent) == (0.0, pytest.approx(6 * started, rel=0.1))
+    assert phase.steps[0].is_cut_short
+
+
+@pytest.mark.parametrize("harm", ["eviction", "unready node", "slow writes", "gate"])
+def test_margin_or_gate_during_a_drain_kills_the_pods(harm):
+    run = miss_during_fill().run_for(2.0)
+    if harm == "eviction":
+        run.api.end_pod(run.api.pods[-1], 137, reason="Evicted", message="low on memory")
+    elif harm == "unready node":
+        run.api.objects["/api/v1/nodes/n1"]["status"]["conditions"][1]["status"] = "Unknown"
+    elif harm == "slow writes":
+        run.writes_s = [0.8] * 6
+    else:
+        run.fsync_s = 1.0
+    run.run_for(12.0)
+    assert run.list_effects(fx.StopLoad) if harm == "gate" else list_kills(run)
+    assert run.api.list_running("n1") == []
+
+
+def test_drain_waits_for_a_node_that_is_slow_to_stop_pods():
+    run = fill_one_node(slots=20, teardown_s=15.0)
+    run.run_until(lambda: run.api.ends_s).run_for(14.0)
+    assert len(run.api.ends_s) == MAX_PODS_IN_PROGRESS
+
+
+def test_job_that_was_left_out_is_made_up_for():
+    run = PacedRun("pods_held", params={"held_pods": 3})
+    run.api.inject_fault(make_quota_conflict("/jobs", times=3))
+    assert (run.run_to_end().evaluate().verdict, len(run.api.starts_s)) == (Verdict.PASS, 6)
+
+
+def test_pods_are_listed_every_second_except_during_the_hold():
+    run = fill_one_node(slots=10)
+    needs_regular_lists = run.watcher.monitor.needs_regular_lists
+    run.run_until(lambda: len(run.api.starts_s) == 6)
+    assert needs_regular_lists()
+    run.run_until(lambda: run.list_events(ev.PodsFilled))
+    assert not needs_regular_lists()
+    run.run_for(20.0)
+    assert needs_regular_lists()
 
 
 def test_provisional_answer_is_that_of_the_report():
@@ -84,7 +177,7 @@ def test_provisional_answer_is_that_of_the_report():
         tracker.apply_record(record)
     answer = tracker.searches["p"].describe_answer()
     assert answer.startswith(f"3 pods; {describe_search_end(capacity, capacity.search)};")
-    assert "4 missed the objective" in answer
+    assert "4 not confirmed" in answer
 
 
 def test_progress_line_has_the_answer_of_the_report():
@@ -98,7 +191,7 @@ def test_progress_line_has_the_answer_of_the_report():
             at_s, fact = facts.pop(0)
             printer.observe_fact(fact["step"], fact["topic"], fact["data"], at_s)
         printer.observe_event(state, ev.Tick(effect_s, 0.0), (effect,))
-    assert "ANSWER p (provisional): 3 pods; 4 missed the objective" in output.getvalue()
+    assert "ANSWER p (provisional): 3 pods; 4 not confirmed" in output.getvalue()
 
 
 def test_i12_too_few_pods_without_a_reason_are_only_a_lower_bound():
@@ -149,16 +242,17 @@ def test_i4_hold_whose_end_was_not_observed_does_not_pass(missing):
 
 def test_warm_up_and_deadline_grow_with_a_fixed_number_of_pods():
     (step,) = plan_paced_phase("pods_held", params={"held_pods": 50}).steps
-    assert (step.warm_up_s, step.deadline_s) == (120.0, 360.0)
+    assert (step.warm_up_s, step.deadline_s) == (220.0, 460.0)
 
 
-def test_pods_end_at_the_pace_at_which_they_were_added():
+def test_i2_pods_that_cannot_be_deleted_expire_in_turn():
     # The written deadline leaves 15 s after the hold, and the pods need 30.
     run = PacedRun("pods_held", params={"held_pods": 15}, deadline_s=35.0)
+    run.api.inject_fault(ApiFault("DELETE", "/jobs/", 500, times=1000))
     run.run_until(lambda: len(run.api.starts_s) == 30)
     ends_s = sorted(pod.end_s for pod in run.api.list_running("n1"))
     assert ends_s[0] > run.steps[0].ledger.hold_end_s
-    assert min(later - earlier for earlier, later in pairwise(ends_s)) == pytest.approx(2.0, abs=0.5)
+    assert find_shortest_gap_s(ends_s) == pytest.approx(2.0, abs=0.5)
     assert (run.run_to_end().finish.exit_code, run.evaluate().verdict) == (ExitCode.PASS, Verdict.PASS)
 
 

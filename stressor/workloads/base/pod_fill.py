@@ -1,0 +1,76 @@
+"""Fill nodes with pods and drain them again, no faster than each node starts and stops them. No I/O."""
+
+import math
+
+from stressor.model import Verdict
+from stressor.workloads.base.paced_pods import StepFault
+from stressor.workloads.base.pod_ledger import PodLedger
+
+MAX_PODS_IN_PROGRESS = 4
+"""Pending or terminating pods on a node. A start takes about 3 s to show in a list, so fewer would slow a healthy node
+down. With more, a pod would wait in a slow node's queue until it is given up."""
+
+
+def is_job_wanted(ledger: PodLedger, node: str) -> bool:
+    """Return whether to use a grant for this node."""
+    if ledger.filled_s is not None or _has_all_jobs(ledger, node):
+        return False
+    return _count_pending_pods(ledger, node) < MAX_PODS_IN_PROGRESS
+
+
+def is_fill_done(ledger: PodLedger, at_s: float) -> bool:
+    # The pods' deadlines allow no later hold (I2).
+    if at_s >= ledger.warm_up_end_s:
+        return True
+    has_grants = ledger.granted < ledger.schedule.grants
+    for node in ledger.step.nodes:
+        has_stuck_pod = any(job.is_abandoned for job in ledger.iter_node_jobs(node))
+        may_get_more = has_grants and not has_stuck_pod and not _has_all_jobs(ledger, node)
+        if may_get_more or _count_pending_pods(ledger, node):
+            return False
+    return True
+
+
+def end_fill(ledger: PodLedger, at_s: float) -> None:
+    """Begin the hold, and record why a node has too few pods."""
+    ledger.filled_s = at_s
+    for node in ledger.step.nodes:
+        if _has_all_jobs(ledger, node):
+            # A later grant has made up for any Job that was left out.
+            ledger.held_back.pop(node, None)
+        elif not any(job.is_abandoned for job in ledger.iter_node_jobs(node)):
+            reason = f"it started no more within the warm-up of {ledger.step.warm_up_s:g} s; raise `warm_up`"
+            ledger.held_back.setdefault(node, reason)
+
+
+def release_due_jobs(ledger: PodLedger, at_s: float) -> None:
+    """Choose the next Jobs of a drain. The oldest go first, because their deadlines come first."""
+    period_s = len(ledger.step.nodes) / ledger.schedule.jobs_per_s
+    for node in ledger.step.nodes:
+        releases_s = [job.released_s for job in ledger.iter_node_jobs(node) if job.released_s is not None]
+        running = [job for job in ledger.open_jobs if job.node == node and job.has_started]
+        held = [job for job in running if job.released_s is None]
+        is_due = at_s - max(releases_s, default=-math.inf) >= period_s
+        if held and is_due and len(running) - len(held) < MAX_PODS_IN_PROGRESS:
+            held[0].released_s = at_s
+
+
+def find_node_margin(ledger: PodLedger) -> StepFault | None:
+    """Return the harm to a node, if any: it is no longer ready, or it has evicted a held pod."""
+    if ledger.unready_nodes:
+        return StepFault(Verdict.FAIL, f"node {ledger.unready_nodes[0]} is no longer ready", is_margin=True)
+    for job in ledger.open_jobs:
+        is_held = job.has_started and not job.is_abandoned and job.released_s is None
+        for pod in job.pods.values():
+            if is_held and pod.facts.ended_by:
+                detail = f"a pod on {job.node} did not stay ready: {pod.facts.ended_by}"
+                return StepFault(Verdict.FAIL, detail, is_margin=True)
+    return None
+
+
+def _has_all_jobs(ledger: PodLedger, node: str) -> bool:
+    return len(list(ledger.iter_node_jobs(node))) >= ledger.schedule.jobs // len(ledger.step.nodes)
+
+
+def _count_pending_pods(ledger: PodLedger, node: str) -> int:
+    return sum(not job.has_started and not job.is_abandoned for job in ledger.iter_node_jobs(node))
