@@ -18,7 +18,6 @@ from stressor.report.ramp_records import parse_ramps
 from stressor.report.rerun_command import build_rerun_command, get_run_args, select_phases
 from stressor.report.search_text import get_search
 from stressor.report.stop_evidence import get_breach
-from stressor.workloads.api_distributed.budget import TYPICAL_SEARCH_HOLDS
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
@@ -28,6 +27,8 @@ _CEILING_FACTOR, _MIN_CEILING_FACTOR = 2.0, 1.1
 """The advice doubles a ceiling where it can. A rise of under a tenth is not worth a run."""
 _MAX_FILL_PERCENT = 90
 """Of spare memory or free pod slots. Unlike CPU, the load does not give these up when another pod needs them."""
+_BUDGETED_HOLDS = 6
+"""Planning fits this many holds at an API search's ceiling into its budget of writes."""
 _RETRY = "measure again while nothing else loads the cluster"
 _ADVICE_BY_STOP_REASON = {
     RampStopReason.STEP_LIMIT: _RETRY,
@@ -119,7 +120,7 @@ def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale, hold_s: float | None) -
         return f"{percent}%" if percent / 100 * ramp.available >= _MIN_CEILING_FACTOR * current else ""
     if ramp.unit == "requests/s" and ramp.rules is not None and ramp.rules.load_budget is not None and hold_s:
         # Planning would lower any ceiling above this, to keep the writes within etcd's quota.
-        higher = min(higher, ramp.rules.load_budget // (TYPICAL_SEARCH_HOLDS * hold_s))
+        higher = min(higher, ramp.rules.load_budget // (_BUDGETED_HOLDS * hold_s))
     return _format_setting(higher, ramp.unit) if higher >= _MIN_CEILING_FACTOR * current else ""
 
 

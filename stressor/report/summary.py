@@ -313,6 +313,7 @@ _IGNORED_KINDS = frozenset(
         RecordKind.PODS_PENDING,
         RecordKind.PODS_CHECKED,
         RecordKind.PODS_LISTED,
+        RecordKind.PODS_FILLED,
         RecordKind.MEMORY_CHECKED,
         RecordKind.LOAD_MISSED,
         RecordKind.GRANT_PROBE,
