@@ -12,6 +12,8 @@ PROBE_TOLERANCE, PROBE_TOLERANCE_MS = 0.15, 1
 MIN_RATE_SHARE = 0.9
 MAX_KNEE_SPREAD, KNEE_LIMIT_S = 0.1, 300
 UNDECIDABLE_PHASES = ("cpu-ramp", "pulses")
+DISK_SUITES, DISK_PHASES = ("disk", "control-plane"), ("fsync", "etcd-writes")
+"""These judge the lab's disk, which may really be too slow. No other tool checks that, so a failure decides nothing."""
 STARTUP_METRIC = "density/startup_mean_s"
 PLANTED_SOAK_CODES = {"apiserver-restarted", "latency-drift", "memory-leak"}
 
@@ -77,7 +79,12 @@ def _evaluate_healthy(data: Data) -> Evaluation:
     passed, failed, inconclusive = codes[ExitCode.PASS], codes[ExitCode.FAILED], codes[ExitCode.INCONCLUSIVE]
     stopped = codes.total() - passed - failed - inconclusive
     text = f"{passed} pass, {failed} fail, {inconclusive} inconclusive, {stopped} stopped"
-    return text, inconclusive <= 1 and not stopped
+    failed_suites = [name for name, suite in data.items() if ExitCode.FAILED in suite["exit_codes"]]
+    if failed_suites:
+        text += f"; FAIL: {', '.join(failed_suites)}"
+    if inconclusive > 1 or stopped or set(failed_suites) - set(DISK_SUITES):
+        return text, False
+    return text, None if failed_suites else True
 
 
 def _evaluate_suite(data: Data) -> Evaluation:
@@ -88,7 +95,10 @@ def _evaluate_suite(data: Data) -> Evaluation:
     for verdict, names in phases.items():
         if names:
             text += f"; {verdict.upper()}: {', '.join(names)}"
-    return text, set(phases["unknown"]) <= set(UNDECIDABLE_PHASES)
+    has_finished = data["exit_code"] in (ExitCode.PASS, ExitCode.INCONCLUSIVE, ExitCode.FAILED)
+    if not has_finished or set(phases["unknown"]) - set(UNDECIDABLE_PHASES) or set(phases["fail"]) - set(DISK_PHASES):
+        return text, False
+    return text, None if phases["fail"] else True
 
 
 def _evaluate_soak_faults(data: Data) -> Evaluation:
@@ -143,8 +153,10 @@ CASES = (
     ),
     Case("knee", "CPU knee", "the-cpu-knee", f"spread {MAX_KNEE_SPREAD:.0%} of quota, all pass", _evaluate_knee),
     Case("placement", "Load beside the etcd leader", "the-cpu-knee", "above 1 only under load", _evaluate_placement),
-    Case("healthy", "Healthy runs", "whole-runs", "1 inconclusive, none stopped", _evaluate_healthy),
-    Case("suite", "staging-full", "whole-runs", f"only {', '.join(UNDECIDABLE_PHASES)} UNKNOWN", _evaluate_suite),
+    Case("healthy", "Healthy runs", "whole-runs", "1 inconclusive, none failed or stopped", _evaluate_healthy),
+    Case(
+        "suite", "staging-full", "whole-runs", f"no FAIL; only {', '.join(UNDECIDABLE_PHASES)} UNKNOWN", _evaluate_suite
+    ),
     Case("soak-faults", "Faults during a soak", "whole-runs", "all found", _evaluate_soak_faults),
     Case("in-use", "A cluster in use", "whole-runs", "four runs exit 0", _evaluate_in_use),
     Case("pod-startup", "Slower pod starts", "change-detection", "confirmed on night 2", _evaluate_pod_startup),

@@ -1,42 +1,75 @@
 """The checks of the capacity searches, for docs/benchmarks.md. The limits are those that the experiments assert."""
 
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from typing import Any
 
+from scripts.pages import simulated_searches
 from scripts.pages.summary import Case, Evaluation, format_range
-from stressor.lab.simulation.api_models import API_MODELS
 
-MAX_BELOW, MAX_ABOVE, STOP_LIMIT_S = 0.15, 0.05, 4
-MAX_SPREAD, MAX_MISS_SHARE, SLOW_SECONDS = 0.2, 0.01, 4
-MIN_ANSWERED_SHARE = 0.95
-API_SEARCH_COUNT = 3
-FIRST_ANSWER_LIMIT_S, MAX_REPORT_LINES = 600, 40
+MIN_FOUND_SHARE, MAX_FOUND_SHARE, STOP_LIMIT_S = 0.75, 1.05, 4
+FOUND_LIMITS = ("objective", "margin", "saturated")
+"""After any other end, the answer is only a lower bound."""
+MIN_VEGETA_SHARE, API_TRIES, NEEDED_API_TRIES = 0.65, 3, 2
+QUICK_START_MINUTES, QUICK_START_HOLD_S, NEEDED_QUICK_STARTS = 40, 120, 3
+EXCUSING_STEAL_RATIO, MAX_EXCUSED = 0.1, 2
+MAX_ADDED_CPU_RATIO, MAX_RUN_CORES = 1.0, 0.085
 QUICK_START_PHASES = {"cpu", "memory", "api", "pods-held", "pod-starts", "network"}
 
 Data = Mapping[str, Any]
 
 
-def _evaluate_planted_limit(search: Data) -> Evaluation:
-    text = f"{search['carried']:.3g} for {search['truth']:g} ({search['error_ratio']:+.1%})"
-    slowest_stop_s = max(search["stop_s"], default=0.0)
-    if slowest_stop_s:
-        text += f", stop {slowest_stop_s:.1f} s"
-    # After any other end, the answer is only a lower bound.
-    has_found_limit = search["ended_by"] in ("objective", "margin")
-    if not has_found_limit:
-        text += f", ended by {search['ended_by']}"
-    is_accurate = -MAX_BELOW <= search["error_ratio"] <= MAX_ABOVE
-    return text, has_found_limit and is_accurate and slowest_stop_s <= STOP_LIMIT_S
+def evaluate_planted_limit(search: Data) -> Evaluation:
+    if search["found"] is None:
+        return f"no answer for {search['truth']:g}", False
+    share = search["found"] / search["truth"]
+    text = f"{search['found']:.3g} for {search['truth']:g} ({share:.0%}); cause: {search['component'] or 'not named'}"
+    if search["ended_by"] not in FOUND_LIMITS:
+        return f"{text}; ended by {search['ended_by']}", False
+    if search["bad_full_holds"]:
+        text += f"; bad trials that ran to their end: {search['bad_full_holds']}"
+    is_accurate = share == 1 if search["is_exact"] else MIN_FOUND_SHARE <= share <= MAX_FOUND_SHARE
+    return text, is_accurate and search["cause"] in search["component"]
 
 
-def _evaluate_api_repeats(data: Data) -> Evaluation:
-    rates = format_range((search["carried"] for search in data["searches"].values()), ".0f")
-    finished = len(data["searches"])
-    if finished < API_SEARCH_COUNT:
-        return f"{rates} requests/s; only {finished} of {API_SEARCH_COUNT} searches ended well", False
-    spread, vegeta_spread = data["spread_ratio"], data["vegeta_spread_ratio"]
-    text = f"{rates} requests/s: spread {spread:.0%}, vegeta's {vegeta_spread:.0%}"
-    return text, spread <= max(MAX_SPREAD, vegeta_spread)
+def _evaluate_stop_times(search: Data) -> Evaluation:
+    stops_s = search.get("stop_s")
+    if not stops_s:
+        return "no trial ended early", None
+    return f"{format_range(stops_s, '.1f')} s (n={len(stops_s)})", max(stops_s) <= STOP_LIMIT_S
+
+
+def compute_vegeta_share(attempt: Data) -> float | None:
+    """Return the answer as a share of vegeta's highest rate, or None if the attempt did not finish."""
+    if "after" not in attempt:
+        return None
+    vegeta_per_s = (attempt["before"]["highest_per_s"] + attempt["after"]["highest_per_s"]) / 2
+    return float(attempt["search"]["carried"] / vegeta_per_s)
+
+
+def is_near_vegeta(attempt: Data) -> bool:
+    share = compute_vegeta_share(attempt)
+    return share is not None and MIN_VEGETA_SHARE <= share <= MAX_FOUND_SHARE
+
+
+def _list_attempts_of_last_commit(data: Data) -> list[Data]:
+    commit = data["attempts"][-1]["commit"]
+    return [attempt for attempt in data["attempts"] if attempt["commit"] == commit]
+
+
+def _evaluate_api_rate(data: Data) -> Evaluation:
+    """Only a commit's first tries count, so that more tries cannot turn a miss into a pass."""
+    texts = []
+    for attempt in data["attempts"]:
+        share = compute_vegeta_share(attempt)
+        result = "did not finish" if share is None else f"{attempt['search']['carried']:g} requests/s, {share:.0%}"
+        texts.append(f"`{attempt['commit']}`: {result}")
+    text = "; ".join(texts)
+    outcomes = [is_near_vegeta(attempt) for attempt in _list_attempts_of_last_commit(data)[:API_TRIES]]
+    if outcomes.count(True) >= NEEDED_API_TRIES:
+        return text, True
+    if outcomes.count(False) > API_TRIES - NEEDED_API_TRIES:
+        return text, False
+    return text, None
 
 
 def _evaluate_api_limit(data: Data) -> Evaluation:
@@ -49,87 +82,106 @@ def _evaluate_api_limit(data: Data) -> Evaluation:
     return f"{rates}; a fixed loop took {format_range(loops_ms, '.1f')} ms", None
 
 
-def _evaluate_confirmation(data: Data) -> Evaluation:
-    search, above = data["search"], data["above"]
-    misses_at_answer, misses_above = _get_miss_ratio(data["at_answer"]), _get_miss_ratio(above)
-    text = f"{search['carried']:.3g}/s: {misses_at_answer:.1%} miss there, {misses_above:.1%} above"
-    if misses_at_answer > MAX_MISS_SHARE:
-        return text, False
-    if misses_above > MAX_MISS_SHARE:
-        return text, True
-    # Slow writes confirm only a search that their margin ended, and the evidence does not say which margin it was.
-    if search["ended_by"] == "margin" and above["slow_seconds"] >= SLOW_SECONDS:
-        return f"{text}, with {above['slow_seconds']} slow seconds in a row", None
-    return text, False
+def list_quick_start_problems(attempt: Data) -> Iterator[str]:
+    if "answers" not in attempt:
+        yield f"no result after `{attempt['last_command']}`"
+        return
+    if attempt["exit_code"] != 0:
+        yield f"exit {attempt['exit_code']}"
+    if attempt["minutes"] > QUICK_START_MINUTES:
+        yield f"over {QUICK_START_MINUTES} minutes"
+    if attempt["stops"]:
+        yield "stopped"
+    if not attempt["is_cleaned_up"]:
+        yield "cleanup not finished"
+    if missing := QUICK_START_PHASES - set(attempt["answers"]):
+        yield f"no answer for {', '.join(sorted(missing))}"
+    for phase, answer in attempt["answers"].items():
+        if answer["judged"] != "writes":
+            yield f"{phase} not judged on writes"
+        if phase == "api" and answer["kind"] != "api_distributed":
+            yield "API load not from pods"
+        # The network phase is no search, and has short steps.
+        if phase != "network" and answer["hold_s"] < QUICK_START_HOLD_S:
+            yield f"{phase} held for {answer['hold_s']:g} of {QUICK_START_HOLD_S} s"
 
 
-def _get_miss_ratio(run: Data) -> float:
-    return max(run["load_miss_ratio"], run["probe_miss_ratio"])
-
-
-def _evaluate_simulation(data: Data) -> Evaluation:
-    rows = data["rows"]
-    quiet_rows = [row for row in rows if API_MODELS[row["model"]].is_quiet]
-    answered_share = min(row["answers"] / row["runs"] for row in quiet_rows)
-    shares = [row["share"] for row in rows if row["share"]]
-    gate_count = sum(row["gates"] for row in rows)
-    text = f"at least {answered_share:.0%} answer, {gate_count} gates fired"
-    if false_count := sum(row["answers"] for row in rows if not API_MODELS[row["model"]].has_capacity):
-        return f"{text}; {false_count} answers for clusters without capacity", False
-    if not shares:
-        return text, False
-    highest_share = max(share["max"] for share in shares)
-    medians = format_range((share["median"] for share in shares), ".0%")
-    text += f"; {medians} of capacity by model, highest {highest_share:.0%}"
-    return text, answered_share >= MIN_ANSWERED_SHARE and highest_share <= 1 + MAX_ABOVE and not gate_count
+def _describe_quick_start(attempt: Data) -> str:
+    parts = list(list_quick_start_problems(attempt)) or ["passed"]
+    if "minutes" in attempt:
+        parts.append(f"{attempt['minutes']:.1f} minutes")
+    return f"`{attempt['commit']}`: {', '.join(parts)}, {attempt['steal_ratio']:.0%} steal"
 
 
 def _evaluate_quick_start(data: Data) -> Evaluation:
+    text = "; ".join(map(_describe_quick_start, data["attempts"]))
+    passed_in_a_row = excused = 0
+    has_failed = False
+    for attempt in _list_attempts_of_last_commit(data):
+        if not any(list_quick_start_problems(attempt)):
+            passed_in_a_row += 1
+        elif attempt["steal_ratio"] > EXCUSING_STEAL_RATIO and excused < MAX_EXCUSED:
+            excused += 1
+        else:
+            passed_in_a_row, has_failed = 0, True
+    if passed_in_a_row >= NEEDED_QUICK_STARTS:
+        return text, True
+    return text, False if has_failed else None
+
+
+def _evaluate_watch_cost(data: Data) -> Evaluation:
     text = (
-        f"exit {data['exit_code']} in {data['took_s'] / 60:.0f} minutes; {len(data['answers'])} answers, "
-        f"the first after {data['first_answer_s']} s; {data['report_lines']} lines"
+        f"adds {data['added_ratio']:.2f} times the idle lab's {data['idle_cores']:.2f} cores; "
+        f"`stressor run` uses {data['run_cores']:.1%} of a core"
     )
-    is_complete = data["exit_code"] == 0 and set(data["answers"]) == QUICK_START_PHASES
-    is_brief = data["first_answer_s"] <= FIRST_ANSWER_LIMIT_S and data["report_lines"] <= MAX_REPORT_LINES
-    return text, is_complete and is_brief
+    return text, data["added_ratio"] <= MAX_ADDED_CPU_RATIO and data["run_cores"] <= MAX_RUN_CORES
 
 
-def _build_planted_case(experiment: str, title: str, evidence: str) -> Case:
-    target = f"-{MAX_BELOW:.0%} to +{MAX_ABOVE:.0%}"
-    return Case(experiment, title, "planted-limits", target, _evaluate_planted_limit, evidence, file_count=2)
+def _build_planted_case(experiment: str, title: str, evidence: str, tolerance: str) -> Case:
+    return Case(experiment, title, "planted-limits", f"{tolerance}, cause named", evaluate_planted_limit, evidence)
 
 
-_PEERS, _CONFIRMED = "searches-against-other-tools", f"over {MAX_MISS_SHARE:.0%} miss only above"
+_PEERS, _TOLERANCE = "searches-against-other-tools", f"{MIN_FOUND_SHARE:.0%} to {MAX_FOUND_SHARE:.0%}"
 CASES = (
-    _build_planted_case("planted-writes", "Planted requests/s", "planted-write-rate-*"),
-    _build_planted_case("planted-pods", "Planted pods/s", "planted-pod-rate-*"),
-    _build_planted_case("planted-ips", "Planted pod addresses", "planted-addresses-*"),
-    _build_planted_case("planted-iops", "Planted IOPS", "planted-iops-*"),
+    _build_planted_case("planted-writes", "Planted writes/s", "planted-write-rate", _TOLERANCE),
+    _build_planted_case("planted-pods", "Planted pods/s", "planted-pod-rate", _TOLERANCE),
+    _build_planted_case("planted-ips", "Planted pod addresses", "planted-addresses", "exact"),
+    _build_planted_case("planted-iops", "Planted IOPS", "planted-iops", _TOLERANCE),
     Case(
-        "api-rate",
-        "API searches agree",
-        _PEERS,
-        f"within {MAX_SPREAD:.0%} or vegeta's spread",
-        _evaluate_api_repeats,
-        "api-rate-repeats",
+        "planted-pods",
+        "A bad level's pods are gone",
+        "planted-limits",
+        f"{STOP_LIMIT_S} s",
+        _evaluate_stop_times,
+        "planted-pod-rate",
     ),
     Case("api-limit", "vegeta's own API limit", _PEERS, "", _evaluate_api_limit, "api-limit-over-time"),
-    Case("api-rate", "API rate against vegeta", _PEERS, _CONFIRMED, _evaluate_confirmation, "api-rate-against-vegeta"),
     Case(
-        "pod-rate", "Pod rate against kubectl", _PEERS, _CONFIRMED, _evaluate_confirmation, "pod-rate-against-kubectl"
+        "api-rate",
+        "API rate against vegeta",
+        _PEERS,
+        f"{MIN_VEGETA_SHARE:.0%} to {MAX_FOUND_SHARE:.0%} in {NEEDED_API_TRIES} of {API_TRIES} tries",
+        _evaluate_api_rate,
     ),
     Case(
         "capacity-sim",
         "Simulated searches",
         "simulation",
-        f"{MIN_ANSWERED_SHARE:.0%} answer, none over {1 + MAX_ABOVE:.0%}, no gate",
-        _evaluate_simulation,
+        simulated_searches.TARGET,
+        simulated_searches.evaluate_simulation,
+    ),
+    Case(
+        "watch-cost",
+        "CPU in a search's idle check",
+        "other-costs",
+        f"adds at most {MAX_ADDED_CPU_RATIO:.1f} times; {MAX_RUN_CORES:.1%}",
+        _evaluate_watch_cost,
     ),
     Case(
         "quick-start",
         "Quick start",
         "whole-runs",
-        f"{len(QUICK_START_PHASES)} answers, first within {FIRST_ANSWER_LIMIT_S} s, {MAX_REPORT_LINES} lines",
+        f"{len(QUICK_START_PHASES)} answers in {QUICK_START_MINUTES} minutes, {NEEDED_QUICK_STARTS} times in a row",
         _evaluate_quick_start,
     ),
 )

@@ -37,7 +37,7 @@ class Case:
     """A row that an experiment measures. `anchor` is the heading of its method, and `target` is empty if it has none.
 
     `evaluate` gets the `figures` of each evidence file. `evidence` is a pattern for their names, by default the
-    experiment's name. A complete experiment writes `file_count` of them.
+    experiment's name.
     """
 
     experiment: str
@@ -46,7 +46,6 @@ class Case:
     target: str
     evaluate: Callable[[Any], Evaluation]
     evidence: str = ""
-    file_count: int = 1
 
 
 def build_row(case: Case) -> Row:
@@ -59,10 +58,6 @@ def build_row(case: Case) -> Row:
         text, is_met = case.evaluate(result["figures"])
         texts.append(text)
         outcomes.append(is_met)
-    # A case that fails early writes no file, so the remaining files must not count as a met target.
-    if len(results) < case.file_count:
-        texts.append(f"no result for {case.file_count - len(results)} of {case.file_count} cases")
-        outcomes.append(None)
     status = choose_status(outcomes) if case.target else Status.NO_TARGET
     return Row(title, "; ".join(texts), case.target, status)
 

@@ -9,6 +9,7 @@ from bench.abort import results
 from bench.abort.judge import compute_worst_ms
 from bench.abort.table import render
 from bench.section import read_section, replace_section
+from scripts.pages.results import load_results
 
 
 @pytest.fixture
@@ -74,7 +75,8 @@ def test_the_abort_latency_is_quoted_as_recorded():
 def test_the_readme_shows_the_capacity_answer_as_recorded():
     readme = (results.ROOT / "README.md").read_text()
     shown = readme.partition("```text\n")[2].partition("```")[0]
-    search = json.loads((results.ROOT / "docs/evidence/api-rate-against-vegeta.json").read_text())["figures"]["search"]
-    assert f"RUN       {search['run']} " in shown
-    assert f"API rate    {search['carried']:g} requests/s" in shown
-    assert f"; {search['exceeded']:g} missed the objective" in shown
+    recorded = load_results("quick-start")
+    if not recorded:
+        pytest.skip("the quick start is not measured: run `make experiment NAME=quick-start`")
+    reports = [attempt.get("report") for attempt in recorded[0]["figures"]["attempts"]]
+    assert shown.splitlines() in reports

@@ -11,7 +11,15 @@ from dataclasses import dataclass
 from stressor.common.search_results import TrialOutcome
 from stressor.controller.request_log import SLOW_SECONDS, SLOW_SHARE
 from stressor.controller.trial_limits import compute_trial_s, count_allowed_misses
-from stressor.model import DEFAULT_OBJECTIVE, PROBE_WRITE_SHARE, PROVEN, HostState, Objective, ProbeVerb
+from stressor.model import (
+    DEFAULT_OBJECTIVE,
+    PROBE_WRITE_SHARE,
+    PROVEN,
+    SEARCH_PROBE_PER_S,
+    HostState,
+    Objective,
+    ProbeVerb,
+)
 from stressor.objective.misses import count_misses, group_into_batches
 from stressor.report.probe_windows import read_probe_windows
 
@@ -35,9 +43,14 @@ class EarlyEnd:
     took_s: float
     last_kill_s: float | None
 
+    @property
+    def gone_s(self):
+        """Until no load was left, late pods included."""
+        return self.took_s if self.last_kill_s is None else max(self.took_s, self.last_kill_s)
+
 
 def measure_early_ends(journal, trials) -> list[EarlyEnd]:
-    """Leave out a level that only the result of its load showed to be bad."""
+    """Leave out a level that only the result of its load showed to be bad. It runs for its whole hold."""
     plan = next(journal.filter_records(("note.Plan",))).data
     windows, by_step, ends = read_probe_windows(journal), group_records_by_step(journal), []
     for trial in trials:
@@ -91,7 +104,9 @@ def find_bad_probe_second_s(plan, records, windows, trial):
     phase = records[0].data["step"]["phase"]
     has_writes = phase in plan.get("probe_write_phases", ())
     hold_s = max(step["hold_s"] for step in plan["steps"] if step["phase"] == phase)
-    rate_per_s = plan["probe_rate_per_s"] * (PROBE_WRITE_SHARE if has_writes else 1.0)
+    is_pooled = bool(plan.get("search_probe_rate_per_s"))
+    probe_per_s = SEARCH_PROBE_PER_S if is_pooled else plan["probe_rate_per_s"]
+    rate_per_s = probe_per_s * (PROBE_WRITE_SHARE if has_writes else 1.0)
     allowed = count_allowed_misses(
         trial.purpose, rate_per_s * compute_trial_s(trial.purpose, hold_s), DEFAULT_OBJECTIVE
     )
@@ -101,9 +116,10 @@ def find_bad_probe_second_s(plan, records, windows, trial):
         if from_s <= window.from_s < trial.to_s and (window.verb is ProbeVerb.WRITE) == has_writes:
             judged.append(window)
     bad_s, missed = math.inf, Counter()
-    for window in judged:
+    for window in sorted(judged, key=lambda window: window.to_s):
         missed[window.server] += count_misses(window, DEFAULT_OBJECTIVE).missed
-        if missed[window.server] > allowed:
+        counted = missed.total() if is_pooled else missed[window.server]
+        if counted > allowed:
             bad_s = min(bad_s, window.to_s)
     for seconds in group_into_batches(judged, SLOW).values():
         slow_seconds = 0

@@ -8,6 +8,8 @@ from dataclasses import dataclass
 
 import pytest
 
+from scripts.pages.searches import STOP_LIMIT_S
+from stressor.common.search_results import TrialOutcome
 from stressor.journal.reader import Journal, read_journal
 from stressor.report.builder import build_report
 from stressor.state.lifeline import get_journal_path, get_state_dir
@@ -17,16 +19,6 @@ from tests.e2e.early_ends import measure_early_ends
 from tests.e2e.harness import wait_for
 
 SEARCH_LIMIT_S = 3600.0
-"""A search starts no trial after 50 minutes. Its last trial, the idle checks and the cleanup fit into the rest."""
-STOP_LIMIT_S = 4.0
-LIGHT_PROBE_SUITE = """\
-suite: pods
-baseline: 2s
-probe: {requests_per_s: 2}
-phases:
-  - {from: capacity, phases: [pod-starts]}
-"""
-"""The full probe keeps one of the lab's two cores busy. Too little is then left to start pods at a steady rate."""
 
 
 def list_stops(journal):
@@ -51,16 +43,15 @@ class Search:
         return self.capacity.search.trials
 
     @property
-    def plan(self):
-        return next(self.journal.filter_records(("note.Plan",))).data
-
-    @property
     def first_step(self):
         """The phase's first step as it ran, by its keys in the journal."""
         steps = (record.data["step"] for record in self.journal.filter_records(("effect.StartLoad",)))
         return next(step for step in steps if step["phase"] == self.phase.phase)
 
     def summarize(self):
+        ends = measure_early_ends(self.journal, self.trials)
+        bad_outcomes = (TrialOutcome.MISSED, TrialOutcome.MARGIN)
+        bad_steps = [trial for trial in self.trials if trial.step is not None and trial.outcome in bad_outcomes]
         return {
             "run": self.journal.header.run,
             "carried": self.capacity.carried,
@@ -68,20 +59,24 @@ class Search:
             "ended_by": self.capacity.search.ended_by,
             "limited_by": self.capacity.limited_by,
             "trials": len(self.trials),
-            "stop_s": [end.took_s for end in measure_early_ends(self.journal, self.trials)],
+            "component": self.capacity.search.component,
+            "total_writes_per_s": self.capacity.search.total_writes_per_s,
+            "stop_s": [end.gone_s for end in ends],
+            "bad_full_holds": len(bad_steps) - len(ends),
         }
 
     def print_trials(self):
         for trial in self.trials:
             counts = f"{trial.missed} of {trial.sent} missed in {trial.held_s:.0f} s"
-            print(f"  {trial.purpose:<14} {trial.value:>8.4g} {trial.outcome:<7} {counts}; {trial.detail}")
+            reason = trial.detail or trial.shortfall
+            print(f"  {trial.purpose:<14} {trial.value:>8.4g} {trial.outcome:<7} {counts}; {reason}")
         for end in measure_early_ends(self.journal, self.trials):
             print(f"  {end}")
 
     def check_safety(self):
-        """No gate fired, and the load of every bad level was gone in time."""
+        """No gate fired, and load that was seen to be bad while it ran was gone in time."""
         assert list_stops(self.journal) == []
-        assert [end for end in measure_early_ends(self.journal, self.trials) if end.took_s > STOP_LIMIT_S] == []
+        assert [end for end in measure_early_ends(self.journal, self.trials) if end.gone_s > STOP_LIMIT_S] == []
 
 
 def build_search_options(phase, settings):
@@ -91,11 +86,11 @@ def build_search_options(phase, settings):
     return options
 
 
-def run_to_end(argv, env, folder, limit_s):
+def run_to_end(argv, env, folder, limit_s, program=FROM_CHECKOUT):
     """Return the exit code and stdout. Progress goes to this process's stderr, so `-s` shows it."""
     print(f"$ stressor {' '.join(argv)}", flush=True)
     started_s, ticks = time.monotonic(), read_cpu_ticks()
-    command = (*FROM_CHECKOUT, *argv)
+    command = (*program, *argv)
     with subprocess.Popen(command, env=env, cwd=folder, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as process:
         try:
             stdout, _ = process.communicate(timeout=limit_s)
@@ -108,17 +103,17 @@ def run_to_end(argv, env, folder, limit_s):
     return process.returncode, stdout.decode()
 
 
-def run_search(env, phase, settings, *options, folder=None, suite="capacity") -> Search:
+def run_search(env, phase, settings, *options, folder=None, program=FROM_CHECKOUT) -> Search:
     """Run one phase, and fail unless it gives an answer."""
-    argv = ("run", suite, *build_search_options(phase, settings), *options, "-o", "json")
-    exit_code, stdout = run_to_end(argv, env, folder, SEARCH_LIMIT_S)
+    argv = ("run", "capacity", *build_search_options(phase, settings), *options, "-o", "json")
+    exit_code, stdout = run_to_end(argv, env, folder, SEARCH_LIMIT_S, program)
     document = json.loads(stdout or "{}")
     assert document.get("phases"), f"nothing was measured (exit {exit_code}): {stdout[-3000:]}"
     run = document["run"]
     run_command = {"env": env, "cwd": folder, "timeout": 120, "check": False}
-    subprocess.run((*FROM_CHECKOUT, "report", run), **run_command)
+    subprocess.run((*program, "report", run), **run_command)
     if exit_code:
-        subprocess.run((*FROM_CHECKOUT, "cleanup", "--run", run), **run_command)
+        subprocess.run((*program, "cleanup", "--run", run), **run_command)
     # All of it is read now, because a change of the lab's profile deletes an operator's state.
     journal_path = get_journal_path(get_state_dir(env), run)
     journal = read_journal(journal_path, max_in_memory_bytes=2**27)

@@ -4,6 +4,7 @@ from statistics import median
 
 import pytest
 
+from scripts.pages.capacity import DISK_SUITES
 from tests.e2e.access import start_stock_lab
 from tests.e2e.capacity import WORKER_QUOTA_CORES, WORKERS, limit_cpu, run_suite
 
@@ -23,8 +24,7 @@ RUNS_BY_SUITE = {
     "soak-full": 1,
 }
 """Every phase of staging-full but `isolation`, which the lab cannot decide: it has no storage system."""
-ANSWERS, INCONCLUSIVE = (0, 7), 6
-"""7: a phase found the lab too slow, which is an answer."""
+PASSED, INCONCLUSIVE, FAILED = 0, 6, 7
 
 
 def test_evidence_healthy(record):
@@ -33,4 +33,8 @@ def test_evidence_healthy(record):
         runs = {name: [run_suite(lab, name, timeout_s=900.0) for _ in range(n)] for name, n in RUNS_BY_SUITE.items()}
     codes = {name: [run.exit_code for run in group] for name, group in runs.items()}
     record({name: {"exit_codes": codes[name], "took_s": median(run.took_s for run in runs[name])} for name in runs})
-    assert [code for group in codes.values() for code in group if code not in ANSWERS] in ([], [INCONCLUSIVE]), codes
+    unexpected = []
+    for name, group in codes.items():
+        expected = (PASSED, FAILED) if name in DISK_SUITES else (PASSED,)
+        unexpected += [code for code in group if code not in expected]
+    assert unexpected in ([], [INCONCLUSIVE]), codes

@@ -1,39 +1,46 @@
-"""The README's three commands, from an empty directory on the stock lab, with the built-in suite as it is."""
+"""The README's three commands, from a wheel and an empty directory on the stock lab, with the built-in suite."""
 
 import shutil
+import subprocess
 import time
 
 import pytest
 
-from stressor.common.request_results import RequestType
+from scripts.pages.searches import list_quick_start_problems
 from stressor.journal.reader import read_journal
 from stressor.lab.access import home
 from stressor.report.builder import build_report
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from tests.e2e.access import Operator, start_profile
-from tests.e2e.searches import Search, list_stops, run_to_end
+from tests.e2e.attempts import OUTPUT_DIR, install_commit, record_attempt, resolve_commit
+from tests.e2e.searches import list_stops
 
 pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
 
-PREPARE_LIMIT_S, RUN_LIMIT_S = 1800.0, 3 * 3600.0
-MAX_REPORT_LINES, FIRST_ANSWER_LIMIT_S = 40, 600.0
-MEASURED_PHASES = ["cpu", "memory", "api", "pods-held", "pod-starts", "network"]
-"""Disk needs proof that its storage is separate from etcd's."""
+PREPARE_LIMIT_S, RUN_LIMIT_S = 1800.0, 3600.0
+"""A run may go on after its 40 minutes, so that the attempt shows by how much it missed them."""
+LOG = OUTPUT_DIR / "quick-start.log"
 
 
 @pytest.fixture
-def operator(tmp_path):
+def commit():
+    return resolve_commit()
+
+
+@pytest.fixture
+def operator(tmp_path, commit):
     """An operator who has only an ssh_config and a kubeconfig."""
+    program = install_commit(commit)
     lab = start_profile("stock")
     lab.state.append("folders", str(lab.paths.access))
     shutil.rmtree(lab.paths.access, ignore_errors=True)
     home.write_direct_ssh_files(lab)
     home.write_kubeconfig(lab)
-    operator = Operator(lab, tmp_path)
+    operator = Operator(lab, tmp_path, program)
     yield operator
     runs = get_runs_dir(get_state_dir(operator.env))
     if runs.exists():
-        shutil.copytree(runs, tmp_path / "runs")
+        shutil.copytree(runs, OUTPUT_DIR / "runs", dirs_exist_ok=True)
         for run in runs.iterdir():
             operator.run("cleanup", "--run", run.name)
     shutil.rmtree(lab.paths.access)
@@ -45,41 +52,66 @@ def get_judged_type(phase):
     return None if evidence is None else evidence.judged
 
 
-@pytest.mark.timeout(PREPARE_LIMIT_S + RUN_LIMIT_S, func_only=True)
-def test_evidence_quick_start(operator, record):
-    # At a terminal, init asks this question.
-    operator.succeed("init", "--no-bystanders", "the stock lab has no other cluster")
-    exit_code, output = run_to_end(("preflight", "--prepare"), operator.env, operator.folder, PREPARE_LIMIT_S)
-    print(output)
-    assert exit_code == 0
-    started_unix_s = time.time()
-    exit_code, output = run_to_end(("run", "capacity"), operator.env, operator.folder, RUN_LIMIT_S)
-    took_s = round(time.time() - started_unix_s)
-    print(output)
+def run_with_log(operator, argv, limit_s):
+    """Append the command's output to LOG while it runs, and return its exit code."""
+    print(f"$ stressor {' '.join(argv)} >> {LOG}", flush=True)
+    with LOG.open("a") as log:
+        print(f"$ stressor {' '.join(argv)}", file=log, flush=True)
+        command = (*operator.program, *argv)
+        process = subprocess.Popen(
+            command, env=operator.env, cwd=operator.folder, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+        )
+        try:
+            process.wait(limit_s)
+        except subprocess.TimeoutExpired:
+            print(f"still running after {limit_s:g} s: stopping it", file=log, flush=True)
+        finally:
+            # On SIGTERM a run stops its load and proves that.
+            process.terminate()
+            process.wait(120)
+        print(f"[exit {process.returncode}]", file=log)
+    return process.returncode
 
-    lines = operator.succeed("report").splitlines()
-    journal = read_journal(get_journal_path(get_state_dir(operator.env), operator.read_report()["run"]))
+
+def summarize_run(journal):
     report = build_report(journal)
-    answered = {}
+    steps = [record.data["step"] for record in journal.filter_records(("effect.StartLoad",))]
+    answers = {}
     for phase in report.phases:
-        if phase.capacity is not None and phase.capacity.carried is not None:
-            answered[phase.phase] = phase
-    searches = [Search(journal, phase) for phase in answered.values() if phase.capacity.search]
-    assert searches, f"no search gave an answer (exit {exit_code})"
-    # An answer stands once the idle cluster has passed its check after the search.
-    first_answer_s = round(journal.header.anchor_unix_s + searches[0].trials[-1].to_s - started_unix_s)
-    answers = {name: f"{phase.capacity.carried:g} {phase.capacity.unit}" for name, phase in answered.items()}
-    times_s = {"took_s": took_s, "first_answer_s": first_answer_s}
-    record({"exit_code": exit_code, **times_s, "report_lines": len(lines), "answers": answers, "report": lines})
+        if phase.capacity is None or phase.capacity.carried is None:
+            continue
+        answers[phase.phase] = {
+            "carried": phase.capacity.carried,
+            "unit": phase.capacity.unit,
+            "kind": phase.kind,
+            "judged": get_judged_type(phase),
+            "hold_s": max(step["hold_s"] for step in steps if step["phase"] == phase.phase),
+        }
+    return {
+        "run": journal.header.run,
+        "answers": answers,
+        "stops": len(list_stops(journal)),
+        "is_cleaned_up": report.cleanup is not None and report.cleanup.ok,
+    }
 
-    assert list_stops(journal) == []
-    assert exit_code == 0
-    assert report.cleanup.ok, report.cleanup.detail
-    assert len(lines) <= MAX_REPORT_LINES
-    judged = {name: get_judged_type(phase) for name, phase in answered.items()}
-    assert judged == dict.fromkeys(MEASURED_PHASES, RequestType.WRITES)
-    assert answered["api"].kind == "api_distributed", "--prepare did not build an image with vegeta"
-    assert first_answer_s <= FIRST_ANSWER_LIMIT_S
-    for search in searches:
-        search.print_trials()
-        search.check_safety()
+
+@pytest.mark.timeout(PREPARE_LIMIT_S + RUN_LIMIT_S + 600, func_only=True)
+def test_evidence_quick_start(operator, commit, record):
+    # At a terminal, init asks this question.
+    init = ("init", "--no-bystanders", "the stock lab has no other cluster")
+    with record_attempt(record, "quick-start", commit) as attempt:
+        started_s = time.monotonic()
+        for argv in (init, ("preflight", "--prepare")):
+            attempt["last_command"] = argv[0]
+            attempt["exit_code"] = run_with_log(operator, argv, PREPARE_LIMIT_S)
+            assert attempt["exit_code"] == 0, f"{argv[0]} failed: see {LOG}"
+        prepared_s = time.monotonic()
+        attempt.update(prepare_minutes=round((prepared_s - started_s) / 60, 2), last_command="run", exit_code=None)
+        try:
+            attempt["exit_code"] = run_with_log(operator, ("run", "capacity"), RUN_LIMIT_S)
+        finally:
+            attempt["minutes"] = round((time.monotonic() - prepared_s) / 60, 2)
+            attempt["report"] = operator.run("report").stdout.splitlines()
+        journal_path = get_journal_path(get_state_dir(operator.env), operator.read_report()["run"])
+        attempt.update(summarize_run(read_journal(journal_path)))
+    assert list(list_quick_start_problems(attempt)) == []

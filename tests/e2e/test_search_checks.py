@@ -1,17 +1,19 @@
 """The checks of the capacity experiments tell a fault from a healthy control. No cluster is needed."""
 
+import json
 from dataclasses import replace
 
 import pytest
 
+from scripts.pages import results
 from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.model import HostState, ProbeVerb, ProbeWindow, Sample
 from stressor.stats.latency import count_by_bucket
+from tests.e2e.attempts import record_attempt
 from tests.e2e.early_ends import EarlyEnd, measure_early_ends
-from tests.e2e.paced_kubectl import PodTimes, count_job_pods
-from tests.e2e.vegeta_alone import Result, Vegeta, summarize_probe
+from tests.e2e.vegeta_alone import RATE_STEP, Result, Vegeta, find_highest_rate, summarize_probe
 from tests.support import journals
 
 STEP = replace(journals.STEP, nodes=("node1", "node2"), hold_s=120.0)
@@ -34,13 +36,13 @@ def build_seconds(latencies_s):
     return items
 
 
-def measure(items, margin_signal=""):
+def measure(items, margin_signal="", plan=PLAN, purpose=TrialPurpose.RISE):
     start = [
-        (0.0, "note.Plan", PLAN),
+        (0.0, "note.Plan", plan),
         journals.build_effect_item(5.0, fx.StartLoad(STEP, 5.0)),
         journals.build_event_item(ev.LoadSeen(10.0, "node1", 1, ())),
     ]
-    trial = SearchTrial(TrialPurpose.RISE, 1, 50.0, TrialOutcome.MISSED, to_s=20.0, step=STEP.index)
+    trial = SearchTrial(purpose, 1, 50.0, TrialOutcome.MISSED, to_s=20.0, step=STEP.index)
     return measure_early_ends(journals.build_journal([*start, *items]), [replace(trial, margin_signal=margin_signal)])
 
 
@@ -78,10 +80,34 @@ def test_probe_of_vegeta_is_judged_by_its_worst_server():
     assert summarize_probe([*healthy, *slow]) == {"probe_miss_ratio": 0.1, "slow_seconds": 3}
 
 
-def test_late_unstarted_and_missing_pods_are_misses():
-    created_s = {"job-0-good": 1.0, "job-0-late": 1.0, "job-0-stuck": 1.0}
-    times = PodTimes({"job-0": (0.0, 4)}, created_s, {"job-0-good": 3.0})
-    assert times.count_misses(4.0) == 0
-    times.started_s["job-0-late"] = 6.5
-    assert times.count_misses(7.0) == 3
-    assert sum(count_job_pods(number, 2, 1.25) for number in range(80)) == 100
+def test_pod_that_starts_after_the_proof_counts_for_the_stop_time():
+    (end,) = measure(ENDED_AT_20)
+    assert (end.took_s, end.gone_s) == (1.0, 5.0)
+
+
+def test_misses_of_all_servers_count_together_under_a_probe_budget():
+    slow = tuple(count_by_bucket([1.5]))
+    windows = tuple(ProbeWindow(server, ProbeVerb.WRITE, 11, 12, slow) for server in "abc")
+    items = [journals.build_event_item(ev.ProbeMeasured(14.0, windows))]
+    pooled = replace(PLAN, search_probe_rate_per_s=3.06)
+    assert measure(items, purpose=TrialPurpose.CONFIRM) == []
+    assert measure(items, plan=pooled, purpose=TrialPurpose.CONFIRM) == [EarlyEnd(STEP.index, None, 8.0, None)]
+
+
+@pytest.mark.parametrize("start_per_s", [150, 300])
+def test_highest_rate_of_vegeta_is_found_from_either_side(start_per_s):
+    assert 200 / RATE_STEP < find_highest_rate(lambda rate_per_s: rate_per_s <= 200, start_per_s) <= 200
+
+
+def test_failed_attempt_is_appended_to_the_earlier_ones(tmp_path, monkeypatch):
+    monkeypatch.setattr(results, "FOLDER", tmp_path)
+
+    def record(measurements):
+        (tmp_path / "name.json").write_text(json.dumps({"figures": measurements}))
+
+    with record_attempt(record, "name", "first") as attempt:
+        attempt["exit_code"] = 0
+    with pytest.raises(TimeoutError), record_attempt(record, "name", "second"):
+        raise TimeoutError
+    attempts = results.load_result("name")["figures"]["attempts"]
+    assert [(attempt["commit"], attempt.get("exit_code")) for attempt in attempts] == [("first", 0), ("second", None)]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from scripts.pages.capacity import DISK_PHASES
 from stressor.plan.phase_file import load_suite
 from stressor.plan.suites import resolve_phase_file
 from tests.e2e.access import start_stock_lab
@@ -27,5 +28,5 @@ def test_evidence_suite(record):
     record({"exit_code": run.exit_code, "took_s": run.took_s, "steal_ratio": run.steal_ratio, "phases": phases})
     assert list(by_name) == [phase.name for phase in load_suite(resolve_phase_file(SUITE), inventory=None).phases]
     assert {phase["phase"] for phase in phases if phase["verdict"] == "unknown"} <= UNDECIDABLE
-    # 7: a phase found the lab too slow, which is an answer.
+    assert {phase["phase"] for phase in phases if phase["verdict"] == "fail"} <= set(DISK_PHASES)
     assert run.exit_code in (6, 7)

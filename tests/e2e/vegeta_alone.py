@@ -15,11 +15,11 @@ from urllib.parse import urlsplit
 from tests.e2e.harness import find_vegeta, wait_for
 
 WITHIN_S, MAX_MISS_SHARE = 1.0, 0.01
-SLOW_S, SLOW_SECONDS = 0.5, 4
-"""The safety margin: most writes take this long, for this many seconds in a row."""
+SLOW_S = 0.5
+RATE_STEP, MAX_HOLDS = 1.08, 12
 TIMEOUT_S = 5
 PROBE_RATE_PER_S, PROBE_WRITES_IN_TEN, PROBE_OBJECTS = 10, 6, 12
-"""Per API server. A search's answer is the load on top of its latency probe, so these checks send such requests too."""
+"""Per API server, as stressor's latency probe outside a search."""
 
 
 @dataclass(frozen=True)
@@ -114,10 +114,16 @@ class Vegeta:
 
     def hold_rate(self, servers, write_share, rate_per_s, duration_s):
         """Return the measurements of that load beside a probe."""
+        with self.probe(duration_s) as probe:
+            measurements = self.send_load(servers, write_share, rate_per_s, duration_s)
+        return measurements | summarize_probe(probe)
+
+    def send_load(self, servers, write_share, rate_per_s, duration_s):
+        """Return the measurements of that load."""
         objects = math.ceil(TIMEOUT_S * write_share * rate_per_s)
         targets = self.list_load_targets(servers, write_share, math.ceil(rate_per_s * duration_s), objects)
         in_flight = round(2 * rate_per_s)
-        with self.probe(duration_s) as probe, self.attack("load", targets, rate_per_s, duration_s, in_flight) as load:
+        with self.attack("load", targets, rate_per_s, duration_s, in_flight) as load:
             pass
         writes = [result for result in load if result.is_write]
         return {
@@ -125,7 +131,6 @@ class Vegeta:
             "sent_per_s": round(len(load) / duration_s, 1),
             "load_miss_ratio": max(compute_miss_share(load), compute_miss_share(writes)),
             "write_p99_s": round(sorted(result.latency_s for result in writes)[int(0.99 * len(writes))], 3),
-            **summarize_probe(probe),
         }
 
     def measure_throughput(self, servers, write_share, duration_s):
@@ -134,6 +139,18 @@ class Vegeta:
         with self.attack("throughput", targets, 0, duration_s, 16) as results:
             pass
         return round(sum(not result.has_failed for result in results) / duration_s, 1)
+
+
+def find_highest_rate(is_rate_met, start_per_s):
+    """Go up from a rate that is met, or down from one that is not, until the result changes."""
+    rate_per_s = start_per_s
+    is_rising = is_rate_met(rate_per_s)
+    for _ in range(MAX_HOLDS):
+        next_per_s = rate_per_s * RATE_STEP if is_rising else rate_per_s / RATE_STEP
+        if is_rate_met(next_per_s) != is_rising:
+            return min(rate_per_s, next_per_s)
+        rate_per_s = next_per_s
+    raise AssertionError(f"vegeta found no limit from {start_per_s:.0f} to {rate_per_s:.0f} requests/s: check the lab")
 
 
 def parse_result(line):

@@ -9,16 +9,27 @@ from scripts.pages.benchmarks import list_abort_rows
 from scripts.pages.machine import render_machine
 from scripts.pages.summary import Row, Status, build_row, render_summary
 
-SEARCH = {"truth": 1.0, "error_ratio": -0.1, "carried": 0.9, "ended_by": "objective", "stop_s": [2.0]}
-CLEAN_RUN = {"load_miss_ratio": 0.0, "probe_miss_ratio": 0.01, "slow_seconds": 0}
-CONFIRMED = {"search": SEARCH, "at_answer": CLEAN_RUN, "above": {**CLEAN_RUN, "load_miss_ratio": 0.2}}
-SLOW_MARGIN = {**CONFIRMED, "search": {**SEARCH, "ended_by": "margin"}, "above": {**CLEAN_RUN, "slow_seconds": 9}}
-SEARCHES = dict.fromkeys(("first", "bastion", "second"), SEARCH)
-REPEATS = {"searches": SEARCHES, "spread_ratio": 0.25, "vegeta_spread_ratio": 0.3}
-ANSWERS = dict.fromkeys(("cpu", "memory", "api", "pods-held", "pod-starts", "network"), "1 unit")
-QUICK_START = {"exit_code": 0, "took_s": 3600, "first_answer_s": 500, "report_lines": 30, "answers": ANSWERS}
-MODEL = {"model": "sharp knee", "runs": 100, "answers": 99, "share": {"median": 0.9, "max": 1.0}, "gates": 0}
-FALSE_ANSWER = {**MODEL, "model": "unhealthy at idle", "answers": 1, "share": None}
+PLANTED = {"truth": 1.0, "cause": "the disk", "is_exact": False, "found": None}
+SEARCH = {**PLANTED, "found": 0.9, "component": "the disk on a", "ended_by": "saturated", "bad_full_holds": 0}
+NEAR = {"commit": "a", "before": {"highest_per_s": 100}, "search": {"carried": 150}, "after": {"highest_per_s": 300}}
+FAR = {**NEAR, "search": {"carried": 129}}
+ANSWER = {"kind": "api_distributed", "judged": "writes", "hold_s": 120}
+ANSWERS = dict.fromkeys(("cpu", "memory", "api", "pods-held", "pod-starts", "network"), ANSWER)
+UNFINISHED = {"commit": "a", "steal_ratio": 0.01, "last_command": "run"}
+PASSED = {**UNFINISHED, "exit_code": 0, "minutes": 39, "answers": ANSWERS, "stops": 0, "is_cleaned_up": True}
+STOLEN = {**PASSED, "exit_code": 99, "steal_ratio": 0.11}
+
+
+def make_attempts(*attempts):
+    return [{"attempts": attempts}]
+
+
+def make_third_attempt(**changes):
+    return make_attempts(PASSED, PASSED, PASSED | changes)
+
+
+def make_suite(phase, verdict):
+    return [{"exit_code": 6, "took_s": 60, "phases": [{"phase": phase, "verdict": verdict}]}]
 
 
 def make_transcript(*last_exit_codes):
@@ -31,23 +42,36 @@ def make_transcript(*last_exit_codes):
     ("title", "figures", "status"),
     [
         ("Planted pods/s", [], Status.NOT_MEASURED),
-        ("Planted pods/s", [SEARCH], Status.UNDECIDED),
-        ("Planted pods/s", [SEARCH, SEARCH], Status.MET),
-        ("Planted pods/s", [{**SEARCH, "error_ratio": 0.06}], Status.MISSED),
-        ("Planted pods/s", [SEARCH, {**SEARCH, "ended_by": "ceiling"}], Status.MISSED),
-        ("Planted pods/s", [SEARCH, {**SEARCH, "stop_s": [4.1]}], Status.MISSED),
-        ("API searches agree", [REPEATS], Status.MET),
-        ("API searches agree", [{**REPEATS, "vegeta_spread_ratio": 0.1}], Status.MISSED),
-        ("API searches agree", [{**REPEATS, "searches": {"first": SEARCH}}], Status.MISSED),
-        ("API rate against vegeta", [CONFIRMED], Status.MET),
-        ("API rate against vegeta", [SLOW_MARGIN], Status.UNDECIDED),
-        ("Pod rate against kubectl", [{**CONFIRMED, "above": CLEAN_RUN}], Status.MISSED),
-        ("Pod rate against kubectl", [{**CONFIRMED, "at_answer": CONFIRMED["above"]}], Status.MISSED),
-        ("Quick start", [QUICK_START], Status.MET),
-        ("Quick start", [{**QUICK_START, "answers": {"cpu": "1 core"}}], Status.MISSED),
-        ("Simulated searches", [{"rows": [MODEL]}], Status.MET),
-        ("Simulated searches", [{"rows": [{**MODEL, "gates": 1}]}], Status.MISSED),
-        ("Simulated searches", [{"rows": [MODEL, FALSE_ANSWER]}], Status.MISSED),
+        ("Planted pods/s", [SEARCH], Status.MET),
+        ("Planted pods/s", [PLANTED], Status.MISSED),
+        ("Planted pods/s", [{**SEARCH, "found": 1.06}], Status.MISSED),
+        ("Planted pods/s", [{**SEARCH, "found": 0.74}], Status.MISSED),
+        ("Planted pods/s", [{**SEARCH, "ended_by": "ceiling"}], Status.MISSED),
+        ("Planted pods/s", [{**SEARCH, "component": "CPU pressure"}], Status.MISSED),
+        ("Planted pod addresses", [{**SEARCH, "is_exact": True}], Status.MISSED),
+        ("A bad level's pods are gone", [{"stop_s": [2.0]}], Status.MET),
+        ("A bad level's pods are gone", [{"stop_s": [2.0, 4.1]}], Status.MISSED),
+        ("A bad level's pods are gone", [{"stop_s": []}], Status.UNDECIDED),
+        ("API rate against vegeta", make_attempts(NEAR, FAR, NEAR), Status.MET),
+        ("API rate against vegeta", make_attempts(NEAR, FAR), Status.UNDECIDED),
+        ("API rate against vegeta", make_attempts(UNFINISHED, FAR, NEAR, NEAR), Status.MISSED),
+        ("Healthy runs", [{"soak": {"exit_codes": [0, 6]}}], Status.MET),
+        ("Healthy runs", [{"soak": {"exit_codes": [0, 7]}}], Status.MISSED),
+        ("Healthy runs", [{"disk": {"exit_codes": [7]}}], Status.UNDECIDED),
+        ("staging-full", make_suite("pulses", "unknown"), Status.MET),
+        ("staging-full", make_suite("soak", "fail"), Status.MISSED),
+        ("staging-full", make_suite("fsync", "fail"), Status.UNDECIDED),
+        ("Quick start", make_attempts(UNFINISHED, PASSED, STOLEN, STOLEN, PASSED, PASSED), Status.MET),
+        ("Quick start", make_attempts(PASSED, STOLEN, STOLEN, STOLEN, PASSED, PASSED), Status.MISSED),
+        ("Quick start", make_attempts(PASSED, UNFINISHED, PASSED, PASSED), Status.MISSED),
+        ("Quick start", make_third_attempt(commit="b"), Status.UNDECIDED),
+        ("Quick start", make_third_attempt(minutes=40.1), Status.MISSED),
+        ("Quick start", make_third_attempt(stops=1), Status.MISSED),
+        ("Quick start", make_third_attempt(is_cleaned_up=False), Status.MISSED),
+        ("Quick start", make_third_attempt(answers={**ANSWERS, "api": {**ANSWER, "kind": "api"}}), Status.MISSED),
+        ("Quick start", make_third_attempt(answers={**ANSWERS, "cpu": {**ANSWER, "judged": "reads"}}), Status.MISSED),
+        ("Quick start", make_third_attempt(answers={**ANSWERS, "cpu": {**ANSWER, "hold_s": 60}}), Status.MISSED),
+        ("Quick start", make_third_attempt(answers={"cpu": ANSWER}), Status.MISSED),
         ("A cluster in use", [make_transcript(0, 0)], Status.MET),
         ("A cluster in use", [make_transcript(0, 6)], Status.MISSED),
         ("A cluster in use", [make_transcript(0, 3)], Status.MISSED),

@@ -9,13 +9,13 @@ from pathlib import Path
 from tests.support.paths import ROOT
 
 
-def install_wheel(venv: Path) -> None:
+def install_wheel(venv: Path, source: Path = ROOT) -> None:
     """Install the wheel and its dependencies, in the versions of requirements.lock."""
     wheels = venv.with_name("wheels")
     build = (sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "--no-build-isolation")
-    subprocess.run((*build, "-w", wheels, ROOT), check=True, timeout=120)
+    subprocess.run((*build, "-w", wheels, source), check=True, timeout=120)
     pins = venv.with_name("pins.txt")
-    lock = (ROOT / "requirements.lock").read_text()
+    lock = (source / "requirements.lock").read_text()
     pins.write_text("\n".join(re.findall(r"^\S+==[^\s;\\]+", lock, re.MULTILINE)) + "\n")
     # Use a Python that other users can read; root's may be in its home.
     subprocess.run(("/usr/bin/python3", "-m", "venv", venv), check=True, timeout=120)
