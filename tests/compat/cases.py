@@ -77,8 +77,12 @@ def plan_phase_files(workspace):
 
 
 def summarize_plan(output):
-    """Leave out spare steps: how many a search needs is not part of the interface."""
-    steps = [{key: step[key] for key in STEP_KEYS} for step in output["plan"]["steps"] if not step.get("spare")]
+    """Leave out the spare steps of a capacity search: their number is not part of the interface."""
+    searches = {phase for phase, ramp in output["plan"].get("ramps", {}).items() if "rules" in ramp}
+    steps = []
+    for step in output["plan"]["steps"]:
+        if not (step.get("spare") and step["phase"] in searches):
+            steps.append({key: step[key] for key in STEP_KEYS})
     return {"exit_code": output["process_exit_code"], "step_count": len(steps), "steps": steps}
 
 
