@@ -18,6 +18,7 @@ nav:
       - benchmarks.md
   - Test:
       - capacity.md
+      - capacity-method.md
       - soak.md
       - running.md
       - results.md

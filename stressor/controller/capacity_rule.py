@@ -29,7 +29,7 @@ RETREAT_SHARES = (0.85, 0.85, 0.7, 0.5)
 FILL_RETREAT_SHARE = 0.75
 """Of the memory or the pods that a fill had reached when it missed."""
 MAX_EXTRA_HOLDS = 2
-"""A search with too many misses in all may confirm its level this many more times."""
+"""A search with several stalls, or too many misses in all, holds its level up to this many more times."""
 _DESCENT_RISES = 3
 """Without a good level, the search goes down by this many rises, which about halves the load."""
 _ROUNDING = 1.02
@@ -201,12 +201,14 @@ class _Search:
                 return trial
             good_trials = list_good_trials_since_miss(self.trials, level)
             holds = sum(other.purpose is TrialPurpose.CONFIRM for other in good_trials)
-            is_last_hold = holds >= needed_holds + MAX_EXTRA_HOLDS
-            excess = self._describe_excess_misses(trial, self._list_counted_trials(level, is_last_hold=is_last_hold))
-            if holds >= needed_holds and not excess:
+            extra_holds = holds - needed_holds
+            if extra_holds < self._count_extra_holds():
+                continue
+            excess = self._describe_excess_misses(level)
+            if not excess:
                 self.confirmed = level
                 return None
-            if is_last_hold:
+            if extra_holds >= MAX_EXTRA_HOLDS:
                 raise _SearchEndError(RampStopReason.UNCONFIRMED, excess)
 
     def _record_limit(self, confirmation: SearchTrial) -> None:
@@ -215,31 +217,34 @@ class _Search:
         if not confirmation.is_good or (confirmation.shortfall and not was_saturated):
             self.limit = confirmation
 
-    def _list_counted_trials(self, level: int, *, is_last_hold: bool) -> list[SearchTrial]:
-        """Return the trials that must together meet the objective, before `level` is the answer.
-
-        With several tries, one confirmation can fall between the stalls of a cluster that has no capacity at all. So
-        the failed ones count, until enough good holds in a row show that their higher load was the cause.
-        """
-        if is_last_hold:
-            return [trial for trial in self.trials if trial.level <= level]
+    def _count_extra_holds(self) -> int:
+        """One stall decides nothing. But with several tries, a confirmation can fall between the stalls of a cluster
+        that has no capacity at all, so each further stall needs one more good hold."""
         highest_good = max(trial.level for trial in self.trials if self._has_passed(trial))
-        return [trial for trial in self.trials if trial.purpose is not TrialPurpose.RISE or trial.level <= highest_good]
+        stalls = 0
+        for trial in self.trials:
+            # Unless its backlog is bounded, a rise beyond the capacity looks like a stall.
+            is_overload = trial.purpose is TrialPurpose.RISE and trial.level > highest_good
+            if trial.has_stall and (self.rules.backlog_metric or not is_overload):
+                stalls += 1
+        return min(max(0, stalls - 1), MAX_EXTRA_HOLDS)
 
-    def _describe_excess_misses(self, confirmation: SearchTrial, trials: Sequence[SearchTrial]) -> str:
-        """Describe how the worst servers of `trials` together miss the objective, or return ""."""
-        allowed_share = 1 - get_provable_share(self.objective)
-        # However long it was, one stall counts only as much as it takes to fail a confirmation.
-        most_per_stall = math.ceil(allowed_share * confirmation.sent)
+    def _describe_excess_misses(self, level: int) -> str:
+        """Describe how the trials up to `level` together miss the objective between stalls, or return "".
+
+        One hold has too few requests to each server to show that a single one misses a few percent.
+        """
         sent = missed = 0
-        for trial in trials:
-            sent += trial.sent
-            missed += min(trial.missed, most_per_stall) if trial.has_stall else trial.missed
-        if missed <= max(most_per_stall, allowed_share * sent):
+        for trial in self.trials:
+            if trial.level <= level and not trial.has_stall:
+                sent += trial.sent
+                missed += trial.missed
+        allowed_share = 1 - get_provable_share(self.objective)
+        if missed <= max(1, allowed_share * sent):
             return ""
         return (
-            f"over the whole search, at least {missed} of {sent} requests missed on the worst server"
-            f" (limit {allowed_share * 100:.3g}%), so the good holds may have fallen between stalls"
+            f"up to {format_level(self.ramp, level)}, {missed} of {sent} requests missed on the worst server of each"
+            f" trial (limit {allowed_share * 100:.3g}%)"
         )
 
     def _recheck_throughput(self) -> _Trials[None]:
@@ -247,7 +252,8 @@ class _Search:
         if self.confirmed is None or self.limit is None or not self.rules.is_rate:
             return
         # After a margin, a higher load could fire the gate. Where nothing could be measured, nothing is safe (I4).
-        has_margin = any(trial.outcome is TrialOutcome.MARGIN for trial in self.trials)
+        last_outcomes = {(trial.level, trial.purpose): trial.outcome for trial in self.trials}
+        has_margin = TrialOutcome.MARGIN in last_outcomes.values()
         if has_margin or self.limit.outcome is TrialOutcome.INVALID:
             return
         highest_rise = max(trial.level for trial in list_good_rises(self.trials))

@@ -63,6 +63,7 @@ SCRIPTS = {
     "stray miss": (RAMP, "rise 15, rise 20 missed, rise 20, rise 25, confirm 30", "ceiling", 30),
     "stray shortfall": (RAMP, "rise 15, rise 20 short, rise 20, rise 25, confirm 30", "ceiling", 30),
     "saturation": (RATE, f"{SATURATED}, confirm 20, recheck 25 saturated", "saturated", 20),
+    "recheck after a slow fsync": (RATE, f"rise 15 fsync, {SATURATED}, confirm 20, recheck 25", "saturated", 20),
     "margin in the recheck": (RATE, f"{SATURATED}, confirm 20, recheck 25 margin", "saturated", 20),
     "load falls behind": (RATE, f"{SATURATED}, confirm 20 short, confirm 16, recheck 25", "saturated", 16),
     "slow generator": (RATE, "rise 15, rise 20 short, rise 20 short, confirm 15, recheck 20", "shortfall", 15),
