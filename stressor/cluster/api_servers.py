@@ -5,6 +5,7 @@ and through SSH with a certificate from the host. The last serves only health pr
 kubeconfig's endpoint.
 """
 
+import math
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
@@ -31,6 +32,9 @@ from stressor.ssh.connect import connect_with_fallback
 
 DIRECT_CONNECT_S = 1.5
 """How long a dropped port delays the choice. It allows for one lost SYN, which is repeated after 1 s."""
+DIRECT_KEEP_S = 10.0
+"""A direct connection is replaced after this time, to notice a server that answers but accepts no new clients.
+Other connections stay: a new tunnel costs the host too much, and a load balancer would choose another server."""
 FORWARD_CONNECT_S = 3.0
 LOGIN_S = 14.0
 MAX_CONCURRENT_SELECTIONS = 16
@@ -156,15 +160,16 @@ class ApiServers:
     def _probe_endpoint(self) -> ApiServerAccess:
         target = self.get_endpoint_target()
         way = f"through the kubeconfig's endpoint {target.url}"
-        return _try_identity(API_ENDPOINT_SOURCE, target, way, keeps_connections=True)
+        return _try_identity(API_ENDPOINT_SOURCE, target, way, keep_s=math.inf)
 
     def _select_for_host(self, host: Host) -> ApiServerAccess:
         target = ApiTarget(host.apiserver_url or "", self.load_identity()[1], _dial_briefly)
-        direct = _try_identity(host.name, target, "directly", keeps_connections=False)
+        direct = _try_identity(host.name, target, "directly", keep_s=DIRECT_KEEP_S)
         target.dial = dial_directly
         has_ssh = bool(host.routes) or host.transport is Transport.LOCAL
         if _is_usable(direct.result) or direct.result.kind is ApiProblem.CREDENTIAL or not has_ssh:
             return direct
+        direct.probe.close()
         try:
             access = self._select_tunnel(host, target, direct.result)
             return replace(access, result=replace(access.result, is_tunnelled=True))
@@ -179,7 +184,7 @@ class ApiServers:
         target = replace(direct, dial=partial(dial_through_ssh, remote, address))
         result = direct_result
         if result.status is None:
-            access = _try_identity(host.name, target, THROUGH_SSH, keeps_connections=True)
+            access = _try_identity(host.name, target, THROUGH_SSH, keep_s=math.inf)
             result = access.result
             if result.kind not in (ApiProblem.UNTRUSTED, ApiProblem.REJECTED):
                 return replace(access, tunnel_address=address)
@@ -219,9 +224,9 @@ def _fetch_result(source: str, probe: HealthProbe, way: str) -> ReadyzResult:
     )
 
 
-def _try_identity(source: str, target: ApiTarget, way: str, *, keeps_connections: bool) -> ApiServerAccess:
+def _try_identity(source: str, target: ApiTarget, way: str, *, keep_s: float) -> ApiServerAccess:
     """Probe with the kubeconfig's identity. After a 401, try once more if a refresh gives another credential."""
-    probe, credential_source = HealthProbe(target, keeps_connections=keeps_connections), target.credentials.source
+    probe, credential_source = HealthProbe(target, keep_s=keep_s), target.credentials.source
     sent = credential_source.get_credential(API_DEADLINE_S)
     result = _fetch_result(source, probe, way)
     if result.status == HTTPStatus.UNAUTHORIZED and credential_source.replace_rejected(sent, API_DEADLINE_S):

@@ -25,18 +25,23 @@ class ReadyzResponse(NamedTuple):
     took_s: float
 
 
+class _KeptConnection(NamedTuple):
+    connection: HttpsConnection
+    expiry: Deadline
+
+
 class HealthProbe:
     """Sends GET /readyz and GET /metrics, and nothing else. Credentials from a host exist only inside a probe.
 
-    By default each request opens a new connection, which also proves that the server still accepts them. With
-    `keeps_connections` each path has a persistent one: a new SSH tunnel every second would cost the host too much
-    (I10), and a load balancer would send each scrape to a different server. Thread-safe.
+    Each path has its own connection, which is used again for `keep_s` after it was opened: a TLS handshake costs the
+    server more than /readyz does (I10). A connection is dropped after any failure, so that a late response is never
+    taken for the answer to the next request. Thread-safe.
     """
 
-    def __init__(self, target: ApiTarget, *, keeps_connections: bool = False) -> None:
+    def __init__(self, target: ApiTarget, *, keep_s: float = 0.0) -> None:
         self.__target = target
-        self.__idle: dict[str, HttpsConnection] = {}
-        self._keeps_connections = keeps_connections
+        self.__idle: dict[str, _KeptConnection] = {}
+        self._keep_s = keep_s
 
     def fetch_readyz(self, deadline_s: float) -> ReadyzResponse:
         """Return the response, whatever its status.
@@ -72,21 +77,24 @@ class HealthProbe:
 
     def close(self) -> None:
         """Close the persistent connections."""
-        self._keeps_connections = False
+        self._keep_s = 0.0
         for path in tuple(self.__idle):
-            if (connection := self.__idle.pop(path, None)) is not None:
-                connection.close()
+            if (kept := self.__idle.pop(path, None)) is not None:
+                kept.connection.close()
 
     @contextmanager
     def __open_response(self, path: str, deadline_s: float) -> Iterator[http.client.HTTPResponse]:
-        connection = self.__idle.pop(path, None) or HttpsConnection(self.__target)
+        kept = self.__idle.pop(path, None)
+        if kept is None:
+            kept = _KeptConnection(HttpsConnection(self.__target), Deadline.after(self._keep_s))
+        connection, may_keep = kept.connection, not kept.expiry.is_expired()
         is_kept = False
         try:
             with connection.convert_errors(f"GET {self.__target.url}{path}", deadline_s):
-                with _send_get(connection, path, Deadline.after(deadline_s), self._keeps_connections) as response:
+                with _send_get(connection, path, Deadline.after(deadline_s), may_keep) as response:
                     yield response
-                    is_reusable = self._keeps_connections and response.isclosed() and not response.will_close
-                is_kept = is_reusable and self.__idle.setdefault(path, connection) is connection
+                    is_reusable = may_keep and self._keep_s > 0 and response.isclosed() and not response.will_close
+                is_kept = is_reusable and self.__idle.setdefault(path, kept) is kept
         finally:
             if not is_kept:
                 connection.close()

@@ -5,6 +5,7 @@ no message quotes a file's content, and the caller gets only a `HealthProbe`.
 """
 
 import base64
+import math
 import posixpath
 from collections.abc import Mapping
 from typing import Any
@@ -61,7 +62,7 @@ def load_host_probe(remote: Remote, path: str, url: str, dial: Dialer) -> Health
     except (ConfigError, InvalidNodeError, OSError, ValueError, LookupError, TypeError, AttributeError):
         # The cause is dropped, because a parser's message may quote the key.
         raise KubeError(f"{path} is not a kubeconfig with a valid CA and client certificate") from None
-    return HealthProbe(ApiTarget(url, credentials, dial), keeps_connections=True)
+    return HealthProbe(ApiTarget(url, credentials, dial), keep_s=math.inf)
 
 
 def _read_entry(remote: Remote, kubeconfig_path: str, entry: Mapping[str, Any], key: str) -> bytes:

@@ -182,6 +182,7 @@ def _start_components(request: RunRequest, clock: BootClock, components: RunComp
         components.sampler,
         components.server_stats,
         components.api_driver.observe_queues,
+        request.plan.periods_s,
     )
     components.job_watcher.start()
 

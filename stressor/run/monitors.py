@@ -18,7 +18,6 @@ from stressor.model import Host
 from stressor.signals import apiserver_metrics, etcd
 from stressor.signals.apiserver_metrics import ApiScrape
 from stressor.signals.sampler import (
-    METRICS_EVERY,
     ApiMetricsReader,
     EtcdReader,
     ReadyzReader,
@@ -152,15 +151,19 @@ def start_monitors(
     sampler: Sampler,
     recorder: ServerStatsRecorder,
     on_queue_lengths: Callable[[str, Mapping[str, int]], None],
+    periods_s: Mapping[str, float],
 ) -> None:
-    """`probes` are by source. `on_queue_lengths` receives each API server's queued requests by priority level."""
+    """`probes` are by source. `on_queue_lengths` receives each API server's queued requests by priority level.
+    `periods_s` are the plan's, by signal."""
+    metrics_period_s = periods_s.get(apiserver_metrics.THROTTLED_SIGNAL, apiserver_metrics.METRICS_PERIOD_S)
+    metrics_every = apiserver_metrics.compute_scrape_interval_s(metrics_period_s)
     for host in hosts:
         if host.etcd_metrics_url is not None:
             fetch_etcd = recorder.wrap_etcd_scraper(host.name, build_etcd_scraper(host))
             reader = EtcdReader(host.name, fetch_etcd, resolve_slow_fsync_s(host, slow_fsync_s))
             sampler.start(f"etcd-{host.name}", reader.read)
     for index, (source, probe) in enumerate(probes.items()):
-        slots = RequestSlots(advance=index * (METRICS_EVERY - 1) // len(probes))
+        slots = RequestSlots(advance=index * (metrics_every - 1) // len(probes), metrics_every=metrics_every)
         readyz_reader = ReadyzReader(source, probe.fetch_readyz, slots)
         sampler.start(f"api-{source}", readyz_reader.read, compute_readyz_delay_s(index, len(probes)))
         scrape_api = _build_apiserver_scraper(probe, partial(on_queue_lengths, source))

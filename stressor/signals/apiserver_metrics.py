@@ -25,8 +25,14 @@ from stressor.signals import etcd
 from stressor.stats import histogram
 from stressor.stats.histogram import Histogram, HistogramWindow
 
-METRICS_PERIOD_S = 15.0
-"""Scraped every 10 s, and a response may take 5 s."""
+METRICS_EVERY = 10
+"""One in this many of the requests to an API server, which are a second apart, fetches /metrics."""
+SEARCH_METRICS_EVERY = 20
+"""The same for a run with a capacity search. A rise and its repetition still contain most of a scrape's window."""
+METRICS_DEADLINE_S = 5.0
+"""A response is megabytes and may pass through a tunnel. Nothing blocks on it."""
+METRICS_PERIOD_S = METRICS_EVERY + METRICS_DEADLINE_S
+THROTTLED_SIGNAL = "apiserver_throttled_count"
 MEDIAN_MIN_COUNT = 6
 """With fewer observations, the true median lies outside their range in over 5 % of cases (2 · 0.5^n)."""
 
@@ -37,7 +43,9 @@ _START = b"process_start_time_seconds"
 _RESIDENT = b"process_resident_memory_bytes"
 _WEBHOOK_SUM = b"apiserver_admission_webhook_admission_duration_seconds_sum"
 _WEBHOOK_COUNT = b"apiserver_admission_webhook_admission_duration_seconds_count"
+_TOTAL_PARTS = (b"sum", b"count")
 _METRIC_PREFIXES = (_DURATION, _WAIT, _TOTAL, _START, _RESIDENT, _WEBHOOK_SUM, _WEBHOOK_COUNT)
+_CLASSIFYING_LABEL = re.compile(rb',(dry_run|group|scope|subresource|verb)="([^"]*)"')
 _LABEL = re.compile(rb'(\w+)="((?:[^"\\]|\\.)*)"')
 
 _READS = frozenset({b"GET", b"LIST"})
@@ -47,6 +55,7 @@ _SCOPES = frozenset({b"resource", b"namespace", b"cluster"})
 _STREAMING_SUBRESOURCES = frozenset({b"log", b"exec", b"attach", b"portforward", b"proxy"})
 """Subresources that older servers count as GET or POST, newer ones as CONNECT."""
 _REVIEW_GROUPS = frozenset({b"authentication.k8s.io", b"authorization.k8s.io"})
+_Sums = defaultdict[bytes, float]
 
 
 class RequestClass(StrEnum):
@@ -67,7 +76,7 @@ LATENCY_SIGNALS = tuple(
         ("apiserver_write_p99_s", "99th percentile of write latency"),
         ("apiserver_write_mean_s", "mean write latency"),
         ("apiserver_queue_wait_p99_s", "99th percentile of API Priority and Fairness queue wait"),
-        ("apiserver_throttled_count", "requests rejected with 429 since the previous scrape"),
+        (THROTTLED_SIGNAL, "requests rejected with 429 since the previous scrape"),
     )
 )
 
@@ -87,6 +96,11 @@ class ApiScrape:
     resident_bytes: float | None = None
     webhook_calls: Mapping[str, float] = field(default_factory=dict)
     webhook_time_s: Mapping[str, float] = field(default_factory=dict)
+
+
+def compute_scrape_interval_s(period_s: float) -> int:
+    """Return the seconds between two scrapes, from the period that a run's plan gives these signals."""
+    return max(METRICS_EVERY, round(period_s - METRICS_DEADLINE_S))
 
 
 def parse_apiserver_metrics(lines: Iterable[bytes]) -> ApiScrape | str:
@@ -157,11 +171,14 @@ def find_slowest_webhook(before: ApiScrape, after: ApiScrape) -> tuple[str, floa
 
 @dataclass(slots=True)
 class _MetricTotals:
-    """Sums by aggregate (request class, or verb and scope), histogram part and bucket edge. `keys_by_labels` caches the
-    classification of each label set, which recurs in about 25 lines."""
+    """Sums by aggregate (request class, or verb and scope), then by bucket edge or by `sum` and `count`.
 
-    sums: defaultdict[tuple[str, bytes, bytes], float] = field(default_factory=lambda: defaultdict(float))
-    keys_by_labels: dict[bytes, tuple[str, ...]] = field(default_factory=dict)
+    `sums_by_labels` caches the aggregates of each label set, and `sums_by_series` those of a bucket line's start.
+    """
+
+    sums: defaultdict[str, _Sums] = field(default_factory=lambda: defaultdict(lambda: defaultdict(float)))
+    sums_by_labels: dict[bytes, list[_Sums]] = field(default_factory=dict)
+    sums_by_series: dict[bytes, list[_Sums]] = field(default_factory=dict)
     throttled: float | None = None
     process_start_s: float | None = None
     size_bytes: int = 0
@@ -171,6 +188,18 @@ class _MetricTotals:
 
     def add_line(self, line: bytes) -> None:
         """Raises ValueError for an unreadable line."""
+        series, _, bucket = line.rpartition(b'le="')
+        aggregates = self.sums_by_series.get(series)
+        if aggregates is None:
+            self._add_new_series(line)
+            return
+        # Most lines are further buckets of a known series, so their name and labels are not parsed again.
+        edge, _, number = bucket.partition(b"} ")
+        value = _parse_finite(number)
+        for sums in aggregates:
+            sums[edge] += value
+
+    def _add_new_series(self, line: bytes) -> None:
         name, _, rest = line.partition(b"{")
         if not rest:
             name, _, number = line.partition(b" ")
@@ -192,19 +221,26 @@ class _MetricTotals:
             totals[webhook] += value
 
     def _add_histogram_value(self, metric: bytes, part: bytes, labels: bytes, value: float) -> None:
-        edge = b""
         if part == b"bucket":
             labels, _, edge = labels.rpartition(b'le="')
-        labels = labels.rstrip(b",")
-        if labels not in self.keys_by_labels:
-            self.keys_by_labels[labels] = (RequestClass.WAIT,) if metric == _WAIT else _classify_labels(labels)
-        for key in self.keys_by_labels[labels]:
-            self.sums[key, part, edge] += value
+            aggregates = self._list_aggregates(metric, labels.rstrip(b","))
+            self.sums_by_series[metric + b"_bucket{" + labels] = aggregates
+            for sums in aggregates:
+                sums[edge] += value
+        elif part in _TOTAL_PARTS:
+            for sums in self._list_aggregates(metric, labels.rstrip(b",")):
+                sums[part] += value
+
+    def _list_aggregates(self, metric: bytes, labels: bytes) -> list[_Sums]:
+        if labels not in self.sums_by_labels:
+            keys = (RequestClass.WAIT,) if metric == _WAIT else _classify_labels(labels)
+            self.sums_by_labels[labels] = [self.sums[key] for key in keys]
+        return self.sums_by_labels[labels]
 
     def build_scrape(self) -> ApiScrape | str:
         try:
             latencies = {request_class: self._build_histogram(request_class) for request_class in RequestClass}
-            names = {name for name, _, _ in self.sums}.difference(RequestClass)
+            names = set(self.sums).difference(RequestClass)
             verbs = {name: self._build_histogram(name) for name in sorted(names)}
         except ValueError as error:
             return f"not a bucket: {error}"
@@ -221,16 +257,13 @@ class _MetricTotals:
         )
 
     def _build_histogram(self, key: str) -> Histogram:
-        buckets = sorted(
-            (float(edge.rstrip(b'"')), int(value))
-            for (series_key, part, edge), value in self.sums.items()
-            if series_key == key and part == b"bucket"
-        )
-        count = self.sums.get((key, b"count", b""))
+        sums = self.sums[key]
+        buckets = sorted((float(edge.rstrip(b'"')), int(sums[edge])) for edge in sums if edge not in _TOTAL_PARTS)
+        count = sums.get(b"count")
         return Histogram(
             (_WAIT if key is RequestClass.WAIT else _DURATION).decode(),
             tuple(buckets),
-            self.sums.get((key, b"sum", b"")),
+            sums.get(b"sum"),
             None if count is None else int(count),
             self.process_start_s,
         )
@@ -245,7 +278,7 @@ def _parse_finite(text: bytes) -> float:
 
 def _classify_labels(labels: bytes) -> tuple[str, ...]:
     """Return the aggregates that requests with these labels count towards, if any."""
-    values = dict(_LABEL.findall(labels))
+    values = dict(_CLASSIFYING_LABEL.findall(b"," + labels))
     verb, scope = values.get(b"verb", b""), values.get(b"scope", b"")
     if values.get(b"subresource") in _STREAMING_SUBRESOURCES or values.get(b"dry_run"):
         return ()
@@ -289,7 +322,7 @@ def _build_p99_sample(
 
 
 def _build_throttled_sample(before: ApiScrape, after: ApiScrape, source: str, at_s: float) -> Sample:
-    name = "apiserver_throttled_count"
+    name = THROTTLED_SIGNAL
     if before.throttled is None or after.throttled is None:
         return Sample(at_s, name, source, None, None, f"{_TOTAL.decode()} is missing")
     count = after.throttled - before.throttled

@@ -134,21 +134,19 @@ def estimate_p99(window: HistogramWindow, event: str) -> tuple[float, str]:
 
 def iter_metric_lines(text: bytes | str, prefixes: tuple[str, ...]) -> Iterator[tuple[str, str, float]]:
     """Yield name, labels and value of each complete line that starts with one of `prefixes`."""
-    for line in _iter_complete_lines(text):
-        if not line.startswith(prefixes):
-            continue
+    for line in _iter_complete_lines(text, prefixes):
         match = _LINE.match(line)
         value = None if match is None else _parse_float(match.group(3))
         if match is not None and value is not None and math.isfinite(value):
             yield match.group(1), match.group(2) or "", value
 
 
-def _iter_complete_lines(text: bytes | str) -> Iterator[str]:
+def _iter_complete_lines(text: bytes | str, prefixes: tuple[str, ...]) -> Iterator[str]:
+    """One search finds the few wanted lines. A loop over all 2,000, for each member and second, costs too much."""
     decoded = text.decode("utf-8", "replace") if isinstance(text, bytes) else text
-    start = 0
-    while (end := decoded.find("\n", start)) >= 0:
-        yield decoded[start:end].rstrip("\r")
-        start = end + 1
+    names = "|".join(re.escape(prefix) for prefix in prefixes)
+    for match in re.finditer(rf"\n((?:{names}).*)(?=\n)", "\n" + decoded):
+        yield match[1].rstrip("\r")
 
 
 def _parse_float(text: str) -> float | None:

@@ -15,7 +15,7 @@ from stressor.errors import RemoteError, StressorError
 from stressor.model import Host, Sample
 from stressor.net import tunnel
 from stressor.signals import apiserver, apiserver_metrics, etcd
-from stressor.signals.apiserver_metrics import ApiScrape
+from stressor.signals.apiserver_metrics import METRICS_DEADLINE_S, METRICS_EVERY, ApiScrape
 from stressor.signals.unknown import build_unknown_samples
 from stressor.ssh.base import Remote
 from stressor.ssh.connect import connect_with_fallback
@@ -24,10 +24,6 @@ SCRAPE_DEADLINE_S = 1.0
 """A slower scrape counts as no response."""
 SCRAPE_PERIOD_S = 1.0
 """At most one request a second per endpoint (I10)."""
-METRICS_DEADLINE_S = 5.0
-"""For an API server's /metrics, which is megabytes and may pass through a tunnel. Nothing blocks on it."""
-METRICS_EVERY = 10
-"""One in this many requests to an API server fetches /metrics, which costs more than /readyz."""
 METRICS_BYTES = 4_000_000
 """Larger responses are fetched less often. A megabyte costs the server 17 to 20 ms of CPU, so this much per ten seconds
 is 0.8 % of a core; nine /readyz requests are 0.2 % (I10)."""
@@ -104,12 +100,13 @@ class RequestSlots:
     """
 
     advance: int = 0
-    _slot: int = field(default=METRICS_EVERY - 2, init=False)
+    metrics_every: int = METRICS_EVERY
+    _slot: int = field(default=-2, init=False)
     _metrics_due: threading.Event = field(default_factory=threading.Event, init=False)
 
     def claim_for_readyz(self) -> bool:
         """Take the next slot, unless it belongs to /metrics."""
-        self._slot = (self._slot + 1) % METRICS_EVERY
+        self._slot = (self._slot + 1) % self.metrics_every
         if self._slot != 0:
             return True
         self._metrics_due.set()
@@ -177,7 +174,8 @@ class ApiMetricsReader:
             self._failures = min(self._failures + 1, MAX_METRICS_BACKOFF_SLOTS)
             self._skip_slots = self._failures
             return build_unknown_samples(apiserver_metrics.LATENCY_SIGNALS, self.source, at_s, after)
-        self._failures, self._skip_slots = 0, after.size_bytes // METRICS_BYTES
+        bytes_per_slot = METRICS_BYTES * self.slots.metrics_every // METRICS_EVERY
+        self._failures, self._skip_slots = 0, after.size_bytes // bytes_per_slot
         before, self._before = self._before, after
         if before is None:
             return build_unknown_samples(apiserver_metrics.LATENCY_SIGNALS, self.source, at_s, _FIRST_SCRAPE)

@@ -16,6 +16,7 @@ import pytest
 from stressor.cluster import api_servers
 from stressor.cluster.api_checks import check_api_servers
 from stressor.cluster.api_servers import ApiServers
+from stressor.common import concurrency
 from stressor.common.checks import CheckFinding, CheckLevel
 from stressor.errors import KubeError
 from stressor.kube import host_credentials
@@ -119,6 +120,43 @@ def test_reachable_and_trusted_server_needs_no_ssh(api, open_servers):
     assert (finding.level, finding.text.endswith("probed directly"), remotes) == (CheckLevel.PASS, True, [])
     servers.probe_all()
     assert api.requests == [("operator-token", "/readyz")]
+
+
+def test_i10_direct_connection_is_kept_and_reopened_when_the_server_closes_it(api, open_servers):
+    probe = open_servers(OPERATOR, api.url)[0].select_access("cp").probe
+    assert [probe.fetch_readyz(WAIT_S).status for _ in range(3)] == [200] * 3
+    assert len(api.connections) == 1
+    api.drop_connections()
+    assert (probe.fetch_readyz(WAIT_S).status, len(api.connections)) == (200, 2)
+
+
+def test_late_readyz_response_is_not_taken_for_the_next_one(api, open_servers):
+    probe = open_servers(OPERATOR, api.url)[0].select_access("cp").probe
+    timed_out = threading.Event()
+
+    def answer_late(_identity, _path):
+        timed_out.wait(WAIT_S)
+        return 200
+
+    api.authorize = answer_late
+    with pytest.raises(KubeError, match="timed out"):
+        probe.fetch_readyz(0.2)
+    api.authorize = lambda _identity, _path: 500
+    timed_out.set()
+    assert probe.fetch_readyz(WAIT_S).status == 500
+
+
+def test_server_that_refuses_new_connections_is_noticed_when_the_kept_one_expires(api, open_servers, monkeypatch):
+    def refuse(_host, _port, _timeout_s):
+        raise ConnectionRefusedError
+
+    access = open_servers(OPERATOR, api.url)[0].select_access("cp")
+    access.target.dial = refuse
+    later_s = concurrency.now_s() + api_servers.DIRECT_KEEP_S
+    monkeypatch.setattr(concurrency, "now_s", lambda: later_s)
+    assert access.probe.fetch_readyz(WAIT_S).status == 200
+    with pytest.raises(KubeError, match="ConnectionRefusedError"):
+        access.probe.fetch_readyz(WAIT_S)
 
 
 def test_closed_port_is_reached_through_ssh_with_the_kubeconfigs_identity(api, open_servers, host_files):

@@ -62,7 +62,7 @@ def test_one_fsync_of_1258_ms_stops_a_run_unless_the_setting_loosens_that_member
     monkeypatch.setattr(monitors, "build_etcd_scraper", build_scraper)
     inventory, readers = make_inventory(5.0, 1.0), RecordingSampler()
     plan = plan_for(inventory, setting_s)
-    monitors.start_monitors(inventory.hosts, {}, setting_s / 2, readers, PassThroughRecorder(), None)
+    monitors.start_monitors(inventory.hosts, {}, setting_s / 2, readers, PassThroughRecorder(), None, {})
     gates = build_monitors(plan.steps[0].gates, dict(plan.sources), dict(plan.periods_s), 0.0)
     for sample in [sample for read in readers.values() for at_s in (0.0, 1.0) for sample in read(at_s)]:
         gates = [apply_sample(gate, sample) for gate in gates]

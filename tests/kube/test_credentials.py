@@ -162,7 +162,7 @@ def test_client_and_probe_share_the_credential_and_replace_it_after_a_401(kind, 
         login = build_plugin_login(api.url, 'cat "$0"', str(output))
         kube = connect_cluster(login)
         write_plugin_output(output, kind, "second")
-        probe = HealthProbe(ApiTarget(api.url, load_credentials(login)), keeps_connections=True)
+        probe = HealthProbe(ApiTarget(api.url, load_credentials(login)), keep_s=600.0)
         assert probe.fetch_readyz(WAIT_S).status == 200
         valid = {"second"}
         assert (kube.list_nodes(deadline_s=WAIT_S), probe.fetch_readyz(WAIT_S).status) == ((), 200)

@@ -7,8 +7,8 @@ import pytest
 from stressor.errors import KubeError
 from stressor.model import Sample
 from stressor.signals import apiserver_metrics
-from stressor.signals.apiserver_metrics import ApiScrape
-from stressor.signals.sampler import METRICS_EVERY, ApiMetricsReader, ReadyzReader, RequestSlots
+from stressor.signals.apiserver_metrics import METRICS_EVERY, ApiScrape
+from stressor.signals.sampler import ApiMetricsReader, ReadyzReader, RequestSlots
 
 LABELS = b'{verb="GET",scope="resource"'
 

@@ -4,7 +4,7 @@ A signal counts only if it was high in the trial that ended the search, and clea
 level and without load. A missing reading shows nothing (I4). The result is evidence, not a proof of the cause.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from statistics import median
 
@@ -12,6 +12,7 @@ from stressor.common.request_results import RequestType
 from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
 from stressor.common.text import format_name_list
 from stressor.objective.windows import count_requests
+from stressor.signals.apiserver_metrics import METRICS_PERIOD_S, THROTTLED_SIGNAL, compute_scrape_interval_s
 from stressor.workloads.base.analysis import (
     FSYNC_MEAN_SIGNAL,
     READYZ_LATENCY_SIGNAL,
@@ -26,8 +27,8 @@ MIN_RISE = 1.5
 """Of the signal's value at the confirmed level, and of that without load."""
 FINAL_SPAN_S = 10.0
 """A trial that was ended early may have been healthy until shortly before. Only this last part of it is compared."""
-SCRAPE_PERIOD_S = 10.0
-"""A reading of an API server's metrics covers this much time before it."""
+SATURATED_WAIT_SHARE = 0.1
+"""Of the objective's time. The bound on a saturating load's backlog keeps its requests at about twice this."""
 MIN_SERVER_MISSES = 3
 """Fewer misses can fall on one of three API servers by chance."""
 _MAX_NAMED_HOSTS = 3
@@ -38,12 +39,34 @@ _FLOW_CONTROL = "API Priority and Fairness"
 
 @dataclass(frozen=True, slots=True)
 class _Rule:
-    """`signal` points to `component` from the value `high` on. `is_scraped`: it has one reading in SCRAPE_PERIOD_S."""
+    """`signal` points to `component` from the value `high` on. `is_scraped`: it comes from an API server's
+    metrics, and `min_readings` of its readings must be high."""
 
     component: str
     signal: str
     high: float
     is_scraped: bool = False
+    min_readings: int = 1
+
+
+@dataclass(frozen=True, slots=True)
+class _Comparison:
+    """The times at which signals are compared. `disturbances` are the trials that had one stall or one slow fsync.
+
+    A reading of an API server's metrics covers the `scrape_interval_s` before it.
+    """
+
+    at_limit: Sequence[TimeWindow]
+    references: Sequence[TimeWindow]
+    disturbances: Sequence[TimeWindow]
+    scrape_interval_s: float
+    is_saturated: bool
+
+    def is_scrape_of_limit(self, at_s: float) -> bool:
+        return self._is_scrape_of(at_s, self.at_limit) and not self._is_scrape_of(at_s, self.disturbances)
+
+    def _is_scrape_of(self, at_s: float, windows: Sequence[TimeWindow]) -> bool:
+        return any(window.from_s <= at_s <= window.to_s + self.scrape_interval_s for window in windows)
 
 
 # The fsync value is the etcd FAQ's limit for the p99. The others are our own choice, at or below the warning gates.
@@ -52,7 +75,7 @@ _RULES = (
     _Rule("CPU pressure", "psi_cpu_some_ratio", 0.4),
     _Rule(_MEMORY_PRESSURE, "psi_memory_full_ratio", 0.1),
     _Rule(_IO_PRESSURE, "psi_io_full_ratio", 0.2),
-    _Rule(f"{_FLOW_CONTROL} (429 responses)", "apiserver_throttled_count", 5.0, is_scraped=True),
+    _Rule(f"{_FLOW_CONTROL} (429 responses)", THROTTLED_SIGNAL, 5.0, is_scraped=True),
 )
 _COMPONENTS_BY_MARGIN_SIGNAL = {
     "etcd_wal_fsync_p99_s": _ETCD_DISK,
@@ -81,31 +104,65 @@ def find_limiting_component(
 
     `confirmed` is a trial at the answer's level. Without one, `limit` is compared only with the idle cluster.
     """
-    if limit is None or limit.outcome not in (TrialOutcome.MISSED, TrialOutcome.MARGIN):
+    if limit is None or not _is_at_limit(limit):
         return LimitingComponent()
-    window = _get_limit_window(phase, limit)
-    references = _list_reference_windows(phase, confirmed)
-    # Any slow component fills the queues, so they count only if the wait alone takes much of the allowed time.
-    queue_rule = _Rule(
-        f"{_FLOW_CONTROL} (queues)", "apiserver_queue_wait_p99_s", phase.objective.within_s / 2, is_scraped=True
-    )
+    tries = _list_conclusive_tries(phase, limit)
+    comparison = _build_comparison(phase, tries, confirmed)
     relevant_hosts = _list_relevant_hosts(phase, limit)
     hosts_by_component: dict[str, list[str]] = {}
-    if component := _COMPONENTS_BY_MARGIN_SIGNAL.get(limit.margin_signal):
+    if limit in tries and (component := _COMPONENTS_BY_MARGIN_SIGNAL.get(limit.margin_signal)):
         hosts_by_component[component] = []
     if describe_leader_change(phase, TimeWindow(limit.from_s, limit.to_s)):
         hosts_by_component[_ETCD_LEADER] = []
-    for rule in (*_RULES, queue_rule):
+    for rule in (*_RULES, _build_queue_rule(phase, comparison)):
         for series in phase.get_series(rule.signal):
             is_relevant = series.source in relevant_hosts or not rule.signal.startswith("psi_")
-            if is_relevant and _has_risen(rule, series, window, references):
+            if is_relevant and _has_risen(rule, series, comparison):
                 hosts_by_component.setdefault(rule.component, []).append(series.source)
-    for webhook in _list_slowed_webhooks(phase, window, references):
+    for webhook in _list_slowed_webhooks(phase, comparison):
         hosts_by_component[f"the admission webhook {webhook}"] = []
-    if server := _find_only_failing_server(phase, limit):
+    if limit in tries and (server := _find_only_failing_server(phase, limit)):
         hosts_by_component["the API server"] = [server]
     includes_etcd = _ETCD_DISK in hosts_by_component or _ETCD_LEADER in hosts_by_component
     return LimitingComponent(tuple(_describe_components(hosts_by_component)), includes_etcd)
+
+
+def _is_at_limit(trial: SearchTrial) -> bool:
+    return trial.outcome in (TrialOutcome.MISSED, TrialOutcome.MARGIN) or (trial.is_good and trial.is_saturated)
+
+
+def _list_conclusive_tries(phase: PhaseEvidence, limit: SearchTrial) -> list[SearchTrial]:
+    """Return the tries at the limit's level that can show a cause. A stall or a slow fsync must have come again."""
+    tries = []
+    for trial in phase.trials:
+        if trial.level == limit.level and trial.purpose is limit.purpose and _is_at_limit(trial):
+            tries.append(trial)
+    if sustained := [trial for trial in tries if not trial.is_transient]:
+        return sustained
+    alike = [trial for trial in tries if trial.margin_signal == limit.margin_signal]
+    return alike if len(alike) > 1 else []
+
+
+def _build_comparison(phase: PhaseEvidence, tries: Sequence[SearchTrial], confirmed: SearchTrial | None) -> _Comparison:
+    disturbed = [trial for trial in phase.trials if trial.is_transient and trial not in tries]
+    period_s = max((series.period_s for series in phase.get_series(THROTTLED_SIGNAL)), default=METRICS_PERIOD_S)
+    return _Comparison(
+        at_limit=[_get_limit_window(phase, trial) for trial in tries],
+        references=_list_reference_windows(phase, confirmed),
+        disturbances=[TimeWindow(trial.from_s, trial.to_s) for trial in disturbed],
+        scrape_interval_s=compute_scrape_interval_s(period_s),
+        is_saturated=any(trial.is_saturated for trial in tries),
+    )
+
+
+def _build_queue_rule(phase: PhaseEvidence, comparison: _Comparison) -> _Rule:
+    """Any slow component fills the queues, so they count only if the wait alone takes much of a request's time."""
+    component, signal = f"{_FLOW_CONTROL} (queues)", "apiserver_queue_wait_p99_s"
+    within_s = phase.objective.within_s
+    if comparison.is_saturated:
+        # A stall that is too short for a miss can raise one p99 this far.
+        return _Rule(component, signal, SATURATED_WAIT_SHARE * within_s, is_scraped=True, min_readings=2)
+    return _Rule(component, signal, within_s / 2, is_scraped=True)
 
 
 def _describe_components(hosts_by_component: dict[str, list[str]]) -> Iterator[str]:
@@ -138,32 +195,54 @@ def _list_relevant_hosts(phase: PhaseEvidence, limit: SearchTrial) -> set[str]:
     return hosts
 
 
-def _has_risen(rule: _Rule, series: SignalSeries, window: TimeWindow, references: Sequence[TimeWindow]) -> bool:
-    summarize: Callable[[list[float]], float] = median
-    if rule.is_scraped:
-        # A short trial has one or two readings, and the last one comes after its end.
-        summarize, window = max, TimeWindow(window.from_s, window.to_s + SCRAPE_PERIOD_S)
-    values = series.get_values(window)
-    if not values or not references or summarize(values) < rule.high:
+def _has_risen(rule: _Rule, series: SignalSeries, comparison: _Comparison) -> bool:
+    value = _measure_at_limit(rule, series, comparison)
+    if value is None or value < rule.high or not comparison.references:
         return False
-    for reference in references:
-        reference_values = series.get_values(reference)
-        if not reference_values or summarize(values) < MIN_RISE * summarize(reference_values):
+    for window in comparison.references:
+        reference = _measure_reference(rule, series, window, comparison)
+        if reference is None or value < MIN_RISE * reference:
             return False
     return True
 
 
-def _list_slowed_webhooks(phase: PhaseEvidence, window: TimeWindow, references: Sequence[TimeWindow]) -> list[str]:
+def _measure_at_limit(rule: _Rule, series: SignalSeries, comparison: _Comparison) -> float | None:
+    if not rule.is_scraped:
+        values = series.get_values(*comparison.at_limit)
+        return median(values) if values else None
+    # The highest readings count, because a short trial shares the others with the trials around it.
+    values = []
+    for at_s, value in zip(series.at_s, series.values, strict=True):
+        if value is not None and comparison.is_scrape_of_limit(at_s):
+            values.append(value)
+    return sorted(values)[-rule.min_readings] if len(values) >= rule.min_readings else None
+
+
+def _measure_reference(rule: _Rule, series: SignalSeries, window: TimeWindow, comparison: _Comparison) -> float | None:
+    values = []
+    for at_s, value in series.get_readings(window):
+        # The confirmation follows the limit's trial, so its first scrape may cover that too.
+        if value is not None and not (rule.is_scraped and comparison.is_scrape_of_limit(at_s)):
+            values.append(value)
+    if not values:
+        return None
+    # A confirmation just below saturation fills its backlog at times, so its highest reading is no contrast.
+    return max(values) if rule.is_scraped and not comparison.is_saturated else median(values)
+
+
+def _list_slowed_webhooks(phase: PhaseEvidence, comparison: _Comparison) -> list[str]:
     """Return the names of the admission webhooks whose calls became slow on an API server."""
-    # A quarter, because a trial ends soon after writes take half of the objective's time, and a scrape covers 10 s.
-    rule = _Rule("", SLOWEST_WEBHOOK_TOPIC, phase.objective.within_s / 4, is_scraped=True)
+    # A quarter, because a trial ends soon after writes take half of the objective's time, and a scrape covers more.
+    share = SATURATED_WAIT_SHARE if comparison.is_saturated else 0.25
+    rule = _Rule("", SLOWEST_WEBHOOK_TOPIC, share * phase.objective.within_s, is_scraped=True)
     all_records = list_slowest_webhooks(phase)
     names = set()
     for server in {record.server for record in all_records}:
         records = [record for record in all_records if record.server == server]
         times_s, means_s = [record.at_s for record in records], [record.mean_s for record in records]
-        if _has_risen(rule, SignalSeries(rule.signal, server, SCRAPE_PERIOD_S, times_s, means_s), window, references):
-            at_limit = [record for record in records if window.from_s <= record.at_s <= window.to_s + SCRAPE_PERIOD_S]
+        series = SignalSeries(rule.signal, server, comparison.scrape_interval_s, times_s, means_s)
+        if _has_risen(rule, series, comparison):
+            at_limit = [record for record in records if comparison.is_scrape_of_limit(record.at_s)]
             names.add(max(at_limit, key=lambda record: record.mean_s).name)
     return sorted(names)
 

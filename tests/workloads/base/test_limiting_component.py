@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from stressor.common.search_results import TrialOutcome
+from stressor.common.search_results import TrialOutcome, TrialPurpose
 from stressor.model import RampStop, RampStopReason
-from stressor.workloads.base.analysis import StepFact
+from stressor.workloads.base.analysis import SignalSeries, StepFact
+from stressor.workloads.base.limiting_component import find_limiting_component
 from stressor.workloads.base.slowest_webhook import SLOWEST_WEBHOOK_TOPIC
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_series
@@ -103,3 +104,59 @@ def test_ceiling_and_invalid_trial_have_no_component():
     phase = add_series(HEALTHY, FSYNC, "cp-b", 0.002, 0.002, 0.04)
     assert find_component(replace(phase, ramp_stop=RampStop(RampStopReason.CEILING, "", 1))) == ""
     assert find_component(change_trial(phase, LIMIT_STEP, outcome=TrialOutcome.INVALID)) == ""
+
+
+QUEUE_WAIT = "apiserver_queue_wait_p99_s"
+SATURATED = {"outcome": TrialOutcome.GOOD, "is_saturated": True}
+STALL = {"is_transient": True}
+WEBHOOK, QUEUES = "the admission webhook policy", "API Priority and Fairness (queues) on cp-a"
+
+
+def name_components(signal, high_readings, first, second, *, period_s=25.0):
+    """A rise runs from 100 to 115 s and from 120 to 135 s, and the confirmation from 140 s. Scrapes are 20 s apart."""
+    idle, _, missed, confirmed, _ = HEALTHY.trials
+    rise = replace(missed, purpose=TrialPurpose.RISE)
+    limit, confirmed = replace(rise, from_s=120, to_s=135, **second), replace(confirmed, from_s=140, to_s=260)
+    trials = (replace(idle, from_s=0, to_s=60), replace(rise, from_s=100, to_s=115, **first), limit, confirmed)
+    times_s = range(min(high_readings) % 20, 260, 20)
+    values = [high_readings.get(at_s, 0.03) for at_s in times_s]
+    series = {}
+    for name in (signal, "apiserver_throttled_count"):
+        series[name, "cp-a"] = SignalSeries(name, "cp-a", period_s, times_s, values)
+    facts = []
+    for at_s, value in zip(times_s, values, strict=True):
+        facts.append(StepFact(at_s, signal, {"server": "cp-a", "at_s": at_s, "name": "policy", "mean_s": value}))
+    phase = change_step(replace(HEALTHY, trials=trials, series=series), LIMIT_STEP, facts=tuple(facts))
+    return find_limiting_component(phase, limit, confirmed).names
+
+
+@pytest.mark.parametrize("first_scrape_s", [101, 107, 113, 119])
+def test_saturating_webhook_is_named_whenever_the_scrapes_fall(first_scrape_s):
+    means_s = {}
+    for at_s in range(first_scrape_s, 160, 20):
+        slow_seconds = sum(100 <= second < 115 or 120 <= second < 135 for second in range(at_s - 20, at_s))
+        means_s[at_s] = 0.03 + (0.15 - 0.03) * slow_seconds / 20
+    assert name_components(SLOWEST_WEBHOOK_TOPIC, means_s, SATURATED, SATURATED) == (WEBHOOK,)
+    good = {"outcome": TrialOutcome.GOOD}
+    assert name_components(SLOWEST_WEBHOOK_TOPIC, means_s, good, good) == ()
+
+
+def test_short_queue_wait_must_show_in_two_scrapes():
+    assert name_components(QUEUE_WAIT, {110: 0.2, 130: 0.2}, SATURATED, SATURATED) == (QUEUES,)
+    assert name_components(QUEUE_WAIT, {130: 0.2}, SATURATED, SATURATED) == ()
+
+
+def test_scrape_after_the_trial_counts_within_the_runs_own_interval():
+    assert name_components(QUEUE_WAIT, {150: 1.0}, {}, {}) == (QUEUES,)
+    assert name_components(QUEUE_WAIT, {150: 1.0}, {}, {}, period_s=15.0) == ()
+
+
+def test_stall_names_a_component_only_if_it_came_again():
+    assert name_components(SLOWEST_WEBHOOK_TOPIC, {130: 0.6}, STALL, SATURATED) == ()
+    assert name_components(SLOWEST_WEBHOOK_TOPIC, {130: 0.6}, {"outcome": TrialOutcome.GOOD}, STALL) == ()
+    assert name_components(SLOWEST_WEBHOOK_TOPIC, {130: 0.6}, STALL, STALL) == (WEBHOOK,)
+
+
+def test_one_slow_fsync_is_not_named():
+    margin = {"outcome": TrialOutcome.MARGIN, "margin_signal": "etcd_wal_fsync_slow_count", "is_transient": True}
+    assert name_components(FSYNC, {130: 0.3}, STALL, margin) == ()

@@ -1,0 +1,74 @@
+"""The CPU that a run uses before any load, on the stock lab. Nothing else may run on the machine."""
+
+import os
+import signal
+import time
+from pathlib import Path
+
+import pytest
+
+from scripts.pages.searches import MAX_ADDED_CPU_RATIO, MAX_RUN_CORES
+from stressor.common.search_results import TrialPurpose
+from tests.e2e.access import start_stock_lab
+from tests.e2e.capacity import read_cpu_ticks
+from tests.e2e.harness import wait_for
+from tests.e2e.searches import wait_until_settled
+
+pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
+
+MEASURE_S = 40.0
+"""Two scrapes of each API server. It fits into the idle check."""
+LAB_SETTLE_S, RUN_SETTLE_S = 20.0, 5.0
+"""A lab that has just started is busier than an idle one, which would lower the ratio."""
+TICKS_PER_S = os.sysconf("SC_CLK_TCK")
+
+
+def read_machine_ticks():
+    stolen, wanted = read_cpu_ticks()
+    return wanted - stolen
+
+
+def read_process_ticks(pid):
+    """Return utime plus stime, of all threads."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return int(fields[11]) + int(fields[12])
+
+
+def measure_cores(*readers):
+    """Return the mean busy cores by each reader of CPU ticks."""
+    started_s, before = time.monotonic(), [read() for read in readers]
+    time.sleep(MEASURE_S)
+    elapsed_ticks = (time.monotonic() - started_s) * TICKS_PER_S
+    return [round((read() - ticks) / elapsed_ticks, 4) for read, ticks in zip(readers, before, strict=True)]
+
+
+def list_decisions(run):
+    return [record["data"] for record in run.read_records() if record["kind"] == "effect.RecordDecision"]
+
+
+def test_evidence_watch_cost(tmp_path, record):
+    lab = start_stock_lab()
+    wait_until_settled(lab)
+    time.sleep(LAB_SETTLE_S)
+    (idle_cores,) = measure_cores(read_machine_ticks)
+
+    # The whole suite, so that as many hosts are guarded as in the quick start.
+    run = lab.start(Path("capacity"), log=tmp_path / "run.log")
+    try:
+        decisions = wait_for(lambda: list_decisions(run) or None, 60.0, run.read_output)
+        assert decisions[-1]["next_purpose"] == TrialPurpose.IDLE_BEFORE
+        time.sleep(RUN_SETTLE_S)
+        watched_cores, run_cores = measure_cores(read_machine_ticks, lambda: read_process_ticks(run.process.pid))
+        is_still_checking = list_decisions(run) == decisions and "effect.StopLoad" not in run.list_kinds()
+        assert is_still_checking, f"the idle check ended during the measurement:\n{run.read_output()}"
+        assert run.process.poll() is None, run.read_output()
+        run.signal(signal.SIGTERM)
+        run.wait_for_exit()
+    finally:
+        run.clean_up()
+
+    added_ratio = round((watched_cores - idle_cores) / idle_cores, 3)
+    cores = {"idle_cores": idle_cores, "watched_cores": watched_cores, "run_cores": run_cores}
+    record({**cores, "added_ratio": added_ratio})
+    assert added_ratio <= MAX_ADDED_CPU_RATIO
+    assert run_cores <= MAX_RUN_CORES
