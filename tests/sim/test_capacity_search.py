@@ -9,12 +9,20 @@ from itertools import product
 
 import pytest
 
-from stressor.controller import step_end
+from scripts.pages.simulated_searches import (
+    DISTURBANCES,
+    MAX_FALSE_PASS_SHARES,
+    compute_answer_bounds,
+    list_unmet_criteria,
+)
+from stressor.common.search_results import TrialOutcome
+from stressor.controller import capacity_rule, capacity_search, step_end
+from stressor.controller import effects as fx
 from stressor.errors import ExitCode
 from stressor.lab.paths import resolve_lab_paths
 from stressor.lab.simulation.api_models import API_MODELS, ApiModel, Curve
 from stressor.lab.simulation.capacity import KNEE_CORES, create_capacity_search
-from stressor.lab.simulation.capacity_cluster import CapacityCluster
+from stressor.lab.simulation.capacity_cluster import CapacityCluster, Interruption
 from stressor.lab.simulation.capacity_runs import (
     CONTROL_PLANE,
     KNEE_RANGES,
@@ -24,52 +32,79 @@ from stressor.lab.simulation.capacity_runs import (
     make_cpu_search,
     make_short_plan,
 )
+from stressor.lab.simulation.cluster import InvariantViolation
 from stressor.model import Verdict
 from stressor.report.builder import build_report
 from tests.sim.test_search import to_journal
-from tests.support.capacity_models import list_unmet_criteria, run_search, simulate_search, summarize_outcomes
+from tests.support.capacity_models import (
+    create_disturbed_search,
+    run_search,
+    simulate_disturbances,
+    simulate_search,
+    summarize_disturbance,
+    summarize_outcomes,
+)
 from tests.support.checkpoints import load_checkpoint, save_checkpoint
+
+HEALTHY_MODELS = [name for name, model in API_MODELS.items() if model.has_capacity]
 
 
 @pytest.mark.parametrize("cores", [2, 128])
-@pytest.mark.parametrize("model", API_MODELS)
+@pytest.mark.parametrize("model", [name for name, model in API_MODELS.items() if model.is_quiet])
 def test_short_search_fires_no_gate_and_answers_on_a_quiet_cluster(model, cores):
     api = replace(API_MODELS[model], knee=0.7)
     plan = make_capacity_plan(make_cpu_search(cores, 2 * SHORT_HOLD_S, start="60%"), servers=CONTROL_PLANE[:1])
     outcome = run_search(CapacityCluster(cores, random.Random(cores), plan, api=api))
-    assert not outcome.has_gate_fired
-    assert outcome.has_answer or not api.is_quiet
-    assert outcome.share is None or 0.75 <= outcome.share <= 1.05
+    assert (outcome.has_answer, outcome.has_gate_fired) == (True, False)
+    lowest, highest = compute_answer_bounds(model, "cpu")
+    assert lowest <= outcome.share <= highest
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("model", "resource", "lowest_share"),
-    [
-        ("sharp knee", "cpu", 0.9),
-        ("sharp knee", "memory", 0.5),
-        ("soft knee", "cpu", 0.7),
-        ("no knee", "memory", 1.0),
-        ("80 ms link", "cpu", 0.9),
-        ("stall every five minutes", "cpu", 0.7),
-    ],
-)
-def test_answer_is_near_the_true_capacity_and_no_gate_fires(model, resource, lowest_share):
+@pytest.mark.parametrize("resource", KNEE_RANGES)
+@pytest.mark.parametrize("model", HEALTHY_MODELS)
+def test_answer_is_near_the_true_capacity_and_no_gate_fires(model, resource):
     outcome = simulate_search(model, resource, seed=1)
     assert (outcome.has_answer, outcome.has_gate_fired) == (True, False)
-    assert lowest_share <= outcome.share <= 1.05
+    lowest, highest = compute_answer_bounds(model, resource)
+    assert lowest <= outcome.share <= highest
 
 
-@pytest.mark.parametrize("model", [pytest.param("stall every minute", marks=pytest.mark.slow), "unhealthy at idle"])
-def test_i12_cluster_without_capacity_gets_no_answer(model):
-    outcome = simulate_search(model, "memory", seed=2)
+@pytest.mark.slow
+@pytest.mark.parametrize(("seed", "resource"), list(enumerate(KNEE_RANGES)))
+@pytest.mark.parametrize("model", MAX_FALSE_PASS_SHARES)
+def test_i12_cluster_without_capacity_gets_no_answer(model, resource, seed):
+    outcome = simulate_search(model, resource, seed)
     assert (outcome.has_answer, outcome.has_gate_fired) == (False, False)
 
 
 @pytest.mark.slow
-def test_i12_lower_level_is_not_confirmed_between_two_stalls():
-    """With this seed, stalls fail four confirmations, and the fifth has none."""
-    assert not simulate_search("stall every minute", "api", seed=6).has_answer
+@pytest.mark.parametrize("seed", [0, 1, 4, 5])
+def test_one_stall_or_slow_fsync_changes_the_answer_and_the_duration_little(seed):
+    for disturbance, outcome in simulate_disturbances(seed).items():
+        assert outcome.is_unaffected, disturbance
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("disturbance", "length_s"), [("stall", 4.5), ("slow fsync", 0.4)])
+def test_disturbance_under_load_reaches_a_margin_and_the_level_gets_another_try(disturbance, length_s):
+    sim = create_disturbed_search(disturbance, seed=17, duration_s=0.0)
+    sim.single_stall = Interruption(100.0, length_s)
+    assert run_search(sim).share == 1.0
+    trials = [item.trial for _, item in sim.history if isinstance(item, fx.RecordDecision) and item.trial]
+    assert [trial.outcome for trial in trials if not trial.is_good] == [TrialOutcome.MARGIN]
+
+
+def test_simulation_catches_a_rule_that_always_repeats_a_margin(monkeypatch):
+    monkeypatch.setattr(capacity_rule._Search, "_may_retry", lambda *_: True)
+    with pytest.raises(InvariantViolation, match="had reached a safety margin"):
+        simulate_search("sharp knee", "memory", seed=2)
+
+
+def test_simulation_catches_a_backlog_of_two_seconds(monkeypatch):
+    monkeypatch.setattr(capacity_search, "compute_max_in_flight", lambda rate_per_s, *_: round(2 * rate_per_s))
+    with pytest.raises(InvariantViolation, match="requests in flight"):
+        simulate_search("sharp knee", "api", seed=0)
 
 
 def test_i12_report_fails_a_cluster_that_is_unhealthy_at_idle():
@@ -104,16 +139,24 @@ def test_report_of_the_demo_passes_with_the_knee_between_its_bounds():
 @pytest.mark.evidence
 @pytest.mark.timeout(0)
 def test_evidence_capacity_sim(record):
-    """On the same commit, the next call resumes after the last finished row."""
-    seeds = range(int(os.environ["STRESSOR_SIM_COUNT"]))
-    folder, name = resolve_lab_paths().cache / "evidence", f"capacity-sim-{len(seeds)}"
+    """On the same commit, the next call resumes after the last finished row.
+
+    STRESSOR_SIM_COUNT is the seeds for each resource. Models with a capacity get half, which leaves time for the rates.
+    """
+    count = int(os.environ["STRESSOR_SIM_COUNT"])
+    folder, name = resolve_lab_paths().cache / "evidence", f"capacity-sim-{count}"
     done = load_checkpoint(folder, name)
     with ProcessPoolExecutor() as pool:
-        for resource, model in product(KNEE_RANGES, API_MODELS):
+        for (number, resource), model in product(enumerate(KNEE_RANGES), API_MODELS):
             if f"{resource}, {model}" not in done:
+                # With the same seeds, all resources would have the same stalls and errors in their idle checks.
+                seeds = range(number * count, (number + 1) * count, 2 if model in HEALTHY_MODELS else 1)
                 outcomes = list(pool.map(partial(simulate_search, model, resource), seeds))
                 done[f"{resource}, {model}"] = summarize_outcomes(model, resource, outcomes)
                 save_checkpoint(folder, name, done)
-    rows = list(done.values())
-    record({"rows": rows})
-    assert [unmet for row in rows for unmet in list_unmet_criteria(row)] == []
+        searches = list(pool.map(simulate_disturbances, range(count * len(KNEE_RANGES))))
+    result = {"rows": list(done.values()), "disturbances": []}
+    for disturbance in DISTURBANCES:
+        result["disturbances"].append(summarize_disturbance(disturbance, [search[disturbance] for search in searches]))
+    record(result)
+    assert list(list_unmet_criteria(result)) == []

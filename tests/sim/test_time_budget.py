@@ -8,12 +8,12 @@ import pytest
 from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
 from stressor.controller import capacity_search
 from stressor.controller import effects as fx
-from stressor.controller.capacity_rule import NextTrial, choose_next_trial
+from stressor.controller.capacity_rule import choose_next_trial
 from stressor.errors import ExitCode
 from stressor.lab.simulation.api_models import ApiModel, Curve
 from stressor.lab.simulation.capacity_cluster import CapacityCluster
-from stressor.lab.simulation.capacity_runs import make_cpu_search, make_short_plan
-from stressor.model import RampStopReason, Verdict
+from stressor.lab.simulation.capacity_runs import make_api_search, make_cpu_search, make_short_plan
+from stressor.model import DEFAULT_OBJECTIVE, RampStopReason, Verdict
 from stressor.report.builder import build_report
 from tests.sim.test_search import to_journal
 
@@ -45,15 +45,16 @@ def test_i2_deadline_covers_the_budget_and_one_whole_step_after_it():
 
 
 def test_level_that_is_already_confirmed_stays_the_answer():
-    """Confirmations fail above a level, so the search falls back and would then narrow the gap."""
-    ramp, trials = limit_time(make_cpu_search(64), 1.0).ramp, []
-    highest_confirmable = len(ramp.levels) - 8
-    while not any(trial.is_good and trial.purpose is TrialPurpose.CONFIRM for trial in trials):
-        trial = choose_next_trial(ramp, 120.0, trials)
-        is_missed = trial.purpose is TrialPurpose.CONFIRM and trial.level > highest_confirmable
-        outcome = TrialOutcome.MISSED if is_missed else TrialOutcome.GOOD
-        value = ramp.levels[trial.level].value
-        trials.append(SearchTrial(trial.purpose, trial.level, value, outcome, step=len(trials)))
-    assert isinstance(choose_next_trial(ramp, 120.0, trials), NextTrial)
-    stop = capacity_search._find_time_budget_stop(ramp, 120.0, trials, at_s=2.0)
-    assert (stop.reason, stop.confirmed_level) == (RampStopReason.BRACKETED, trials[-1].level)
+    """The time ends between the confirmation and the second measurement of the throughput."""
+    ramp, trials = limit_time(make_api_search(), 1.0).ramp, []
+    served_per_s = 200.0
+    while not any(trial.purpose is TrialPurpose.CONFIRM for trial in trials):
+        chosen = choose_next_trial(ramp, 120.0, trials)
+        value = ramp.levels[chosen.level].value
+        trial = SearchTrial(chosen.purpose, chosen.level, value, TrialOutcome.GOOD, achieved=value, step=len(trials))
+        if value > served_per_s:
+            trial = replace(trial, achieved=served_per_s, shortfall="too few were served", is_saturated=True)
+        trials.append(trial)
+    assert choose_next_trial(ramp, 120.0, trials).purpose is TrialPurpose.RECHECK
+    stop = capacity_search._find_time_budget_stop(ramp, 120.0, trials, DEFAULT_OBJECTIVE, at_s=2.0)
+    assert (stop.reason, stop.confirmed_level) == (RampStopReason.SATURATED, trials[-1].level)

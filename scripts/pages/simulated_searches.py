@@ -1,0 +1,97 @@
+"""The criteria of the experiment `capacity-sim`. Its test and docs/benchmarks.md both apply them."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from scripts.pages.summary import Evaluation, format_range
+from stressor.lab.simulation.api_models import API_MODELS, Curve
+
+Row = Mapping[str, Any]
+
+MIN_ANSWERED_SHARE, MIN_ANSWERED_SHARE_WITH_STALLS = 0.95, 0.85
+MAX_FALSE_PASS_SHARES = {"unhealthy at idle": 0.0, "one unhealthy server": 0.05, "stall every minute": 0.05}
+DISTURBANCES = ("stall", "slow fsync")
+MIN_UNAFFECTED_SHARE, MAX_ANSWER_CHANGE, MAX_DURATION_RATIO = 0.95, 0.15, 1.5
+MAX_SHARE_OF_CAPACITY = 1.05
+MIN_SHARES_OF_CAPACITY = {"api": 0.75, "cpu": 0.75, "memory": 0.5}
+"""Memory has only four levels, and the first is half of the second."""
+LOWER_CONFIRMATION_SHARE = 0.8
+"""What remains of an answer after one failed confirmation, with the rounding to a level."""
+TARGET = (
+    f"{MIN_ANSWERED_SHARE:.0%} answer, {MIN_UNAFFECTED_SHARE:.0%} unaffected, "
+    f"at most {max(MAX_FALSE_PASS_SHARES.values()):.0%} false passes, no gate"
+)
+
+
+def compute_answer_bounds(model_name: str, resource: str) -> tuple[float, float]:
+    """Return the lowest and the highest acceptable answer, as shares of the true capacity."""
+    model = API_MODELS[model_name]
+    if model.curve is Curve.FLAT:
+        return 1.0, 1.0
+    lowest = MIN_SHARES_OF_CAPACITY[resource]
+    if model.curve is Curve.SOFT or not model.is_quiet:
+        # These clusters miss some writes below their capacity, and a confirmation allows fewer than the objective.
+        lowest *= LOWER_CONFIRMATION_SHARE
+    return lowest * (1 - model.drift), MAX_SHARE_OF_CAPACITY * (1 + model.drift)
+
+
+def list_unmet_criteria(data: Mapping[str, Sequence[Row]]) -> Iterator[str]:
+    """Yield what the experiment's result fails to meet. A case that did not run is not met."""
+    for name in API_MODELS:
+        rows = [row for row in data["rows"] if row["model"] == name]
+        if not rows:
+            yield f"{name}: not run"
+            continue
+        yield from _check_answer_count(name, rows)
+        for row in rows:
+            yield from _check_answers(row)
+    disturbed = {row["disturbance"]: row for row in data.get("disturbances", ())}
+    for name in DISTURBANCES:
+        if name not in disturbed:
+            yield f"one {name}: not run"
+            continue
+        row = disturbed[name]
+        share = row["unaffected"] / row["runs"]
+        if share < MIN_UNAFFECTED_SHARE:
+            yield f"one {name}: {share:.0%} of searches are unaffected (minimum {MIN_UNAFFECTED_SHARE:.0%})"
+        if row["gates"]:
+            yield f"one {name}: a gate fired in {row['gates']} runs"
+
+
+def _compute_answered_share(rows: Sequence[Row]) -> float:
+    return float(sum(row["answers"] for row in rows) / sum(row["runs"] for row in rows))
+
+
+def _check_answer_count(name: str, rows: Sequence[Row]) -> Iterator[str]:
+    model, share = API_MODELS[name], _compute_answered_share(rows)
+    minimum = MIN_ANSWERED_SHARE if model.is_quiet else MIN_ANSWERED_SHARE_WITH_STALLS
+    if model.has_capacity and share < minimum:
+        yield f"{name}: {share:.0%} of searches answer (minimum {minimum:.0%})"
+    if not model.has_capacity and share > MAX_FALSE_PASS_SHARES[name]:
+        yield f"{name}: {share:.1%} false passes (limit {MAX_FALSE_PASS_SHARES[name]:.0%})"
+
+
+def _check_answers(row: Row) -> Iterator[str]:
+    name = f"{row['model']}, {row['resource']}"
+    if row["gates"]:
+        yield f"{name}: a gate fired in {row['gates']} runs"
+    if row["share"] is None:
+        return
+    lowest, highest = compute_answer_bounds(row["model"], row["resource"])
+    if row["share"]["p5"] < lowest:
+        yield f"{name}: the 5th percentile of answers is {row['share']['p5']:.0%} of capacity (minimum {lowest:.0%})"
+    if row["share"]["max"] > highest:
+        yield f"{name}: an answer is {row['share']['max']:.0%} of capacity (limit {highest:.0%})"
+
+
+def evaluate_simulation(data: Mapping[str, Sequence[Row]]) -> Evaluation:
+    if unmet := list(list_unmet_criteria(data)):
+        return "; ".join(unmet), False
+    rows = data["rows"]
+    medians = format_range((row["share"]["median"] for row in rows if row["share"]), ".0%")
+    parts = [f"{medians} of capacity by model"]
+    for row in data["disturbances"]:
+        parts.append(f"{row['unaffected']} of {row['runs']} unaffected by one {row['disturbance']}")
+    false_share = _compute_answered_share([row for row in rows if row["model"] == "stall every minute"])
+    parts.append(f"{false_share:.1%} false passes with a stall every minute")
+    return "; ".join(parts), True
