@@ -46,6 +46,7 @@ def list_decisions(run):
     return [record["data"] for record in run.read_records() if record["kind"] == "effect.RecordDecision"]
 
 
+@pytest.mark.timeout(1800, func_only=True)  # The first start of the lab builds it.
 def test_evidence_watch_cost(tmp_path, record):
     lab = start_stock_lab()
     wait_until_settled(lab)
