@@ -185,7 +185,9 @@ class _Search:
     def _choose_lower_level(self, failure: SearchTrial, share: float) -> int:
         amount = share * failure.value
         if is_fill(self.ramp):
-            amount = FILL_RETREAT_SHARE * (failure.achieved or failure.value)
+            # Killed load reports no size. If it never reached its hold, the next level could overshoot as far.
+            assumed = failure.value if failure.held_s else FILL_RETREAT_SHARE * failure.value
+            amount = FILL_RETREAT_SHARE * (failure.achieved or assumed)
         level = _find_level_at_most(self.ramp, amount)
         # A signal that neared its gate at a load that had been good may do so just below it too, and fire the gate.
         least_drop = self.ramp.stride if failure.outcome is TrialOutcome.MARGIN else 1
@@ -220,13 +222,7 @@ class _Search:
     def _count_extra_holds(self) -> int:
         """One stall decides nothing. But with several tries, a confirmation can fall between the stalls of a cluster
         that has no capacity at all, so each further stall needs one more good hold."""
-        highest_good = max(trial.level for trial in self.trials if self._has_passed(trial))
-        stalls = 0
-        for trial in self.trials:
-            # Unless its backlog is bounded, a rise beyond the capacity looks like a stall.
-            is_overload = trial.purpose is TrialPurpose.RISE and trial.level > highest_good
-            if trial.has_stall and (self.rules.backlog_metric or not is_overload):
-                stalls += 1
+        stalls = sum(trial.has_stall for trial in self.trials)
         return min(max(0, stalls - 1), MAX_EXTRA_HOLDS)
 
     def _describe_excess_misses(self, level: int) -> str:

@@ -215,7 +215,7 @@ def _is_margin_transient(state: RunState) -> bool:
     """Return whether one stall or one slow fsync explains every margin that the trial reached."""
     search, requests = state.search, state.capacity.requests
     has_done_harm = state.capacity.load_margin or any(map(is_out_of_memory, state.finished))
-    if has_done_harm or search.has_leader_changed or search.outages.outage:
+    if has_done_harm or search.has_leader_changed or search.outages.outage or requests.has_queue:
         return False
     if search.near_gate:
         return search.is_near_gate_transient

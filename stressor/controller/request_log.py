@@ -10,7 +10,8 @@ from stressor.objective.misses import count_misses, get_request_type
 from stressor.objective.windows import Span, count_requests
 
 STALL_MISSES, STALL_SPAN_S = 3, 2.5
-"""So many missed reads and writes, on any servers, in seconds that start this close together, are one stall."""
+"""So many missed reads and writes, on any servers, in seconds that start this close together, are a stall or a queue."""
+QUEUE_SLOW_REQUESTS = 2
 SLOW_SHARE, SLOW_SECONDS = 0.5, 4
 """The safety margin: most requests take over this share of the objective's time, for this many seconds in a row. A
 queue is then building, and readiness would give only 1.5 s of warning."""
@@ -18,12 +19,16 @@ queue is then building, and readiness would give only 1.5 s of warning."""
 
 @dataclass(frozen=True, slots=True)
 class ServerLog:
-    """`slow_seconds` is the current run of seconds in which most requests were slow, and `longest_slow` the longest."""
+    """`slow_seconds` is the current run of seconds in which most requests were slow, and `longest_slow` the longest.
+
+    `miss_times_s` has an entry for each read or write that missed, and `slow_times_s` for each other slow one.
+    """
 
     windows: tuple[ProbeWindow, ...] = ()
     missed: int = 0
     first_error: str = ""
     miss_times_s: tuple[float, ...] = ()
+    slow_times_s: tuple[float, ...] = ()
     slow_seconds: int = 0
     longest_slow: int = 0
 
@@ -47,9 +52,30 @@ class RequestLog:
 
     @property
     def has_stall(self) -> bool:
+        return bool(self._find_burst()) and not self.has_queue
+
+    @property
+    def has_queue(self) -> bool:
+        """Whether requests became slow before several missed. A queue grows through that, and a stall does not."""
+        burst_s = self._find_burst()
+        if not burst_s:
+            return False
+        slow = 0
+        for log in self.servers.values():
+            for at_s in log.slow_times_s:
+                # The requests of a stall's last second are slow too, but they follow its misses.
+                if burst_s[0] - STALL_SPAN_S <= at_s <= burst_s[0] and at_s < burst_s[-1]:
+                    slow += 1
+        return slow >= QUEUE_SLOW_REQUESTS
+
+    def _find_burst(self) -> list[float]:
+        """Return the times of the first misses that came together, or none."""
         times_s = sorted(at_s for log in self.servers.values() for at_s in log.miss_times_s)
-        spans = zip(times_s, times_s[STALL_MISSES - 1 :], strict=False)
-        return any(last_s - first_s <= STALL_SPAN_S for first_s, last_s in spans)
+        for first_s in times_s:
+            burst_s = [at_s for at_s in times_s if first_s <= at_s <= first_s + STALL_SPAN_S]
+            if len(burst_s) >= STALL_MISSES:
+                return burst_s
+        return []
 
     def add_windows(self, windows: Iterable[ProbeWindow], to_s: float) -> "RequestLog":
         """Add the windows that start before `to_s`."""
@@ -68,14 +94,16 @@ class RequestLog:
         slow_limit = Objective(SLOW_SHARE * self.objective.within_s, self.objective.share)
         sent = missed = slow = 0
         first_error = log.first_error
-        miss_times_s = log.miss_times_s
+        miss_times_s, slow_times_s = log.miss_times_s, log.slow_times_s
         for window in windows:
             count = count_misses(window, self.objective)
             miss_times_s += (window.from_s,) * count.missed
+            slow_count = count_misses(window, slow_limit).slow
+            slow_times_s += (window.from_s,) * (slow_count - count.slow)
             if get_request_type(window) is self.judged:
                 sent += count.sent
                 missed += count.missed
-                slow += count_misses(window, slow_limit).slow
+                slow += slow_count
                 first_error = first_error or window.first_error
         # A second without a result does not end a slow run: a hung server makes the probe skip requests.
         slow_seconds = log.slow_seconds
@@ -86,6 +114,7 @@ class RequestLog:
             missed=log.missed + missed,
             first_error=first_error,
             miss_times_s=miss_times_s,
+            slow_times_s=slow_times_s,
             slow_seconds=slow_seconds,
             longest_slow=max(log.longest_slow, slow_seconds),
         )

@@ -115,6 +115,12 @@ def test_i12_server_that_misses_a_few_in_every_trial_gets_no_answer():
     assert "9 of 770 requests missed" in choice.detail
 
 
+@pytest.mark.parametrize(("held_s", "level"), [(30.0, 2), (0.0, 1)])
+def test_fill_that_was_killed_before_its_hold_goes_down_further(held_s, level):
+    trial = make_trial(QUARTERS, choose_next_trial(QUARTERS, HOLD_S, ()), "margin", 0, achieved=None, held_s=held_s)
+    assert choose_next_trial(QUARTERS, HOLD_S, [trial]).level == level
+
+
 def test_fill_that_misses_on_its_way_goes_below_what_it_reached():
     first = choose_next_trial(QUARTERS, HOLD_S, ())
     trial = make_trial(QUARTERS, first, "missed", 0, achieved=0.7 * QUARTERS.levels[-1].value)

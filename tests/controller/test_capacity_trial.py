@@ -86,6 +86,15 @@ def test_server_that_stays_silent_after_the_load_turns_a_miss_into_a_margin(seco
     assert (trial.margin_signal == READY_SIGNAL) == (outcome is TrialOutcome.MARGIN)
 
 
+@pytest.mark.parametrize(("earlier_latency_s", "is_stall"), [(0.01, True), (0.7, False)])
+def test_silent_server_gets_another_try_after_a_stall_but_not_after_a_queue(earlier_latency_s, is_stall):
+    scenario = start_rise().run_seconds(1, latency_s=earlier_latency_s)
+    scenario.run_seconds(1, timeouts=3, unanswered={READY_SIGNAL}).prove_early_end()
+    trial = judge_step(scenario.run_seconds(3, unanswered={READY_SIGNAL}))
+    assert (trial.outcome, trial.has_stall) == (TrialOutcome.MARGIN, is_stall)
+    assert (scenario.state.search.level == trial.level) is is_stall
+
+
 def test_early_end_leaves_nothing_behind_for_the_next_step():
     scenario = start_rise().run_seconds(1, timeouts=1).prove_early_end().start_load()
     scenario.send_events(ev.LoadMissed(scenario.at_s, 0, "late report of the ended step"))

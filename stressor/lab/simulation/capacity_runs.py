@@ -34,7 +34,7 @@ from stressor.signals.registry import SIGNALS
 from stressor.workloads.api_distributed.budget import fit_to_etcd_space
 from stressor.workloads.base.etcd_space import remove_size_margin
 from stressor.workloads.base.scaling import UsableResources
-from stressor.workloads.base.spec import build_safety_gates
+from stressor.workloads.base.spec import Params, build_safety_gates
 
 CONTROL_PLANE = ("cp-1", "cp-2", "cp-3")
 GIB = 2**30
@@ -61,7 +61,7 @@ def make_memory_search(memory_gib: int, hold_s: float = HOLD_S) -> Phase:
 def make_api_search(hold_s: float = HOLD_S) -> Phase:
     """Build a search of the default range, with the built-in suite's share of writes."""
     phase = replace(_make_phase("api", "api_distributed", hold_s), ramp_range=RampRange(growth=DEFAULT_GROWTH))
-    params = {"pods": 1, "writes": "30%", "servers": f"https://{CONTROL_PLANE[0]}.invalid"}
+    params: Params = {"pods": 1, "writes": "30%", "servers": f"https://{CONTROL_PLANE[0]}.invalid"}
     fitted = fit_to_etcd_space(replace(phase, params=params), ETCD_SIZE_BYTES, ETCD_QUOTA_BYTES)
     assert fitted is not None
     assert fitted.ramp_range is not None
