@@ -87,10 +87,10 @@ class SearchTrial:
 
 
 def list_good_trials_since_miss(trials: Iterable[SearchTrial], level: int | None) -> list[SearchTrial]:
-    """A miss refutes a level's earlier trials. Counted with the later ones, they would hide it."""
+    """A miss or a stall refutes a level's earlier trials. Counted with the later ones, they would hide it."""
     good: list[SearchTrial] = []
     for trial in trials:
-        if trial.level == level and trial.outcome is TrialOutcome.MISSED:
+        if trial.level == level and (trial.outcome is TrialOutcome.MISSED or trial.is_transient):
             good.clear()
         elif trial.level == level and trial.is_good:
             good.append(trial)

@@ -8,7 +8,7 @@ import math
 from collections.abc import Sequence
 
 from stressor.common.search_results import IDLE_LEVEL, SearchTrial
-from stressor.model import Objective
+from stressor.model import Objective, Step
 
 MAX_IN_FLIGHT = "max_in_flight"
 """The parameter that the controller adds to a step. A phase file cannot set it."""
@@ -34,6 +34,11 @@ def compute_max_in_flight(rate_per_s: float, trials: Sequence[SearchTrial], obje
     wanted_s = max(MIN_BACKLOG_S, IDLE_MEDIANS * idle_median_s)
     longest_s = min(MAX_OBJECTIVE_SHARE * objective.within_s, MAX_BACKLOG_S)
     return math.ceil(round(min(highest_per_s * wanted_s, rate_per_s * longest_s), 6))
+
+
+def get_max_in_flight(step: Step) -> float:
+    """Return the bound that the generator obeyed. The phase's own `connections` replaces the controller's."""
+    return float(step.params.get("connections", step.params[MAX_IN_FLIGHT]))
 
 
 def is_backlog_full(served_per_s: float, mean_latency_s: float, max_in_flight: float) -> bool:

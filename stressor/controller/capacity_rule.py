@@ -8,6 +8,7 @@ so it is a pure function (I9).
 import math
 from collections.abc import Generator, Sequence
 from dataclasses import dataclass, field
+from statistics import mean
 from typing import TypeVar
 
 from stressor.common.search_results import (
@@ -110,11 +111,6 @@ def list_good_rises(trials: Sequence[SearchTrial]) -> list[SearchTrial]:
     return [trial for trial in trials if trial.purpose is TrialPurpose.RISE and trial.is_good]
 
 
-def find_peak_throughput(trials: Sequence[SearchTrial]) -> float | None:
-    """Return the most that a rise served while it met the objective."""
-    return max((trial.achieved for trial in list_good_rises(trials) if trial.achieved is not None), default=None)
-
-
 def _find_level_at_most(ramp: Ramp, amount: float) -> int:
     """Return the lowest level if all are higher."""
     return max((index for index, level in enumerate(ramp.levels) if level.value <= amount * _ROUNDING), default=0)
@@ -155,8 +151,7 @@ class _Search:
             trial = yield from self._measure(level, TrialPurpose.RISE)
             if trial.is_good and trial.shortfall:
                 self.limit = trial
-                served = find_peak_throughput(self.trials) or 0.0
-                return min(level, _find_level_at_most(self.ramp, SERVED_SHARE * served))
+                return min(level, _find_level_at_most(self.ramp, SERVED_SHARE * self._estimate_throughput()))
             if trial.is_good:
                 good, level = level, find_rise(self.ramp, level)
                 if level == good or self._is_barred(level):
@@ -168,6 +163,13 @@ class _Search:
                 if good is not None or level == 0:
                     return good
                 level = max(0, level - _DESCENT_RISES * self.ramp.stride)
+
+    def _estimate_throughput(self) -> float:
+        """Average the tries of each level. The better of two is often more than a whole hold can serve."""
+        served_by_level: dict[int, list[float]] = {}
+        for trial in list_good_rises(self.trials):
+            served_by_level.setdefault(trial.level, []).append(trial.achieved or 0.0)
+        return max(map(mean, served_by_level.values()))
 
     def _is_barred(self, level: int) -> bool:
         if self.limit is None:
@@ -261,8 +263,8 @@ class _Search:
         if not trial.shortfall:
             return trial.is_good
         # Requests that a bounded generator could not send would have queued at a real client. Any other load is
-        # confirmed at the size that it reached.
-        return trial.purpose is TrialPurpose.CONFIRM and not self.rules.backlog_metric
+        # confirmed at the size that it reached, unless a stall kept it from more.
+        return trial.purpose is TrialPurpose.CONFIRM and not self.rules.backlog_metric and not trial.is_transient
 
     def _measure(self, level: int, purpose: TrialPurpose) -> _Trials[SearchTrial]:
         """Run a trial, and repeat it where one result must not decide. Return the last."""

@@ -9,7 +9,7 @@ from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpo
 from stressor.common.text import format_signal_value
 from stressor.common.units import format_duration
 from stressor.controller import events as ev
-from stressor.controller.backlog import MAX_IN_FLIGHT, is_backlog_full
+from stressor.controller.backlog import get_max_in_flight, is_backlog_full
 from stressor.controller.capacity_state import CapacityState, RunningTrial
 from stressor.controller.gate_margin import READY_SIGNAL, describe_unanswered_server
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
@@ -217,9 +217,9 @@ def _is_margin_transient(state: RunState) -> bool:
     has_done_harm = state.capacity.load_margin or any(map(is_out_of_memory, state.finished))
     if has_done_harm or search.has_leader_changed or search.outages.outage or requests.has_queue:
         return False
-    if search.near_gate:
-        return search.is_near_gate_transient
-    return requests.has_stall
+    if requests.find_slow_server() and not requests.has_stall:
+        return False
+    return search.is_near_gate_transient or not search.near_gate
 
 
 def _add_shortfall(state: RunState, rules: SearchRules, running: RunningTrial, trial: SearchTrial) -> SearchTrial:
@@ -235,7 +235,7 @@ def _add_shortfall(state: RunState, rules: SearchRules, running: RunningTrial, t
     latency_s = _find_achieved(state, rules.backlog_metric)
     if trial.achieved is None or latency_s is None:
         return trial
-    if not is_backlog_full(trial.achieved, latency_s, float(state.step.params[MAX_IN_FLIGHT])):
+    if not is_backlog_full(trial.achieved, latency_s, get_max_in_flight(state.step)):
         return trial
     served = f"the API served only {trial.achieved:.0f} a second, in {format_duration(latency_s)} on average"
     return replace(trial, shortfall=served, is_saturated=True)

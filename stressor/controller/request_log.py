@@ -10,7 +10,7 @@ from stressor.objective.misses import count_misses, get_request_type
 from stressor.objective.windows import Span, count_requests
 
 STALL_MISSES, STALL_SPAN_S = 3, 2.5
-"""So many missed reads and writes, on any servers, in seconds that start this close together, are a stall or a queue."""
+"""So many missed requests, on any servers, in seconds that start this close together, are a stall or a queue."""
 QUEUE_SLOW_REQUESTS = 2
 SLOW_SHARE, SLOW_SECONDS = 0.5, 4
 """The safety margin: most requests take over this share of the objective's time, for this many seconds in a row. A

@@ -14,6 +14,9 @@ STEERING_PURPOSES = frozenset({TrialPurpose.RISE, TrialPurpose.BISECT, TrialPurp
 CONFIRMING_PURPOSES = frozenset({TrialPurpose.CONFIRM, TrialPurpose.OUTLAST_STALLS})
 TRIES = 2
 """One burst of errors can fail any trial, so a rise or the idle cluster is bad only if it fails twice."""
+TYPICAL_SEARCH_HOLDS = 6
+"""A search sends about as much as this many holds at its ceiling: one for the rises and the recheck, and up to five
+confirmations."""
 FALSE_CONFIRMATION_RATE = 0.05
 """At most this share of confirmations pass a level that misses exactly as often as the objective allows."""
 _STEERING_SHARE, _MIN_STEERING_S = 1 / 8, 8.0
@@ -21,10 +24,13 @@ _CHECK_SHARE = 1 / 2
 
 
 def compute_trial_s(purpose: TrialPurpose, hold_s: float) -> float:
-    """Return 15 s to steer, 60 s to check the idle cluster, and 120 s to confirm."""
+    """Return 15 s to steer, 60 s to check the idle cluster, 30 s to check it again, and 120 s to confirm."""
     if purpose in CONFIRMING_PURPOSES:
         return hold_s
     share = _STEERING_SHARE if purpose in STEERING_PURPOSES else _CHECK_SHARE
+    if purpose is TrialPurpose.IDLE_AFTER:
+        # The confirmation has just shown the objective. This looks only for harm that outlasts the load.
+        share /= 2
     # Whole seconds, because the load tools round their run time.
     return min(hold_s, max(_MIN_STEERING_S, float(round(share * hold_s))))
 

@@ -8,6 +8,7 @@ from stressor.common.phase_change import PhaseChange
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.search_results import SearchLimit, SearchSummary, TrialPurpose
 from stressor.common.units import format_number
+from stressor.controller.trial_limits import TYPICAL_SEARCH_HOLDS
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Ramp, RampStopReason, Verdict
@@ -27,8 +28,6 @@ _CEILING_FACTOR, _MIN_CEILING_FACTOR = 2.0, 1.1
 """The advice doubles a ceiling where it can. A rise of under a tenth is not worth a run."""
 _MAX_FILL_PERCENT = 90
 """Of spare memory or free pod slots. Unlike CPU, the load does not give these up when another pod needs them."""
-_BUDGETED_HOLDS = 6
-"""Planning fits this many holds at an API search's ceiling into its budget of writes."""
 _RETRY = "measure again while nothing else loads the cluster"
 _ADVICE_BY_STOP_REASON = {
     RampStopReason.STEP_LIMIT: _RETRY,
@@ -120,7 +119,7 @@ def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale, hold_s: float | None) -
         return f"{percent}%" if percent / 100 * ramp.available >= _MIN_CEILING_FACTOR * current else ""
     if ramp.unit == "requests/s" and ramp.rules is not None and ramp.rules.load_budget is not None and hold_s:
         # Planning would lower any ceiling above this, to keep the writes within etcd's quota.
-        higher = min(higher, ramp.rules.load_budget // (_BUDGETED_HOLDS * hold_s))
+        higher = min(higher, ramp.rules.load_budget // (TYPICAL_SEARCH_HOLDS * hold_s))
     return _format_setting(higher, ramp.unit) if higher >= _MIN_CEILING_FACTOR * current else ""
 
 

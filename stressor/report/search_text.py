@@ -70,8 +70,10 @@ def describe_search_end(capacity: Capacity, search: SearchSummary) -> str:
         return "the objective held" if capacity.unit in NODE_UNITS else "ended at the ceiling"
     if search.ended_by is SearchLimit.NOT_MEASURED:
         return "a higher level could not be measured"
-    if capacity.exceeded is None:
+    if search.ended_by is SearchLimit.GENERATOR:
         return "ended at the generator's limit"
+    if capacity.exceeded is None:
+        return "one stall or slow fsync ended the search"
     level = format_amount(capacity.exceeded, capacity.unit)
     if capacity.unit != "bytes":
         level = format_amount(capacity.exceeded, "")
@@ -101,6 +103,9 @@ def describe_confirmation(capacity: Capacity, search: SearchSummary) -> str:
         held = f"held {format_amount(capacity.carried, capacity.unit)} for {search.confirmed_s:.0f} s"
         clauses = [held, _describe_throughput(search), requests]
     clauses += _list_load_details(capacity, search)
+    for trial in search.trials:
+        if trial.purpose is TrialPurpose.RECHECK and not trial.is_good:
+            clauses.append(f"afterwards at {format_amount(trial.value, capacity.unit)}, {trial.detail}")
     text = "; ".join(filter(None, clauses))
     if search.is_disturbed:
         text += "; disturbed"

@@ -86,6 +86,12 @@ SCRIPTS = {
         "bracketed",
         26,
     ),
+    "a margin between two holds": (
+        RAMP,
+        f"{STALLS}, confirm 30, confirm 30 fsync, confirm 30, confirm 30",
+        "ceiling",
+        30,
+    ),
     "one fill": (QUARTERS, "confirm 3", "ceiling", 3),
     "fill with a shortage": (QUARTERS, "confirm 3 short", "shortfall", 3),
     "fill that misses": (QUARTERS, "confirm 3 missed, confirm 2 margin, confirm 1", "near_gate", 1),
@@ -105,6 +111,20 @@ def test_search_gives_up_at_a_quarter_of_its_highest_good_level():
     script = "rise 39, " + ", ".join(f"confirm {level} missed" for level in (40, 36, 32, 24, 8))
     _, stop = follow_script(script, ramp)
     assert (stop.reason, stop.confirmed_level) == (RampStopReason.UNCONFIRMED, None)
+
+
+def test_confirmation_rests_on_the_mean_of_both_saturated_tries():
+    trials, choice = follow_script("rise 15, rise 20", RATE)
+    trials += [
+        make_trial(RATE, choice, "saturated", 2 + number, achieved=served) for number, served in enumerate((288, 212))
+    ]
+    assert LEVELS[choose_next_trial(RATE, HOLD_S, trials).level].value == pytest.approx(0.9 * 250, rel=0.02)
+
+
+def test_shortage_during_a_stall_is_not_the_answer():
+    first = choose_next_trial(QUARTERS, HOLD_S, ())
+    trial = make_trial(QUARTERS, first, "short", 0, has_stall=True, is_transient=True)
+    assert choose_next_trial(QUARTERS, HOLD_S, [trial]) == first
 
 
 def test_i12_server_that_misses_a_few_in_every_trial_gets_no_answer():

@@ -95,6 +95,12 @@ def test_silent_server_gets_another_try_after_a_stall_but_not_after_a_queue(earl
     assert (scenario.state.search.level == trial.level) is is_stall
 
 
+def test_i11_silence_after_slow_writes_does_not_make_their_margin_transient():
+    scenario = start_rise().run_seconds(4, latency_s=0.6).prove_early_end()
+    trial = judge_step(scenario.run_seconds(4, unanswered={READY_SIGNAL}))
+    assert (trial.margin_signal, trial.is_transient) == (READY_SIGNAL, False)
+
+
 def test_early_end_leaves_nothing_behind_for_the_next_step():
     scenario = start_rise().run_seconds(1, timeouts=1).prove_early_end().start_load()
     scenario.send_events(ev.LoadMissed(scenario.at_s, 0, "late report of the ended step"))

@@ -16,7 +16,7 @@ WRITES_PER_S = 5.5
         (TrialPurpose.RISE, 15, 0),
         (TrialPurpose.CONFIRM, 120, 2),
         (TrialPurpose.RECHECK, 15, 0),
-        (TrialPurpose.IDLE_AFTER, 60, 3),
+        (TrialPurpose.IDLE_AFTER, 30, 1),
     ],
 )
 def test_built_in_hold_gives_the_documented_lengths_and_misses(purpose, length_s, misses):

@@ -8,6 +8,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import replace
 
+from stressor.controller.trial_limits import TYPICAL_SEARCH_HOLDS
 from stressor.model import Phase, Plan, RampRange
 from stressor.workloads.api import spec as api_spec
 from stressor.workloads.api_distributed import spec
@@ -20,9 +21,6 @@ BYTES_PER_WRITE = 2048
 DEFAULT_MAX_WRITES = 25_000
 """The limit while etcd's size is unknown. Preflight requires 5% of the quota to be free, and these writes take half of
 that with the default quota of 2 GiB."""
-TYPICAL_SEARCH_HOLDS = 6
-"""A search sends about as much as this many holds at its ceiling: one for the rises and the recheck, and up to five
-confirmations."""
 
 
 def fit_to_etcd_space(phase: Phase, size_bytes: int, quota_bytes: int) -> Phase | None:

@@ -17,7 +17,7 @@ from stressor.common.search_results import (
     list_good_trials_since_miss,
 )
 from stressor.common.text import format_name_list
-from stressor.controller.capacity_rule import find_peak_throughput
+from stressor.controller.capacity_rule import list_good_rises
 from stressor.controller.ramp import format_level
 from stressor.controller.trial_limits import CONFIRMING_PURPOSES, count_needed_requests, get_provable_share
 from stressor.model import Ramp, RampStop, RampStopReason, Verdict
@@ -198,11 +198,12 @@ def _add_totals(summary: SearchSummary, confirmations: Sequence[SearchTrial]) ->
 
 
 def _add_throughputs(summary: SearchSummary) -> SearchSummary:
+    served = [trial.achieved for trial in list_good_rises(summary.trials) if trial.achieved is not None]
     reached_after = None
     for trial in summary.trials:
         if trial.purpose is TrialPurpose.RECHECK and trial.is_good:
             reached_after = trial.achieved
-    return replace(summary, reached_before=find_peak_throughput(summary.trials), reached_after=reached_after)
+    return replace(summary, reached_before=max(served, default=None), reached_after=reached_after)
 
 
 def _add_answer(phase: PhaseEvidence, ramp: Ramp, stop: RampStop, spec: SearchSpec, result: PhaseResult) -> PhaseResult:

@@ -31,6 +31,7 @@ from stressor.model import (
 from stressor.plan.overview import render_risks
 from stressor.plan.phase_file import load_suite
 from stressor.plan.service import make_plan
+from stressor.report.search_text import describe_confirmation, describe_search_end
 from stressor.workloads.api import search as api_search
 from stressor.workloads.api.client import ApiReply, ClientStats
 from stressor.workloads.api.driver import build_api_result
@@ -139,6 +140,14 @@ def test_i12_stall_that_was_not_repeated_is_neither_a_bound_nor_a_cause():
     single = evaluate_search(change_trial(phase, LIMIT_STEP, is_transient=True), search.SEARCH).capacity
     assert (sustained.exceeded, sustained.search.component) == (300, "etcd's disk (fsync)")
     assert (single.carried, single.exceeded, single.search.component) == (200, None, "")
+    assert describe_search_end(single, single.search) == "one stall or slow fsync ended the search"
+
+
+def test_i12_answer_names_a_margin_that_its_recheck_reached():
+    recheck = {"purpose": TrialPurpose.RECHECK, "outcome": TrialOutcome.MARGIN, "detail": "etcd's leader changed"}
+    phase = change_trial(build_search(spec.KIND, params=PARAMS), LIMIT_STEP, **recheck)
+    capacity = evaluate_search(phase, search.SEARCH).capacity
+    assert "afterwards at 300 units, etcd's leader changed" in describe_confirmation(capacity, capacity.search)
 
 
 def test_search_behind_a_load_balancer_has_a_connection_for_each_request():
