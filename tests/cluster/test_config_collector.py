@@ -5,6 +5,7 @@ import ssl
 import threading
 import time
 from collections.abc import Callable
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
@@ -78,8 +79,9 @@ def test_images_come_from_long_running_system_pods() -> None:
 def collect_from_server(respond: Responder, tmp_path: Path) -> ConfigSnapshot:
     with serve_tls(GOOD, tmp_path, respond) as url:
         collector, inventory = ConfigCollector(), Inventory("c", (Host("cp", (), apiserver_url=url),))
-        collector.query_api_servers(ApiServers(inventory, login(GOOD)))
-        return collector.close(inventory, ())
+        with closing(ApiServers(inventory, login(GOOD))) as servers:
+            collector.query_api_servers(servers)
+            return collector.close(inventory, ())
 
 
 @pytest.mark.parametrize("missing_bytes", [0, 1])

@@ -26,13 +26,13 @@ def test_only_windows_that_start_in_the_trial_count():
     assert RequestLog().add_windows(windows, math.inf).servers == {}
 
 
-def test_each_server_is_judged_alone_and_keeps_its_first_error():
+def test_each_server_has_its_own_misses_and_first_error_but_a_stall_spans_all():
     log = record_windows(
         make_window(10, errors=1, first_error="500"),
         make_window(10, server="b", timeouts=1),
         make_window(11, timeouts=1, first_error="timeout"),
     )
-    assert (log.most_misses, log.servers["a"].first_error, log.has_stall) == (2, "500", False)
+    assert (log.most_misses, log.servers["a"].first_error, log.has_stall) == (2, "500", True)
 
 
 def test_reads_of_all_verbs_count_together_and_only_where_they_are_judged():

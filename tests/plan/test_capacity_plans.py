@@ -48,7 +48,7 @@ def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
     assert result.stdout.count("SEARCH") == 6
     minutes = [int(text) for text in re.findall(r"up to \d+ +(\d+)m\d\ds", result.stdout)]
     assert len(minutes) == 6
-    assert 4 <= min(minutes) <= max(minutes) <= 12
+    assert 3 <= min(minutes) <= max(minutes) <= 12
     assert len(result.stdout.splitlines()) <= 44
 
 

@@ -74,10 +74,21 @@ class LocalHostWithUids(LocalRemote):
         return replace(outcome, stdout=rows)
 
 
+OPEN_SERVERS = []
+
+
+@pytest.fixture(autouse=True)
+def close_servers():
+    yield
+    while OPEN_SERVERS:
+        OPEN_SERVERS.pop().close()
+
+
 def build_access(url: str, **user: str) -> ApiAccess:
     memory = MemoryApi()
     memory.add_node("w-1")
     servers = ApiServers(Inventory("c", (replace(HOST, apiserver_url=url),)), login(GOOD, server=url, user=user))
+    OPEN_SERVERS.append(servers)
     return build_api_access(servers, FakeKube(memory), (HOST,))
 
 

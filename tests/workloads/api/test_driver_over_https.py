@@ -55,11 +55,13 @@ def test_driver_authenticates_and_records_server_metrics(tmp_path: Path) -> None
         host = Host("cp", (Route("127.0.0.1", 1),), apiserver_url=url)
         inventory = Inventory("c", (host,))
         credentials = login(GOOD, server=url, user={"token": "secret"})
-        adapters = (ApiServers(inventory, credentials), clock, events, lambda step, topic, data: facts.append(data))
+        servers = ApiServers(inventory, credentials)
+        adapters = (servers, clock, events, lambda step, topic, data: facts.append(data))
         driver = build_api_driver(make_plan(STEP), *adapters)
         assert driver.start(STEP, "cp", threading.Event(), clock.unix_s()) is None
         driver.grant(fx.GrantRequests(0, 20, clock.now_s() + 30.0, last=True))
         event = events.get(timeout=30.0)
+        servers.close()
     assert isinstance(event, ev.LoadFinished)
     assert (event.result.verdict, event.result.problems) == (Verdict.PASS, ())
     (fact,) = facts
