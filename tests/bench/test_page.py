@@ -76,7 +76,5 @@ def test_the_readme_shows_the_capacity_answer_as_recorded():
     readme = (results.ROOT / "README.md").read_text()
     shown = readme.partition("```text\n")[2].partition("```")[0]
     recorded = load_results("quick-start")
-    if not recorded:
-        pytest.skip("the quick start is not measured: run `make experiment NAME=quick-start`")
     reports = [attempt.get("report") for attempt in recorded[0]["figures"]["attempts"]]
     assert shown.splitlines() in reports
