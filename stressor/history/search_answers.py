@@ -57,12 +57,13 @@ def add_search_result(conditions: SearchConditions, capacity: Capacity, search: 
 
 def _build_answer_range(held: float, exceeded: float | None, ceiling: float, search: SearchSummary) -> AnswerRange:
     reached = [rate for rate in (search.reached_before, search.reached_after) if rate is not None]
-    loads = [held, *reached]
-    # A saturated cluster has shown its throughput. Any other limit may lie anywhere up to the next level.
-    has_measured_limit = search.ended_by is SearchLimit.SATURATED and bool(reached)
+    loads = [held]
     if search.ended_by is SearchLimit.CEILING:
         loads.append(ceiling)
-    elif exceeded is not None and not has_measured_limit:
+    elif search.ended_by is SearchLimit.SATURATED and reached:
+        loads += reached
+    elif exceeded is not None:
+        # Without saturation, a short trial shows only a burst, which may be twice what the cluster can hold.
         loads.append(min(exceeded, MAX_LEVEL_RATIO * held))
     return AnswerRange(min(loads), max(loads))
 

@@ -21,8 +21,8 @@ from tests.support.stored_runs import build_phase, build_run
 
 
 def build_answer(held, exceeded=None, reached=None, *, ceiling=2000.0, unit="requests/s", node="w1", **trial_fields):
-    """Return a stored run. With `reached` its search saturated, and without `exceeded` it ended at its ceiling."""
-    ended_by = SearchLimit.SATURATED if reached else SearchLimit.OBJECTIVE
+    """Return a stored run. An API search with `reached` saturated. Without `exceeded`, it ended at its ceiling."""
+    ended_by = SearchLimit.SATURATED if reached and unit == "requests/s" else SearchLimit.OBJECTIVE
     if exceeded is None:
         ended_by = SearchLimit.CEILING
     trial = SearchTrial(TrialPurpose.CONFIRM, 0, held, TrialOutcome.GOOD, total_sent=660, p50_s=0.02, p99_s=0.1)
@@ -55,6 +55,11 @@ PAIRS = {
     "loss of 40% far below the bad level": (build_answer(200, 250), build_answer(120, 250), True),
     "loss under a moved ceiling": (SATURATED, build_answer(126, 190, (141, 168), ceiling=1200.0), True),
     "loss from the ceiling": (build_answer(2000), build_answer(1200, 1500, ceiling=1700.0), True),
+    "halved pod starts, with bursts that reach the old answer": (
+        build_answer(0.6, 0.85, (1.22, None), unit="pods/s"),
+        build_answer(0.3, 0.42, (0.62, None), unit="pods/s"),
+        True,
+    ),
     "full node": (build_answer(0.9, ceiling=1.0, unit="cores"), build_answer(0.5, ceiling=1.0, unit="cores"), False),
 }
 
