@@ -42,7 +42,7 @@ def record_event(state: RunState, event: ev.Event) -> RunState:
             search = replace(search, hold=search.hold.restrict_to(min(search.hold.from_s, event.at_s), event.at_s))
         case _:
             pass
-    return state if search is state.search else replace(state, search=search)
+    return state if search is state.search else state.with_changes(search=search)
 
 
 def _record_probe_windows(state: RunState, event: ev.ProbeMeasured) -> SearchState:

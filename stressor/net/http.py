@@ -5,6 +5,7 @@ import io
 import math
 import re
 import ssl
+import zlib
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
 from datetime import UTC
@@ -20,6 +21,7 @@ from stressor.ssh.base import Stream
 
 _CHUNK_BYTES = 65536
 _MAX_LINE_BYTES = 8 * 2**20
+_GZIP_FORMAT = 16 + zlib.MAX_WBITS
 
 Headers = Sequence[tuple[str, str]]
 """Header names and values. A name may repeat."""
@@ -68,7 +70,7 @@ def http_request(
     """
     reader = _StreamReader(stream, Deadline.after(deadline_s))
     _write_request(stream, method, path, body, host, deadline_s, headers)
-    return read_response(io.BufferedReader(reader), limit_bytes=limit_bytes)
+    return read_response(io.BufferedReader(reader, _CHUNK_BYTES), limit_bytes=limit_bytes)
 
 
 def stream_post_lines(
@@ -139,12 +141,28 @@ def read_response(file: io.BufferedIOBase, *, limit_bytes: int) -> HttpResponse:
         if len(body) > limit_bytes:
             raise HttpError(f"the body is longer than {limit_bytes} bytes")
         _require_complete_body(response)
+        if response.headers.get("Content-Encoding", "").lower() == "gzip":
+            body = _decompress_body(body, limit_bytes)
         retry_after = response.headers.get("Retry-After", "")
         return HttpResponse(response.status, body, not response.will_close, retry_after)
     except (http.client.HTTPException, ValueError) as error:
         raise HttpError(f"incomplete HTTP response: {error!r}") from error
     finally:
         response.close()
+
+
+def _decompress_body(compressed: bytes, limit_bytes: int) -> bytes:
+    decompressor = zlib.decompressobj(_GZIP_FORMAT)
+    try:
+        body = decompressor.decompress(compressed, limit_bytes + 1)
+    except zlib.error as error:
+        raise HttpError(f"the compressed body is damaged: {error}") from error
+    if len(body) > limit_bytes:
+        raise HttpError(f"the body is longer than {limit_bytes} bytes")
+    # Half a metrics page must not look complete.
+    if not decompressor.eof or decompressor.unused_data:
+        raise HttpError("the compressed body is not one complete gzip stream")
+    return body
 
 
 def _create_response(file: io.BufferedIOBase) -> http.client.HTTPResponse:

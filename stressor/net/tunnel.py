@@ -30,6 +30,8 @@ from stressor.net.http import (
 from stressor.ssh.base import LOOPBACK, Completed, Remote, Stream, TimedOut, Unreachable, UnreachableReason
 
 _MAX_BODY_BYTES = 8 * 2**20
+_SCRAPE_HEADERS = (("Accept-Encoding", "gzip"),)
+"""etcd's metrics shrink to under a tenth. That halves a scrape's CPU here, and sshd saves what etcd spends on it."""
 TLS_RELOAD_S = 30.0
 """The shortest time between two reads of a host's certificates. Each starts a command there (I10)."""
 _COMMAND_NOT_FOUND_CODES = frozenset({126, 127})
@@ -203,7 +205,13 @@ class Scraper:
         self._stream, host = stream, self._endpoint.netloc
         try:
             response = http_request(
-                stream, "GET", self._path, host=host, deadline_s=deadline.remaining_s(), limit_bytes=limit_bytes
+                stream,
+                "GET",
+                self._path,
+                host=host,
+                deadline_s=deadline.remaining_s(),
+                limit_bytes=limit_bytes,
+                headers=_SCRAPE_HEADERS,
             )
         except (TimeoutError, RemoteError) as error:
             self.close()

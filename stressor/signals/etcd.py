@@ -26,7 +26,8 @@ _METRIC_PREFIXES = (
 )
 _LINE = re.compile(r"^([a-zA-Z_:][\w:]*)(?:\{([^}]*)\})?\s+(\S+)(?:\s+-?\d+)?$")
 _LE = re.compile(r'(?:^|,)le="([^"]+)"')
-_RESIDENT = re.compile(rb"\nprocess_resident_memory_bytes (\S+)\r?\n")
+_RESIDENT_START = b"\nprocess_resident_memory_bytes "
+_RESIDENT = re.compile(_RESIDENT_START + rb"(\S+)\r?\n")
 
 # With fewer observations, the 99th percentile is simply the maximum.
 QUANTILE_MIN_COUNT = 100
@@ -91,7 +92,8 @@ def parse_etcd_metrics(text: bytes | str) -> EtcdScrape:
 
 def parse_resident_bytes(text: bytes) -> float | None:
     """Return the member's resident memory, including mapped database pages, if reported."""
-    match = _RESIDENT.search(text)
+    # The line is near the end of a long page.
+    match = _RESIDENT.match(text, text.rfind(_RESIDENT_START))
     value = None if match is None else _parse_float(match[1].decode("ascii", "replace"))
     return value if value is not None and math.isfinite(value) else None
 

@@ -1,6 +1,7 @@
 """Fixtures that run one suite against every backend, with this machine as the host."""
 
 import contextlib
+import gzip
 import threading
 from collections.abc import Callable, Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -85,6 +86,9 @@ class _PageHandler(BaseHTTPRequestHandler):
             self.close_connection = True
             return
         self.send_response(404 if self.path == "/missing" else 200)
+        if self.path == "/compressed" and self.headers["Accept-Encoding"] == "gzip":
+            body = gzip.compress(b"sent compressed\n")
+            self.send_header("Content-Encoding", "gzip")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)

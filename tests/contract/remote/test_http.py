@@ -1,12 +1,14 @@
 """HTTP requests to a host's loopback, over a forwarded stream or the host's tools."""
 
+import gzip
+import io
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from stressor.model import Host, Transport
-from stressor.net.http import HttpError, http_request
+from stressor.net.http import HttpError, http_request, read_response
 from stressor.net.tunnel import FetchedPage, FetchFailed, FetchMethod, Scraper
 from stressor.ssh.base import Remote, Stream, TimedOut, Unreachable, UnreachableReason
 from tests.contract.remote.conftest import CountingServer
@@ -62,6 +64,28 @@ def test_scraper_reuses_its_stream(remote: Remote, web: CountingServer) -> None:
         assert (fetched.status, fetched.method) == (200, FetchMethod.FORWARD)
     scraper.close()
     assert web.accepted == 1
+
+
+def test_scraper_asks_for_a_compressed_page(remote, web):
+    scraper = Scraper(remote, make_url(web, "/compressed"))
+    fetched = scraper.fetch(deadline_s=DEADLINE_S)
+    scraper.close()
+    assert expect_page(fetched).body == b"sent compressed\n"
+
+
+BAD_COMPRESSED_BODIES = {
+    "truncated": (gzip.compress(b"up 1\n")[:-4], "not one complete"),
+    "two streams": (gzip.compress(b"up 1\n") * 2, "not one complete"),
+    "not compressed": (b"up 1\n", "damaged"),
+    "too long when unpacked": (gzip.compress(b"0" * 1001), "longer than 1000 bytes"),
+}
+
+
+@pytest.mark.parametrize(("body", "message"), BAD_COMPRESSED_BODIES.values(), ids=BAD_COMPRESSED_BODIES)
+def test_bad_compressed_body_raises(body, message):
+    head = f"HTTP/1.1 200 OK\r\nContent-Encoding: gzip\r\nContent-Length: {len(body)}\r\n\r\n"
+    with pytest.raises(HttpError, match=message):
+        read_response(io.BytesIO(head.encode() + body), limit_bytes=1000)
 
 
 def test_scrape_of_closed_port_fails(remote: Remote) -> None:
