@@ -12,7 +12,7 @@ FOUND_LIMITS = ("objective", "margin", "saturated")
 MIN_VEGETA_SHARE, API_TRIES, NEEDED_API_TRIES = 0.65, 3, 2
 QUICK_START_MINUTES, QUICK_START_HOLD_S, NEEDED_QUICK_STARTS = 40, 120, 3
 EXCUSING_STEAL_RATIO, MAX_EXCUSED = 0.1, 2
-MAX_ADDED_CPU_RATIO, MAX_RUN_CORES = 1.0, 0.085
+MAX_ADDED_CPU_RATIO, MAX_RUN_CPU_RATIO = 1.0, 0.5
 QUICK_START_PHASES = {"cpu", "memory", "api", "pods-held", "pod-starts", "network"}
 
 Data = Mapping[str, Any]
@@ -131,10 +131,11 @@ def _evaluate_quick_start(data: Data) -> Evaluation:
 
 def _evaluate_watch_cost(data: Data) -> Evaluation:
     text = (
-        f"adds {data['added_ratio']:.2f} times the idle lab's {data['idle_cores']:.2f} cores; "
-        f"`stressor run` uses {data['run_cores']:.1%} of a core"
+        f"adds {data['added_ratio']:.2f} times the idle lab's {data['idle_cores']:.2f} cores "
+        f"(release 0.2: {data['released_added_ratio']:.2f}); "
+        f"`stressor run` uses {data['run_cores']:.1%} of a core, {data['run_ratio']:.2f} times that of release 0.2"
     )
-    return text, data["added_ratio"] <= MAX_ADDED_CPU_RATIO and data["run_cores"] <= MAX_RUN_CORES
+    return text, data["added_ratio"] <= MAX_ADDED_CPU_RATIO and data["run_ratio"] <= MAX_RUN_CPU_RATIO
 
 
 def _build_planted_case(experiment: str, title: str, evidence: str, tolerance: str) -> Case:
@@ -174,7 +175,7 @@ CASES = (
         "watch-cost",
         "CPU in a search's idle check",
         "other-costs",
-        f"adds at most {MAX_ADDED_CPU_RATIO:.1f} times; {MAX_RUN_CORES:.1%}",
+        f"adds at most {MAX_ADDED_CPU_RATIO:.1f} times; at most {MAX_RUN_CPU_RATIO:.1f} times",
         _evaluate_watch_cost,
     ),
     Case(

@@ -178,11 +178,12 @@ class LabHarness:
             flags = ("--ignore-not-found", "--grace-period=0", "--force", "--wait=false")
             self._kubectl_with_retry("delete", "pod", name, "-n", "default", *flags)
 
-    def start(self, phases: Path, *options: str, log: Path, nodes: tuple[str, ...] = ()) -> "RunProcess":
-        """Start `stressor run` and wait until it has named its run."""
+    def start(self, phases: Path, *options: str, log: Path, nodes: tuple[str, ...] = (), program=()) -> "RunProcess":
+        """Start `stressor run` and wait until it has named its run. `program` replaces the checkout's command."""
+        program = program or (sys.executable, "-m", "stressor")
         with log.open("wb") as file:
             process = subprocess.Popen(
-                (*self.wrapper, sys.executable, "-m", "stressor", "run", str(phases), *options),
+                (*self.wrapper, *program, "run", str(phases), *options),
                 env=self.make_env(),
                 stdin=subprocess.DEVNULL,
                 stdout=file,
