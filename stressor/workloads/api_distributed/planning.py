@@ -23,7 +23,7 @@ def add_servers(params: Params, inventory: Inventory) -> Params:
 
 def add_search_server(phase: Phase, inventory: Inventory) -> Phase:
     """Without `servers`, a search loads one API server, so that the others stay free to serve the cluster."""
-    server = select_server(inventory)
+    server = select_server(inventory, phase.nodes)
     if spec.list_servers(phase.params) or not server:
         return phase
     return replace(phase, params={**phase.params, "servers": server})

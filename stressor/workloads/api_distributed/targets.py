@@ -1,7 +1,7 @@
 """Check that distributed API load goes only to API servers whose failure would stop it. Names are not resolved."""
 
 import ipaddress
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from urllib.parse import urlsplit
 
 from stressor.common.addresses import is_ip_address
@@ -48,9 +48,15 @@ def find_server_name(url: str, inventory: Inventory) -> str:
     return url
 
 
-def select_server(inventory: Inventory) -> str:
-    """Return the first control-plane host's URL that pods can reach, or "" if there is none."""
-    for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE):
+def select_server(inventory: Inventory, generator_nodes: Collection[str]) -> str:
+    """Return the first control-plane host's URL that pods can reach, or "" if there is none.
+
+    It avoids the hosts of the generators, because a generator takes CPU from the server that it measures.
+    """
+    hosts = inventory.list_hosts_with_role(Role.CONTROL_PLANE)
+    excluded = {node.name for node in inventory.excluded_nodes}
+    # Sharing a node only lowers the answer, so it is better than loading a host that the operator excluded.
+    for host in sorted(hosts, key=lambda host: (host.name in excluded, host.name in generator_nodes)):
         url = host.apiserver_url
         if url and not spec.validate_params({"servers": url}) and not _is_loopback(url):
             return url
