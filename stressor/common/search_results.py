@@ -97,6 +97,12 @@ def list_good_trials_since_miss(trials: Iterable[SearchTrial], level: int | None
     return good
 
 
+def find_idle_check(trials: Iterable[SearchTrial]) -> SearchTrial | None:
+    """Return the good check of the idle cluster before a search."""
+    checks = [trial for trial in trials if trial.purpose is TrialPurpose.IDLE_BEFORE and trial.is_good]
+    return checks[-1] if checks else None
+
+
 class SearchLimit(StrEnum):
     """What kept a search from going higher. Except after OBJECTIVE, MARGIN and SATURATED, the cluster may carry more.
 
@@ -112,6 +118,18 @@ class SearchLimit(StrEnum):
     NOT_MEASURED = "not_measured"
 
 
+class ApiLimit(StrEnum):
+    """What ended a search of the API rate. Only SERVER is a limit of the cluster's speed.
+
+    ETCD_QUOTA: the free quota lowered the ceiling, or the search used up its share of it.
+    """
+
+    SERVER = "server"
+    CEILING = "ceiling"
+    GENERATOR = "generator"
+    ETCD_QUOTA = "etcd_quota"
+
+
 @wire.names(
     optional=[
         "total_sent",
@@ -122,6 +140,8 @@ class SearchLimit(StrEnum):
         "total_writes_per_s",
         "load_p99_s",
         "pod_starts",
+        "api_limit",
+        "etcd_fsync_s",
     ]
 )
 @dataclass(frozen=True, slots=True)
@@ -140,6 +160,7 @@ class SearchSummary:
     An API rate also has the writes a second during its confirmation: `probe_writes_per_s` of the probe, and
     `total_writes_per_s` of the load and the probe together. `load_p99_s` is that of the load's own writes.
     A rate of pod starts has `pod_starts`: how many pods started during its confirmation.
+    If `component` includes etcd's disk, `etcd_fsync_s` is the slowest member's typical mean fsync at the limit.
     """
 
     ended_by: SearchLimit | None
@@ -163,3 +184,5 @@ class SearchSummary:
     total_writes_per_s: float | None = None
     load_p99_s: float | None = None
     pod_starts: int | None = None
+    api_limit: ApiLimit | None = None
+    etcd_fsync_s: float | None = None

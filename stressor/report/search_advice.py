@@ -1,31 +1,39 @@
 """What to do after a capacity search without an answer or at its ceiling, and the command that does it."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from stressor.common.phase_change import PhaseChange
 from stressor.common.results import Finding, PhaseResult
-from stressor.common.search_results import SearchLimit, SearchSummary, TrialPurpose
+from stressor.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
 from stressor.common.units import format_number
-from stressor.controller.trial_limits import TYPICAL_SEARCH_HOLDS
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Ramp, RampStopReason, Verdict
 from stressor.report import records
+from stressor.report.api_advice import (
+    MIN_GAIN_FACTOR,
+    advise_higher_rate,
+    describe_etcd_space,
+    find_planned_step,
+    read_etcd_space,
+)
 from stressor.report.capacity import format_amount, was_stopped
 from stressor.report.model import RecordData, RunReport
 from stressor.report.ramp_records import parse_ramps
 from stressor.report.rerun_command import build_rerun_command, get_run_args, select_phases
-from stressor.report.search_text import get_search
+from stressor.report.search_text import describe_search_end, get_search
 from stressor.report.stop_evidence import get_breach
+from stressor.workloads.api_distributed import spec as api_spec
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 LOWER_CEILING_CODE, NO_ANSWER_CODE = "capacity-lower-ceiling", "capacity-no-answer"
 AT_CEILING_CODE = "capacity-at-ceiling"
-_CEILING_FACTOR, _MIN_CEILING_FACTOR = 2.0, 1.1
-"""The advice doubles a ceiling where it can. A rise of under a tenth is not worth a run."""
+AT_GENERATOR_LIMIT_CODE, OBSTACLE_CODE = "capacity-at-generator-limit", "capacity-higher-rate-blocked"
+GO_HIGHER_CODES = (AT_CEILING_CODE, AT_GENERATOR_LIMIT_CODE)
+_CEILING_FACTOR = 2.0
 _MAX_FILL_PERCENT = 90
 """Of spare memory or free pod slots. Unlike CPU, the load does not give these up when another pod needs them."""
 _RETRY = "measure again while nothing else loads the cluster"
@@ -51,7 +59,7 @@ def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
         plan = record.data
     ramps = parse_ramps(plan)
     if report.stop is None:
-        return _advise_after_completion(_advise_higher_ceilings(report, plan, run_args), run_args)
+        return _advise_after_completion(_advise_higher_ceilings(report, journal, plan, run_args), run_args)
     breach = get_breach(report.stop)
     if breach is None or breach.stale or not report.steps:
         return report  # The load is not known to have caused this stop.
@@ -78,10 +86,55 @@ def _advise_after_completion(report: RunReport, run_args: Sequence[str]) -> RunR
     return replace(report, phases=phases, next_command=next_command)
 
 
-def _advise_higher_ceilings(report: RunReport, plan: RecordData, run_args: Sequence[str]) -> RunReport:
+def _advise_higher_ceilings(
+    report: RunReport, journal: Journal, plan: RecordData, run_args: Sequence[str]
+) -> RunReport:
     if report.verdict is Verdict.FAIL:
         return report  # More load is not suggested for a cluster that has just failed.
-    return replace(report, phases=tuple(_advise_higher_ceiling(phase, plan, run_args) for phase in report.phases))
+    phases = []
+    for phase in report.phases:
+        if phase.kind == api_spec.KIND:
+            findings = _advise_on_api_rate(phase, journal, plan, run_args)
+            phases.append(replace(phase, findings=(*phase.findings, *findings)))
+        else:
+            phases.append(_advise_higher_ceiling(phase, plan, run_args))
+    return replace(report, phases=tuple(phases))
+
+
+def _advise_on_api_rate(
+    phase: PhaseResult, journal: Journal, plan: RecordData, run_args: Sequence[str]
+) -> Iterator[Finding]:
+    search, ramp = get_search(phase), parse_ramps(plan).get(phase.phase)
+    if phase.capacity is None or search is None or ramp is None:
+        return
+    limit, held_per_s = search.api_limit, phase.capacity.carried
+    step = find_planned_step(plan, phase.phase)
+    if step is None or limit is None or limit is ApiLimit.SERVER:
+        return
+    if phase.verdict is not Verdict.PASS or not held_per_s:
+        if search.ended_by is None and (space := read_etcd_space(ramp, step, journal)):
+            remedy = describe_etcd_space(space, step, ramp.levels[-1].value)
+            yield Finding(Verdict.UNKNOWN, "etcd's quota ended the search", remedy, NO_ANSWER_CODE)
+        return
+    advice = advise_higher_rate(limit, held_per_s, ramp, step, journal)
+    text = f"the search {describe_search_end(phase.capacity, search)}"
+    if advice.settings:
+        code = AT_GENERATOR_LIMIT_CODE if limit is ApiLimit.GENERATOR else AT_CEILING_CODE
+        yield _build_higher_finding(phase.phase, text, code, advice.settings, run_args)
+    if advice.obstacle:
+        yield Finding(Verdict.PASS, text, advice.obstacle, OBSTACLE_CODE)
+
+
+def _build_higher_finding(
+    phase: str, text: str, code: str, settings: tuple[str, ...], run_args: Sequence[str]
+) -> Finding:
+    change = PhaseChange(phase, settings) if run_args else None
+    command = "" if change is None else build_rerun_command(select_phases(run_args, [phase]), change)
+    clauses = []
+    for setting in settings:
+        key, _, value = setting.partition("=")
+        clauses.append(f"`{key}` to {value}")
+    return Finding(Verdict.PASS, text, f"to search higher, set {', '.join(clauses)}", code, settings, command, change)
 
 
 def _advise_higher_ceiling(phase: PhaseResult, plan: RecordData, run_args: Sequence[str]) -> PhaseResult:
@@ -94,21 +147,16 @@ def _advise_higher_ceiling(phase: PhaseResult, plan: RecordData, run_args: Seque
     is_storage_separate = records.get_mapping(plan, "storage_apart") and not plan.get("storage_overrides")
     if workload.touches_storage and not is_storage_separate:
         return phase  # etcd may be on that disk, so only the operator chooses its ceiling.
-    holds_s = {step.phase: step.hold_s for step in records.parse_plan(plan).steps}
-    ceiling = _choose_higher_ceiling(ramp, workload.scale, holds_s.get(phase.phase))
+    ceiling = _choose_higher_ceiling(ramp, workload.scale)
     if not ceiling:
         return phase
-    settings = (f"ramp.to={ceiling}",)
-    change = PhaseChange(phase.phase, settings) if run_args else None
-    command = "" if change is None else build_rerun_command(select_phases(run_args, [phase.phase]), change)
     text = f"the objective held at the ceiling of {format_amount(ramp.levels[-1].value, ramp.unit)}"
-    advice = f"to search higher, set `ramp.to` to {ceiling}"
-    finding = Finding(Verdict.PASS, text, advice, AT_CEILING_CODE, settings, command, change)
+    finding = _build_higher_finding(phase.phase, text, AT_CEILING_CODE, (f"ramp.to={ceiling}",), run_args)
     return replace(phase, findings=(*phase.findings, finding))
 
 
-def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale, hold_s: float | None) -> str:
-    """Return a value for `ramp.to`, or "" if the node, the generator or etcd's quota allows no higher one."""
+def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale) -> str:
+    """Return a value for `ramp.to`, or "" if the node or the generator allows no higher one."""
     current = ramp.levels[-1].value
     higher = min(_CEILING_FACTOR * current, scale.maximum)
     if scale.get_usable is not None:
@@ -116,17 +164,14 @@ def _choose_higher_ceiling(ramp: Ramp, scale: LoadScale, hold_s: float | None) -
             return ""
         max_percent = 100 if ramp.unit == "cores" else _MAX_FILL_PERCENT
         percent = math.floor(min(max_percent, 100 * higher / ramp.available))
-        return f"{percent}%" if percent / 100 * ramp.available >= _MIN_CEILING_FACTOR * current else ""
-    if ramp.unit == "requests/s" and ramp.rules is not None and ramp.rules.load_budget is not None and hold_s:
-        # Planning would lower any ceiling above this, to keep the writes within etcd's quota.
-        higher = min(higher, ramp.rules.load_budget // (TYPICAL_SEARCH_HOLDS * hold_s))
-    return _format_setting(higher, ramp.unit) if higher >= _MIN_CEILING_FACTOR * current else ""
+        return f"{percent}%" if percent / 100 * ramp.available >= MIN_GAIN_FACTOR * current else ""
+    return _format_setting(higher, ramp.unit) if higher >= MIN_GAIN_FACTOR * current else ""
 
 
 def _advise_retry(phase: PhaseResult, command: str) -> PhaseResult:
     search = get_search(phase)
     assert search is not None
-    if any(finding.settings for finding in phase.findings):
+    if any(finding.settings or finding.code == NO_ANSWER_CODE for finding in phase.findings):
         return phase  # The same search would end in the same way.
     advice = _OTHER_ADVICE
     if _has_bad_idle_check_after(search):

@@ -9,9 +9,11 @@ from stressor.common.search_results import SearchSummary
 from stressor.journal.reader import Journal
 from stressor.objective.misses import find_miss_periods
 from stressor.objective.windows import select_started_in
+from stressor.report.api_advice import find_api_limit
 from stressor.report.probe_windows import read_probe_windows
 from stressor.report.search_misses import is_caused_by_search
 from stressor.report.search_progress import RECORD_KINDS, SearchProgress, SearchTracker
+from stressor.workloads.base import api_rate
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 
@@ -51,6 +53,8 @@ def _add_summary(phase: PhaseResult, search: SearchProgress) -> PhaseResult:
         stop_reason=None if search.stop is None else search.stop.reason,
         last_load=search.get_size(search.loaded_level),
     )
+    if capacity.resource == api_rate.RESOURCE:
+        summary = replace(summary, api_limit=find_api_limit(capacity, summary, ramp, search.step))
     return replace(phase, capacity=replace(capacity, search=summary))
 
 

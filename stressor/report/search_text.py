@@ -2,7 +2,7 @@
 
 from stressor.common.request_results import RequestType
 from stressor.common.results import Capacity, PhaseResult
-from stressor.common.search_results import SearchLimit, SearchSummary, SearchTrial, TrialOutcome, TrialPurpose
+from stressor.common.search_results import ApiLimit, SearchLimit, SearchSummary, SearchTrial, TrialOutcome, TrialPurpose
 from stressor.common.units import format_duration, format_number
 from stressor.report.capacity import format_amount
 
@@ -66,6 +66,8 @@ def format_answer(capacity: Capacity) -> str:
 
 def describe_search_end(capacity: Capacity, search: SearchSummary) -> str:
     """Say what kept a search with an answer from going higher."""
+    if search.api_limit is ApiLimit.ETCD_QUOTA:
+        return "ended at the highest rate that etcd's quota allows"
     if search.ended_by is SearchLimit.CEILING:
         return "the objective held" if capacity.unit in NODE_UNITS else "ended at the ceiling"
     if search.ended_by is SearchLimit.NOT_MEASURED:
@@ -80,6 +82,8 @@ def describe_search_end(capacity: Capacity, search: SearchSummary) -> str:
     if capacity.unit == "cores" and any(map(_is_below_its_level, search.trials)):
         # The answer is what the load got, so a bare number would read as a gap that the search left untested.
         level = f"trying to use {level}"
+    if search.api_limit is ApiLimit.SERVER:
+        level = f"ended at the server's limit: {level}"
     if search.ended_by is SearchLimit.SATURATED:
         return f"{level} {_NOT_SERVED}"
     if search.ended_by is SearchLimit.MARGIN:

@@ -87,7 +87,7 @@ def cluster(tmp_path, monkeypatch):
 
 
 def test_advised_settings_raise_each_ceiling_until_none_is_advised(cluster):
-    overrides = {"cpu": "ramp.to=50%", "api": "ramp.to=1500", "pod-starts": "ramp.to=8"}
+    overrides = {"cpu": "ramp.to=50%", "pod-starts": "ramp.to=8"}
     previous, advised, raised = None, {}, set()
     for _ in range(4):
         plan = cluster.fit(*(f"{phase}.{setting}" for phase, setting in overrides.items())).source.plan
@@ -96,10 +96,8 @@ def test_advised_settings_raise_each_ceiling_until_none_is_advised(cluster):
             raised.add(phase)
         previous, advised = plan, list_advised_settings(plan)
         overrides |= advised
-    assert raised == {"cpu", "memory", "api", "pods-held", "pod-starts"}
+    assert raised == {"cpu", "memory", "pods-held", "pod-starts"}
     assert not advised
-    quota_ceiling = cluster.fit("api.ramp.to=5000").source.plan.ramps["api"].levels[-1].value
-    assert overrides["api"] == f"ramp.to={quota_ceiling:g}"
 
 
 @pytest.mark.parametrize(("overrides", "setting"), [((), "ramp.to=2000"), (("accepted as unknown",), None)])

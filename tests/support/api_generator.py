@@ -70,7 +70,7 @@ def serve_requests(folder, write_s=0.0, server_type=RecordingServer):
             server.shutdown()
 
 
-def run_generator(vegeta, folder, port, params, hold_s):
+def run_generator(vegeta, folder, port, params, hold_s, **variables):
     """Return the pod's result and its totals. `folder` stands in for the service account and for /dev/shm."""
     (folder / "token").write_text(TOKEN)
     (folder / "namespace").write_text("ns")
@@ -81,6 +81,7 @@ def run_generator(vegeta, folder, port, params, hold_s):
     for path in ("/dev/shm", "/var/run/secrets/kubernetes.io/serviceaccount"):
         script = script.replace(path, str(folder))
     argv = (shutil.which("dash"), option, script, *arguments)
-    done = subprocess.run(argv, env={"PATH": str(folder)}, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+    env = {"PATH": str(folder), **variables}
+    done = subprocess.run(argv, env=env, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
     result = parse.parse_result(done.stdout, done.returncode, hold_s, "n")
     return result, parse.add_up_pods([result]).metrics

@@ -13,7 +13,12 @@ from stressor.model import Phase, Plan, RampRange
 from stressor.workloads.api import spec as api_spec
 from stressor.workloads.api_distributed import spec
 from stressor.workloads.base.api_rate import START_PER_S
-from stressor.workloads.base.etcd_space import add_size_margin, compute_usable_bytes, remove_size_margin
+from stressor.workloads.base.etcd_space import (
+    FREE_QUOTA_SHARE,
+    add_size_margin,
+    compute_usable_bytes,
+    remove_size_margin,
+)
 from stressor.workloads.base.spec import Params, parse_int_param
 
 BYTES_PER_WRITE = 2048
@@ -34,12 +39,27 @@ def fit_to_etcd_space(phase: Phase, size_bytes: int, quota_bytes: int) -> Phase 
         return phase
     usable_bytes = compute_usable_bytes(size_bytes, quota_bytes)
     requests = _count_requests(usable_bytes / BYTES_PER_WRITE, write_percent)
-    affordable_per_s = math.floor(requests / (TYPICAL_SEARCH_HOLDS * phase.hold_s))
+    affordable_per_s = compute_highest_ceiling(requests, phase.hold_s)
     if affordable_per_s < min(START_PER_S, _get_ceiling_per_s(written)):
         return None
     # The budget rests on an estimate, and other clients write too, so the real size is watched as well.
     watched = add_size_margin(_lower_ceiling(written, affordable_per_s), size_bytes, quota_bytes)
     return replace(phase, ramp_range=replace(watched, load_budget=requests))
+
+
+def compute_highest_ceiling(requests: float, hold_s: float) -> int:
+    """Return the highest ceiling, in requests a second, of a search that may send `requests` in all."""
+    return math.floor(requests / (TYPICAL_SEARCH_HOLDS * hold_s))
+
+
+def compute_free_bytes_per_request(write_percent: int) -> float:
+    """Return the free quota that each request of a budget needs."""
+    return BYTES_PER_WRITE * write_percent / 100 / FREE_QUOTA_SHARE
+
+
+def compute_needed_free_bytes(ceiling_per_s: float, hold_s: float, write_percent: int) -> float:
+    """Return the free quota with which planning keeps this ceiling."""
+    return ceiling_per_s * TYPICAL_SEARCH_HOLDS * hold_s * compute_free_bytes_per_request(write_percent)
 
 
 def build_fallback_phase(phase: Phase) -> Phase:
@@ -72,7 +92,7 @@ def validate_writes(plan: Plan) -> Iterator[str]:
             continue
         ramp = plan.ramps.get(step.phase)
         if ramp is None:
-            fixed_writes += spec.compute_write_rate(step.params) * step.hold_s
+            fixed_writes += spec.get_count(step.params, "pods") * spec.compute_write_rate(step.params) * step.hold_s
         elif not step.is_spare and (ramp.rules is None or ramp.rules.load_budget is None):
             yield f"phase {step.phase}: its search writes, but has no budget of writes: run stressor plan again"
     if fixed_writes > DEFAULT_MAX_WRITES:

@@ -4,7 +4,8 @@ Reads and writes have one vegeta each, so that each gets its own report. The tok
 command line shows it. For the label and the selector, see `kube.job.PROBE_EXTRA_LABEL`.
 
 A write is a server-side apply, which creates a missing ConfigMap and otherwise updates it. Each has a new value,
-because the API server does not store an unchanged object. The writes take turns on `objects` ConfigMaps.
+because the API server does not store an unchanged object. The writes take turns on `objects` ConfigMaps. Each pod
+of an Indexed Job has its own, because concurrent writes to one object conflict.
 
 vegeta reads a request's body from a file. The files are in memory, because the pod's volume may share a disk with etcd.
 A file is reused after 900 writes: more than the pipe to vegeta holds, and few enough for /dev/shm with 64 KiB pages.
@@ -40,10 +41,10 @@ print_config_map() {
 }
 
 print_writes() {
-    started=$(date +%s%N) count=0
+    started=$(date +%s%N) count=0 first=$((${JOB_COMPLETION_INDEX:-0} * objects))
     while true; do
         for server in $servers; do
-            name=stressor-load-$((count % objects)) body=$folder/$((count % 900))
+            name=stressor-load-$((first + count % objects)) body=$folder/$((count % 900))
             print_config_map "$name" "$started-$count" >"$body"
             print_request PATCH "$server$path/configmaps/$name?fieldManager=stressor&force=true"
             printf 'Content-Type: application/apply-patch+yaml\n@%s\n\n' "$body"

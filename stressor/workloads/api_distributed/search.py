@@ -1,17 +1,23 @@
-"""The capacity search of the `api_distributed` workload. One pod sends all requests, so its rate is the level."""
+"""The capacity search of the `api_distributed` workload. The pods of one node share each level equally."""
 
 from dataclasses import replace
 from typing import cast
 
 from stressor.common.results import PhaseResult
 from stressor.common.search_results import SearchLimit, TrialOutcome
+from stressor.controller.capacity_trial import MIN_HELD_SHARE
 from stressor.controller.search_evidence import is_out_of_memory
 from stressor.model import Comparison, LoadLimit, Objective, Verdict
 from stressor.workloads.api_distributed import budget, parse, spec
 from stressor.workloads.base import api_rate
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.base.api_answer import add_write_rates
-from stressor.workloads.base.search_result import BELOW_LOWEST_LEVEL, find_limit_trial
+from stressor.workloads.base.search_result import (
+    BELOW_LOWEST_LEVEL,
+    find_limit_trial,
+    list_confirmations,
+    withdraw_answer,
+)
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import Params
 
@@ -32,9 +38,28 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     scope = f"{target}, {api_rate.describe_writes(spec.get_write_percent(params))}"
     result = replace(result, capacity=replace(result.capacity, scope=scope))
     result = add_write_rates(phase, result, spec.get_write_percent(params))
+    if late_start := _describe_late_start(phase):
+        return withdraw_answer(result, late_start)
     if _has_generator_run_out_of_memory(phase):
         return _blame_generator(result)
     return result
+
+
+def _describe_late_start(phase: PhaseEvidence) -> str:
+    """The pods' rates add up only while all of them run. Otherwise the server never had the confirmed load (I12)."""
+    results_by_step = {step.index: step.results for step in phase.steps}
+    for trial in list_confirmations(phase):
+        if trial.step is None:
+            continue
+        allowed_s = (1 - MIN_HELD_SHARE) * trial.held_s
+        for result in results_by_step.get(trial.step, ()):
+            spread_s = result.metrics.get(parse.START_SPREAD)
+            if spread_s is not None and spread_s > allowed_s:
+                return (
+                    f"the generator's pods started {spread_s:.0f} s apart (limit {allowed_s:.0f} s):"
+                    " lower `pods`, or raise `hold`"
+                )
+    return ""
 
 
 def _has_generator_run_out_of_memory(phase: PhaseEvidence) -> bool:
@@ -68,6 +93,7 @@ SEARCH = SearchSpec(
     build_limits=build_limits,
     achieved_metric=api_rate.OFFERED,
     is_rate=True,
+    is_write_rate=lambda params: spec.get_write_percent(params) > 0,
     backlog_metric=parse.MEAN_LATENCY,
     compute_default_budget=budget.compute_default_budget,
     complete_result=complete_result,

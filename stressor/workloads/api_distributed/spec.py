@@ -31,16 +31,24 @@ GENERATOR_CORES = 2
 STARTUP_ALLOWANCE_S = 30.0
 DEFAULT_CEILING_PER_S = 2000
 MIN_RATE_PER_S, MAX_RATE_PER_S = 10, 5000
+"""Of one pod."""
+MAX_PODS = 20
 MIN_WRITE_PERCENT, MAX_WRITE_PERCENT = 10, 90
 """At the lowest rate, reads and writes then each have one request a second."""
 OPEN_LOOP, SERVER_NAMES = "open_loop", "server_names"
 """Parameters that planning adds to the steps of a search. A phase file cannot set them."""
+POD_SERVERS = "pod_servers"
+"""The URLs at which pods reach `servers`, if those differ. Only planning sets it: no gate would cover another URL."""
 HTTP2_STREAMS = 100
 """The requests in flight that an API server allows on one connection by default."""
 
 
 def list_servers(params: Params) -> tuple[str, ...]:
     return tuple(url.rstrip("/") for url in str(params.get("servers", "")).replace(",", " ").split())
+
+
+def list_pod_servers(params: Params) -> tuple[str, ...]:
+    return list_servers({"servers": params.get(POD_SERVERS, "")}) or list_servers(params)
 
 
 def _validate_servers(value: ParamValue) -> str | None:
@@ -73,7 +81,7 @@ def _validate_writes(value: ParamValue) -> str | None:
 
 
 _CHECKS: Mapping[str, ParamValidator] = {
-    "pods": require_range(parse_int_param, "1", "20"),
+    "pods": require_range(parse_int_param, "1", str(MAX_PODS)),
     "requests_per_s": require_range(parse_int_param, str(MIN_RATE_PER_S), str(MAX_RATE_PER_S)),
     "connections": require_range(parse_int_param, "1", "200"),
     "lists": require_range(parse_ratio_param, "0%", "100%"),
@@ -99,18 +107,23 @@ def get_write_percent(params: Params) -> int:
     return round(100 * parse_ratio_param({**DEFAULTS, **params}["writes"]))
 
 
+def count_sharing_pods(params: Params) -> int:
+    """Return the pods that share `requests_per_s` and `connections`. A search's level is that of all its pods."""
+    return get_count(params, "pods") if params.get(OPEN_LOOP) else 1
+
+
 def compute_write_rate(params: Params) -> float:
     """Return one pod's writes per second."""
-    return get_count(params, "requests_per_s") * get_write_percent(params) / 100
+    return get_count(params, "requests_per_s") * get_write_percent(params) / 100 / count_sharing_pods(params)
 
 
 def count_objects(params: Params) -> int:
-    """Return the ConfigMaps that the writes take turns on. A write has ended or timed out before its next turn."""
+    """Return the ConfigMaps that one pod writes in turn. A write has ended or timed out before its next turn."""
     return math.ceil(compute_write_rate(params) * REQUEST_TIMEOUT_S)
 
 
 def count_connections(params: Params) -> int:
-    """Return one pod's limit on requests in flight."""
+    """Return the limit on requests in flight: of one pod or, in a search, of all together."""
     if params.get(OPEN_LOOP) and "connections" not in params:
         planned = MAX_BACKLOG_S * get_count(params, "requests_per_s")
         return parse_int_param(params.get(MAX_IN_FLIGHT, planned))
@@ -132,7 +145,7 @@ def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
     so a short stall would cause thousands of TLS handshakes."""
     write_percent = get_write_percent(params)
     script_arguments = (
-        " ".join(list_servers(params)),
+        " ".join(list_pod_servers(params)),
         str(get_list_percent(params)),
         format_bucket_bounds(),
         str(GENERATOR_CORES),
@@ -152,8 +165,10 @@ def build_command(params: Params, hold_s: float) -> tuple[str, ...]:
 
 def _format_rate_options(params: Params, percent: int) -> str:
     """Format vegeta's options for `percent` of the pod's requests. vegeta takes only a whole number of requests."""
-    requests_per_100_s = get_count(params, "requests_per_s") * percent
-    exact_in_flight = count_connections(params) * percent / 100
+    pods = count_sharing_pods(params)
+    # vegeta takes a rate of 0 as unlimited.
+    requests_per_100_s = max(1, get_count(params, "requests_per_s") * percent // pods)
+    exact_in_flight = count_connections(params) * percent / 100 / pods
     # A search's bound is small, and rounding it down would lower the answer. A written one is never exceeded.
     is_search_bound = MAX_IN_FLIGHT in params and "connections" not in params
     in_flight = math.ceil(exact_in_flight) if is_search_bound else max(1, math.floor(exact_in_flight))
@@ -175,6 +190,7 @@ SCALE = LoadScale(
     measure_params=lambda params: parse_int_param(params["requests_per_s"]),
     format_amount=lambda rate_per_s: f"{rate_per_s:g} requests/s",
     minimum=MIN_RATE_PER_S,
-    maximum=MAX_RATE_PER_S,
+    maximum=MAX_PODS * MAX_RATE_PER_S,
+    compute_search_floor=lambda phase: MIN_RATE_PER_S * get_count(phase.params, "pods"),
     default_ceiling=DEFAULT_CEILING_PER_S,
 )

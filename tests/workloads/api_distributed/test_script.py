@@ -9,7 +9,7 @@ from tests.support.api_generator import run_generator, serve_requests
 from tests.support.http2_server import Http2Server
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster]
-WRITING = {**spec.SCALE.build_params(40), "writes": "30%"}
+WRITING = {**spec.SCALE.build_params(40), "writes": "30%", "pods": 1}
 
 
 def test_every_write_changes_one_of_a_bounded_number_of_objects(tmp_path):
@@ -22,6 +22,15 @@ def test_every_write_changes_one_of_a_bounded_number_of_objects(tmp_path):
     assert all(f"/configmaps/{body['metadata']['name']}?" in path for path, body in server.writes)
     assert {path.rpartition("/")[2] for path in server.reads} == {"kube-root-ca.crt", "resourcequotas"}
     assert totals["writes_p99_s"] < 1.0
+
+
+def test_third_of_four_pods_sends_a_quarter_and_writes_its_own_objects(tmp_path):
+    params = {**WRITING, **spec.SCALE.build_params(160), "pods": 4}
+    with serve_requests(tmp_path) as server:
+        _, totals = run_generator(find_vegeta(), tmp_path, server.server_port, params, 6.0, JOB_COMPLETION_INDEX="2")
+    assert totals["requests_offered_per_s"] == pytest.approx(40, abs=2)
+    names = {body["metadata"]["name"] for _, body in server.writes}
+    assert names == {f"stressor-load-{number}" for number in range(120, 180)}
 
 
 def test_slow_writes_keep_their_rate_and_never_overlap(tmp_path):

@@ -151,7 +151,11 @@ def test_i12_answer_names_a_margin_that_its_recheck_reached():
 
 
 def test_search_behind_a_load_balancer_has_a_connection_for_each_request():
-    params = {**spec.SCALE.build_params(100), spec.LOAD_BALANCER_REASON: "it has only this cluster's servers"}
+    params = {
+        **spec.SCALE.build_params(100),
+        "pods": 1,
+        spec.LOAD_BALANCER_REASON: "it has only this cluster's servers",
+    }
     assert "-max-workers=200 -max-connections=200 " in " ".join(spec.build_command(params, 120.0))
 
 
@@ -163,15 +167,38 @@ def test_invalid_share_of_writes_is_named(writes):
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"params": {"writes": "30%"}}, "need one pod, not 2"),
-        ({"params": {}}, "need one pod, not 2"),
-        ({"ramp_range": None, "params": {"writes": "30%"}}, "need one pod, not 2"),
+        ({"ramp_range": RampRange(ceiling=5001, growth="25%")}, "use --set api.params.pods=2"),
+        ({"ramp_range": None, "params": {"writes": "30%", "pods": 8}}, "28,800 writes (limit 25,000)"),
         ({"ramp_range": None, "steps": ({"requests_per_s": 400},) * 2}, "28,800 writes (limit 25,000)"),
     ],
 )
 def test_unsafe_or_misleading_phase_is_refused_once(changes, message):
     (error,) = list_errors(replace(PHASE, **changes))
     assert message in error
+
+
+@pytest.mark.parametrize("changes", [{"params": {}}, {"ramp_range": None}])
+def test_search_or_writes_on_two_nodes_are_refused(changes):
+    errors = list_errors(replace(PHASE, nodes=("node3", "node4"), **changes))
+    assert any("need one node, not 2" in error for error in errors)
+
+
+def test_pods_of_a_search_share_its_rate_and_its_requests_in_flight():
+    phase = replace(PHASE, params={**PARAMS, "pods": 4}, ramp_range=RampRange(ceiling=8000, growth="25%"))
+    step = plan_phase(phase).steps[0]
+    command = " ".join(spec.build_command({**step.params, "max_in_flight": 1600}, 120.0))
+    assert list_errors(phase) == []
+    assert "-rate=140000/100s -max-workers=280 " in command
+    assert "-rate=60000/100s -max-workers=120 " in command
+    description = next(iter(get_workload(spec.KIND).describe_step(step)))
+    assert description == "ceiling: 8000 requests/s to the cluster, 2000 from each of 4 pods"
+
+
+@pytest.mark.parametrize(("spread_s", "carried"), [(2.0, 200), (60.0, None)])
+def test_i12_pods_that_did_not_send_together_confirm_nothing(spread_s, carried):
+    phase = change_trial(build_search(spec.KIND, params={**PARAMS, "pods": 4}), CONFIRM_STEP, held_s=120.0)
+    phase = change_step(phase, CONFIRM_STEP, results=(LoadResult("w1", Verdict.PASS, {parse.START_SPREAD: spread_s}),))
+    assert evaluate_search(phase, search.SEARCH).capacity.carried == carried
 
 
 def test_search_without_a_budget_is_refused():
