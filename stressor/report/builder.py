@@ -10,11 +10,14 @@ from itertools import pairwise
 from stressor.journal.reader import Journal
 from stressor.model import Plan
 from stressor.report.advice import add_advice_commands
+from stressor.report.bottleneck import measure_idle_fsyncs
 from stressor.report.model import (
     RunReport,
 )
 from stressor.report.phases import evaluate_phases
+from stressor.report.scorecard import list_all_phases
 from stressor.report.search_advice import add_search_advice
+from stressor.report.search_headline import is_capacity_run
 from stressor.report.stop_evidence import add_stop_evidence
 from stressor.report.summary import summarize_run
 
@@ -43,5 +46,7 @@ def build_report(journal: Journal) -> RunReport:
     """Build the report. Records of unknown kinds are listed and otherwise ignored."""
     report = summarize_run(journal, evaluate_phases(journal))
     report = add_search_advice(add_advice_commands(report, journal), journal)
+    if is_capacity_run(report, list_all_phases(report)):
+        report = replace(report, idle_fsyncs=measure_idle_fsyncs(journal))
     is_saved_plan = journal.header is not None and bool(journal.header.saved_plan_args)
     return replace(report, stop=report.stop and add_stop_evidence(report.stop, journal), is_saved_plan=is_saved_plan)

@@ -12,6 +12,8 @@ from stressor.model import Verdict
 from stressor.report.model import CapacityLine, Fix
 from stressor.workloads.base.capacity import describe_latency_bounds
 from stressor.workloads.base.slowdown import SLOWDOWN_CODES, append_latency_change
+from stressor.workloads.density import spec as density_spec
+from stressor.workloads.network import spec as network_spec
 
 MAX_FIXES = 3
 STOP_FINDING = "load-stopped"
@@ -166,9 +168,13 @@ def _describe_bottleneck(phase: PhaseResult) -> str:
     if capacity is not None and capacity.exceeded is not None:
         level = f"{capacity.resource}, at {format_amount(capacity.exceeded, capacity.unit)} {capacity.scope}".rstrip()
         return f"{level}: {capacity.limited_by}" if capacity.limited_by else level
+    # A burst's cell predicts which resource would run out first. That is no limit that the run met.
+    bottleneck = "" if phase.kind == density_spec.KIND else phase.bottleneck
     if phase.verdict is Verdict.FAIL:
-        return f"{phase.bottleneck or phase.measured} (phase {phase.phase})"
-    return f"{phase.bottleneck} (phase {phase.phase})" if phase.bottleneck else ""
+        return f"{bottleneck or phase.measured} (phase {phase.phase})"
+    if phase.kind == network_spec.KIND:
+        return ""  # Every overlay costs some throughput, and this one passed.
+    return f"{bottleneck} (phase {phase.phase})" if bottleneck else ""
 
 
 def _rank_bottleneck(phase: PhaseResult) -> tuple[bool, bool, float]:

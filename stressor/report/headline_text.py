@@ -9,31 +9,24 @@ from stressor.report.model import CapacityLine, Fix, Headline
 from stressor.report.scorecard import MAX_FINDING_LINES, truncate_lines
 
 _RESOURCE_WIDTH = 11
-_MAX_RESOURCE_TEXT_LINES = 2
-_MAX_LIMIT_LINES = 12
-"""Enough for the longest message that is kept from Kubernetes. Such a message has its cause at the end."""
 
 
 def render_headline(headline: Headline, max_lines: float = math.inf) -> list[str]:
     """Render the title and its sentences, then the misses, the answers, the bottleneck and the fixes.
 
-    A capacity run's limits, and then its later fixes, are shortened to fit `max_lines`.
+    A capacity run's later fixes are left out to fit `max_lines`.
     """
-    limit_lines, fix_count = _MAX_LIMIT_LINES * len(headline.limits), len(headline.fixes)
+    fix_count = len(headline.fixes)
     while True:
-        lines = list(_render_headline_lines(headline, limit_lines, fix_count))
-        if not headline.is_capacity or len(lines) <= max_lines:
+        lines = list(_render_headline_lines(headline, fix_count))
+        if not headline.is_capacity or len(lines) <= max_lines or fix_count <= 1:
             return lines
-        if limit_lines > len(headline.limits) or (limit_lines and fix_count <= 1):
-            limit_lines -= 1
-        elif fix_count > 1:
-            fix_count -= 1
-        else:
-            return lines
+        fix_count -= 1
 
 
-def _render_headline_lines(headline: Headline, limit_lines: int, fix_count: int) -> Iterator[str]:
+def _render_headline_lines(headline: Headline, fix_count: int) -> Iterator[str]:
     yield f"{headline.heading}."
+    yield from render_cluster_limit(headline)
     for sentence in headline.sentences:
         yield from wrap_hanging(sentence, 0)
     yield from render_rows("MISSED", headline.misses)
@@ -44,11 +37,11 @@ def _render_headline_lines(headline: Headline, limit_lines: int, fix_count: int)
             yield from render_resource(line)
         else:
             yield from format_row("" if index else "ANSWER", format_capacity(line))
-    yield from render_limits(headline.limits, limit_lines)
+    yield from render_limits(headline.limits)
     yield from render_search_checks(headline)
     yield from render_rows("SAFETY", [headline.safety])
     yield from render_rows("SOAK", headline.soak)
-    if headline.bottleneck and not headline.is_soak:
+    if headline.bottleneck and not headline.is_soak and not headline.is_capacity:
         yield from format_row("LIMIT", f"first bottleneck: {headline.bottleneck}")
     for number, fix in enumerate(headline.fixes[:fix_count], 1):
         yield from render_fix(number, fix)
@@ -64,10 +57,8 @@ def render_resource(line: CapacityLine) -> list[str]:
         answer += f" {line.detail}" if line.verdict is Verdict.PASS else f": {line.detail}"
     indent = _RESOURCE_WIDTH + 1
     lines = wrap_hanging(f"{line.resource:<{_RESOURCE_WIDTH}} {answer}", indent)
-    if line.evidence:
-        evidence = wrap_hanging(" " * indent + line.evidence, indent)
-        # An answer's evidence ends with what weakens it, so only the reason for a missing answer is shortened.
-        lines += evidence if line.verdict is Verdict.PASS else truncate_lines(evidence, _MAX_RESOURCE_TEXT_LINES)
+    for text in filter(None, (line.evidence, line.note)):
+        lines += wrap_hanging(" " * indent + text, indent)
     if line.command:
         # Not wrapped, so that it can be copied.
         label = "go higher: " if line.verdict is Verdict.PASS else ""
@@ -75,15 +66,15 @@ def render_resource(line: CapacityLine) -> list[str]:
     return lines
 
 
-def render_limits(texts: Sequence[str], line_count: int) -> list[str]:
-    """Share `line_count` lines evenly. The first limits get those that remain."""
+def render_cluster_limit(headline: Headline) -> list[str]:
+    return wrap_hanging(headline.bottleneck, 0) if headline.is_capacity and headline.bottleneck else []
+
+
+def render_limits(texts: Sequence[str]) -> list[str]:
+    """Render each limit whole: a message from Kubernetes has its cause at the end."""
     lines: list[str] = []
-    for index, text in enumerate(texts[:line_count]):
-        lines_each, spare_lines = divmod(line_count, len(texts))
-        max_lines = lines_each + 1 if index < spare_lines else lines_each
-        lines += truncate_lines(format_row("" if lines else "LIMIT", text), max_lines)
-    if line_count < len(texts):
-        lines += format_row("" if lines else "LIMIT", f"{len(texts) - line_count} more not shown")
+    for text in texts:
+        lines += format_row("" if lines else "LIMIT", text)
     return lines
 
 

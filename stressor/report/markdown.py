@@ -9,7 +9,7 @@ from stressor.common.workers_only import describe_unwatched_etcd
 from stressor.model import Verdict
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline
-from stressor.report.model import Headline, RunReport
+from stressor.report.model import CapacityLine, Headline, RunReport
 from stressor.report.operator_stop import format_run_verdict
 from stressor.report.scorecard import (
     SCORECARD_COLUMNS,
@@ -72,6 +72,8 @@ def _render_markdown_lines(report: RunReport) -> Iterator[str]:
 
 def _render_headline(headline: Headline) -> Iterator[str]:
     yield f"# {headline.heading}"
+    if headline.bottleneck and headline.is_capacity:
+        yield from ("", escape_markdown(headline.bottleneck))
     if headline.sentences:
         yield from ("", " ".join(map(escape_markdown, headline.sentences)))
     yield from _render_list("Failed and slow requests", headline.misses)
@@ -79,20 +81,13 @@ def _render_headline(headline: Headline) -> Iterator[str]:
         yield from ("", f"**Objective:** {escape_markdown(headline.objective)}")
     yield from ("",) if headline.capacities else ()
     for line in headline.capacities:
-        failed = "**FAIL**, " if line.verdict is Verdict.FAIL else ""
-        detail = f" ({escape_markdown(line.detail)})" if line.detail else ""
-        yield f"- **{escape_markdown(line.resource.strip() or '?')}**: {failed}{escape_markdown(line.amount)}{detail}"
-        if line.evidence:
-            yield f"  - {escape_markdown(line.evidence)}"
-        if line.command:
-            label = "go higher: " if line.verdict is Verdict.PASS else ""
-            yield f"  - {label}{_format_command(line.command)}"
+        yield from _render_resource(line)
     yield from _render_list("Limits", headline.limits)
     for label, text in (("Search", headline.expected_misses), ("Idle", headline.idle), ("Safety", headline.safety)):
         if text:
             yield from ("", f"**{label}:** {escape_markdown(text)}")
     yield from _render_list("Soak", headline.soak)
-    if headline.bottleneck and not headline.is_soak:
+    if headline.bottleneck and not headline.is_soak and not headline.is_capacity:
         yield from ("", f"**First bottleneck:** {escape_markdown(headline.bottleneck)}")
     yield from ("", "**What to fix:**", "") if headline.fixes else ()
     for number, fix in enumerate(headline.fixes, 1):
@@ -101,6 +96,17 @@ def _render_headline(headline: Headline) -> Iterator[str]:
             yield f"   - {escape_markdown(fix.action)}"
         if fix.command:
             yield f"   - {_format_command(fix.command)}"
+
+
+def _render_resource(line: CapacityLine) -> Iterator[str]:
+    failed = "**FAIL**, " if line.verdict is Verdict.FAIL else ""
+    detail = f" ({escape_markdown(line.detail)})" if line.detail else ""
+    yield f"- **{escape_markdown(line.resource.strip() or '?')}**: {failed}{escape_markdown(line.amount)}{detail}"
+    for text in filter(None, (line.evidence, line.note)):
+        yield f"  - {escape_markdown(text)}"
+    if line.command:
+        label = "go higher: " if line.verdict is Verdict.PASS else ""
+        yield f"  - {label}{_format_command(line.command)}"
 
 
 def _render_list(title: str, items: Sequence[str]) -> Iterator[str]:

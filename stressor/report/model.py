@@ -265,9 +265,19 @@ class RecoveryFact:
     exit_code: int | None = None
 
 
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class IdleFsyncFact:
+    """The mean of an etcd member's `count` WAL fsyncs before the run's first load."""
+
+    member: str
+    mean_s: float | None
+    count: int
+
+
 @wire.names(
     renamed={"user": "who", "is_truncated": "cut", "manual_abort_commands": "by_hand"},
-    optional=["search_status", "is_saved_plan"],
+    optional=["search_status", "is_saved_plan", "idle_fsyncs"],
 )
 @dataclass(frozen=True, slots=True)
 class RunReport:
@@ -277,6 +287,7 @@ class RunReport:
     `manual_abort_commands` has, for each route, an abort command that needs no files. `continued` is the run that this
     one resumes. `search_status` has a line for each capacity search that an unfinished run has begun.
     `is_saved_plan`: the run was started from a saved plan, which takes no --set.
+    Only a capacity run has `idle_fsyncs`.
     """
 
     run: str
@@ -309,6 +320,7 @@ class RunReport:
     continued: ResumedRun | None
     search_status: tuple[str, ...] = ()
     is_saved_plan: bool = False
+    idle_fsyncs: tuple[IdleFsyncFact, ...] = ()
 
 
 class Outcome(StrEnum):
@@ -323,13 +335,13 @@ class Outcome(StrEnum):
     NO_LOAD = "no_load"
 
 
-@wire.names(optional=["evidence", "command"])
+@wire.names(optional=["evidence", "command", "note"])
 @dataclass(frozen=True, slots=True)
 class CapacityLine:
     """One phase's answer in words. `detail` is the scope and the node's total, the limit, or why it is unknown.
 
     In a capacity run, `evidence` is a search's confirmation or why it has no answer, and `command` enables a resource
-    that was not measured, or raises the ceiling of one that passed.
+    that was not measured, or raises the ceiling of one that passed. A disk's `note` has etcd's idle fsync time.
     """
 
     phase: str
@@ -339,6 +351,23 @@ class CapacityLine:
     detail: str
     evidence: str = ""
     command: str = ""
+    note: str = ""
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class ClusterLimit:
+    """The component that limited the searches of `phases`.
+
+    Only etcd's disk has times: the slowest member's mean fsync at the limit, the median member's without load, and the
+    median write without load.
+    """
+
+    component: str
+    phases: tuple[str, ...]
+    fsync_s: float | None = None
+    idle_fsync_s: float | None = None
+    idle_write_s: float | None = None
 
 
 @wire.names(optional=["command", "change"])
@@ -369,6 +398,7 @@ class Fix:
         "idle",
         "safety",
         "next_command",
+        "cluster_limit",
     ]
 )
 @dataclass(frozen=True, slots=True)
@@ -379,7 +409,8 @@ class Headline:
     requests of all phases. `soak` has each soak's windows, parts and events. `is_soak`: every phase is a soak.
 
     The other fields are set only in a capacity run. `limits` say what ended each search, and `expected_misses` counts
-    the misses that the searches caused on purpose, which `misses` leaves out.
+    the misses that the searches caused on purpose, which `misses` leaves out. Its `bottleneck` is `cluster_limit` as a
+    sentence.
     """
 
     outcome: Outcome
@@ -399,6 +430,7 @@ class Headline:
     idle: str = ""
     safety: str = ""
     next_command: str = ""
+    cluster_limit: ClusterLimit | None = None
 
     @property
     def heading(self) -> str:

@@ -84,6 +84,7 @@ class _EvidenceBuilder:
     baseline_from_s: dict[str, float] = field(default_factory=dict)
     objectives: Mapping[str, Objective] = field(default_factory=dict)
     is_probe_planned: bool = False
+    etcd_members: tuple[str, ...] = ()
     rules_version: int = 1
     anchor_unix_s: float = 0.0
 
@@ -97,6 +98,7 @@ class _EvidenceBuilder:
         isolation = records.get_mapping(record.data, "storage_apart")
         self.storage_isolation = {host: records.get_text(isolation, host) for host in isolation}
         self.workers_only = record.data.get("workers_only") is True
+        self.etcd_members = records.parse_etcd_members(record.data)
         self.ramps = parse_ramps(record.data)
         self.objectives = records.parse_objectives(record.data)
         self.is_probe_planned = bool(records.get_number(record.data, "probe_rate_per_s"))
@@ -301,6 +303,7 @@ def _build_phase_evidence(
         anchor_unix_s=builder.anchor_unix_s,
         is_probe_planned=builder.is_probe_planned,
         trials=tuple(builder.trials.get(name, ())),
+        etcd_members=builder.etcd_members,
         has_probe_writes=name in builder.probe_write_phases,
     )
 

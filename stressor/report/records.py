@@ -46,6 +46,7 @@ from stressor.report import legacy_text
 from stressor.report.model import (
     BreachFact,
     CapacityLine,
+    ClusterLimit,
     Fix,
     GateFact,
     Headline,
@@ -57,6 +58,7 @@ from stressor.report.model import (
     ResultFact,
     UnmeasuredFact,
 )
+from stressor.signals.etcd import DB_SIZE_SIGNAL
 from stressor.workloads.base.analysis import decode_record
 
 T = TypeVar("T")
@@ -303,6 +305,7 @@ def parse_headline(data: RecordData) -> Headline | None:
         expected_misses=get_text(data, "expected_misses"),
         idle=get_text(data, "idle"),
         safety=get_text(data, "safety"),
+        cluster_limit=_try_decode(ClusterLimit, get_mapping(data, "cluster_limit")),
         next_command=get_text(data, "next_command"),
     )
 
@@ -332,7 +335,8 @@ def parse_operator_stop(value: str | None) -> OperatorStop | None:
 def _parse_capacity_line(data: RecordData) -> CapacityLine:
     phase, resource, amount, detail = (get_text(data, key) for key in ("phase", "resource", "amount", "detail"))
     verdict = _parse_verdict(get_text(data, "verdict"))
-    return CapacityLine(phase, resource, verdict, amount, detail, get_text(data, "evidence"), get_text(data, "command"))
+    evidence, command, note = (get_text(data, key) for key in ("evidence", "command", "note"))
+    return CapacityLine(phase, resource, verdict, amount, detail, evidence, command, note)
 
 
 def parse_skipped_phase(data: RecordData) -> SkipPhase:
@@ -434,6 +438,11 @@ def _parse_verdict(value: str) -> Verdict:
 
 DEFAULT_PERIOD_S = 1.0
 """For a signal without a period in the plan; that of the fastest signals."""
+
+
+def parse_etcd_members(plan: RecordData) -> tuple[str, ...]:
+    """Return the cluster's watched etcd members. The database size is the one etcd signal without bystanders."""
+    return get_texts(get_mapping(plan, "sources"), DB_SIZE_SIGNAL)
 
 
 def parse_plan(data: RecordData) -> Plan:

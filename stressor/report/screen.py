@@ -2,6 +2,7 @@
 
 Lists are shortened until the report fits, and say how much they leave out. Overrides and unproven hosts are the last
 to be shortened (I12). If that is not enough, the longest rows lose their last lines. No row is dropped.
+Only the causes of a capacity run's limits are never shortened, and may add lines.
 """
 
 from collections import Counter
@@ -27,6 +28,7 @@ from stressor.report.headline import build_headline
 from stressor.report.headline_requests import MAX_MISS_SENTENCES, describe_phase_misses, has_light_load
 from stressor.report.headline_text import (
     format_capacity,
+    render_cluster_limit,
     render_fix,
     render_limits,
     render_resource,
@@ -64,7 +66,8 @@ def render_screen_report(report: RunReport) -> str:
     warning_texts = _describe_warnings(report)
     misses = _Section(partial(_render_misses, phases), MAX_MISS_SENTENCES)
     answers = _Section(partial(_render_answers, headline, phases), len(headline.capacities))
-    limits = _Section(partial(render_limits, headline.limits), 2 * len(headline.limits))
+    cluster_limit, limits = render_cluster_limit(headline), render_limits(headline.limits)
+    cause_rows = (cluster_limit, limits)
     soak = _Section(partial(_render_first, "SOAK", headline.soak), len(headline.soak))
     warnings = _Section(partial(_render_first, "WARNING", warning_texts), min(3, len(warning_texts)))
     fixes = _Section(partial(_render_fixes, headline, phases), len(headline.fixes))
@@ -74,6 +77,7 @@ def render_screen_report(report: RunReport) -> str:
     resume = _Section(partial(_render_resume, report), 1)
     layout: list[_Section | list[str]] = [
         render_verdict(report),
+        cluster_limit,
         _render_title(headline),
         _render_run(report),
         misses,
@@ -99,25 +103,25 @@ def render_screen_report(report: RunReport) -> str:
     # Each entry says how far a list may be shortened before the next one is.
     cuts = [(resume, 0)]
     if headline.is_capacity:
-        cuts += [(warnings, 1), (limits, len(headline.limits)), (fixes, 1), (misses, 2), (warnings, 0), (limits, 0)]
+        cuts += [(warnings, 1), (fixes, 1), (misses, 2), (warnings, 0)]
     cuts += [(warnings, 1), (fixes, 1), (misses, 2), (soak, 2), (answers, 4), (warnings, 0), (soak, 1), (answers, 1)]
     cuts += [(fixes, 0), (answers, 0), (soak, 0), (misses, 0)]
     cuts += [(unproven, _FEW_HOSTS), (overrides, 1), (unproven, 1), (overrides, 0)]
     for section, minimum in cuts:
-        other_lines = _render_layout([block for block in layout if block is not section])
+        other_lines = _render_layout([block for block in layout if block is not section and block not in cause_rows])
         room = MAX_LINES - len(other_lines)
         while section.shown > minimum and len(_render_layout([section])) > room:
             section.shown -= 1
     rows = [_render_layout([block]) for block in layout]
-    return "\n".join(_fit_rows(rows)) + "\n"
+    _fit_rows([row for row in rows if row not in cause_rows])
+    return "\n".join(_render_layout(rows)) + "\n"
 
 
-def _fit_rows(rows: list[list[str]]) -> list[str]:
+def _fit_rows(rows: list[list[str]]) -> None:
     """Shorten the longest row until all fit. A command takes one line by then, so it stays whole."""
     while sum(map(len, rows)) > MAX_LINES:
         longest = max(rows, key=len)
         longest[:] = truncate_lines(longest, len(longest) - 1)
-    return [line for row in rows for line in row]
 
 
 def _render_layout(layout: Sequence[_Section | list[str]]) -> list[str]:
@@ -160,11 +164,11 @@ def _render_first(label: str, texts: Sequence[str], count: int) -> list[str]:
 
 
 def _render_resources(headline: Headline, count: int) -> list[str]:
-    """Every resource keeps a line. Those after the first `count` lose the rest."""
+    """Every resource keeps a line. Those after the first `count` lose the rest, unless it has etcd's fsyncs."""
     lines: list[str] = []
     for index, resource in enumerate(headline.capacities):
         rendered = render_resource(resource)
-        lines += rendered if index < count else truncate_lines(rendered, 1)
+        lines += rendered if index < count or resource.note else truncate_lines(rendered, 1)
     return lines
 
 

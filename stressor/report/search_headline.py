@@ -7,8 +7,10 @@ from stressor.common.request_results import RequestType
 from stressor.common.results import Capacity, PhaseResult
 from stressor.common.search_results import SearchSummary, TrialOutcome, TrialPurpose
 from stressor.common.text import format_name_list
+from stressor.common.units import format_duration, format_number
 from stressor.model import Verdict
 from stressor.objective.render import format_objective
+from stressor.report.bottleneck import FSYNC_GUIDELINE, describe_cluster_limit, describe_idle_fsyncs, find_cluster_limit
 from stressor.report.capacity import (
     build_capacity_line,
     format_amount,
@@ -18,7 +20,7 @@ from stressor.report.capacity import (
 )
 from stressor.report.model import CapacityLine, Fix, Headline, Outcome, RunReport, UnmeasuredFact
 from stressor.report.phase_progress import NOT_RUN, is_phase_pending
-from stressor.report.search_advice import AT_CEILING_CODE, LOWER_CEILING_CODE, NO_ANSWER_CODE
+from stressor.report.search_advice import GO_HIGHER_CODES, LOWER_CEILING_CODE, NO_ANSWER_CODE, OBSTACLE_CODE
 from stressor.report.search_phases import get_resource_name
 from stressor.report.search_text import (
     describe_confirmation,
@@ -30,6 +32,8 @@ from stressor.report.search_text import (
 from stressor.report.signal_text import describe_breach
 from stressor.report.stop_evidence import get_breach
 from stressor.workloads.base.search_result import FEW_POD_STARTS, FEW_REQUESTS
+from stressor.workloads.disk import spec as disk_spec
+from stressor.workloads.disk.search import SYNC_MEAN, SYNC_P99
 from stressor.workloads.registry import SOAK_KINDS
 
 NOT_MEASURED = "not measured"
@@ -51,6 +55,10 @@ def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[P
     """Return the headline with every resource listed, also those without an answer (I12)."""
     unmeasured = list_unmeasured(report)
     lines = [*map(build_resource_line, phases), *map(_build_unmeasured_line, unmeasured)]
+    kinds = [phase.kind for phase in phases] + [entry.kind for entry in unmeasured]
+    for index, kind in enumerate(kinds):
+        if kind == disk_spec.KIND:
+            lines[index] = replace(lines[index], note=describe_idle_fsyncs(report.idle_fsyncs))
     headline = replace(
         headline,
         is_capacity=True,
@@ -64,8 +72,10 @@ def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[P
         next_command=report.next_command,
     )
     if headline.outcome is Outcome.COMPLETED:
-        # Each resource has its own limit. Their sizes cannot be ranked.
-        return replace(headline, title=_describe_scope(phases, len(unmeasured)), bottleneck="")
+        limit = find_cluster_limit(phases, report.idle_fsyncs)
+        bottleneck = "" if limit is None else describe_cluster_limit(limit)
+        title = _describe_scope(phases, len(unmeasured))
+        return replace(headline, title=title, bottleneck=bottleneck, cluster_limit=limit)
     return replace(headline, sentences=_add_stopped_level(headline, report), bottleneck="")
 
 
@@ -85,12 +95,29 @@ def build_resource_line(phase: PhaseResult) -> CapacityLine:
             evidence += "; too few requests"
         if FEW_POD_STARTS in codes:
             evidence += "; too few pod starts to claim 99%"
-        command = next((finding.command for finding in phase.findings if finding.code == AT_CEILING_CODE), "")
+        for finding in phase.findings:
+            if finding.code == OBSTACLE_CODE:
+                evidence += f"; {finding.advice}"
+        command = next((finding.command for finding in phase.findings if finding.code in GO_HIGHER_CODES), "")
         return CapacityLine(phase.phase, capacity.resource, phase.verdict, amount, detail, evidence, command)
     unconfirmed = describe_unconfirmed(capacity, search)
     if capacity.carried is not None:
         unconfirmed = f"{format_amount(capacity.carried, capacity.unit)} held {search.confirmed_s:.0f} s"
-    return CapacityLine(phase.phase, capacity.resource, phase.verdict, "no answer", unconfirmed, _find_reason(phase))
+    detail = "; ".join(filter(None, (_describe_syncs(phase), unconfirmed)))
+    return CapacityLine(phase.phase, capacity.resource, phase.verdict, "no answer", detail, _find_reason(phase))
+
+
+def _describe_syncs(phase: PhaseResult) -> str:
+    """Give what a disk search without an answer did measure. fio is paced, so the rate follows from the latency."""
+    values = {measurement.name: measurement.value for measurement in phase.measurements}
+    mean_s, p99_s = values.get(SYNC_MEAN), values.get(SYNC_P99)
+    if not mean_s or p99_s is None:
+        return ""
+    rate = format_number(disk_spec.estimate_commits_per_s(mean_s), 3)
+    return (
+        f"a mean sync takes {format_duration(mean_s)}, which allows one writer {rate} syncs/s; "
+        f"p99 {format_duration(p99_s)} (etcd's {FSYNC_GUIDELINE})"
+    )
 
 
 def _build_line_without_search(phase: PhaseResult) -> CapacityLine:

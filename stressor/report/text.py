@@ -31,7 +31,7 @@ from stressor.model import ExcludedNode, Verdict
 from stressor.report.excluded_nodes import describe_exclusions
 from stressor.report.headline import build_headline, get_headline_tone
 from stressor.report.headline_requests import describe_phase_misses
-from stressor.report.headline_text import render_headline, render_rows
+from stressor.report.headline_text import render_cluster_limit, render_headline, render_rows
 from stressor.report.model import (
     BreachFact,
     GuardFact,
@@ -333,8 +333,10 @@ def render_run_summary(
     verdict_line = _render_final_verdict(finish, headline, colour=colour)
     is_capacity = headline is not None and headline.is_capacity
     yield RULE
-    if is_capacity:
+    if headline is not None and is_capacity:
         yield verdict_line
+        yield from render_cluster_limit(headline)
+        headline = replace(headline, bottleneck="")
     if headline is None:
         yield from render_rows("MISSED", misses)
     else:

@@ -152,7 +152,7 @@ def test_html_answer_at_a_ceiling_has_the_command_that_raises_it():
 
 
 @both_texts
-def test_seven_resources_with_long_texts_fit_one_screen(render):
+def test_seven_resources_with_long_texts_keep_every_cause_whole(render):
     report = build_search_report("limited")
     cpu = replace_search(report.phases[0], component="etcd's disk (fsync) on cp-1, cp-2, cp-3")
     phases = []
@@ -161,7 +161,9 @@ def test_seven_resources_with_long_texts_fit_one_screen(render):
         advice = Finding(Verdict.PASS, "a long finding " * 8, f"advice for {name} " * 6, code="node-eviction-config")
         phases.append(replace(cpu, phase=name.lower(), capacity=capacity, findings=(advice,)))
     text = render(replace(report, phases=tuple(phases)))
-    assert len(text.splitlines()) <= MAX_LINES
+    without_causes = re.sub(r"(?ms)^In phases.*?(?=^Result)|^LIMIT.*?(?=^SEARCH)", "", text)
+    assert len(without_causes.splitlines()) <= MAX_LINES
+    assert flatten(text).count(f"cp-3: {cpu.capacity.limited_by}") == 7
     assert text.count("confirmed for 24 s") == 7
 
 

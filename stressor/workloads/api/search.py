@@ -62,5 +62,6 @@ SEARCH = SearchSpec(
     build_limits=build_limits,
     achieved_metric=api_rate.OFFERED,
     is_rate=True,
+    is_write_rate=lambda params: spec.get_write_percent(params) > 0,
     complete_result=complete_result,
 )

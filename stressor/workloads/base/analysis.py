@@ -146,6 +146,7 @@ class PhaseEvidence:
     trials: tuple[SearchTrial, ...] = ()
     """Those of a capacity search, with its checks of the idle cluster."""
     has_probe_writes: bool = False
+    etcd_members: tuple[str, ...] = ()
     is_objective_written: bool = False
     """Whether `objective` is the phase's own, and not the default."""
 

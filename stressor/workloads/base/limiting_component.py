@@ -1,15 +1,16 @@
 """Name the component that limited a capacity search, where the recorded signals show it.
 
 A signal counts only if it was high in the trial that ended the search, and clearly higher than both at the confirmed
-level and without load. A missing reading shows nothing (I4). The result is evidence, not a proof of the cause.
+level and without load. Only etcd's disk can also limit a rate of writes by being slow all the time.
+A missing reading shows nothing (I4). The result is evidence, not a proof of the cause.
 """
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from statistics import median
+from statistics import median, median_low
 
 from stressor.common.request_results import RequestType
-from stressor.common.search_results import SearchTrial, TrialOutcome, TrialPurpose
+from stressor.common.search_results import SearchTrial, TrialOutcome, find_idle_check
 from stressor.common.text import format_name_list
 from stressor.objective.windows import count_requests
 from stressor.signals.apiserver_metrics import METRICS_PERIOD_S, THROTTLED_SIGNAL, compute_scrape_interval_s
@@ -31,9 +32,14 @@ SATURATED_WAIT_SHARE = 0.1
 """Of the objective's time. The bound on a saturating load's backlog keeps its requests at about twice this."""
 MIN_SERVER_MISSES = 3
 """Fewer misses can fall on one of three API servers by chance."""
+SLOW_FSYNC_S = 0.020
+"""A slower disk misses the 50 sequential writes a second that etcd's hardware guide requires of every cluster."""
+MIN_FSYNC_SHARE = 0.125
+"""Of the median write. A write can wait for four fsyncs: its own and the running one, on the leader and on a follower.
+Below this share, even four explain less than half of its time."""
 _MAX_NAMED_HOSTS = 3
 _ETCD_DISK, _ETCD_LEADER = "etcd's disk (fsync)", "etcd's leader"
-_MEMORY_PRESSURE, _IO_PRESSURE = "memory pressure", "I/O pressure"
+_CPU_PRESSURE, _MEMORY_PRESSURE, _IO_PRESSURE = "CPU pressure", "memory pressure", "I/O pressure"
 _FLOW_CONTROL = "API Priority and Fairness"
 
 
@@ -72,7 +78,7 @@ class _Comparison:
 # The fsync value is the etcd FAQ's limit for the p99. The others are our own choice, at or below the warning gates.
 _RULES = (
     _Rule(_ETCD_DISK, FSYNC_MEAN_SIGNAL, 0.010),
-    _Rule("CPU pressure", "psi_cpu_some_ratio", 0.4),
+    _Rule(_CPU_PRESSURE, "psi_cpu_some_ratio", 0.4),
     _Rule(_MEMORY_PRESSURE, "psi_memory_full_ratio", 0.1),
     _Rule(_IO_PRESSURE, "psi_io_full_ratio", 0.2),
     _Rule(f"{_FLOW_CONTROL} (429 responses)", THROTTLED_SIGNAL, 5.0, is_scraped=True),
@@ -95,10 +101,11 @@ class LimitingComponent:
     includes_etcd: bool = False
     advice: str = ""
     """What to do if even the lowest level was too much, where a kind of load knows better than "check it"."""
+    etcd_fsync_s: float | None = None
 
 
 def find_limiting_component(
-    phase: PhaseEvidence, limit: SearchTrial | None, confirmed: SearchTrial | None
+    phase: PhaseEvidence, limit: SearchTrial | None, confirmed: SearchTrial | None, *, is_write_rate: bool = False
 ) -> LimitingComponent:
     """Name every component that the signals show in the trial `limit`.
 
@@ -123,8 +130,39 @@ def find_limiting_component(
         hosts_by_component[f"the admission webhook {webhook}"] = []
     if limit in tries and (server := _find_only_failing_server(phase, limit)):
         hosts_by_component["the API server"] = [server]
+    fsyncs_s = _measure_fsyncs(phase, _get_limit_window(phase, limit))
+    # Pressure rises with any load. Every other component explains the limit better than a disk that did not change.
+    is_unexplained = hosts_by_component.keys() <= {_CPU_PRESSURE, _IO_PRESSURE}
+    if is_write_rate and is_unexplained and _is_disk_always_slow(phase, fsyncs_s):
+        hosts_by_component = {_ETCD_DISK: [], **hosts_by_component}
+    fsync_s = max(fsyncs_s.values(), default=None) if _ETCD_DISK in hosts_by_component else None
     includes_etcd = _ETCD_DISK in hosts_by_component or _ETCD_LEADER in hosts_by_component
-    return LimitingComponent(tuple(_describe_components(hosts_by_component)), includes_etcd)
+    return LimitingComponent(tuple(_describe_components(hosts_by_component)), includes_etcd, etcd_fsync_s=fsync_s)
+
+
+def _measure_fsyncs(phase: PhaseEvidence, window: TimeWindow) -> dict[str, float]:
+    """Return the median of each member's mean fsync times, which one slow fsync does not move."""
+    fsyncs_s = {}
+    for series in phase.get_series(FSYNC_MEAN_SIGNAL):
+        if series.source in phase.etcd_members and (values := series.get_values(window)):
+            fsyncs_s[series.source] = median_low(values)
+    return fsyncs_s
+
+
+def _is_disk_always_slow(phase: PhaseEvidence, at_limit_s: dict[str, float]) -> bool:
+    """Return whether every quorum has a member whose fsyncs are slow, and a large part of a write's time.
+
+    The write is that of the idle cluster: at the limit, its time is mostly the queue of the load.
+    """
+    idle = find_idle_check(phase.trials)
+    if idle is None or idle.p50_s is None or not phase.has_probe_writes or not phase.etcd_members:
+        return False
+    slow_members = 0
+    for member, idle_s in _measure_fsyncs(phase, TimeWindow(idle.from_s, idle.to_s)).items():
+        is_slow = member in at_limit_s and min(idle_s, at_limit_s[member]) > SLOW_FSYNC_S
+        if is_slow and idle_s >= MIN_FSYNC_SHARE * idle.p50_s:
+            slow_members += 1
+    return slow_members >= len(phase.etcd_members) / 2
 
 
 def _is_at_limit(trial: SearchTrial) -> bool:
@@ -178,10 +216,10 @@ def _get_limit_window(phase: PhaseEvidence, limit: SearchTrial) -> TimeWindow:
 
 def _list_reference_windows(phase: PhaseEvidence, confirmed: SearchTrial | None) -> list[TimeWindow]:
     """Return the times to compare with. There are none if the idle cluster's check is missing."""
-    idle_checks = [trial for trial in phase.trials if trial.purpose is TrialPurpose.IDLE_BEFORE and trial.is_good]
-    if not idle_checks:
+    idle_check = find_idle_check(phase.trials)
+    if idle_check is None:
         return []
-    trials = [idle_checks[-1]] if confirmed is None else [idle_checks[-1], confirmed]
+    trials = [idle_check] if confirmed is None else [idle_check, confirmed]
     return [TimeWindow(trial.from_s, trial.to_s) for trial in trials]
 
 

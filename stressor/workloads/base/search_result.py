@@ -5,6 +5,7 @@ The controller's rule has already chosen the answer (I9). It stands only if the 
 
 from collections.abc import Sequence
 from dataclasses import replace
+from typing import cast
 
 from stressor.common.request_results import RequestType
 from stressor.common.results import Capacity, CurveGap, CurvePoint, Finding, Measurement, PhaseResult
@@ -25,6 +26,7 @@ from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.base.limiting_component import LimitingComponent, find_limiting_component
 from stressor.workloads.base.requests import describe_first_outage, describe_outage_during
 from stressor.workloads.base.search_spec import SearchSpec
+from stressor.workloads.base.spec import Params
 
 SEARCH_SOURCE = "capacity search"
 BELOW_LOWEST_LEVEL = "capacity-below-lowest-level"
@@ -76,9 +78,10 @@ def _find_component(phase: PhaseEvidence, spec: SearchSpec) -> LimitingComponent
     if _is_limit_one_disturbance(phase):
         return LimitingComponent()
     confirmed = next(iter(list_confirmations(phase)), None)
-    from_signals = find_limiting_component(phase, find_limit_trial(phase), confirmed)
+    is_write_rate = spec.is_write_rate(cast(Params, phase.steps[0].params))
+    from_signals = find_limiting_component(phase, find_limit_trial(phase), confirmed, is_write_rate=is_write_rate)
     from_load = spec.find_component(phase)
-    return LimitingComponent((*from_load.names, *from_signals.names), from_signals.includes_etcd, from_load.advice)
+    return replace(from_signals, names=(*from_load.names, *from_signals.names), advice=from_load.advice)
 
 
 def set_scope(result: PhaseResult, scope: str) -> PhaseResult:
@@ -91,7 +94,7 @@ def _set_component(result: PhaseResult, component: LimitingComponent) -> PhaseRe
     assert result.capacity is not None
     assert result.capacity.search is not None
     names = "; ".join(component.names)
-    summary = replace(result.capacity.search, component=names)
+    summary = replace(result.capacity.search, component=names, etcd_fsync_s=component.etcd_fsync_s)
     if component.includes_etcd:
         advice = f"run `stressor diagnose` to check what limited it ({names}), then measure again"
     else:

@@ -42,6 +42,8 @@ class SearchSpec:
     """Returns the `load_budget` of a search that planning gave none."""
     count_confirm_steps: Callable[[float, float], int] = lambda amount, hold_s: 1
     """Returns how many holds confirm an amount, if the load's own objective needs more samples than one gives."""
+    is_write_rate: Callable[[Params], bool] = lambda params: False
+    """Returns whether the load is a rate of requests of which some wait for etcd's commits."""
     find_component: Callable[[PhaseEvidence], LimitingComponent] = lambda phase: LimitingComponent()
     """Returns the limit that the load's own results show. It is named before those that the signals show."""
     complete_result: Callable[[PhaseEvidence, PhaseResult], PhaseResult] = lambda phase, result: result

@@ -7,7 +7,7 @@ even on a device that would serve more writers in parallel.
 from collections.abc import Iterator
 from dataclasses import replace
 
-from stressor.common.results import PhaseResult
+from stressor.common.results import Measurement, PhaseResult
 from stressor.common.search_results import SearchTrial, TrialOutcome
 from stressor.common.series_names import format_step_reason
 from stressor.common.text import format_name_list
@@ -24,7 +24,8 @@ from stressor.workloads.disk.fio import SYNC_TAIL_METRIC
 
 MIN_WAITING_SHARE = 0.7
 """A writer that spends this share of its time in syncs is held back by the disk, and not by a lack of CPU."""
-_IOPS_METRIC = "write_iops"
+SYNC_MEAN, SYNC_P99 = "sync_mean_s", "sync_p99_s"
+_IOPS_METRIC, _MEAN_METRIC = "write_iops", "fdatasync_mean_s"
 _DEFAULT_START, _DEFAULT_CEILING = 20, 1000
 # Too low a rate is a miss, not a shortfall: fio falls behind because the disk does.
 _LIMITS = (
@@ -58,7 +59,27 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     if error := _describe_io_error(phase):
         # The controller counts a failed load as a miss, but a full or broken disk says nothing about its speed.
         return withdraw_answer(result, error)
+    if result.verdict is not Verdict.PASS:
+        return replace(result, measurements=(*result.measurements, *_measure_syncs(phase)))
     return result
+
+
+def _measure_syncs(phase: PhaseEvidence) -> tuple[Measurement, ...]:
+    """Return the slowest node's sync latency in the last step in which fio finished. Killed load reports none."""
+    for step in reversed(phase.steps):
+        loads = []
+        for load in step.results:
+            if load.verdict is Verdict.PASS and load.metrics.get(_MEAN_METRIC) and SYNC_TAIL_METRIC in load.metrics:
+                loads.append(load)
+        if not loads:
+            continue
+        slowest = max(loads, key=lambda load: load.metrics[SYNC_TAIL_METRIC])
+        source, count = f"fio on {slowest.node}", round(slowest.metrics.get("fdatasync_count", 0)) or None
+        return (
+            Measurement(SYNC_MEAN, slowest.metrics[_MEAN_METRIC], source, count),
+            Measurement(SYNC_P99, slowest.metrics[SYNC_TAIL_METRIC], source, count),
+        )
+    return ()
 
 
 def find_slow_disk(phase: PhaseEvidence) -> LimitingComponent:
@@ -93,7 +114,7 @@ def _is_limited_by_disk(load: LoadResult, offered_iops: float) -> bool:
     if load.metrics.get(SYNC_TAIL_METRIC, 0.0) > spec.ETCD_FSYNC_P99_LIMIT_S:
         return True
     iops = load.metrics.get(_IOPS_METRIC, 0.0)
-    waiting_share = iops * load.metrics.get("fdatasync_mean_s", 0.0)
+    waiting_share = iops * load.metrics.get(_MEAN_METRIC, 0.0)
     return iops < MIN_IOPS_RATIO * offered_iops and waiting_share >= MIN_WAITING_SHARE
 
 

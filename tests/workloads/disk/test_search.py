@@ -6,9 +6,20 @@ import pytest
 
 from stressor.common.search_results import SearchTrial, TrialOutcome
 from stressor.controller.capacity_rule import NextTrial, choose_next_trial
+from stressor.controller.gate_margin import build_margin_monitors, check_margins
 from stressor.errors import ConfigError
 from stressor.inventory.schema import load_inventory
-from stressor.model import DEFAULT_OBJECTIVE, Comparison, GateAction, LoadResult, RampStop, RampStopReason, Verdict
+from stressor.model import (
+    DEFAULT_OBJECTIVE,
+    Comparison,
+    GateAction,
+    LoadResult,
+    RampStop,
+    RampStopReason,
+    Sample,
+    Verdict,
+)
+from stressor.report.search_headline import build_resource_line
 from stressor.workloads.base.search_result import find_limit_trial
 from stressor.workloads.disk import fio, search, spec
 from stressor.workloads.registry import evaluate_phase
@@ -100,6 +111,20 @@ def test_disk_that_is_slow_at_the_lowest_level_fails_with_advice():
     assert "faster" in result.findings[0].advice
 
 
+@pytest.mark.parametrize("ceiling", [10, 50, 1000])
+def test_slow_disk_fails_with_its_latency_and_rate(plan_phase, ceiling):  # noqa: F811
+    ramp = plan_phase(f"{PHASE}, ramp: {{to: {ceiling}}}")[1].ramps["disk"]
+    trials = []
+    while isinstance(choice := choose_next_trial(ramp, 120.0, trials), NextTrial):
+        offered = ramp.levels[choice.level].value
+        trials.append(SearchTrial(choice.purpose, choice.level, offered, TrialOutcome.MISSED, step=LIMIT_STEP))
+    phase = replace(set_limit_result(SEARCH, trials[-1].value, 0.043, 0.061), ramp_stop=choice)
+    killed = LoadResult("w1", Verdict.UNKNOWN, {})
+    line = build_resource_line(evaluate_phase(change_step(phase, LIMIT_STEP + 1, results=(killed,))))
+    assert line.verdict is Verdict.FAIL
+    assert "43 ms, which allows one writer 23.3 syncs/s; p99 61 ms (etcd's guideline: p99 < 10 ms)" in line.detail
+
+
 def test_slow_disk_does_not_hide_a_leader_change():
     stop = RampStop(RampStopReason.BRACKETED, "sync p99", None, LIMIT_STEP)
     phase = replace(set_limit_result(SEARCH, 300, 0.001, 0.04), ramp_stop=stop)
@@ -115,3 +140,13 @@ def test_io_error_is_no_limit():
     result = evaluate_phase(change_step(SEARCH, LIMIT_STEP, results=(failed,)))
     assert (result.verdict, result.capacity.carried, result.measurements) == (Verdict.UNKNOWN, None, ())
     assert "the storage is full" in result.reasons[0]
+
+
+@pytest.mark.parametrize(("idle_p99_s", "is_ended"), [(0.064, False), (0.008, True)])
+def test_etcd_that_is_slow_at_idle_lets_fio_finish(plan_phase, idle_p99_s, is_ended):  # noqa: F811
+    plan, signal = plan_phase(f"{PHASE}, ramp: true")[1], spec.DISK_GATES[0].signal
+    plan = replace(plan, sources={signal: ("cp",)})
+    margins = build_margin_monitors(plan, plan.steps[0], (), {(signal, "cp"): (idle_p99_s,)})
+    for second in range(1, 16):
+        margins, reached = check_margins(margins, Sample(float(second), signal, "cp", 0.064, 200))
+    assert (reached is not None) is is_ended

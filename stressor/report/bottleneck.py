@@ -1,0 +1,110 @@
+"""What limits the cluster in a capacity run, and etcd's fsync time without load."""
+
+from collections import Counter, defaultdict
+from collections.abc import Sequence
+from dataclasses import replace
+from statistics import median_high
+
+from stressor.common.request_results import RequestType
+from stressor.common.results import PhaseResult
+from stressor.common.search_results import SearchSummary, find_idle_check
+from stressor.common.text import format_name_list
+from stressor.common.units import format_duration
+from stressor.journal.reader import Journal
+from stressor.journal.records import RecordKind
+from stressor.model import Verdict
+from stressor.report import records
+from stressor.report.model import ClusterLimit, IdleFsyncFact
+from stressor.report.search_text import get_search
+from stressor.workloads.base.analysis import FSYNC_MEAN_SIGNAL
+from stressor.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
+
+FSYNC_GUIDELINE = f"guideline: p99 < {format_duration(ETCD_FSYNC_P99_LIMIT_S)}"
+
+
+def measure_idle_fsyncs(journal: Journal) -> tuple[IdleFsyncFact, ...]:
+    """Return the mean of each etcd member's fsyncs before the run's first load."""
+    members: tuple[str, ...] = ()
+    counts: Counter[str] = Counter()
+    totals_s: defaultdict[str, float] = defaultdict(float)
+    for record in journal.filter_records((RecordKind.PLAN, RecordKind.START_LOAD, RecordKind.SAMPLE_TAKEN)):
+        if record.kind == RecordKind.START_LOAD:
+            break
+        if record.kind == RecordKind.PLAN:
+            members = records.parse_etcd_members(record.data)
+        sample = records.get_mapping(record.data, "sample")
+        mean_s, count = records.get_number(sample, "value"), records.get_int(sample, "n")
+        if sample.get("signal") == FSYNC_MEAN_SIGNAL and mean_s is not None and count:
+            source = records.get_text(sample, "source")
+            counts[source] += count
+            totals_s[source] += mean_s * count
+    facts = []
+    for member in members:
+        mean_s = totals_s[member] / counts[member] if counts[member] else None
+        facts.append(IdleFsyncFact(member, mean_s, counts[member]))
+    return tuple(facts)
+
+
+def describe_idle_fsyncs(fsyncs: Sequence[IdleFsyncFact]) -> str:
+    """Give the range of the members' means, and name the members without one (I4)."""
+    means_s = [fsync.mean_s for fsync in fsyncs if fsync.mean_s is not None]
+    if not means_s:
+        return "etcd's idle fsync time is unknown"
+    fastest, slowest = format_duration(min(means_s)), format_duration(max(means_s))
+    times = slowest if fastest == slowest else f"{fastest} to {slowest}"
+    text = f"etcd's idle fsync: mean {times} ({FSYNC_GUIDELINE})"
+    if unknown := [fsync.member for fsync in fsyncs if fsync.mean_s is None]:
+        text += f"; unknown on {format_name_list(unknown)}"
+    return text
+
+
+def find_cluster_limit(phases: Sequence[PhaseResult], fsyncs: Sequence[IdleFsyncFact]) -> ClusterLimit | None:
+    """Return etcd's disk if it limited any search, because every write waits for it.
+
+    The limits of different resources cannot be ranked, so any other component must explain all of them (I12).
+    """
+    limited = [phase for phase in phases if _has_met_limit(phase)]
+    components = set()
+    for phase in limited:
+        search = get_search(phase)
+        if search is None or search.etcd_fsync_s is None:
+            components.add(search.component if search else "")
+        elif search.etcd_fsync_s > ETCD_FSYNC_P99_LIMIT_S:
+            return _build_disk_limit(phase.phase, search, fsyncs)
+        else:
+            components.add("")  # A few slow fsyncs, or a bystander's, ended this search. The cluster's disks are fast.
+    if len(components) != 1 or "" in components:
+        return None
+    return ClusterLimit(components.pop(), tuple(phase.phase for phase in limited))
+
+
+def _has_met_limit(phase: PhaseResult) -> bool:
+    if phase.verdict is Verdict.PASS:
+        return phase.capacity is not None and phase.capacity.exceeded is not None
+    return phase.verdict is Verdict.FAIL
+
+
+def _build_disk_limit(phase: str, search: SearchSummary, fsyncs: Sequence[IdleFsyncFact]) -> ClusterLimit:
+    limit = ClusterLimit(search.component, (phase,), search.etcd_fsync_s)
+    means_s = [fsync.mean_s for fsync in fsyncs if fsync.mean_s is not None]
+    if not means_s:
+        return limit
+    idle_check = find_idle_check(search.trials)
+    write_s = idle_check.p50_s if idle_check and search.judged is RequestType.WRITES else None
+    # A commit waits for a majority, and so for the median member.
+    return replace(limit, idle_fsync_s=median_high(means_s), idle_write_s=write_s)
+
+
+def describe_cluster_limit(limit: ClusterLimit) -> str:
+    """Describe the limit in one sentence. It names its phases, because other resources may have other limits."""
+    phases = f"{'phase' if len(limit.phases) == 1 else 'phases'} {format_name_list(limit.phases)}"
+    if limit.idle_fsync_s is not None and limit.idle_fsync_s > ETCD_FSYNC_P99_LIMIT_S:
+        text = f"etcd's disk limits this cluster's writes ({phases}): even at idle, a mean fsync takes "
+        text += f"{format_duration(limit.idle_fsync_s)} ({FSYNC_GUIDELINE})"
+        if limit.idle_write_s is not None and limit.idle_write_s >= limit.idle_fsync_s:
+            text += f", {limit.idle_fsync_s / limit.idle_write_s:.0%} of a median write"
+        return f"{text}."
+    text = f"In {phases}, this cluster is limited by {limit.component}"
+    if limit.fsync_s is not None:
+        text += f": at the limit, a mean fsync took {format_duration(limit.fsync_s)} ({FSYNC_GUIDELINE})"
+    return f"{text}."

@@ -1,0 +1,116 @@
+"""The sentence on what limits the cluster, and the fsync times in the Disk row."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from stressor.common.results import PhaseResult
+from stressor.common.search_results import TrialOutcome
+from stressor.journal.records import JournalRecord, RecordKind
+from stressor.model import RampStop, RampStopReason, Verdict
+from stressor.report.builder import build_report
+from stressor.report.capacity import find_first_bottleneck
+from stressor.report.headline import build_headline
+from stressor.report.html import render as html
+from stressor.report.json import render_json_report
+from stressor.report.markdown import render_markdown_report
+from stressor.report.model import IdleFsyncFact
+from stressor.report.screen import render_screen_report
+from stressor.workloads.registry import evaluate_phase
+from tests.report.test_search_report import flatten, render_summary
+from tests.support.search_evidence import LIMIT_STEP, add_series, build_search, change_trial
+from tests.support.search_runs import NO_DISK, build_search_journal, build_search_report, list_records, replace_search
+
+FSYNC, MEMBERS = "etcd_wal_fsync_mean_s", ("cp-a", "cp-b", "cp-c")
+SLOW, FAST = (0.043, 0.043, 0.043), (0.003, 0.003, 0.003)
+MARGIN = {"outcome": TrialOutcome.MARGIN, "margin_signal": "etcd_wal_fsync_p99_s"}
+ENDS = {"miss": {}, "saturation": {"outcome": TrialOutcome.GOOD, "is_saturated": True}, "margin": MARGIN}
+FIGURES = "even at idle, a mean fsync takes 43 ms (guideline: p99 < 10 ms), 33% of a median write."
+
+
+def build_api_search(fsyncs_s=SLOW, write_s=0.13, lists="60%"):
+    phase = build_search("api", params={"lists": lists})
+    trials = tuple(replace(trial, p50_s=write_s) for trial in phase.trials)
+    phase = replace(phase, phase="api", trials=trials, etcd_members=MEMBERS)
+    for member, fsync_s in zip(MEMBERS, fsyncs_s, strict=True):
+        phase = add_series(phase, FSYNC, member, fsync_s)
+    return add_series(phase, FSYNC, "bystander", 0.05)
+
+
+def build_run(api, *others):
+    fsyncs = tuple(IdleFsyncFact(member, api.series[FSYNC, member].values[0], 100) for member in MEMBERS)
+    return replace(build_search_report("limited"), phases=(*others, evaluate_phase(api)), idle_fsyncs=fsyncs)
+
+
+@pytest.mark.parametrize("end", ENDS)
+def test_disk_that_is_always_slow_is_named_under_the_verdict(end, monkeypatch):
+    pods = replace_search(build_search_report("limited").phases[0], component="kubelet")
+    overlay = PhaseResult("network", "network", Verdict.FAIL, "6% of host throughput")
+    report = build_run(change_trial(build_api_search(), LIMIT_STEP, **ENDS[end]), pods, overlay)
+    sentence = f"etcd's disk limits this cluster's writes (phase api): {FIGURES}"
+    for text in (render_screen_report(report), render_summary(report)):
+        assert f"exit code 0 {sentence} Result:" in flatten(text)
+        assert text.count("disk limits") == 1
+    assert render_markdown_report(report).splitlines()[2] == sentence.replace("<", r"\<")
+    limit = json.loads(render_json_report(report))["headline"]["cluster_limit"]
+    assert (limit["component"], limit["phases"], limit["idle_fsync_s"]) == ("etcd's disk (fsync)", ["api"], 0.043)
+    monkeypatch.setattr(html, "build_headline", lambda _: build_headline(report))
+    page = html.render_html_report(build_search_journal("limited"))
+    assert "disk limits" in page.split('id="headline"')[1].split("</section>")[0]
+
+
+CONTROLS = {
+    "fast disk": build_api_search(FAST, write_s=0.014),
+    "margin on a fast disk": change_trial(build_api_search(FAST), LIMIT_STEP, **MARGIN),
+    "one slow fsync": change_trial(build_api_search(), LIMIT_STEP, is_transient=True, **MARGIN),
+    "fast quorum": build_api_search((0.003, 0.003, 0.043)),
+    "unknown fsyncs": build_api_search((None, None, 0.043)),
+    "writes wait for something else": build_api_search(write_s=0.45),
+    "only reads": build_api_search(lists="90%"),
+    "ceiling": replace(build_api_search(), ramp_stop=RampStop(RampStopReason.CEILING, "", 1)),
+}
+
+
+@pytest.mark.parametrize("control", CONTROLS)
+def test_nothing_is_named_without_evidence(control):
+    headline = build_headline(build_run(CONTROLS[control]))
+    assert (headline.bottleneck, headline.cluster_limit) == ("", None)
+
+
+def test_other_component_is_named_only_if_it_explains_every_limit():
+    throttled = add_series(build_api_search(), "apiserver_throttled_count", "cp-a", 0.0, 0.0, 40.0)
+    assert "limited by API Priority and Fairness" in build_headline(build_run(throttled)).bottleneck
+    assert build_headline(build_run(throttled, build_search_report("limited").phases[0])).bottleneck == ""
+
+
+def test_disk_that_slows_under_load_has_its_time_at_the_limit():
+    phase = add_series(build_api_search(FAST), FSYNC, "cp-a", 0.003, 0.003, 0.06)
+    assert "on cp-a: at the limit, a mean fsync took 60 ms" in build_headline(build_run(phase)).bottleneck
+
+
+def build_sample(source, mean_s, count):
+    sample = {"at_s": 0.0, "signal": FSYNC, "source": source, "value": mean_s, "n": count}
+    return JournalRecord(0.0, RecordKind.SAMPLE_TAKEN, {"sample": sample})
+
+
+def test_refused_disk_has_the_members_weighted_idle_fsync_time():
+    rules, plan, *others = list_records("reads")
+    plan = replace(plan, data={**plan.data, "sources": {"etcd_db_size_bytes": ["a", "b"]}})
+    idle = [("a", 0.04, 9), ("a", 0.07, 1), ("b", None, None), ("bystander", 0.5, 10)]
+    after_load = replace(build_sample("a", 0.9, 100), t=others[-1].t)
+    records = [rules, plan, *(build_sample(*sample) for sample in idle), *others, after_load]
+    journal = build_search_journal("reads", unmeasured=[NO_DISK], records=records)
+    report = build_report(journal)
+    texts = (render_screen_report(report), render_summary(report), render_markdown_report(report))
+    for text in map(flatten, (*texts, html.render_html_report(journal))):
+        assert "idle fsync: mean 43 ms (guideline" in text
+        assert "unknown on b" in text
+    assert "etcd's idle fsync time is unknown" in render_screen_report(replace(report, idle_fsyncs=()))
+
+
+@pytest.mark.parametrize(("kind", "cell"), [("density", "pod slots, at 110 pods"), ("network", "cause unknown")])
+def test_phase_that_met_no_limit_is_no_bottleneck(kind, cell):
+    phase = PhaseResult(kind, kind, Verdict.PASS, "measured", bottleneck=cell)
+    assert find_first_bottleneck([phase]) == "none found at the loads tested"
+    assert find_first_bottleneck([replace(phase, verdict=Verdict.FAIL)]).endswith(f"(phase {kind})")
