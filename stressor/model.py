@@ -106,6 +106,7 @@ class Route:
         "election_timeout_s",
         "lacks_tls_client",
         "discovered_fields",
+        "internal_ip",
     ]
 )
 @dataclass(frozen=True, slots=True)
@@ -121,6 +122,7 @@ class Host:
     `etcd_ca_file`, `etcd_cert_file` and `etcd_key_file` are the paths on the host for an https `etcd_metrics_url`.
     `election_timeout_s` is that of the host's etcd. `lacks_tls_client` means that its guard cannot read an https URL.
     `discovered_fields` names the fields whose values were read from the host and not from the inventory.
+    `internal_ip` is the node's InternalIP, if `apiserver_url` has another address.
     """
 
     name: str
@@ -147,6 +149,7 @@ class Host:
     election_timeout_s: float | None = None
     lacks_tls_client: bool = False
     discovered_fields: tuple[str, ...] = ()
+    internal_ip: str | None = None
 
     @property
     def is_dedicated_etcd(self) -> bool:
@@ -154,9 +157,20 @@ class Host:
         return self.roles == {Role.ETCD}
 
 
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class Taint:
+    """A taint of a Kubernetes node."""
+
+    key: str
+    effect: str
+    value: str = ""
+
+
 class ExclusionReason(StrEnum):
     """Why placement by role passes over a node. NODE_CONDITION: it has a taint such as disk-pressure. DEPARTED: the API
-    does not list it. UNKNOWN: a journal has a reason that this version does not know."""
+    does not list it. TAINTED: it has other taints, so only phases that tolerate them choose it.
+    UNKNOWN: a journal has a reason that this version does not know."""
 
     OPERATOR = "operator"
     DEPARTED = "departed"
@@ -164,16 +178,18 @@ class ExclusionReason(StrEnum):
     NOT_READY = "not_ready"
     CORDONED = "cordoned"
     NODE_CONDITION = "node_condition"
+    TAINTED = "tainted"
     UNKNOWN = "unknown"
 
 
-@wire.names()
+@wire.names(optional=["taints"])
 @dataclass(frozen=True, slots=True)
 class ExcludedNode:
     """A node that placement by role passes over. `name` is its inventory name, if it has one."""
 
     name: str
     reason: ExclusionReason
+    taints: tuple[Taint, ...] = ()
 
 
 @wire.names()
@@ -315,15 +331,6 @@ class Breach:
     value: float | None
     since_s: float
     stale: bool = False
-
-
-@dataclass(frozen=True, slots=True)
-class Taint:
-    """A taint of a Kubernetes node."""
-
-    key: str
-    effect: str
-    value: str = ""
 
 
 @wire.names()
@@ -625,7 +632,7 @@ class Phase:
 
     `tolerations` apply to every Job. The Jobs on `control_plane_nodes` also tolerate the control-plane taints.
 
-    `objective` is None unless the phase sets one. `pinned_params` were given with --set, so no level replaces them.
+    `objective` is None unless the phase sets one. `pinned_params` are the operator's, so planning keeps them.
     A phase that `is_optional` is left out where it cannot run safely.
     `max_steps` and `max_warm_up_s` come from a saved plan, whose steps the phase must not exceed.
     """

@@ -12,6 +12,7 @@ _REASON_TEXTS = {
     ExclusionReason.NOT_READY: "NotReady",
     ExclusionReason.CORDONED: "cordoned",
     ExclusionReason.NODE_CONDITION: "tainted by a node condition",
+    ExclusionReason.TAINTED: "taint not tolerated",
     ExclusionReason.UNKNOWN: "reason unknown",
 }
 

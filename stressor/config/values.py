@@ -219,6 +219,7 @@ HOST_VARIABLES: Mapping[str, ValueParser] = {
     "stressor_election_timeout": parse_timeout,
     "scratch_dir": parse_host_path,
     "apiserver_url": parse_url,
+    "stressor_internal_ip": parse_ip_address,
     "stressor_hypervisor": parse_text,
     "stressor_openstack_server": parse_server_id,
     "stressor_openstack_cloud": parse_plain_name,

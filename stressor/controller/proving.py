@@ -33,12 +33,19 @@ def begin_proving(state: RunState, at_s: float) -> Decision:
     if state.stage not in (Stage.APPEARING, Stage.LOADING):
         return state, ()
     verdict = merge_verdicts(_downgrade_unseen_verdict(state, r.node, r.verdict) for r in state.finished)
-    state = replace(state, verdicts=(*state.verdicts, verdict), last_scan_s=at_s)
+    # Only the run's verdict excuses a missing reference. The wait for late pods and the proofs still apply (I5).
+    counted = Verdict.PASS if verdict is Verdict.UNKNOWN and _is_missing_reference(state) else verdict
+    state = replace(state, verdicts=(*state.verdicts, counted), last_scan_s=at_s)
     # A guard saw each node's first pod. A PASS means that the other pods produced output, so they ran too.
     # A step with paced pods can pass although some of them are still queued.
     if state.arrivals_until_s is None or (verdict is Verdict.PASS and not state.is_paced):
         return request_proofs(state, at_s)
     return replace(state.enter_stage(Stage.PROVING, at_s), proofs_since_s=at_s), ()
+
+
+def _is_missing_reference(state: RunState) -> bool:
+    is_missing = state.traits[state.step.kind].is_missing_reference
+    return is_missing is not None and is_missing(state.plan, state.step, state.finished)
 
 
 def _downgrade_unseen_verdict(state: RunState, node: str, verdict: Verdict) -> Verdict:

@@ -4,12 +4,12 @@ Each workload declares its traits, and a run passes them in beside its plan. The
 step would make every saved plan differ from the current one.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
 from stressor.controller.pod_schedule import PodSchedule
-from stressor.model import Step
+from stressor.model import LoadResult, Plan, Step
 
 
 class LoadOrigin(StrEnum):
@@ -32,6 +32,8 @@ class KindTraits:
     """Whether a step may run again, in a ramp or an extended hold. The kind's analysis must pool such steps."""
     schedule_pods: Callable[[Step], PodSchedule] | None = None
     """Set if a step's Jobs are created one after another, as the controller grants them (`pod_grants`)."""
+    is_missing_reference: Callable[[Plan, Step, Sequence[LoadResult]], bool] | None = None
+    """Whether a step with these results was only for comparison and could not run. Its phase can pass without it."""
 
 
 TraitsByKind = Mapping[str, KindTraits]

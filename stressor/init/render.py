@@ -444,6 +444,9 @@ def _render_host_guesses(draft: InventoryDraft, host: DraftHost) -> Iterator[str
             if host.apiserver_port is None:
                 yield from render_comment("A guess:", 6)
             yield from render_entry(6, "apiserver_url", url)
+    internal_ips = list(filter(is_ip_address, host.node.internal_ips)) if host.apiserver and host.node else []
+    if internal_ips and host.address not in internal_ips and "stressor_internal_ip" not in host.variables:
+        yield from render_entry(6, "stressor_internal_ip", internal_ips[0])
     defaults = _get_etcd_defaults(draft.distro)
     grouped = Role.CONTROL_PLANE in host.roles
     names = [n for n in defaults if _needs_guess(host, n) and not (grouped and _all_need_guess(draft, n))]

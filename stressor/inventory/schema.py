@@ -144,6 +144,7 @@ class _InventoryBuilder:
             scratch_dir=_to_optional_str(parsed.get("scratch_dir")),
             apiserver_url=_to_optional_str(parsed.get("apiserver_url")),
             fence=fence if isinstance(fence, tuple) else (),
+            internal_ip=_to_optional_str(parsed.get("stressor_internal_ip")),
             hypervisor=_to_optional_str(parsed.get("stressor_hypervisor")),
             fence_check=check if isinstance(check, tuple) else (),
             ceph_pools=pools.data,

@@ -3,12 +3,13 @@
 import http.client
 from collections.abc import Generator, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from typing import NamedTuple
 
 from stressor.common.concurrency import Deadline
 from stressor.errors import KubeError, RemoteError
 from stressor.kube.connection import ApiTarget, HttpsConnection
-from stressor.kube.model import KubeRefused
+from stressor.kube.model import KubeRefused, UntrustedServerError
 
 _BODY_LIMIT = 64 * 1024
 _CHUNK_BYTES = 64 * 1024
@@ -18,7 +19,7 @@ ACCESS_DENIED_STATUSES = frozenset({401, 403})
 
 
 class ReadyzResponse(NamedTuple):
-    """HTTP status, first 64 KiB of the body, and total duration of a /readyz request."""
+    """HTTP status, first 64 KiB of the body, and duration of a /readyz request without any wait for a credential."""
 
     status: int
     body: bytes
@@ -49,11 +50,26 @@ class HealthProbe:
         Raises KubeError if it is not complete within `deadline_s`, even if bytes are still arriving.
         """
         deadline = Deadline.after(deadline_s)
-        with self.__open_response("/readyz", deadline_s) as response:
+        # The time that a credential plugin takes is not the server's latency.
+        self.__target.credentials.source.get_credential(deadline_s)
+        credential_wait_s = deadline.elapsed_s()
+        with self.__open_response("/readyz", deadline) as response:
             body = response.read(_BODY_LIMIT)
             if response.length and len(body) < _BODY_LIMIT:
                 raise http.client.IncompleteRead(body, response.length)
-        return ReadyzResponse(response.status, body, deadline.elapsed_s())
+        return ReadyzResponse(response.status, body, deadline.elapsed_s() - credential_wait_s)
+
+    def has_certificate_for(self, address: str, deadline_s: float) -> bool:
+        """Return whether a client that knows the server only as `address` can verify it. Raises KubeError."""
+        credentials = replace(self.__target.credentials, server_name=address, name_is_fixed=True)
+        probe = HealthProbe(replace(self.__target, credentials=credentials))
+        try:
+            probe.fetch_readyz(deadline_s)
+        except UntrustedServerError:
+            return False
+        finally:
+            probe.close()
+        return True
 
     def stream_metrics(self, deadline_s: float) -> Generator[bytes, None, None]:
         """Stream the lines of /metrics, which can be many megabytes. Compression is not requested, to save server CPU.
@@ -61,7 +77,7 @@ class HealthProbe:
         Raises KubeRefused if the status is not 200, and KubeError if the response is incomplete after `deadline_s`,
         even after some lines were yielded.
         """
-        with self.__open_response("/metrics", deadline_s) as response:
+        with self.__open_response("/metrics", Deadline.after(deadline_s)) as response:
             if response.status != 200:
                 is_denied = response.status in ACCESS_DENIED_STATUSES
                 hint = ": these credentials are not authorized to read it" if is_denied else ""
@@ -83,7 +99,8 @@ class HealthProbe:
                 kept.connection.close()
 
     @contextmanager
-    def __open_response(self, path: str, deadline_s: float) -> Iterator[http.client.HTTPResponse]:
+    def __open_response(self, path: str, deadline: Deadline) -> Iterator[http.client.HTTPResponse]:
+        deadline_s = deadline.at_s - deadline.started_s
         kept = self.__idle.pop(path, None)
         if kept is None:
             kept = _KeptConnection(HttpsConnection(self.__target), Deadline.after(self._keep_s))
@@ -91,7 +108,7 @@ class HealthProbe:
         is_kept = False
         try:
             with connection.convert_errors(f"GET {self.__target.url}{path}", deadline_s):
-                with _send_get(connection, path, Deadline.after(deadline_s), may_keep) as response:
+                with _send_get(connection, path, deadline, may_keep) as response:
                     yield response
                     is_reusable = may_keep and self._keep_s > 0 and response.isclosed() and not response.will_close
                 is_kept = is_reusable and self.__idle.setdefault(path, kept) is kept
@@ -106,7 +123,7 @@ def _send_get(connection: HttpsConnection, path: str, deadline: Deadline, keep: 
         try:
             return connection.send("GET", path, headers, deadline)
         except (ConnectionError, RemoteError):
-            # The server has closed the idle connection.
+            # The server may have closed the idle connection while the request was on its way.
             connection.close()
             connection.connect(deadline)
     return connection.send("GET", path, headers, deadline)

@@ -46,6 +46,8 @@ def find_unavailable_workers(inventory: Inventory, nodes: Sequence[NodeFacts]) -
         reason = ExclusionReason.DEPARTED if node is None else find_exclusion_reason(node)
         if reason is not None:
             unavailable.append(ExcludedNode(host.name, reason))
+        elif node is not None and (taints := find_blocking_taints(node.taints, ())):
+            unavailable.append(ExcludedNode(host.name, ExclusionReason.TAINTED, taints))
     listed_names = {node.name for node in node_by_host.values()}
     for node in nodes:
         reason = find_exclusion_reason(node)
@@ -67,7 +69,9 @@ def exclude_nodes(inventory: Inventory, names: Sequence[str], others: Iterable[E
         raise ConfigError(tuple(errors))
     by_name = {name: ExcludedNode(name, ExclusionReason.OPERATOR) for name in names}
     for node in others:
-        by_name.setdefault(node.name, node)
+        # A phase can tolerate a taint, so a taint must not hide another reason.
+        if node.name not in by_name or by_name[node.name].taints:
+            by_name[node.name] = node
     return replace(inventory, excluded_nodes=tuple(by_name.values()))
 
 
@@ -103,7 +107,7 @@ def list_unused_workers(inventory: Inventory, plan: Plan | None, suite: Suite | 
     """
     workers = {host.name for host in inventory.hosts if is_plain_worker(host)}
     if plan is None:
-        return frozenset(workers & {node.name for node in inventory.excluded_nodes})
+        return frozenset(workers & {node.name for node in inventory.excluded_nodes if not node.taints})
     used = set(plan.guarded)
     for phase in () if suite is None else suite.phases:
         used.update(phase.nodes)

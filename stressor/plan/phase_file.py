@@ -119,8 +119,11 @@ def load_suite(
     if entry is None:
         raise ConfigError((f"{document.path}:1: cannot be read",))
     suite = _build_suite(entry, inventory, selected, document.path)
-    phases = tuple(replace(phase, pinned_params=overrides.list_param_names(phase.name)) for phase in suite.phases)
-    return replace(suite, phases=phases, soak_for_s=overrides.soak_for_s)
+    phases = []
+    for phase in suite.phases:
+        pinned = dict.fromkeys((*overrides.list_param_names(phase.name), *phase.pinned_params))
+        phases.append(replace(phase, pinned_params=tuple(pinned)))
+    return replace(suite, phases=tuple(phases), soak_for_s=overrides.soak_for_s)
 
 
 def _is_selected(phase_name: object, selected: Collection[str]) -> bool:
@@ -149,7 +152,8 @@ def _complete_search(phase: Phase, inventory: Inventory) -> Phase:
 
 def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
     selection = get_node_selection(entry.placement, inventory)
-    nodes, ramp, extend = select_nodes(selection, inventory), entry.ramp, entry.extend
+    tolerations = tuple(map(_build_toleration, entry.tolerations))
+    nodes, ramp, extend = select_nodes(selection, inventory, tolerations), entry.ramp, entry.extend
     workload = WORKLOADS_BY_KIND.get(entry.kind)
     if ramp is not None and not ramp.all_etcd_hosts and inventory is not None:
         nodes = limit_to_one_etcd_host(nodes, inventory)
@@ -167,13 +171,13 @@ def _build_phase(entry: PhaseEntry, inventory: Inventory | None) -> Phase:
         params=MappingProxyType(entry.params),
         steps=tuple(MappingProxyType(step) for step in entry.steps),
         turns=_build_phase_turns(entry, len(nodes)),
-        tolerations=tuple(map(_build_toleration, entry.tolerations)),
-        control_plane_nodes=tuple(n for n in select_control_plane_nodes(entry.placement, inventory) if n in nodes),
+        tolerations=tolerations,
+        control_plane_nodes=select_control_plane_nodes(entry.placement, inventory, nodes),
         extension=None if extend is None else Extension(extend.baseline, extend.hold, extend.cool_down),
         ramp_range=None if ramp is None else _build_ramp_range(ramp, workload, has_objective=bool(entry.objective)),
         objective=None if entry.objective is None else Objective(entry.objective.within, entry.objective.share),
         is_optional=entry.optional,
-        node_choice=build_node_choice(selection, inventory),
+        node_choice=build_node_choice(selection, inventory, tolerations),
     )
 
 
@@ -452,7 +456,8 @@ class _SuiteValidator:
         if not isinstance(placement, dict):
             return False
         count = self._get_selection(placement).get("count")
-        return len(self._select_node_names(placement)) >= (count if isinstance(count, int) else 1)
+        # Taints change which hosts are selected, but never leave too few.
+        return len(self._select_node_names(placement, {})) >= (count if isinstance(count, int) else 1)
 
     def _validate_tolerations(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
         for item_location, item in self._iter_items(phase, (*location, "tolerations")):
@@ -493,7 +498,7 @@ class _SuiteValidator:
             return  # Reported by the schema.
         if "steps" in phase:
             yield self._make_error((*location, "steps"), "`steps` cannot be used with `turns`")
-        nodes = self._select_node_names(placement)
+        nodes = self._select_node_names(placement, phase)
         load_s, cool_down_s = (_parse_duration_or_none(phase.get(key, 0)) or 0.0 for key in ("deadline", "cool_down"))
         if nodes:
             errors = tuple(validate_turn_limits(blocks, len(nodes), load_s, cool_down_s, move, spread=spread))
@@ -526,7 +531,7 @@ class _SuiteValidator:
         if placement.get("turns") is not None:
             yield self._make_error((*location, "ramp"), "`ramp` cannot be used with `turns`")
         elif self.inventory is not None and self._get_selection(placement).keys() & {"nodes", "count"}:
-            errors = validate_ramp_hosts(ramp, self._select_node_names(placement), self.inventory.hosts)
+            errors = validate_ramp_hosts(ramp, self._select_node_names(placement, phase), self.inventory.hosts)
             yield from (self._make_error((*location, "placement"), text) for text in errors)
 
     def _validate_extend(self, location: YamlPath, phase: dict[str, object]) -> Iterator[FileError]:
@@ -554,7 +559,7 @@ class _SuiteValidator:
                 field_location = ("params", error.name)
             yield self._make_error((*location, *field_location), str(error))
 
-    def _select_node_names(self, placement: dict[str, object]) -> tuple[str, ...]:
+    def _select_node_names(self, placement: dict[str, object], phase: dict[str, object]) -> tuple[str, ...]:
         """Return the selected node names; empty for a role without an inventory."""
         placement = self._get_selection(placement)
         nodes = placement.get("nodes")
@@ -563,9 +568,11 @@ class _SuiteValidator:
         keys = ("role", "count", "max_count", "avoid_etcd")
         try:
             entry = NodeSelectionEntry.model_validate({k: placement[k] for k in keys if k in placement})
+            written = [TolerationEntry.model_validate(item) for _, item in self._iter_items(phase, ("tolerations",))]
         except ValidationError:
             return ()  # Reported when the whole file is validated.
-        return select_nodes(entry, self.inventory) if entry.role in PLACEMENT_ROLES else ()
+        tolerations = tuple(map(_build_toleration, written))
+        return select_nodes(entry, self.inventory, tolerations) if entry.role in PLACEMENT_ROLES else ()
 
     def _validate_gate(self, location: YamlPath, gate: dict[str, object]) -> Iterator[FileError]:
         signal = gate.get("signal")

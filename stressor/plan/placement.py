@@ -4,7 +4,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 
 from stressor.config.schema import NodeSelectionEntry, PlacementEntry
-from stressor.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, is_node_condition
+from stressor.kube.taints import EFFECTS, NODE_CONDITION_PREFIX, find_blocking_taints, is_node_condition
 from stressor.model import Host, Inventory, NodeChoice, NodeRule, Role, Toleration
 
 ANY_ROLE = "any"
@@ -20,9 +20,9 @@ def list_hosts(role: str, inventory: Inventory) -> tuple[Host, ...]:
 
 
 def list_available_hosts(role: str, inventory: Inventory, *, avoid_etcd: bool = False) -> tuple[Host, ...]:
-    """The hosts of a role that are not excluded."""
+    """The hosts of a role that are not excluded. Tainted workers count, because a phase can tolerate them."""
     hosts = list_hosts(role, inventory)
-    excluded = {node.name for node in inventory.excluded_nodes}
+    excluded = {node.name for node in inventory.excluded_nodes if not node.taints}
     available = tuple(host for host in hosts if host.name not in excluded)
     has_excluded_worker = any(host.name in excluded and not _is_possible_etcd_host(host) for host in hosts)
     if avoid_etcd and has_excluded_worker:
@@ -37,7 +37,9 @@ def get_node_selection(placement: PlacementEntry, inventory: Inventory | None) -
     return placement.workers_only if is_workers_only and placement.workers_only is not None else placement
 
 
-def select_nodes(placement: NodeSelectionEntry, inventory: Inventory | None) -> tuple[str, ...]:
+def select_nodes(
+    placement: NodeSelectionEntry, inventory: Inventory | None, tolerations: Sequence[Toleration]
+) -> tuple[str, ...]:
     """The names of the hosts that carry the load. A role selects none without an inventory."""
     if placement.nodes is not None:
         return tuple(placement.nodes)
@@ -46,24 +48,43 @@ def select_nodes(placement: NodeSelectionEntry, inventory: Inventory | None) -> 
     hosts = list_available_hosts(placement.role, inventory, avoid_etcd=placement.avoid_etcd)
     if placement.avoid_etcd:
         hosts = _prefer_hosts_without_etcd(hosts, placement.count)
+    hosts = _pass_over_tainted_workers(hosts, placement, inventory, tolerations)
     return tuple(host.name for host in hosts[: placement.count or placement.max_count])
 
 
-def build_node_choice(placement: NodeSelectionEntry, inventory: Inventory | None) -> NodeChoice | None:
+def _pass_over_tainted_workers(
+    hosts: tuple[Host, ...], placement: NodeSelectionEntry, inventory: Inventory, tolerations: Sequence[Toleration]
+) -> tuple[Host, ...]:
+    """Drop the workers with other taints. If too few hosts remain, keep them, so that preflight names the taint."""
+    tainted = {node.name for node in inventory.excluded_nodes if find_blocking_taints(node.taints, tolerations)}
+    if not any(host.name in tainted for host in hosts):
+        return hosts
+    usable = tuple(host for host in hosts if host.name not in tainted)
+    if placement.avoid_etcd:
+        # A taint can mark a broken worker, and that must not move its load to an etcd host (I11).
+        usable = tuple(host for host in usable if not _is_possible_etcd_host(host))
+    return usable if len(usable) >= (placement.count or 1) else hosts
+
+
+def build_node_choice(
+    placement: NodeSelectionEntry, inventory: Inventory | None, tolerations: Sequence[Toleration]
+) -> NodeChoice | None:
     """Return the hosts among which `etcd_leader` or `smallest` chooses, if the placement has either."""
     if inventory is None or not (placement.etcd_leader or placement.smallest):
         return None
-    candidates = select_nodes(placement.model_copy(update={"count": None}), inventory)
+    candidates = select_nodes(placement.model_copy(update={"count": None}), inventory, tolerations)
     return NodeChoice(NodeRule.ETCD_LEADER if placement.etcd_leader else NodeRule.SMALLEST, candidates)
 
 
-def select_control_plane_nodes(placement: PlacementEntry, inventory: Inventory | None) -> tuple[str, ...]:
+def select_control_plane_nodes(
+    placement: PlacementEntry, inventory: Inventory | None, nodes: Sequence[str]
+) -> tuple[str, ...]:
     """The control-plane hosts that the placement asks for by role or by name. Their Jobs tolerate
     the control-plane taints. `role: worker` asks for none, even if a worker has both roles."""
     if inventory is None or placement.role == Role.WORKER:
         return ()
     control_plane = {host.name for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE)}
-    return tuple(name for name in select_nodes(placement, inventory) if name in control_plane)
+    return tuple(name for name in nodes if name in control_plane)
 
 
 def list_possible_etcd_hosts(nodes: Sequence[str], hosts: Iterable[Host]) -> tuple[str, ...]:

@@ -130,9 +130,18 @@ def write_plan(path: Path, plan: PlanFile, *, force: bool = False) -> None:
         raise ConfigError((f"{path}: cannot be written: {error.strerror}",)) from error
 
 
+def _has_taints_or_pod_addresses(inputs: PlanInputs) -> bool:
+    for step in inputs.steps:
+        workload = WORKLOADS_BY_KIND.get(step.kind)
+        if workload is not None and any(name in step.params for name in workload.planned_params):
+            return True
+    has_taints = any(node.taints for node in inputs.inventory.excluded_nodes)
+    return has_taints or any(host.internal_ip for host in inputs.inventory.hosts)
+
+
 def _choose_schema(plan: PlanFile) -> int:
     inventory = plan.inputs.inventory
-    if plan.inputs.suite.has_probe_budget:
+    if plan.inputs.suite.has_probe_budget or _has_taints_or_pod_addresses(plan.inputs):
         return 8
     if any(phase.max_steps is not None or phase.max_warm_up_s is not None for phase in plan.inputs.suite.phases):
         return 8
@@ -258,7 +267,8 @@ def _validate_workload(phase: Phase) -> Iterator[str]:
         yield f"unknown kind `{phase.kind}`"
         return
     for step in phase.steps:
-        errors = kind.validate_params({**phase.params, **step})
+        written = {name: value for name, value in phase.params.items() if name not in kind.planned_params}
+        errors = kind.validate_params({**written, **step})
         if not phase.levels:
             errors += validate_level_params(phase.params, step)
         yield from (error.message for error in errors)

@@ -1,13 +1,15 @@
 """Fit a suite to the cluster as it is now, for `run`, `preflight` and `plan --dry-run=server`. Nothing is changed.
 
-The order is: choose nodes, budget the writes to etcd, size the load, then find what keeps each phase from running.
+The order is: choose nodes and addresses, budget the writes to etcd, size the load, then find each phase's obstacles.
 """
 
 import os
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from dataclasses import replace
 
+from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.connect import open_cluster
 from stressor.controller.quorum import list_etcd_hosts
 from stressor.errors import ConfigError, KubeError, RemoteError
@@ -38,6 +40,7 @@ from stressor.plan.node_choice import choose_node, list_standby_hosts
 from stressor.plan.obstacles import FitOptions, Obstacle
 from stressor.plan.service import API_DEADLINE_S, PlanSource
 from stressor.preflight.phase_obstacles import ObstacleFinder
+from stressor.preflight.pod_addresses import choose_pod_addresses, list_phases_needing_addresses
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.state.known_clusters import read_stored_uid
 from stressor.state.lifeline import get_state_dir
@@ -63,7 +66,7 @@ def fetch_unavailable_workers(inventory: Inventory) -> tuple[ExcludedNode, ...]:
 
 def fit_to_cluster(source: PlanSource, options: FitOptions, connect: Connect = connect_by_route) -> FittedSuite:
     """Return the suite as it can run now. Raises Refused if the nodes of a saved plan have changed their size."""
-    if not needs_fitting(source):
+    if not needs_fitting(source) and not list_phases_needing_addresses(source):
         resolved, problems = resolve_on_cluster(source, connect)
         return FittedSuite(resolved, source, options, resolved.plan, problems=problems)
     try:
@@ -80,6 +83,7 @@ def _fit_with_api(
 ) -> FittedSuite:
     counters = _read_etcd_members(unfitted, connect)
     source, notes = _choose_nodes(unfitted, counters, nodes)
+    source, address_obstacles = _choose_addresses(source, nodes)
     source, budget_obstacles = _budget_writes(source, counters, options)
     source, level_problems = resolve_phase_levels(source, connect)
     finder = ObstacleFinder(source, options, kube, connect)
@@ -91,6 +95,7 @@ def _fit_with_api(
             if phase in source.planned_phases:
                 too_small = _list_size_obstacles(source, phase, level_problems.get(phase.name, ()))
                 obstacles[phase.name] = (*too_small, *budget_obstacles.get(phase.name, ()), *obstacles[phase.name])
+                obstacles[phase.name] = (*address_obstacles.get(phase.name, ()), *obstacles[phase.name])
         return obstacles
 
     fitted = fit_phases(source, unfitted, options, find_obstacles)
@@ -138,6 +143,18 @@ def _choose_nodes(
         placed, notes[phase.name] = choose_node(phase, source.inventory, leaders, nodes)
         phases.append(placed)
     return replace_phases(source, phases), notes
+
+
+def _choose_addresses(source: PlanSource, nodes: Mapping[str, NodeFacts]) -> tuple[PlanSource, ObstaclesByPhase]:
+    phases, obstacles = [], {}
+    with closing(ApiServers(source.inventory)) as servers:
+        for phase in list_phases_needing_addresses(source):
+            result = choose_pod_addresses(phase, source.inventory, nodes, servers)
+            if isinstance(result, Obstacle):
+                obstacles[phase.name] = (result,)
+            else:
+                phases.append(result)
+    return replace_phases(source, phases), obstacles
 
 
 def _budget_writes(

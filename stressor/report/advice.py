@@ -163,6 +163,8 @@ def _scale_param(step: Step, name: str, factor: float) -> PhaseChange | None:
     if current is None or not math.isfinite(current * factor):
         return None
     value = math.ceil(current * factor)
-    if value == current or get_workload(step.kind).validate_params({**step.params, name: value}):
+    workload = get_workload(step.kind)
+    written = {key: param for key, param in step.params.items() if key not in workload.planned_params}
+    if value == current or workload.validate_params({**written, name: value}):
         return None
     return PhaseChange(step.phase, (f"params.{name}={value}",))

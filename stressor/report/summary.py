@@ -339,7 +339,12 @@ def _finish_report(
     proofs = builder.proofs.get_final_proofs(builder.guarded, accepted=accepted) if started else ()
     steps = tuple(_evaluate_step(step, builder) for step in builder.steps.values())
     # A level that a ramp could not carry is a result, so only the phase's analysis judges such steps.
-    evidence = _list_evidence(tuple(step for step in steps if step.phase not in builder.ramp_phases), proofs)
+    analysed_phases = set(builder.ramp_phases)
+    for phase in phases:
+        # A closed host port is a result too. That phase passes only if every other step is valid.
+        if any(finding.code == "host-port-closed" for finding in phase.findings):
+            analysed_phases.add(phase.phase)
+    evidence = _list_evidence(tuple(step for step in steps if step.phase not in analysed_phases), proofs)
     computed = builder.finish
     if computed is not None and is_analysed:
         computed = evaluate_run(computed, phases, builder.continued, evidence, builder.rules_version)

@@ -33,6 +33,9 @@ class FittingCluster:
     kube: FakeKube = field(default_factory=FakeKube)
     leaders: tuple = ("cp1",)
     db_mib: dict = field(default_factory=lambda: {"cp1": 20, "cp2": 20, "cp3": 20})
+    quota_mib: int = 2048
+    cores: int = 2
+    memory_mib: int = 4096
     available_mib: int = 3000
     cpu_quota: str = "max"
     isolation: Isolation = Isolation.DISJOINT
@@ -48,6 +51,8 @@ class FittingCluster:
         monkeypatch.setenv("STRESSOR_INVENTORY", "inventory.yaml")
         for name in ("cp1", "cp2", "cp3", "w1", "w2"):
             self.kube.api.add_node(name, control_plane=name.startswith("cp"), images=(("r.test/i:latest",),))
+        for number, name in enumerate(("cp1", "cp2", "cp3"), 1):
+            self.get_node(name)["status"]["addresses"] = [{"type": "InternalIP", "address": f"192.0.2.{number}"}]
         monkeypatch.setattr("stressor.cluster.connect.open_cluster", lambda _inventory: self.kube)
         monkeypatch.setattr(fit_service, "open_cluster", lambda _inventory: self.kube)
         monkeypatch.setattr("stressor.plan.level_service.connect_with_fallback", self.connect)
@@ -68,8 +73,8 @@ class FittingCluster:
     def get_node(self, name):
         return self.kube.api.objects[f"/api/v1/nodes/{name}"]
 
-    def fit(self, *overrides, suite="capacity", phases=None, **fit_options):
-        options = PlanOptions("inventory.yaml", phases=phases, overrides=overrides)
+    def fit(self, *overrides, suite="capacity", phases=None, unavailable=(), **fit_options):
+        options = PlanOptions("inventory.yaml", phases=phases, overrides=overrides, unavailable_nodes=unavailable)
         source = load_plan_source(resolve_phase_file(suite), options, {})
         return fit_service.fit_to_cluster(source, FitOptions(**fit_options), self.connect)
 
@@ -89,10 +94,10 @@ class FittingCluster:
 
     def _answer_script(self, _argv, _stdin):
         """Answer with the facts of every script. Each reader takes its own."""
-        sizes_mib = {"MemTotal": 4096, "MemAvailable": self.available_mib, "Active": 0, "Inactive(anon)": 0}
+        sizes_mib = {"MemTotal": self.memory_mib, "MemAvailable": self.available_mib, "Active": 0, "Inactive(anon)": 0}
         meminfo = [f"meminfo={name}: {mib * 1024} kB" for name, mib in sizes_mib.items()]
         facts = {
-            "node-limits": ["cpu=online", "cpu=online", f"cgroup=cpu.max|{self.cpu_quota} 100|/", *meminfo],
+            "node-limits": [*["cpu=online"] * self.cores, f"cgroup=cpu.max|{self.cpu_quota} 100|/", *meminfo],
             "scratch": [] if self.has_scratch else ["missing=/var/lib/stressor-scratch"],
             "selinux": ["enforce=0", "path=/var/lib/stressor-scratch"],
             "snapshot": ["now=1000", *(["at=900"] if self.has_snapshot else []), "looked=yes"],
@@ -107,6 +112,6 @@ class FittingCluster:
             "process_start_time_seconds 1\netcd_server_has_leader 1\n"
             f"etcd_server_is_leader {int(name in self.leaders)}\n"
             f"etcd_mvcc_db_total_size_in_bytes {self.db_mib[name] * MIB}\n"
-            f"etcd_server_quota_backend_bytes {2048 * MIB}\n"
+            f"etcd_server_quota_backend_bytes {self.quota_mib * MIB}\n"
         )
         return f"HTTP/1.1 200 OK\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator
 from urllib.parse import urlsplit
 
 from stressor.common.addresses import is_ip_address
+from stressor.common.framing import format_host_port
 from stressor.controller.gate_margin import READY_SIGNAL
 from stressor.model import GateAction, Host, Inventory, Plan, Role, Step
 from stressor.workloads.api_distributed import spec
@@ -42,10 +43,31 @@ def validate_targets(step: Step, plan: Plan, inventory: Inventory) -> Iterator[s
 
 def find_server_name(url: str, inventory: Inventory) -> str:
     """Return the name of the control-plane host whose API server has this valid URL, or else the URL."""
+    host = find_server_host(url, inventory)
+    return url if host is None else host.name
+
+
+def find_server_host(url: str, inventory: Inventory) -> Host | None:
+    if spec.validate_params({"servers": url}):
+        return None
     for host in inventory.list_hosts_with_role(Role.CONTROL_PLANE):
         if _is_api_server_of(host, url):
-            return host.name
-    return url
+            return host
+    return None
+
+
+def list_pod_urls(host: Host, url: str, internal_ips: Collection[str]) -> list[str]:
+    """Return the URLs at which pods may reach the host's server `url`, the best first.
+
+    Only an SSH address gives way to an InternalIP. Any other address was chosen by the operator.
+    """
+    address, port = _parse_endpoint(url)
+    ssh_addresses = {_normalize_address(route.address) for route in host.routes}
+    internal = [_normalize_address(ip) for ip in internal_ips if is_ip_address(ip)]
+    if address in internal or address not in ssh_addresses:
+        return [url]
+    internal_urls = [f"https://{format_host_port(ip, port)}" for ip in internal]
+    return [*internal_urls, url]
 
 
 def select_server(inventory: Inventory, generator_nodes: Collection[str]) -> str:
@@ -80,6 +102,8 @@ def _is_api_server_of(host: Host, url: str) -> bool:
     except ValueError:
         return False
     addresses = {server_address}
+    if host.internal_ip:
+        addresses.add(_normalize_address(host.internal_ip))
     for route in host.routes:
         addresses.add(_normalize_address(route.address))
         if route.name:

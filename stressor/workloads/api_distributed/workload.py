@@ -18,6 +18,7 @@ WORKLOAD = Workload(
     writes_to_etcd=False,  # With `writes`, its requirements say that it does.
     startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
     complete_params=planning.add_servers,
+    planned_params=(spec.POD_SERVERS,),
     scale=spec.SCALE,
     search=search.SEARCH,
     complete_search=planning.add_search_server,

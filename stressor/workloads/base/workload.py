@@ -70,6 +70,8 @@ class Workload:
     """The extra deadline, beyond warm-up and hold, if pods start one by one."""
     divide_load: Callable[[Params, int], Params] | None = None
     """Divides one node's load among that many nodes, for `turns`. Raises ValueError if it does not divide."""
+    planned_params: tuple[str, ...] = ()
+    """Parameters that planning may add to a phase, and that `validate_params` refuses in a phase file."""
     complete_params: Callable[[Params, Inventory], Params] = lambda params, inventory: params
     """Adds the parameters whose default comes from the inventory."""
     plan_parts: Callable[[Step, Inventory], tuple[StepPart, ...]] = lambda step, inventory: ()

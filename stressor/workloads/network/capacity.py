@@ -3,7 +3,7 @@
 A network phase is evaluated in this way if it writes an `objective`.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from stressor.common.request_results import RequestSummary
@@ -12,9 +12,9 @@ from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
 from stressor.objective.windows import evaluate_server
-from stressor.workloads.base.analysis import PhaseEvidence, find_invalid_reasons, sort_findings
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons, sort_findings
 from stressor.workloads.base.requests import describe_first_outage, summarize_requests
-from stressor.workloads.network import analysis
+from stressor.workloads.network import analysis, host_port
 from stressor.workloads.network.analysis import VariantResult
 from stressor.workloads.network.overlay import MIN_OVERLAY_RATIO, format_gbit
 
@@ -25,12 +25,27 @@ then leave a healthy network without an answer."""
 
 
 def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
-    if not phase.is_objective_written:
-        return analysis.evaluate_network_phase(phase)
-    variants = tuple(map(_accept_most_pairs, analysis.evaluate_variants(phase)))
-    result = analysis.build_result(phase, variants)
+    blocked = host_port.list_blocked_steps(phase.steps)
+    if phase.is_objective_written:
+        has_pod_steps = len(blocked) < len(phase.steps)
+        result = _evaluate_capacity(phase, blocked if has_pod_steps else ())
+    else:
+        result = analysis.evaluate_network_phase(phase)
+    if not blocked:
+        return result
+    severity = Verdict.UNKNOWN if result.verdict is Verdict.UNKNOWN else Verdict.PASS
+    finding = host_port.build_finding(phase.phase, blocked, severity)
+    return replace(result, findings=sort_findings((finding, *result.findings)))
+
+
+def _evaluate_capacity(phase: PhaseEvidence, blocked: Sequence[StepEvidence]) -> PhaseResult:
+    """Evaluate the phase without its `blocked` host steps."""
+    # Blocked steps sent nothing. Requests from that idle time would dilute the misses under load.
+    loaded = replace(phase, steps=tuple(step for step in phase.steps if step not in blocked))
+    variants = tuple(map(_accept_most_pairs, analysis.evaluate_variants(loaded)))
+    result = analysis.build_result(loaded, variants)
     result = replace(result, capacity=Capacity(RESOURCE, UNIT, "between pods", None, None))
-    summary = summarize_requests(phase)
+    summary = summarize_requests(loaded)
     failures = tuple(_report_missed_objective(summary))
     if failures:
         cause = "the API missed the objective under network load"
@@ -41,7 +56,7 @@ def evaluate_phase(phase: PhaseEvidence) -> PhaseResult:
         return replace(result, verdict=verdict, reasons=(*gaps, *result.reasons))
     if result.verdict is Verdict.UNKNOWN or describe_first_outage(phase, phase.steps):
         return result
-    return _add_answer(result, variants)
+    return _add_answer(result, variants, blocked)
 
 
 def _accept_most_pairs(result: VariantResult) -> VariantResult:
@@ -82,7 +97,7 @@ def _list_gaps(phase: PhaseEvidence, summary: RequestSummary | None) -> Iterator
             yield f"the probe measured only {requests.sent} of {total} {summary.judged} to {requests.server}"
 
 
-def _add_answer(result: PhaseResult, variants: tuple[VariantResult, ...]) -> PhaseResult:
+def _add_answer(result: PhaseResult, variants: Sequence[VariantResult], blocked: Sequence[StepEvidence]) -> PhaseResult:
     """Answer with the TCP variant that was fastest between pods."""
     best, best_bps = None, 0.0
     for candidate in variants:
@@ -92,6 +107,8 @@ def _add_answer(result: PhaseResult, variants: tuple[VariantResult, ...]) -> Pha
     if best is None:
         return result
     scope = "between pods" if best.share is None else f"between pods, {best.share.ratio:.0%} of host throughput"
+    if blocked:
+        scope += f", share of host throughput unknown ({host_port.format_ports(blocked)} closed)"
     answer = Measurement("capacity_bps", best_bps, "iperf3, receiver", len(best.variant.get_valid_steps("pod")))
     return replace(
         result,

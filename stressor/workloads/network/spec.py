@@ -38,6 +38,8 @@ SERVER_IDLE_TIMEOUT_S = 30
 itself before the controller gives up waiting for load to appear."""
 CONNECT_TIMEOUT_S = 10
 """By default, a firewall that drops packets stalls the client for two minutes."""
+CONNECTIONS = "connections_count"
+"""A metric that is 0 if iperf3 failed before it had a connection, and is absent otherwise."""
 FIRST_THREADED_VERSION = (3, 16)
 """The first version with one thread per stream."""
 _UDP_ONLY_PARAMS = ("datagram", "rate_pps")
@@ -127,6 +129,8 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
         metrics.pop("packets_per_s")
     metrics = {name: value for name, value in metrics.items() if name not in impossible}
     error = get_json_value(report, "error")
+    if error is not None and _has_no_connection(report):
+        metrics[CONNECTIONS] = 0.0
     problems = (
         *describe_exit_code("iperf3", exit_code, _EXIT_MESSAGES),
         *(() if error is None else (f"iperf3: {error}",)),
@@ -139,6 +143,12 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
         *describe_overrun(metrics.get("ran_s"), requested_s),
     )
     return LoadResult(node, verdict, metrics, (*problems, *notes))
+
+
+def _has_no_connection(report: Mapping[str, object]) -> bool:
+    """iperf3 names its peer once the control connection works, and lists the streams under `connected`."""
+    has_peer = any(get_json_value(report, "start", key) for key in ("connecting_to", "accepted_connection"))
+    return not has_peer and get_json_value(report, "start", "connected") == []
 
 
 def _is_impossible(name: str, value: float) -> bool:

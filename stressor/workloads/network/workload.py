@@ -3,7 +3,7 @@
 from stressor.controller.traits import KindTraits, LoadOrigin
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.workload import Workload
-from stressor.workloads.network import capacity, planning, spec
+from stressor.workloads.network import capacity, host_port, planning, spec
 
 WORKLOAD = Workload(
     kind=spec.KIND,
@@ -13,7 +13,7 @@ WORKLOAD = Workload(
     get_requirements=spec.get_requirements,
     build_command=spec.build_command,
     parse_result=spec.parse_result,
-    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=False),
+    traits=KindTraits(origin=LoadOrigin.PODS, is_repeatable=False, is_missing_reference=host_port.is_missing_reference),
     touches_storage=False,
     writes_to_etcd=False,
     judges_written_objective=True,

@@ -1,0 +1,48 @@
+"""Recognise host steps whose client could not connect. Firewalls often allow only Kubernetes' own ports.
+
+Such a step ends by itself: the client at once (REJECT) or at its connect timeout (DROP), and the server at its idle
+timeout. It is only the reference for the pod steps, whose throughput is valid without it.
+"""
+
+from collections.abc import Iterable, Sequence
+
+from stressor.common.results import Finding
+from stressor.model import LoadResult, Plan, Step, Verdict
+from stressor.workloads.base.analysis import StepEvidence
+from stressor.workloads.network import spec
+
+
+def is_port_closed(step: Step | StepEvidence, results: Iterable[LoadResult]) -> bool:
+    """Return whether this is a host step whose client made no connection, and whose server received nothing."""
+    by_node = {result.node: result for result in results}
+    if step.params.get("path") != "host" or set(by_node) != set(step.nodes):
+        return False
+    server, client = by_node[step.nodes[0]], by_node[step.nodes[-1]]
+    return client.metrics.get(spec.CONNECTIONS) == 0 and not server.metrics.get("received_bps")
+
+
+def is_missing_reference(plan: Plan, step: Step, results: Sequence[LoadResult]) -> bool:
+    """Return whether the port was closed in a phase that answers with its pod throughput."""
+    paths = {other.params.get("path", "pod") for other in plan.steps if other.phase == step.phase}
+    return step.phase in plan.objectives and "pod" in paths and is_port_closed(step, results)
+
+
+def list_blocked_steps(steps: Iterable[StepEvidence]) -> list[StepEvidence]:
+    """Return all host steps if none could connect. If one could, the others failed for another reason."""
+    host_steps = [step for step in steps if step.params.get("path") == "host"]
+    for step in host_steps:
+        if step.stopped or step.is_cut_short or not is_port_closed(step, step.results):
+            return []
+    return host_steps
+
+
+def format_ports(blocked: Iterable[StepEvidence]) -> str:
+    ports = dict.fromkeys(str(step.params.get("port", spec.DEFAULTS["port"])) for step in blocked)
+    return f"port {', '.join(ports)}"
+
+
+def build_finding(phase: str, blocked: Sequence[StepEvidence], severity: Verdict) -> Finding:
+    server, client, ports = blocked[0].nodes[0], blocked[0].nodes[-1], format_ports(blocked)
+    text = f"the share of host throughput is unknown: {client} could not connect to TCP {ports} on {server}"
+    advice = f"allow {ports} between the nodes, or choose an open port with --set {phase}.params.port=PORT"
+    return Finding(severity, text, advice, code="host-port-closed")
