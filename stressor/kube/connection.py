@@ -18,7 +18,14 @@ from stressor.common.concurrency import Deadline
 from stressor.errors import KubeError, RemoteError
 from stressor.kube.client import find_proxy_url
 from stressor.kube.credentials import FIRST_FETCH_S, CredentialSource, open_credential_source
-from stressor.kube.dialers import DeadlineStream, Dialer, dial_directly, dial_through_proxy, require_time_left
+from stressor.kube.dialers import (
+    DeadlineStream,
+    Dialer,
+    dial_directly,
+    dial_through_proxy,
+    is_closed_by_peer,
+    require_time_left,
+)
 from stressor.kube.kubeconfig import read_pem
 from stressor.kube.model import Credential, KubeLogin, UntrustedServerError
 from stressor.net.http import TlsError, TlsStream
@@ -137,6 +144,9 @@ class HttpsConnection:
         """Get the current credential and connect if necessary. Return whether an open connection is reused."""
         credential = self.target.credentials.source.get_credential(deadline.remaining_s())
         if self._idle_limit.is_expired() or credential.client_pem != self._credential.client_pem:
+            self.close()
+        stream = self._stream
+        if stream is not None and is_closed_by_peer(stream):
             self.close()
         self._credential, is_reused = credential, self._stream is not None
         if not is_reused and not self._is_aborted:

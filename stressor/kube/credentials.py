@@ -26,6 +26,10 @@ TOKEN_FILE_PERIOD_S = 60.0
 """How often a token file is read again, as in client-go."""
 MAX_IDLE_S = 300.0
 """A credential that no request has used for this long is refreshed only on demand."""
+EXPIRY_MARGIN_S = 0.25
+"""A credential that has less time left may expire before a request reaches the server."""
+RENEWAL_LIMIT_S = 5.0
+"""Some plugins, such as kubelogin, renew a token only after it has expired. A longer gap is reported."""
 FIRST_FETCH_S = exec_plugin.LOGIN_DEADLINE_S + 5.0
 """Long enough for a plugin to reach its own deadline, which gives the better message."""
 
@@ -34,7 +38,10 @@ class CredentialSource(Protocol):
     """The credential of one identity. Thread-safe."""
 
     def get_credential(self, wait_s: float) -> Credential:
-        """Return a valid credential, waiting up to `wait_s` only if there is none. Raises CredentialError."""
+        """Return a valid credential. Wait up to `wait_s` only if there is none, or if it is about to expire.
+
+        Raises CredentialError.
+        """
         ...
 
     def replace_rejected(self, rejected: Credential, wait_s: float) -> Credential | None:
@@ -82,8 +89,10 @@ class RefreshingSource:
         """See CredentialSource."""
         with self._changed:
             self._used_s = now_s()
+            end_s = self._used_s + wait_s
             self._start_refresh_if_due()
-            self._changed.wait_for(lambda: self._has_valid_credential() or not self._is_fetching, wait_s)
+            self._wait_for_imminent_expiry(wait_s)
+            self._changed.wait_for(lambda: self._has_valid_credential() or not self._is_fetching, end_s - now_s())
             if self._current is not None and self._has_valid_credential():
                 return self._current
             message = self._error or f"{self._name} has not returned a credential within {wait_s:.3g} s"
@@ -107,6 +116,13 @@ class RefreshingSource:
                 raise CredentialError(self._error)
             return None
 
+    def _wait_for_imminent_expiry(self, wait_s: float) -> None:
+        """Hold a request back rather than let it get a 401, and start the refresh at the moment of expiry."""
+        expiring, lifetime_s = self._current, self._expires_s - now_s()
+        if 0 < lifetime_s < min(EXPIRY_MARGIN_S, wait_s):
+            self._changed.wait_for(lambda: self._current != expiring, lifetime_s)
+            self._start_refresh_if_due()
+
     def _has_valid_credential(self) -> bool:
         return now_s() < self._expires_s
 
@@ -123,7 +139,7 @@ class RefreshingSource:
         started_s, result = now_s(), f"{self._name} failed unexpectedly"
         credential, is_plugin_missing = None, False
         try:
-            credential = self._fetch(self._fetch_count == 0)
+            credential = self._fetch_credential()
         except CredentialError as error:
             result, is_plugin_missing = str(error), error.is_plugin_missing
         finally:
@@ -137,20 +153,28 @@ class RefreshingSource:
                 else:
                     self._record_credential(credential)
 
+    def _fetch_credential(self) -> Credential:
+        was_valid = self._current is not None and not has_expired(self._current)
+        credential = self._fetch(self._fetch_count == 0)
+        if was_valid and has_expired(credential):
+            # The plugin read its cache just before the expiry. Only a call after the expiry renews the token.
+            return self._fetch(False)
+        return credential
+
     def _record_failure(self, message: str, took_s: float) -> None:
         """Pause for as long as the attempt took, so that callers in sequence do not each wait for a hung plugin."""
         self._error, self._refresh_s = message, now_s() + max(MIN_REFRESH_PERIOD_S, took_s)
 
     def _record_credential(self, credential: Credential) -> None:
-        expiry = _find_expiry(credential)
+        expiry = find_expiry(credential)
         lifetime_s = math.inf if expiry is None else expiry - time.time()
         self._current, self._error, self._fetched_s = credential, None, now_s()
-        refresh_in_s = min(max(lifetime_s / 2, MIN_REFRESH_PERIOD_S), self._max_age_s)
+        refresh_in_s = min(max(lifetime_s / 2, MIN_REFRESH_PERIOD_S), self._max_age_s, lifetime_s)
         if lifetime_s <= 0:
             # This machine's clock may be ahead, so the server decides.
             lifetime_s, refresh_in_s = math.inf, TOKEN_FILE_PERIOD_S
         self._expires_s = self._fetched_s + lifetime_s
-        self._refresh_s = self._fetched_s + min(refresh_in_s, lifetime_s)
+        self._refresh_s = self._fetched_s + refresh_in_s
         if self._timer is not None:
             self._timer.cancel()
         if self._uses_timer and refresh_in_s < threading.TIMEOUT_MAX:
@@ -165,13 +189,13 @@ class RefreshingSource:
                 self._start_refresh_if_due()
 
 
-def has_expired(credential: Credential) -> bool:
-    """Return False if the expiry is unknown, as for an opaque token."""
-    expiry = _find_expiry(credential)
-    return expiry is not None and expiry <= time.time()
+def has_expired(credential: Credential, *, for_s: float = 0.0) -> bool:
+    """Return whether the credential expired at least `for_s` ago. False if that is unknown, as for an opaque token."""
+    expiry = find_expiry(credential)
+    return expiry is not None and expiry + for_s <= time.time()
 
 
-def _find_expiry(credential: Credential) -> float | None:
+def find_expiry(credential: Credential) -> float | None:
     """Return the stated expiry, or else the earliest one inside the token and the certificate."""
     if credential.expires_unix_s is not None:
         return credential.expires_unix_s

@@ -45,24 +45,46 @@ class TcpStream(SocketStream):
 
 
 class DeadlineStream:
-    """A Stream whose timeout covers all operations until the next `settimeout`, however slow the peer is."""
+    """A Stream whose timeout covers all operations until the next `settimeout`, however slow the peer is.
+
+    After `settimeout(0)`, `recv` returns only what has already arrived.
+    """
 
     def __init__(self, stream: Stream, timeout_s: float) -> None:
         self._stream, self._deadline = stream, Deadline.after(timeout_s)
+        self._is_polling = False
 
     def settimeout(self, timeout: float | None) -> None:
         self._deadline = Deadline.after(timeout or 0.0)
+        self._is_polling = timeout == 0.0
 
     def sendall(self, data: bytes) -> None:
         self._stream.settimeout(require_time_left(self._deadline))
         self._stream.sendall(data)
 
     def recv(self, size: int) -> bytes:
-        self._stream.settimeout(require_time_left(self._deadline))
+        timeout_s = 0.0 if self._is_polling else require_time_left(self._deadline)
+        self._stream.settimeout(timeout_s)
         return self._stream.recv(size)
 
     def close(self) -> None:
         self._stream.close()
+
+
+def is_closed_by_peer(idle_stream: Stream) -> bool:
+    """Return whether the peer has ended a connection that carries no request, as a proxy does when it reloads.
+
+    This does not wait. It reads through TLS, because a session ticket also makes the socket readable.
+    """
+    try:
+        idle_stream.settimeout(0.0)
+        idle_stream.recv(1)
+    except TimeoutError:
+        return False
+    except (OSError, RemoteError):
+        return True
+    # Data, such as a last HTTP 408, also ends the connection: it would be taken for the next request's response.
+    return True
 
 
 def require_time_left(deadline: Deadline) -> float:

@@ -1,6 +1,8 @@
 """A persistent connection for timed requests. Encoding a request and parsing its response are not part of the time."""
 
 import io
+import math
+import ssl
 from collections.abc import Callable
 from http import HTTPStatus
 from typing import Any
@@ -10,7 +12,8 @@ from stressor import USER_AGENT
 from stressor.common.concurrency import Deadline
 from stressor.errors import KubeError, RemoteError
 from stressor.kube.connection import ApiTarget
-from stressor.kube.credentials import has_expired
+from stressor.kube.credentials import RENEWAL_LIMIT_S, has_expired
+from stressor.kube.dialers import is_closed_by_peer
 from stressor.kube.model import Credential
 from stressor.net.http import read_response
 from stressor.probe.error_text import describe_http_error
@@ -22,6 +25,8 @@ REQUEST_ERRORS = (OSError, ValueError, RemoteError, KubeError)
 MAX_IDLE_S = 25.0
 """An API server closes a new connection that sends no request for 32 s."""
 _MAX_BODY_BYTES = 2**20
+_CERTIFICATE_ALERTS = ("SSLV3_ALERT_CERTIFICATE_EXPIRED", "SSLV3_ALERT_BAD_CERTIFICATE")
+"""OpenSSL's reason codes for a peer that rejects an expired client certificate."""
 
 
 class ProbeConnection:
@@ -31,18 +36,47 @@ class ProbeConnection:
         self._target, self._now_s, self._url = target, now_s, urlsplit(target.url)
         self._stream: Stream | None = None
         self._credential = Credential()
-        self._client_pem = b""
+        self._handshake_credential = Credential()
         self._used_s = 0.0
 
     def is_open(self) -> bool:
         return self._stream is not None and self._now_s() - self._used_s <= MAX_IDLE_S
 
+    def discard_if_unusable(self) -> None:
+        """Stop using this idle connection if the peer has closed it, or if its expired certificate was renewed.
+
+        No failure is hidden: nothing was sent, and a server that is down fails the next `connect`. This never blocks.
+        """
+        stream = self._stream
+        if stream is None:
+            return
+        current = self._target.credentials.source.get_credential(0.0)
+        has_old_certificate = self._handshake_credential.client_pem != current.client_pem
+        needs_new_certificate = has_old_certificate and has_expired(self._handshake_credential)
+        if needs_new_certificate or is_closed_by_peer(stream):
+            # Closing an SSH tunnel may block, so that is left to `connect`.
+            self._used_s = -math.inf
+
+    def is_expired_certificate_error(self, error: Exception) -> bool:
+        """Return whether the peer rejected an expired client certificate with a TLS alert instead of a 401."""
+        cause = error.__cause__
+        is_rejected = isinstance(cause, ssl.SSLError) and cause.reason in _CERTIFICATE_ALERTS
+        return is_rejected and has_expired(self._handshake_credential)
+
+    def build_expired_result(self, ended_s: float) -> RequestResult:
+        """Build the unknown result of a request whose credential had expired. A renewal in time needs no message."""
+        error = ""
+        if has_expired(self._credential, for_s=RENEWAL_LIMIT_S):
+            error = f"the kubeconfig's credential expired and was not renewed in {RENEWAL_LIMIT_S:g} s; log in again"
+        return RequestResult(ended_s, error=error, lacks_access=True)
+
     def connect(self, until_s: float) -> None:
         """Open a new connection with the current client certificate, or give up at `until_s`."""
         self.close()
         credential = self._target.credentials.source.get_credential(0.0)
+        self._handshake_credential = credential
         self._stream = self._target.open_tls_stream(credential, Deadline.after(until_s - self._now_s()))
-        self._client_pem, self._used_s = credential.client_pem, self._now_s()
+        self._used_s = self._now_s()
 
     def encode_request(self, request: ProbeRequest) -> bytes:
         """Encode a request with the current token."""
@@ -67,15 +101,14 @@ class ProbeConnection:
         reader = _TimedReader(stream, self._now_s)
         response = read_response(io.BufferedReader(reader), limit_bytes=_MAX_BODY_BYTES)
         self._used_s = reader.received_s
-        has_old_certificate = self._client_pem != self._credential.client_pem
+        has_old_certificate = self._handshake_credential.client_pem != self._credential.client_pem
         if has_old_certificate or not response.reusable:
             self.close()
         if response.status == HTTPStatus.UNAUTHORIZED:
             self._target.credentials.source.replace_rejected(self._credential, 0.0)
             # Any other 401 is a miss: a server that cannot reach etcd or its token webhook also answers with it.
             if has_expired(self._credential):
-                error = "HTTP 401: the kubeconfig's credential has expired; log in again"
-                return RequestResult(reader.received_s, error=error, lacks_access=True)
+                return self.build_expired_result(reader.received_s)
         if 200 <= response.status < 300:
             return RequestResult(reader.received_s, sent_s)
         return RequestResult(reader.received_s, error=describe_http_error(response.status, response.body))

@@ -227,6 +227,8 @@ class _ServerClient:
             is_overdue = ended_s - request.due_s >= self._engine.settings.give_up_s
             if is_overdue or isinstance(error, TimeoutError):
                 request.result = RequestResult(ended_s)
+            elif connection.is_expired_certificate_error(error):
+                request.result = connection.build_expired_result(ended_s)
             else:
                 request.result = RequestResult(ended_s, error=shorten_error(str(error)) or type(error).__name__)
             connection.close()
@@ -240,6 +242,7 @@ class _ServerClient:
         _sleep_until(request.due_s)
         request.started_s = read_boot_time_s()
         until_s = request.due_s + self._engine.settings.give_up_s
+        connection.discard_if_unusable()
         if not connection.is_open():
             connection.connect(until_s)
         if self._engine.is_granted(request.verb, read_boot_time_s()):

@@ -15,6 +15,8 @@ WARM_CONNECTIONS = 4
 MAX_IDLE_CONNECTIONS = 10
 CONNECT_LIMIT_S = 5.0
 RECONNECT_PERIOD_S = 1.0
+IDLE_CHECK_PERIOD_S = 0.1
+"""How often idle connections are checked, so that few requests wait for a handshake after a proxy's reload."""
 
 Task = Callable[[ProbeConnection], None]
 
@@ -29,6 +31,7 @@ class ConnectionPool:
         self._idle = list[ProbeConnection]()
         self._connecting = set[ProbeConnection]()
         self._next_connect_s = -math.inf
+        self._next_idle_check_s = -math.inf
         self._is_closed = False
 
     def submit_task(self, task: Task) -> bool:
@@ -46,6 +49,7 @@ class ConnectionPool:
         with self._changed:
             if self._now_s() < self._next_connect_s:
                 return
+            self._discard_unusable_connections()
             missing = WARM_CONNECTIONS - len(self._list_ready()) - len(self._connecting)
             for _ in range(missing):
                 connection = self._find_or_add_unopened()
@@ -66,6 +70,17 @@ class ConnectionPool:
         for connection, tasks in self._tasks.items():
             tasks.put(None)
             connection.close()
+
+    def _discard_unusable_connections(self) -> None:
+        if self._now_s() < self._next_idle_check_s:
+            return
+        pause_s = IDLE_CHECK_PERIOD_S
+        for connection in self._list_ready():
+            connection.discard_if_unusable()
+            if not connection.is_open():
+                # A server that closes every new connection must not get a flood of handshakes (I10).
+                pause_s = RECONNECT_PERIOD_S
+        self._next_idle_check_s = self._now_s() + pause_s
 
     def _list_ready(self) -> list[ProbeConnection]:
         return [connection for connection in self._idle if connection.is_open()]
@@ -108,7 +123,7 @@ class ConnectionPool:
         with self._changed:
             is_surplus = len(self._list_ready()) >= MAX_IDLE_CONNECTIONS
         if is_surplus:
-            # If the server restarts, each idle connection costs one failed request.
+            # If the server's host reboots without closing them, each idle connection costs one failed request.
             connection.close()
         with self._changed:
             self._connecting.discard(connection)

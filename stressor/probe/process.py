@@ -10,6 +10,7 @@ from collections.abc import Callable, Sequence
 
 from stressor.common.fs import create_memory_file
 from stressor.kube.connection import ApiServerCredentials
+from stressor.kube.credentials import EXPIRY_MARGIN_S, RENEWAL_LIMIT_S
 from stressor.kube.model import CredentialError
 from stressor.model import DEFAULT_OBJECTIVE, ProbeWindow
 from stressor.probe import messages
@@ -19,7 +20,8 @@ from stressor.probe.spec import OBJECTS_PER_SERVER
 READY_LIMIT_S = 20.0
 """An SSH login and a TLS handshake. A slower process joins the run later."""
 EXIT_LIMIT_S = 2.0
-CREDENTIAL_PERIOD_S = 0.5
+CREDENTIAL_PERIOD_S = EXPIRY_MARGIN_S
+"""One poll then waits across each expiry, and forwards the new credential as soon as it arrives."""
 _ERROR_TAIL_BYTES = 300
 
 
@@ -133,10 +135,10 @@ class ProbeProcess:
         is_reported = False
         while not self._stopped.wait(CREDENTIAL_PERIOD_S):
             try:
-                credential = self._source.get_credential(0.0)
+                credential = self._source.get_credential(RENEWAL_LIMIT_S)
             except CredentialError as error:
                 # The servers now reject the old credential. Without this note, that looks like their fault.
-                if not is_reported:
+                if not is_reported and not self._stopped.is_set():
                     self._on_problem(f"its credential expired, so its requests will fail: {error}; log in again")
                 is_reported = True
                 continue

@@ -270,6 +270,9 @@ class SocketStream:
             yield
         except TimeoutError:
             raise
+        except BlockingIOError as error:
+            # This is how a socket reports a timeout of 0.
+            raise TimeoutError("timed out") from error
         except OSError as error:
             if self._closed:
                 raise ChannelClosed("the stream was closed locally") from error

@@ -170,7 +170,7 @@ def test_write_that_another_overtook_on_its_object_is_no_miss(tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("lifetime_s", [-1, 3600])
+@pytest.mark.parametrize("lifetime_s", [-60, 3600])
 def test_rejected_credential_is_a_miss_unless_it_has_expired(tmp_path, lifetime_s):
     sender, receiver = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with sender, receiver:

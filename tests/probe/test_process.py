@@ -17,7 +17,7 @@ from stressor.kube.credentials import RefreshingSource
 from stressor.kube.model import Credential, CredentialError
 from stressor.probe.engine import read_boot_time_s
 from stressor.probe.messages import ProbeRoute
-from stressor.probe.process import ProbeProcess
+from stressor.probe.process import READY_LIMIT_S, ProbeProcess
 from tests.contract.kube.test_readyz import GOOD, serve_tls
 from tests.probe.api_server import RecordingServer, wait_until
 from tests.probe.controller import TOKEN
@@ -132,7 +132,7 @@ def test_stalled_probe_reports_skipped_requests_and_no_miss(tmp_path):
 def test_credential_that_cannot_be_renewed_gives_a_note(tmp_path):
     class ExpiringSource:
         def get_credential(self, wait_s):
-            if not wait_s:
+            if wait_s < READY_LIMIT_S:
                 raise CredentialError("the plugin failed")
             return Credential("Bearer t")
 

@@ -54,6 +54,17 @@ def report_working_plugin(command: str) -> CheckFinding:
     return _CHECK.ok(f"credential plugin {command} works, and runs again before its credential expires")
 
 
+def report_unrenewed_credential(problem: str, remaining_s: float, run_s: float) -> CheckFinding:
+    """This only warns: a session that ends looks the same as a cached token that is renewed once it has expired."""
+    text = (
+        f"the credential expires in {max(remaining_s, 0.0) / 60:.0f} min, and the run and its clean-up may take "
+        f"{(run_s + CLEANUP_MARGIN_S) / 60:.0f} min; on a second call, {problem}"
+    )
+    remedy = "unless the plugin renews it at expiry without a prompt, start a longer session or shorten the run"
+    code = "credential-expires-during-run" if remaining_s < run_s else "credential-expires-before-cleanup"
+    return _CHECK.warn(text, remedy, code=code)
+
+
 def report_failed_plugin(problem: str, install_hint: str, *, is_missing: bool) -> CheckFinding:
     """The kubeconfig's `installHint` applies only to a plugin that is missing."""
     hint = " ".join(install_hint.split()) if is_missing else ""

@@ -5,7 +5,6 @@ connections, which frees a slow server of pending requests. Each client has at m
 time, and never retries.
 """
 
-import contextlib
 import json
 import math
 import threading
@@ -22,6 +21,7 @@ from stressor.common.concurrency import Deadline
 from stressor.errors import KubeError
 from stressor.kube.connection import ApiTarget, HttpsConnection
 from stressor.kube.job import PROBE_EXTRA_LABEL
+from stressor.kube.model import CredentialError
 from stressor.kube.parse import get_collection_path, get_object_path
 from stressor.kube.transport import KubeRequest
 from stressor.model import ApiVerb
@@ -146,6 +146,8 @@ class ClientStats:
     write_latencies_s: Counter[float] = field(default_factory=Counter)
     """Of all creates and deletes, rounded up to 1 ms. A failed one counts as a timeout."""
     write_errors: int = 0
+    missing_credentials: int = 0
+    """The DENIED requests that were not sent."""
     leftover_objects: int = 0
     _lock: threading.Lock = field(default_factory=threading.Lock)
 
@@ -159,6 +161,12 @@ class ClientStats:
                 self.latencies_s[verb][float(f"{reply.took_s:.1e}")] += 1
             if verb in (ApiVerb.CREATE, ApiVerb.DELETE):
                 self._record_write(verb, reply)
+
+    def record_missing_credential(self) -> None:
+        """Count a request that had no credential. Like a 401, it leaves the step unmeasured and blames no server."""
+        with self._lock:
+            self.outcomes[RequestOutcome.DENIED] += 1
+            self.missing_credentials += 1
 
     def _record_write(self, verb: ApiVerb, reply: ApiReply | None) -> None:
         if reply is not None and classify_reply(verb, reply) is RequestOutcome.SERVED:
@@ -203,9 +211,13 @@ class ApiLoadClient:
 
     def _send_request(self, verb: ApiVerb) -> ApiReply | None:
         started_s = self.now_s()
-        reply = None
-        with contextlib.suppress(KubeError):
+        try:
             reply = self.connection.send(build_request(verb, self.resource), REQUEST_TIMEOUT_S)
+        except CredentialError:
+            self.stats.record_missing_credential()
+            return None
+        except KubeError:
+            reply = None
         self.stats.record_request(verb, reply, self.now_s() - started_s)
         return reply
 

@@ -231,7 +231,9 @@ def _compute_waiting_ratio(step: Step, stats: ClientStats) -> float:
 
 def _find_problems(step: Step, stats: ClientStats) -> Iterator[str]:
     planned, clients = count_step_requests(step), spec.get_client_count(step.params)
-    if denied := stats.outcomes[RequestOutcome.DENIED]:
+    if unsent := stats.missing_credentials:
+        yield f"{unsent} of {stats.request_count} requests were not sent, because the credential expired: log in again"
+    if denied := stats.outcomes[RequestOutcome.DENIED] - unsent:
         yield f"{denied} of {stats.request_count} requests were denied (401 or 403): check the credentials' permissions"
     if stats.request_count >= planned:
         return

@@ -2,16 +2,19 @@
 
 import gzip
 import io
+import socket
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from stressor.kube.dialers import DeadlineStream, is_closed_by_peer
 from stressor.model import Host, Transport
 from stressor.net.http import HttpError, http_request, read_response
 from stressor.net.tunnel import FetchedPage, FetchFailed, FetchMethod, Scraper
 from stressor.ssh.base import Remote, Stream, TimedOut, Unreachable, UnreachableReason
 from tests.contract.remote.conftest import CountingServer
+from tests.probe.api_server import wait_until
 from tests.support.sshd import Sshd, free_port, running_sshd
 
 DEADLINE_S = 15.0
@@ -106,6 +109,22 @@ def test_disabled_forwarding_gives_forbidden(
     refused = open_remote(no_forwarding_sshd.host(transport)).forward(web.server_address[1], deadline_s=DEADLINE_S)
     assert isinstance(refused, Unreachable)
     assert refused.reason is UnreachableReason.FORBIDDEN
+
+
+@pytest.mark.ssh
+@pytest.mark.parametrize("transport", [Transport.PARAMIKO, Transport.OPENSSH])
+def test_idle_tunnel_is_reported_closed_only_after_the_server_closes_it(
+    transport: Transport, sshd: Sshd, open_remote: Callable[[Host], Remote]
+) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(DEADLINE_S)
+        tunnel = open_remote(sshd.host(transport)).forward(listener.getsockname()[1], deadline_s=DEADLINE_S)
+        assert not isinstance(tunnel, Unreachable | TimedOut)
+        stream = DeadlineStream(tunnel, DEADLINE_S)
+        with listener.accept()[0]:
+            assert not is_closed_by_peer(stream)
+        wait_until(lambda: is_closed_by_peer(stream))
+        stream.close()
 
 
 @pytest.mark.ssh

@@ -11,6 +11,7 @@ import pytest
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.errors import KubeError
+from stressor.kube.model import CredentialError
 from stressor.kube.transport import KubeRequest
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import LoadResult, MetadataEntry, Ramp, SearchRules, Verdict
@@ -209,6 +210,18 @@ def test_responses_are_classified_by_status(status: int, metric: str, problem: s
     }
     assert result.metrics["requests_failed_ratio"] == 1.0
     assert not any(name.startswith("client") for name in result.metrics)
+
+
+def test_missing_credential_leaves_the_step_unmeasured_and_is_no_server_failure() -> None:
+    def fail_renewal(request: KubeRequest) -> int:
+        raise CredentialError("the plugin failed")
+
+    harness = Harness(FakeApiConnection(fail_renewal))
+    harness.start()
+    harness.grant(20, last=True)
+    result = harness.wait_for_result()
+    assert (result.verdict, result.metrics["requests_failed_count"]) == (Verdict.UNKNOWN, 0.0)
+    assert result.problems == ("20 of 20 requests were not sent, because the credential expired: log in again",)
 
 
 def test_i4_unreadable_metrics_are_recorded_as_unknown() -> None:
