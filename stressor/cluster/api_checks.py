@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
 
-from stressor.common.checks import Check, CheckFinding
+from stressor.common.checks import ALLOW_FORWARDING, Check, CheckFinding
 from stressor.errors import KubeError
 from stressor.kube.model import THROTTLED_REMEDY, CredentialError, KubeRefused, KubeThrottled, UntrustedServerError
 from stressor.model import API_ENDPOINT_SOURCE
@@ -88,7 +88,8 @@ def _explain_server_problem(kind: ApiProblem | None) -> tuple[str, str]:
         case ApiProblem.REJECTED:
             return "apiserver-unauthorized", f"log in again, or {direct_context}"
         case ApiProblem.FORWARDING:
-            return "apiserver-tunnel-forbidden", f"set AllowTcpForwarding local in sshd_config, or {direct_context}"
+            remedy = f"open the API server's port to this machine, or {ALLOW_FORWARDING} in sshd_config"
+            return "apiserver-tunnel-forbidden", remedy
         case None:
             return "apiserver-unreachable", f"check apiserver_url, then {_SERVER_LOG_REMEDY}"
 

@@ -1,8 +1,8 @@
 """Choose, once for each API server, how it is reached and with which identity. All requests to it start here.
 
 In order of preference: directly with the kubeconfig's identity, through the host's SSH connection with that identity,
-and through SSH with a certificate from the host. The last serves only health probes, so other requests then go to the
-kubeconfig's endpoint.
+and with a certificate from the host: through SSH, or directly if sshd forbids forwarding. That certificate serves only
+health probes, so other requests then go to the kubeconfig's endpoint.
 """
 
 import math
@@ -23,7 +23,7 @@ from stressor.controller.traits import TraitsByKind
 from stressor.errors import ConfigError, KubeError, RemoteError
 from stressor.kube.apiserver import ACCESS_DENIED_STATUSES, HealthProbe
 from stressor.kube.connection import ApiServerCredentials, ApiTarget, build_endpoint_target, load_credentials
-from stressor.kube.dialers import Dialer, dial_directly, dial_through_ssh
+from stressor.kube.dialers import dial_directly, dial_through_ssh
 from stressor.kube.host_credentials import list_host_kubeconfigs, load_host_probe
 from stressor.kube.model import CredentialError, KubeLogin, KubeRefused, UntrustedServerError
 from stressor.model import API_ENDPOINT_SOURCE, Host, Inventory, Plan, Transport
@@ -38,6 +38,8 @@ Other connections stay: a new tunnel costs the host too much, and a load balance
 FORWARD_CONNECT_S = 3.0
 LOGIN_S = 14.0
 MAX_CONCURRENT_SELECTIONS = 16
+_IDENTITY_PROBLEMS = (ApiProblem.UNTRUSTED, ApiProblem.REJECTED)
+"""The port answered, but the kubeconfig's CA or credential does not belong to the server."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -171,29 +173,39 @@ class ApiServers:
             return direct
         direct.probe.close()
         try:
-            access = self._select_tunnel(host, target, direct.result)
-            return replace(access, result=replace(access.result, is_tunnelled=True))
+            return self._select_with_ssh(host, target, direct.result)
         except (KubeError, RemoteError) as error:
             problem = f"{_describe_failure(direct.result)}; through SSH: {error}"
             kind = ApiProblem.FORWARDING if isinstance(error, _ForwardingForbidden) else direct.result.kind
             return replace(direct, result=replace(direct.result, problem=problem, kind=kind))
 
-    def _select_tunnel(self, host: Host, direct: ApiTarget, direct_result: ReadyzResult) -> ApiServerAccess:
+    def _select_with_ssh(self, host: Host, direct: ApiTarget, direct_result: ReadyzResult) -> ApiServerAccess:
         remote = self._open_remote(host)
-        address = _find_listen_address(remote, direct.url)
-        target = replace(direct, dial=partial(dial_through_ssh, remote, address))
-        result = direct_result
-        if result.status is None:
-            access = _try_identity(host.name, target, THROUGH_SSH, keep_s=math.inf)
-            result = access.result
-            if result.kind not in (ApiProblem.UNTRUSTED, ApiProblem.REJECTED):
-                return replace(access, tunnel_address=address)
-            access.probe.close()
         try:
-            return _select_host_identity(remote, target.url, target.dial)
-        except KubeError as error:
-            problem = f"{_describe_failure(result)}; {error}"
-            return ApiServerAccess(replace(result, problem=problem), HealthProbe(target))
+            address = _find_listen_address(remote, direct.url)
+        except _ForwardingForbidden:
+            if direct_result.kind not in _IDENTITY_PROBLEMS:
+                raise
+            # The server is verified against the host's CA, so no other server is shown the host's certificate.
+            return _select_host_identity(remote, direct, "directly", keep_s=DIRECT_KEEP_S)
+        access = _select_tunnel(remote, address, direct, direct_result)
+        return replace(access, result=replace(access.result, is_tunnelled=True))
+
+
+def _select_tunnel(remote: Remote, address: str, direct: ApiTarget, direct_result: ReadyzResult) -> ApiServerAccess:
+    target = replace(direct, dial=partial(dial_through_ssh, remote, address))
+    result = direct_result
+    if result.status is None:
+        access = _try_identity(remote.host.name, target, THROUGH_SSH, keep_s=math.inf)
+        result = access.result
+        if result.kind not in _IDENTITY_PROBLEMS:
+            return replace(access, tunnel_address=address)
+        access.probe.close()
+    try:
+        return _select_host_identity(remote, target, THROUGH_SSH, keep_s=math.inf)
+    except KubeError as error:
+        problem = f"{_describe_failure(result)}; {error}"
+        return ApiServerAccess(replace(result, problem=problem), HealthProbe(target))
 
 
 class _ForwardingForbidden(RemoteError):
@@ -250,7 +262,7 @@ def _find_listen_address(remote: Remote, url: str) -> str:
     raise error_type(f"{outcome.reason}: {outcome.detail}")
 
 
-def _select_host_identity(remote: Remote, url: str, dial: Dialer) -> ApiServerAccess:
+def _select_host_identity(remote: Remote, target: ApiTarget, way: str, *, keep_s: float) -> ApiServerAccess:
     """Use the first of the host's kubeconfigs that may read both paths, or else the first that may read /readyz.
 
     A more powerful one is read only if those before it fall short. Raises KubeError if none works.
@@ -259,11 +271,11 @@ def _select_host_identity(remote: Remote, url: str, dial: Dialer) -> ApiServerAc
     selected: ApiServerAccess | None = None
     for path in paths:
         try:
-            probe = load_host_probe(remote, path, url, dial)
+            probe = load_host_probe(remote, path, target.url, target.dial, keep_s=keep_s)
         except KubeError as error:
             problems.append(str(error))
             continue
-        result = _fetch_result(remote.host.name, probe, f"{THROUGH_SSH}, with the host's {path}")
+        result = _fetch_result(remote.host.name, probe, f"{way}, with the host's {path}")
         if not _is_usable(result):
             problems.append(f"{path}: {result.problem or f'HTTP {result.status}'}")
         elif not _is_metrics_denied(probe):

@@ -16,6 +16,9 @@ from stressor.common.framing import parse_facts as parse_facts
 from stressor.common.text import format_item, format_row
 from stressor.model import Host
 
+ALLOW_FORWARDING = "set AllowTcpForwarding local and DisableForwarding no"
+"""The remedy if sshd forbids a tunnel. DisableForwarding, which CIS benchmarks set, overrides the other setting."""
+
 
 class CheckLevel(StrEnum):
     """Severity of a finding. FAIL blocks load; SKIP means that the check does not apply."""
@@ -31,7 +34,7 @@ _SEVERITY = (CheckLevel.PASS, CheckLevel.SKIP, CheckLevel.WARN, CheckLevel.FAIL)
 
 @wire.names(
     renamed={"is_on_unused_worker": "unused_worker"},
-    optional=["code", "setting", "max_value", "settings", "is_on_unused_worker"],
+    optional=["code", "setting", "max_value", "settings", "is_on_unused_worker", "allows_preparation"],
 )
 @dataclass(frozen=True, slots=True)
 class CheckFinding:
@@ -40,6 +43,7 @@ class CheckFinding:
     If `setting` (PHASE.KEY, as for --set) is given, lowering it to `max_value` fixes the finding.
     `settings` (PHASE.KEY=VALUE) are other changes that fix it. A value in capitals is for the operator to choose.
     A warning that `is_on_unused_worker` would be a failure if the plan loaded its host.
+    A failure that `allows_preparation` refuses the run, but not `preflight --prepare`.
     Raises ValueError for a WARN or FAIL without a remedy, and if `unknown` is set but the level is not WARN or FAIL or
     the text lacks the word "unknown".
     """
@@ -55,6 +59,7 @@ class CheckFinding:
     max_value: int = 0
     settings: tuple[str, ...] = ()
     is_on_unused_worker: bool = False
+    allows_preparation: bool = False
 
     def __post_init__(self) -> None:
         is_problem = self.level in (CheckLevel.WARN, CheckLevel.FAIL)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, replace
 
+from stressor.common.checks import ALLOW_FORWARDING
 from stressor.common.concurrency import Deadline
 from stressor.common.framing import ScriptFacts, build_script_argv, parse_facts, parse_unsigned_int
 from stressor.discovery.collector import DISCOVERY_DEADLINE_S, discover_host
@@ -30,7 +31,7 @@ _REMEDIES = {
     UnreachableReason.KEY_UNKNOWN: "verify the host key of the host and of its jump hosts, and add it to known_hosts",
     UnreachableReason.KEY_CHANGED: "find out why the host key changed before you trust the new one",
     UnreachableReason.SUDO: "allow this user sudo without a password (NOPASSWD)",
-    UnreachableReason.FORBIDDEN: "set AllowTcpForwarding yes on the jump host",
+    UnreachableReason.FORBIDDEN: f"{ALLOW_FORWARDING} on the jump host",
 }
 _NETWORK_REMEDY = "check the VPN and sshd; behind a bastion, pass --jump or set ProxyJump in ssh_config"
 

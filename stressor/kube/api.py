@@ -15,6 +15,7 @@ from typing import Any
 
 from stressor.errors import KubeError, LockHeld
 from stressor.kube import parse
+from stressor.kube.bulk_writes import send_writes
 from stressor.kube.job import (
     CONTAINER,
     LEASE_NAME,
@@ -348,43 +349,40 @@ class ApiKube(ReadOnlyKube):
 
     def suspend_jobs(self, run: str, *, deadline_s: float) -> tuple[str, ...]:
         budget = RequestBudget("suspend jobs", deadline_s)
-        suspended, problems = [], []
-        for job in map(parse.parse_job, self._list_run_objects(JOBS_PATH, run, budget)):
-            if job.condition in ("Complete", "Failed"):
-                continue
-            patch = {"metadata": {"uid": job.uid}, "spec": {"suspend": True}}
-            path = f"/apis/batch/v1/namespaces/{job.namespace}/jobs/{job.name}"
-            request = KubeRequest("PATCH", path, {}, patch, "application/merge-patch+json")
-            try:
-                self._request_json(request, budget)
-                suspended.append(job.name)
-            except KubeError as error:
-                problems.append(error)
-        if problems:
-            done = f"suspended {len(suspended)}, failed {len(problems)}"
-            raise KubeError(f"suspend jobs: {done}: {problems[0]}") from problems[0]
-        return tuple(suspended)
+        objects = _sort_newest_first(self._list_run_objects(JOBS_PATH, run, budget))
+        jobs = [job for job in map(parse.parse_job, objects) if job.condition not in ("Complete", "Failed")]
+        # A second attempt continues where the first one ran out of time.
+        unsuspended = [job for job in jobs if not job.suspended]
+        errors = list(send_writes(partial(self._send_suspension, budget=budget), unsuspended).values())
+        if errors:
+            done = f"suspended {len(jobs) - len(errors)}, failed {len(errors)}"
+            raise KubeError(f"suspend jobs: {done}: {errors[0]}; run stressor cleanup --run {run}") from errors[0]
+        return tuple(sorted(job.name for job in jobs))
 
     def delete_pods(self, run: str, *, deadline_s: float) -> tuple[str, ...]:
         budget = RequestBudget("delete pods", deadline_s)
-        objects = self._list_run_objects(PODS_PATH, run, budget)
+        objects = _sort_newest_first(self._list_run_objects(PODS_PATH, run, budget))
         pods = [parse.parse_leftover("Pod", pod) for pod in objects if not parse.parse_pod(pod).finished]
-        problems = [error for pod in pods if (error := self._delete_object(pod, budget))]
-        if problems:
-            raise KubeError(f"delete pods: {len(problems)} of {len(pods)} failed: {problems[0]}")
-        return tuple(pod.name for pod in pods)
+        errors = list(send_writes(partial(self._send_deletion, budget=budget), pods).values())
+        if errors:
+            failed = f"{len(errors)} of {len(pods)} failed"
+            raise KubeError(f"delete pods: {failed}: {errors[0]}; run stressor cleanup --run {run}") from errors[0]
+        return tuple(sorted(pod.name for pod in pods))
 
     def delete_run(self, run: str, *, deadline_s: float) -> DeletionResult:
         budget = RequestBudget("delete run", deadline_s)
         objects = self._list_leftovers(run, budget)
-        problems = {resource.uid: error for resource in objects if (error := self._delete_object(resource, budget))}
+        if not objects:
+            return DeletionResult(0, ())
+        # The namespace goes first: it then admits no new pod, and Kubernetes empties it even after the deadline.
+        # Jobs and pods are deleted too, in case a controller or a kubelet is down. Half the time is kept for the wait.
+        ordered = sorted(objects, key=lambda resource: resource.kind != "Namespace")
+        delete = partial(self._send_deletion, budget=budget)
+        errors = send_writes(delete, ordered, start_within_s=budget.get_remaining_s() / 2)
+        problems = {resource.uid: str(error) for resource, error in errors.items()}
         # The wait polls only where objects were found, because a cluster-wide list makes the server read every pod.
         namespaces = sorted({resource.namespace or resource.name for resource in objects})
-        remaining = objects
-        while remaining:
-            remaining = self._list_leftovers(run, budget, namespaces)
-            if not remaining or not budget.wait_for_next_poll():
-                break
+        remaining = self._wait_until_deleted(run, namespaces, budget)
         leftovers = (replace(resource, detail=problems.get(resource.uid, resource.detail)) for resource in remaining)
         return DeletionResult(len(objects), tuple(leftovers))
 
@@ -448,13 +446,27 @@ class ApiKube(ReadOnlyKube):
             leftovers += [parse.parse_leftover(kind, found) for found in self._list_run_objects(path, run, budget)]
         return tuple(leftovers)
 
-    def _delete_object(self, resource: Leftover, budget: RequestBudget) -> str:
-        """Delete an object and return the error, or ""."""
+    def _wait_until_deleted(self, run: str, namespaces: Sequence[str], budget: RequestBudget) -> tuple[Leftover, ...]:
+        """Return the objects of the last complete list. Raises KubeError if there was none."""
+        remaining = self._list_leftovers(run, budget, namespaces)
+        while remaining and budget.wait_for_next_poll():
+            try:
+                remaining = self._list_leftovers(run, budget, namespaces)
+            except KubeError:
+                # Through a slow proxy, the deadline usually passes during a list. That is no failure of the API.
+                if budget.has_time_for_poll():
+                    raise
+        return remaining
+
+    def _send_suspension(self, job: JobFacts, budget: RequestBudget) -> None:
+        """Raises KubeError. A Job that was deleted since it was listed is not an error."""
+        patch = {"metadata": {"uid": job.uid}, "spec": {"suspend": True}}
+        path = get_kind_path("Job", job.namespace) + f"/{job.name}"
         try:
-            self._send_deletion(resource, budget)
-        except KubeError as error:
-            return str(error)
-        return ""
+            self._request_json(KubeRequest("PATCH", path, {}, patch, "application/merge-patch+json"), budget)
+        except KubeRefused as error:
+            if error.status != NOT_FOUND:
+                raise
 
     def _send_deletion(self, resource: Leftover, budget: RequestBudget) -> None:
         """Raises KubeError. An object that is gone or replaced is not an error."""
@@ -525,6 +537,11 @@ class ApiKube(ReadOnlyKube):
             if winner is None:
                 raise
             raise _make_lock_error(winner) from error
+
+
+def _sort_newest_first(objects: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
+    """The newest pods may still be pending, where no kill reaches them, so they must not wait behind running ones."""
+    return sorted(objects, key=lambda resource: parse.get_metadata(resource).get("creationTimestamp", ""), reverse=True)
 
 
 def _can_acquire(lease: Lease, holder: str, run: str, now_s: float) -> bool:

@@ -45,7 +45,7 @@ def list_host_kubeconfigs(remote: Remote) -> tuple[str, ...]:
     return tuple(path for path in HOST_KUBECONFIGS if path in lines)
 
 
-def load_host_probe(remote: Remote, path: str, url: str, dial: Dialer) -> HealthProbe:
+def load_host_probe(remote: Remote, path: str, url: str, dial: Dialer, *, keep_s: float = math.inf) -> HealthProbe:
     """Build a probe of `url` with the client certificate of the kubeconfig at `path` on the host.
 
     The server is verified against that file's CA and server name. A plugin in the file is never run. Raises KubeError.
@@ -62,7 +62,7 @@ def load_host_probe(remote: Remote, path: str, url: str, dial: Dialer) -> Health
     except (ConfigError, InvalidNodeError, OSError, ValueError, LookupError, TypeError, AttributeError):
         # The cause is dropped, because a parser's message may quote the key.
         raise KubeError(f"{path} is not a kubeconfig with a valid CA and client certificate") from None
-    return HealthProbe(ApiTarget(url, credentials, dial), keep_s=math.inf)
+    return HealthProbe(ApiTarget(url, credentials, dial), keep_s=keep_s)
 
 
 def _read_entry(remote: Remote, kubeconfig_path: str, entry: Mapping[str, Any], key: str) -> bytes:

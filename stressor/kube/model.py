@@ -614,7 +614,7 @@ class Kube(Protocol):
         ...
 
     def delete_run(self, run: str, *, deadline_s: float) -> DeletionResult:
-        """Delete the run's Jobs, pods (no grace period) and namespaces, and wait until they are gone.
+        """Delete the run's namespaces, Jobs and pods (no grace period), and wait until they are gone.
 
         Each deletion has a UID precondition. Objects without the run's label are affected only if they are in a
         namespace that has it.

@@ -37,7 +37,7 @@ _OBJECT: Mapping[str, Shape] = {
     "involvedObject": _make_string_fields("kind namespace name fieldPath"),
     "parameters": _LABELS,
     "metadata": {
-        **_make_string_fields("name namespace uid resourceVersion continue deletionTimestamp"),
+        **_make_string_fields("name namespace uid resourceVersion continue creationTimestamp deletionTimestamp"),
         "labels": _LABELS,
         "annotations": _LABELS,
         "ownerReferences": (_make_string_fields("kind name"),),

@@ -164,9 +164,12 @@ class RequestBudget:
             raise KubeError(message)
         return remaining_s
 
+    def has_time_for_poll(self) -> bool:
+        return self._end_s - time.monotonic() > POLL_S
+
     def wait_for_next_poll(self) -> bool:
         """Sleep for one poll interval. Return False if the deadline would pass first."""
-        if self._end_s - time.monotonic() <= POLL_S:
+        if not self.has_time_for_poll():
             return False
         time.sleep(POLL_S)
         return True

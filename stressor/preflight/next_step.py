@@ -88,6 +88,8 @@ def list_unpreparable_workers(findings: Iterable[CheckFinding]) -> frozenset[str
 
 
 def _affects_preparation(finding: CheckFinding) -> bool:
+    if finding.allows_preparation:
+        return False
     is_unrelated_area = get_area(finding) in _AREAS_UNRELATED_TO_PREPARATION
     return not is_unrelated_area and finding.check not in _CHECKS_UNRELATED_TO_PREPARATION
 

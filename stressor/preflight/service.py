@@ -587,7 +587,11 @@ def _check_routes(request: PreflightRequest, logins: LoginCollector) -> tuple[Ch
         finding
         for host in hosts
         for finding in routes.check_route_validity(
-            host.name, logins.read_validities(host), worst_case_end_unix_s=now_unix_s + load_s, now_unix_s=now_unix_s
+            host.name,
+            logins.read_validities(host),
+            worst_case_end_unix_s=now_unix_s + load_s,
+            now_unix_s=now_unix_s,
+            plan=request.plan,
         )
     ]
     return (*routes.check_shared_dependencies(hosts), *findings)

@@ -45,6 +45,8 @@ NODE_CHECK_PERIOD_S = 10.0
 """As for a memory ramp. A node stays unready for much longer than this."""
 CREATE_ATTEMPTS = DELETE_ATTEMPTS = 3
 DELETE_RETRY_S = 2.0
+MAX_DELETIONS_IN_FLIGHT = 4
+"""Through a distant proxy, one at a time falls behind a drain. Many would burden an etcd that has just been slow."""
 _GRANT_EXPIRED = "a Job's grant expired before stressor could send it; its machine is too busy"
 _QUOTA_CONFLICT = "the API server could not update the namespace's quota for a new Job"
 
@@ -132,7 +134,9 @@ class PacedStep:
             return
         deletable = self._list_deletable_jobs()
         if deletable and not self._requests["delete"] and at_s >= self._delete_after_s:
-            self._send("delete", partial(self._delete_jobs, deletable))
+            for first in range(min(len(deletable), MAX_DELETIONS_IN_FLIGHT)):
+                share = deletable[first::MAX_DELETIONS_IN_FLIGHT]
+                self._send("delete", partial(self._delete_jobs, share))
         if self.is_closed and not self._has_finished:
             self._finish_when_drained()
         self.is_done = self._has_finished and not deletable
@@ -365,7 +369,8 @@ class PacedStep:
 
     def _record_failed_deletion(self, name: str, requested_wait_s: float) -> None:
         self._failed_deletions[name] += 1
-        self._delete_after_s = self.context.clock.now_s() + max(DELETE_RETRY_S, requested_wait_s)
+        retry_at_s = self.context.clock.now_s() + max(DELETE_RETRY_S, requested_wait_s)
+        self._delete_after_s = max(self._delete_after_s, retry_at_s)
 
     # --- reporting
 

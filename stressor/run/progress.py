@@ -24,6 +24,7 @@ from stressor.controller.state import RunState, Stage
 from stressor.controller.thresholds import GateState, evaluate_gate
 from stressor.model import PROVEN, Breach, Verdict
 from stressor.report.search_progress import SearchTracker
+from stressor.run.slow_cleanup import has_paced_pods
 from stressor.workloads.registry import is_podless_step
 
 STATUS_INTERVAL_S = 5.0
@@ -98,6 +99,9 @@ class ProgressPrinter:
         if self._stage is None:
             self._searches.set_plan(state.plan)
         text = None if self._is_routine_trial_event(state, event) else _format_event(event)
+        if isinstance(event, ev.CleanupDone) and not event.ok and state.stop is None and has_paced_pods(state.plan):
+            # Only the controller's short wait is over. `repeat_cleanup` waits longer, and prints the result.
+            text = "api    cleanup has not finished yet; a namespace that had many pods can take minutes to delete"
         if text is not None and not self._is_redundant(state, event, text):
             self.print_line(event.at_s, text)
         for effect in effects:

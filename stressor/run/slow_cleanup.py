@@ -46,7 +46,7 @@ def has_paced_pods(plan: Plan) -> bool:
 
 def repeat_cleanup(run: str, run_child: SubcommandRunner, print_line: Callable[[str], None]) -> CleanupFact:
     """Clean up again, with a longer limit."""
-    print_line(f"cleaning up again (limit {DELETION_TIMEOUT_S:g} s); the load has ended, Ctrl-C cancels this step")
+    print_line(f"continuing the cleanup (limit {DELETION_TIMEOUT_S:g} s); the load has ended, Ctrl-C cancels this step")
     argv = build_cleanup_command(run, suspend_only=False, timeout_s=DELETION_TIMEOUT_S)
     try:
         result = run_child(argv, DELETION_TIMEOUT_S + HOST_CLEANUP_S, lambda _line: None)

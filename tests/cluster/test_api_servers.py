@@ -212,6 +212,21 @@ def test_rancher_token_never_reaches_the_server_and_host_identity_only_probes(
     assert redirected.host.name == API_ENDPOINT_SOURCE
 
 
+@pytest.mark.parametrize("login", [RANCHER, CLUSTER_CA.build_login(CLOSED_URL, {"token": "proxy-token"})])
+def test_without_forwarding_the_host_identity_probes_directly(api, open_servers, host_files, login):
+    write_host_kubeconfig(host_files, "admin")
+    servers, _ = open_servers(login, api.url, UnreachableReason.FORBIDDEN)
+    assert check(servers).text.endswith(f"directly, with the host's {host_files}/admin")
+    access = servers.select_access("cp")
+    assert (list(access.probe.stream_metrics(WAIT_S)), access.target) == ([b"up 1"], None)
+
+
+def test_without_forwarding_a_server_of_another_ca_stays_untrusted(api, open_servers, host_files):
+    write_host_kubeconfig(host_files, "admin", trusted=Authority("other"))
+    finding = check(open_servers(RANCHER, api.url, UnreachableReason.FORBIDDEN)[0])
+    assert (finding.level, finding.code, api.requests) == (CheckLevel.FAIL, "apiserver-untrusted", [])
+
+
 def test_admin_kubeconfig_is_not_read_if_the_scheduler_suffices(api, open_servers, host_files):
     api.authorize = lambda identity, _: 200 if identity == "scheduler" else 401
     for name in ("scheduler", "admin"):
@@ -258,7 +273,7 @@ def test_host_key_stays_out_of_files_messages_and_reprs(api, open_servers, host_
     [
         (RANCHER, None, "apiserver-untrusted", "belongs to this cluster"),
         (CLUSTER_CA.build_login(CLOSED_URL, {"token": "old"}), None, "apiserver-unauthorized", "log in again"),
-        (OPERATOR, UnreachableReason.FORBIDDEN, "apiserver-tunnel-forbidden", "AllowTcpForwarding"),
+        (OPERATOR, UnreachableReason.FORBIDDEN, "apiserver-tunnel-forbidden", "DisableForwarding no"),
         (OPERATOR, UnreachableReason.REFUSED, "apiserver-unreachable", "crictl"),
     ],
 )

@@ -125,3 +125,11 @@ def test_final_proof_of_an_abort_is_printed(capsys: pytest.CaptureFixture[str]) 
         proven = ev.HostProven(2.0, HostProof(host, HostState.CLEAN))
         printer.observe_event(replace(start_run(PLAN, TRAITS_BY_KIND)[0], stage=stage), proven, ())
     assert "proof  n2" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("kind", "expected"), [("pods_held", "has not finished yet"), ("cpu", "NOT cleaned: LEFT")])
+def test_cleanup_is_reported_as_failed_only_if_no_longer_wait_follows(capsys, kind, expected):
+    plan = replace(PLAN, steps=(replace(PLAN.steps[0], kind=kind),))
+    state = replace(start_run(PLAN, TRAITS_BY_KIND)[0], plan=plan, stage=Stage.ENDED)
+    ProgressPrinter(0.0).observe_event(state, ev.CleanupDone(1.0, False, "LEFT   Namespace"), ())
+    assert expected in capsys.readouterr().err

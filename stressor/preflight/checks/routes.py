@@ -3,17 +3,20 @@ under test."""
 
 import ipaddress
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 from urllib.parse import SplitResult, urlsplit
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel, HostReading, build_script_argv
-from stressor.model import Host, Role, Route
+from stressor.controller.schedule import compute_run_deadline_s
+from stressor.model import Host, Plan, Role, Route
 
 ROUTES_CHECK = "routes"
 _ROUTES = Check(ROUTES_CHECK)
 RESERVE_S = 24 * 3600.0
 """How long a route should stay valid after a run's worst-case end, to allow recovery the next day."""
+PREPARATION_S = 600.0
+"""The time allowed for `--prepare`, and for the operator to start a shorter run."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,11 +36,17 @@ class RouteValidity:
 
 
 def check_route_validity(
-    host: str, validities: Sequence[RouteValidity], *, worst_case_end_unix_s: float, now_unix_s: float | None = None
+    host: str,
+    validities: Sequence[RouteValidity],
+    *,
+    worst_case_end_unix_s: float,
+    now_unix_s: float | None = None,
+    plan: Plan | None = None,
 ) -> tuple[CheckFinding, ...]:
     """FAIL if no route works unattended from `now_unix_s` (None: not checked) until the run's worst-case end.
 
     WARN if only some routes fall short, if a certificate expires within a day of that, or if validity is unknown.
+    If a certificate works now but is too short for `plan`, the remedy names the phases that fit.
     """
     until_unix_s = worst_case_end_unix_s
     problems = [(validity, _find_validity_problem(validity, until_unix_s, now_unix_s)) for validity in validities]
@@ -45,7 +54,13 @@ def check_route_validity(
     if not validities:
         return (_report_missing_route(host),)
     if len(unusable) == len(problems):
-        return tuple(_report_unusable_route(host, CheckLevel.FAIL, validity, text) for validity, text in unusable)
+        failures = tuple(_report_unusable_route(host, CheckLevel.FAIL, validity, text) for validity, text in unusable)
+        remaining_s = 0.0 if now_unix_s is None else _compute_remaining_validity_s(validities, now_unix_s)
+        if plan is None or remaining_s < PREPARATION_S:
+            return failures
+        # The run stays refused, because a cold abort must be able to log in until its deadline.
+        remedy = _advise_shorter_run(plan, remaining_s)
+        return tuple(replace(failure, remedy=remedy, allows_preparation=True) for failure in failures)
     if not any(validity.known for validity, text in problems if text is None):
         return (_report_unknown_validity(host, "a route's key"),)
     findings = tuple(_report_unusable_route(host, CheckLevel.WARN, validity, text) for validity, text in unusable)
@@ -72,6 +87,38 @@ def _find_validity_problem(validity: RouteValidity, until_unix_s: float, now_uni
     if now_unix_s is not None and (validity.begins_unix_s or 0.0) > now_unix_s:
         return f"the certificate only becomes valid in {((validity.begins_unix_s or 0.0) - now_unix_s) / 3600:.1f} h"
     return None
+
+
+def _compute_remaining_validity_s(validities: Sequence[RouteValidity], now_unix_s: float) -> float:
+    """Return how long the longest certificate that works now stays valid, or 0 if there is none."""
+    remaining_s = 0.0
+    for validity in validities:
+        if validity.ends_unix_s is not None and _find_validity_problem(validity, now_unix_s, now_unix_s) is None:
+            remaining_s = max(remaining_s, validity.ends_unix_s - now_unix_s)
+    return remaining_s
+
+
+def _advise_shorter_run(plan: Plan, remaining_s: float) -> str:
+    """A renewal alone may not help: many certificate authorities issue a fixed lifetime."""
+    times = f"the certificate lasts {remaining_s / 3600:.1f} h more, and the run up to {plan.deadline_s / 3600:.1f} h"
+    phases = _list_fitting_phases(plan, remaining_s - PREPARATION_S)
+    if not phases:
+        return f"{times}: get a longer certificate, or shorten the phases (a soak: with --for)"
+    return f"{times}: get a longer certificate, or use --phases {','.join(phases)} and renew it before the other phases"
+
+
+def _list_fitting_phases(plan: Plan, limit_s: float) -> list[str]:
+    """Return phases, in the plan's order and with their prerequisites, whose run ends within `limit_s`."""
+    fitting: list[str] = []
+    left_out: set[str] = set()
+    for phase in dict.fromkeys(step.phase for step in plan.steps):
+        steps = [step for step in plan.steps if step.phase in (*fitting, phase)]
+        has_prerequisites = left_out.isdisjoint(plan.needs.get(phase, ()))
+        if has_prerequisites and compute_run_deadline_s(plan.baseline_s, steps, plan.ramps) <= limit_s:
+            fitting.append(phase)
+        else:
+            left_out.add(phase)
+    return fitting
 
 
 def _report_short_reserve(host: str, route: Route, reserve_s: float) -> CheckFinding:

@@ -9,6 +9,7 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 
 from stressor.common.checks import (
+    ALLOW_FORWARDING,
     Check,
     CheckFinding,
     CheckLevel,
@@ -46,7 +47,7 @@ _LOGIN_FAILURES = {
     "key_changed": ("the host key has changed", "find out why before trusting the new key"),
     "key_unknown": ("the host key is not known", "set stressor_host_key or stressor_known_hosts"),
     "sudo": ("sudo asks for a password, or refuses", "set NOPASSWD in sudoers for this user"),
-    "forbidden": ("sshd forbids the jump", "set AllowTcpForwarding yes on the jump host"),
+    "forbidden": ("sshd forbids the jump", f"{ALLOW_FORWARDING} on the jump host"),
     "lost": ("the connection was lost", "check the network and sshd's MaxStartups"),
     "protocol": ("the SSH handshake failed", "check the port, the banner and the key exchange algorithms"),
 }
@@ -305,12 +306,12 @@ def _check_forwarding(settings: Mapping[str, str], *, is_jump: bool) -> Iterator
     if is_jump:
         text, remedy = (
             f"{setting}: cannot be used as a jump host",
-            "set AllowTcpForwarding local and DisableForwarding no",
+            ALLOW_FORWARDING,
         )
         yield _SSHD.report(CheckLevel.FAIL, text, remedy, code="sshd-jump-forbidden", unknown=is_unknown)
     else:
         text, remedy = (
             f"{setting}: cannot tunnel to metrics",
-            "install curl, wget or bash, or set AllowTcpForwarding local",
+            f"install curl if missing; for etcd load, snapshots and profiles, {ALLOW_FORWARDING}",
         )
         yield _SSHD.report(CheckLevel.WARN, text, remedy, code="sshd-forwarding-disabled", unknown=is_unknown)

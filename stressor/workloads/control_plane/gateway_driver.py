@@ -13,6 +13,7 @@ from contextlib import closing
 from dataclasses import dataclass, field, replace
 from functools import partial
 
+from stressor.common.checks import ALLOW_FORWARDING
 from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
@@ -59,7 +60,7 @@ def locate_gateway(remote: Remote, member: MemberFacts) -> EtcdGateway | EtcdAcc
     gateway = EtcdGateway(remote.host, HostEndpoint(member.gateway.address, member.gateway.port, tls))
     stream = open_gateway_stream(remote, gateway, GATEWAY_QUERY_TIMEOUT_S)
     if isinstance(stream, str):
-        return EtcdAccessProblem(member.host, stream, "enable AllowTcpForwarding in sshd")
+        return EtcdAccessProblem(member.host, stream, f"{ALLOW_FORWARDING} in sshd_config")
     stream.close()
     if count_gateway_keys(remote, gateway, _EMPTY_PREFIX) is None:
         return EtcdAccessProblem(member.host, f"cannot read keys at {member.gateway}", "stressor diagnose")

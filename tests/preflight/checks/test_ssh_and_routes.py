@@ -5,10 +5,12 @@ from dataclasses import replace
 import pytest
 
 from stressor.common.checks import CheckFinding, CheckLevel
+from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import Host, Role, Route
 from stressor.preflight.checks import routes, ssh
 from stressor.preflight.checks.routes import RouteValidity, check_route_validity, check_shared_dependencies
 from stressor.preflight.checks.ssh import LoginAttempt, SshdDemand, check_login
+from stressor.preflight.next_step import list_preparation_blockers
 from stressor.ssh.base import UnreachableReason
 from tests.support.host_readings import MAX_MESSAGE_CHARS, frame_facts, make_reading, read_fixture
 
@@ -320,3 +322,24 @@ def test_findings_carry_their_check_name() -> None:
     assert {ssh.LOGIN_CHECK, ssh.NAME, routes.ROUTES_CHECK} == {"login", "sshd", "routes"}
     assert check_login(GOOD)[0].check == ssh.LOGIN_CHECK
     assert check_shared_dependencies(())[0].check == routes.ROUTES_CHECK
+
+
+@pytest.mark.parametrize(
+    ("changes", "remedy", "blocks_preparation"),
+    [
+        ({"ends_unix_s": 7200.0}, "--phases cpu,network ", False),
+        ({"ends_unix_s": 900.0}, "shorten the phases", False),
+        ({"ends_unix_s": 60.0}, "renew the certificate", True),
+        ({"ends_unix_s": 7200.0, "locked": True}, "ssh-add", True),
+        ({"ends_unix_s": 7200.0, "begins_unix_s": 60.0}, "renew the certificate", True),
+    ],
+)
+def test_short_certificate_names_the_phases_that_fit_and_allows_preparation(changes, remedy, blocks_preparation):
+    deadlines_s = {"cpu": 3000.0, "api": 5000.0, "after-api": 60.0, "network": 1000.0}
+    steps = [make_step(index, phase=phase, deadline_s=deadlines_s[phase]) for index, phase in enumerate(deadlines_s)]
+    plan = make_plan(*steps, deadline_s=10_000.0, needs={"after-api": ("api",)})
+    validity = RouteValidity(Route(address="10.0.0.1", user="ops"), **changes)
+    (finding,) = check_route_validity("cp", [validity], worst_case_end_unix_s=10_000.0, now_unix_s=0.0, plan=plan)
+    assert (finding.level, finding.code) == (FAIL, "key-unusable")
+    assert remedy in finding.remedy
+    assert bool(list_preparation_blockers([finding])) is blocks_preparation

@@ -153,6 +153,16 @@ def test_drain_waits_for_a_node_that_is_slow_to_stop_pods():
     assert len(run.api.ends_s) == MAX_PODS_IN_PROGRESS
 
 
+def test_drain_catches_up_after_a_slow_deletion_with_four_requests_at_once():
+    run = PacedRun("pods_held", params={"held_pods": 10})
+    run.run_until(lambda: run.api.ends_s)
+    run.holds_requests = True
+    run.run_for(5.0)
+    while run.held:
+        run.held.pop()()
+    assert len(run.run_for(0.25).held) == 4
+
+
 def test_job_that_was_left_out_is_made_up_for():
     run = PacedRun("pods_held", params={"held_pods": 3})
     run.api.inject_fault(make_quota_conflict("/jobs", times=3))
