@@ -8,6 +8,7 @@ from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
+from functools import partial
 
 from stressor.cluster.api_servers import ApiServers
 from stressor.cluster.connect import open_cluster
@@ -40,10 +41,10 @@ from stressor.plan.node_choice import choose_node, list_standby_hosts
 from stressor.plan.obstacles import FitOptions, Obstacle
 from stressor.plan.service import API_DEADLINE_S, PlanSource
 from stressor.preflight.phase_obstacles import ObstacleFinder
-from stressor.preflight.pod_addresses import choose_pod_addresses, list_phases_needing_addresses
 from stressor.signals.sampler import build_etcd_scraper
 from stressor.state.known_clusters import read_stored_uid
 from stressor.state.lifeline import get_state_dir
+from stressor.workloads.registry import get_workload
 
 CountersByHost = Mapping[str, MemberCounters | None]
 
@@ -66,7 +67,7 @@ def fetch_unavailable_workers(inventory: Inventory) -> tuple[ExcludedNode, ...]:
 
 def fit_to_cluster(source: PlanSource, options: FitOptions, connect: Connect = connect_by_route) -> FittedSuite:
     """Return the suite as it can run now. Raises Refused if the nodes of a saved plan have changed their size."""
-    if not needs_fitting(source) and not list_phases_needing_addresses(source):
+    if not needs_fitting(source) and not _list_phases_needing_addresses(source):
         resolved, problems = resolve_on_cluster(source, connect)
         return FittedSuite(resolved, source, options, resolved.plan, problems=problems)
     try:
@@ -145,13 +146,28 @@ def _choose_nodes(
     return replace_phases(source, phases), notes
 
 
+def _list_phases_needing_addresses(source: PlanSource) -> list[Phase]:
+    """A saved plan keeps the addresses that were reviewed."""
+    if source.is_saved_plan:
+        return []
+    return [phase for phase in source.planned_phases if get_workload(phase.kind).needs_addresses(phase)]
+
+
+def _has_certificate(servers: ApiServers, host: str, address: str) -> bool:
+    access = servers.select_access(host)
+    if access.result.status is None:
+        raise KubeError(access.result.problem)
+    return access.probe.has_certificate_for(address, API_DEADLINE_S)
+
+
 def _choose_addresses(source: PlanSource, nodes: Mapping[str, NodeFacts]) -> tuple[PlanSource, ObstaclesByPhase]:
     phases, obstacles = [], {}
     with closing(ApiServers(source.inventory)) as servers:
-        for phase in list_phases_needing_addresses(source):
-            result = choose_pod_addresses(phase, source.inventory, nodes, servers)
-            if isinstance(result, Obstacle):
-                obstacles[phase.name] = (result,)
+        for phase in _list_phases_needing_addresses(source):
+            workload = get_workload(phase.kind)
+            result = workload.choose_addresses(phase, source.inventory, nodes, partial(_has_certificate, servers))
+            if isinstance(result, str):
+                obstacles[phase.name] = (Obstacle(result, refusal_code="apiserver-untrusted"),)
             else:
                 phases.append(result)
     return replace_phases(source, phases), obstacles

@@ -117,7 +117,7 @@ def test_a_soak_after_init_is_judged_on_writes_with_no_file_edited(user):
 
 
 def test_an_untolerated_taint_is_refused_by_preflight_dry_run_and_run(user):
-    phase = {"name": "cpu", "kind": "cpu", **ON_WORKER}
+    phase = {"name": "cpu", "kind": "cpu", **ON_WORKER, "placement": {"nodes": ["worker-a"]}}
     plain = user.write_suite("plain", [phase])
     tolerant = user.write_suite("tolerant", [{**phase, "tolerations": [TOLERATION]}])
     user.lab.kubectl("taint", "node", "worker-a", "dedicated=gpu:NoSchedule")

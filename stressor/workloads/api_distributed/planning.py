@@ -49,7 +49,7 @@ def has_default_servers(phase: Phase) -> bool:
 
 
 def _add_pod_servers(params: Params, inventory: Inventory) -> Params:
-    """Use the inventory's InternalIPs, unless `preflight.pod_addresses` has chosen from the cluster's."""
+    """Use the inventory's InternalIPs, unless `choose_pod_addresses` has chosen from the cluster's."""
     pod_urls = []
     for url in spec.list_servers(params):
         host = find_server_host(url, inventory)

@@ -1,7 +1,7 @@
 """The definition of the `api_distributed` workload."""
 
 from stressor.controller.traits import KindTraits, LoadOrigin
-from stressor.workloads.api_distributed import analysis, budget, parse, planning, search, spec
+from stressor.workloads.api_distributed import addresses, analysis, budget, parse, planning, search, spec
 from stressor.workloads.base.workload import Workload
 
 WORKLOAD = Workload(
@@ -18,6 +18,8 @@ WORKLOAD = Workload(
     writes_to_etcd=False,  # With `writes`, its requirements say that it does.
     startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
     complete_params=planning.add_servers,
+    needs_addresses=planning.has_default_servers,
+    choose_addresses=addresses.choose_pod_addresses,
     planned_params=(spec.POD_SERVERS,),
     scale=spec.SCALE,
     search=search.SEARCH,

@@ -6,6 +6,7 @@ from dataclasses import dataclass, field
 from stressor.common.results import PhaseResult
 from stressor.controller.traits import KindTraits
 from stressor.kube.job import LoadRequirements
+from stressor.kube.model import NodeFacts
 from stressor.model import Gate, Inventory, LoadResult, Phase, Plan, Step, StepPart
 from stressor.stats.changepoint import WorseDirection
 from stressor.workloads.base.analysis import PhaseEvidence, evaluate_load_only_phase
@@ -14,6 +15,9 @@ from stressor.workloads.base.paced_pods import PodPacing
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import ParamError, Params
+
+HasCertificate = Callable[[str, str], bool]
+"""Whether the certificate of a host's API server names an address. Raises ConfigError or KubeError if unknown."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,6 +74,11 @@ class Workload:
     """The extra deadline, beyond warm-up and hold, if pods start one by one."""
     divide_load: Callable[[Params, int], Params] | None = None
     """Divides one node's load among that many nodes, for `turns`. Raises ValueError if it does not divide."""
+    needs_addresses: Callable[[Phase], bool] = lambda phase: False
+    choose_addresses: Callable[[Phase, Inventory, Mapping[str, NodeFacts], HasCertificate], Phase | str] = (
+        lambda phase, inventory, nodes, has_certificate: phase
+    )
+    """Return the phase with the API server addresses that its pods use, or the reason why there is none."""
     planned_params: tuple[str, ...] = ()
     """Parameters that planning may add to a phase, and that `validate_params` refuses in a phase file."""
     complete_params: Callable[[Params, Inventory], Params] = lambda params, inventory: params
