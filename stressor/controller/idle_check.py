@@ -27,7 +27,7 @@ from stressor.controller.spare_steps import take_over_cool_down
 from stressor.controller.state import RunState, Stage
 from stressor.controller.stop import Decision
 from stressor.controller.trial_limits import TRIES
-from stressor.model import Step, Verdict
+from stressor.model import Plan, Step, Verdict
 
 _SWITCH_S = 1.0
 """The probe's next grant may be its first that allows writes."""
@@ -59,7 +59,7 @@ def advance_idle_check(state: RunState, at_s: float) -> tuple[RunState, tuple[fx
         return *_skip_unchecked_phase(state, at_s), False
     if first is None or capacity.idle_phase == first.phase:
         return state, (), True
-    if _can_reuse_check(state, first.phase):
+    if is_check_reusable(state.plan, state.capacity.idle_phase, first.phase):
         return *_reuse_check(state, first.phase), False
     if state.probe_until_s is None and at_s - state.stage_since_s < state.plan.baseline_s + MAX_BASELINE_DELAY_S:
         return state, (), False  # The probe is still creating its objects.
@@ -74,9 +74,8 @@ def _find_next_search_step(state: RunState) -> Step | None:
     return step
 
 
-def _can_reuse_check(state: RunState, phase: str) -> bool:
+def is_check_reusable(plan: Plan, checked: str, phase: str) -> bool:
     """The check after one search also serves the next, unless that one is judged more strictly."""
-    plan, checked = state.plan, state.capacity.idle_phase
     if not checked or plan.get_objective(checked) != plan.get_objective(phase):
         return False
     return get_judged_type(plan, checked) is RequestType.WRITES or get_judged_type(plan, phase) is RequestType.READS

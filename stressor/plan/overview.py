@@ -5,13 +5,16 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import groupby
 
 from stressor.common.excluded_nodes import describe_excluded_nodes
+from stressor.common.search_results import IDLE_LEVEL, TrialPurpose
 from stressor.common.text import WIDTH, escape_to_ascii, format_name_list, format_row
+from stressor.controller.idle_check import is_check_reusable
 from stressor.controller.parts import expand_parts
 from stressor.controller.probe_grants import add_probe_baselines
-from stressor.controller.search_time import USUAL_STEP_OVERHEAD_S, estimate_search_s
+from stressor.controller.search_time import USUAL_STEP_OVERHEAD_S, estimate_later_s, estimate_search_s
 from stressor.controller.state import sum_planned_s
 from stressor.model import Inventory, Plan, Role, Step, UnmeasuredPhase
 from stressor.plan.objective_rows import render_objectives
+from stressor.plan.search_ranges import has_search
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
 from stressor.workloads.base.scaling import count_typical_steps
@@ -53,6 +56,9 @@ def _estimate_typical_s(plan: Plan, steps: Sequence[Step]) -> float:
     """Return the expected time of a phase's steps if none is repeated. The last cool-down always counts."""
     ramp = plan.ramps.get(steps[0].phase)
     if ramp is not None and ramp.rules is not None:
+        previous = plan.steps[steps[0].index - 1].phase if steps[0].index else ""
+        if has_search(plan, previous) and is_check_reusable(plan, previous, steps[0].phase):
+            return estimate_later_s(ramp, steps[0], TrialPurpose.IDLE_BEFORE, IDLE_LEVEL) + steps[-1].cool_down_s
         return estimate_search_s(ramp, steps[0]) + steps[-1].cool_down_s
     used = [step for step in steps if not step.is_spare]
     if ramp is not None:

@@ -11,6 +11,7 @@ from stressor.errors import ConfigError
 from stressor.kube.capacity import FreeResources
 from stressor.model import Comparison, Gate
 from stressor.plan.cli import plan
+from stressor.plan.overview import render_phase_table
 from stressor.plan.plan_file import read_plan, write_plan
 from stressor.plan.service import apply_usable_resources
 from stressor.preflight.checks.credentials import CLEANUP_MARGIN_S
@@ -41,6 +42,16 @@ def test_short_hold_is_warned_of_by_the_writes_to_all_servers(cluster):
     assert "SEARCH memory: one fill to a ceiling of 75% of spare memory" in text
 
 
+def test_expected_time_on_large_nodes_is_at_most_45_minutes(cluster):
+    cluster.cores, cluster.memory_mib, cluster.available_mib = 8, 131072, 120000
+    for name in ("cp1", "cp2", "cp3", "w1", "w2"):
+        cluster.get_node(name)["status"]["allocatable"] |= {"cpu": "8", "memory": "128Gi"}
+    times = re.findall(r"(\d+)m(\d\d)s", "\n".join(render_phase_table(cluster.fit().source.plan)))
+    assert len(times) == 7
+    total_minutes = sum(int(minutes) + int(seconds) / 60 for minutes, seconds in times)
+    assert 40 <= total_minutes <= 45
+
+
 def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
     result = run_plan("capacity")
     assert (result.exit_code, cluster.kube.api.requests) == (0, [])
@@ -48,7 +59,7 @@ def test_the_short_plan_has_each_ceiling_and_a_realistic_time(cluster):
     assert result.stdout.count("SEARCH") == 6
     minutes = [int(text) for text in re.findall(r"up to \d+ +(\d+)m\d\ds", result.stdout)]
     assert len(minutes) == 6
-    assert 3 <= min(minutes) <= max(minutes) <= 12
+    assert 2 <= min(minutes) <= max(minutes) <= 12
     assert len(result.stdout.splitlines()) <= 44
 
 

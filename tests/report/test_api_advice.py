@@ -9,6 +9,7 @@ from dataclasses import replace
 import pytest
 
 from stressor.cluster.config_snapshot import ConfigTopic, SettingsGroup, serialize_snapshot
+from stressor.common.checks import CheckLevel
 from stressor.common.results import Capacity
 from stressor.common.search_results import ApiLimit, SearchLimit, SearchSummary
 from stressor.journal.records import JournalRecord, RecordKind
@@ -19,6 +20,7 @@ from stressor.lab.simulation.capacity_runs import CONTROL_PLANE, make_capacity_p
 from stressor.lab.simulation.incident import to_journal_records
 from stressor.model import RampStopReason, Verdict
 from stressor.plan.levels import resolve_levels
+from stressor.preflight.admission_collector import check_plan_admission
 from stressor.report.api_advice import find_api_limit
 from stressor.report.builder import build_report
 from stressor.report.screen import render_screen_report
@@ -60,6 +62,8 @@ def fit_command(cluster, command):
     overrides = [arg for arg in shlex.split(command) if arg.startswith("api.")]
     source = cluster.fit(*overrides, phases="api").source
     assert not list_unmet_requirements(source.plan, source.inventory)
+    findings = check_plan_admission(source.plan, {}, cluster.kube)
+    assert [finding for finding in findings if finding.level is CheckLevel.FAIL] == []
     return source
 
 
@@ -86,7 +90,6 @@ def run_command(cluster, command=COMMAND, *, pod_per_s=math.inf, cores=32, growt
     journal = build_search_journal("reads", records=records)
     report = build_report(replace(journal, header=replace(journal.header, argv=tuple(shlex.split(command)))))
     screen = render_screen_report(report)
-    print(screen)
     printed_command = screen.partition("go higher: ")[2].partition("\n")[0]
     return report.phases[0], " ".join(screen.split()), printed_command
 
