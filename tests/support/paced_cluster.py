@@ -83,14 +83,14 @@ class SimPod:
 class KubeletApi(MemoryApi):
     """Pods are created, set up, started and ended over time, and obey the entry point's two deadlines."""
 
-    def __init__(self, clock, model):
+    def __init__(self, clock, model, nodes):
         super().__init__()
-        self.clock, self.model = clock, model
+        self.clock, self.model, self.nodes = clock, model, nodes
         self.pods, self.changed, self.starts_s, self.created_jobs = [], [], [], []
         self._terminating, self.ends_s = [], []
         self.created_pods = self.most_on_a_node = 0
-        self._creator_free_s, self._plugin_free_s = 0.0, dict.fromkeys(NODES, 0.0)
-        for node in NODES:
+        self._creator_free_s, self._plugin_free_s = 0.0, dict.fromkeys(nodes, 0.0)
+        for node in self.nodes:
             self.add_node(node)
             self.objects[f"/api/v1/nodes/{node}"]["status"]["allocatable"]["pods"] = str(model.slots)
 
@@ -125,7 +125,7 @@ class KubeletApi(MemoryApi):
                 self.end_pod(pod, 0)
         while self._terminating and self._terminating[0][0] <= now_s:
             self.objects.pop(self._terminating.pop(0)[1])
-        for node in NODES:
+        for node in self.nodes:
             self.most_on_a_node = max(self.most_on_a_node, sum(pod.node == node for pod in self.pods))
 
     def _create(self, pod):
@@ -211,10 +211,15 @@ def plan_paced_phase(kind, slots=110, **changes):
 class PacedRun:
     """With `is_hung`, the controller handles nothing. With `holds_requests`, the pacer's requests wait in `held`."""
 
+    UNRECORDED_EVENTS = (ev.Tick, ev.GuardAcknowledged, ev.SampleTaken)
+
     def __init__(self, kind, model=None, **changes):
         model = model or ClusterModel()
-        self.plan, self.clock = plan_paced_phase(kind, model.slots, **changes), ManualClock()
-        self.api, self.events = KubeletApi(self.clock, model), queue.SimpleQueue()
+        self._start_plan(plan_paced_phase(kind, model.slots, **changes), model, NODES)
+
+    def _start_plan(self, plan, model, nodes):
+        self.plan, self.clock = plan, ManualClock()
+        self.api, self.events = KubeletApi(self.clock, model, nodes), queue.SimpleQueue()
         self.items, self.effects, self.handled = [(0.0, "note.Plan", self.plan)], [], []
         self.steps, self.held, self.finish = [], [], None
         self.is_hung = self.holds_requests = False
@@ -309,7 +314,7 @@ class PacedRun:
         while not self.is_hung and not self.events.empty():
             event = self.events.get()
             self.state, effects = handle_event(self.state, event)
-            if not isinstance(event, ev.Tick | ev.GuardAcknowledged | ev.SampleTaken):
+            if not isinstance(event, self.UNRECORDED_EVENTS):
                 self.handled.append(event)
                 self.items.append(build_event_item(event))
             self.watcher.monitor.observe_event(self.state, event, effects)
