@@ -1,6 +1,7 @@
 """The checks of the capacity searches, for docs/benchmarks.md. The limits are those that the experiments assert."""
 
 from collections.abc import Iterator, Mapping
+from statistics import mean
 from typing import Any
 
 from scripts.pages import simulated_searches
@@ -14,6 +15,9 @@ QUICK_START_MINUTES, QUICK_START_HOLD_S, NEEDED_QUICK_STARTS = 40, 120, 3
 EXCUSING_STEAL_RATIO, MAX_EXCUSED = 0.1, 2
 MAX_ADDED_CPU_RATIO, MAX_RUN_CPU_RATIO = 1.0, 0.5
 QUICK_START_PHASES = {"cpu", "memory", "api", "pods-held", "pod-starts", "network"}
+STORAGE_BOUND_MINUTES = 50
+MIN_IDLE_FSYNC_S, MAX_IDLE_FSYNC_S = 0.040, 0.050
+MIN_POD_STARTS, MAX_POD_STARTS = 0.27, 0.38
 
 Data = Mapping[str, Any]
 
@@ -82,14 +86,14 @@ def _evaluate_api_limit(data: Data) -> Evaluation:
     return f"{rates}; a fixed loop took {format_range(loops_ms, '.1f')} ms", None
 
 
-def list_quick_start_problems(attempt: Data) -> Iterator[str]:
+def list_quick_start_problems(attempt: Data, minutes: int = QUICK_START_MINUTES, exit_code: int = 0) -> Iterator[str]:
     if "answers" not in attempt:
         yield f"no result after `{attempt['last_command']}`"
         return
-    if attempt["exit_code"] != 0:
+    if attempt["exit_code"] != exit_code:
         yield f"exit {attempt['exit_code']}"
-    if attempt["minutes"] > QUICK_START_MINUTES:
-        yield f"over {QUICK_START_MINUTES} minutes"
+    if attempt["minutes"] > minutes:
+        yield f"over {minutes} minutes"
     if attempt["stops"]:
         yield "stopped"
     if not attempt["is_cleaned_up"]:
@@ -104,6 +108,35 @@ def list_quick_start_problems(attempt: Data) -> Iterator[str]:
         # The network phase is no search, and has short steps.
         if phase != "network" and answer["hold_s"] < QUICK_START_HOLD_S:
             yield f"{phase} held for {answer['hold_s']:g} of {QUICK_START_HOLD_S} s"
+
+
+def list_storage_bound_problems(attempt: Data) -> Iterator[str]:
+    failures = attempt.get("failures", ())
+    has_only_overlay_failed = bool(failures) and all(code.startswith("overlay-cause-") for code in failures)
+    yield from list_quick_start_problems(attempt, STORAGE_BOUND_MINUTES, 7 if has_only_overlay_failed else 0)
+    if "answers" not in attempt:
+        return
+    fsyncs_s = attempt["idle_fsyncs_s"]
+    if None in fsyncs_s or not MIN_IDLE_FSYNC_S <= mean(fsyncs_s) <= MAX_IDLE_FSYNC_S:
+        yield "the lab's fsync time is out of range"
+    pod_starts = attempt["answers"].get("pod-starts")
+    if pod_starts and not MIN_POD_STARTS <= pod_starts["carried"] <= MAX_POD_STARTS:
+        yield "pod starts out of range"
+    if attempt["limit"] is None or attempt["limit"]["fsync_s"] is None:
+        yield "etcd's disk not named"
+    if "disk" not in attempt["unmeasured"]:
+        yield "disk load not refused"
+
+
+def _evaluate_storage_bound(data: Data) -> Evaluation:
+    texts = []
+    for attempt in data["attempts"]:
+        parts = list(list_storage_bound_problems(attempt)) or ["passed"]
+        if pod_starts := attempt.get("answers", {}).get("pod-starts"):
+            parts += [f"{attempt['minutes']:.1f} minutes", f"{pod_starts['carried']:g} pod starts a second"]
+        texts.append(f"`{attempt['commit']}`: {', '.join(parts)}")
+    has_failed = any(any(list_storage_bound_problems(attempt)) for attempt in _list_attempts_of_last_commit(data))
+    return "; ".join(texts), not has_failed
 
 
 def _describe_quick_start(attempt: Data) -> str:
@@ -184,5 +217,13 @@ CASES = (
         "whole-runs",
         f"{len(QUICK_START_PHASES)} answers in {QUICK_START_MINUTES} minutes, {NEEDED_QUICK_STARTS} times in a row",
         _evaluate_quick_start,
+    ),
+    Case(
+        "storage-bound",
+        "Quick start on slow, shared storage",
+        "whole-runs",
+        f"{len(QUICK_START_PHASES)} answers in {STORAGE_BOUND_MINUTES} minutes; etcd's disk is named; "
+        f"{MIN_POD_STARTS} to {MAX_POD_STARTS} pod starts a second",
+        _evaluate_storage_bound,
     ),
 )

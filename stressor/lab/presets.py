@@ -224,7 +224,7 @@ PROFILES: Mapping[ProfileName, LabProfile] = MappingProxyType(
         ProfileName.STORAGE_BOUND: LabProfile(
             description=(
                 "a model of a production cluster whose bottleneck is its storage:",
-                "all etcd members share one disk with serialised 20 ms flushes",
+                "all etcd members share one disk with serialised 12.5 ms flushes",
                 "RKE2's kubelet defaults: no eviction under memory pressure",
                 "1.2 allocatable cores per node, which limits pod density",
                 "a network plugin that starts 0.36 pods a second on each node",
@@ -232,9 +232,9 @@ PROFILES: Mapping[ProfileName, LabProfile] = MappingProxyType(
                 "no StorageClass",
             ),
             flavour=Flavour.RKE2,
-            # The real cluster's fsyncs took 43 ms. Here four etcd members queue for one disk, so 20 ms flushes give a
-            # mean idle fsync of 50 ms. 43 ms would give about 180 ms, which preflight rejects.
-            flush_ms=20.0,
+            # The real cluster's fsyncs took 43 ms. Here four etcd members queue for one disk, so the mean fsync with a
+            # search's probe running is over three times the flush. With 20 ms, the disk is too slow for any load.
+            flush_ms=12.5,
             # As RKE2 and k3s set it (k3s, pkg/daemons/agent).
             eviction_hard=MappingProxyType({"imagefs.available": "5%", "nodefs.available": "5%"}),
             # node1's static pods request 650m of this.

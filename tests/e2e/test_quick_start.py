@@ -1,4 +1,4 @@
-"""The README's three commands, from a wheel and an empty directory on the stock lab, with the built-in suite."""
+"""The README's three commands, from a wheel and an empty directory on the lab, with the built-in suite."""
 
 import shutil
 import subprocess
@@ -6,20 +6,21 @@ import time
 
 import pytest
 
-from scripts.pages.searches import list_quick_start_problems
+from scripts.pages.searches import list_quick_start_problems, list_storage_bound_problems
 from stressor.journal.reader import read_journal
 from stressor.lab.access import home
+from stressor.lab.presets import get_profile
 from stressor.report.builder import build_report
 from stressor.state.lifeline import get_journal_path, get_runs_dir, get_state_dir
 from tests.e2e.access import Operator, start_profile
 from tests.e2e.attempts import OUTPUT_DIR, install_commit, record_attempt, resolve_commit
 from tests.e2e.searches import list_stops
 
-pytestmark = [pytest.mark.lab(profile="stock"), pytest.mark.evidence]
-
 PREPARE_LIMIT_S, RUN_LIMIT_S = 1800.0, 3600.0
-"""A run may go on after its 40 minutes, so that the attempt shows by how much it missed them."""
+"""A run may go on after its target time, so that the attempt shows by how much it missed that."""
 LOG = OUTPUT_DIR / "quick-start.log"
+
+pytestmark = [pytest.mark.evidence, pytest.mark.timeout(PREPARE_LIMIT_S + RUN_LIMIT_S + 600, func_only=True)]
 
 
 @pytest.fixture
@@ -28,10 +29,11 @@ def commit():
 
 
 @pytest.fixture
-def operator(tmp_path, commit):
+def operator(request, tmp_path, commit):
     """An operator who has only an ssh_config and a kubeconfig."""
     program = install_commit(commit)
-    lab = start_profile("stock")
+    profile = request.node.get_closest_marker("lab").kwargs["profile"]
+    lab = start_profile(profile, get_profile(profile).flavour)
     lab.state.append("folders", str(lab.paths.access))
     shutil.rmtree(lab.paths.access, ignore_errors=True)
     home.write_direct_ssh_files(lab)
@@ -73,6 +75,19 @@ def run_with_log(operator, argv, limit_s):
     return process.returncode
 
 
+def summarize_limits(report):
+    """Take a JSON report."""
+    failures = []
+    for phase in report["phases"]:
+        failures += [finding["code"] for finding in phase["findings"] if finding["severity"] == "fail"]
+    return {
+        "failures": failures,
+        "unmeasured": [phase["name"] for phase in report["plan"]["unmeasured"]],
+        "idle_fsyncs_s": [fsync["mean_s"] for fsync in report["idle_fsyncs"]],
+        "limit": report["headline"].get("cluster_limit"),
+    }
+
+
 def summarize_run(journal):
     report = build_report(journal)
     steps = [record.data["step"] for record in journal.filter_records(("effect.StartLoad",))]
@@ -95,23 +110,34 @@ def summarize_run(journal):
     }
 
 
-@pytest.mark.timeout(PREPARE_LIMIT_S + RUN_LIMIT_S + 600, func_only=True)
+def run_three_commands(operator, attempt, bystander_args):
+    """At a terminal, init asks for the bystanders."""
+    started_s = time.monotonic()
+    for argv in (("init", *bystander_args), ("preflight", "--prepare")):
+        attempt["last_command"] = argv[0]
+        attempt["exit_code"] = run_with_log(operator, argv, PREPARE_LIMIT_S)
+        assert attempt["exit_code"] == 0, f"{argv[0]} failed: see {LOG}"
+    prepared_s = time.monotonic()
+    attempt.update(prepare_minutes=round((prepared_s - started_s) / 60, 2), last_command="run", exit_code=None)
+    try:
+        attempt["exit_code"] = run_with_log(operator, ("run", "capacity"), RUN_LIMIT_S)
+    finally:
+        attempt["minutes"] = round((time.monotonic() - prepared_s) / 60, 2)
+        attempt["report"] = operator.run("report").stdout.splitlines()
+    report = operator.read_report()
+    journal_path = get_journal_path(get_state_dir(operator.env), report["run"])
+    attempt.update(summarize_run(read_journal(journal_path)), **summarize_limits(report))
+
+
+@pytest.mark.lab(profile="stock")
 def test_evidence_quick_start(operator, commit, record):
-    # At a terminal, init asks this question.
-    init = ("init", "--no-bystanders", "the stock lab has no other cluster")
     with record_attempt(record, "quick-start", commit) as attempt:
-        started_s = time.monotonic()
-        for argv in (init, ("preflight", "--prepare")):
-            attempt["last_command"] = argv[0]
-            attempt["exit_code"] = run_with_log(operator, argv, PREPARE_LIMIT_S)
-            assert attempt["exit_code"] == 0, f"{argv[0]} failed: see {LOG}"
-        prepared_s = time.monotonic()
-        attempt.update(prepare_minutes=round((prepared_s - started_s) / 60, 2), last_command="run", exit_code=None)
-        try:
-            attempt["exit_code"] = run_with_log(operator, ("run", "capacity"), RUN_LIMIT_S)
-        finally:
-            attempt["minutes"] = round((time.monotonic() - prepared_s) / 60, 2)
-            attempt["report"] = operator.run("report").stdout.splitlines()
-        journal_path = get_journal_path(get_state_dir(operator.env), operator.read_report()["run"])
-        attempt.update(summarize_run(read_journal(journal_path)))
+        run_three_commands(operator, attempt, ("--no-bystanders", "the stock lab has no other cluster"))
     assert list(list_quick_start_problems(attempt)) == []
+
+
+@pytest.mark.lab(profile="storage-bound")
+def test_evidence_storage_bound(operator, commit, record):
+    with record_attempt(record, "storage-bound", commit) as attempt:
+        run_three_commands(operator, attempt, ("--bystander", "bystander"))
+    assert list(list_storage_bound_problems(attempt)) == []
