@@ -818,6 +818,7 @@ class AcceptedFailure:
         "storage_overrides",
         "accepted_failures",
         "search_probe_rate_per_s",
+        "shared_probe_phases",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -842,6 +843,7 @@ class Plan:
     `member_timeouts_s`: the etcd members for which another election timeout is used.
     `probe_rate_per_s`: the latency probe's requests per API server (0: no probe).
     `search_probe_rate_per_s`: in capacity searches, each server's share of SEARCH_PROBE_PER_S, or 0 for no change.
+    `shared_probe_phases`: they are no search, but give a capacity answer too, and have the same rate.
     `probe_write_phases`: in all other phases it only reads. `probe_note`: why it is off or limited.
     `probe_has_one_object`: the login may write only one ConfigMap per API server.
     `ramps`, `extensions`: by phase. Such a phase's `steps` are the most that it may run, each at its highest load.
@@ -889,6 +891,7 @@ class Plan:
     storage_overrides: tuple[str, ...] | None = None
     accepted_failures: tuple[AcceptedFailure, ...] = ()
     search_probe_rate_per_s: float = 0.0
+    shared_probe_phases: tuple[str, ...] = ()
 
     def add_accepted_failures(self, failures: tuple[AcceptedFailure, ...]) -> "Plan":
         """Return the plan with these failures in both fields that record them."""
@@ -898,7 +901,8 @@ class Plan:
     def has_probe_budget(self, phase: str) -> bool:
         """Return whether the API servers share SEARCH_PROBE_PER_S in this phase, and are judged together."""
         ramp = self.ramps.get(phase)
-        return bool(self.search_probe_rate_per_s) and ramp is not None and ramp.rules is not None
+        is_search = ramp is not None and ramp.rules is not None
+        return bool(self.search_probe_rate_per_s) and (is_search or phase in self.shared_probe_phases)
 
     def get_probe_rate_per_s(self, phase: str) -> float:
         return self.search_probe_rate_per_s if self.has_probe_budget(phase) else self.probe_rate_per_s

@@ -19,6 +19,7 @@ from stressor.controller import events as ev
 from stressor.controller import pod_coverage
 from stressor.controller.parts import expand_parts
 from stressor.controller.proof_order import has_survivors
+from stressor.controller.slow_disk import describe_idle_breach
 from stressor.controller.state import RunState, Stage, StopCause
 from stressor.errors import ExitCode
 from stressor.model import PROVEN, Breach, HostProof, StopReason, Verdict
@@ -83,7 +84,8 @@ def stop_run(
 def stop_on_breach(state: RunState, at_s: float, breach: Breach) -> Decision:
     """Stop because a gate fired or went stale."""
     reason = StopReason.STALE if breach.stale else StopReason.THRESHOLD
-    return stop_run(state, at_s, reason, _describe_breach(breach, at_s), breach)
+    slow_disk = "" if state.started else describe_idle_breach(breach, state.search.idle_values)
+    return stop_run(state, at_s, reason, slow_disk or _describe_breach(breach, at_s), breach)
 
 
 def handle_dropped_start(state: RunState, event: ev.StartDropped) -> Decision:

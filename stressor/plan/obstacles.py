@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from stressor.common.bystanders import REASON_PLACEHOLDER, format_declare_commands
-from stressor.model import Inventory, Phase, Plan
+from stressor.model import Inventory, Phase, Plan, Role
 from stressor.plan.advised_options import add_settings
 from stressor.plan.search_ranges import is_capacity_search
 from stressor.plan.service import PlanSource, build_plan_args
@@ -126,6 +126,9 @@ def list_storage_obstacles(
     if shared:
         pair = shared[0]
         reason = f"{pair.load_host} shares its storage with the etcd on {pair.etcd_host} ({pair.reason})"
+        workers = inventory.list_hosts_with_role(Role.WORKER)
+        if all(Role.CONTROL_PLANE in worker.roles for worker in workers):
+            reason += "; add a worker with storage of its own"
         yield Obstacle(reason, settings=(f"{phase.name}.placement={{nodes: [NAME]}}",))
         return
     if unanswered:

@@ -104,7 +104,8 @@ def make_plan(
         raise PlacementError(tuple(f"{suite.source_path}: {text}" for text in errors), tuple(errors.values()))
     plan = add_probe(plan, suite.probe_rate_per_s, inventory, list_storage_kinds())
     if suite.has_probe_budget:
-        plan = share_probe_budget(plan, inventory)
+        judged = [phase for phase in immediate if phase.objective and get_workload(phase.kind).judges_written_objective]
+        plan = share_probe_budget(plan, inventory, tuple(phase.name for phase in judged))
     timeouts_s = map_member_timeouts_s(inventory.hosts, election_timeout_s)
     levels = {phase.name: tuple(level.explanation for level in phase.levels) for phase in immediate if phase.levels}
     return replace(

@@ -71,11 +71,16 @@ def add_probe(plan: Plan, rate_per_s: float, inventory: Inventory, storage_kinds
     return select_write_phases(plan, storage_kinds, find_read_only_reason(inventory))
 
 
-def share_probe_budget(plan: Plan, inventory: Inventory) -> Plan:
-    """Divide the probe's requests in a capacity search among the API servers."""
-    if not plan.probe_rate_per_s or not any(ramp.rules for ramp in plan.ramps.values()):
+def share_probe_budget(plan: Plan, inventory: Inventory, other_phases: tuple[str, ...] = ()) -> Plan:
+    """Divide the probe's requests among the API servers, in capacity searches and in `other_phases`.
+
+    The full rate can be more than a slow disk carries, and the load of those phases would get the blame.
+    """
+    has_search = any(ramp.rules for ramp in plan.ramps.values())
+    if not plan.probe_rate_per_s or not (has_search or other_phases):
         return plan
-    return replace(plan, search_probe_rate_per_s=SEARCH_PROBE_PER_S / _count_probed_servers(inventory))
+    rate_per_s = SEARCH_PROBE_PER_S / _count_probed_servers(inventory)
+    return replace(plan, search_probe_rate_per_s=rate_per_s, shared_probe_phases=other_phases)
 
 
 def select_write_phases(plan: Plan, storage_kinds: Collection[str], read_only_reason: str) -> Plan:
@@ -96,7 +101,7 @@ def describe_missing_permission(results: Sequence[AccessResult]) -> str:
 
 
 def remove_probe(plan: Plan, reason: str) -> Plan:
-    plan = replace(plan, probe_rate_per_s=0.0, search_probe_rate_per_s=0.0)
+    plan = replace(plan, probe_rate_per_s=0.0, search_probe_rate_per_s=0.0, shared_probe_phases=())
     return replace(plan, probe_write_phases=(), probe_note=f"off: {reason}")
 
 
@@ -109,10 +114,11 @@ def describe_probe(plan: Plan) -> str:
 
 def _list_probe_facts(plan: Plan) -> Iterator[str]:
     servers = "the API endpoint" if plan.workers_only else "each API server"
-    if not all(plan.has_probe_budget(step.phase) for step in plan.steps):
+    has_full_rate = not all(plan.has_probe_budget(step.phase) for step in plan.steps)
+    if has_full_rate:
         yield f"{plan.probe_rate_per_s:g} requests/s to {servers}"
     if plan.search_probe_rate_per_s:
-        yield f"{SEARCH_PROBE_PER_S:g} requests/s in all during a search"
+        yield f"{SEARCH_PROBE_PER_S:g} requests/s in all{' while capacity is measured' if has_full_rate else ''}"
     if not plan.probe_write_phases:
         yield plan.probe_note or "it only reads during storage phases"
         return

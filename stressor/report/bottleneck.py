@@ -10,13 +10,17 @@ from stressor.common.results import PhaseResult
 from stressor.common.search_results import SearchSummary, find_idle_check
 from stressor.common.text import format_name_list
 from stressor.common.units import format_duration
+from stressor.controller.gate_margin import MIN_SLOW_SCRAPES
+from stressor.controller.slow_disk import describe_too_slow_disk
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Verdict
 from stressor.report import records
-from stressor.report.model import ClusterLimit, IdleFsyncFact
+from stressor.report.model import ClusterLimit, IdleFsyncFact, RunReport
 from stressor.report.search_text import get_search
+from stressor.report.stop_evidence import FSYNC_P99_SIGNAL, get_breach
 from stressor.workloads.base.analysis import FSYNC_MEAN_SIGNAL
+from stressor.workloads.base.spec import FSYNC_P99_LIMIT_S
 from stressor.workloads.disk.spec import ETCD_FSYNC_P99_LIMIT_S
 
 FSYNC_GUIDELINE = f"guideline: p99 < {format_duration(ETCD_FSYNC_P99_LIMIT_S)}"
@@ -26,6 +30,7 @@ def measure_idle_fsyncs(journal: Journal) -> tuple[IdleFsyncFact, ...]:
     """Return the mean of each etcd member's fsyncs before the run's first load."""
     members: tuple[str, ...] = ()
     counts: Counter[str] = Counter()
+    slow_counts: Counter[str] = Counter()
     totals_s: defaultdict[str, float] = defaultdict(float)
     for record in journal.filter_records((RecordKind.PLAN, RecordKind.START_LOAD, RecordKind.SAMPLE_TAKEN)):
         if record.kind == RecordKind.START_LOAD:
@@ -33,15 +38,19 @@ def measure_idle_fsyncs(journal: Journal) -> tuple[IdleFsyncFact, ...]:
         if record.kind == RecordKind.PLAN:
             members = records.parse_etcd_members(record.data)
         sample = records.get_mapping(record.data, "sample")
-        mean_s, count = records.get_number(sample, "value"), records.get_int(sample, "n")
-        if sample.get("signal") == FSYNC_MEAN_SIGNAL and mean_s is not None and count:
-            source = records.get_text(sample, "source")
+        value_s, count = records.get_number(sample, "value"), records.get_int(sample, "n")
+        if value_s is None or not count:
+            continue
+        signal, source = records.get_text(sample, "signal"), records.get_text(sample, "source")
+        if signal == FSYNC_MEAN_SIGNAL:
             counts[source] += count
-            totals_s[source] += mean_s * count
+            totals_s[source] += value_s * count
+        elif signal == FSYNC_P99_SIGNAL and value_s > FSYNC_P99_LIMIT_S:
+            slow_counts[source] += 1
     facts = []
     for member in members:
         mean_s = totals_s[member] / counts[member] if counts[member] else None
-        facts.append(IdleFsyncFact(member, mean_s, counts[member]))
+        facts.append(IdleFsyncFact(member, mean_s, counts[member], slow_counts[member]))
     return tuple(facts)
 
 
@@ -56,6 +65,26 @@ def describe_idle_fsyncs(fsyncs: Sequence[IdleFsyncFact]) -> str:
     if unknown := [fsync.member for fsync in fsyncs if fsync.mean_s is None]:
         text += f"; unknown on {format_name_list(unknown)}"
     return text
+
+
+def explain_missing_answers(report: RunReport, phases: Sequence[PhaseResult]) -> str:
+    """Describe a disk that left the run without any answer and was beyond its gate even at idle, or return "".
+
+    Such a disk fires the gate only now and then, so the load that happened to run would get the blame.
+    """
+    breach = get_breach(report.stop)
+    was_ended_by_disk = breach is not None and breach.signal == FSYNC_P99_SIGNAL and not breach.stale
+    for phase in phases:
+        if search := get_search(phase):
+            if phase.verdict is Verdict.PASS:
+                return ""
+            was_ended_by_disk |= any(trial.margin_signal == FSYNC_P99_SIGNAL for trial in search.trials)
+            was_ended_by_disk |= phase.verdict is Verdict.FAIL and find_idle_check(search.trials) is None
+    for fsync in report.idle_fsyncs:
+        is_p99_slow = fsync.slow_count >= MIN_SLOW_SCRAPES and fsync.slow_count > 0.01 * fsync.count
+        if was_ended_by_disk and is_p99_slow:
+            return f"{describe_too_slow_disk(fsync.member, fsync.mean_s, FSYNC_P99_LIMIT_S)}."
+    return ""
 
 
 def find_cluster_limit(phases: Sequence[PhaseResult], fsyncs: Sequence[IdleFsyncFact]) -> ClusterLimit | None:

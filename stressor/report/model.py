@@ -268,11 +268,15 @@ class RecoveryFact:
 @wire.names()
 @dataclass(frozen=True, slots=True)
 class IdleFsyncFact:
-    """The mean of an etcd member's `count` WAL fsyncs before the run's first load."""
+    """The mean of an etcd member's `count` WAL fsyncs before the run's first load.
+
+    At least `slow_count` of them took longer than the default gate allows for the p99.
+    """
 
     member: str
     mean_s: float | None
     count: int
+    slow_count: int = 0
 
 
 @wire.names(

@@ -83,6 +83,7 @@ class _EvidenceBuilder:
     probe_write_phases: tuple[str, ...] = ()
     baseline_from_s: dict[str, float] = field(default_factory=dict)
     objectives: Mapping[str, Objective] = field(default_factory=dict)
+    shared_probe_phases: tuple[str, ...] = ()
     is_probe_planned: bool = False
     etcd_members: tuple[str, ...] = ()
     rules_version: int = 1
@@ -101,6 +102,7 @@ class _EvidenceBuilder:
         self.etcd_members = records.parse_etcd_members(record.data)
         self.ramps = parse_ramps(record.data)
         self.objectives = records.parse_objectives(record.data)
+        self.shared_probe_phases = records.get_texts(record.data, "shared_probe_phases")
         self.is_probe_planned = bool(records.get_number(record.data, "probe_rate_per_s"))
         self.probe_write_phases = records.get_texts(record.data, "probe_write_phases")
 
@@ -299,6 +301,7 @@ def _build_phase_evidence(
         ramp_stop=builder.ramp_stops.get(name),
         objective=builder.objectives.get(name, DEFAULT_OBJECTIVE),
         is_objective_written=name in builder.objectives,
+        is_probe_shared=name in builder.shared_probe_phases,
         has_objective_rules=builder.rules_version >= OBJECTIVE_RULES,
         anchor_unix_s=builder.anchor_unix_s,
         is_probe_planned=builder.is_probe_planned,

@@ -8,6 +8,7 @@ from stressor.common.phase_change import PhaseChange
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.search_results import ApiLimit, SearchLimit, SearchSummary, TrialPurpose
 from stressor.common.units import format_number
+from stressor.errors import ExitCode
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Ramp, RampStopReason, Verdict
@@ -72,6 +73,9 @@ def add_search_advice(report: RunReport, journal: Journal) -> RunReport:
 
 def _advise_after_completion(report: RunReport, run_args: Sequence[str]) -> RunReport:
     searches = [phase for phase in report.phases if get_search(phase)]
+    has_trials = any(search and search.trials for search in map(get_search, searches))
+    if report.exit_code == ExitCode.REFUSED and not has_trials:
+        return report  # No trial ran. The refusal says what to do.
     unanswered = [phase.phase for phase in searches if phase.verdict is Verdict.UNKNOWN]
     command = ""
     if unanswered and run_args:

@@ -8,10 +8,18 @@ from stressor.common.results import Capacity, PhaseResult
 from stressor.common.search_results import SearchSummary, TrialOutcome, TrialPurpose
 from stressor.common.text import format_name_list
 from stressor.common.units import format_duration, format_number
+from stressor.controller.slow_disk import FASTER_DISK_ADVICE
 from stressor.model import Verdict
 from stressor.objective.render import format_objective
-from stressor.report.bottleneck import FSYNC_GUIDELINE, describe_cluster_limit, describe_idle_fsyncs, find_cluster_limit
+from stressor.report.bottleneck import (
+    FSYNC_GUIDELINE,
+    describe_cluster_limit,
+    describe_idle_fsyncs,
+    explain_missing_answers,
+    find_cluster_limit,
+)
 from stressor.report.capacity import (
+    MAX_FIXES,
     build_capacity_line,
     format_amount,
     name_shared_resources,
@@ -72,11 +80,24 @@ def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[P
         next_command=report.next_command,
     )
     if headline.outcome is Outcome.COMPLETED:
-        limit = find_cluster_limit(phases, report.idle_fsyncs)
-        bottleneck = "" if limit is None else describe_cluster_limit(limit)
-        title = _describe_scope(phases, len(unmeasured))
-        return replace(headline, title=title, bottleneck=bottleneck, cluster_limit=limit)
-    return replace(headline, sentences=_add_stopped_level(headline, report), bottleneck="")
+        headline = replace(headline, title=_describe_scope(phases, len(unmeasured)))
+    else:
+        headline = replace(headline, sentences=_add_stopped_level(headline, report))
+    return _add_cluster_limit(headline, report, phases)
+
+
+def _add_cluster_limit(headline: Headline, report: RunReport, phases: Sequence[PhaseResult]) -> Headline:
+    limit = find_cluster_limit(phases, report.idle_fsyncs) if headline.outcome is Outcome.COMPLETED else None
+    headline = replace(headline, bottleneck="" if limit is None else describe_cluster_limit(limit), cluster_limit=limit)
+    if headline.outcome is Outcome.NOT_PROVEN_DEAD:
+        return headline  # Nothing may come before the load that is still alive.
+    if cause := explain_missing_answers(report, phases):
+        # All other advice is to lower the load or to try again, which cannot help.
+        return replace(headline, bottleneck=cause, fixes=(Fix(phases[0].phase, "", FASTER_DISK_ADVICE),))
+    if limit is not None and limit.fsync_s is not None:
+        fixes = (Fix(limit.phases[0], "", FASTER_DISK_ADVICE), *headline.fixes)
+        return replace(headline, fixes=fixes[:MAX_FIXES])
+    return headline
 
 
 def build_resource_line(phase: PhaseResult) -> CapacityLine:
@@ -122,14 +143,19 @@ def _describe_syncs(phase: PhaseResult) -> str:
 
 def _build_line_without_search(phase: PhaseResult) -> CapacityLine:
     line, capacity = build_capacity_line(phase), phase.capacity
-    if phase.verdict is not Verdict.PASS:
-        return line
     if capacity is None:
-        return replace(line, detail="")
-    if capacity.carried and capacity.unit == _THROUGHPUT_UNIT:
+        return replace(line, detail="") if phase.verdict is Verdict.PASS else line
+    if throughput := _get_throughput(phase):
         # The load took all the throughput that it could get, so this is no lower bound.
-        return replace(line, amount=format_amount(capacity.carried, capacity.unit))
+        return replace(line, amount=format_amount(throughput, capacity.unit), detail=capacity.scope)
     return line
+
+
+def _get_throughput(phase: PhaseResult) -> float | None:
+    """A slow overlay fails its phase, but its throughput is an answer."""
+    if phase.verdict is Verdict.UNKNOWN or phase.capacity is None or phase.capacity.unit != _THROUGHPUT_UNIT:
+        return None
+    return phase.capacity.carried
 
 
 def _find_reason(phase: PhaseResult) -> str:
@@ -173,7 +199,8 @@ def _describe_objective(phases: Sequence[PhaseResult]) -> str:
 
 def _describe_scope(phases: Sequence[PhaseResult], unmeasured_count: int) -> str:
     resources = [phase for phase in phases if phase.kind not in SOAK_KINDS]
-    measured, total = sum(phase.verdict is Verdict.PASS for phase in resources), len(resources) + unmeasured_count
+    measured = sum(phase.verdict is Verdict.PASS or bool(_get_throughput(phase)) for phase in resources)
+    total = len(resources) + unmeasured_count
     title = f"{measured} of {total} {'resource' if total == 1 else 'resources'} measured"
     for verdict, state in ((Verdict.FAIL, "failed"), (Verdict.UNKNOWN, "gave no answer")):
         if count := sum(phase.verdict is verdict for phase in phases):
@@ -235,8 +262,10 @@ def _select_fixes(headline: Headline, phases: Sequence[PhaseResult]) -> tuple[Fi
     """Keep the advice about a breach first. A resource's line already says what its problem is."""
     breach_fixes = [fix for fix in headline.fixes if not fix.problem]
     advisable = list_advisable_phases(phases)
-    shown_problems = {_find_reason(phase) for phase in advisable if phase.verdict is not Verdict.PASS}
+    shown_problems = set()
     for phase in advisable:
+        if phase.verdict is not Verdict.PASS and not _get_throughput(phase):
+            shown_problems.add(_find_reason(phase))
         shown_problems.update(f.text for f in phase.findings if f.code in (LOWER_CEILING_CODE, NO_ANSWER_CODE))
     fixes = []
     for fix in select_fixes(advisable, breach_fixes):

@@ -35,7 +35,7 @@ def build_api_search(fsyncs_s=SLOW, write_s=0.13, lists="60%"):
     phase = replace(phase, phase="api", trials=trials, etcd_members=MEMBERS)
     for member, fsync_s in zip(MEMBERS, fsyncs_s, strict=True):
         phase = add_series(phase, FSYNC, member, fsync_s)
-    return add_series(phase, FSYNC, "bystander", 0.05)
+    return add_series(phase, FSYNC, "bystander", 0.02, 0.02, 0.05)
 
 
 def build_run(api, *others):

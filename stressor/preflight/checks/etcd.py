@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.common.checks import Check, CheckFinding, CheckLevel
 from stressor.common.units import format_duration
+from stressor.controller.slow_disk import FASTER_DISK_ADVICE
 from stressor.etcd.model import DbUsage, format_db_usage
 from stressor.model import Sample
 from stressor.workloads.disk.spec import (
@@ -21,7 +22,6 @@ WARN_MEAN_S = 0.010
 not a bucket boundary, so the mean is used."""
 FAIL_P99_S = 0.128
 """The limit of the built-in safety gate, which would stop a run immediately."""
-_DISK_REMEDY = "give etcd a faster or dedicated disk; test it with fio --fdatasync=1"
 
 
 def check_etcd_baseline(host: str, windows: Sequence[Sequence[Sample]]) -> tuple[CheckFinding, ...]:
@@ -82,13 +82,16 @@ def _check_limits(host: str, values: dict[str, Sample]) -> Iterator[CheckFinding
         yield _BASELINE.fail("has no leader", "run etcdctl endpoint status --cluster", host, code="etcd-no-leader")
     if slow > 0:
         text = values["etcd_wal_fsync_slow_count"].detail
-        yield _BASELINE.fail(f"without load, {text}", _DISK_REMEDY, host, code="etcd-slow-fsync")
+        yield _BASELINE.fail(f"without load, {text}", FASTER_DISK_ADVICE, host, code="etcd-slow-fsync")
     if p99 > FAIL_P99_S:
         text = f"without load, fsync p99 {_format_latency(p99)} (limit {_format_latency(FAIL_P99_S)})"
-        yield _BASELINE.fail(text, _DISK_REMEDY, host, code="fsync-p99-above-limit")
+        yield _BASELINE.fail(text, FASTER_DISK_ADVICE, host, code="fsync-p99-above-limit")
     elif mean > WARN_MEAN_S:
-        text = f"without load, fsync mean {_format_latency(mean)} (limit {_format_latency(WARN_MEAN_S)})"
-        yield _BASELINE.warn(text, _DISK_REMEDY, host, code="fsync-mean-high")
+        text = (
+            f"without load, fsync mean {_format_latency(mean)} (guideline: p99 < {_format_latency(WARN_MEAN_S)});"
+            f" a run starts no load if its probe's writes keep the p99 above {_format_latency(FAIL_P99_S)}"
+        )
+        yield _BASELINE.warn(text, FASTER_DISK_ADVICE, host, code="fsync-mean-high")
 
 
 def _format_latency(value_s: float | None) -> str:

@@ -148,6 +148,7 @@ class PhaseEvidence:
     has_probe_writes: bool = False
     etcd_members: tuple[str, ...] = ()
     is_objective_written: bool = False
+    is_probe_shared: bool = False
     """Whether `objective` is the phase's own, and not the default."""
 
     @property

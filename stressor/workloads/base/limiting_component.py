@@ -124,6 +124,8 @@ def find_limiting_component(
     for rule in (*_RULES, _build_queue_rule(phase, comparison)):
         for series in phase.get_series(rule.signal):
             is_relevant = series.source in relevant_hosts or not rule.signal.startswith("psi_")
+            if rule.component == _ETCD_DISK and phase.etcd_members:
+                is_relevant = series.source in phase.etcd_members  # No write waits for a bystander's etcd.
             if is_relevant and _has_risen(rule, series, comparison):
                 hosts_by_component.setdefault(rule.component, []).append(series.source)
     for webhook in _list_slowed_webhooks(phase, comparison):

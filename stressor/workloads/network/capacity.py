@@ -6,7 +6,7 @@ A network phase is evaluated in this way if it writes an `objective`.
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from stressor.common.request_results import RequestSummary
+from stressor.common.request_results import RequestSummary, ServerRequests
 from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
@@ -46,6 +46,8 @@ def _evaluate_capacity(phase: PhaseEvidence, blocked: Sequence[StepEvidence]) ->
     result = analysis.build_result(loaded, variants)
     result = replace(result, capacity=Capacity(RESOURCE, UNIT, "between pods", None, None))
     summary = summarize_requests(loaded)
+    if summary is not None and phase.is_probe_shared:
+        summary = _pool_servers(summary)
     failures = tuple(_report_missed_objective(summary))
     if failures:
         cause = "the API missed the objective under network load"
@@ -57,6 +59,23 @@ def _evaluate_capacity(phase: PhaseEvidence, blocked: Sequence[StepEvidence]) ->
     if result.verdict is Verdict.UNKNOWN or describe_first_outage(phase, phase.steps):
         return result
     return _add_answer(result, variants, blocked)
+
+
+def _pool_servers(summary: RequestSummary) -> RequestSummary:
+    """Count the servers together, as a search does. Alone, each has too few requests to allow a single miss."""
+    servers = summary.servers
+    if len(servers) < 2 or not all(server.sent for server in servers):
+        return summary  # The others must not hide a server that was not measured (I4).
+    total = ServerRequests(
+        "the API servers",
+        sent=sum(server.sent for server in servers),
+        failed=sum(server.failed for server in servers),
+        slow=sum(server.slow for server in servers),
+        unknown=sum(server.unknown for server in servers),
+        p50_s=None,
+        p99_s=None,
+    )
+    return replace(summary, servers=(total,))
 
 
 def _accept_most_pairs(result: VariantResult) -> VariantResult:

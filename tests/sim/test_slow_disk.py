@@ -1,0 +1,49 @@
+"""What the operator reads when etcd's disk is slow without any load."""
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from stressor.errors import ExitCode
+from stressor.report.headline import build_headline
+from tests.support.suite_clusters import STORAGE_BOUND
+from tests.support.suite_run import simulate_command
+
+
+def simulate_phases(phases, folder, **changes):
+    return simulate_command(replace(STORAGE_BOUND, **changes), f"stressor run capacity --phases {phases}", folder)
+
+
+def parse_mean_s(text):
+    return float(re.search(r"too slow for any load: at idle, a mean fsync took ([\d.]+) ms", text)[1]) / 1000
+
+
+def test_gate_that_fires_at_idle_gives_the_fsync_time_and_the_remedy(tmp_path):
+    report = simulate_phases("cpu", tmp_path, fsync_mean_s=0.12)
+    assert (report.exit_code, report.steps) == (ExitCode.REFUSED, ())
+    assert parse_mean_s(report.summary) == pytest.approx(0.12, rel=0.1)
+    assert "faster or dedicated disk" in report.summary
+    assert build_headline(report).fixes == ()
+
+
+def test_load_is_not_blamed_for_a_disk_that_was_beyond_its_gate_at_idle(tmp_path):
+    report = simulate_phases("cpu,api", tmp_path, fsync_mean_s=0.072)
+    assert report.exit_code == ExitCode.BREACH
+    headline = build_headline(report)
+    assert parse_mean_s(headline.bottleneck) == pytest.approx(0.072, rel=0.1)
+    (fix,) = headline.fixes
+    assert "faster or dedicated disk" in fix.action
+
+    was_good_at_idle = tuple(replace(fsync, slow_count=2) for fsync in report.idle_fsyncs)
+    control = build_headline(replace(report, idle_fsyncs=was_good_at_idle))
+    assert control.bottleneck == ""
+    assert any("cpu.ramp.to" in fix.command for fix in control.fixes)
+
+
+def test_slow_overlay_counts_as_measured_and_the_refused_disk_asks_for_a_worker(tmp_path):
+    headline = build_headline(simulate_phases("network,disk", tmp_path))
+    network, disk = headline.capacities
+    assert headline.title == "1 of 2 resources measured; 1 phase failed"
+    assert network.detail == "between pods, 6% of host throughput"
+    assert "add a worker with storage of its own" in disk.detail
