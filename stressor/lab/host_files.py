@@ -128,9 +128,13 @@ WantedBy=multi-user.target
 # As in RKE2, each start deletes the API server's manifest and writes it again once etcd answers,
 # which is tested every 5 s. The unit is ready when the API server is, so `systemctl start` blocks
 # for as long as there is no quorum. Workers have no template.
+# On cgroup v1, the container's systemd leaves the CPU hierarchy alone. Outside system.slice, each thread of the kubelet
+# or a shim would weigh about as much as all pods together, and starve etcd and the API server.
 _SUPERVISOR_SCRIPT = f"""\
 #!/bin/sh
 set -u
+services=/sys/fs/cgroup/cpu/system.slice
+[ ! -f /sys/fs/cgroup/cpu/cpu.shares ] || (mkdir -p $services && echo $$ >$services/cgroup.procs)
 own="setpriv --pdeathsig KILL"
 template={{template_dir}}/kube-apiserver.yaml
 manifest={{manifests}}/kube-apiserver.yaml
