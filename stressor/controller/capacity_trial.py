@@ -11,6 +11,7 @@ from stressor.common.units import format_duration
 from stressor.controller import events as ev
 from stressor.controller.backlog import get_max_in_flight, is_backlog_full
 from stressor.controller.capacity_state import CapacityState, RunningTrial
+from stressor.controller.fill_misses import ToleratedMisses, count_tolerated_misses
 from stressor.controller.gate_margin import READY_SIGNAL, describe_unanswered_server
 from stressor.controller.leader_transfer import LEADER_CHANGES_SIGNAL
 from stressor.controller.request_log import SLOW_SECONDS, SLOW_SHARE, RequestLog, ServerLog
@@ -162,7 +163,18 @@ def _describe_margin(state: RunState) -> str:
 
 
 def _describe_miss(state: RunState, running: RunningTrial) -> str:
-    return describe_excess_misses(state.capacity.requests, running) or state.capacity.load_miss
+    allowed = running.allowed_misses + sum(_count_tolerated_misses(state, running))
+    excess = describe_excess_misses(state.capacity.requests, replace(running, allowed_misses=allowed))
+    return excess or state.capacity.load_miss
+
+
+def _count_tolerated_misses(state: RunState, running: RunningTrial) -> ToleratedMisses:
+    # A trial that was ended early stays failed, whatever the requests during its drain show.
+    is_full_confirmation = running.purpose is TrialPurpose.CONFIRM and state.capacity.early_end_s is None
+    if not (is_full_confirmation and state.is_pod_fill and running.is_pooled):
+        return ToleratedMisses()
+    hold_from_s = math.inf if state.filled_s is None else state.filled_s
+    return count_tolerated_misses(state.capacity.requests, running, hold_from_s)
 
 
 def describe_excess_misses(requests: RequestLog, running: RunningTrial) -> str:
@@ -188,10 +200,8 @@ def judge_step(state: RunState, ramp: Ramp, running: RunningTrial) -> SearchTria
     hold = (min(state.search.hold.from_s, to_s), to_s)
     trial = SearchTrial(running.purpose, level, value, TrialOutcome.GOOD, step=state.step.index)
     trial = add_request_counts(state, trial, hold)
-    if state.is_pod_fill and state.capacity.early_end_s is not None:
-        # It may have had no hold, and its misses would then seem to be all of its requests.
-        since_first_pod = (min(state.capacity.requests.from_s, to_s), to_s)
-        trial = replace(add_request_counts(state, trial, since_first_pod), held_s=trial.held_s)
+    if state.is_pod_fill:
+        trial = _add_fill_requests(state, running, trial)
     trial = replace(trial, from_s=state.load_since_s or 0.0, achieved=_find_achieved(state, ramp.rules.achieved_metric))
     if margin := _describe_margin(state):
         signal = LEADER_CHANGES_SIGNAL if state.search.has_leader_changed else state.search.near_signal
@@ -209,6 +219,18 @@ def judge_step(state: RunState, ramp: Ramp, running: RunningTrial) -> SearchTria
     if gaps:
         return replace(trial, outcome=TrialOutcome.INVALID, detail=gaps[0])
     return _add_shortfall(state, ramp.rules, running, trial)
+
+
+def _add_fill_requests(state: RunState, running: RunningTrial, trial: SearchTrial) -> SearchTrial:
+    """Count the fill's requests wherever its misses are counted. They would otherwise seem to be the hold's."""
+    since_first_pod = (min(state.capacity.requests.from_s, trial.to_s), trial.to_s)
+    whole = replace(add_request_counts(state, trial, since_first_pod), held_s=trial.held_s)
+    if state.capacity.early_end_s is not None:
+        return whole
+    tolerated = _count_tolerated_misses(state, running)
+    if tolerated.in_fill:
+        trial = replace(trial, sent=whole.sent, total_sent=whole.total_sent)
+    return replace(trial, has_stall=trial.has_stall or tolerated.in_stall > 0)
 
 
 def _is_margin_transient(state: RunState) -> bool:
@@ -279,8 +301,9 @@ def list_probe_gaps(state: RunState, running: RunningTrial, hold: Span) -> Itera
     if running.is_pooled and len(servers) > 1:
         # A server without any result owes an unknown number of requests, so the others cannot stand in for it (I4).
         servers = [*(requests for requests in servers if not requests.sent), _pool_requests(servers)]
+    in_stall = _count_tolerated_misses(state, running).in_stall
     for requests in servers:
-        if not _has_enough_results(requests, running, log.objective):
+        if not _has_enough_results(requests, running, log.objective, in_stall):
             total = requests.sent + requests.unknown
             yield f"the probe measured only {requests.sent} of {total} {log.judged} to {requests.server}"
 
@@ -297,14 +320,14 @@ def _pool_requests(servers: list[ServerRequests]) -> ServerRequests:
     )
 
 
-def _has_enough_results(requests: ServerRequests, running: RunningTrial, objective: Objective) -> bool:
+def _has_enough_results(requests: ServerRequests, running: RunningTrial, objective: Objective, in_stall: int) -> bool:
     if not requests.sent:
         return False
     if running.purpose in STEERING_PURPOSES:
         return requests.unknown <= MAX_STEERING_UNKNOWN_SHARE * (requests.sent + requests.unknown)
     if running.purpose is TrialPurpose.CONFIRM:
         # The allowance was set for the planned requests. Fewer may not show the objective with as many misses.
-        is_shown = requests.missed <= count_allowed_misses(running.purpose, requests.sent, objective)
+        is_shown = requests.missed - in_stall <= count_allowed_misses(running.purpose, requests.sent, objective)
         return is_shown and evaluate_server(requests, objective) is Verdict.PASS
     # The trial must hold even if every unknown request missed (I11).
     return requests.missed + requests.unknown <= running.allowed_misses

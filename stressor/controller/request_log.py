@@ -31,6 +31,7 @@ class ServerLog:
     slow_times_s: tuple[float, ...] = ()
     slow_seconds: int = 0
     longest_slow: int = 0
+    judged_miss_times_s: tuple[float, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +118,12 @@ class RequestLog:
             slow_times_s=slow_times_s,
             slow_seconds=slow_seconds,
             longest_slow=max(log.longest_slow, slow_seconds),
+            judged_miss_times_s=log.judged_miss_times_s + (windows[0].from_s,) * missed,
         )
+
+    def list_miss_times_s(self) -> list[float]:
+        """Return the time of each judged request that missed."""
+        return [at_s for log in self.servers.values() for at_s in log.judged_miss_times_s]
 
     def find_slow_server(self) -> str:
         """Return a server that reached the safety margin, or ""."""

@@ -9,6 +9,8 @@ from stressor.workloads.base.pod_ledger import PodLedger
 MAX_PODS_IN_PROGRESS = 4
 """Pending or terminating pods on a node. A start takes about 3 s to show in a list, so fewer would slow a healthy node
 down. With more, a pod would wait in a slow node's queue until it is given up."""
+EXPIRY_RATE_PER_S = 0.5
+"""Pods that are not deleted end by themselves at this rate."""
 
 
 def is_job_wanted(ledger: PodLedger, node: str) -> bool:
@@ -45,14 +47,22 @@ def end_fill(ledger: PodLedger, at_s: float) -> None:
 
 def release_due_jobs(ledger: PodLedger, at_s: float) -> None:
     """Choose the next Jobs of a drain. The oldest go first, because their deadlines come first."""
-    period_s = len(ledger.step.nodes) / ledger.schedule.jobs_per_s
     for node in ledger.step.nodes:
+        period_s = _compute_drain_period_s(ledger, node)
         releases_s = [job.released_s for job in ledger.iter_node_jobs(node) if job.released_s is not None]
         running = [job for job in ledger.open_jobs if job.node == node and job.has_started]
         held = [job for job in running if job.released_s is None]
         is_due = at_s - max(releases_s, default=-math.inf) >= period_s
         if held and is_due and len(running) - len(held) < MAX_PODS_IN_PROGRESS:
             held[0].released_s = at_s
+
+
+def _compute_drain_period_s(ledger: PodLedger, node: str) -> float:
+    """Keep the pace of the fill, which the node and etcd have carried. A faster drain would be an untested load."""
+    shortest_s = len(ledger.step.nodes) / ledger.schedule.jobs_per_s
+    requests_s = [job.requested_s for job in ledger.iter_node_jobs(node)]
+    fill_period_s = (max(requests_s) - min(requests_s)) / len(requests_s) if requests_s else 0.0
+    return max(shortest_s, min(fill_period_s, 1 / EXPIRY_RATE_PER_S))
 
 
 def find_node_margin(ledger: PodLedger) -> StepFault | None:

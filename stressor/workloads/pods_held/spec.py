@@ -7,6 +7,7 @@ from stressor.controller.pod_schedule import PodSchedule
 from stressor.kube.job import LoadRequirements
 from stressor.model import Comparison, Inventory, LoadLimit, Objective, Plan, Step
 from stressor.workloads.base.paced_pods import IDLE_POD, count_free_slots
+from stressor.workloads.base.pod_fill import EXPIRY_RATE_PER_S
 from stressor.workloads.base.scaling import LoadScale, allow_relative, is_relative
 from stressor.workloads.base.spec import (
     ParamError,
@@ -25,8 +26,6 @@ NODE_RATE_PER_S = 1.0
 """The highest rate at which a node gets or loses pods."""
 SLOW_NODE_RATE_PER_S = 0.25
 """The warm-up is long enough to fill a node that starts pods at this rate."""
-EXPIRY_RATE_PER_S = 0.5
-"""Pods that are not deleted end by themselves at this rate."""
 MAX_JOBS_PER_S = 3.0
 """Each pod has its own Job. With its default rate limit, the Job controller keeps up with this many."""
 STUCK_AFTER_S = 20.0

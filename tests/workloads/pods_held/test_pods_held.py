@@ -92,6 +92,45 @@ def test_slow_node_reaches_its_ceiling_in_one_fill(slots):
     assert len(run.api.created_jobs) == capacity.carried
 
 
+def test_slow_node_is_drained_slowly():
+    run = fill_one_node(slots=30, setups_per_s=0.36, start_s=0.0).run_to_end()
+    assert find_shortest_gap_s(run.api.ends_s) >= 2.0
+
+
+def miss_writes(run, counts):
+    """Let so many writes miss within a second, every five seconds."""
+    healthy_s = run.writes_s
+    for count in counts:
+        run.writes_s = [2.0] * count + healthy_s[count:]
+        run.run_for(1.0)
+        run.writes_s = healthy_s
+        run.run_for(4.0)
+
+
+@pytest.mark.parametrize(
+    ("in_fill", "in_hold", "outcome"),
+    [
+        ((4,), (), TrialOutcome.GOOD),
+        ((4,), (4, 1), TrialOutcome.GOOD),
+        ((4, 3), (), TrialOutcome.MISSED),
+        ((), (1, 1, 1), TrialOutcome.MISSED),
+        ((), (3, 3), TrialOutcome.MISSED),
+        ((), (6, 1), TrialOutcome.MISSED),
+    ],
+)
+def test_compaction_that_stays_within_the_objective_needs_no_second_fill(in_fill, in_hold, outcome):
+    run = fill_one_node(120.0, slots=25)
+    run._start_plan(replace(run.plan, search_probe_rate_per_s=9.2), run.api.model, ("n1", "n2"))
+    run.run_until(lambda: len(run.api.starts_s) == 3)
+    miss_writes(run, in_fill)
+    run.run_until(lambda: run.state.filled_s is not None or run.state.is_draining).run_for(5.0)
+    miss_writes(run, in_hold)
+    (phase,) = collect_evidence(build_journal(run.run_to_end().items))
+    first, *later = (trial for trial in phase.trials if trial.step is not None)
+    assert (first.outcome, first.total_missed) == (outcome, sum(in_fill) + sum(in_hold))
+    assert bool(later) is (outcome is TrialOutcome.MISSED)
+
+
 def test_69_pods_are_filled_held_in_full_and_drained_within_five_minutes():
     run = fill_one_node(120.0, slots=87, setups_per_s=1.0, teardown_s=2.0).run_to_end()
     (phase,) = collect_evidence(build_journal(run.items))
