@@ -142,6 +142,7 @@ class ApiLimit(StrEnum):
         "pod_starts",
         "api_limit",
         "etcd_fsync_s",
+        "has_several_components",
     ]
 )
 @dataclass(frozen=True, slots=True)
@@ -186,3 +187,4 @@ class SearchSummary:
     pod_starts: int | None = None
     api_limit: ApiLimit | None = None
     etcd_fsync_s: float | None = None
+    has_several_components: bool = False

@@ -677,6 +677,9 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
     saved = plan.written_suite or plan.inputs.suite
     # No phase file can set these limits.
     saved = replace(saved, phases=tuple(replace(phase, max_steps=None, max_warm_up_s=None) for phase in saved.phases))
+    # Planning pins parameters too, and earlier releases pinned fewer. A changed value still shows.
+    pinned = {phase.name: phase.pinned_params for phase in saved.phases}
+    phases = tuple(replace(phase, pinned_params=pinned.get(phase.name, ())) for phase in phases)
     for difference in detect_suite_drift(saved, replace(suite, phases=phases)):
         yield f"{path} has changed; using the saved steps: {difference}"
 

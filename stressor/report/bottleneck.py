@@ -80,11 +80,20 @@ def explain_missing_answers(report: RunReport, phases: Sequence[PhaseResult]) ->
                 return ""
             was_ended_by_disk |= any(trial.margin_signal == FSYNC_P99_SIGNAL for trial in search.trials)
             was_ended_by_disk |= phase.verdict is Verdict.FAIL and find_idle_check(search.trials) is None
-    for fsync in report.idle_fsyncs:
-        is_p99_slow = fsync.slow_count >= MIN_SLOW_SCRAPES and fsync.slow_count > 0.01 * fsync.count
-        if was_ended_by_disk and is_p99_slow:
+    gates = () if report.plan is None else report.plan.gates
+    is_gate_looser = any(gate.signal == FSYNC_P99_SIGNAL and (gate.limit or 0) > FSYNC_P99_LIMIT_S for gate in gates)
+    if not was_ended_by_disk or is_gate_looser:
+        return ""
+    slow = [fsync for fsync in report.idle_fsyncs if _is_p99_slow(fsync)]
+    for fsync in slow:
+        # One slow member does not explain a breach on another.
+        if 2 * len(slow) > len(report.idle_fsyncs) or (breach is not None and breach.source == fsync.member):
             return f"{describe_too_slow_disk(fsync.member, fsync.mean_s, FSYNC_P99_LIMIT_S)}."
     return ""
+
+
+def _is_p99_slow(fsync: IdleFsyncFact) -> bool:
+    return fsync.slow_count >= MIN_SLOW_SCRAPES and fsync.slow_count > 0.01 * fsync.count
 
 
 def find_cluster_limit(phases: Sequence[PhaseResult], fsyncs: Sequence[IdleFsyncFact]) -> ClusterLimit | None:
@@ -115,6 +124,7 @@ def _has_met_limit(phase: PhaseResult) -> bool:
 
 def _build_disk_limit(phase: str, search: SearchSummary, fsyncs: Sequence[IdleFsyncFact]) -> ClusterLimit:
     limit = ClusterLimit(search.component, (phase,), search.etcd_fsync_s)
+    limit = replace(limit, has_several_components=search.has_several_components)
     means_s = [fsync.mean_s for fsync in fsyncs if fsync.mean_s is not None]
     if not means_s:
         return limit
@@ -128,7 +138,10 @@ def describe_cluster_limit(limit: ClusterLimit) -> str:
     """Describe the limit in one sentence. It names its phases, because other resources may have other limits."""
     phases = f"{'phase' if len(limit.phases) == 1 else 'phases'} {format_name_list(limit.phases)}"
     if limit.idle_fsync_s is not None and limit.idle_fsync_s > ETCD_FSYNC_P99_LIMIT_S:
-        text = f"etcd's disk limits this cluster's writes ({phases}): even at idle, a mean fsync takes "
+        text = f"etcd's disk limits this cluster's writes ({phases})"
+        if limit.has_several_components:
+            text = f"In {phases}, this cluster is limited by {limit.component}"
+        text += ": even at idle, a mean fsync takes "
         text += f"{format_duration(limit.idle_fsync_s)} ({FSYNC_GUIDELINE})"
         if limit.idle_write_s is not None and limit.idle_write_s >= limit.idle_fsync_s:
             text += f", {limit.idle_fsync_s / limit.idle_write_s:.0%} of a median write"

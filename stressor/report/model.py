@@ -372,6 +372,7 @@ class ClusterLimit:
     fsync_s: float | None = None
     idle_fsync_s: float | None = None
     idle_write_s: float | None = None
+    has_several_components: bool = False
 
 
 @wire.names(optional=["command", "change"])

@@ -92,8 +92,10 @@ def _add_cluster_limit(headline: Headline, report: RunReport, phases: Sequence[P
     if headline.outcome is Outcome.NOT_PROVEN_DEAD:
         return headline  # Nothing may come before the load that is still alive.
     if cause := explain_missing_answers(report, phases):
-        # All other advice is to lower the load or to try again, which cannot help.
-        return replace(headline, bottleneck=cause, fixes=(Fix(phases[0].phase, "", FASTER_DISK_ADVICE),))
+        # The searches' own advice is to lower the load or to try again, which cannot help.
+        other_phases = [phase for phase in phases if get_search(phase) is None]
+        fixes = select_fixes(other_phases, (Fix(phases[0].phase, "", FASTER_DISK_ADVICE),))
+        return replace(headline, bottleneck=cause, fixes=fixes)
     if limit is not None and limit.fsync_s is not None:
         fixes = (Fix(limit.phases[0], "", FASTER_DISK_ADVICE), *headline.fixes)
         return replace(headline, fixes=fixes[:MAX_FIXES])

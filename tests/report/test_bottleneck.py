@@ -84,6 +84,11 @@ def test_other_component_is_named_only_if_it_explains_every_limit():
     assert build_headline(build_run(throttled, build_search_report("limited").phases[0])).bottleneck == ""
 
 
+def test_slow_disk_does_not_hide_cpu_pressure_that_rose():
+    phase = add_series(build_api_search(), "psi_cpu_some_ratio", "cp-a", 0.1, 0.1, 0.9)
+    assert f"etcd's disk (fsync); CPU pressure on cp-a: {FIGURES}" in build_headline(build_run(phase)).bottleneck
+
+
 def test_disk_that_slows_under_load_has_its_time_at_the_limit():
     phase = add_series(build_api_search(FAST), FSYNC, "cp-a", 0.003, 0.003, 0.06)
     assert "on cp-a: at the limit, a mean fsync took 60 ms" in build_headline(build_run(phase)).bottleneck

@@ -7,7 +7,7 @@ import pytest
 
 from stressor.errors import ExitCode
 from stressor.report.headline import build_headline
-from tests.support.suite_clusters import STORAGE_BOUND
+from tests.support.suite_clusters import STORAGE_BOUND, plan_command
 from tests.support.suite_run import simulate_command
 
 
@@ -39,6 +39,12 @@ def test_load_is_not_blamed_for_a_disk_that_was_beyond_its_gate_at_idle(tmp_path
     control = build_headline(replace(report, idle_fsyncs=was_good_at_idle))
     assert control.bottleneck == ""
     assert any("cpu.ramp.to" in fix.command for fix in control.fixes)
+
+
+def test_network_phase_has_the_probe_rate_of_a_search(tmp_path):
+    for phases in ("network", "api,network"):
+        plan = plan_command(STORAGE_BOUND, f"stressor run capacity --phases {phases}", tmp_path)
+        assert plan.get_probe_rate_per_s("network") == pytest.approx(9.2 / 3, rel=0.01)
 
 
 def test_slow_overlay_counts_as_measured_and_the_refused_disk_asks_for_a_worker(tmp_path):

@@ -32,13 +32,13 @@ from stressor.model import (
 )
 from stressor.report.builder import build_report
 from stressor.report.verdict import RULES_VERSION
-from stressor.signals.sampler import SCRAPE_DEADLINE_S, EtcdReader
+from stressor.signals.sampler import SCRAPE_DEADLINE_S, SCRAPE_PERIOD_S, EtcdReader
 from stressor.stats.latency import count_by_bucket
 from stressor.workloads.api_distributed import spec as api_spec
 from stressor.workloads.disk.fio import SYNC_TAIL_METRIC
 from stressor.workloads.network.overlay import MachineIdentity, NodeNetwork
 from stressor.workloads.registry import get_workload
-from tests.support.capacity_models import SCRAPE_PERIOD_S, EtcdDisk
+from tests.support.capacity_models import EtcdDisk
 from tests.support.journals import build_journal
 from tests.support.paced_cluster import ClusterModel, PacedRun
 from tests.support.suite_clusters import (

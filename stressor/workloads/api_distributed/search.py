@@ -40,8 +40,22 @@ def complete_result(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
     result = add_write_rates(phase, result, spec.get_write_percent(params))
     if late_start := _describe_late_start(phase):
         return withdraw_answer(result, late_start)
+    result = _drop_staggered_throughput(phase, result)
     if _has_generator_run_out_of_memory(phase):
         return _blame_generator(result)
+    return result
+
+
+def _drop_staggered_throughput(phase: PhaseEvidence, result: PhaseResult) -> PhaseResult:
+    """Pods that ran together for under half of a short trial do not show that the server reached their sum (I12)."""
+    assert result.capacity is not None
+    assert result.capacity.search is not None
+    held_by_step_s = {trial.step: trial.held_s for trial in phase.trials if trial.is_good}
+    for step in phase.steps:
+        spread_s = max((load.metrics.get(parse.START_SPREAD, 0.0) for load in step.results), default=0.0)
+        if step.index in held_by_step_s and spread_s > held_by_step_s[step.index] / 2:
+            summary = replace(result.capacity.search, reached_before=None, reached_after=None)
+            return replace(result, capacity=replace(result.capacity, search=summary))
     return result
 
 

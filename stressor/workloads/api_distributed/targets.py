@@ -18,6 +18,10 @@ def validate_targets(step: Step, plan: Plan, inventory: Inventory) -> Iterator[s
     control_plane = inventory.list_hosts_with_role(Role.CONTROL_PLANE)
     watched = _list_watched_hosts(step, plan)
     unwatched = [host.name for host in control_plane if host.name not in watched]
+    for url in spec.list_pod_servers(step.params):
+        is_bystander = any(_is_api_server_of(host, url) for host in inventory.list_hosts_with_role(Role.BYSTANDER))
+        if url not in spec.list_servers(step.params) and (is_bystander or _is_loopback(url)):
+            yield f"{url} is no address of this cluster's API servers: correct `stressor_internal_ip` in the inventory"
     for url in spec.list_servers(step.params):
         owners = [host for host in inventory.hosts if _is_api_server_of(host, url)]
         bystanders = [host.name for host in owners if Role.BYSTANDER in host.roles]

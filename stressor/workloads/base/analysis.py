@@ -148,8 +148,9 @@ class PhaseEvidence:
     has_probe_writes: bool = False
     etcd_members: tuple[str, ...] = ()
     is_objective_written: bool = False
-    is_probe_shared: bool = False
     """Whether `objective` is the phase's own, and not the default."""
+    is_probe_shared: bool = False
+    """Whether the API servers shared the probe's rate, although the phase is no search."""
 
     @property
     def is_capacity_search(self) -> bool:

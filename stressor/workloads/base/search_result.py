@@ -95,6 +95,7 @@ def _set_component(result: PhaseResult, component: LimitingComponent) -> PhaseRe
     assert result.capacity.search is not None
     names = "; ".join(component.names)
     summary = replace(result.capacity.search, component=names, etcd_fsync_s=component.etcd_fsync_s)
+    summary = replace(summary, has_several_components=len(component.names) > 1)
     if component.includes_etcd:
         advice = f"run `stressor diagnose` to check what limited it ({names}), then measure again"
     else:

@@ -13,12 +13,13 @@ from stressor.workloads.network import spec
 
 
 def is_port_closed(step: Step | StepEvidence, results: Iterable[LoadResult]) -> bool:
-    """Return whether this is a host step whose client made no connection, and whose server received nothing."""
+    """Return whether this is a host step whose client made no connection, and whose server waited in vain."""
     by_node = {result.node: result for result in results}
     if step.params.get("path") != "host" or set(by_node) != set(step.nodes):
         return False
     server, client = by_node[step.nodes[0]], by_node[step.nodes[-1]]
-    return client.metrics.get(spec.CONNECTIONS) == 0 and not server.metrics.get("received_bps")
+    # A server that crashed, or could not bind, refuses its client too. That is no firewall.
+    return client.metrics.get(spec.CONNECTIONS) == 0 and bool(server.metrics.get(spec.IDLE_EXITS))
 
 
 def is_missing_reference(plan: Plan, step: Step, results: Sequence[LoadResult]) -> bool:

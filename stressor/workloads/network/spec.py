@@ -38,6 +38,8 @@ SERVER_IDLE_TIMEOUT_S = 30
 itself before the controller gives up waiting for load to appear."""
 CONNECT_TIMEOUT_S = 10
 """By default, a firewall that drops packets stalls the client for two minutes."""
+IDLE_EXITS = "idle_exits_count"
+"""1 for a server that waited for its client until its idle timeout."""
 CONNECTIONS = "connections_count"
 """A metric that is 0 if iperf3 failed before it had a connection, and is absent otherwise."""
 FIRST_THREADED_VERSION = (3, 16)
@@ -131,6 +133,8 @@ def parse_result(stdout: str, exit_code: int | None, requested_s: float, node: s
     error = get_json_value(report, "error")
     if error is not None and _has_no_connection(report):
         metrics[CONNECTIONS] = 0.0
+    if exit_code == 0 and ("{" not in stdout or _has_no_connection(report)):
+        metrics[IDLE_EXITS] = 1.0
     problems = (
         *describe_exit_code("iperf3", exit_code, _EXIT_MESSAGES),
         *(() if error is None else (f"iperf3: {error}",)),

@@ -201,6 +201,21 @@ def test_i12_pods_that_did_not_send_together_confirm_nothing(spread_s, carried):
     assert evaluate_search(phase, search.SEARCH).capacity.carried == carried
 
 
+@pytest.mark.parametrize(("spread_s", "has_throughput"), [(2.0, True), (12.0, False)])
+def test_i12_pods_that_hardly_overlapped_in_a_rise_show_no_throughput(spread_s, has_throughput):
+    phase = change_trial(build_search(spec.KIND, params={**PARAMS, "pods": 4}), 0, held_s=15.0, achieved=220.0)
+    phase = change_step(phase, 0, results=(LoadResult("w1", Verdict.PASS, {parse.START_SPREAD: spread_s}),))
+    assert (evaluate_search(phase, search.SEARCH).capacity.search.reached_before is not None) is has_throughput
+
+
+def test_pods_get_no_loopback_address_from_the_inventory():
+    hosts = tuple(replace(host, internal_ip="127.0.0.1") for host in INVENTORY.hosts)
+    phase = replace(
+        PHASE, params={**PHASE.params, "servers": "https://x:6443", "pod_servers": "https://127.0.0.1:6443"}
+    )
+    assert "stressor_internal_ip" in " ".join(list_errors(phase, replace(INVENTORY, hosts=hosts)))
+
+
 def test_search_without_a_budget_is_refused():
     plan = plan_phase()
     ramp = replace(plan.ramps["api"], rules=replace(plan.ramps["api"].rules, load_budget=None))

@@ -4,7 +4,9 @@ from dataclasses import replace
 
 import pytest
 
+from stressor.common.request_results import ServerRequests
 from stressor.model import Objective, Verdict
+from stressor.workloads.network import capacity
 from stressor.workloads.registry import evaluate_phase
 from tests.support.phase_evidence import build_phase
 from tests.support.probe_windows import add_probe
@@ -56,3 +58,14 @@ def test_doubt_or_missed_objective_gives_no_number(phase, verdict):
 def test_slow_overlay_fails():
     result = evaluate_phase(build_pairs(2.0, 2.0))
     assert (result.verdict, result.measured) == (Verdict.FAIL, "2 Gbit/s between pods, 20% of host throughput")
+
+
+@pytest.mark.parametrize(
+    ("missed", "last_sent", "verdict"), [(2, 73, Verdict.PASS), (3, 73, Verdict.FAIL), (0, 0, Verdict.UNKNOWN)]
+)
+def test_servers_that_share_the_probe_are_counted_together(monkeypatch, missed, last_sent, verdict):
+    counts = (("a", 73, missed), ("b", 73, 0), ("c", last_sent, 0))
+    servers = tuple(ServerRequests(name, sent, 0, slow, 0, None, None) for name, sent, slow in counts)
+    summary = replace(capacity.summarize_requests(HEALTHY), servers=servers)
+    monkeypatch.setattr(capacity, "summarize_requests", lambda _: summary)
+    assert evaluate_phase(replace(HEALTHY, is_probe_shared=True)).verdict is verdict

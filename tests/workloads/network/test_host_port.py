@@ -90,9 +90,9 @@ def test_run_passes_only_if_the_pod_path_works(monkeypatch, firewall, blocked, e
     assert (report.exit_code, report.phases[0].capacity.carried) == (exit_code, gbit)
 
 
-def block_host_steps(phase, client=CLIENT):
+def block_host_steps(phase, client=CLIENT, server=IDLE_SERVER):
     for index in (0, 3):
-        phase = change_step(phase, index, results=(IDLE_SERVER, client))
+        phase = change_step(phase, index, results=(server, client))
     return phase
 
 
@@ -107,6 +107,7 @@ def test_answer_names_the_port_and_gives_no_share():
         (block_host_steps(build_pairs(8.7, 8.7, slowdown=30.0)), Verdict.FAIL),
         (block_host_steps(replace(HEALTHY, is_objective_written=False)), Verdict.UNKNOWN),
         (block_host_steps(HEALTHY, spec.parse_result("", 137, 11.0, "n2")), Verdict.UNKNOWN),
+        (block_host_steps(HEALTHY, server=spec.parse_result("", 1, 11.0, "n1")), Verdict.UNKNOWN),
         (change_step(block_host_steps(HEALTHY), 3, stopped=True), Verdict.UNKNOWN),
     ],
 )
