@@ -155,6 +155,8 @@ def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
         return None if finding.code == STOP_FINDING else 0
     if not finding.advice:
         return None
+    if finding.code == "pod-start-slow-alone":
+        return 0  # The phase's answer would mislead without it.
     if finding.code in _CLUSTER_NOTES:
         return 1
     # A short or light soak proves less by passing, which its reader must know (I12). A failed one needs no more load.

@@ -110,17 +110,21 @@ def summarize_run(journal):
     }
 
 
-def run_three_commands(operator, attempt, bystander_args):
+def prepare_cluster(operator, attempt, bystander_args):
     """At a terminal, init asks for the bystanders."""
     started_s = time.monotonic()
     for argv in (("init", *bystander_args), ("preflight", "--prepare")):
         attempt["last_command"] = argv[0]
         attempt["exit_code"] = run_with_log(operator, argv, PREPARE_LIMIT_S)
         assert attempt["exit_code"] == 0, f"{argv[0]} failed: see {LOG}"
+    attempt["prepare_minutes"] = round((time.monotonic() - started_s) / 60, 2)
+
+
+def run_capacity(operator, attempt, *options):
     prepared_s = time.monotonic()
-    attempt.update(prepare_minutes=round((prepared_s - started_s) / 60, 2), last_command="run", exit_code=None)
+    attempt.update(last_command="run", exit_code=None, options=options)
     try:
-        attempt["exit_code"] = run_with_log(operator, ("run", "capacity"), RUN_LIMIT_S)
+        attempt["exit_code"] = run_with_log(operator, ("run", "capacity", *options), RUN_LIMIT_S)
     finally:
         attempt["minutes"] = round((time.monotonic() - prepared_s) / 60, 2)
         attempt["report"] = operator.run("report").stdout.splitlines()
@@ -132,12 +136,15 @@ def run_three_commands(operator, attempt, bystander_args):
 @pytest.mark.lab(profile="stock")
 def test_evidence_quick_start(operator, commit, record):
     with record_attempt(record, "quick-start", commit) as attempt:
-        run_three_commands(operator, attempt, ("--no-bystanders", "the stock lab has no other cluster"))
+        prepare_cluster(operator, attempt, ("--no-bystanders", "the stock lab has no other cluster"))
+        run_capacity(operator, attempt)
     assert list(list_quick_start_problems(attempt)) == []
 
 
 @pytest.mark.lab(profile="storage-bound")
 def test_evidence_storage_bound(operator, commit, record):
     with record_attempt(record, "storage-bound", commit) as attempt:
-        run_three_commands(operator, attempt, ("--bystander", "bystander"))
+        prepare_cluster(operator, attempt, ("--bystander", "bystander"))
+        # A single pod takes about 5 s on this lab. The report of a run without this option advises it.
+        run_capacity(operator, attempt, "--set", "pod-starts.params.ready_within_s=10")
     assert list(list_storage_bound_problems(attempt)) == []

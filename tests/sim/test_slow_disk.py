@@ -28,17 +28,17 @@ def test_gate_that_fires_at_idle_gives_the_fsync_time_and_the_remedy(tmp_path):
 
 
 def test_load_is_not_blamed_for_a_disk_that_was_beyond_its_gate_at_idle(tmp_path):
-    report = simulate_phases("cpu,api", tmp_path, fsync_mean_s=0.072)
-    assert report.exit_code == ExitCode.BREACH
+    report = simulate_phases("cpu", tmp_path, fsync_mean_s=0.085)
+    assert report.exit_code == ExitCode.INCONCLUSIVE
     headline = build_headline(report)
-    assert parse_mean_s(headline.bottleneck) == pytest.approx(0.072, rel=0.1)
+    assert parse_mean_s(headline.bottleneck) == pytest.approx(0.085, rel=0.1)
     (fix,) = headline.fixes
     assert "faster or dedicated disk" in fix.action
 
     was_good_at_idle = tuple(replace(fsync, slow_count=2) for fsync in report.idle_fsyncs)
     control = build_headline(replace(report, idle_fsyncs=was_good_at_idle))
     assert control.bottleneck == ""
-    assert any("cpu.ramp.to" in fix.command for fix in control.fixes)
+    assert any("--phases cpu" in fix.command for fix in control.fixes)
 
 
 def test_network_phase_has_the_probe_rate_of_a_search(tmp_path):

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from stressor.model import Verdict
 from stressor.workloads.base.paced_pods import PodPacing, StepFault, find_image_fault
 from stressor.workloads.base.pod_ledger import PacedJob, PodLedger
-from stressor.workloads.pod_rate.spec import POD_LIFE_S, RATE_METRIC, SLOT_SHARE, START_LIMIT_S, START_WITHIN_S
+from stressor.workloads.pod_rate.spec import POD_LIFE_S, RATE_METRIC, SLOT_SHARE, START_LIMIT_S, get_start_limit_s
 
 MAX_CREATION_DELAY_S = 2.0
 """An idle Job controller creates a pod within a tenth of that."""
@@ -38,7 +38,7 @@ def find_fault(ledger: PodLedger, at_s: float) -> StepFault | None:
     if fault := find_image_fault(ledger):
         return fault
     for job in ledger.open_jobs:
-        if miss := _describe_miss(job, at_s):
+        if miss := _describe_miss(job, at_s, get_start_limit_s(ledger.step.params)):
             return StepFault(Verdict.FAIL, miss, job)
         for pod in job.pods.values():
             # The entry point's refusal looks like a start, for example on a node whose clock is ahead.
@@ -47,7 +47,7 @@ def find_fault(ledger: PodLedger, at_s: float) -> StepFault | None:
     return None
 
 
-def _describe_miss(job: PacedJob, at_s: float) -> str:
+def _describe_miss(job: PacedJob, at_s: float, limit_s: float) -> str:
     not_created = f"a pod for {job.node} was not created within {START_LIMIT_S:g} s of its Job"
     if not job.has_all_pods and at_s - job.requested_s > START_LIMIT_S:
         return not_created
@@ -57,8 +57,8 @@ def _describe_miss(job: PacedJob, at_s: float) -> str:
         if pod.started_s is None and pod.has_ended:
             return f"a pod on {job.node} ended before it was seen running: {pod.facts.reason or 'it was deleted'}"
         until_s = at_s if pod.started_s is None else pod.started_s
-        if until_s - pod.created_s > START_LIMIT_S:
-            return f"a pod on {job.node} did not start within {START_LIMIT_S:g} s of its creation"
+        if until_s - pod.created_s > limit_s:
+            return f"a pod on {job.node} did not start within {limit_s:g} s of its creation"
     return ""
 
 
@@ -99,7 +99,7 @@ PACING = PodPacing(
     needs_node_checks=False,
     find_hold_back_reason=find_hold_back_reason,
     compute_run_s=lambda ledger, node, at_s: POD_LIFE_S,
-    compute_end_by_s=lambda ledger, node, at_s: at_s + START_WITHIN_S + POD_LIFE_S + _END_MARGIN_S,
+    compute_end_by_s=lambda ledger, node, at_s: at_s + ledger.schedule.start_within_s + POD_LIFE_S + _END_MARGIN_S,
     find_fault=find_fault,
     is_complete=is_complete,
     count_pods=count_started_pods,

@@ -12,7 +12,14 @@ from stressor.storage.isolation import check_bystanders_declared
 from stressor.workloads.base.etcd_space import add_size_margin, compute_usable_bytes
 from stressor.workloads.base.paced_pods import build_sleep_command
 from stressor.workloads.base.scaling import LoadScale
-from stressor.workloads.base.spec import ParamError, Params, ParamValidator, find_param_errors
+from stressor.workloads.base.spec import (
+    ParamError,
+    Params,
+    ParamValidator,
+    find_param_errors,
+    parse_int_param,
+    require_range,
+)
 
 KIND = "pod_rate"
 PARAM = "starts_per_s"
@@ -21,11 +28,12 @@ DEFAULT_RATE_PER_S = 0.5
 RATE_RESOLUTION_PER_S = 0.01
 DEFAULTS: Params = {PARAM: DEFAULT_RATE_PER_S}
 START_LIMIT_S = 5.0
-"""The upstream SLO for pod startup."""
+"""The upstream SLO for pod startup. It is also the time in which the Job controller must create a pod."""
+LIMIT_PARAM, MAX_START_LIMIT_S = "ready_within_s", 10
+"""With a longer limit, a queue that grows throughout a hold of 120 s could pass a rate well above the node's."""
 POD_LIFE_S = 5.0
 """Several of a guard's scans, which are 1 s apart."""
-START_WITHIN_S = 12.0
-"""A pod that starts later has missed twice over: START_LIMIT_S to be created, and as long to start."""
+_START_MARGIN_S = 2.0
 MAX_JOBS_PER_S = 2.0
 """Above this rate, pods share a Job. The Job controller may send 20 requests a second by default, and needs about six
 for each Job and three for each pod."""
@@ -55,7 +63,10 @@ def _validate_rate(value: ParamValue) -> str | None:
     return f"must be {MIN_RATE_PER_S:g} to {MAX_RATE_PER_S:g}: {value!r}"
 
 
-_CHECKS: Mapping[str, ParamValidator] = {PARAM: _validate_rate}
+_CHECKS: Mapping[str, ParamValidator] = {
+    PARAM: _validate_rate,
+    LIMIT_PARAM: require_range(parse_int_param, "1", str(MAX_START_LIMIT_S)),
+}
 
 
 def validate_params(params: Params) -> tuple[ParamError, ...]:
@@ -64,6 +75,10 @@ def validate_params(params: Params) -> tuple[ParamError, ...]:
 
 def get_rate(params: Params) -> float:
     return parse_rate({**DEFAULTS, **params}[PARAM])
+
+
+def get_start_limit_s(params: Params) -> float:
+    return float(params.get(LIMIT_PARAM, START_LIMIT_S))
 
 
 def build_command(params: Params, run_s: float) -> tuple[str, ...]:
@@ -80,7 +95,8 @@ def build_schedule(step: Step) -> PodSchedule:
         jobs=round_up(jobs_per_s * (step.warm_up_s + step.hold_s)),
         jobs_per_s=jobs_per_s,
         pods_per_job=rate / jobs_per_s,
-        start_within_s=START_WITHIN_S,
+        # A pod that starts later has used up both the time to be created and the time to start.
+        start_within_s=START_LIMIT_S + get_start_limit_s(step.params) + _START_MARGIN_S,
     )
 
 
