@@ -12,8 +12,7 @@ from stressor.model import Verdict
 from stressor.report.model import CapacityLine, Fix
 from stressor.workloads.base.capacity import describe_latency_bounds
 from stressor.workloads.base.slowdown import SLOWDOWN_CODES, append_latency_change
-from stressor.workloads.density import spec as density_spec
-from stressor.workloads.network import spec as network_spec
+from stressor.workloads.registry import WORKLOADS_BY_KIND
 
 MAX_FIXES = 3
 STOP_FINDING = "load-stopped"
@@ -151,12 +150,12 @@ def rank_fixes(phases: Sequence[PhaseResult], first: Sequence[Fix] = ()) -> tupl
 
 
 def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
+    if finding.code == "pod-start-slow-alone":
+        return -1  # Without it, the phase has no answer or one that misleads.
     if finding.severity is Verdict.FAIL:
         return None if finding.code == STOP_FINDING else 0
     if not finding.advice:
         return None
-    if finding.code == "pod-start-slow-alone":
-        return 0  # The phase's answer would mislead without it.
     if finding.code in _CLUSTER_NOTES:
         return 1
     # A short or light soak proves less by passing, which its reader must know (I12). A failed one needs no more load.
@@ -170,12 +169,12 @@ def _describe_bottleneck(phase: PhaseResult) -> str:
     if capacity is not None and capacity.exceeded is not None:
         level = f"{capacity.resource}, at {format_amount(capacity.exceeded, capacity.unit)} {capacity.scope}".rstrip()
         return f"{level}: {capacity.limited_by}" if capacity.limited_by else level
-    # A burst's cell predicts which resource would run out first. That is no limit that the run met.
-    bottleneck = "" if phase.kind == density_spec.KIND else phase.bottleneck
+    workload = WORKLOADS_BY_KIND.get(phase.kind)
+    bottleneck = "" if workload and workload.predicts_bottleneck else phase.bottleneck
     if phase.verdict is Verdict.FAIL:
         return f"{bottleneck or phase.measured} (phase {phase.phase})"
-    if phase.kind == network_spec.KIND:
-        return ""  # Every overlay costs some throughput, and this one passed.
+    if workload and workload.has_bottleneck_only_on_failure:
+        return ""
     return f"{bottleneck} (phase {phase.phase})" if bottleneck else ""
 
 

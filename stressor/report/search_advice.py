@@ -26,7 +26,6 @@ from stressor.report.ramp_records import parse_ramps
 from stressor.report.rerun_command import build_rerun_command, get_run_args, select_phases
 from stressor.report.search_text import describe_search_end, get_search
 from stressor.report.stop_evidence import get_breach
-from stressor.workloads.api_distributed import spec as api_spec
 from stressor.workloads.base.scaling import LoadScale
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
@@ -97,7 +96,8 @@ def _advise_higher_ceilings(
         return report  # More load is not suggested for a cluster that has just failed.
     phases = []
     for phase in report.phases:
-        if phase.kind == api_spec.KIND:
+        workload = WORKLOADS_BY_KIND.get(phase.kind)
+        if workload and workload.has_generator_pods:
             findings = _advise_on_api_rate(phase, journal, plan, run_args)
             phases.append(replace(phase, findings=(*phase.findings, *findings)))
         else:

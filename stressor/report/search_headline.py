@@ -42,7 +42,7 @@ from stressor.report.stop_evidence import get_breach
 from stressor.workloads.base.search_result import FEW_POD_STARTS, FEW_REQUESTS
 from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.disk.search import SYNC_MEAN, SYNC_P99
-from stressor.workloads.registry import SOAK_KINDS
+from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 
 NOT_MEASURED = "not measured"
 _THROUGHPUT_UNIT = "Gbit/s"
@@ -65,7 +65,8 @@ def add_search_answers(headline: Headline, report: RunReport, phases: Sequence[P
     lines = [*map(build_resource_line, phases), *map(_build_unmeasured_line, unmeasured)]
     kinds = [phase.kind for phase in phases] + [entry.kind for entry in unmeasured]
     for index, kind in enumerate(kinds):
-        if kind == disk_spec.KIND:
+        workload = WORKLOADS_BY_KIND.get(kind)
+        if workload and workload.touches_storage and workload.search:
             lines[index] = replace(lines[index], note=describe_idle_fsyncs(report.idle_fsyncs))
     headline = replace(
         headline,

@@ -205,7 +205,12 @@ def test_rancher_token_never_reaches_the_server_and_host_identity_only_probes(
     assert list(access.probe.stream_metrics(WAIT_S)) == [b"up 1"]
     assert set(api.requests) == {(name, path) for name in ("scheduler", "admin") for path in ("/readyz", "/metrics")}
     assert (access.target, servers.get_load_target("cp").url) == (None, CLOSED_URL + PREFIX)
-    assert {name for name in dir(HealthProbe) if name[0] != "_"} == {"fetch_readyz", "stream_metrics", "close"}
+    assert {name for name in dir(HealthProbe) if name[0] != "_"} == {
+        "fetch_readyz",
+        "has_certificate_for",
+        "stream_metrics",
+        "close",
+    }
     (redirected,) = redirect_to_endpoint(
         [ProfileTarget(KubeComponent.API_SERVER, Host("cp", (), apiserver_url=api.url))], servers
     )

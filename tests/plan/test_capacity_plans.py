@@ -78,10 +78,10 @@ def test_the_whole_suite_fits_a_credential_of_eight_hours_on_large_nodes(cluster
 
 
 @pytest.mark.parametrize(("probe", "search_rate"), [("", 9.2 / 3), ("probe: {requests_per_s: 10}\n", 10)])
-def test_only_a_search_without_a_written_rate_shares_the_probes_budget(cluster, probe, search_rate):
+def test_only_a_suite_without_a_written_rate_shares_the_probes_budget(cluster, probe, search_rate):
     (cluster.folder / "own.yaml").write_text(f"suite: own\n{probe}phases:\n  - {{from: capacity}}\n")
     fitted_plan = cluster.fit(suite="own.yaml").source.plan
-    assert (fitted_plan.get_probe_rate_per_s("api"), fitted_plan.get_probe_rate_per_s("network")) == (search_rate, 10)
+    assert (fitted_plan.get_probe_rate_per_s("api"), fitted_plan.get_probe_rate_per_s("network")) == (search_rate,) * 2
 
 
 def test_the_verbose_plan_does_not_list_spare_steps(cluster):

@@ -58,6 +58,7 @@ FULL_HOST = Host(
     election_timeout_s=5.0,
     lacks_tls_client=True,
     discovered_fields=("election_timeout_s",),
+    internal_ip="10.0.1.1",
 )
 ENTRY = RunEntry(
     "7f3a",

@@ -30,6 +30,7 @@ WORKLOAD = Workload(
     describe_step=planning.describe_step,
     describe_risks=planning.describe_risks,
     list_objects=planning.list_objects,
+    has_generator_pods=True,
     evaluate=analysis.evaluate_phase,
     gains_from_time=True,
     param_advice={"api-load-generator-limit": ("pods", 2.0), "api-distributed-saturated": ("connections", 2.0)},

@@ -18,6 +18,7 @@ WORKLOAD = Workload(
     needs_node_memory=True,
     scale=spec.SCALE,
     startup_allowance_s=spec.STARTUP_ALLOWANCE_S,
+    predicts_bottleneck=True,
     evaluate=analysis.evaluate_density_phase,
     measures_pod_startup=True,
     spread_measurements=("node_pods_per_s",),

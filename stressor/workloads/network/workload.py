@@ -19,6 +19,7 @@ WORKLOAD = Workload(
     judges_written_objective=True,
     is_client_server=True,
     find_evidence_gaps=planning.find_evidence_gaps,
+    has_bottleneck_only_on_failure=True,
     evaluate=capacity.evaluate_phase,
     # Pod throughput relative to the host's.
     worse_directions={r"pod_of_host_\w+_ratio": WorseDirection.LOWER},

@@ -73,7 +73,7 @@ def _advise_longer_limit(phase: PhaseEvidence, result: PhaseResult, limit_s: flo
     advice = f"to measure the rate, allow each pod {MAX_START_LIMIT_S} s"
     settings = (f"params.{LIMIT_PARAM}={MAX_START_LIMIT_S}",)
     finding = Finding(result.verdict, text, advice, code="pod-start-slow-alone", settings=settings)
-    return replace(result, findings=(finding, *result.findings))
+    return replace(result, findings=(*result.findings, finding))
 
 
 def find_late_stage(phase: PhaseEvidence) -> LimitingComponent:

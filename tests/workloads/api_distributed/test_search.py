@@ -204,6 +204,7 @@ def test_i12_pods_that_did_not_send_together_confirm_nothing(spread_s, carried):
 @pytest.mark.parametrize(("spread_s", "has_throughput"), [(2.0, True), (12.0, False)])
 def test_i12_pods_that_hardly_overlapped_in_a_rise_show_no_throughput(spread_s, has_throughput):
     phase = change_trial(build_search(spec.KIND, params={**PARAMS, "pods": 4}), 0, held_s=15.0, achieved=220.0)
+    phase = replace(phase, ramp=replace(phase.ramp, rules=replace(phase.ramp.rules, is_rate=True)))
     phase = change_step(phase, 0, results=(LoadResult("w1", Verdict.PASS, {parse.START_SPREAD: spread_s}),))
     assert (evaluate_search(phase, search.SEARCH).capacity.search.reached_before is not None) is has_throughput
 

@@ -132,7 +132,7 @@ def test_i4_error_in_json_is_unknown_despite_exit_zero(name: str, error: str) ->
 
 def test_i4_server_without_client_is_unknown() -> None:
     result = network_spec.parse_result("", 0, 3.0, "n1")
-    assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {})
+    assert (result.verdict, result.metrics) == (Verdict.UNKNOWN, {"idle_exits_count": 1.0})
     assert "no iperf3 metrics" in result.problems[0]
 
 

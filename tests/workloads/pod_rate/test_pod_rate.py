@@ -54,7 +54,7 @@ def test_slow_worker_gets_an_answer_with_its_count_of_starts():
 def test_node_that_is_late_with_a_single_pod_fails_and_gets_its_rate_with_the_advised_limit():
     model = ClusterModel(setups_per_s=0.36, start_s=2.5)
     first = PacedRun("pod_rate", model, nodes=("n1",), **SEARCH).run_to_end().evaluate()
-    assert (first.verdict, first.findings[0].settings) == (Verdict.FAIL, ("params.ready_within_s=10",))
+    assert (first.verdict, first.findings[-1].settings) == (Verdict.FAIL, ("params.ready_within_s=10",))
     run = PacedRun("pod_rate", model, nodes=("n1",), params={"ready_within_s": 10}, **SEARCH)
     capacity = run.run_to_end().evaluate().capacity
     assert 0.27 <= capacity.carried <= 0.38
