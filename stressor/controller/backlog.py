@@ -14,8 +14,9 @@ MAX_IN_FLIGHT = "max_in_flight"
 """The parameter that the controller adds to a step. A phase file cannot set it."""
 MIN_BACKLOG_S, MAX_BACKLOG_S = 0.2, 2
 """The requests of so many seconds may be in flight. The plan shows the most."""
-IDLE_MEDIANS = 3
-"""Under load, a write also waits for the fsyncs before its own. On a slow disk, a fixed bound would be the answer."""
+IDLE_MEDIANS = 5
+"""Under load, a write also waits for the fsyncs before its own and for the backend's commits. On a slow disk that takes
+about four idle medians, so a shorter bound would be the answer."""
 MAX_OBJECTIVE_SHARE = 0.4
 """Of the objective's time. A full backlog then stays below the safety margin for slow requests."""
 MIN_BUSY_SHARE = 0.6

@@ -7,7 +7,7 @@ from stressor.controller.backlog import compute_max_in_flight, is_backlog_full
 from stressor.model import DEFAULT_OBJECTIVE
 
 
-@pytest.mark.parametrize(("idle_median_s", "bound"), [(None, 20), (0.01, 20), (0.1, 30), (0.3, 40)])
+@pytest.mark.parametrize(("idle_median_s", "bound"), [(None, 20), (0.01, 20), (0.06, 30), (0.3, 40)])
 def test_bound_follows_a_slow_disk_but_stays_below_the_margin(idle_median_s, bound):
     idle = SearchTrial(TrialPurpose.IDLE_BEFORE, IDLE_LEVEL, 0.0, TrialOutcome.GOOD, p50_s=idle_median_s)
     assert compute_max_in_flight(100, [idle], DEFAULT_OBJECTIVE) == bound
