@@ -11,6 +11,7 @@ from stressor.common.units import format_number
 from stressor.model import Verdict
 from stressor.report.model import CapacityLine, Fix
 from stressor.workloads.base.capacity import describe_latency_bounds
+from stressor.workloads.base.search_result import SLOW_LONE_POD
 from stressor.workloads.base.slowdown import SLOWDOWN_CODES, append_latency_change
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
@@ -150,8 +151,8 @@ def rank_fixes(phases: Sequence[PhaseResult], first: Sequence[Fix] = ()) -> tupl
 
 
 def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
-    if finding.code == "pod-start-slow-alone":
-        return -1  # Without it, the phase has no answer or one that misleads.
+    if finding.code == SLOW_LONE_POD:
+        return None  # The resource's own line has this advice.
     if finding.severity is Verdict.FAIL:
         return None if finding.code == STOP_FINDING else 0
     if not finding.advice:

@@ -345,7 +345,7 @@ class CapacityLine:
     """One phase's answer in words. `detail` is the scope and the node's total, the limit, or why it is unknown.
 
     In a capacity run, `evidence` is a search's confirmation or why it has no answer, and `command` enables a resource
-    that was not measured, or raises the ceiling of one that passed. A disk's `note` has etcd's idle fsync time.
+    that was not measured, or raises the ceiling of one that passed. `note` has context, such as etcd's idle fsync.
     """
 
     phase: str

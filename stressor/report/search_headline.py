@@ -39,7 +39,7 @@ from stressor.report.search_text import (
 )
 from stressor.report.signal_text import describe_breach
 from stressor.report.stop_evidence import get_breach
-from stressor.workloads.base.search_result import FEW_POD_STARTS, FEW_REQUESTS
+from stressor.workloads.base.search_result import FEW_POD_STARTS, FEW_REQUESTS, SLOW_LONE_POD
 from stressor.workloads.disk import spec as disk_spec
 from stressor.workloads.disk.search import SYNC_MEAN, SYNC_P99
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
@@ -104,6 +104,15 @@ def _add_cluster_limit(headline: Headline, report: RunReport, phases: Sequence[P
 
 
 def build_resource_line(phase: PhaseResult) -> CapacityLine:
+    line = _build_answer_line(phase)
+    for finding in phase.findings:
+        # A short report has room for only the first fix, and without this one the line would mislead.
+        if finding.code == SLOW_LONE_POD:
+            return replace(line, note=f"{finding.text}; {finding.advice}", command=finding.command)
+    return line
+
+
+def _build_answer_line(phase: PhaseResult) -> CapacityLine:
     """Only a search that passed shows a number as its answer."""
     capacity, search = phase.capacity, get_search(phase)
     if is_phase_pending(phase):

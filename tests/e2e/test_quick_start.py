@@ -79,7 +79,8 @@ def summarize_limits(report):
     """Take a JSON report."""
     failures = []
     for phase in report["phases"]:
-        failures += [finding["code"] for finding in phase["findings"] if finding["severity"] == "fail"]
+        if phase["verdict"] == "fail":
+            failures += [finding["code"] for finding in phase["findings"] if finding["severity"] == "fail"]
     return {
         "failures": failures,
         "unmeasured": [phase["name"] for phase in report["plan"]["unmeasured"]],

@@ -7,6 +7,7 @@ import pytest
 
 from stressor.errors import ExitCode
 from stressor.report.headline import build_headline
+from stressor.report.screen import render_screen_report
 from tests.support.suite_clusters import STORAGE_BOUND, plan_command
 from tests.support.suite_run import simulate_command
 
@@ -39,6 +40,12 @@ def test_load_is_not_blamed_for_a_disk_that_was_beyond_its_gate_at_idle(tmp_path
     control = build_headline(replace(report, idle_fsyncs=was_good_at_idle))
     assert control.bottleneck == ""
     assert any("--phases cpu" in fix.command for fix in control.fixes)
+
+
+def test_row_of_a_node_that_is_late_with_a_single_pod_has_the_command_that_gets_its_rate(tmp_path):
+    text = render_screen_report(simulate_phases("pod-starts", tmp_path, pod_starts_per_s=0.23))
+    row = text.partition("Pod starts ")[2].partition("IDLE")[0]
+    assert "stressor run capacity --phases pod-starts --set pod-starts.params.ready_within_s=10" in row
 
 
 def test_network_phase_has_the_probe_rate_of_a_search(tmp_path):

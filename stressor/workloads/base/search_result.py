@@ -29,6 +29,7 @@ from stressor.workloads.base.search_spec import SearchSpec
 from stressor.workloads.base.spec import Params
 
 SEARCH_SOURCE = "capacity search"
+SLOW_LONE_POD = "pod-start-slow-alone"
 BELOW_LOWEST_LEVEL = "capacity-below-lowest-level"
 FEW_REQUESTS = "capacity-requests-few"
 FEW_POD_STARTS = "pod-starts-few"

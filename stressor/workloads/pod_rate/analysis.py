@@ -10,7 +10,13 @@ from stressor.model import Verdict
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence
 from stressor.workloads.base.limiting_component import LimitingComponent
 from stressor.workloads.base.paced_pods import NodeOutcome, evaluate_fixed_levels, list_outcomes, list_step_outcomes
-from stressor.workloads.base.search_result import FEW_POD_STARTS, find_limit_trial, list_confirmations, set_scope
+from stressor.workloads.base.search_result import (
+    FEW_POD_STARTS,
+    SLOW_LONE_POD,
+    find_limit_trial,
+    list_confirmations,
+    set_scope,
+)
 from stressor.workloads.base.spec import Params
 from stressor.workloads.pod_rate.spec import (
     CONFIRMING_STARTS,
@@ -72,7 +78,7 @@ def _advise_longer_limit(phase: PhaseEvidence, result: PhaseResult, limit_s: flo
     text = f"a pod took over {limit_s:g} s to start even without a queue, so this search does not show the node's rate"
     advice = f"to measure the rate, allow each pod {MAX_START_LIMIT_S} s"
     settings = (f"params.{LIMIT_PARAM}={MAX_START_LIMIT_S}",)
-    finding = Finding(result.verdict, text, advice, code="pod-start-slow-alone", settings=settings)
+    finding = Finding(result.verdict, text, advice, code=SLOW_LONE_POD, settings=settings)
     return replace(result, findings=(*result.findings, finding))
 
 
