@@ -31,7 +31,7 @@ from stressor.model import (
     Verdict,
 )
 from stressor.objective.misses import count_misses
-from stressor.objective.windows import Span, evaluate_server
+from stressor.objective.windows import Span, evaluate_server, pool_requests
 
 MIN_HELD_SHARE, MIN_STEERING_HELD_SHARE = 0.8, 0.5
 """Of a trial's length, with the load on all nodes. They do not start together."""
@@ -300,24 +300,12 @@ def list_probe_gaps(state: RunState, running: RunningTrial, hold: Span) -> Itera
         yield "the latency probe measured no request"
     if running.is_pooled and len(servers) > 1:
         # A server without any result owes an unknown number of requests, so the others cannot stand in for it (I4).
-        servers = [*(requests for requests in servers if not requests.sent), _pool_requests(servers)]
+        servers = [*(requests for requests in servers if not requests.sent), pool_requests(servers)]
     in_stall = _count_tolerated_misses(state, running).in_stall
     for requests in servers:
         if not _has_enough_results(requests, running, log.objective, in_stall):
             total = requests.sent + requests.unknown
             yield f"the probe measured only {requests.sent} of {total} {log.judged} to {requests.server}"
-
-
-def _pool_requests(servers: list[ServerRequests]) -> ServerRequests:
-    return ServerRequests(
-        server="the API servers",
-        sent=sum(requests.sent for requests in servers),
-        failed=sum(requests.failed for requests in servers),
-        slow=sum(requests.slow for requests in servers),
-        unknown=sum(requests.unknown for requests in servers),
-        p50_s=None,
-        p99_s=None,
-    )
 
 
 def _has_enough_results(requests: ServerRequests, running: RunningTrial, objective: Objective, in_stall: int) -> bool:

@@ -90,6 +90,18 @@ def _find_percentile_s(counts: Mapping[int, int], sent: int, share: float) -> fl
     return None
 
 
+def pool_requests(servers: Sequence[ServerRequests]) -> ServerRequests:
+    return ServerRequests(
+        server="the API servers",
+        sent=sum(requests.sent for requests in servers),
+        failed=sum(requests.failed for requests in servers),
+        slow=sum(requests.slow for requests in servers),
+        unknown=sum(requests.unknown for requests in servers),
+        p50_s=None,
+        p99_s=None,
+    )
+
+
 def evaluate_server(requests: ServerRequests, objective: Objective) -> Verdict:
     """PASS or FAIL only if that holds whatever became of the unknown requests (I11)."""
     allowed = round((1 - objective.share) * (requests.sent + requests.unknown), 6)

@@ -6,12 +6,12 @@ A network phase is evaluated in this way if it writes an `objective`.
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from stressor.common.request_results import RequestSummary, ServerRequests
+from stressor.common.request_results import RequestSummary
 from stressor.common.results import Capacity, Finding, Measurement, PhaseResult
 from stressor.common.units import format_duration
 from stressor.common.verdict import merge_verdicts
 from stressor.model import Verdict
-from stressor.objective.windows import evaluate_server
+from stressor.objective.windows import evaluate_server, pool_requests
 from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, find_invalid_reasons, sort_findings
 from stressor.workloads.base.requests import describe_first_outage, summarize_requests
 from stressor.workloads.network import analysis, host_port
@@ -66,16 +66,7 @@ def _pool_servers(summary: RequestSummary) -> RequestSummary:
     servers = summary.servers
     if len(servers) < 2 or not all(server.sent for server in servers):
         return summary  # The others must not hide a server that was not measured (I4).
-    total = ServerRequests(
-        "the API servers",
-        sent=sum(server.sent for server in servers),
-        failed=sum(server.failed for server in servers),
-        slow=sum(server.slow for server in servers),
-        unknown=sum(server.unknown for server in servers),
-        p50_s=None,
-        p99_s=None,
-    )
-    return replace(summary, servers=(total,))
+    return replace(summary, servers=(pool_requests(servers),))
 
 
 def _accept_most_pairs(result: VariantResult) -> VariantResult:
