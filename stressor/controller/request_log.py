@@ -25,13 +25,16 @@ class ServerLog:
     """
 
     windows: tuple[ProbeWindow, ...] = ()
-    missed: int = 0
     first_error: str = ""
     miss_times_s: tuple[float, ...] = ()
     slow_times_s: tuple[float, ...] = ()
     slow_seconds: int = 0
     longest_slow: int = 0
     judged_miss_times_s: tuple[float, ...] = ()
+
+    @property
+    def missed(self) -> int:
+        return len(self.judged_miss_times_s)
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,7 +115,6 @@ class RequestLog:
             slow_seconds = slow_seconds + 1 if 2 * slow > sent else 0
         return ServerLog(
             windows=(*log.windows, *windows),
-            missed=log.missed + missed,
             first_error=first_error,
             miss_times_s=miss_times_s,
             slow_times_s=slow_times_s,

@@ -1,4 +1,4 @@
-"""What an operator is told when etcd's disk breaches its gate without any load."""
+"""Messages for an etcd disk that breaches its gate without any load."""
 
 from statistics import median
 

@@ -137,16 +137,15 @@ def _build_disk_limit(phase: str, search: SearchSummary, fsyncs: Sequence[IdleFs
 def describe_cluster_limit(limit: ClusterLimit) -> str:
     """Describe the limit in one sentence. It names its phases, because other resources may have other limits."""
     phases = f"{'phase' if len(limit.phases) == 1 else 'phases'} {format_name_list(limit.phases)}"
+    text = f"In {phases}, this cluster is limited by {limit.component}"
     if limit.idle_fsync_s is not None and limit.idle_fsync_s > ETCD_FSYNC_P99_LIMIT_S:
-        text = f"etcd's disk limits this cluster's writes ({phases})"
-        if limit.has_several_components:
-            text = f"In {phases}, this cluster is limited by {limit.component}"
+        if not limit.has_several_components:
+            text = f"etcd's disk limits this cluster's writes ({phases})"
         text += ": even at idle, a mean fsync takes "
         text += f"{format_duration(limit.idle_fsync_s)} ({FSYNC_GUIDELINE})"
         if limit.idle_write_s is not None and limit.idle_write_s >= limit.idle_fsync_s:
             text += f", {limit.idle_fsync_s / limit.idle_write_s:.0%} of a median write"
         return f"{text}."
-    text = f"In {phases}, this cluster is limited by {limit.component}"
     if limit.fsync_s is not None:
         text += f": at the limit, a mean fsync took {format_duration(limit.fsync_s)} ({FSYNC_GUIDELINE})"
     return f"{text}."
