@@ -46,6 +46,13 @@ IMITATIONS = {
             if is_running kube-controller-manager; then echo late; else echo suspended; fi >>"$ROOT/../jobs" ;;
         *"create configmap"*) [ ! -e "$ROOT/rejects-writes" ] || {{ echo "request timed out" >&2; exit 1; }} ;;
         *"get nodes"*) for host in "$ROOT"/../n?; do echo "node ${{host##*/}} ready=True"; done ;;
+        *"get secrets"*) echo "a-listed-secret"
+            [ ! -e "$ROOT/lacks-key" ] || {{ echo "no matching prefix found" >&2; exit 1; }} ;;
+        *"/readyz"*) [ ! -e "$ROOT/not-ready" ] || {{ echo "[+]ping ok [-]etcd failed: withheld" >&2; exit 1; }} ;;
+        *"kube-system get leases"*) for name in kube-controller-manager kube-scheduler; do
+            if is_running $name && [ ! -e "$ROOT/../dead-$name" ]; then renewed=$(date +%s%N); else renewed=long-ago; fi
+            echo "lease $name $renewed"
+        done ;;
         *"get leases"*) for host in "$ROOT"/../n?; do
             if [ -e "$host/dead-kubelet" ]; then renewed=long-ago; else renewed=$(date +%s%N); fi
             echo "lease ${{host##*/}} $renewed"

@@ -1,7 +1,8 @@
 """Perform the steps of a restore, one action at a time and on all its hosts in parallel."""
 
+import os
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import groupby
@@ -11,23 +12,47 @@ from stressor.common.concurrency import Deadline
 from stressor.common.host_scripts import load_scripts
 from stressor.common.text import format_name_list
 from stressor.errors import RemoteError
-from stressor.etcd.recover.restore_steps.model import Argv, FileCopy, HostGroup, RestoreAction, RestoreStep
+from stressor.etcd.output import print_progress
+from stressor.etcd.recover.restore_steps.control_plane import KUBERNETES_CHECKS
+from stressor.etcd.recover.restore_steps.etcdutl import build_verify_step
+from stressor.etcd.recover.restore_steps.model import (
+    Argv,
+    FileCopy,
+    FileLocation,
+    HostGroup,
+    RestoreAction,
+    RestoreStep,
+)
 from stressor.etcd.recover.steps import ABORT_LIMIT_S
 from stressor.etcd.restore import verification
-from stressor.etcd.restore.connections import CHUNK_BYTES, HostConnections, describe_failure, map_in_parallel
+from stressor.etcd.restore.connections import HostConnections, describe_failure, map_in_parallel
 from stressor.etcd.restore.model import STEP_LIMIT_S, RestoreProgress, StageFailure
-from stressor.ssh.base import Completed, Unreachable
+from stressor.etcd.restore.transfer import copy_file
+from stressor.ssh.base import CommandOutcome, Completed, Unreachable
 
-DATA_LIMIT_S = 3600.0
-"""Time limit for a step that reads or writes the whole database: 8 GiB at 3 MiB/s."""
+STALL_LIMIT_S = 900.0
+"""How long a step on the whole database may show no progress. One fsync shows none: 8 GiB at 10 MiB/s."""
+MIN_PROGRESS_BYTES = 2**20
+"""An idle process also reads and writes a little."""
+PROGRESS_INTERVAL_S = 20.0
+SECRETS_LIMIT_S = 10.0
+"""How long an API server that accepts writes may fail to list the Secrets. Waiting does not bring a key back."""
 START_LIMIT_S = 300.0
 """How long etcd, the API servers or the nodes may take to pass their check."""
 POLL_INTERVAL_S = 0.5
 NODE_POLL_INTERVAL_S = 3.0
 _DATA_ACTIONS = frozenset(
-    {RestoreAction.COPY_DATA, RestoreAction.SAVE_SNAPSHOT, RestoreAction.CHECK_SNAPSHOT, RestoreAction.STAGE}
+    {
+        RestoreAction.COPY_DATA,
+        RestoreAction.SAVE_SNAPSHOT,
+        RestoreAction.CHECK_SNAPSHOT,
+        RestoreAction.STAGE,
+        RestoreAction.VERIFY,
+    }
 )
 _DONE_LINE = "\nstressor-restore done\n"
+_RUNNING_LINE = b"\nstressor-restore running\n"
+_CANCEL_COMMAND = ("touch", "/run/stressor/restore/cancel")
 
 Stage = Sequence[RestoreStep]
 """Consecutive steps with the same action."""
@@ -50,9 +75,29 @@ class HostResult:
 
 
 def run_step(connections: HostConnections, step: RestoreStep, host: str) -> HostResult:
-    """Run the step's commands on `host`. Only the script's last line confirms it (I4)."""
-    limit_s = DATA_LIMIT_S if step.action in _DATA_ACTIONS else STEP_LIMIT_S
-    outcome = connections.run(host, _build_step_command(step, limit_s), limit_s)
+    """Run the step's commands on `host`, and wait as long as they read or write."""
+    limit_s = STALL_LIMIT_S if step.action in _DATA_ACTIONS else STEP_LIMIT_S
+    command, started_s = _build_step_command(step), time.monotonic()
+    deadline, last_io_bytes = Deadline.after(limit_s), 0
+    while not deadline.is_expired():
+        outcome = connections.run(host, command, STEP_LIMIT_S)
+        if not isinstance(outcome, Completed) or not outcome.stdout.endswith(_RUNNING_LINE):
+            return _parse_step_result(host, outcome)
+        io_bytes = sum(int(counter) for counter in outcome.stdout.split() if counter.isdigit())
+        # The counters start from zero with each command.
+        has_progress = abs(io_bytes - last_io_bytes) >= MIN_PROGRESS_BYTES
+        if has_progress:
+            deadline, last_io_bytes = Deadline.after(limit_s), io_bytes
+        activity = "reading or writing" if has_progress else "waiting"
+        print_progress(f"          {host}: still {activity} after {time.monotonic() - started_s:.0f} s")
+    # This ends only a temporary etcd, which would block the next attempt. A command that moves data is never killed.
+    connections.run(host, _CANCEL_COMMAND, STEP_LIMIT_S)
+    problem = f"{host}: no progress for {limit_s:.0f} s. This step or an earlier one may still run. Check the disk"
+    return HostResult(host, problem=problem)
+
+
+def _parse_step_result(host: str, outcome: CommandOutcome) -> HostResult:
+    """Only the script's last line confirms a step (I4)."""
     output = outcome.stdout.decode("utf-8", "replace") if isinstance(outcome, Completed) else ""
     if output.endswith(_DONE_LINE):
         return HostResult(host, output.removesuffix(_DONE_LINE))
@@ -60,8 +105,9 @@ def run_step(connections: HostConnections, step: RestoreStep, host: str) -> Host
     return HostResult(host, problem=problem, is_unreachable=isinstance(outcome, Unreachable))
 
 
-def _build_step_command(step: RestoreStep, limit_s: float) -> Argv:
-    words = [f"{limit_s:.0f}"]
+def _build_step_command(step: RestoreStep) -> Argv:
+    attempt_id = os.urandom(8).hex()
+    words = [attempt_id, f"{PROGRESS_INTERVAL_S:g}"]
     for command in (step.done_if, step.background, *step.commands):
         words += [str(len(command)), *command]
     return ("sh", "-c", load_scripts("stressor.etcd.restore", "step"), "stressor-restore", *words)
@@ -100,7 +146,33 @@ class StageChecker:
                 break
         return result
 
-    def check_writes(self, stage: Stage) -> list[str]:
+    def check_kubernetes(self, stage: Stage, nodes: Sequence[str], warn: Callable[[str], None]) -> list[str]:
+        """Run one stage of `build_kubernetes_check_steps`. `warn` gets what it could not check."""
+        match stage[0].action:
+            case RestoreAction.CHECK_NODES:
+                return self.check_nodes(stage, nodes, warn)
+            case RestoreAction.CHECK_CONTROLLERS:
+                return self.check_controllers(stage, warn)
+            case RestoreAction.CHECK_SECRETS:
+                return replace(self, limit_s=min(self.limit_s, SECRETS_LIMIT_S)).check_each_host(stage)
+            case _:
+                return self.check_each_host(stage)
+
+    def check_controllers(self, stage: Stage, warn: Callable[[str], None]) -> list[str]:
+        watch = verification.ControllerWatch()
+
+        def attempt() -> list[str]:
+            results = run_stage(self.connections, stage)
+            watch.observe("\n".join(result.output for result in results))
+            return list_problems(results) or watch.list_problems()
+
+        problems = self.repeat(attempt, NODE_POLL_INTERVAL_S)
+        if watch.unelected:
+            names = " and ".join(sorted(watch.unelected))
+            warn(f"without leader election, only the process and any pod of {names} were checked")
+        return problems
+
+    def check_each_host(self, stage: Stage) -> list[str]:
         pending = _list_tasks(stage)
 
         def attempt() -> list[str]:
@@ -182,10 +254,8 @@ class RestoreExecutor:
             case RestoreAction.RESTART_KUBELETS:
                 self._restart_kubelets(stage)
                 return []
-            case RestoreAction.CHECK_WRITE:
-                return self.checker.check_writes(stage)
-            case RestoreAction.CHECK_NODES:
-                return self.checker.check_nodes(stage, self.progress.list_reachable_nodes(), self._warn)
+            case action if action in KUBERNETES_CHECKS:
+                return self.checker.check_kubernetes(stage, self.progress.list_reachable_nodes(), self._warn)
             case _:
                 return list_problems(run_stage(connections, stage))
 
@@ -204,20 +274,20 @@ class RestoreExecutor:
         return problems
 
     def _copy_snapshot(self, copy: FileCopy) -> list[str]:
-        """Send the snapshot to the members. A survivor's passes through this machine's memory, not its disk."""
-        connections, offset = self.checker.connections, 0
-        chunks = connections.read_chunks(copy.source) if self.snapshot_path is None else _read_file(self.snapshot_path)
+        # The verified file may be an unpacked copy of the one that the operator named.
+        source = copy.source if self.snapshot_path is None else FileLocation("", str(self.snapshot_path))
         try:
-            for chunk in chunks:
-                map_in_parallel(partial(connections.write_chunk, offset=offset, chunk=chunk), copy.targets)
-                offset += len(chunk)
+            copy_file(self.checker.connections, source, copy.targets)
         except (RemoteError, OSError) as error:
             return [str(error)]
         return []
 
     def _verify_members(self, stage: Stage) -> list[str]:
         result = self.checker.run_on_one_host(stage)
-        return list_problems([result]) or verification.find_member_problems(result.output, self.progress.plan)
+        plan, hash_revision = self.progress.plan, verification.choose_hash_revision(result.output)
+        if hash_revision is not None:
+            result = self.checker.run_on_one_host([build_verify_step(plan.inputs, hash_revision)])
+        return list_problems([result]) or verification.find_member_problems(result.output, plan, hash_revision)
 
     def _restart_kubelets(self, stage: Stage) -> None:
         """A dead worker does not stop a restore. A reachable one whose kubelet fails is found by the last check."""
@@ -229,9 +299,3 @@ class RestoreExecutor:
 
 def _remove_hosts(step: RestoreStep, hosts: Sequence[str]) -> RestoreStep:
     return replace(step, hosts=tuple(host for host in step.hosts if host not in hosts))
-
-
-def _read_file(path: Path) -> Iterator[bytes]:
-    with path.open("rb") as file:
-        while chunk := file.read(CHUNK_BYTES):
-            yield chunk

@@ -1,11 +1,11 @@
 # shellcheck shell=sh
 # Print what a restore needs to know about this host. It changes nothing.
 # $1: the distribution, $2: the data directory, $3: the separate WAL directory, $4: etcd's unit, $5: the claim file.
-# On a host without a member, $2 to $4 are empty.
-distro=$1 data=$2 wal=$3 unit=$4
+# $6: the directory for the copies, if any. On a host without a member, $2 to $4 are empty.
+distro=$1 data=$2 wal=$3 unit=$4 copies=$6
 manifests=/etc/kubernetes/manifests
 limit='timeout -s KILL 10'
-for program in dd find flock pgrep pkill sha256sum sync systemctl timeout; do
+for program in dd find flock pgrep pkill ps sha256sum sync systemctl timeout; do
     command -v "$program" >/dev/null || echo "missing=$program"
 done
 env -C / true 2>/dev/null && sync --help 2>&1 | grep -q -e -f || echo "missing=coreutils 8.28 or later"
@@ -26,6 +26,9 @@ print_data() {
     done
     $limit df -Pk -- "${folder:-/}" 2>/dev/null </dev/null | sed 's/^/df=/'
     $limit du -skL -- "$data/member" ${wal:+"$wal"} 2>/dev/null </dev/null | sed 's/^/du=/'
+    [ -d "$copies" ] || return 0
+    $limit df -Pk -- "$copies" 2>/dev/null </dev/null | sed 's/^/copy_df=/'
+    $limit stat -L -c device=%d -- "${folder:-/}" "$copies" 2>/dev/null </dev/null
 }
 
 print_tools() {
@@ -61,6 +64,7 @@ print_server() {
     [ ! -s "$root/server/token" ] || echo has_server_token=yes
     [ ! -e "/etc/rancher/$distro/config.yaml.d/50-rancher.yaml" ] || echo is_rancher_managed=yes
     # The function is defined in stressor/common/server_config.py.
+    print_server_settings "$distro" 'token|token-file' | grep -q . && echo has_server_token=yes
     folder=$(print_server_settings "$distro" etcd-snapshot-dir | sed -n '$s/^[^=]*=//p')
     for file in "${folder:-$root/server/db/snapshots}"/*; do
         [ ! -f "$file" ] || print_file snapshot "$file"

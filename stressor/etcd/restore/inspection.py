@@ -13,12 +13,12 @@ from stressor.etcd.restore.model import HostFile, HostInspection, InstalledTool
 _ANY_ADDRESS = (None, "0.0.0.0", "::")
 
 
-def build_inspection_command(distro: Distro | None, member: MemberFacts | None = None) -> Argv:
+def build_inspection_command(distro: Distro | None, member: MemberFacts | None = None, copy_dir: str = "") -> Argv:
     """Return the command for a member's host, or without `member` for a host that only runs an API server."""
     member_args = ("", "", "")
     if member is not None:
         member_args = (get_data_dir(member) or "", member.wal_dir or "", member.unit or "")
-    arguments = (distro or "", *member_args, CLAIM_PATH)
+    arguments = (distro or "", *member_args, CLAIM_PATH, copy_dir)
     return build_script_argv(
         "restore", PRINT_SERVER_SETTINGS + load_scripts("stressor.etcd.restore", "inspect"), *arguments
     )
@@ -32,6 +32,7 @@ def parse_inspection(text: str) -> HostInspection | None:
         return None
     databases = _parse_files(facts, "database", now_unix_s)
     _, free_kib = parse_df_row(facts.get_all("df"))
+    _, copy_free_kib = parse_df_row(facts.get_all("copy_df"))
     return HostInspection(
         missing_programs=facts.get_all("missing"),
         claim=facts.get_last("claim"),
@@ -53,6 +54,8 @@ def parse_inspection(text: str) -> HostInspection | None:
         is_data_dir_mount_point=bool(facts.get_last("is_data_dir_mount_point")),
         duplicate_manifests=facts.get_all("duplicate"),
         is_rancher_managed=bool(facts.get_last("is_rancher_managed")),
+        copy_free_bytes=None if copy_free_kib is None else copy_free_kib * 1024,
+        is_copy_dir_on_data_disk=len(set(facts.get_all("device"))) == 1,
     )
 
 

@@ -3,7 +3,6 @@
 import shlex
 import time
 from contextlib import closing
-from dataclasses import replace
 
 from stressor.errors import ExitCode
 from stressor.etcd.diagnose.diagnosis import diagnose_cluster
@@ -11,18 +10,19 @@ from stressor.etcd.model import ClusterState
 from stressor.etcd.output import print_progress
 from stressor.etcd.recover.cluster_view import has_quorum
 from stressor.etcd.recover.restore_steps.control_plane import build_kubernetes_check_steps
+from stressor.etcd.recover.restore_steps.model import RestoreAction
 from stressor.etcd.restore.executor import StageChecker, list_stages
 from stressor.etcd.restore.host_checks import PERFORMED_DISTROS
 from stressor.etcd.restore.planner import is_etcd_only, list_api_hosts, list_kubelet_hosts
-from stressor.etcd.restore.render import RestoreResult, describe_checks
+from stressor.etcd.restore.render import ACTION_TITLES, ENCRYPTION_NOTE, STANDBY_SCOPE, RestoreResult, describe_checks
 from stressor.etcd.restore.survey import RestoreRequest, inspect_hosts, list_answering_hosts
 from stressor.etcd.restore.verification import list_unverified_etcd
 
-_SCOPE = ("not checked: the restored revision, the controllers, and whether restored stressor Jobs are suspended",)
+_SCOPE = ("not checked: the restored revision, and whether restored stressor Jobs are suspended", STANDBY_SCOPE)
 
 
 def verify_restore(request: RestoreRequest) -> RestoreResult:
-    """Check the members' hashes, a write through each API server, and the reachable nodes."""
+    """Check the members' hashes, each API server, the reachable nodes, the controller manager and the scheduler."""
     target, powered_off = request.target, request.choice.powered_off
     hosts = [host for host in target.hosts if host.name not in powered_off]
     print_progress(f"VERIFY    {target.cluster}  {len(hosts)} hosts over SSH")
@@ -49,7 +49,7 @@ def verify_restore(request: RestoreRequest) -> RestoreResult:
         for host in list_answering_hosts(connections, declared_hosts):
             problems.append(f"{host} answers, and may run an old member. Power it off, or remove its --powered-off")
         for host, inspection in inspections.items():
-            # Without the controllers and the scheduler, the checks below would still pass.
+            # The checks below would pass with the controllers of another host.
             if inspection.blocking_files:
                 problems.append(f"{host} is still stopped by a restore: {', '.join(inspection.blocking_files)}")
             if inspection.claim is not None:
@@ -65,11 +65,15 @@ def verify_restore(request: RestoreRequest) -> RestoreResult:
         nodes = list_kubelet_hosts(api_hosts, inspections) if is_performed else list(api_names)
         nodes += list_answering_hosts(connections, [host for host in others if host not in api_only_hosts])
         checker, warnings = StageChecker(connections, request.start_limit_s), list[str]()
-        write_stage, node_stage = list_stages(build_kubernetes_check_steps(api_hosts))
-        problems = checker.check_writes(write_stage) or checker.check_nodes(node_stage, nodes, warnings.append)
+        for stage in list_stages(build_kubernetes_check_steps(api_hosts)):
+            if problems := checker.check_kubernetes(stage, nodes, warnings.append):
+                return _report_failed_check(stage[0].action, problems, warnings)
     verdict = f"verified: {describe_checks([member.host for member in facts], len(api_hosts), len(nodes))}"
-    result = RestoreResult(ExitCode.PASS, verdict, warnings=warnings, scope=_SCOPE)
-    if problems:
-        verdict = "etcd is healthy, but an API server or a node is not"
-        return replace(result, exit_code=ExitCode.UNVERIFIED_HOSTS, verdict=verdict, problems=problems)
-    return result
+    return RestoreResult(ExitCode.PASS, verdict, warnings=warnings, scope=_SCOPE)
+
+
+def _report_failed_check(action: RestoreAction, problems: list[str], warnings: list[str]) -> RestoreResult:
+    verdict = f"etcd is healthy, but stressor could not {ACTION_TITLES[action]}"
+    next_step = "correct this, and run this command again"
+    notes = [ENCRYPTION_NOTE] if action is RestoreAction.CHECK_SECRETS else []
+    return RestoreResult(ExitCode.UNVERIFIED_HOSTS, verdict, next_step, action, problems, warnings, notes)

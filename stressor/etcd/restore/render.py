@@ -36,13 +36,21 @@ ACTION_TITLES = {
     RestoreAction.RESTART_KUBELETS: "restart the kubelets",
     RestoreAction.RELEASE: "release the hosts",
     RestoreAction.CHECK_WRITE: "write through each API server",
+    RestoreAction.CHECK_SECRETS: "list the Secrets through each API server",
+    RestoreAction.CHECK_READY: "confirm that each API server passes /readyz",
     RestoreAction.CHECK_NODES: "wait for Ready nodes",
+    RestoreAction.CHECK_CONTROLLERS: "confirm that the controller manager and the scheduler run",
 }
 """The actions that stressor performs."""
 STOPPED_HOSTS_NOTE = (
     f"kubelets may be stopped, manifests may be in {services.PARKED_DIR}, and units may be blocked by a drop-in "
     f"{services.DROP_IN}. Nothing undoes that by itself"
 )
+ENCRYPTION_NOTE = (
+    "if the Secrets cannot be decrypted, give each API server the keys from the time of the source: add them to the "
+    "file of --encryption-provider-config, or repair its KMS plugin, and restart it"
+)
+STANDBY_SCOPE = "not checked: standby instances of the controller manager and the scheduler"
 _LABEL_WIDTH = 8
 _AGE_UNITS = ((2 * 86400, 86400, "days"), (2 * 3600, 3600, "hours"), (120, 60, "minutes"))
 
@@ -116,6 +124,7 @@ def _serialize_source(source: RestoreSource) -> dict[str, object]:
         "revision": source.revision,
         "size_bytes": source.size_bytes,
         "problem": source.problem or None,
+        "database_only": source.is_database_only,
     }
 
 
@@ -129,8 +138,8 @@ def describe_stage(stage: Sequence[RestoreStep]) -> str:
 
 def describe_checks(members: Sequence[str], api_server_count: int, node_count: int) -> str:
     return (
-        f"equal hashes on {', '.join(members)}; API servers that accept a write: {api_server_count}; "
-        f"Ready nodes: {node_count}"
+        f"equal hashes on {', '.join(members)}; ready API servers that accept a write and read Secrets: "
+        f"{api_server_count}; the controller manager and the scheduler run; Ready nodes: {node_count}"
     )
 
 
@@ -175,7 +184,10 @@ def _describe_source(source: RestoreSource) -> str:
         name, age = f"snapshot {source.location}", f"{format_age(source.age_s)} old"
     if source.problem:
         return f"{name}: {age}, unusable: {source.problem}"
-    return f"{name}: {age}, revision {'unknown' if source.revision is None else source.revision}"
+    revision = "unknown" if source.revision is None else source.revision
+    role = ", learner" if source.is_learner else ""
+    extent = ", database only" if source.is_database_only else ""
+    return f"{name}: {age}, revision {revision}{role}{extent}"
 
 
 def describe_old_data(inputs: RestoreInputs) -> Iterator[str]:
@@ -191,3 +203,9 @@ def describe_old_data(inputs: RestoreInputs) -> Iterator[str]:
         f"`old-member` into its place{wal}. The old cluster still has no quorum"
     )
     yield f"{inputs.restore_id} in each data directory holds every Secret. Remove it when you no longer need it"
+    yield from describe_copy_dir(inputs)
+
+
+def describe_copy_dir(inputs: RestoreInputs) -> Iterator[str]:
+    if inputs.copy_dir:
+        yield f"the copies in {inputs.copy_dir}/{inputs.restore_id}-* hold every Secret. Remove them afterwards"

@@ -1,5 +1,6 @@
 """Turn a plan, or the end of a restore, into the result that the command prints."""
 
+import shlex
 from collections.abc import Sequence
 from dataclasses import replace
 
@@ -14,9 +15,12 @@ from stressor.etcd.restore.host_checks import PERFORMED_DISTROS
 from stressor.etcd.restore.model import RestoreChoice, RestorePlan, RestoreProgress, RestoreSource, StageFailure
 from stressor.etcd.restore.render import (
     ACTION_TITLES,
+    ENCRYPTION_NOTE,
+    STANDBY_SCOPE,
     STOPPED_HOSTS_NOTE,
     RestoreResult,
     describe_checks,
+    describe_copy_dir,
     describe_old_data,
 )
 
@@ -33,7 +37,8 @@ def describe_plan(
     verdict = f"plan: restore {', '.join(member.host for member in inputs.members)} from {source}"
     result = RestoreResult(ExitCode.PASS, verdict, warnings=plan.warnings, sources=sources)
     if inputs.members[0].distro not in PERFORMED_DISTROS:
-        next_step = f"run the steps above yourself: stressor does not perform them on {inputs.members[0].distro}"
+        advice = f"run the steps above yourself: stressor does not perform them on {inputs.members[0].distro}"
+        next_step = f"{advice}. Then: {shlex.join(inputs.verify_command)}"
         return replace(result, next_step=next_step, notes=(INSTRUCTIONS,), manual_steps=steps)
     result = replace(result, next_step=format_confirmed_command(target, plan.choice))
     if show_commands:
@@ -57,7 +62,8 @@ def report_early_failure(target: EtcdTarget, progress: RestoreProgress, failure:
     inputs = progress.plan.inputs
     notes = []
     if RestoreAction.COPY_SNAPSHOT in progress.started:
-        notes.append(f"{inputs.restore_id} in each data directory may hold every Secret. Remove it")
+        notes.append(f"{inputs.restore_id} in each data directory may hold every Secret. Remove it if you give up")
+        notes += describe_copy_dir(inputs)
     return RestoreResult(
         ExitCode.REFUSED,
         f"could not {ACTION_TITLES[failure.action]}; etcd and Kubernetes were not stopped",
@@ -76,11 +82,18 @@ def report_late_failure(target: EtcdTarget, progress: RestoreProgress, failure: 
         summary = f"etcd is restored, but stressor {summary}"
     result = report_unfinished(target, progress, exit_code, summary)
     notes = list(result.notes)
+    inputs = progress.plan.inputs
+    copy_dir = inputs.get_copy_dir(inputs.members[0])
     if failure.action is RestoreAction.SAVE_SNAPSHOT:
-        inputs = progress.plan.inputs
-        notes.append(f"the log of the temporary etcd is {inputs.get_work_dir(inputs.members[0])}/etcd.log")
-    if failure.action in (RestoreAction.COPY_DATA, RestoreAction.STAGE):
-        notes.append(f"if the disk is full, {progress.plan.inputs.restore_id}/earlier-* holds only copies to remove")
+        notes.append(f"the log of the temporary etcd is {copy_dir}/etcd.log")
+        notes.append(
+            "if etcd cannot run on this data, add --accept checksum=REASON to restore its database alone. "
+            "Writes that are only in the WAL are then lost"
+        )
+    if failure.action is RestoreAction.COPY_DATA:
+        notes.append(f"if the disk is full, {copy_dir}/earlier-* holds only copies to remove")
+    if failure.action is RestoreAction.STAGE:
+        notes.append(f"if the disk is full, {inputs.restore_id}/earlier-* holds only copies to remove")
     if failure.action is RestoreAction.SUSPEND_JOBS:
         notes.append("if an admission webhook is down and rejects the change, remove that webhook or those Jobs")
     if is_etcd_restored:
@@ -115,12 +128,14 @@ def report_restored(target: EtcdTarget, progress: RestoreProgress, failure: Stag
         f"restored: {describe_checks(hosts, len(api_hosts), len(progress.list_reachable_nodes()))}",
         warnings=warnings,
         notes=list(describe_old_data(inputs)),
-        scope=("the controller manager and the scheduler were started, and are not checked",),
+        scope=(STANDBY_SCOPE,),
         manual_steps=[step for step in build_restore_steps(inputs) if step.action is RestoreAction.REJOIN],
         details={"restore_id": inputs.restore_id, "members": hosts, "source_revision": plan.revision},
     )
     if failure is None:
         return result
+    if failure.action is RestoreAction.CHECK_SECRETS:
+        result = replace(result, notes=(*result.notes, ENCRYPTION_NOTE))
     host_names = [host.name for host in (*target.hosts, *target.other_hosts)]
     verify_choice = RestoreChoice(powered_off=tuple(name for name in plan.choice.powered_off if name in host_names))
     verify_command = refusals.format_restore_command(target.cli_args, verify_choice, "--verify")
@@ -128,7 +143,8 @@ def report_restored(target: EtcdTarget, progress: RestoreProgress, failure: Stag
         result,
         exit_code=ExitCode.UNVERIFIED_HOSTS,
         verdict=f"etcd is restored, but stressor could not {ACTION_TITLES[failure.action]}",
-        next_step=f"repair these hosts, then: {verify_command}",
+        next_step=f"correct this, then: {verify_command}",
         code=failure.action,
         problems=failure.problems,
+        scope=(),
     )

@@ -7,11 +7,14 @@ from typing import Any
 
 from stressor.etcd.diagnose import symptoms
 from stressor.etcd.model import CauseKind, ClusterState, Diagnosis, MemberFacts
+from stressor.etcd.recover.restore_steps.control_plane import CONTROLLERS
 from stressor.etcd.restore.model import RestorePlan
 from stressor.model import HostState
 
 REQUIRED_RENEWALS = 2
 """A kubelet renews its lease every 10 s. By the second time, it has also replaced the restored status of its node."""
+MIN_UPTIME_S = 15
+"""A controller that cannot start exits sooner: the controller manager waits 10 s for its API server."""
 _UNREADABLE = (ValueError, KeyError, TypeError, IndexError)
 
 
@@ -63,8 +66,21 @@ def find_snapshot_problems(outputs: Mapping[str, str], plan: RestorePlan) -> lis
     return problems
 
 
-def find_member_problems(output: str, plan: RestorePlan) -> list[str]:
-    """Check the restored cluster. `output` has etcdctl's member list, then each member's hash."""
+def choose_hash_revision(output: str) -> int | None:
+    """Return the revision at which to hash again, if a client has written between the members' hashes."""
+    try:
+        revisions = {int(endpoint["HashKV"]["header"]["revision"]) for endpoint in _parse_json_lines(output)[-1]}
+    except _UNREADABLE:
+        return None
+    # The lowest may be the restored revision, which is marked compacted.
+    return max(revisions) if len(revisions) > 1 else None
+
+
+def find_member_problems(output: str, plan: RestorePlan, hash_revision: int | None = None) -> list[str]:
+    """Check the restored cluster. `output` has etcdctl's member list, then each member's hash.
+
+    `hash_revision` is the revision that was requested, if any. A header always has the member's newest.
+    """
     try:
         member_list, endpoints = _parse_json_lines(output)
         names = sorted(member.get("name", "") for member in member_list["members"])
@@ -83,10 +99,10 @@ def find_member_problems(output: str, plan: RestorePlan) -> list[str]:
     # A member that started on an empty directory, or on its old data, lacks the bump.
     if min(revisions) < plan.first_revision:
         return [f"a member has revision {min(revisions)}. The restored data has {plan.first_revision}"]
-    if len(revisions) > 1:
+    if hash_revision is None and len(revisions) > 1:
         return ["the members are at different revisions, so their hashes cannot be compared"]
     if len(hashes) > 1:
-        return [f"the members' hashes differ at revision {min(revisions)}"]
+        return [f"the members' hashes differ at revision {hash_revision or min(revisions)}"]
     return []
 
 
@@ -139,3 +155,45 @@ class NodeWatch:
         if len(self.renew_times.get(node, ())) <= REQUIRED_RENEWALS:
             return "its kubelet does not renew its lease"
         return "" if node in self.ready_nodes else "its node is not Ready"
+
+
+@dataclass(slots=True)
+class ControllerWatch:
+    """Follows the controller manager and the scheduler. One working instance of each is enough, on any host.
+
+    `unelected` has the components that run without leader election, with the uptime of their oldest process.
+    """
+
+    renew_times: dict[str, set[str]] = field(default_factory=dict)
+    has_ready_pod: dict[str, bool] = field(default_factory=dict)
+    unelected: dict[str, int] = field(default_factory=dict)
+
+    def observe(self, output: str) -> None:
+        """Add one listing of the leases, pods and processes, in that order, from each API host."""
+        self.has_ready_pod, self.unelected = {}, {}
+        for line in output.splitlines():
+            match line.split():
+                case ["lease", name, *renew_time]:
+                    self.renew_times.setdefault(name, set()).update(renew_time)
+                case ["pod", name, ready]:
+                    self.has_ready_pod[name] = self.has_ready_pod.get(name, False) or ready == "ready=True"
+                case ["process", name, uptime_s, *argv] if uptime_s.isdecimal():
+                    # A configuration file can turn the election off too. The cluster then has no such lease.
+                    if "--leader-elect=false" in argv or name not in self.renew_times:
+                        self.unelected[name] = max(int(uptime_s), self.unelected.get(name, 0))
+                case _:
+                    continue
+
+    def list_problems(self) -> list[str]:
+        problems = []
+        for name in CONTROLLERS:
+            # The restore brings the lease back, so only its renewal shows a live leader.
+            if len(self.renew_times.get(name, ())) > REQUIRED_RENEWALS:
+                continue
+            if name not in self.unelected:
+                problems.append(f"{name}: no instance renews its lease in kube-system. Start it, or read its log")
+            elif (uptime_s := self.unelected[name]) < MIN_UPTIME_S:
+                problems.append(f"{name}: it has run for {uptime_s} s of the required {MIN_UPTIME_S} s. Read its log")
+            elif self.has_ready_pod.get(name) is False:
+                problems.append(f"{name}: its pod is not Ready. Read its log")
+        return problems

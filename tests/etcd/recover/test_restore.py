@@ -93,7 +93,8 @@ def test_api_servers_stop_first_and_all_members_are_staged_before_a_swap(distro)
     assert list_actions(steps) == (
         "stop_load claim check_host cancel_timers stop_control_plane stop_etcd copy_data save_snapshot copy_snapshot "
         "check_snapshot stage swap start_etcd verify start_api_servers suspend_jobs start_controllers restart_kubelets "
-        "release check_write check_nodes"
+        "release check_write "
+        "check_secrets check_ready check_nodes check_controllers"
     )
     restores = {step.hosts: step.commands[2] for step in steps if step.action == "stage"}
     assert restores["n3",][5:] == (

@@ -1,6 +1,7 @@
 """`stressor etcd restore` on real etcd 3.5 and 3.6. The diagnosis and Kubernetes are imitations."""
 
 import base64
+import contextlib
 import itertools
 import json
 import os
@@ -24,7 +25,6 @@ from stressor.etcd.maintenance.snapshot import EtcdSnapshot, get_snapshot_dir, r
 from stressor.etcd.model import Distro
 from stressor.etcd.recover.restore_steps.model import REVISION_BUMP, FileLocation, RestoreAction
 from stressor.etcd.restore import service
-from stressor.etcd.restore.connections import CHUNK_BYTES
 from stressor.etcd.restore.executor import RestoreExecutor
 from stressor.etcd.restore.manual_restore import verify_restore
 from stressor.etcd.restore.model import RestoreChoice
@@ -109,7 +109,7 @@ def test_survivor_keeps_everything_that_it_had_committed(stack, tmp_path, versio
     assert len(acknowledged) >= 50
     assert committed[: len(acknowledged)] == acknowledged
     assert "may be lost" in result.warnings[0]
-    assert "scheduler were started, and are not checked" in result.scope[0]
+    assert "standby instances" in result.scope[0]
     assert [hosts.list_running(host) for host in HOSTS] == [running] * 3
     assert (hosts.folder / "jobs").read_text() == "suspended\n"
     assert_old_member_is_rejected(etcds, etcds.members[0])
@@ -123,7 +123,7 @@ def test_i7_snapshot_gives_exactly_its_keys_and_nothing_is_deleted(stack, tmp_pa
     for key in keys:
         put_key(etcds, key, SECRET + os.urandom(2**20))
     save_snapshot(etcds, hosts.snapshot)
-    assert hosts.snapshot.stat().st_size > 2 * CHUNK_BYTES
+    assert hosts.snapshot.stat().st_size > 8 * 2**20
     put_key(etcds, b"late")
     for member in etcds.members:
         member.signal(signal.SIGKILL)
@@ -304,6 +304,88 @@ def test_i12_restored_etcd_does_not_hide_a_broken_node_or_api_server(stack, tmp_
     assert "kube-controller-manager" in hosts.list_running("n1")
 
 
+@pytest.mark.parametrize(
+    ("fault", "action", "text"),
+    [
+        ("n1/lacks-key", "check_secrets", "--encryption-provider-config"),
+        ("n1/not-ready", "check_ready", "n1: [-]etcd failed"),
+        ("dead-kube-scheduler", "check_controllers", "kube-scheduler: no instance renews"),
+    ],
+)
+def test_i12_unusable_control_plane_fails_restore_and_verify_until_repaired(stack, tmp_path, fault, action, text):
+    etcds, hosts = start_filled_cluster(stack, tmp_path, names=("n1",))
+    hosts.destroy(etcds.members[0])
+    (hosts.folder / fault).touch()
+    request = replace(from_snapshot(hosts, {"n1": emptied}), start_limit_s=3.0)
+    member = healthy("n1", members=MEMBER_LIST[:1], data_dir=str(etcds.members[0].data))
+    check = replace(request, choice=RestoreChoice(), collect_facts=lambda *_: (member,))
+
+    for result in (service.run_restore(request), verify_restore(check)):
+        assert (result.exit_code, result.code) == (ExitCode.UNVERIFIED_HOSTS, action)
+        assert text in render_result_json(result, "prod")
+        assert "a-listed-secret" not in (hosts.folder / "n1/run/stressor/restore/output").read_text()
+    (hosts.folder / fault).unlink()
+    assert verify_restore(check).exit_code is ExitCode.PASS
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_client_that_keeps_writing_does_not_block_the_restore(stack, tmp_path, version):
+    etcds, hosts = start_filled_cluster(stack, tmp_path, version=version)
+    for member in etcds.members:
+        hosts.destroy(member)
+    finished = threading.Event()
+
+    def write_until_finished():
+        while not finished.wait(0.001):
+            with contextlib.suppress(OSError):
+                put_key(etcds, b"busy")
+
+    for _ in range(4):
+        writer = threading.Thread(target=write_until_finished)
+        writer.start()
+        stack.callback(writer.join)
+    stack.callback(finished.set)
+
+    restore(from_snapshot(hosts))
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_damaged_wal_is_reported_and_the_database_alone_is_restored(stack, tmp_path, version):
+    etcds, hosts = start_filled_cluster(stack, tmp_path, version=version)
+    for member in etcds.members[1:]:
+        hosts.destroy(member)
+    etcds.members[0].signal(signal.SIGKILL)
+    (wal,) = etcds.members[0].data.glob("member/wal/*.wal")
+    wal.write_bytes(wal.read_bytes().replace(b"early", b"wrong"))
+
+    failure = restore(make_request(hosts, SURVIVOR, from_member="n1"), ExitCode.FAILED)
+    assert re.search("the temporary etcd exited: .*crc mismatch", failure.problems[0])
+    assert "--accept checksum=" in " ".join(failure.notes)
+    restore(make_request(hosts, SURVIVOR, from_member="n1", checksum_reason="the WAL is damaged"))
+
+    assert read_keys(etcds) == [b"early", b"late"]
+
+
+def test_copy_dir_keeps_the_copies_off_the_disk_of_etcd(stack, tmp_path):
+    etcds, hosts = start_filled_cluster(stack, tmp_path)
+    for member in etcds.members[1:]:
+        hosts.destroy(member)
+    copy_dir = tmp_path / "the  $copies"
+    request = make_request(hosts, SURVIVOR, from_member="n1", copy_dir=str(copy_dir))
+
+    assert "Create that directory" in restore(request, ExitCode.REFUSED).problems[0]
+    copy_dir.mkdir()
+    (copy_dir / "stressor-r1-n2").symlink_to(tmp_path)
+    assert "is a link or has another owner" in restore(request, ExitCode.REFUSED).problems[0]
+    (copy_dir / "stressor-r1-n2").unlink()
+    result = restore(request)
+
+    assert read_keys(etcds) == [b"early", b"late"]
+    assert sorted(os.listdir(etcds.members[0].data / "stressor-r1")) == ["old-member", "staged"]
+    assert [stat.S_IMODE(path.stat().st_mode) for path in copy_dir.iterdir()] == [0o700] * 3
+    assert str(copy_dir) in result.notes[-1]
+
+
 @pytest.mark.parametrize("version", VERSIONS)
 def test_quota_alarm_of_the_snapshot_is_cleared(stack, tmp_path, version):
     etcds, hosts = start_filled_cluster(stack, tmp_path, names=("n1",), version=version)
@@ -329,7 +411,8 @@ def test_kubernetes_starts_without_a_host_that_died_after_etcd_was_restored(stac
     assert restore(from_snapshot(hosts, remaining), ExitCode.UNVERIFIED_HOSTS).code == "start_api_servers"
     result = restore(from_snapshot(hosts, remaining, powered_off=("n3",)))
 
-    assert result.verdict.endswith("on n1, n2; API servers that accept a write: 2; Ready nodes: 2")
+    assert "on n1, n2; ready API servers that accept a write and read Secrets: 2;" in result.verdict
+    assert result.verdict.endswith("Ready nodes: 2")
 
 
 def test_i12_verify_fails_while_the_controllers_are_parked(stack, tmp_path):
@@ -361,7 +444,10 @@ def test_plan_lists_the_sources_newest_first_and_changes_nothing(stack, tmp_path
     sources = json.loads(render_result_json(plan, "prod"))["sources"]
     assert [(source["kind"], source["revision"]) for source in sources] == [("member", 4), ("snapshot", 3)]
     assert "3 hours old, revision 3" in " ".join(render_result_text(plan).split())
-    assert plan.next_step == "stressor etcd restore --cluster prod --from-member n1 --confirm prod"
+    assert (
+        plan.next_step
+        == "stressor etcd restore --cluster prod --from-member n1 --set-aside n2 --set-aside n3 --confirm prod"
+    )
     assert "is newer than this source" in service.show_restore_plan(from_snapshot(hosts, SURVIVOR), False).warnings[1]
     assert restore(request, ExitCode.REFUSED).next_step == plan.next_step
     assert (hosts.list_running("n1"), os.listdir(etcds.members[0].data)) == (running, ["member"])

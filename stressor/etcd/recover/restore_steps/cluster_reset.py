@@ -10,6 +10,7 @@ from stressor.etcd.recover.restore_steps.commands import (
     build_lock_wait,
     build_move_aside,
     build_move_contents,
+    build_private_mkdir,
     build_shell_command,
     build_timer_step,
 )
@@ -41,7 +42,11 @@ def build_cluster_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     yield from _build_check_steps(inputs)
     yield from _build_stop_steps(inputs)
     yield from _build_reset_steps(inputs)
-    yield RestoreStep(RestoreAction.START_ETCD, (first.host,), "start the server, without the reset flags", (start,))
+    description = (
+        "start the server, without the reset flags. Its controllers start with it, so restored stressor Jobs can "
+        "start load until you suspend them below"
+    )
+    yield RestoreStep(RestoreAction.START_ETCD, (first.host,), description, (start,))
     if api_only_hosts := _list_api_only_hosts(inputs):
         yield RestoreStep(RestoreAction.START_API_SERVERS, api_only_hosts, "start the server", (start,))
     started_hosts = (first.host, *api_only_hosts)
@@ -49,7 +54,11 @@ def build_cluster_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     for member in others:
         yield _build_rejoin_step(inputs, member)
     restart = ("systemctl", "restart", f"{first.distro}-agent.service")
-    yield RestoreStep(RestoreAction.RESTART_KUBELETS, (HostGroup.AGENTS,), "restart the kubelet", (restart,))
+    description = (
+        "restart the kubelet. Then restart the pods that watch the API, such as operators: the reset may not raise "
+        "the revision, so their caches can stay stale"
+    )
+    yield RestoreStep(RestoreAction.RESTART_KUBELETS, (HostGroup.AGENTS,), description, (restart,))
     hosts = ", ".join(member.host for member in inputs.members)
     description = f"check the members on {hosts}, the API servers and the nodes. The cluster ID may be the same"
     yield RestoreStep(RestoreAction.VERIFY, (HostGroup.OPERATOR,), description, (inputs.verify_command,))
@@ -82,6 +91,8 @@ def _get_snapshot_path(inputs: RestoreInputs, snapshot: FileLocation) -> str:
     is_in_place = snapshot.host == first.host and not snapshot.path.endswith(".zip")
     if is_in_place or snapshot.path == SNAPSHOT_PLACEHOLDER:
         return snapshot.path
+    if inputs.copy_dir:
+        return f"{inputs.get_copy_dir(first)}/snapshot.db"
     return f"{_get_root_dir(first)}/server/{inputs.restore_id}.db"
 
 
@@ -105,6 +116,7 @@ def _build_snapshot_steps(inputs: RestoreInputs, snapshot: FileLocation) -> Iter
 def _build_check_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     first = inputs.members[0]
     server_dir = f"{_get_root_dir(first)}/server"
+    show_size = build_shell_command('[ ! -e "$1" ] || du -shL "$1"', first.data_dir)
     script = '[ ! -e "$1" ] || { echo "Rancher manages this cluster"; false; }'
     yield RestoreStep(
         RestoreAction.CHECK_HOST,
@@ -116,8 +128,16 @@ def _build_check_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
         RestoreAction.CHECK_HOST,
         (first.host,),
         "check that there is free space for two copies of the data",
-        ((str(first.distro), "--version"), ("du", "-sh", f"{server_dir}/db/"), ("df", "-h", server_dir)),
+        (
+            (str(first.distro), "--version"),
+            ("mkdir", "-p", "-m", "0700", server_dir),
+            show_size,
+            ("df", "-h", server_dir),
+        ),
     )
+    if inputs.copy_dir:
+        mkdir = build_private_mkdir(inputs.get_copy_dir(first))
+        yield RestoreStep(RestoreAction.CHECK_HOST, (first.host,), "create the directory for the copies", (mkdir,))
     if not inputs.has_survivor and inputs.snapshot is not None:
         yield from _build_snapshot_steps(inputs, inputs.snapshot)
 
@@ -146,10 +166,13 @@ def _build_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     first = inputs.members[0]
     hosts, program, root_dir = (first.host,), str(first.distro), _get_root_dir(first)
     db_dir, config = f"{root_dir}/server/db", _get_config_path(first)
-    backup_dir = f"{db_dir}.{inputs.restore_id}"
-    # mkdir fails on a second attempt, which would overwrite the copy with data that was already reset.
-    copy = (("mkdir", "-m", "0700", backup_dir), ("cp", "-aLT", db_dir, backup_dir))
-    yield RestoreStep(RestoreAction.COPY_DATA, hosts, "keep a copy of the data and the local snapshots", copy)
+    backup_dir = f"{inputs.get_copy_dir(first)}/db" if inputs.copy_dir else f"{db_dir}.{inputs.restore_id}"
+    commands = (
+        # mkdir fails on a second attempt, which would overwrite the copy with data that was already reset.
+        ("mkdir", "-m", "0700", backup_dir),
+        build_shell_command('[ ! -e "$1" ] || cp -aLT "$1" "$2"', first.data_dir, f"{backup_dir}/etcd"),
+    )
+    yield RestoreStep(RestoreAction.COPY_DATA, hosts, "keep a copy of etcd's data, if there is any", commands)
     yield RestoreStep(
         RestoreAction.CONFIGURE,
         hosts,
@@ -163,7 +186,16 @@ def _build_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     clear_flag = build_move_aside(f"{db_dir}/reset-flag", f"{backup_dir}/reset-flag")
     # The unit's flags are not filled in, because they may hold the server token.
     advice = "Add the other flags of its unit, if any. It is done when it asks for a restart without --cluster-reset"
-    if inputs.has_survivor:
+    if inputs.has_survivor and inputs.is_database_only:
+        path = f"{backup_dir}/snapshot.db"
+        # The reset has no --skip-hash-check. A snapshot is a database followed by its SHA-256.
+        script = '{ cat "$1" && openssl dgst -sha256 -binary "$1"; } >"$2"'
+        convert = build_shell_command(script, f"{backup_dir}/etcd/member/snap/db", path)
+        yield RestoreStep(RestoreAction.SAVE_SNAPSHOT, hosts, "turn the copied database into a snapshot", (convert,))
+        restore = (*reset, f"--cluster-reset-restore-path={path}", "--etcd-s3=false")
+        description = f"restore it. Writes that are only in the WAL are lost. {advice}"
+        yield RestoreStep(RestoreAction.RESET, hosts, description, (clear_flag, restore))
+    elif inputs.has_survivor:
         description = f"reset to one member, with its data. {advice}"
         yield RestoreStep(RestoreAction.RESET, hosts, description, (clear_flag, reset))
     if inputs.snapshot is not None:
@@ -171,8 +203,8 @@ def _build_reset_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
         restore = (*reset, f"--cluster-reset-restore-path={path}", "--etcd-s3=false")
         description = (
             f"restore the snapshot, given as the full path of a local file. {SNAPSHOT_WARNING}. Unless "
-            f"{root_dir}/server/token is the token from the time of the snapshot, pass that one with --token, and "
-            f"set it wherever the configuration or the unit has a token. {advice}"
+            f"the configuration or {root_dir}/server/token has the token from the time of the snapshot, pass that "
+            f"one with --token, and set it wherever the configuration or the unit has a token. {advice}"
         )
         condition = StepCondition.PREVIOUS_FAILED if inputs.has_survivor else None
         yield RestoreStep(RestoreAction.RESET, hosts, description, (clear_flag, restore), condition)

@@ -22,6 +22,16 @@ def build_shell_command(script: str, *args: str) -> Argv:
     return ("sh", "-c", script, "sh", *args)
 
 
+def build_private_mkdir(path: str) -> Argv:
+    """Return the command that creates a directory for files that hold Secrets."""
+    # In a directory such as /var/tmp, another user could have created the path first.
+    script = (
+        'mkdir -p -m 0700 "$1" || exit; '
+        '[ -O "$1" ] && [ ! -L "$1" ] || { echo "$1 is a link or has another owner. Move it away" >&2; false; }'
+    )
+    return build_shell_command(script, path)
+
+
 def build_move_aside(source: str, target: str) -> Argv:
     """Return the command that renames `source` if it exists. An existing `target` is kept under a numbered name."""
     return build_shell_command('[ ! -e "$1" ] || mv -T --backup=numbered "$1" "$2"', source, target)

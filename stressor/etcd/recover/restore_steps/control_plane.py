@@ -17,6 +17,13 @@ RUN_LABEL = "stressor.dev/run"
 """The label of stressor's Jobs. Emergency commands may not import it from `stressor.kube` (I6)."""
 API_SERVER = "kube-apiserver"
 CONTROLLERS = ("kube-controller-manager", "kube-scheduler")
+KUBERNETES_CHECKS = (
+    RestoreAction.CHECK_WRITE,
+    RestoreAction.CHECK_SECRETS,
+    RestoreAction.CHECK_READY,
+    RestoreAction.CHECK_NODES,
+    RestoreAction.CHECK_CONTROLLERS,
+)
 
 _JOB_FORMAT = (
     "{range .items[*]}{.metadata.namespace} {.metadata.name} suspend={.spec.suspend} "
@@ -38,6 +45,21 @@ _NODE_FORMAT = (
     '{.status.addresses[*].address}{"\\n"}{end}'
 )
 _LEASE_FORMAT = '{range .items[*]}lease {.metadata.name} {.spec.renewTime}{"\\n"}{end}'
+_POD_FORMAT = (
+    '{range .items[*]}pod {.metadata.labels.component} ready={.status.conditions[?(@.type=="Ready")].status}'
+    '{"\\n"}{end}'
+)
+_LIST_SECRETS = '"$@" get secrets -A >/dev/null'
+"""The API server decrypts each Secret to build this table, and sends none of their values."""
+_CHECK_READY = (
+    'answer=$("$@" get --raw /readyz 2>&1) || '
+    r"""{ printf '%s\n' "$answer" | grep -o '\[-\][^ ]* failed' || printf '%s\n' "$answer"; false; } >&2"""
+)
+_LIST_PROCESSES = (
+    # Only the host's network namespace: a pod may run another cluster's control plane.
+    'for name; do for pid in $(pgrep --ns $$ --nslist net -f "^([^ ]*/)?$name( |$)"); do '
+    'echo "process $name $(ps -ww -o etimes= -o args= -p "$pid")"; done; done'
+)
 
 
 def build_control_plane_stop_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
@@ -95,6 +117,13 @@ def build_kubernetes_check_steps(api_hosts: Sequence[ApiHost]) -> Iterator[Resto
     for host, kubectl in kubectl_commands:
         command = build_shell_command(_WRITE_OBJECT, "stressor-restore", *kubectl)
         yield RestoreStep(RestoreAction.CHECK_WRITE, (host,), "check that the API server accepts a write", (command,))
+    # A missing encryption key also fails /readyz, which withholds the reason. So the Secrets come first.
+    for host, kubectl in kubectl_commands:
+        command = build_shell_command(_LIST_SECRETS, *kubectl)
+        yield RestoreStep(RestoreAction.CHECK_SECRETS, (host,), "check that the Secrets can be decrypted", (command,))
+    for host, kubectl in kubectl_commands:
+        command = build_shell_command(_CHECK_READY, *kubectl)
+        yield RestoreStep(RestoreAction.CHECK_READY, (host,), "check that the API server is ready", (command,))
     description = "check that the nodes are Ready and renew their leases. The restored status alone proves nothing"
     for host, kubectl in kubectl_commands:
         commands = (
@@ -102,3 +131,21 @@ def build_kubernetes_check_steps(api_hosts: Sequence[ApiHost]) -> Iterator[Resto
             (*kubectl, "-n", "kube-node-lease", "get", "leases", "-o", f"jsonpath={_LEASE_FORMAT}"),
         )
         yield RestoreStep(RestoreAction.CHECK_NODES, (host,), description, commands)
+    for host, kubectl in kubectl_commands:
+        yield _build_controller_check_step(host, kubectl)
+
+
+def _build_controller_check_step(host: str, kubectl: Argv) -> RestoreStep:
+    # Their /healthz is not requested: its certificate cannot be verified, and it passes without an API server.
+    get = (*kubectl, "-n", "kube-system", "get")
+    commands = [
+        (*get, "leases", "-o", f"jsonpath={_LEASE_FORMAT}"),
+        (*get, "pods", "-l", "tier=control-plane", "-o", f"jsonpath={_POD_FORMAT}"),
+    ]
+    if host != HostGroup.OPERATOR:
+        commands.append(build_shell_command(_LIST_PROCESSES, *CONTROLLERS))
+    description = (
+        "check that the controller manager and the scheduler renew their leases, or without leader election, "
+        "that they keep running"
+    )
+    return RestoreStep(RestoreAction.CHECK_CONTROLLERS, (host,), description, tuple(commands))

@@ -1,7 +1,7 @@
 """The restore procedure for kubeadm, and for etcd as a systemd unit.
 
 Every member is restored from one snapshot, with a new cluster token. A survivor's data is first turned into such a
-snapshot. All files stay inside the data directory: it may be a mount point, and they inherit its SELinux label.
+snapshot. Staging happens inside the data directory: it may be a mount point, and the files inherit its SELinux label.
 """
 
 from collections.abc import Iterator, Sequence
@@ -10,11 +10,11 @@ from dataclasses import replace
 from stressor.etcd.model import Distro
 from stressor.etcd.recover.restore_steps import control_plane, services
 from stressor.etcd.recover.restore_steps.commands import (
-    WAIT_LIMIT_S,
     build_copy_step,
     build_lock_wait,
     build_move_aside,
     build_move_contents,
+    build_private_mkdir,
     build_shell_command,
     build_timer_step,
 )
@@ -35,6 +35,8 @@ HOST_STATE_DIR = "/var/lib/stressor/restore"
 CLAIM_PATH = f"{HOST_STATE_DIR}/active"
 """Holds the ID of the unfinished restore on a host. It must survive a reboot."""
 IMAGE_TOOLS_DIR = f"{HOST_STATE_DIR}/bin"
+_HASH_LIMIT_S = 600
+"""Time for one member to hash its database: 8 GiB at 14 MiB/s. etcd reports no progress on that."""
 
 
 def build_etcdutl_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
@@ -57,7 +59,7 @@ def build_etcdutl_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
         yield _build_swap_step(inputs, member)
     for member in inputs.members:
         yield _build_start_step(inputs, member)
-    yield _build_verify_step(inputs)
+    yield build_verify_step(inputs)
     yield from control_plane.build_control_plane_start_steps(inputs)
     yield build_release_step(inputs.restore_id, stopped_hosts)
     yield from control_plane.build_kubernetes_check_steps(inputs.api_hosts)
@@ -70,7 +72,7 @@ def _get_tools(member: RestoreMember) -> EtcdTools:
 
 
 def _get_snapshot_copy(inputs: RestoreInputs, member: RestoreMember) -> FileLocation:
-    return FileLocation(member.host, f"{inputs.get_work_dir(member)}/snapshot.db")
+    return FileLocation(member.host, f"{inputs.get_copy_dir(member)}/snapshot.db")
 
 
 def _get_unit(member: RestoreMember) -> str:
@@ -116,7 +118,7 @@ def _build_install_step(member: RestoreMember, mount: Argv, target_dir: str) -> 
         build_shell_command(script, f"{image_dir}/usr/local/bin", target_dir),
         ("ctr", "-n", "k8s.io", "images", "unmount", "--rm", image_dir),
     )
-    description = "copy etcd's tools from its image in containerd's cache"
+    description = "copy etcd's tools from its image in containerd's cache. With CRI-O or Docker, install them instead"
     return RestoreStep(RestoreAction.INSTALL_TOOLS, (member.host,), description, commands)
 
 
@@ -127,7 +129,7 @@ def _build_host_check_step(inputs: RestoreInputs, member: RestoreMember) -> Rest
         "directory is mounted and has free space for three copies of etcd's data"
     )
     script = '"$1" snapshot restore --help | grep -e --bump-revision || { echo "$1 is too old" >&2; false; }'
-    commands = (
+    commands: tuple[Argv, ...] = (
         (tools.etcd, "--version"),
         (tools.etcdctl, "version"),
         (tools.etcdutl, "version"),
@@ -135,6 +137,8 @@ def _build_host_check_step(inputs: RestoreInputs, member: RestoreMember) -> Rest
         ("df", "-h", member.data_dir),
         ("mkdir", "-p", "-m", "0700", inputs.get_work_dir(member)),
     )
+    if inputs.copy_dir:
+        commands += (build_private_mkdir(inputs.get_copy_dir(member)),)
     return RestoreStep(RestoreAction.CHECK_HOST, (member.host,), description, commands)
 
 
@@ -157,7 +161,26 @@ def _build_stop_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
 
 def _build_survivor_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     survivor, *others = inputs.members
-    work_dir = inputs.get_work_dir(survivor)
+    if inputs.is_database_only:
+        yield _build_database_copy_step(inputs, survivor)
+    else:
+        yield _build_data_copy_step(inputs, survivor)
+        yield _build_save_step(inputs, survivor)
+    if inputs.snapshot is not None:
+        yield replace(_build_upload_step(inputs, (survivor,)), condition=StepCondition.PREVIOUS_FAILED)
+    if others:
+        targets = [_get_snapshot_copy(inputs, member) for member in others]
+        yield build_copy_step(inputs, _get_snapshot_copy(inputs, survivor), targets)
+
+
+def _build_database_copy_step(inputs: RestoreInputs, survivor: RestoreMember) -> RestoreStep:
+    copy = ("cp", "-LT", f"{survivor.data_dir}/member/snap/db", _get_snapshot_copy(inputs, survivor).path)
+    description = "copy the database, to use it as the snapshot. Writes that are only in the WAL are lost"
+    return RestoreStep(RestoreAction.COPY_DATA, (survivor.host,), description, (build_lock_wait(survivor), copy))
+
+
+def _build_data_copy_step(inputs: RestoreInputs, survivor: RestoreMember) -> RestoreStep:
+    work_dir = inputs.get_copy_dir(survivor)
     commands = [
         build_lock_wait(survivor),
         build_move_aside(f"{work_dir}/copy", f"{work_dir}/earlier-copy"),
@@ -170,19 +193,13 @@ def _build_survivor_steps(inputs: RestoreInputs) -> Iterator[RestoreStep]:
     description = "copy the data with its WAL, which may hold writes that the database lacks"
     if inputs.snapshot is not None:
         description += ". If it cannot be read, skip the next step and upload a snapshot"
-    yield RestoreStep(RestoreAction.COPY_DATA, (survivor.host,), description, tuple(commands))
-    yield _build_save_step(inputs, survivor)
-    if inputs.snapshot is not None:
-        yield replace(_build_upload_step(inputs, (survivor,)), condition=StepCondition.PREVIOUS_FAILED)
-    if others:
-        targets = [_get_snapshot_copy(inputs, member) for member in others]
-        yield build_copy_step(inputs, _get_snapshot_copy(inputs, survivor), targets)
+    return RestoreStep(RestoreAction.COPY_DATA, (survivor.host,), description, tuple(commands))
 
 
 def _build_save_step(inputs: RestoreInputs, survivor: RestoreMember) -> RestoreStep:
     tools = _get_tools(survivor)
     # The sockets are files in the private working directory, so no peer or API server can reach this etcd.
-    in_work_dir = ("env", "-C", inputs.get_work_dir(survivor))
+    in_work_dir = ("env", "-C", inputs.get_copy_dir(survivor))
     client_url = "unix://client:0"
     # Without a WAL, etcd would start a new cluster, and its empty snapshot would be restored on every member.
     require_wal = build_shell_command('ls copy/member/wal/*.wal >&2 && exec "$@"')
@@ -195,15 +212,17 @@ def _build_save_step(inputs: RestoreInputs, survivor: RestoreMember) -> RestoreS
         f"--advertise-client-urls={client_url}",
         # A database above the default quota would raise a NOSPACE alarm, which the snapshot would keep.
         "--quota-backend-bytes=-1",
-        "--log-outputs=etcd.log",
+        "--log-outputs=etcd.log,stderr",
+        "--log-level=warn",
     )
     etcdctl = (*in_work_dir, tools.etcdctl, f"--endpoints={client_url}")
-    timeouts = (f"--dial-timeout={WAIT_LIMIT_S}s", f"--command-timeout={WAIT_LIMIT_S}s")
+    # Opening a large database can take any time. The executor ends the wait if etcd exits or makes no progress.
+    timeouts = ("--dial-timeout=24h", "--command-timeout=24h")
     # A linearizable read returns only after the WAL has been applied.
     commands = ((*etcdctl, *timeouts, "get", "health"), (*etcdctl, "snapshot", "save", "snapshot.db"))
     description = (
         "take a snapshot from a temporary etcd on the copy. Never put --force-new-cluster into a manifest or unit: "
-        "each restart would drop the other members"
+        "each restart would drop the other members. If this etcd exits with an error, press Ctrl-C"
     )
     background = (*in_work_dir, *require_wal, *server)
     return RestoreStep(RestoreAction.SAVE_SNAPSHOT, (survivor.host,), description, commands, background=background)
@@ -233,7 +252,7 @@ def _build_stage_step(inputs: RestoreInputs, member: RestoreMember) -> RestoreSt
     initial_cluster = []
     for peer in inputs.members:
         initial_cluster += [f"{peer.name}={url}" for url in peer.peer_urls]
-    flags = (
+    flags: Argv = (
         f"--data-dir={work_dir}/staging",
         f"--name={member.name}",
         f"--initial-advertise-peer-urls={','.join(member.peer_urls)}",
@@ -244,6 +263,9 @@ def _build_stage_step(inputs: RestoreInputs, member: RestoreMember) -> RestoreSt
         f"--bump-revision={inputs.revision_bump}",
         "--mark-compacted",
     )
+    # Only `snapshot save` appends a checksum. A snapshot that takes the survivor's place is still verified.
+    if inputs.has_survivor and inputs.is_database_only:
+        flags += ("--skip-hash-check",)
     commands = (
         # An earlier attempt may have used another source.
         build_move_aside(f"{work_dir}/staged", f"{work_dir}/earlier-attempt"),
@@ -303,15 +325,20 @@ def _build_etcdctl_command(inputs: RestoreInputs, *args: str) -> Argv:
     return tuple(argv)
 
 
-def _build_verify_step(inputs: RestoreInputs) -> RestoreStep:
+def build_verify_step(inputs: RestoreInputs, hash_revision: int | None = None) -> RestoreStep:
+    """Return the step that lists the members and hashes each at `hash_revision`, or else at its newest revision."""
     names = ", ".join(member.name for member in inputs.members)
     description = f"repeat until the members are {names}, with one hash at the same revision and one cluster_id"
     if inputs.old_cluster_id is not None:
         description += f", which is no longer {inputs.old_cluster_id}"
+    description += ". If a client keeps writing, add --rev with the highest revision to the last command"
+    hash_flags = [f"--command-timeout={_HASH_LIMIT_S}s"]
+    if hash_revision is not None:
+        hash_flags.append(f"--rev={hash_revision}")
     commands: tuple[Argv, ...] = (
         _build_etcdctl_command(inputs, "endpoint", "health"),
         _build_etcdctl_command(inputs, "member", "list", "-w", "json"),
-        _build_etcdctl_command(inputs, "endpoint", "hashkv", "-w", "json", f"--command-timeout={WAIT_LIMIT_S}s"),
+        _build_etcdctl_command(inputs, "endpoint", "hashkv", "-w", "json", *hash_flags),
     )
     if inputs.has_quota_alarm:
         # A snapshot keeps its alarms, and no member is healthy while there is one.

@@ -41,7 +41,10 @@ class RestoreAction(StrEnum):
     RESTART_KUBELETS = "restart_kubelets"
     RELEASE = "release"
     CHECK_WRITE = "check_write"
+    CHECK_SECRETS = "check_secrets"
+    CHECK_READY = "check_ready"
     CHECK_NODES = "check_nodes"
+    CHECK_CONTROLLERS = "check_controllers"
     REJOIN = "rejoin"
 
 
@@ -152,7 +155,7 @@ class ApiHost:
     kubectl: Argv = ()
 
 
-@wire.names()
+@wire.names(optional=["is_database_only", "copy_dir"])
 @dataclass(frozen=True, slots=True)
 class RestoreInputs:
     """What a procedure is built from. It is stored, because a restore's hosts cannot be diagnosed halfway."""
@@ -177,7 +180,17 @@ class RestoreInputs:
     verify_command: Argv
     revision_bump: int = REVISION_BUMP
     has_quota_alarm: bool = False
+    is_database_only: bool = False
+    """Whether the survivor's database is restored without its WAL."""
+    copy_dir: str = ""
 
     def get_work_dir(self, member: RestoreMember) -> str:
-        """Return the directory of this restore's copies, and of the old data afterwards."""
+        """Return the directory of the staged data, and of the old data afterwards. The swap renames them."""
         return f"{member.data_dir}/{self.restore_id}"
+
+    def get_copy_dir(self, member: RestoreMember) -> str:
+        """Return the directory of the snapshot, and of the copy of a survivor's data."""
+        if not self.copy_dir:
+            return self.get_work_dir(member)
+        # Several hosts may mount the same directory.
+        return f"{self.copy_dir.rstrip('/')}/{self.restore_id}-{member.host}"

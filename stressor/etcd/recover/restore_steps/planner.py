@@ -36,9 +36,10 @@ _REPAIRABLE_CAUSES = frozenset({CauseKind.DB_LOCKED, CauseKind.DISK_FULL, CauseK
 
 def list_viable_voters(view: ClusterView) -> list[str]:
     """Hosts whose voter runs, may be running, or needs only a repair that keeps its data."""
+    voters = [member for member in view.list_included_voters() if not member.facts.data.is_lost]
     return [
         member.host
-        for member in view.list_included_voters()
+        for member in voters
         if member.finding.state in SERVING_STATES | WAITING_STATES
         or (member.finding.state is MemberState.UNKNOWN and not member.is_unreachable)
         or view.get_blocker_kinds(member) & _REPAIRABLE_CAUSES
@@ -54,6 +55,7 @@ def list_survivors(view: ClusterView) -> list[MemberView]:
         member
         for member in view.list_included_voters()
         if member.finding.state not in _UNUSABLE_STATES
+        and not member.facts.data.is_lost
         and member.facts.has_db is not False
         and not view.get_blocker_kinds(member) & _UNUSABLE_CAUSES
     ]
