@@ -1,11 +1,11 @@
-"""The results of the `recovery` and `restore` experiments, for docs/benchmarks.md."""
+"""The results of the `recovery`, `restore` and `restore-copy` experiments, for docs/benchmarks.md."""
 
 from collections.abc import Mapping
 from functools import partial
 from statistics import median
 from typing import Any
 
-from scripts.pages.summary import Case, Evaluation
+from scripts.pages.summary import Case, Evaluation, format_range
 
 QUORUM_S, MAX_RESTORE_RATIO = 60, 1.5
 _FLAVOUR_LABELS = {"rke2": "RKE2 imitation"}
@@ -44,6 +44,27 @@ def _evaluate_restore(data: Mapping[str, Any]) -> Evaluation:
     return text, data["ratio"] <= MAX_RESTORE_RATIO
 
 
+def evaluate_copy_time(data: Mapping[str, Any]) -> Evaluation:
+    """Give the range over directions and transports. The slowest decides."""
+    copies = data["large"]["copies"]
+    ratios = [copy["time_s"] / copy["ssh_s"] for copy in copies]
+    times = format_range((copy["time_s"] for copy in copies), ".0f")
+    size_mib = data["large"]["snapshot_bytes"] / 2**20
+    text = f"{format_range(ratios, '.2f')} times plain ssh ({times} s) for {size_mib:,.0f} MiB"
+    return text, max(ratios) <= MAX_RESTORE_RATIO
+
+
+def evaluate_copy_memory(data: Mapping[str, Any]) -> Evaluation:
+    """Compare each copy of the large snapshot with the same copy of the small one."""
+    ratios, peaks_mib = [], []
+    for small, large in zip(data["small"]["copies"], data["large"]["copies"], strict=True):
+        ratios.append(large["memory_mib"] / small["memory_mib"])
+        peaks_mib.append(large["memory_mib"])
+    size_mib = data["small"]["snapshot_bytes"] / 2**20
+    text = f"{format_range(peaks_mib, '.0f')} MiB: {format_range(ratios, '.2f')} times that for {size_mib:.0f} MiB"
+    return text, max(ratios) <= MAX_RESTORE_RATIO
+
+
 CASES = (
     Case(
         "recovery",
@@ -60,4 +81,6 @@ CASES = (
         partial(evaluate_recovery, "every etcd dead, units stopped"),
     ),
     Case("restore", "Snapshot restore", "etcd-restore", f"{MAX_RESTORE_RATIO} times", _evaluate_restore),
+    Case("restore-copy", "Snapshot copy over 80 ms", "etcd-restore", f"{MAX_RESTORE_RATIO} times", evaluate_copy_time),
+    Case("restore-copy", "Snapshot copy's memory", "etcd-restore", f"{MAX_RESTORE_RATIO} times", evaluate_copy_memory),
 )

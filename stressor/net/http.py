@@ -74,15 +74,15 @@ def http_request(
 
 
 def stream_post_lines(
-    stream: Stream, path: str, body: bytes, *, host: str, deadline_s: float, silence_s: float
+    stream: Stream, path: str, body: bytes, *, host: str, silence_s: float
 ) -> Generator[bytes, None, None]:
     """Send a POST and yield the lines of a response that is too large to buffer.
 
-    Raises TimeoutError after `deadline_s`, or `silence_s` without data; HttpError for an error status or a truncated
+    Raises TimeoutError after `silence_s` without data; HttpError for an error status or a truncated
     response; RemoteError if the stream breaks.
     """
-    reader = _StreamReader(stream, Deadline.after(deadline_s), silence_s)
-    _write_request(stream, "POST", path, body, host, min(deadline_s, silence_s))
+    reader = _StreamReader(stream, Deadline.after(math.inf), silence_s)
+    _write_request(stream, "POST", path, body, host, silence_s)
     rest = b""
     response = _create_response(io.BufferedReader(reader))
     try:

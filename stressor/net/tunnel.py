@@ -344,23 +344,20 @@ def request_endpoint(
 
 
 def stream_endpoint_lines(
-    remote: Remote, endpoint: HostEndpoint, path: str, body: bytes, *, deadline_s: float, silence_s: float
+    remote: Remote, endpoint: HostEndpoint, path: str, body: bytes, *, silence_s: float
 ) -> Generator[bytes, None, None]:
     """POST `body` and yield the response's lines. Needs forwarding: there is no curl fallback.
 
     `silence_s` is the longest allowed pause between chunks. Raises RemoteError or TimeoutError.
     """
-    deadline = Deadline.after(deadline_s)
-    stream = endpoint.open_tunnel(remote, min(deadline_s, silence_s))
+    stream = endpoint.open_tunnel(remote, silence_s)
     if isinstance(stream, Unreachable):
         raise RemoteError(f"port {endpoint.port} of {stream.host}: {stream.reason}: {stream.detail}")
     if isinstance(stream, TimedOut):
         raise TimeoutError(f"port {endpoint.port} of {stream.host} did not respond")
     try:
-        transport = endpoint.start_tls(stream, min(deadline_s, silence_s))
-        yield from stream_post_lines(
-            transport, path, body, host=endpoint.netloc, deadline_s=deadline.remaining_s(), silence_s=silence_s
-        )
+        transport = endpoint.start_tls(stream, silence_s)
+        yield from stream_post_lines(transport, path, body, host=endpoint.netloc, silence_s=silence_s)
     finally:
         stream.close()
 

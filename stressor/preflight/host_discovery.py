@@ -58,6 +58,9 @@ class _FailedRemote(FileTransferMixin):
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Unreachable | TimedOut:
         return self.failure
 
+    def open_stream(self, argv: Sequence[str], *, silence_s: float) -> Unreachable | TimedOut:
+        return self.failure
+
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Unreachable | TimedOut:
         return self.failure
 

@@ -112,6 +112,22 @@ class Stream(Protocol):
     def close(self) -> None: ...
 
 
+class CommandStream(Protocol):
+    """The stdin and stdout of a running command, for data that is too large to buffer.
+
+    A call raises TimeoutError if it makes no progress; the caller then closes the Remote. Once the command has ended, a
+    call raises ChannelClosed with the last line of its stderr.
+    """
+
+    def sendall(self, data: bytes) -> None: ...
+
+    def recv(self, size: int) -> bytes:
+        """Return at least one byte."""
+        ...
+
+    def close(self) -> None: ...
+
+
 class Remote(Protocol):
     """A connection to one host. `run`, `put`, `get` and `forward` may be called concurrently.
 
@@ -136,6 +152,10 @@ class Remote(Protocol):
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """Start `argv` on a dedicated connection and exchange lines over its stdin and stdout."""
+        ...
+
+    def open_stream(self, argv: Sequence[str], *, silence_s: float) -> CommandStream | Unreachable | TimedOut:
+        """Start `argv` on the shared connection. `silence_s` limits the start, and each later wait."""
         ...
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
 from stressor.common.concurrency import Deadline
+from stressor.errors import ChannelClosed
 from stressor.model import Host
 from stressor.ssh.base import CommandOutcome, Completed, SshError, TimedOut, UnreachableReason
 
@@ -114,6 +115,11 @@ def explain_start_failure(host: Host, returncode: int, err: bytes) -> SshError:
         return SshError(UnreachableReason.SUDO, error_line or f"sudo -n exited {returncode}")
     problem = f"the login shell exited {returncode} before the command started"
     return SshError(UnreachableReason.PROTOCOL, f"{problem}: {error_line}" if error_line else problem)
+
+
+def explain_stream_end(stderr: bytes) -> ChannelClosed:
+    """Explain why a CommandStream has ended."""
+    return ChannelClosed(get_last_line(stderr.rpartition(BEGIN)[2]) or "the command or its connection ended early")
 
 
 def get_last_line(text: bytes) -> str:

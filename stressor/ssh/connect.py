@@ -17,6 +17,7 @@ from stressor.ssh.base import (
     LOOPBACK,
     Channel,
     CommandOutcome,
+    CommandStream,
     Remote,
     Stream,
     TimedOut,
@@ -66,6 +67,13 @@ class FallbackRemote(FileTransferMixin, HandshakeLimited):
         if isinstance(remote, Unreachable | TimedOut):
             return remote
         return remote.open_channel(argv, deadline_s=deadline.remaining_s())
+
+    def open_stream(self, argv: Sequence[str], *, silence_s: float) -> CommandStream | Unreachable | TimedOut:
+        """See Remote.open_stream."""
+        remote = self._get_backend(Deadline.after(silence_s))
+        if isinstance(remote, Unreachable | TimedOut):
+            return remote
+        return remote.open_stream(argv, silence_s=silence_s)
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""

@@ -1,7 +1,8 @@
 """The Remote backend for the local machine."""
 
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import TypeVar
 
 from stressor.common.concurrency import Deadline
 from stressor.model import Host
@@ -9,6 +10,7 @@ from stressor.ssh.base import (
     LOOPBACK,
     Channel,
     CommandOutcome,
+    CommandStream,
     SocketStream,
     Stream,
     TimedOut,
@@ -21,7 +23,9 @@ from stressor.ssh.command import (
     explain_start_failure,
     wrap_with_begin_marker,
 )
-from stressor.ssh.process import PipeChannel, await_begin, kill_child, run_child, start_child
+from stressor.ssh.process import ChildProcess, PipeChannel, PipeStream, await_begin, kill_child, run_child, start_child
+
+T = TypeVar("T")
 
 
 class LocalRemote(FileTransferMixin):
@@ -44,6 +48,15 @@ class LocalRemote(FileTransferMixin):
 
     def open_channel(self, argv: Sequence[str], *, deadline_s: float) -> Channel | Unreachable | TimedOut:
         """See Remote.open_channel. Closing ends the process's stdin and does not kill it."""
+        return self._start_command(argv, deadline_s, lambda child, _stderr: PipeChannel(child, kill=False))
+
+    def open_stream(self, argv: Sequence[str], *, silence_s: float) -> CommandStream | Unreachable | TimedOut:
+        """See Remote.open_stream."""
+        return self._start_command(argv, silence_s, lambda child, stderr: PipeStream(child, stderr, silence_s))
+
+    def _start_command(
+        self, argv: Sequence[str], deadline_s: float, wrap: Callable[[ChildProcess, bytes], T]
+    ) -> T | Unreachable | TimedOut:
         deadline = Deadline.after(deadline_s)
         try:
             child = start_child(wrap_with_begin_marker(self.host, argv))
@@ -51,7 +64,7 @@ class LocalRemote(FileTransferMixin):
             return self._report_start_failure(error)
         startup = await_begin(child, deadline)
         if startup.begun:
-            return PipeChannel(child, kill=False)
+            return wrap(child, startup.stderr)
         kill_child(child)
         if not startup.exited:
             return TimedOut(self.host.name, deadline.elapsed_s())

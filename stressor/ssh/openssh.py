@@ -21,6 +21,7 @@ from stressor.ssh.base import (
     MAX_SESSIONS,
     Channel,
     CommandOutcome,
+    CommandStream,
     SocketStream,
     SshError,
     Stream,
@@ -52,6 +53,7 @@ from stressor.ssh.process import (
     ChildProcess,
     ChildStartup,
     PipeChannel,
+    PipeStream,
     await_begin,
     kill_child,
     run_child,
@@ -98,6 +100,24 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
             return self._open_channel(command, deadline)
         except SshError as error:
             return error.to_unreachable(self.host)
+
+    def open_stream(self, argv: Sequence[str], *, silence_s: float) -> CommandStream | Unreachable | TimedOut:
+        """See Remote.open_stream."""
+        command, deadline = format_remote_command(self.host, argv), Deadline.after(silence_s)
+        try:
+            master, work_dir = self._get_master(deadline), self._get_work_dir()
+            log = work_dir.create_log()
+            with convert_start_errors():
+                child = start_child([*build_ssh_command(work_dir, log, master.socket), command], master.env)
+        except SshError as error:
+            return error.to_unreachable(self.host)
+        startup = await_begin(child, deadline)
+        if startup.begun:
+            return PipeStream(child, startup.stderr, silence_s)
+        kill_child(child)
+        if not startup.exited:
+            return TimedOut(self.host.name, deadline.elapsed_s())
+        return self._explain_channel_failure(child, startup, log.read_text(errors="replace")).to_unreachable(self.host)
 
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""

@@ -18,6 +18,7 @@ from stressor.ssh.base import (
     MAX_SESSIONS,
     Channel,
     CommandOutcome,
+    CommandStream,
     SshError,
     Stream,
     TimedOut,
@@ -36,7 +37,7 @@ from stressor.ssh.command import (
 )
 from stressor.ssh.handshake_limit import HandshakeLimited, grant_slot_immediately
 from stressor.ssh.host_keys import TrustedKeys, require_trusted_keys
-from stressor.ssh.paramiko_channel import ParamikoChannel, ParamikoSession, ParamikoStream
+from stressor.ssh.paramiko_channel import ParamikoChannel, ParamikoCommandStream, ParamikoSession, ParamikoStream
 from stressor.ssh.paramiko_connection import (
     PARAMIKO_ERRORS,
     ConnectionLease,
@@ -99,6 +100,13 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
             connection.close()
             return TimedOut(self.host.name, deadline.elapsed_s())
 
+    def open_stream(self, argv: Sequence[str], *, silence_s: float) -> CommandStream | Unreachable | TimedOut:
+        """See Remote.open_stream."""
+        command = format_remote_command(self.host, argv)
+        deadline, lease = Deadline.after(silence_s), ConnectionLease()
+        call = TimedCall(lambda: self._open_stream(command, silence_s, deadline, lease), ParamikoCommandStream.close)
+        return self._wait_for_call(call, deadline, lease)
+
     def forward(self, port: int, *, deadline_s: float, address: str = LOOPBACK) -> Stream | Unreachable | TimedOut:
         """See Remote.forward."""
         deadline, lease = Deadline.after(deadline_s), ConnectionLease()
@@ -158,6 +166,22 @@ class ParamikoRemote(FileTransferMixin, HandshakeLimited):
         if returncode is None or BEGIN in bytes(session.out):
             return TimedOut(self.host.name, deadline.elapsed_s())
         raise explain_start_failure(self.host, returncode, bytes(session.err))
+
+    def _open_stream(
+        self, command: str, silence_s: float, deadline: Deadline, lease: ConnectionLease
+    ) -> ParamikoCommandStream:
+        with ExitStack() as cleanup:
+            cleanup.callback(lease.release)
+            channel = self._open_shared_channel(ParamikoConnection.open_stream_session, deadline, lease)
+            session = ParamikoSession(channel, deadline)
+            session.start_command(command)
+            if session.wait_for_begin():
+                cleanup.pop_all()
+                return ParamikoCommandStream(channel, bytes(session.err), silence_s, lease.release)
+            returncode = session.wait_for_status()
+            if returncode is None or deadline.is_expired():
+                raise DeadlineExceeded
+            raise explain_start_failure(self.host, returncode, bytes(session.err))
 
     def _open_forward(self, address: str, port: int, deadline: Deadline, lease: ConnectionLease) -> ParamikoStream:
         def open_direct(connection: ParamikoConnection, timeout_s: float) -> paramiko.Channel:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 import paramiko
 
-from stressor.common.concurrency import Deadline, SelectableEvent
+from stressor.common.concurrency import Deadline, DeadlineExceeded, SelectableEvent, TimedCall
 from stressor.errors import ChannelClosed, RemoteError
 from stressor.ssh.base import (
     LineBuffer,
@@ -18,7 +18,7 @@ from stressor.ssh.base import (
     require_buffer_space,
     require_open_channel,
 )
-from stressor.ssh.command import BEGIN, OutputBuffer, ProcessResult
+from stressor.ssh.command import BEGIN, OutputBuffer, ProcessResult, explain_stream_end
 from stressor.ssh.paramiko_connection import PARAMIKO_ERRORS, ParamikoConnection
 
 # An event replaces the pipe behind paramiko's `Channel.fileno`. Both buffers of a channel share that pipe without a
@@ -269,3 +269,36 @@ class ParamikoStream:
             raise
         except PARAMIKO_ERRORS as error:
             raise RemoteError(f"the stream failed: {error}") from error
+
+
+class ParamikoCommandStream:
+    """A CommandStream over a session channel. `stderr` is what the session has read so far."""
+
+    def __init__(self, channel: paramiko.Channel, stderr: bytes, silence_s: float, release: Callable[[], None]) -> None:
+        self._channel, self._errors, self._silence_s, self._release = channel, stderr, silence_s, release
+
+    def sendall(self, data: bytes) -> None:
+        self._call_with_limit(lambda: self._channel.sendall(data), self._silence_s)
+
+    def recv(self, size: int) -> bytes:
+        data = self._call_with_limit(lambda: self._channel.recv(size), self._silence_s)
+        if not data:
+            raise self._explain_end()
+        return data
+
+    def close(self) -> None:
+        with contextlib.suppress(TimeoutError, ChannelClosed):
+            self._call_with_limit(self._channel.close, _SETTLE_S)
+        self._release()
+
+    def _call_with_limit(self, work: Callable[[], bytes | None], limit_s: float) -> bytes | None:
+        """paramiko's own timeout does not cover a write to a full socket, and even a read sends window adjustments."""
+        try:
+            return TimedCall(work).wait(Deadline.after(limit_s))
+        except DeadlineExceeded as error:
+            raise TimeoutError from error
+        except PARAMIKO_ERRORS as error:
+            raise self._explain_end() from error
+
+    def _explain_end(self) -> ChannelClosed:
+        return explain_stream_end(self._errors + self._channel.in_stderr_buffer.empty())

@@ -66,6 +66,8 @@ logging.getLogger("paramiko").addHandler(logging.NullHandler())
 PARAMIKO_ERRORS = (paramiko.SSHException, EOFError, OSError)
 _CONNECT_FAILED = 2  # RFC 4254, section 5.1
 _ARMED_WINDOW_BYTES = 256 * 1024 * 1024
+_STREAM_WINDOW_BYTES = 4 * 1024 * 1024
+"""Twice OpenSSH's window. It is also the most that paramiko buffers for a slow reader."""
 _POLL_S = 0.05
 _IDLE_POLL_S = 5.0
 """paramiko's thread polls ten times a second, which costs 7 % of a core with 200 guards. Incoming data and `close`
@@ -153,6 +155,10 @@ class ParamikoConnection:
         """
         window = _ARMED_WINDOW_BYTES if armed else None
         return self._open_channel("session", None, window, timeout_s)
+
+    def open_stream_session(self, timeout_s: float) -> paramiko.Channel:
+        """Open a session channel for a large file."""
+        return self._open_channel("session", None, _STREAM_WINDOW_BYTES, timeout_s)
 
     def open_direct(self, address: str, port: int, timeout_s: float) -> paramiko.Channel:
         """Open a direct-tcpip channel from the host to `address`:`port`."""

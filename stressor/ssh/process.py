@@ -1,4 +1,4 @@
-"""Child processes with a deadline, and line-based channels to long-running ones."""
+"""Child processes with a deadline, and channels and streams to long-running ones."""
 
 import contextlib
 import os
@@ -19,7 +19,7 @@ from stressor.ssh.base import (
     require_buffer_space,
     require_open_channel,
 )
-from stressor.ssh.command import BEGIN, OutputBuffer, ProcessResult
+from stressor.ssh.command import BEGIN, OutputBuffer, ProcessResult, explain_stream_end
 
 ChildProcess = subprocess.Popen[bytes]
 
@@ -207,6 +207,44 @@ class PipeChannel:
     def _drain_stderr(self) -> None:
         while data := read_available(self._stderr):
             self._tail = (self._tail + data)[-_TAIL_BYTES:]
+
+
+class PipeStream:
+    """A CommandStream over the pipes of a child process. `stderr` is what has been read from that pipe so far."""
+
+    def __init__(self, child: ChildProcess, stderr: bytes, silence_s: float) -> None:
+        self._child, self._errors, self._silence_s = child, stderr, silence_s
+        self._stdin, self._stdout, self._stderr = (pipe.fileno() for pipe in _list_pipes(child))
+
+    def sendall(self, data: bytes) -> None:
+        unsent = memoryview(data)
+        while unsent:
+            try:
+                unsent = unsent[os.write(self._stdin, unsent) :]
+            except BlockingIOError:
+                self._wait_for_pipe(self._stdin, selectors.EVENT_WRITE)
+            except BrokenPipeError as error:
+                raise self._explain_end() from error
+
+    def recv(self, size: int) -> bytes:
+        while (data := read_available(self._stdout, size)) is None:
+            self._wait_for_pipe(self._stdout, selectors.EVENT_READ)
+        if not data:
+            raise self._explain_end()
+        return data
+
+    def close(self) -> None:
+        kill_child(self._child)
+
+    def _wait_for_pipe(self, fd: int, event: int) -> None:
+        with selectors.DefaultSelector() as selector:
+            selector.register(fd, event)
+            if not selector.select(self._silence_s):
+                raise TimeoutError
+
+    def _explain_end(self) -> ChannelClosed:
+        _wait_for_exit(self._child, Deadline.after(self._silence_s))
+        return explain_stream_end(self._errors + (read_available(self._stderr) or b""))
 
 
 @dataclass(frozen=True, slots=True)

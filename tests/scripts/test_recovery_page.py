@@ -14,3 +14,12 @@ def test_failed_rolling_restart_is_shown_as_no_quorum() -> None:
 def test_recovery_without_quorum_misses_the_target() -> None:
     run = {"flavour": "kubeadm", "loss": "x", "by": "recover", "quorum_s": None}
     assert recovery_page.evaluate_recovery("x", {"recoveries": [run]}) == ("kubeadm no quorum", False)
+
+
+def test_worst_copy_decides_the_time_and_memory_targets() -> None:
+    copy = {"ssh_s": 50.0, "time_s": 55.0, "memory_mib": 50.0}
+    good = {"snapshot_bytes": 2**30, "copies": [copy, copy]}
+    bad = {**good, "copies": [copy, {**copy, "time_s": 80.0, "memory_mib": 80.0}]}
+    for evaluate in (recovery_page.evaluate_copy_time, recovery_page.evaluate_copy_memory):
+        assert evaluate({"small": good, "large": good})[1] is True
+        assert evaluate({"small": good, "large": bad})[1] is False

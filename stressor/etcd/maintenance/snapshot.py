@@ -12,7 +12,7 @@ import shutil
 import ssl
 import time
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -20,6 +20,7 @@ from stressor import wire
 from stressor.common.fs import path_exists
 from stressor.errors import NoSnapshot, Refused, RemoteError
 from stressor.etcd.model import FREE_SPACE_FACTOR, ClientFiles, MemberFacts
+from stressor.etcd.output import print_progress
 from stressor.etcd.probes.api import (
     CHECKSUM_BYTES,
     SNAPSHOT_PATH,
@@ -36,10 +37,9 @@ from stressor.ssh.command import get_last_line
 from stressor.ssh.local import LocalRemote
 from stressor.state.lifeline import replace_file
 
-DOWNLOAD_BUDGET_S = 3600.0
-"""Time limit for the download: 8 GiB, etcd's suggested maximum db size, at 3 MiB/s."""
+PROGRESS_INTERVAL_S = 5.0
 CHUNK_TIMEOUT_S = 60.0
-"""Time limit between two chunks."""
+"""Time limit between two chunks. A download that advances has no other limit."""
 ETCDUTL_TIMEOUT_S = 900.0
 """Time limit for `etcdutl snapshot status`, which reads every key."""
 _CHUNK_BYTES = 2**20
@@ -60,6 +60,19 @@ class EtcdSnapshot:
     sha256: str
     revision: int
     keys: int | None = None
+
+
+@dataclass(slots=True)
+class SnapshotProgress:
+    """Prints the progress of a download, copy or check, at most once per PROGRESS_INTERVAL_S."""
+
+    label: str = "downloaded"
+    _last_s: float = field(default_factory=time.monotonic)
+
+    def report_progress(self, done: int, total: int) -> None:
+        if time.monotonic() - self._last_s >= PROGRESS_INTERVAL_S:
+            self._last_s = time.monotonic()
+            print_progress(f"          {done / 2**20:.0f} of {total / 2**20:.0f} MiB {self.label}")
 
 
 def get_free_bytes(folder: Path) -> int:
@@ -89,6 +102,7 @@ class SnapshotDownloader:
         require_unused_path(path)
         start_unix_s = self.unix_s()
         with _create_partial_file(path) as part:
+            _require_hard_links(part)
             with part.open("wb") as file:
                 self._stream_to_file(host, member, file, path.parent)
                 file.flush()
@@ -106,9 +120,7 @@ class SnapshotDownloader:
         assert gateway is not None
         remote, tls = self._connect_with_tls(host, files)
         endpoint = HostEndpoint(gateway.address, gateway.port, tls)
-        lines = stream_endpoint_lines(
-            remote, endpoint, SNAPSHOT_PATH, b"{}", deadline_s=DOWNLOAD_BUDGET_S, silence_s=CHUNK_TIMEOUT_S
-        )
+        lines = stream_endpoint_lines(remote, endpoint, SNAPSHOT_PATH, b"{}", silence_s=CHUNK_TIMEOUT_S)
         done = 0
         try:
             for chunk in _parse_chunks(lines):
@@ -176,16 +188,26 @@ def verify_snapshot(path: Path) -> tuple[int, str]:
     Raises NoSnapshot if the file is truncated or corrupt.
     """
     size_bytes = path.stat().st_size
-    if not is_valid_snapshot_size(size_bytes):
-        raise NoSnapshot(f"incomplete snapshot: {size_bytes} bytes is not the size of a db plus its checksum")
+    require_snapshot_size(size_bytes)
     digest, remaining = hashlib.sha256(), size_bytes - CHECKSUM_BYTES
     with path.open("rb") as file:
         while remaining > 0 and (data := file.read(min(remaining, _CHUNK_BYTES))):
             digest.update(data)
             remaining -= len(data)
-        if file.read() != digest.digest():
-            raise NoSnapshot("corrupt snapshot: the checksum does not match the content")
+        require_matching_checksum(file.read(), digest.hexdigest())
     return size_bytes, digest.hexdigest()
+
+
+def require_snapshot_size(size_bytes: int) -> None:
+    """Raises NoSnapshot."""
+    if not is_valid_snapshot_size(size_bytes):
+        raise NoSnapshot(f"incomplete snapshot: {size_bytes} bytes is not the size of a db plus its checksum")
+
+
+def require_matching_checksum(checksum: bytes, digest: str) -> None:
+    """Raises NoSnapshot."""
+    if checksum.hex() != digest:
+        raise NoSnapshot("corrupt snapshot: the checksum does not match the content")
 
 
 def _parse_chunks(lines: Iterator[bytes]) -> Iterator[SnapshotChunk]:
@@ -208,6 +230,18 @@ def _create_partial_file(path: Path) -> Iterator[Path]:
         yield part
     finally:
         part.unlink(missing_ok=True)
+
+
+def _require_hard_links(part: Path) -> None:
+    """Refuse before the download if the file could not get its final name after it."""
+    link = part.with_suffix(".link")
+    try:
+        os.link(part, link)
+        link.unlink()
+    except OSError as error:
+        problem = f"{part.parent}: a hard link cannot be created: {error.strerror}"
+        advice = "Choose another file system with --out, and move the snapshot afterwards"
+        raise Refused(f"{problem}. {advice}", code="snapshot-path-unwritable") from error
 
 
 def _link_final_name(part: Path, path: Path) -> None:

@@ -1,28 +1,23 @@
-"""The SSH connections of a restore: commands, and files in pieces."""
+"""The SSH connections of a restore: commands, streams, and parts of files."""
 
 import queue
+import threading
 from collections.abc import Callable, Iterable, Sequence
-from functools import lru_cache
 from typing import TypeVar
 
 from stressor.errors import RemoteError
+from stressor.etcd.probes.database import BLOCK_BYTES, ReadBytes, create_block_reader
 from stressor.etcd.recover.restore_steps.model import FileLocation, HostGroup
 from stressor.etcd.recover.step_runner import LOCAL_HOST
-from stressor.etcd.restore.database import ReadBytes
 from stressor.model import Host
-from stressor.ssh.base import CommandOutcome, Completed, Remote, TimedOut, Unreachable
+from stressor.ssh.base import CommandOutcome, CommandStream, Completed, Remote, TimedOut, Unreachable
 from stressor.ssh.dialer import try_start_thread
 
 T = TypeVar("T")
 R = TypeVar("R")
 
-BLOCK_BYTES = 64 * 1024
-CHUNK_BYTES = 64 * BLOCK_BYTES
-"""One piece of a file. A command's output is limited to 8 MiB."""
-CHUNK_LIMIT_S = 120.0
+READ_LIMIT_S = 120.0
 MAX_PARALLEL_HOSTS = 16
-_WRITE_CHUNK = 'umask 077 && exec dd of="$1" bs="$2" seek="$3"'
-"""dd also cuts the file at that position, so a repeated or shorter copy leaves no old bytes."""
 
 
 class HostConnections:
@@ -32,6 +27,7 @@ class HostConnections:
         self.hosts = {host.name: host for host in hosts}
         self._connect = connect
         self._remotes: dict[str, Remote] = {}
+        self._login_lock = threading.Lock()
 
     def run(self, name: str, argv: Sequence[str], limit_s: float, stdin: bytes = b"") -> CommandOutcome:
         """Run a command that may be repeated. If the connection breaks, it is tried again on each route."""
@@ -57,36 +53,24 @@ class HostConnections:
             raise RemoteError(f"{name}: {describe_failure(outcome)}")
         return outcome.stdout
 
-    def read_blocks(self, file: FileLocation, first: int, count: int) -> bytes:
-        """Return up to `count` blocks of a file. Raises RemoteError."""
-        argv = ("dd", f"if={file.path}", f"bs={BLOCK_BYTES}", f"skip={first}", f"count={count}")
-        return self.read_output(file.host, argv, CHUNK_LIMIT_S)
-
-    def read_chunks(self, file: FileLocation) -> Iterable[bytes]:
-        """Yield a whole file. Raises RemoteError."""
-        count, first = CHUNK_BYTES // BLOCK_BYTES, 0
-        while chunk := self.read_blocks(file, first, count):
-            yield chunk
-            first += count
-
-    def write_chunk(self, file: FileLocation, offset: int, chunk: bytes) -> None:
-        """Write the end of a file that only root can read. Raises RemoteError."""
-        argv = ("sh", "-c", _WRITE_CHUNK, "sh", file.path, str(BLOCK_BYTES), str(offset // BLOCK_BYTES))
-        self.read_output(file.host, argv, CHUNK_LIMIT_S, chunk)
+    def open_stream(self, name: str, argv: Sequence[str], silence_s: float) -> CommandStream:
+        """Start a command on the route that last worked. Several threads may name one host. Raises RemoteError."""
+        with self._login_lock:
+            if name not in self._remotes:
+                self.read_output(name, ("true",), silence_s)
+        stream = self._remotes[name].open_stream(argv, silence_s=silence_s)
+        if isinstance(stream, Unreachable | TimedOut):
+            raise RemoteError(f"{name}: {describe_failure(stream)}")
+        return stream
 
     def open_reader(self, file: FileLocation) -> ReadBytes:
         """Return a function that reads parts of a file. It raises RemoteError."""
 
-        @lru_cache(maxsize=256)
         def read_block(number: int) -> bytes:
-            return self.read_blocks(file, number, 1)
+            argv = ("dd", f"if={file.path}", f"bs={BLOCK_BYTES}", f"skip={number}", "count=1")
+            return self.read_output(file.host, argv, READ_LIMIT_S)
 
-        def read(offset: int, length: int) -> bytes:
-            first, start = divmod(offset, BLOCK_BYTES)
-            last = (offset + length - 1) // BLOCK_BYTES
-            return b"".join(map(read_block, range(first, last + 1)))[start : start + length]
-
-        return read
+        return create_block_reader(read_block)
 
     def close(self) -> None:
         """Close all connections without waiting."""

@@ -2,31 +2,37 @@
 
 import json
 import shutil
+from collections.abc import Sequence
 from contextlib import closing
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from stressor.common.host_scripts import load_scripts
 from stressor.errors import ExitCode
-from stressor.etcd.diagnose.causes import MIN_FREE_BYTES
+from stressor.etcd.diagnose.log import MIN_FREE_BYTES
 from stressor.etcd.output import print_progress
 from stressor.etcd.recover.restore_steps.model import FileLocation
 from stressor.etcd.recover.step_runner import LOCAL_HOST
 from stressor.etcd.restore import refusals
 from stressor.etcd.restore.connections import describe_failure
-from stressor.etcd.restore.executor import DATA_LIMIT_S
-from stressor.etcd.restore.model import RestoreRefused
+from stressor.etcd.restore.model import RestoreChoice, RestoreRefused
 from stressor.etcd.restore.render import RestoreResult
 from stressor.etcd.restore.scratch import ScratchSpace
 from stressor.etcd.restore.sources import SourceFinder, VerifiedSnapshot
 from stressor.ssh.base import Completed
 from stressor.ssh.local import LocalRemote
 
+DATA_LIMIT_S = 3600.0
+"""Time limit for restoring the whole database: 8 GiB at 3 MiB/s."""
 _OTHER_DIR = "choose a directory on a disk that no etcd uses, with --work-dir DIR"
 
 
 def rehearse_restore(
-    finder: SourceFinder, location: FileLocation | None, cluster_uid: str | None, work_dir: Path | None
+    finder: SourceFinder,
+    location: FileLocation | None,
+    cluster_uid: str | None,
+    work_dir: Path | None,
+    target_args: Sequence[str] = (),
 ) -> RestoreResult:
     """Rehearse `location`, or else the newest snapshot that stressor took. The cluster is left alone."""
     try:
@@ -35,13 +41,27 @@ def rehearse_restore(
         scratch = ScratchSpace.in_memory(_OTHER_DIR) if work_dir is None else ScratchSpace(work_dir, _OTHER_DIR)
         location = location or _find_newest_snapshot(finder)
         print_progress(f"REHEARSE  {location} in {scratch.folder}")
-        with closing(finder.connections), finder.open_snapshot(location, scratch) as snapshot:
+        with closing(finder.connections), finder.open_snapshot(location, scratch, needs_local_copy=True) as snapshot:
             refusals.require_usable_source(snapshot.source, cluster_uid)
             scratch.require_space(snapshot.source.size_bytes + MIN_FREE_BYTES)
             with TemporaryDirectory(prefix="stressor-rehearsal-", dir=scratch.folder) as folder:
                 return _run_temporary_etcd(folder, snapshot, tools, cluster_uid)
     except RestoreRefused as refusal:
-        return RestoreResult(ExitCode.REFUSED, "not rehearsed", refusal.next_step, refusal.code, refusal.reasons)
+        next_step = _format_next_step(refusal, location, work_dir, target_args)
+        return RestoreResult(ExitCode.REFUSED, "not rehearsed", next_step, refusal.code, refusal.reasons)
+
+
+def _format_next_step(
+    refusal: RestoreRefused, location: FileLocation | None, work_dir: Path | None, target_args: Sequence[str]
+) -> str:
+    """End the advice with the command to retry, in which a placeholder replaces what was refused."""
+    if refusal.code in refusals.SOURCE_FAULT_CODES:
+        location = FileLocation("", "FILE")
+    if refusal.code in ("no-space", "no-memory-dir"):
+        work_dir = Path("DIR")
+    options = () if work_dir is None else ("--work-dir", str(work_dir))
+    command = refusals.format_restore_command(target_args, RestoreChoice(snapshot=location), "--rehearse", *options)
+    return f"{refusal.next_step}, then: {command}"
 
 
 def _find_tools() -> list[str]:
@@ -63,6 +83,7 @@ def _find_newest_snapshot(finder: SourceFinder) -> FileLocation:
 def _run_temporary_etcd(
     folder: str, snapshot: VerifiedSnapshot, tools: list[str], cluster_uid: str | None
 ) -> RestoreResult:
+    assert snapshot.path is not None
     # An ETCD_ variable of the operator's shell could add a listener or a data directory.
     clean_env = ("env", "-i", "PATH=/usr/bin:/bin")
     shell = ("sh", "-c", load_scripts("stressor.etcd.restore", "rehearse"), "stressor-rehearsal")

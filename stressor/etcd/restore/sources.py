@@ -1,6 +1,7 @@
 """Find what etcd can be restored from, and verify a snapshot."""
 
 import os
+import shlex
 import shutil
 import time
 import zipfile
@@ -12,25 +13,45 @@ from functools import partial
 from pathlib import Path
 
 from stressor.errors import NoSnapshot, RemoteError
-from stressor.etcd.maintenance.snapshot import EtcdSnapshot, list_recorded_snapshots, verify_snapshot
+from stressor.etcd.maintenance.snapshot import (
+    EtcdSnapshot,
+    list_recorded_snapshots,
+    require_matching_checksum,
+    require_snapshot_size,
+    verify_snapshot,
+)
+from stressor.etcd.probes.api import CHECKSUM_BYTES
+from stressor.etcd.probes.database import DatabaseError, read_database
 from stressor.etcd.recover.restore_steps.model import FileLocation
-from stressor.etcd.restore.connections import CHUNK_LIMIT_S, HostConnections, map_in_parallel
-from stressor.etcd.restore.database import DatabaseError, read_database
+from stressor.etcd.restore.connections import READ_LIMIT_S, HostConnections, map_in_parallel
 from stressor.etcd.restore.model import DatabaseSummary, HostFile, HostInspection, RestoreRefused, RestoreSource
 from stressor.etcd.restore.scratch import ScratchSpace
+from stressor.etcd.restore.transfer import copy_file, hash_file
 
 MAX_LISTED_SNAPSHOTS = 5
 """For each host, and for this machine. RKE2 and k3s keep five by default."""
 QUICK_LEAVES = 16
 """The pages that a listing searches for the cluster's UID. The namespace is usually among the oldest keys."""
+HOST_LEAVES = 64
+"""The same for the chosen snapshot on a host. Each page can cost an SSH command."""
+_HEADER_BYTES = 512
+_PACKED_FORMATS = (
+    (0, b"\x1f\x8b", "gzip", "gunzip -k"),
+    (0, b"PK\x03\x04", "zip", "unzip"),
+    (0, b"\xfd7zXZ", "xz", "unxz -k"),
+    (0, b"\x28\xb5\x2f\xfd", "zstd", "unzstd"),
+    (0, b"BZh", "bzip2", "bunzip2 -k"),
+    (257, b"ustar", "tar", "tar -xf"),
+)
+"""The offset and bytes of a format's signature, its name, and the command that unpacks it."""
 
 
 @dataclass(frozen=True, slots=True)
 class VerifiedSnapshot:
-    """A snapshot whose checksum matches. `path` is the file, or a temporary copy on this machine."""
+    """A snapshot whose checksum matches. `path` is the file or its copy on this machine, or None if there is none."""
 
     source: RestoreSource
-    path: Path
+    path: Path | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,11 +108,17 @@ class SourceFinder:
         return replace(source, database=database)
 
     @contextmanager
-    def open_snapshot(self, location: FileLocation, scratch: ScratchSpace) -> Iterator[VerifiedSnapshot]:
-        """Verify a snapshot. One that is on a host, or compressed, is copied to `scratch`. Raises RestoreRefused."""
+    def open_snapshot(
+        self, location: FileLocation, scratch: ScratchSpace, *, needs_local_copy: bool = False
+    ) -> Iterator[VerifiedSnapshot]:
+        """Verify a snapshot, where it is if possible, or else as a copy in `scratch`. Raises RestoreRefused."""
         with ExitStack() as copies:
+
+            def create_file(size_bytes: int) -> Path:
+                return copies.enter_context(scratch.create_file(size_bytes))
+
             try:
-                snapshot = self._verify_snapshot(location, lambda size: copies.enter_context(scratch.create_file(size)))
+                snapshot = self._verify_snapshot(location, create_file, needs_local_copy)
             except (NoSnapshot, DatabaseError, zipfile.BadZipFile, zlib.error, EOFError) as error:
                 reason = f"{location} cannot be restored: {error}"
                 raise RestoreRefused("snapshot-damaged", reason, next_step="choose another source") from error
@@ -100,29 +127,68 @@ class SourceFinder:
                 raise RestoreRefused("snapshot-unreadable", reason, next_step="check the path") from error
             yield snapshot
 
-    def _verify_snapshot(self, location: FileLocation, create_file: Callable[[int], Path]) -> VerifiedSnapshot:
+    def _verify_snapshot(
+        self, location: FileLocation, create_file: Callable[[int], Path], needs_local_copy: bool
+    ) -> VerifiedSnapshot:
+        is_archive = location.path.endswith(".zip")
+        if not is_archive:
+            self._require_unpacked(location)
         if location.host:
             size_bytes, age_s = self._read_size_and_age(location)
+            if not is_archive and not needs_local_copy:
+                source = self._verify_on_host(location, size_bytes, age_s)
+                if source is not None:
+                    return VerifiedSnapshot(source, None)
             path = create_file(size_bytes)
-            with path.open("wb") as file:
-                file.writelines(self.connections.read_chunks(location))
+            copy_file(self.connections, location, [FileLocation("", str(path))])
         else:
             path = Path(location.path)
             age_s = time.time() - path.stat().st_mtime
-        if location.path.endswith(".zip"):
+        if is_archive:
             path = _unpack_snapshot(path, create_file)
         size_bytes, digest = verify_snapshot(path)
+        database = _read_local_database(path, None)
+        return VerifiedSnapshot(self._build_source(location, size_bytes, age_s, database, digest), path)
+
+    def _require_unpacked(self, location: FileLocation) -> None:
+        """The printed steps unpack only a file named .zip. With another, they would fail after the servers stop."""
+        if location.host:
+            header = self.connections.open_reader(location)(0, _HEADER_BYTES)
+        else:
+            with Path(location.path).open("rb") as file:
+                header = file.read(_HEADER_BYTES)
+        for offset, signature, name, command in _PACKED_FORMATS:
+            if header.startswith(signature, offset):
+                machine = location.host or "this machine"
+                unpack = f"{command} {shlex.quote(location.path)}"
+                next_step = f"run `{unpack}` on {machine}, and name the unpacked file with --snapshot"
+                raise RestoreRefused("snapshot-unreadable", f"{location} is packed with {name}", next_step=next_step)
+
+    def _verify_on_host(self, location: FileLocation, size_bytes: int, age_s: float) -> RestoreSource | None:
+        """Return None if the first pages do not show which cluster the snapshot is from."""
+        require_snapshot_size(size_bytes)
+        read = self.connections.open_reader(location)
+        database = read_database(read, size_bytes, HOST_LEAVES)
+        if database.cluster_uid is None and not database.lacks_namespace:
+            # A later page may prove that it is another cluster's, so the whole file must be searched.
+            return None
+        database_bytes = size_bytes - CHECKSUM_BYTES
+        digest = hash_file(self.connections, location, database_bytes)
+        require_matching_checksum(read(database_bytes, CHECKSUM_BYTES), digest)
+        return self._build_source(location, size_bytes, age_s, database, digest)
+
+    def _build_source(
+        self, location: FileLocation, size_bytes: int, age_s: float, database: DatabaseSummary, digest: str
+    ) -> RestoreSource:
         records = [record for record in self.list_records() if record.sha256 == digest]
         if records:
             # A file's own time may be that of a copy.
             age_s = time.time() - records[0].at_unix_s
-        database = _read_local_database(path, None)
-        source = RestoreSource(location, False, size_bytes, max(0.0, age_s), database, "", digest, bool(records))
-        return VerifiedSnapshot(source, path)
+        return RestoreSource(location, False, size_bytes, max(0.0, age_s), database, "", digest, bool(records))
 
     def _read_size_and_age(self, location: FileLocation) -> tuple[int, float]:
         argv = ("sh", "-c", 'stat -L -c "%s %Y" -- "$1" && date +%s', "sh", location.path)
-        output = self.connections.read_output(location.host, argv, CHUNK_LIMIT_S)
+        output = self.connections.read_output(location.host, argv, READ_LIMIT_S)
         size_bytes, written_unix_s, now_unix_s = map(int, output.split())
         return size_bytes, now_unix_s - written_unix_s
 

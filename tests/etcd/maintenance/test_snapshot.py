@@ -1,11 +1,15 @@
 """Snapshot failures, without a real etcd. Each reports its reason and leaves no file."""
 
+import errno
 import hashlib
+import itertools
+import os
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from stressor.common import concurrency
 from stressor.errors import NoSnapshot, Refused
 from stressor.etcd.maintenance.snapshot import SnapshotDownloader, verify_snapshot
 from stressor.etcd.model import ClientFiles, Distro
@@ -62,6 +66,18 @@ def test_missing_or_invalid_certificate_is_reported(tmp_path: Path) -> None:
         take_snapshot(tmp_path, ClientFiles(str(text), f"{tmp_path}/none", str(text)))
 
 
+def test_file_system_without_hard_links_is_refused_before_the_download(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse_link(*_paths: Path) -> None:
+        raise OSError(errno.EPERM, "Operation not permitted")
+
+    monkeypatch.setattr(os, "link", refuse_link)
+    with pytest.raises(Refused, match=r"hard link.*--out"):
+        take_snapshot(tmp_path, ClientFiles("a", "b", "c"))
+    assert list(tmp_path.iterdir()) == []
+
+
 def test_missing_directory_is_refused(tmp_path: Path) -> None:
     with pytest.raises(Refused, match="No such file"):
         take_snapshot(tmp_path / "none", ClientFiles("a", "b", "c"))
@@ -90,10 +106,16 @@ def test_truncated_or_modified_snapshot_fails_verification(
 
 def read_lines(answer: bytes) -> list[bytes]:
     stream = FakeStream(lambda request: answer)
-    return list(stream_post_lines(stream, "/x", b"{}", host="h", deadline_s=9.0, silence_s=9.0))
+    return list(stream_post_lines(stream, "/x", b"{}", host="h", silence_s=9.0))
 
 
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
+
+
+def test_response_that_takes_hours_is_read_to_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
+    clock_s = itertools.count(step=7200)
+    monkeypatch.setattr(concurrency, "now_s", lambda: next(clock_s))
+    assert read_lines(CHUNKED + b"3\r\nab\n\r\n0\r\n\r\n") == [b"ab"]
 
 
 def test_chunked_response_is_split_into_lines() -> None:

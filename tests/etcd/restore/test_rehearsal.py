@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from stressor.etcd.restore.database import DatabaseError, read_database
+from stressor.etcd.probes.database import DatabaseError, read_database
 from tests.support.etcd_cluster import running_etcds
 from tests.support.restore_cluster import CLUSTER_UID, find_etcd, put_key, put_namespace, save_snapshot
 from tests.support.sshd import free_port
@@ -132,3 +132,4 @@ def test_damaged_snapshot_fails_its_rehearsal(snapshot, version, tmp_path):
     with start_rehearsal(version, tmp_path, "--snapshot", str(tmp_path / "cut.db")) as rehearsal:
         result = json.load(rehearsal.stdout)
     assert (rehearsal.returncode, result["code"]) == (3, "snapshot-damaged")
+    assert result["next_command"].endswith("stressor etcd restore --snapshot FILE --rehearse")
