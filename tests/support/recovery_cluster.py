@@ -26,6 +26,7 @@ class RecoveryCluster:
     """The three members as recovery hosts. `thorough_s` is twice the normal budget, because all share this machine."""
 
     thorough_s = 2 * BUDGET_S
+    cluster_uid: str | None = None
 
     def __init__(self, etcds: EtcdCluster, folder: Path) -> None:
         self.etcds, self.folder = etcds, folder
@@ -53,7 +54,9 @@ class RecoveryCluster:
     def observe(self, thorough: bool) -> tuple[MemberFacts, ...]:
         """Run a real diagnosis, then fill in the unit (there is no systemd) and processes hidden by a container."""
         budget_s = self.thorough_s if thorough else QUICK_DIAGNOSIS_S
-        diagnoser = EtcdDiagnoser(lambda host, route: connect(host, route=route), budget_s=budget_s)
+        diagnoser = EtcdDiagnoser(
+            lambda host, route: connect(host, route=route), budget_s=budget_s, cluster_uid=self.cluster_uid
+        )
         members = diagnoser.collect_facts(self.hosts)
         self.observations.append(
             tuple(
@@ -70,7 +73,12 @@ class RecoveryCluster:
         return self.observations[-1]
 
     def recover(
-        self, tried: AttemptedLevels = frozenset(), *, yes: bool = False, no_snapshot: str = ""
+        self,
+        tried: AttemptedLevels = frozenset(),
+        *,
+        yes: bool = False,
+        no_snapshot: str = "",
+        set_aside: frozenset[str] = frozenset(),
     ) -> RecoveryResult:
         header = JournalHeader("r1", "prod", "recover", time.time(), 0.0, "me", "", (), "", os.getpid())
         began_s = time.monotonic()
@@ -80,5 +88,5 @@ class RecoveryCluster:
             return SimulatedRemote(self.sites[host.name])
 
         runner = SshStepRunner(self.hosts, reach, SCRIPT_PATH)
-        options = RecoveryOptions("prod", "r1", attempted=tried, yes=yes, no_snapshot=no_snapshot)
+        options = RecoveryOptions("prod", "r1", attempted=tried, yes=yes, no_snapshot=no_snapshot, set_aside=set_aside)
         return RecoveryExecutor(runner, journal, options, self.observe, 120.0).run()

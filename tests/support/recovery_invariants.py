@@ -31,7 +31,8 @@ def find_violations(
     if _is_split(facts) and plans:
         violations.append("it acts on a split")
     for plan in plans:
-        violations += [*_check_kills(facts, findings, plan), *_check_order(plan), *_check_data_safety(plan, options)]
+        violations += _check_kills(facts, findings, plan, options)
+        violations += [*_check_order(plan), *_check_data_safety(plan, options)]
         violations += _check_majority(facts, options, plan)
         violations += _check_replacement(facts, findings, plan) if plan.level is RecoveryLevel.REPLACE else []
     return violations
@@ -43,18 +44,25 @@ def _is_split(facts: Sequence[MemberFacts]) -> bool:
     return len(clusters) > 1 or any(not (item & other) for item in lists for other in lists)
 
 
-def _check_kills(facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], plan: RecoveryPlan) -> list[str]:
+def _check_kills(
+    facts: Sequence[MemberFacts], findings: Sequence[MemberFinding], plan: RecoveryPlan, options: RecoveryOptions
+) -> list[str]:
     violations = []
     for step in plan.steps:
         member = next((item for item in facts if item.host == step.host), None)
         finding = next((item for item in findings if item.host == step.host), None)
-        if step.action is StepAction.END and not (member and finding and _is_kill_proven(member, finding, step.argv)):
+        is_named = plan.level is RecoveryLevel.REPLACE and step.host in options.set_aside
+        if step.action is StepAction.ASIDE and member and member.data.needs_set_aside and not is_named:
+            violations.append(f"{step.host} is set aside without its name")
+        if step.action is not StepAction.END:
+            continue
+        if not (member and finding and _is_kill_proven(member, finding, step.argv, is_named=is_named)):
             violations.append(f"{plan.level} kills a process on {step.host} without proof")
     return violations
 
 
-def _is_kill_proven(member: MemberFacts, finding: MemberFinding, argv: Sequence[str]) -> bool:
-    """Verify by executable, socket, lock and start time, plus kernel evidence or three timeouts."""
+def _is_kill_proven(member: MemberFacts, finding: MemberFinding, argv: Sequence[str], *, is_named: bool) -> bool:
+    """Verify by executable, socket, lock and start time, plus kernel evidence, three timeouts or `--set-aside`."""
     pid, ticks, exe = argv[8:11]
     same = [item for item in member.processes or () if (str(item.pid), str(item.start_ticks)) == (pid, ticks)]
     listening = {
@@ -62,15 +70,16 @@ def _is_kill_proven(member: MemberFacts, finding: MemberFinding, argv: Sequence[
     }
     named = exe.removesuffix(" (deleted)").endswith(("/etcd", "/k3s"))
     is_same_process = bool(same) and same[0].exe == exe and named
+    is_identified = is_same_process and str(member.lock_owner) == pid and pid in listening
+    if argv[11] == "set-aside":
+        return is_identified and is_named and member.data.is_lost
     has_stuck_thread = any(item.state in "TtD" or "pipe_write" in item.wchan for item in member.threads or ())
     grows = {item.port: item.queued for item in member.listeners or ()}
     queue = any(item.queued > grows.get(item.port, item.queued) for item in member.queued_again or ())
     has_timeouts = sum(item.ok is None for item in member.linearizable) >= 3
     has_evidence = bool(finding.kill_evidence) or has_stuck_thread
     return (
-        is_same_process
-        and str(member.lock_owner) == pid
-        and pid in listening
+        is_identified
         and has_evidence
         and (has_stuck_thread or queue or (has_timeouts and WedgeEvidence.THREE_TIMEOUTS in finding.kill_evidence))
     )

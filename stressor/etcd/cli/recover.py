@@ -20,6 +20,7 @@ from stressor.etcd.cli.target import (
     host_options,
     parse_accepted_reason,
     resolve_etcd_target,
+    set_aside_option,
     transport_options,
 )
 from stressor.etcd.output import exit_with
@@ -39,6 +40,7 @@ SNAPSHOT_COMMAND = (sys.executable, "-m", "stressor", "etcd", "snapshot")
     help="Exclude this host or member (name, or hex or decimal id). Repeatable.",
 )
 @click.option("--yes", is_flag=True, help="Allow steps that change data: compact, defragment, replace a member.")
+@set_aside_option
 @click.option("--accept", metavar="snapshot=REASON", help="Replace a member without taking a snapshot first.")
 @click.option(
     "--majority-gone",
@@ -70,6 +72,7 @@ def recover(
     confirm: str | None,
     without: tuple[str, ...],
     yes: bool,
+    set_aside: tuple[str, ...],
     accept: str | None,
     majority_gone: bool,
     prove: bool,
@@ -129,12 +132,15 @@ def recover(
         no_snapshot=_parse_snapshot_waiver(accept, uses_playbooks=via == "ansible" or write_plan is not None),
         without=frozenset(without),
         yes=yes,
+        set_aside=frozenset(set_aside),
         prove=prove,
         confirmed_cluster=confirm or "",
         majority_gone=majority_gone,
     )
     state = get_state_dir(os.environ)
-    request = service.RecoveryRequest(target.hosts, options, state, budget, hold, prove, transport, write_plan)
+    request = service.RecoveryRequest(
+        target.hosts, options, state, budget, hold, prove, transport, write_plan, target.cluster_uid
+    )
     handler = service.show_recovery_plan if confirm is None else service.run_recovery
     exit_with(handler(request, output == "json"))
 

@@ -33,11 +33,15 @@ def check_next_steps(diagnosis: Diagnosis, facts: Sequence[MemberFacts], cluster
     elif diagnosis.next_code is NextStepCode.RESTORE:
         code = NextStepCode.RESTORE
 
+    # A member whose data differs is manual work, unless the planner can replace it.
+    replaced_hosts: tuple[str, ...] = ()
+    if diagnosis.is_corruption_replaceable and code is NextStepCode.RECOVER:
+        replaced_hosts = diagnosis.data.lost_hosts
     findings = []
     for finding in diagnosis.members:
-        is_refused = finding.next_code in _LEADS_TO_RECOVERY
+        is_refused = finding.next_code in _LEADS_TO_RECOVERY or finding.host in replaced_hosts
         findings.append(replace(finding, next_command=text, next_code=code) if is_refused else finding)
     diagnosis = replace(diagnosis, members=tuple(findings))
-    if diagnosis.next_code in _LEADS_TO_RECOVERY:
+    if diagnosis.next_code in _LEADS_TO_RECOVERY or replaced_hosts:
         return replace(diagnosis, next_command=text, next_code=code)
     return diagnosis

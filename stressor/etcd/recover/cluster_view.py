@@ -256,6 +256,9 @@ class ClusterView:
         broken = []
         for member in self.list_included():
             may_restart = member.facts.is_restart_safe and self.diagnosis.can_restart_help(member.host)
+            if member.facts.data.is_lost:
+                # A member that starts without data may form a new cluster.
+                continue
             if may_restart and (member.kill_target is not None or member.is_down):
                 broken.append(member)
         return tuple(broken)

@@ -2,6 +2,7 @@
 
 A kill needs a finding with wedge evidence, and a process verified as this member's etcd by its executable, listening
 socket, db lock and start time. A name alone proves nothing. The host script verifies it again just before the kill.
+For a member that has lost the cluster's data, the operator's `--set-aside` takes the place of the wedge evidence.
 """
 
 import re

@@ -194,6 +194,8 @@ class RecoveryOptions:
     """The hosts whose API servers a restore must stop; empty if they are not known."""
     is_abort_precaution: bool = False
     """True if `abort` is set although no run is known. Another operator's run is not in this machine's files."""
+    set_aside: frozenset[str] = frozenset()
+    """The hosts named by `--set-aside`. If their data is lost, their etcd may be stopped although it runs."""
 
     def with_attempted(self, levels: AttemptedLevels) -> "RecoveryOptions":
         """Return a copy in which `levels` are attempted too."""

@@ -14,10 +14,12 @@ from stressor.etcd.diagnose.diagnosis import SERVING_STATES
 from stressor.etcd.model import (
     CauseKind,
     ClusterState,
+    DataRemedy,
     Diagnosis,
     MemberFacts,
     MemberState,
     WedgeEvidence,
+    format_set_aside_args,
 )
 from stressor.etcd.recover import cluster_view, refusals, replace_member, steps
 from stressor.etcd.recover.cluster_view import (
@@ -43,8 +45,9 @@ _MAX_PREVIEW_DECISIONS = 8
 VERSION_UNSAFE = "version-unsafe-to-kill"
 MEMBER_UNREACHABLE = "member-unreachable"
 MAJORITY_UNREACHABLE = "majority-unreachable"
-_NEEDS_YES_CODES = frozenset({VERSION_UNSAFE, "quota-repair-needs-yes", "replacement-needs-yes"})
-MISSING_OPTION_CODES = _NEEDS_YES_CODES | {MEMBER_UNREACHABLE}
+_NEEDS_YES_CODES = frozenset({VERSION_UNSAFE, "quota-repair-needs-yes", replace_member.REPLACEMENT_NEEDS_YES})
+_REPLACEMENT_CODES = frozenset({replace_member.REPLACEMENT_NEEDS_YES, replace_member.SET_ASIDE_REQUIRED})
+MISSING_OPTION_CODES = _NEEDS_YES_CODES | _REPLACEMENT_CODES | {MEMBER_UNREACHABLE}
 """The refusals that one more option may lift."""
 
 Gate = Callable[[ClusterView], RecoveryDecision | None]
@@ -105,7 +108,13 @@ def _check_suggested_options(view: ClusterView, refusal: RecoveryRefusal) -> Rec
     decision: RecoveryDecision = refusal
     while isinstance(decision, RecoveryRefusal):
         unreachable = [member for member in _list_unreachable_voters(view) if member.host not in options.without]
-        if decision.code in _NEEDS_YES_CODES and not options.yes:
+        unnamed = frozenset(view.diagnosis.data.lost_hosts) - options.set_aside
+        if decision.code in _REPLACEMENT_CODES and unnamed:
+            # Also a host that needs no name now: a member in a crash loop may be running at the next command.
+            argv += [] if options.yes else ["--yes"]
+            argv += format_set_aside_args(unnamed)
+            options = replace(options, yes=True, set_aside=options.set_aside | unnamed)
+        elif decision.code in _NEEDS_YES_CODES and not options.yes:
             options = replace(options, yes=True)
             argv.append("--yes")
         elif decision.code == MEMBER_UNREACHABLE and unreachable and not _list_login_failures(unreachable):
@@ -198,9 +207,28 @@ def _refuse_inconsistent_cluster(view: ClusterView) -> RecoveryDecision | None:
         return _refuse_for_states(
             view, {MemberState.SPLIT}, "the members belong to different clusters", "cluster-split"
         )
-    if view.diagnosis.cluster is ClusterState.CORRUPT or MemberState.CORRUPT in states:
+    is_corrupt = view.diagnosis.cluster is ClusterState.CORRUPT or MemberState.CORRUPT in states
+    if is_corrupt and not view.diagnosis.is_corruption_replaceable:
         return _refuse_for_states(view, {MemberState.CORRUPT}, "the members' data differs", "data-inconsistent")
     return None
+
+
+def _refuse_invalid_set_aside(view: ClusterView) -> RecoveryDecision | None:
+    """Refuse a name in `--set-aside` whose data is not lost: the operator has another picture of the cluster."""
+    if any(level is not RecoveryLevel.ABORT for level, _ in view.options.attempted):
+        # This recovery may have repaired the member. Its name then has no effect.
+        return None
+    accepted = {member.host for member in view.members if member.facts.data.is_lost or member.facts.replacing}
+    invalid = sorted(view.options.set_aside - accepted)
+    if not invalid:
+        return None
+    reasons = tuple(f"--set-aside {host}: no host of that name is known to have lost its data" for host in invalid)
+    return RecoveryRefusal(reasons, "stressor diagnose", code="set-aside-not-lost")
+
+
+def _refuse_lost_data(view: ClusterView) -> RecoveryDecision | None:
+    """Refuse at once if a majority has lost its data: no wait or restart brings it back."""
+    return refusals.refuse_lost_data(view) if view.diagnosis.data.remedy is DataRemedy.RESTORE else None
 
 
 def _refuse_expired_certificates(view: ClusterView) -> RecoveryDecision | None:
@@ -382,9 +410,11 @@ GATES: tuple[Gate, ...] = (
     _refuse_expired_certificates,
     replace_member.resume_replacement,
     _check_healthy,
+    _refuse_invalid_set_aside,
     _plan_abort,
     _refuse_vendor_managed,
     _refuse_unstarted_voter,
+    _refuse_lost_data,
     _refuse_too_many_excluded,
     _plan_revival,
     _refuse_unsafe_version,

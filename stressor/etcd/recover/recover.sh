@@ -199,6 +199,8 @@ is_still_wedged() {
     case $1 in
         # Repeating this proof would take three full-length reads.
         silence) return 0 ;;
+        # Not a wedge: the operator has named a member without the cluster's data, and all others have just served.
+        set-aside) return 0 ;;
         queue)
             st_port=$(printf %04X "$3")
             grep -q ":$st_port [0-9A-F]*:0000 0A [0-9A-F]*:0*[1-9A-F]" /proc/net/tcp /proc/net/tcp6 2>/dev/null

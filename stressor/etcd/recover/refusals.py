@@ -6,7 +6,16 @@ from dataclasses import replace
 
 from stressor.etcd.diagnose import symptoms
 from stressor.etcd.diagnose.membership import describe_restart_risk
-from stressor.etcd.model import Cause, CauseKind, Distro, MemberState, NextStepCode, format_member_id
+from stressor.etcd.model import (
+    Cause,
+    CauseKind,
+    DataRemedy,
+    Distro,
+    MemberState,
+    NextStepCode,
+    format_member_id,
+    format_set_aside_args,
+)
 from stressor.etcd.recover import cluster_view, replace_member
 from stressor.etcd.recover.cluster_view import ClusterView
 from stressor.etcd.recover.distros import VENDOR_COMMANDS
@@ -19,7 +28,9 @@ _RECOVER = "stressor recover"
 RESTORE_REQUIRED = "restore-required"
 _DIAGNOSE = "stressor diagnose"
 _RESTORE = "stressor etcd restore"
-_NEEDS_NEW_MEMBER = frozenset({CauseKind.MEMBER_REMOVED, CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA})
+_NEEDS_NEW_MEMBER = frozenset(
+    {CauseKind.MEMBER_REMOVED, CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA, CauseKind.OTHER_DATA}
+)
 
 
 def choose_next_step(view: ClusterView) -> str:
@@ -110,9 +121,11 @@ def refuse_lost_majority(view: ClusterView, reasons: tuple[str, ...], code: str)
     remaining = [member for member in view.list_included() if not restore.is_lost(view, member)]
     unsafe = [member for member in remaining if not member.facts.is_restart_safe]
     next_step = choose_next_step(view)
-    if view.has_quorum:
+    # A quorum that needs the vote of a member without the data is no reason to keep the cluster as it is.
+    is_data_lost = view.diagnosis.data.remedy is DataRemedy.RESTORE
+    if view.has_quorum and not is_data_lost:
         reasons += ("the quorum holds: do not restore or reset etcd",)
-    elif len(viable) >= view.quorum_size:
+    elif len(viable) >= view.quorum_size and not is_data_lost:
         repair = f"{', '.join(viable)} can form a quorum: do not restore or reset etcd"
         reasons += (repair,) if is_requested else ()
     elif unsafe:
@@ -130,12 +143,35 @@ def refuse_lost_majority(view: ClusterView, reasons: tuple[str, ...], code: str)
         if any(member.facts.distro in VENDOR_COMMANDS for member in view.members):
             command = f"{_RECOVER} {flags}"
         else:
-            command = _RESTORE
+            command = shlex.join((*_RESTORE.split(), *format_set_aside_args(view.diagnosis.data.lost_hosts)))
             reason += f", and `{_RESTORE}` plans and checks it"
         reasons += (reason,)
-        if view.diagnosis.next_code is NextStepCode.RESTORE:
-            next_step = f"too few members have readable data. For the restore procedure: {command}"
+        if is_data_lost:
+            problem = "too few members have this cluster's data"
+            if view.diagnosis.voters is None and "--host" in options.target_args:
+                # The members that were not examined may have a quorum.
+                problem = f"if the cluster has no other members, {problem}"
+            next_step = f"{problem}. For the restore procedure: {command}"
     return RecoveryRefusal(reasons, next_step, cluster_view.build_manual_restart_steps(view), code=code)
+
+
+def refuse_lost_data(view: ClusterView) -> RecoveryRefusal:
+    """Refuse because too few voters have the cluster's data for a quorum."""
+    data = view.diagnosis.data
+    reasons = [
+        f"the cluster's data is lost on {', '.join(data.lost_hosts)}, "
+        f"and a quorum needs {view.quorum_size} of {view.voter_count} members",
+        *list_obstacles(view),
+    ]
+    for member in view.members:
+        if member.host == data.newest_host:
+            reasons.append(f"{member.host} has the newest readable data, at revision {member.facts.data.revision}")
+    refusal = refuse_lost_majority(view, tuple(reasons), "quorum-unattainable")
+    for cause in view.diagnosis.cause_details:
+        if cause.kind is CauseKind.DATA_DELETED:
+            # A restore would stop the process that has the only copy of that member's data.
+            return replace(refusal, next_command=cause.next_step)
+    return refusal
 
 
 def refuse_vendor_managed(view: ClusterView, distro: Distro) -> RecoveryRefusal:

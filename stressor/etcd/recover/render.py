@@ -8,6 +8,7 @@ import shlex
 from collections.abc import Iterator, Sequence
 
 from stressor.errors import ExitCode
+from stressor.etcd.model import format_set_aside_args
 from stressor.etcd.output import CLUSTER_COMMAND, WIDTH, wrap_line
 from stressor.etcd.recover.model import (
     Barrier,
@@ -54,6 +55,7 @@ def format_recovery_next_step(decision: RecoveryDecision, options: RecoveryOptio
     """Return the next command, with this invocation's options added."""
     extra_args = [arg for name in sorted(options.without) for arg in ("--without", name)]
     extra_args += ["--yes"] if options.yes else []
+    extra_args += format_set_aside_args(options.set_aside)
     extra_args += ["--prove"] if options.prove else []
     extra_args += ["--accept", f"snapshot={options.no_snapshot}"] if options.no_snapshot else []
 

@@ -1,4 +1,4 @@
-"""Plan R5b: replace a member whose raft log is damaged, while the others hold the quorum.
+"""Plan R5b: replace a member whose data is lost, while the others hold the quorum.
 
 The order is remove, move the data aside, add; otherwise a member that never starts would count for the quorum. The join
 flags are verified before the data is moved; without them, kubeadm's first node would start a new, empty cluster. An
@@ -16,6 +16,7 @@ from stressor.etcd.diagnose.membership import describe_restart_risk, match_membe
 from stressor.etcd.model import (
     CauseKind,
     ClientFiles,
+    DataKind,
     ListedMember,
     MemberFacts,
     MemberIdentity,
@@ -24,7 +25,13 @@ from stressor.etcd.model import (
     format_member_id,
 )
 from stressor.etcd.recover.cluster_view import ClusterView, MemberView, describe_safe_start_step
-from stressor.etcd.recover.kill_target import get_distro_layout, get_valid_unit
+from stressor.etcd.recover.kill_target import (
+    KillTarget,
+    get_distro_layout,
+    get_valid_unit,
+    match_program,
+    verify_kill_target,
+)
 from stressor.etcd.recover.model import (
     Barrier,
     ManualCommand,
@@ -147,6 +154,13 @@ JOIN_BYTES_PER_S = 10 * 2**20
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,200}")
 _URL = re.compile(r"https?://[A-Za-z0-9.:\[\]_-]{1,200}")
 _ALREADY_ATTEMPTED = "only one replacement is attempted per recovery. Check its result, then run the command again"
+REPLACEMENT_NEEDS_YES = "replacement-needs-yes"
+SET_ASIDE_REQUIRED = "set-aside-required"
+_DATA_PROBLEMS = {
+    DataKind.EMPTY: "it has no data",
+    DataKind.DAMAGED: "its data is damaged",
+    DataKind.OTHER_CLUSTER: "it has another cluster's data",
+}
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,11 +194,27 @@ def resume_replacement(view: ClusterView) -> RecoveryDecision | None:
 
 
 def replace_damaged_member(view: ClusterView) -> RecoveryDecision | None:
-    """Replace a member whose raft log is damaged, if the quorum holds."""
-    damaged_members = [member for member in view.list_included() if member.finding.state is MemberState.BAD_RAFT_LOG]
-    if not damaged_members or not view.has_quorum:
+    """Replace a member whose data is lost, if the quorum holds."""
+    lost_members = _list_lost_members(view)
+    if not lost_members or not view.has_quorum:
         return None
-    return _decide_replacement(view, damaged_members[0], "its raft log is damaged; it has to be replaced")
+    member = lost_members[0]
+    problem = "its raft log is damaged"
+    if member.finding.state is not MemberState.BAD_RAFT_LOG:
+        problem = _DATA_PROBLEMS[member.facts.data.kind]
+    return _decide_replacement(view, member, f"{problem}; it has to be replaced")
+
+
+def _list_lost_members(view: ClusterView) -> list[MemberView]:
+    """Return the members that only a replacement brings back."""
+    lost_members = []
+    for member in view.list_included():
+        # A member that was just added has no data yet, and a removed one has nothing to replace.
+        is_voter = member.host not in view.non_voters
+        has_joined = is_voter and CauseKind.UNSTARTED_VOTER not in view.get_blocker_kinds(member)
+        if member.finding.state is MemberState.BAD_RAFT_LOG or (has_joined and member.facts.data.is_lost):
+            lost_members.append(member)
+    return lost_members
 
 
 def _decide_replacement(view: ClusterView, member: MemberView, cause: str) -> RecoveryDecision:
@@ -195,7 +225,7 @@ def _decide_replacement(view: ClusterView, member: MemberView, cause: str) -> Re
         reason = f"{member.host} is not replaced: {describe_restart_risk(member.facts)}"
         return RecoveryRefusal((summary, reason), describe_safe_start_step(view, member), code="restart-unsafe")
     if not view.options.yes:
-        return RecoveryRefusal((summary,), "stressor recover --yes", code="replacement-needs-yes")
+        return RecoveryRefusal((summary,), "stressor recover --yes", code=REPLACEMENT_NEEDS_YES)
     if view.options.abort and not view.was_attempted(RecoveryLevel.ABORT):
         return plan_abort(view)
     if view.was_attempted(RecoveryLevel.REPLACE):
@@ -206,13 +236,41 @@ def _decide_replacement(view: ClusterView, member: MemberView, cause: str) -> Re
         return RecoveryRefusal(
             (summary, _ALREADY_ATTEMPTED), "stressor recover --yes", manual_steps, code="replacement-already-attempted"
         )
+    if refusal := _refuse_deleted_files(view, member, summary):
+        return refusal
     inputs = _gather_inputs(view, member)
     if isinstance(inputs, str):
         reasons = (summary, f"cannot be replaced automatically: {inputs}")
         next_step = f"replace the member on {member.host} manually (`stressor docs etcd-recovery`)"
         manual_steps = build_manual_replacement(view, member)
         return RecoveryRefusal(reasons, next_step, manual_steps, code="replacement-unsupported")
+    # Its data may be that of a cluster that was built on purpose (I7). Once the new member is added, nothing is moved.
+    needs_name = member.facts.data.needs_set_aside and not inputs.is_added
+    if needs_name and member.host not in view.options.set_aside:
+        reason = f"its etcd is stopped and its data renamed only with --set-aside {member.host}"
+        next_step = shlex.join(("stressor", "recover", "--set-aside", member.host))
+        return RecoveryRefusal((summary, reason), next_step, code=SET_ASIDE_REQUIRED)
     return _build_plan(view, member, inputs, summary)
+
+
+def _refuse_deleted_files(view: ClusterView, member: MemberView, summary: str) -> RecoveryRefusal | None:
+    """Refuse if another member serves from deleted files, or if the new member has no directory."""
+    for cause in view.diagnosis.cause_details:
+        if cause.kind is CauseKind.DATA_DELETED and member.host not in cause.hosts:
+            # That etcd is about to exit, so the quorum could end in the middle of the replacement.
+            return RecoveryRefusal((summary, cause.message), cause.next_step, code="data-dir-missing")
+    facts = member.facts
+    has_file_system = facts.storage is not None and facts.storage.free_bytes is not None
+    if facts.has_db is not False or has_file_system or find_start_config(facts) is None:
+        return None
+    # stressor does not create it: its disk may be unmounted, and its owner is unknown.
+    reason = f"its data directory {facts.data_dir} was not found"
+    command = shlex.join(("mkdir", "-m", "0700", facts.data_dir or "DATA_DIR"))
+    next_step = (
+        f"on {member.host}, mount etcd's disk. If the directory was deleted, run `{command}` "
+        "and give it to etcd's user. Then: stressor diagnose"
+    )
+    return RecoveryRefusal((summary, reason), next_step, code="data-dir-missing")
 
 
 def _gather_inputs(view: ClusterView, member: MemberView) -> ReplacementInputs | str:
@@ -220,6 +278,8 @@ def _gather_inputs(view: ClusterView, member: MemberView) -> ReplacementInputs |
     start_config, facts = find_start_config(member.facts), member.facts
     if start_config is None or facts.data_dir is None or not facts.data_dir.startswith("/"):
         return _explain_unknown_start_config(facts)
+    if facts.pod_data_dir is not None:
+        return f"its data directory is {facts.data_dir} on the host, but {facts.pod_data_dir} in the pod"
     others = [other for other in view.members if other is not member]
     unhealthy = _list_unhealthy_peers(view, member)
     if unhealthy:
@@ -319,8 +379,10 @@ def _build_plan(view: ClusterView, member: MemberView, inputs: ReplacementInputs
     hold_stage = RecoveryStage("arm the fail-safe timer that restarts the unit", (builder.hold_host(facts),))
     before = (hold_stage,) if inputs.is_added else _build_removal_stages(view, facts, inputs, hold_stage)
     notes = _build_notes(view, member, inputs)
+    # The causes name the alternatives: a disk to mount, or a cluster that was rebuilt on purpose.
+    reasons = (summary, *(cause.message for cause in view.diagnosis.get_restart_blockers(member.host)))
     return RecoveryPlan(
-        view.options.cluster, RecoveryLevel.REPLACE, (member.host,), (summary,), (*before, *join_stages), notes
+        view.options.cluster, RecoveryLevel.REPLACE, (member.host,), reasons, (*before, *join_stages), notes
     )
 
 
@@ -333,18 +395,56 @@ def _build_removal_stages(
     reads = tuple(builder.read_linearizable(other, other_files) for other, other_files in inputs.others)
     count, join_args = len(inputs.others) + 1, (facts, inputs.start_config, identity, inputs.initial_cluster)
     snapshot_steps = () if inputs.is_removed or view.options.no_snapshot else (builder.take_snapshot(),)
+    stop_stages: tuple[RecoveryStage, ...] = (RecoveryStage("stop its unit", (builder.halt_unit(facts),)),)
+    if facts.data.is_lost and facts.host in view.options.set_aside:
+        stop_stages = _build_set_aside_stages(builder, facts, inputs.start_config, reads)
     stages = (
         RecoveryStage("take a snapshot of a healthy member", snapshot_steps),
         RecoveryStage("check that its storage responds", (builder.probe_storage(facts),)),
         hold_stage,
         RecoveryStage("prepare the join configuration", (builder.prepare_join(*join_args),)),
-        RecoveryStage("stop its unit", (builder.halt_unit(facts),)),
+        *stop_stages,
         RecoveryStage("check that all other members serve without it", reads, Barrier.SERVING, PEERS_SERVING_S),
         RecoveryStage("remove it from the member list", (builder.remove_member(peer, files, identity, count),)),
         RecoveryStage("move its data aside", (builder.move_data_aside(*join_args),)),
         RecoveryStage("add the new member as a learner", (builder.add_learner(peer, files, identity),)),
     )
     return tuple(stage for stage in stages if stage.steps)
+
+
+def _build_set_aside_stages(
+    builder: ReplacementStepBuilder, facts: MemberFacts, start_config: StartConfig, reads: tuple[RecoveryStep, ...]
+) -> tuple[RecoveryStage, ...]:
+    """Return the stages that stop a member which may not exit by itself. `reads` query the other members."""
+    stages = [
+        # The snapshot may have taken minutes, so the diagnosis no longer shows that this member can be spared.
+        RecoveryStage("check that all other members serve", reads, Barrier.SERVING, PEERS_SERVING_S),
+        RecoveryStage("stop its unit", (builder.stop_unit(facts),)),
+    ]
+    target = verify_kill_target(facts)
+    if isinstance(target, KillTarget):
+        stages.append(RecoveryStage("kill its etcd", (builder.kill_lost_etcd(facts, target),)))
+    stages.append(RecoveryStage("check that its etcd has exited", (builder.halt_unit(facts),)))
+    server = match_program(facts.apiserver, "kube-apiserver")
+    if server is not None and start_config.kind == "pod":
+        # Its watch cache may hold objects and revisions of the other data.
+        stages.append(RecoveryStage("kill its API server", (builder.kill_api_server(facts, server),)))
+    return tuple(stages)
+
+
+def _warn_about_data(view: ClusterView, member: MemberView) -> list[str]:
+    """Return notes on writes that only this member has, and on API servers that may have cached its data."""
+    notes, data = [], member.facts.data
+    intact = [other.facts.data for other in view.members if not other.facts.data.is_lost]
+    peer_revision = max((other.revision or 0 for other in intact), default=0)
+    if data.kind is DataKind.DAMAGED and data.revision is not None and data.revision > peer_revision:
+        notes.append(
+            f"{member.host} may have newer data: it is at revision {data.revision}, and the other members at "
+            f"{peer_revision or 'unknown'}. Writes that only it has are lost to the cluster"
+        )
+    if data.needs_set_aside and not member.is_static_pod:
+        notes.append(f"afterwards, restart every API server that uses {member.host}: it may have cached other data")
+    return notes
 
 
 def _build_notes(view: ClusterView, member: MemberView, inputs: ReplacementInputs) -> tuple[str, ...]:
@@ -360,20 +460,41 @@ def _build_notes(view: ClusterView, member: MemberView, inputs: ReplacementInput
         f"the manifest change is permanent; the original is saved in {inputs.start_config.work_path}" if is_pod else ""
     )
     waits = "an API server left without etcd may delay the kubelet by 34 s" if is_pod else ""
-    return tuple(note for note in (risk, data_note, snapshot_note, manifest, waits) if note)
+    notes = (*_warn_about_data(view, member), risk, data_note, snapshot_note, manifest, waits)
+    return tuple(note for note in notes if note)
 
 
 def build_manual_replacement(view: ClusterView, member: MemberView) -> tuple[ManualCommand, ...]:
-    """Return the commands that replace a member manually. A removed member only has to join again."""
-    facts = member.facts
-    entry = match_members([other.facts for other in view.members]).get(member.host)
-    unit, data = facts.unit or "UNIT", (facts.data_dir or "DATA").rstrip("/")
-    steps = [ManualCommand(member.host, shlex.join(("systemctl", "stop", unit)))]
+    """Return the commands that replace `member`, and every other lost member, manually.
+
+    All removals come first, because etcd refuses an addition while a voter is down.
+    """
+    entries = match_members([other.facts for other in view.members])
+    others = [other for other in _list_lost_members(view) if other is not member and other.facts.is_restart_safe]
+    removals, additions = list[ManualCommand](), list[ManualCommand]()
+    for lost in (member, *others):
+        removals += _build_manual_removal(view, lost, entries.get(lost.host))
+        additions += _build_manual_addition(view, lost, entries.get(lost.host))
+    return (*removals, *additions)
+
+
+def _build_manual_removal(view: ClusterView, member: MemberView, entry: ListedMember | None) -> list[ManualCommand]:
+    steps = [ManualCommand(note, "") for note in _warn_about_data(view, member)]
+    steps.append(ManualCommand(member.host, shlex.join(("systemctl", "stop", member.facts.unit or "UNIT"))))
+    target = verify_kill_target(member.facts)
+    if member.is_static_pod and member.facts.data.is_lost and isinstance(target, KillTarget):
+        steps.append(ManualCommand(f"{member.host}, if this is still its etcd", f"kill {target.etcd.pid}"))
     if CauseKind.MEMBER_REMOVED not in view.get_blocker_kinds(member):
         where = "a healthy member" + ("" if entry else "; `etcdctl member list` shows the ID")
         member_id = format_member_id(entry.member_id) if entry else "ID"
         steps.append(ManualCommand(where, shlex.join(("etcdctl", "member", "remove", member_id))))
-    if facts.has_db is not False:
+    return steps
+
+
+def _build_manual_addition(view: ClusterView, member: MemberView, entry: ListedMember | None) -> list[ManualCommand]:
+    facts, steps = member.facts, []
+    unit, data = facts.unit or "UNIT", (facts.data_dir or "DATA").rstrip("/")
+    if facts.has_db is not False or facts.data.has_wal:
         where = f"{member.host}, once no etcd process runs there"
         steps.append(ManualCommand(where, _format_data_move(member, data, view.options.recovery_id)))
     steps += _build_join_steps(view, member, entry)
@@ -381,7 +502,7 @@ def build_manual_replacement(view: ClusterView, member: MemberView) -> tuple[Man
     if not member.has_embedded_runtime:
         where = "a healthy member, with the ID that `member add` printed"
         steps.append(ManualCommand(where, "etcdctl member promote NEW_ID"))
-    return tuple(steps)
+    return steps
 
 
 def _format_data_move(member: MemberView, data_dir: str, recovery_id: str) -> str:

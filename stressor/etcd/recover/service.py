@@ -14,6 +14,7 @@ from stressor.abort.factory import describe_origin, get_user_name
 from stressor.errors import ConfigError, ExitCode, JournalError
 from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
 from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+from stressor.etcd.diagnose.member_data import classify_members
 from stressor.etcd.model import MemberFacts
 from stressor.etcd.output import print_progress
 from stressor.etcd.recover.checkpoint import (
@@ -75,7 +76,7 @@ class RecoveryRequest:
     """The inputs of one `stressor recover` invocation.
 
     `state` is the state directory. `budget_s` excludes the monitoring, which lasts `hold_s`. `transport` replaces SSH.
-    `plan_path` is the file for `--write-plan`.
+    `plan_path` is the file for `--write-plan`. `cluster_uid` identifies the data that the members should have.
     """
 
     hosts: tuple[Host, ...]
@@ -86,6 +87,7 @@ class RecoveryRequest:
     prove: bool = False
     transport: RecoveryTransport | None = None
     plan_path: str | None = None
+    cluster_uid: str | None = None
 
     @property
     def folder(self) -> Path:
@@ -99,8 +101,8 @@ class RecoveryRequest:
     def collect_facts(self, thorough: bool) -> tuple[MemberFacts, ...]:
         """Collect facts from all members, within QUICK_DIAGNOSIS_S unless `thorough`."""
         if self.transport is not None:
-            return self.transport.collect_facts(self.hosts)
-        full = create_diagnoser(self.prove)
+            return classify_members(self.transport.collect_facts(self.hosts), self.cluster_uid)
+        full = create_diagnoser(self.prove, self.cluster_uid)
         selected = full if thorough else replace(full, prove=False, budget_s=QUICK_DIAGNOSIS_S)
         return selected.collect_facts(self.hosts)
 

@@ -103,10 +103,19 @@ class StepBuilder:
         ignores_sigterm = WedgeEvidence.STOPPED in evidence or WedgeEvidence.PIPE_WRITE in evidence
         grace_s = STUCK_TERM_S if ignores_sigterm else TERM_S
         shim = _get_verified_shim(facts) if with_shim else None
+        return self._build_end_step(facts, target, grace_s, _EVIDENCE_ARGS[evidence[0]], shim)
+
+    def kill_lost_etcd(self, facts: MemberFacts, target: KillTarget) -> RecoveryStep:
+        """Kill a verified etcd that runs without the cluster's data. Only for a host named by `--set-aside`."""
+        return self._build_end_step(facts, target, TERM_S, "set-aside", None)
+
+    def _build_end_step(
+        self, facts: MemberFacts, target: KillTarget, grace_s: float, reason: str, shim: ProcessInfo | None
+    ) -> RecoveryStep:
         args = (
             *(f"{grace_s:.0f}", str(target.ports[0]), str(target.ports[1]), target.db),
             *_format_process_args(target.etcd),
-            _EVIDENCE_ARGS[evidence[0]],
+            reason,
             *(() if shim is None else _format_process_args(shim)),
         )
         return self._build_step(facts, StepAction.END, args, "done ended", TERM_S + 25.0)

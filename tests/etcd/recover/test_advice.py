@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from stressor.etcd.diagnose.next_step import add_restore_condition
 from stressor.etcd.diagnose.render import format_diagnosis_next_step, render_diagnosis_text
 from stressor.etcd.model import (
     Alarm,
@@ -188,8 +189,9 @@ def test_other_members_are_restarted_beside_one_with_the_flag():
 @pytest.mark.parametrize("make_damaged", [with_bad_wal, etcd_clusters.damaged])
 def test_damaged_majority_is_restored_and_not_replaced(make_damaged):
     facts = (leaderless("n1"), make_damaged("n2"), make_damaged("n3"))
-    assert advise(*facts).next_command.endswith(RESTORE)
-    assert decide(*facts)[-1].next_command.endswith(RESTORE)
+    command = f"{RESTORE} --set-aside n2 --set-aside n3"
+    assert advise(*facts).next_command.endswith(command)
+    assert decide(*facts)[0].next_command.endswith(command)
 
 
 def test_i11_no_restore_is_advised_while_a_member_may_return():
@@ -199,7 +201,9 @@ def test_i11_no_restore_is_advised_while_a_member_may_return():
 
 
 def test_i11_no_restore_is_advised_for_one_host_of_an_unknown_cluster():
-    diagnosis = advise(with_bad_wal("n2"))
+    (refusal,) = decide(with_bad_wal("n2"), target_args=("--host", "n2"))
+    assert refusal.next_command.startswith("if the cluster has no other members")
+    diagnosis = add_restore_condition(etcd_clusters.diagnose_facts(with_bad_wal("n2")))
     assert diagnosis.next_code is NextStepCode.MANUAL
     assert "If the cluster has no other members" in diagnosis.next_command
 

@@ -198,8 +198,9 @@ def test_damaged_log_that_yes_would_not_repair_gets_manual_steps_at_once() -> No
     assert refusal == replace(etcd_clusters.decide(*facts, yes=True)[-1], code="replacement-needs-yes")
     assert isinstance(refusal, RecoveryRefusal)
     assert "--yes" not in refusal.next_command
-    assert [item.command for item in refusal.manual_steps][:3] == [
+    assert [item.command for item in refusal.manual_steps][:4] == [
         "systemctl stop kubelet.service",
+        "kill 812",
         "etcdctl member remove b",
         "mv /var/lib/etcd/member /var/lib/etcd/member.stressor-r1",
     ]

@@ -32,7 +32,10 @@ def get_commands(refusal):
 def test_a_member_that_would_fail_again_is_neither_restarted_nor_waited_for(cause, unit_state):
     dead = etcd_clusters.down("n3", unit_state=unit_state, **START_FAILURES[cause])
     (refusal,) = etcd_clusters.decide(etcd_clusters.healthy("n1"), etcd_clusters.healthy("n2"), dead)
-    assert "n3 is not restarted: a restart cannot help" in refusal.reasons
+    if cause in ("empty data directory", "damaged data"):
+        assert refusal.reasons[0].endswith("it has to be replaced")
+    else:
+        assert "n3 is not restarted: a restart cannot help" in refusal.reasons
     assert "n3" in refusal.next_command
     assert "stressor recover" not in refusal.next_command
 

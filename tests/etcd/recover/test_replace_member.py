@@ -92,7 +92,7 @@ def test_replacement_needs_yes() -> None:
         etcd_clusters.with_certificate("n1"), make_damaged(), etcd_clusters.with_certificate("n3"), yes=False
     )
     assert isinstance(refusal, RecoveryRefusal)
-    assert refusal.next_command == "stressor recover --yes"
+    assert refusal.next_command == "stressor recover --yes --set-aside n2"
     assert refusal.code == "replacement-needs-yes"
 
 
@@ -155,7 +155,7 @@ def make_peers(*rows: ListedMember) -> tuple[MemberFacts, MemberFacts]:
     [
         ((*MEMBER_LIST, ListedMember("44", "n4", ("https://10.0.0.4:2380",))), "2 entries of the member list"),
         ((MEMBER_LIST[0], replace(MEMBER_LIST[1], is_learner=True), MEMBER_LIST[2]), "1 entries of the member list"),
-        ((replace(MEMBER_LIST[0], is_learner=True), *MEMBER_LIST[1:]), "the member list has a learner"),
+        ((replace(MEMBER_LIST[0], is_learner=True), *MEMBER_LIST[1:]), "a quorum needs 2 of 2 members"),
         ((MEMBER_LIST[0], replace(MEMBER_LIST[1], name="n2 --x"), MEMBER_LIST[2]), "unsupported characters"),
         ((MEMBER_LIST[0], replace(MEMBER_LIST[1], name=""), MEMBER_LIST[2]), "unsupported characters"),
         (

@@ -1,4 +1,4 @@
-"""Replacement of a real etcd member with a damaged raft log.
+"""Replacement of a real etcd member with a damaged raft log, or whose data was deleted.
 
 It was the cluster's first member, so starting it without data and with its original flags would form a second cluster.
 """
@@ -27,6 +27,7 @@ from tests.support.etcd_cluster import EtcdCluster, EtcdMember, find_etcd_binary
 from tests.support.etcd_loads import transfer_leadership
 from tests.support.recovery_cluster import RecoveryCluster
 from tests.support.recovery_host import SimulatedRemote, wait_until
+from tests.support.restore_cluster import CLUSTER_UID, put_namespace
 from tests.support.sshd import is_alive
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(170)]
@@ -89,6 +90,14 @@ class ReplacementCluster(RecoveryCluster):
                 break
         assert "tocommit" in self.damaged_member.log.read_text()
 
+    def wipe(self, deleted: Path) -> int:
+        """Delete the data under the running member, start it again as a cluster of one, and return its pid."""
+        shutil.rmtree(deleted)
+        self._stop(self.damaged_member)
+        pid = self.start()
+        wait_until(lambda: any(self.damaged_member.data.glob("member/wal/*.wal")))
+        return pid
+
     def _roll_back_data(self, pid: int | None) -> int:
         """Restore an older copy of the data, start the member and return its pid."""
         old = Path(tempfile.mkdtemp(dir=self.etcds.folder))
@@ -139,3 +148,24 @@ def test_damaged_member_is_replaced_and_its_data_is_kept(cluster: ReplacementClu
     assert values[0] == values[1] == values[2]
     (aside,) = data.glob("member.stressor-*")
     assert list(aside.glob("wal/*.wal"))
+
+
+def test_wiped_member_that_runs_alone_is_replaced_only_by_name(cluster: ReplacementCluster) -> None:
+    etcds, data = cluster.etcds, cluster.damaged_member.data
+    put_namespace(etcds)
+    cluster.cluster_uid = CLUSTER_UID
+    transfer_leadership(etcds, Random(1), spared="n2")
+    pid = cluster.wipe(data / "member" if cluster.distro is Distro.KUBEADM else data)
+
+    refused = cluster.recover(yes=True, no_snapshot="a test has one")
+    assert getattr(refused.decision, "code", "") == "set-aside-required", refused.decision
+    assert is_alive(pid)
+
+    result = cluster.recover(yes=True, no_snapshot="a test has one", set_aside=frozenset({"n2"}))
+    assert [step for applied in result.plan_results for step in applied.step_results if step.state != "done"] == []
+    assert isinstance(result.decision, NoActionNeeded), result.decision
+    assert not is_alive(pid)
+    assert find_replacement_problems(result.before, result.facts) == ()
+    values = read_acknowledged_key(etcds)
+    assert values[0] == values[1] == values[2]
+    assert list(data.glob("member.stressor-*/wal/*.wal"))
