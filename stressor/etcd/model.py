@@ -256,6 +256,83 @@ RESET_FLAG_REMEDY = (
 )
 
 
+@dataclass(frozen=True, slots=True)
+class DatabaseSummary:
+    """What an etcd database says about itself.
+
+    `revision` is that of its newest key, and 0 without keys. `version` is etcd's cluster version, or empty.
+    `cluster_uid` is the UID of the namespace kube-system. `lacks_namespace` is True only if every key was read.
+    """
+
+    revision: int
+    version: str = ""
+    members: tuple[ListedMember, ...] = ()
+    cluster_uid: str | None = None
+    lacks_namespace: bool = False
+    alarms: frozenset[Alarm] = frozenset()
+
+
+class DataKind(StrEnum):
+    """What a member holds. UNKNOWN may be the newest data, so it never counts as lost (I11)."""
+
+    THIS_CLUSTER = "this_cluster"
+    EMPTY = "empty"
+    DAMAGED = "damaged"
+    OTHER_CLUSTER = "other_cluster"
+    UNKNOWN = "unknown"
+
+
+@wire.names()
+@dataclass(frozen=True, slots=True)
+class MemberData:
+    """A member's data. The probes read it, and `classify_members` sets `kind` and the last two fields.
+
+    `revision` is 0 without keys, and None if unread. `cluster_uid` is that of kube-system.
+    """
+
+    kind: DataKind = DataKind.UNKNOWN
+    revision: int | None = None
+    cluster_uid: str | None = None
+    lacks_namespace: bool = False
+    has_wal: bool | None = None
+    is_db_damaged: bool = False
+    needs_set_aside: bool = False
+    is_origin_checked: bool = False
+    """True if `cluster_uid` was compared with the known cluster's, and not only with the other members'."""
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether the member is proven unable to serve this cluster's data."""
+        return self.kind in (DataKind.EMPTY, DataKind.DAMAGED, DataKind.OTHER_CLUSTER)
+
+
+class DataRemedy(StrEnum):
+    """What lost data calls for."""
+
+    NONE = "none"
+    REPLACE = "replace"
+    RESTORE = "restore"
+
+
+@dataclass(frozen=True, slots=True)
+class DataDecision:
+    """The remedy for lost data. The operator must name `set_aside_hosts` with --set-aside."""
+
+    remedy: DataRemedy = DataRemedy.NONE
+    lost_hosts: tuple[str, ...] = ()
+    set_aside_hosts: tuple[str, ...] = ()
+    newest_host: str | None = None
+    is_majority_intact: bool = False
+
+
+def format_set_aside_args(hosts: Iterable[str]) -> tuple[str, ...]:
+    """Return `--set-aside HOST` once for each host, sorted by name."""
+    args: list[str] = []
+    for host in sorted(set(hosts)):
+        args += ["--set-aside", host]
+    return tuple(args)
+
+
 @wire.names(
     optional=[
         "has_db",
@@ -272,6 +349,8 @@ RESET_FLAG_REMEDY = (
         "api_etcd_urls",
         "other_etcd_ports",
         "is_scan_missing",
+        "data",
+        "pod_data_dir",
     ]
 )
 @dataclass(frozen=True, slots=True)
@@ -369,6 +448,9 @@ class MemberFacts:
     """The client ports of the host's other etcd clusters, if `api_etcd_urls` identified the member."""
     is_scan_missing: bool = False
     """True if the login worked, but the host's processes could not be scanned."""
+    data: MemberData = MemberData()
+    pod_data_dir: str | None = None
+    """etcd's `--data-dir`, if the manifest mounts the host's `data_dir` at this other path."""
 
     @property
     def is_restart_safe(self) -> bool:
@@ -441,6 +523,7 @@ class MemberState(StrEnum):
     NOSPACE = "no space: quota reached"
     CORRUPT = "corrupt"
     BAD_RAFT_LOG = "bad raft log"
+    OTHER_DATA = "runs without this cluster's data"
     CERTIFICATE_EXPIRED = "certificate expired"
     CLOCK_SKEW = "clock skew"
     SPLIT = "split"
@@ -508,6 +591,8 @@ class CauseKind(StrEnum):
     DUPLICATE_MEMBER_ID = "duplicate_member_id"
     MEMBER_LIST_MISMATCH = "member_list_mismatch"
     EMPTY_DATA_DIR = "empty_data_dir"
+    OTHER_DATA = "other_data"
+    DATA_DELETED = "data_deleted"
     DB_LOCKED = "db_locked"
     DISK_FULL = "disk_full"
     DAMAGED_DATA = "damaged_data"
@@ -590,6 +675,16 @@ class Diagnosis:
     cause_details: tuple[Cause, ...] = ()
     pause_checks: tuple[PauseCheck, ...] = ()
     next_code: NextStepCode = NextStepCode.MANUAL
+    data: DataDecision = DataDecision()
+
+    @property
+    def is_corruption_replaceable(self) -> bool:
+        """Whether only lost members differ from a majority's data. A CORRUPT alarm always needs the operator."""
+        has_alarm = any(cause.kind is CauseKind.CORRUPT_ALARM for cause in self.cause_details)
+        if self.cluster is not ClusterState.CORRUPT or self.data.remedy is not DataRemedy.REPLACE or has_alarm:
+            return False
+        corrupt_hosts = {finding.host for finding in self.members if finding.state is MemberState.CORRUPT}
+        return corrupt_hosts <= set(self.data.lost_hosts)
 
     def get_restart_blockers(self, host: str) -> tuple[Cause, ...]:
         """Return the faults that make a start or restart of the member on `host` useless or harmful."""

@@ -12,7 +12,7 @@ from stressor.etcd.model import Coverage
 
 SCHEMA_VERSION = 1
 WIDTH = 80
-CLUSTER_COMMAND = re.compile(r"\bstressor (abort|diagnose|recover|etcd restore)\b")
+CLUSTER_COMMAND = re.compile(r"\bstressor (abort|diagnose|recover|etcd restore|etcd snapshot)\b")
 """The commands in a next step that take `--cluster`. `stressor docs` and `stressor preflight` reject it."""
 
 

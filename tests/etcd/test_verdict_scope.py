@@ -95,9 +95,10 @@ def test_i12_fully_checked_cluster_names_its_hosts_and_has_no_warning(examine):
 
 def test_i12_healthy_names_what_was_not_checked(examine):
     output = examine(make_cluster(WITH_LEARNER, hashes=(), log_tail=None, clock_offset_s=None))
-    assert output["scope"][1:4] == [
+    assert output["scope"][1:5] == [
         "members that were not examined: ff",
         "hashes not compared for n2: differing data would go unnoticed",
+        "the data's origin was not checked: a rebuilt cluster would go unnoticed",
         "not read on n2: log, clock",
     ]
     assert all(line in output["text"] for line in output["scope"])
@@ -119,7 +120,7 @@ def test_i12_healthy_omits_no_observed_failure(examine):
 
 def test_i12_one_healthy_host_of_three_is_not_a_healthy_cluster():
     output = json.loads(render_status_json(etcd_clusters.diagnose_facts(HEALTHY[0]), HEALTHY[:1], None))
-    assert (output["exit_code"], output["scope"]) == (6, ["etcd on n1", "members that were not examined: 16, 21"])
+    assert (output["exit_code"], output["scope"][:2]) == (6, ["etcd on n1", "members that were not examined: 16, 21"])
 
 
 @pytest.mark.parametrize(("members", "text"), [(MEMBER_LIST, "member is"), (WITH_LEARNER, "member except ff")])

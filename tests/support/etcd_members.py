@@ -3,6 +3,7 @@
 from dataclasses import replace
 from typing import Any
 
+from stressor.etcd.diagnose.member_data import classify_members
 from stressor.etcd.model import (
     DeviceCounters,
     Gateway,
@@ -79,7 +80,9 @@ def make_member(host: str = "n2", **changes: Any) -> MemberFacts:
     if "threads" in changes:
         # The rescan shows the same threads unless a test overrides it.
         changes.setdefault("threads_again", changes["threads"])
-    return replace(defaults, **changes)
+    member = replace(defaults, **changes)
+    # As the collector does. A test that passes `data` sets its kind, or classifies the whole cluster.
+    return member if "data" in changes else classify_members((member,), None)[0]
 
 
 def make_unresponsive_member(host: str = "n2", **changes: Any) -> MemberFacts:

@@ -10,6 +10,8 @@ from pathlib import Path
 
 from stressor.errors import ConfigError
 from stressor.etcd.cli.ansible_routes import write_route_inventory
+from stressor.etcd.cli.target import find_cluster_uid
+from stressor.etcd.diagnose.member_data import classify_members
 from stressor.etcd.model import MemberFacts
 from stressor.etcd.recover.ansible import AnsibleTransport, build_playbook_command, parse_playbook_members
 from stressor.playbooks import RUNNER_PROGRAM, PlaybookRunner, find_ansible, read_playbook_results
@@ -34,5 +36,6 @@ def read_playbook_command(query: str, answers: str) -> str:
 def collect_playbook_facts(inventory: str | None, answers: str | None) -> tuple[MemberFacts, ...]:
     """Read member facts from a playbook's answers file. Without `answers`, run the playbook. Raises ConfigError."""
     if answers is None:
-        return create_ansible_transport(inventory).collect_facts()
-    return read_playbook_results(answers, lambda text: parse_playbook_members(text, {}))
+        facts = create_ansible_transport(inventory).collect_facts()
+        return classify_members(facts, find_cluster_uid(inventory))
+    return classify_members(read_playbook_results(answers, lambda text: parse_playbook_members(text, {})), None)

@@ -66,6 +66,7 @@ def diagnose(
     # Imported late to keep --help fast. A diagnosis over SSH does not load the Ansible code.
     from stressor.etcd.diagnose import render
     from stressor.etcd.diagnose.diagnosis import diagnose_cluster
+    from stressor.etcd.diagnose.next_step import add_restore_condition
     from stressor.etcd.recover.advice import check_next_steps
 
     start_s = time.monotonic()
@@ -78,14 +79,18 @@ def diagnose(
         cluster, facts = None, collect_playbook_facts(inventory, answers)
     else:
         inventory = get_named_inventory(inventory)
-        cluster, hosts = resolve_diagnosis_target(cluster, ssh_options, data_dir, inventory)
+        lifeline, hosts = resolve_diagnosis_target(cluster, ssh_options, data_dir, inventory)
+        cluster, cluster_uid = (None, None) if lifeline is None else (lifeline.cluster, lifeline.cluster_uid)
         scope = f"{len(hosts)} host{'s' if len(hosts) > 1 else ''} over SSH"
         print_progress(f"DIAGNOSE  {cluster or '(--host)'}  {scope}"[:WIDTH])
         print_progress(f"          read-only, up to {60 if prove else 20} s, API not used")
         from stressor.etcd.diagnose.collector import create_diagnoser
 
-        facts = create_diagnoser(prove).collect_facts(hosts)
+        facts = create_diagnoser(prove, cluster_uid).collect_facts(hosts)
     diagnosis = diagnose_cluster(facts, now_unix_s=time.time())
+    # --host, or a playbook's --limit, may have left members out.
+    if ssh_options.hosts or answers is not None:
+        diagnosis = add_restore_condition(diagnosis)
     # `recover` sees all members, so the hosts of --host do not show what it would do.
     if not ssh_options.hosts:
         diagnosis = check_next_steps(diagnosis, facts, cluster)

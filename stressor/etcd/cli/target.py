@@ -28,6 +28,12 @@ cluster_option = click.option("--cluster", help="Cluster name. Required only if 
 confirm_option = click.option(
     "--confirm", metavar="CLUSTER", help="Apply the plan to this cluster. Without it, the plan is only shown."
 )
+set_aside_option = click.option(
+    "--set-aside",
+    multiple=True,
+    metavar="HOST",
+    help="Stop the member on this host, which has lost the cluster's data, and rename its data. Repeat for each host.",
+)
 inventory_option = click.option(
     "--inventory", envvar="STRESSOR_INVENTORY", help="Use the hosts of this inventory. Needs no lifeline file."
 )
@@ -94,11 +100,11 @@ def resolve_etcd_target(cluster: str | None, ssh_options: SshOptions, inventory:
 
 def resolve_diagnosis_target(
     cluster: str | None, ssh_options: SshOptions, data_dir: str | None, inventory: str | None = None
-) -> tuple[str | None, tuple[Host, ...]]:
-    """Return the cluster's name and the hosts to diagnose. Raises ConfigError.
+) -> tuple[Lifeline | None, tuple[Host, ...]]:
+    """Return the cluster and the hosts to diagnose. Raises ConfigError.
 
     `--host` may also name hosts of the lifeline file. If that has none of them, they are connected to directly, and
-    the cluster's name is None.
+    the cluster is None.
     """
     names = set(ssh_options.hosts)
     if data_dir is not None or _has_login_options(ssh_options):
@@ -114,14 +120,23 @@ def resolve_diagnosis_target(
         return None, _build_hosts(ssh_options)
     lifeline = selection.lifeline
     if not names:
-        return lifeline.cluster, require_etcd_hosts(lifeline)
+        return lifeline, require_etcd_hosts(lifeline)
     hosts = tuple(host for host in lifeline.hosts if names & _list_names(host))
     missing = names.difference(*map(_list_names, hosts))
     if not missing:
-        return lifeline.cluster, hosts
+        return lifeline, hosts
     if (hosts and selection.inventory is None) or cluster is not None:
         raise ConfigError((f"cluster {lifeline.cluster} has no host {', '.join(sorted(missing))}",))
     return None, _build_hosts(ssh_options)
+
+
+def find_cluster_uid(inventory: str | None) -> str | None:
+    """Return the UID that the inventory, or its cluster's lifeline file, has for kube-system."""
+    try:
+        return select_cluster(None, None, inventory, "diagnose").lifeline.cluster_uid
+    except ConfigError:
+        # Ansible also runs inventories that stressor rejects. The verdict's scope then names the missing check.
+        return None
 
 
 def require_etcd_hosts(lifeline: Lifeline) -> tuple[Host, ...]:
@@ -152,7 +167,9 @@ def _select_etcd_cluster(cluster: str | None, inventory: str | None, command: st
         print_progress(f"WARNING   lifeline file {warning}")
     if selection.inventory is not None:
         # Only the stored hosts: a member with a stored and a new address must not count twice towards the quorum.
-        return replace(selection, lifeline=read_lifeline(selection.path))
+        stored = read_lifeline(selection.path)
+        cluster_uid = selection.lifeline.cluster_uid or selection.inventory.lifeline.cluster_uid
+        return replace(selection, lifeline=replace(stored, cluster_uid=cluster_uid))
     if cluster is None:
         _compare_with_inventory(selection.lifeline, command)
     return selection

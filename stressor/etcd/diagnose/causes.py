@@ -8,19 +8,23 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.etcd.diagnose import log, symptoms
+from stressor.etcd.diagnose.member_data import describe_damage, has_repeated_bus_errors
 from stressor.etcd.diagnose.membership import (
     HostPair,
     find_list_mismatches,
+    get_current_member_ids,
     get_voter_ids,
     is_split,
+    is_unlisted,
     match_members,
 )
-from stressor.etcd.diagnose.rules import describe_lock_owner, format_utc_time
+from stressor.etcd.diagnose.rules import describe_lock_owner, describe_other_data, format_utc_time
 from stressor.etcd.model import (
     RESET_FLAG_REMEDY,
     Alarm,
     Cause,
     CauseKind,
+    DataKind,
     ListedMember,
     MemberFacts,
     MemberState,
@@ -28,20 +32,14 @@ from stressor.etcd.model import (
     format_member_id,
 )
 
-MIN_FREE_BYTES = 128 * 2**20
-"""etcd preallocates two WAL segments of 64 MB each."""
 CRASH_LOOP_RESTARTS = 3
 """Reboots and upgrades also count as restarts, so one or two are not significant."""
-
-_REPEATED_BUS_ERRORS = 2
-"""Counted in the log. The restart count covers the member's whole life, whatever the reasons were."""
 
 _REPLACE_MEMBER = "replace the member on {host} (`stressor docs etcd-recovery`); a restart does not help"
 _AFTER_QUORUM = "once the quorum is back, "
 """etcd changes its member list only with a quorum. Without one, the request times out."""
 _FATAL_LOG_CAUSES = (
     (log.WRONG_CLUSTER, CauseKind.CANNOT_JOIN, "etcd cannot join the cluster"),
-    (log.DAMAGED_DATA, CauseKind.DAMAGED_DATA, "etcd cannot read its data"),
     (log.BAD_CONFIGURATION, CauseKind.BAD_CONFIGURATION, "etcd rejects its configuration"),
 )
 
@@ -176,19 +174,11 @@ def _find_membership_cause(
     host, member_id = member.host, member.reported_id
     if symptoms.has_linearizable_read(member) and host in matches:
         return None
-    # Only a member with a quorum behind it is known to have the current list.
-    current = symptoms.get_member_list(peer for peer in facts if symptoms.has_linearizable_read(peer))
-    current = None if is_split(facts) else current
-    listed_ids = {entry.member_id for entry in current or ()}
-    if current and member.replacing and member.replacing.member_id not in listed_ids:
+    listed_ids = get_current_member_ids(facts)
+    if listed_ids and member.replacing and member.replacing.member_id not in listed_ids:
         message = f"{host}: the replacement of its member was interrupted"
         step = "stressor recover --yes"
         return Cause(CauseKind.REPLACEMENT_INTERRUPTED, message, (host,), member_id, step)
-    if member_id is not None:
-        is_unlisted = member_id not in listed_ids
-    else:
-        other_ids = {entry.member_id for name, entry in matches.items() if name != host}
-        is_unlisted = symptoms.is_running(member) is not None and listed_ids <= other_ids
     condition = "" if any(map(symptoms.has_linearizable_read, facts)) else _AFTER_QUORUM
     step = (
         f"no restart brings {host} back: {condition}move its data directory aside and join it as a new "
@@ -196,7 +186,7 @@ def _find_membership_cause(
     )
     if log.find_line(member, log.REMOVED):
         message = f"{host} was removed from the cluster, according to its log"
-    elif current and is_unlisted:
+    elif is_unlisted(member, facts):
         message = f"{host} is not in the member list: it was removed, or never joined"
     else:
         return None
@@ -204,42 +194,59 @@ def _find_membership_cause(
 
 
 def _find_start_failure(member: MemberFacts, state: MemberState, has_quorum: bool) -> Cause | None:
-    """Report why a member that does not serve would fail again after a restart."""
+    """Report why a member would fail after a restart."""
     host = member.host
-    replacement = ("" if has_quorum else _AFTER_QUORUM) + _REPLACE_MEMBER.format(host=host)
     if state is MemberState.BLOCKED:
         message = f"{host} is blocked: {describe_lock_owner(member)}"
         step = f"on {host}, see what `ps -fp {member.lock_owner}` is and stop it; etcd then starts"
         return Cause(CauseKind.DB_LOCKED, message, (host,), None, step, member.lock_owner)
+    # etcd keeps serving from the open file, which may be the only copy of the newest data.
+    if member.status and member.has_db is False and (member.data_dir or "").startswith("/"):
+        message = f"{host} still serves, but its db in {member.data_dir} was deleted. etcd will exit soon"
+        return Cause(CauseKind.DATA_DELETED, message, (host,), None, "stressor etcd snapshot, then: stressor diagnose")
+    # These two states already name the damage.
+    is_described = member.data.kind is DataKind.DAMAGED and state in (MemberState.BAD_RAFT_LOG, MemberState.CORRUPT)
+    # Before the log: a wiped member also logs that it cannot join, although its flags are right.
+    if member.data.is_lost and not is_described:
+        return _describe_lost_data(member, has_quorum)
     if state is not MemberState.DOWN:
         return None
-    if member.has_db is False:
-        message = f"{host}: the data directory {member.data_dir} is empty or missing"
-        alternative = "join it as a new member"
-        if not has_quorum:
-            alternative = f"{_AFTER_QUORUM}{alternative}. If a majority has lost its data, restore etcd"
-        step = (
-            f"do not just start {host}: it may form a new cluster. Mount its data again, or "
-            f"{alternative} (`stressor docs etcd-recovery`)"
-        )
-        return Cause(CauseKind.EMPTY_DATA_DIR, message, (host,), None, step)
-    if log.find_line(member, log.DISK_FULL) and not _has_free_space(member):
+    if log.is_disk_full(member):
         message = f"{host}: the file system of {member.data_dir} is full"
-        step = f"free at least {MIN_FREE_BYTES // 2**20} MiB on {host}, then: stressor diagnose"
+        step = f"free at least {log.MIN_FREE_BYTES // 2**20} MiB on {host}, then: stressor diagnose"
         return Cause(CauseKind.DISK_FULL, message, (host,), None, step)
     for pattern, kind, problem in _FATAL_LOG_CAUSES:
         if log.find_line(member, pattern):
-            step = replacement
-            if kind is not CauseKind.DAMAGED_DATA:
-                step = f"correct etcd's flags on {host} as its log line says, then start it"
+            step = f"correct etcd's flags on {host} as its log line says, then start it"
             return Cause(kind, f"{host}: {problem}", (host,), None, step)
-    # A storage outage causes SIGBUS too, and a restart works once it is over. So the crash must repeat although the
-    # unit keeps restarting etcd. Without a quorum, this cause would lead to a restore, for which SIGBUS is no proof.
-    is_repeated = log.count_lines(member, log.BUS_ERROR) >= _REPEATED_BUS_ERRORS
-    if is_repeated and has_quorum and member.unit_state in ("active", "activating"):
-        message = f"{host}: etcd keeps dying of SIGBUS: its db is truncated, or its disk cannot read it"
-        return Cause(CauseKind.DAMAGED_DATA, message, (host,), None, replacement)
     return None
+
+
+def _describe_lost_data(member: MemberFacts, has_quorum: bool) -> Cause:
+    host, data = member.host, member.data
+    condition = "" if has_quorum else _AFTER_QUORUM
+    replacement = condition + _REPLACE_MEMBER.format(host=host)
+    if data.kind is DataKind.DAMAGED:
+        problem = describe_damage(member) or "its data differs from the majority's"
+        if has_repeated_bus_errors(member):
+            problem = "etcd keeps dying of SIGBUS: its db is truncated, or its disk cannot read it"
+        return Cause(CauseKind.DAMAGED_DATA, f"{host}: {problem}", (host,), None, replacement)
+    if data.needs_set_aside:
+        message = (
+            f"{host} does not hold this cluster's data: {describe_other_data(member)}. If its data was lost, set it "
+            "aside. If the cluster was rebuilt on purpose: `stressor preflight --replace-cluster`"
+        )
+        return Cause(CauseKind.OTHER_DATA, message, (host,), None, replacement)
+    directory = member.data_dir
+    if member.pod_data_dir is not None:
+        directory = f"{directory} ({member.pod_data_dir} in the pod)"
+    problem = "holds only an empty db" if member.has_db else "is empty or missing"
+    message = f"{host}: the data directory {directory} {problem}. If its disk is only unmounted, mount it again"
+    step = (
+        f"do not just start {host}: it may form a new cluster. Mount its data again, or "
+        f"{condition}join it as a new member (`stressor docs etcd-recovery`)"
+    )
+    return Cause(CauseKind.EMPTY_DATA_DIR, message, (host,), None, step)
 
 
 def _find_crash_loop(member: MemberFacts, state: MemberState, facts: Sequence[MemberFacts]) -> Cause | None:
@@ -258,13 +265,6 @@ def _find_crash_loop(member: MemberFacts, state: MemberState, facts: Sequence[Me
     message = f"{member.host} is in a crash loop: {member.restarts} restarts, and a fatal error"
     step = f"fix the error in the log line of {member.host}; its unit keeps restarting it"
     return Cause(CauseKind.CRASH_LOOP, message, (member.host,), None, step)
-
-
-def _has_free_space(member: MemberFacts) -> bool:
-    storage = member.storage
-    if storage is None or storage.free_bytes is None:
-        return False
-    return storage.free_bytes >= MIN_FREE_BYTES and storage.free_inodes != 0
 
 
 def _find_expired_certificates(member: MemberFacts, state: MemberState, now_unix_s: float) -> Iterator[Cause]:

@@ -7,30 +7,41 @@ import ssl
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from threading import Event
 
 from stressor.common.concurrency import Deadline, now_s
 from stressor.common.framing import parse_facts
 from stressor.common.metrics_url import parse_port
+from stressor.errors import RemoteError
 from stressor.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.etcd.diagnose.member_client import (
+    FAST_REQUEST_S,
     MIN_REQUEST_S,
     RESERVE_S,
     SAMPLE_INTERVAL_S,
     MemberClient,
     ResponseStore,
 )
+from stressor.etcd.diagnose.member_data import classify_members
 from stressor.etcd.diagnose.symptoms import (
     MAX_SKEW_S,
+    has_disk_wait,
     is_accept_queue_growing,
     is_disk_state_unclear,
     is_pipe_state_unclear,
     is_stopped,
     is_unresponsive,
 )
-from stressor.etcd.model import ClientFiles, Diagnosis, MemberFacts
+from stressor.etcd.model import ClientFiles, Diagnosis, MemberData, MemberFacts
+from stressor.etcd.probes.database import (
+    BLOCK_BYTES,
+    DatabaseError,
+    EmptyDatabaseError,
+    create_block_reader,
+    read_database,
+)
 from stressor.etcd.probes.discovery import list_client_certificates, list_config_paths, parse_installation
 from stressor.etcd.probes.facts import HostResponses, build_member_facts, get_process_start_unix_s
 from stressor.etcd.probes.flags import parse_etcd_config
@@ -75,6 +86,8 @@ SCAN_S = 10.0
 overloaded."""
 _SEARCH_MARGIN_S = 3.0
 """The time that the search for reset flags has for the unit's files, after systemctl has used up its limit."""
+_UID_SEARCH_LEAVES = 256
+"""Pages of a db to search for kube-system. They are in the order of writing, and it is among the first objects."""
 
 
 @dataclass(slots=True)
@@ -115,10 +128,7 @@ class HostCollector:
         self.etcd_client = MemberClient(self.store, remote, metrics_remote, client_remote, *clocks, self.attempts, url)
         tasks = [partial(self._measure_clock_and_rescan, remote), partial(self._read_log, remote)]
         tasks.append(partial(self._search_start_config, remote))
-        data_dir_info = self.store.responses.data_dir_info
-        # The directory may exist only below the root of etcd's process, which is known by now.
-        if data_dir_info is None or data_dir_info.has_db is False:
-            tasks.append(partial(self._read_data_dir, remote))
+        tasks.append(partial(self._read_stored_data, remote))
         self.store.run_tasks(*tasks, partial(self._query_etcd, remote, self.etcd_client))
 
     def close(self) -> None:
@@ -189,9 +199,55 @@ class HostCollector:
     def _read_data_dir(self, remote: Remote) -> None:
         identity = self.store.responses.identity
         if identity.data_dir is not None:
-            argv = build_data_dir_command(identity.data_dir, identity.root)
+            argv = build_data_dir_command(identity.data_dir, identity.root, self.store.responses.wal_dir)
             output = self._run_script(remote, "data directory", argv)
             self.store.update(data_dir_info=parse_data_dir_info(output))
+
+    def _read_stored_data(self, remote: Remote) -> None:
+        """Read the data directory, and the db of a member that does not respond."""
+        responses = self.store.responses
+        directory = responses.data_dir_info
+        # The first read knew neither the root of etcd's process, nor its volumes and flags.
+        if directory is None or directory.has_db is False or responses.identity.pod_data_dir or responses.wal_dir:
+            self.store.update(data_dir_info=None)
+            self._read_data_dir(remote)
+        if responses.identity.etcds != ():
+            self.sleep(min(FAST_REQUEST_S, self.store.deadline.remaining_s()))
+        responses = self.store.responses
+        directory = responses.data_dir_info
+        if responses.served_data is not None or directory is None or directory.db_size_bytes is None:
+            return
+        # On a hung disk, each read would leave a process that cannot be killed.
+        if not has_disk_wait(build_member_facts("", responses)):
+            self._read_db(remote, directory.db_path, directory.db_size_bytes)
+
+    def _read_db(self, remote: Remote, path: str, size_bytes: int) -> None:
+        if size_bytes == 0:
+            self.store.update(stored_data=MemberData(revision=0))
+            return
+        deadline = Deadline.after(min(SCRIPT_S, self.store.deadline.remaining_s()))
+        read = create_block_reader(partial(_read_block, remote, path, deadline))
+        try:
+            # The revision first, so that it is known even if the search for the UID runs out of time.
+            for max_leaves in (0, _UID_SEARCH_LEAVES):
+                db = read_database(read, size_bytes, max_leaves)
+                data = MemberData(revision=db.revision, cluster_uid=db.cluster_uid, lacks_namespace=db.lacks_namespace)
+                self.store.update(stored_data=data)
+        except RemoteError as error:
+            self.store.append("problems", str(error))
+        except EmptyDatabaseError:
+            self.store.update(stored_data=MemberData(revision=0))
+        except DatabaseError:
+            if self._is_db_unused(remote):
+                data = self.store.responses.stored_data or MemberData()
+                self.store.update(stored_data=replace(data, is_db_damaged=True))
+
+    def _is_db_unused(self, remote: Remote) -> bool:
+        """Return whether no process had the db before or after it was read. Pages that change look damaged."""
+        scan = parse_process_scan(self._run_script(remote, "processes", build_scan_command()))
+        responses = self.store.responses
+        identities = (responses.identity, replace(responses, scan=scan).identity)
+        return all(identity.etcds == () and identity.lock_owner is None for identity in identities)
 
     def _read_configs(self, remote: Remote) -> None:
         """Read the configuration files of all candidate processes. They name each one's data directory."""
@@ -317,6 +373,16 @@ class HostCollector:
             return None
 
 
+def _read_block(remote: Remote, path: str, deadline: Deadline, number: int) -> bytes:
+    """Return one block of a file. Raises RemoteError."""
+    if deadline.remaining_s() >= MIN_REQUEST_S:
+        argv = ("dd", f"if={path}", f"bs={BLOCK_BYTES}", f"skip={number}", "count=1")
+        outcome = remote.run(argv, deadline_s=deadline.remaining_s())
+        if isinstance(outcome, Completed) and outcome.returncode == 0:
+            return outcome.stdout
+    raise RemoteError(f"could not read {path} within {SCRIPT_S:.0f} s: check the host's load and disk")
+
+
 def _log_in(remote: Remote) -> None:
     remote.run(("true",), deadline_s=SCAN_S)
 
@@ -365,6 +431,8 @@ class EtcdDiagnoser:
     unix_s: Callable[[], float] = time.time
     sleep: Callable[[float], None] = time.sleep
     budget_s: float = BUDGET_S
+    cluster_uid: str | None = None
+    """The UID of kube-system that the members must hold, if it is known."""
 
     def collect_facts(self, hosts: Sequence[Host]) -> tuple[MemberFacts, ...]:
         """Return the facts of the member on each host, in the order of `hosts`."""
@@ -373,7 +441,7 @@ class EtcdDiagnoser:
         try:
             _wait_for_all([collector.store.start_task(collector.run) for collector in collectors], deadline)
             _wait_for_all(self._start_hash_requests(collectors), deadline)
-            return tuple(build_member_facts(collector.host.name, collector.store.responses) for collector in collectors)
+            return self._build_facts(collectors)
         finally:
             # Closing a hung connection may block.
             _wait_for_all(
@@ -384,6 +452,10 @@ class EtcdDiagnoser:
         """Return the diagnosis and the facts that it is based on."""
         member_facts = self.collect_facts(hosts)
         return diagnose_cluster(member_facts, now_unix_s=self.unix_s()), member_facts
+
+    def _build_facts(self, collectors: Sequence[HostCollector]) -> tuple[MemberFacts, ...]:
+        facts = [build_member_facts(collector.host.name, collector.store.responses) for collector in collectors]
+        return classify_members(facts, self.cluster_uid)
 
     def _create_collector(self, host: Host, deadline: Deadline) -> HostCollector:
         addresses = tuple(route.address for route in host.routes)
@@ -399,7 +471,11 @@ class EtcdDiagnoser:
 
         Slow members are skipped, because a hash reads every key.
         """
-        clients = [item.etcd_client for item in collectors if item.etcd_client and self._can_hash(item.store)]
+        clients = []
+        for collector, member in zip(collectors, self._build_facts(collectors), strict=True):
+            # The low revision of a wiped member is long compacted on the others.
+            if collector.etcd_client and not member.data.is_lost and self._can_hash(collector.store):
+                clients.append(collector.etcd_client)
         if len(clients) < 2 or clients[0].store.deadline.remaining_s() < MIN_REQUEST_S:
             return []
         revision = min(client.store.responses.status[-1].revision for client in clients)
@@ -423,6 +499,6 @@ def connect_host(host: Host, route: int) -> Remote:
     return connect_with_fallback(host, route=route)
 
 
-def create_diagnoser(prove: bool) -> EtcdDiagnoser:
+def create_diagnoser(prove: bool, cluster_uid: str | None = None) -> EtcdDiagnoser:
     """Create a diagnoser that uses the real SSH backends."""
-    return EtcdDiagnoser(connect_host, prove)
+    return EtcdDiagnoser(connect_host, prove, cluster_uid=cluster_uid)

@@ -20,6 +20,10 @@ def evaluate_coverage(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Cov
     if uncompared and len(facts) > 1:
         hosts = "" if len(uncompared) == len(facts) else f" for {', '.join(uncompared)}"
         scope.append(f"hashes not compared{hosts}: differing data would go unnoticed")
+    unchecked = [member.host for member in facts if member.status and not member.data.is_origin_checked]
+    if unchecked:
+        hosts = "" if len(unchecked) == len(facts) else f" on {', '.join(unchecked)}"
+        scope.append(f"the data's origin was not checked{hosts}: a rebuilt cluster would go unnoticed")
 
     warnings: list[str] = []
     hosts_by_gap: dict[str, list[str]] = {}

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 
 from stressor.etcd.diagnose import symptoms
 from stressor.etcd.diagnose.causes import find_causes
+from stressor.etcd.diagnose.member_data import decide_data_remedy
 from stressor.etcd.diagnose.membership import check_pause, is_split
 from stressor.etcd.diagnose.next_step import add_next_steps, get_default_step
 from stressor.etcd.diagnose.peer_paths import find_down_paths
@@ -42,7 +43,7 @@ SERVING_STATES = frozenset(
 
 
 def diagnose_cluster(facts: Sequence[MemberFacts], *, now_unix_s: float) -> Diagnosis:
-    """Diagnose a cluster from the facts of all its known hosts.
+    """Diagnose a cluster from the facts of all its known hosts, after `classify_members`.
 
     `now_unix_s` is the local time. Certificates are checked against the median of the members' clocks.
     """
@@ -70,6 +71,7 @@ def diagnose_cluster(facts: Sequence[MemberFacts], *, now_unix_s: float) -> Diag
         "",
         causes,
         tuple(check_pause(facts, member.host, tuple(down_paths)) for member in facts),
+        data=decide_data_remedy(facts),
     )
     return add_next_steps(diagnosis, facts)
 

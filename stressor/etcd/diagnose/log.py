@@ -14,6 +14,8 @@ REMOVED = re.compile(
 WRONG_CLUSTER = re.compile(
     r"has already been bootstrapped|member count is unequal|error validating peerURLs", re.IGNORECASE
 )
+STARTED_WITHOUT_WAL = re.compile(rf"{WRONG_CLUSTER.pattern}|cannot fetch cluster info", re.IGNORECASE)
+"""etcd asks its peers about the cluster only if it finds no WAL."""
 DAMAGED_DATA = re.compile(
     r"crc mismatch|wal: (?:file not found|max entry size limit exceeded|snapshot not found)"
     r"|failed to (?:find database snapshot file|recover v3 backend from snapshot)"
@@ -27,6 +29,8 @@ BAD_CONFIGURATION = re.compile(
     re.IGNORECASE,
 )
 DISK_FULL = re.compile(r"no space left on device|disk quota exceeded", re.IGNORECASE)
+MIN_FREE_BYTES = 128 * 2**20
+"""etcd preallocates two WAL segments of 64 MB each."""
 
 BUS_ERROR = re.compile(r"\[signal SIGBUS\b")
 """etcd maps its db into memory, so a truncated file or an unreadable block ends it with this signal."""
@@ -58,6 +62,16 @@ def find_line(member: MemberFacts, pattern: re.Pattern[str]) -> str | None:
 def count_lines(member: MemberFacts, pattern: re.Pattern[str]) -> int:
     """Count the lines that match and were logged after the member last became ready."""
     return sum(1 for line in _get_lines_since_ready(member) if pattern.search(line))
+
+
+def is_disk_full(member: MemberFacts) -> bool:
+    """Return whether etcd logged a full disk, and no space is known to have been freed since."""
+    if not find_line(member, DISK_FULL):
+        return False
+    storage = member.storage
+    if storage is None or storage.free_bytes is None:
+        return True
+    return storage.free_bytes < MIN_FREE_BYTES or storage.free_inodes == 0
 
 
 def has_crashed(member: MemberFacts) -> bool:

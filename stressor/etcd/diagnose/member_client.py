@@ -217,6 +217,21 @@ class MemberClient:
         response = self._send_request(endpoint, api.STATUS_PATH, {}, FAST_REQUEST_S)
         result = api.parse_status(response.body) if isinstance(response, FetchedPage) else None
         self.store.append("status", result)
+        # With each status, because a member may start or be refilled between the two.
+        if result is not None:
+            self._query_data(endpoint)
+
+    def _query_data(self, endpoint: HostEndpoint) -> None:
+        """Record the member's revision, and the UID of its namespace kube-system."""
+        prefix = self.store.responses.identity.api_datastore.prefix
+        response = self._send_request(endpoint, api.RANGE_PATH, api.build_namespace_request(prefix), FAST_REQUEST_S)
+        data = api.parse_member_data(response.body) if isinstance(response, FetchedPage) else None
+        if data is None:
+            return
+        self.store.update(served_data=data)
+        if data.lacks_namespace and data.revision and not self.store.responses.has_prefix_keys:
+            response = self._send_request(endpoint, api.RANGE_PATH, api.build_prefix_request(prefix), FAST_REQUEST_S)
+            self.store.update(has_prefix_keys=isinstance(response, FetchedPage) and api.has_keys(response.body))
 
     def probe_endpoint(
         self, endpoint: HostEndpoint, path: str, body: object, timeout_s: float, remote: Remote | None = None

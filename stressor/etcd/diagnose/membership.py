@@ -9,7 +9,7 @@ from itertools import combinations
 from urllib.parse import urlsplit
 
 from stressor.etcd.diagnose import symptoms
-from stressor.etcd.model import ListedMember, MemberFacts, PauseCheck
+from stressor.etcd.model import DataKind, ListedMember, MemberFacts, PauseCheck
 
 HostPair = tuple[str, str]
 
@@ -31,11 +31,38 @@ def is_split(facts: Sequence[MemberFacts]) -> bool:
     A member that was reset with `--force-new-cluster` keeps its cluster id. It is recognized by
     serving under another leader, with other voters.
     """
+    if has_conflicting_uids(facts):
+        return True
     has_two_quorums = any(
         len({member.status[-1].leader for member in pair if member.status} - {None}) == 2
         for pair in find_list_mismatches(facts)
     )
     return has_two_quorums or len(symptoms.list_cluster_ids(facts)) > 1 or symptoms.has_disjoint_member_lists(facts)
+
+
+def has_conflicting_uids(facts: Sequence[MemberFacts]) -> bool:
+    """Return whether the members hold different Kubernetes clusters, and it is unknown which is the right one."""
+    uids = {member.data.cluster_uid for member in facts if member.data.kind is not DataKind.OTHER_CLUSTER}
+    return len(uids - {None}) > 1
+
+
+def get_current_member_ids(facts: Sequence[MemberFacts]) -> frozenset[str]:
+    """Return the ids in the member list, or none. Only a member with a quorum is known to have the current list."""
+    if is_split(facts):
+        return frozenset()
+    entries = symptoms.get_member_list(filter(symptoms.has_linearizable_read, facts))
+    return frozenset(entry.member_id for entry in entries or ())
+
+
+def is_unlisted(member: MemberFacts, facts: Sequence[MemberFacts]) -> bool:
+    """Return whether the current member list is known, and has no entry for this host."""
+    listed_ids = get_current_member_ids(facts)
+    if not listed_ids:
+        return False
+    if member.reported_id is not None:
+        return member.reported_id not in listed_ids
+    other_ids = {entry.member_id for host, entry in match_members(facts).items() if host != member.host}
+    return symptoms.is_running(member) is not None and listed_ids <= other_ids
 
 
 def match_members(facts: Sequence[MemberFacts]) -> dict[str, ListedMember]:

@@ -4,19 +4,23 @@ Each state has a default step. A fault that a restart cannot remove replaces it,
 only where it has something to do. `recover.advice` then checks that suggestion against the recovery planner.
 """
 
+import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 from stressor.etcd.diagnose import symptoms
+from stressor.etcd.diagnose.membership import has_conflicting_uids
 from stressor.etcd.model import (
     Cause,
     CauseKind,
     ClusterState,
+    DataRemedy,
     Diagnosis,
     MemberFacts,
     MemberFinding,
     MemberState,
     NextStepCode,
+    format_set_aside_args,
 )
 
 _RESTARTABLE = frozenset(
@@ -35,8 +39,13 @@ _WAITING_FOR_PEERS = frozenset({MemberState.NO_LEADER, MemberState.STARTING, Mem
 _PASSIVE = _WAITING_FOR_PEERS | {MemberState.HEALTHY, MemberState.UNKNOWN, MemberState.NO_ETCD}
 """The step of a member in one of these states comes after that of any other."""
 _KEEPS_DEFAULT_STEP = frozenset({MemberState.SPLIT, MemberState.CORRUPT, MemberState.NOSPACE, MemberState.SLOW})
-_NEEDS_QUORUM = frozenset({CauseKind.DAMAGED_DATA, CauseKind.MEMBER_REMOVED})
+_NEEDS_QUORUM = frozenset({CauseKind.DAMAGED_DATA, CauseKind.OTHER_DATA, CauseKind.MEMBER_REMOVED})
 """The step of these causes changes the member list."""
+_LOST_DATA = frozenset({CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA, CauseKind.OTHER_DATA})
+_SET_CLUSTER_UID = (
+    "the members hold different Kubernetes clusters. Set stressor_cluster_uid in the inventory to the right UID of "
+    "kube-system, and diagnose again with --inventory"
+)
 _DEFAULT_STEPS: Mapping[MemberState, str] = {
     MemberState.HEALTHY: "",
     MemberState.DOWN: "stressor recover",
@@ -54,6 +63,7 @@ _DEFAULT_STEPS: Mapping[MemberState, str] = {
     MemberState.NOSPACE: "stressor recover",
     MemberState.CORRUPT: "freeze changes; replace this member manually",
     MemberState.BAD_RAFT_LOG: "stressor recover --yes",
+    MemberState.OTHER_DATA: "replace the member on {host} (`stressor docs etcd-recovery`)",
     MemberState.CERTIFICATE_EXPIRED: "rotate the certificates of {host}; no restart helps",
     MemberState.CLOCK_SKEW: "set the clock of {host} (NTP); do not restart it",
     MemberState.SPLIT: "compare the member lists; run no automatic recovery",
@@ -99,6 +109,7 @@ _STATES_BY_URGENCY = (
     MemberState.PARTITIONED,
     MemberState.NOSPACE,
     MemberState.BAD_RAFT_LOG,
+    MemberState.OTHER_DATA,
     MemberState.UNSTARTED,
     MemberState.WEDGED_UNPROVEN,
     MemberState.STARTING,
@@ -136,10 +147,18 @@ def add_next_steps(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Diagno
     steps = [(finding.next_command, finding.next_code) for finding in sorted(findings, key=rank_finding)]
     steps += [(cause.next_step, cause.next_code) for cause in diagnosis.cause_details]
     text, code = next((step for step in steps if step[0]), ("", NextStepCode.MANUAL))
-    if restore_step := _describe_restore(diagnosis):
-        text, code = restore_step
+    # Also with a quorum: that one depends on the vote of a member without the data.
+    if diagnosis.data.remedy is DataRemedy.RESTORE:
+        text, code = _choose_data_step(diagnosis)
+    # Before any repair: data in a deleted file is gone once its etcd stops.
+    for cause in diagnosis.cause_details:
+        if cause.kind is CauseKind.DATA_DELETED:
+            text, code = cause.next_step, cause.next_code
     if diagnosis.cluster in _CLUSTER_STEPS:
         text, code = _CLUSTER_STEPS[diagnosis.cluster], NextStepCode.MANUAL
+    if has_conflicting_uids(facts):
+        uids = [f"{member.host} has {member.data.cluster_uid}" for member in facts if member.data.cluster_uid]
+        text = f"{_SET_CLUSTER_UID}: {', '.join(uids)}"
     return replace(diagnosis, members=findings, next_command=text, next_code=code)
 
 
@@ -149,31 +168,29 @@ def _needs_quorum(finding: MemberFinding, diagnosis: Diagnosis) -> bool:
     return finding.state is MemberState.BAD_RAFT_LOG or bool(kinds & _NEEDS_QUORUM)
 
 
-def _describe_restore(diagnosis: Diagnosis) -> tuple[str, NextStepCode] | None:
-    """Return the step for a cluster in which too few voters have readable data for a quorum."""
-    if diagnosis.cluster is not ClusterState.NO_QUORUM:
-        return None
-    kinds_by_host: dict[str, set[CauseKind]] = {finding.host: set() for finding in diagnosis.members}
-    for cause in diagnosis.cause_details:
-        for host in cause.hosts:
-            kinds_by_host[host].add(cause.kind)
-    voting_hosts, damaged_hosts = [], []
+def _choose_data_step(diagnosis: Diagnosis) -> tuple[str, NextStepCode]:
+    """Return the command that replaces the lost members, or restores the cluster."""
+    # All lost hosts are named: a member in a crash loop may be running again when the operator types the command.
+    options = shlex.join(format_set_aside_args(diagnosis.data.lost_hosts))
+    if diagnosis.data.remedy is DataRemedy.RESTORE:
+        return f"stressor etcd restore {options}", NextStepCode.RESTORE
+    return f"stressor recover --yes {options}", NextStepCode.RECOVER
+
+
+def add_restore_condition(diagnosis: Diagnosis) -> Diagnosis:
+    """Make a restore conditional, for hosts that may be only some of the members. The others may have a quorum."""
+    if diagnosis.next_code is not NextStepCode.RESTORE or diagnosis.voters is not None:
+        return diagnosis
+    text = (
+        f"the data of {', '.join(diagnosis.data.lost_hosts)} is lost, and no member can be replaced without a quorum. "
+        "If the cluster has no other members, restore etcd from a surviving member or a snapshot "
+        "(`stressor docs etcd-restore`)"
+    )
+    findings = []
     for finding in diagnosis.members:
-        kinds = kinds_by_host[finding.host]
-        if kinds & {CauseKind.LEARNER, CauseKind.MEMBER_REMOVED}:
-            continue
-        voting_hosts.append(finding.host)
-        if finding.state is MemberState.BAD_RAFT_LOG or CauseKind.DAMAGED_DATA in kinds:
-            damaged_hosts.append(finding.host)
-    voter_count = max(diagnosis.voters or 0, len(voting_hosts))
-    if not damaged_hosts or voter_count - len(damaged_hosts) > voter_count // 2:
-        return None
-    problem = f"the data of {', '.join(damaged_hosts)} is damaged, and no member can be replaced without a quorum"
-    remedy = "restore etcd from a surviving member or a snapshot (`stressor docs etcd-restore`)"
-    if diagnosis.voters is None:
-        # With --host, the members that were not examined may have a quorum.
-        return f"{problem}. If the cluster has no other members, {remedy}", NextStepCode.MANUAL
-    return f"{problem}: {remedy}", NextStepCode.RESTORE
+        is_restore = finding.next_code is NextStepCode.RESTORE
+        findings.append(replace(finding, next_command=text, next_code=NextStepCode.MANUAL) if is_restore else finding)
+    return replace(diagnosis, members=tuple(findings), next_command=text, next_code=NextStepCode.MANUAL)
 
 
 def _is_quorum_blocked(diagnosis: Diagnosis) -> bool:
@@ -194,6 +211,12 @@ def _choose_member_step(
     if finding.state in _KEEPS_DEFAULT_STEP:
         return default
     causes = diagnosis.get_restart_blockers(finding.host)
+    # Any other fault, such as a reset flag or a locked db, must be repaired first.
+    if diagnosis.cluster is not ClusterState.SPLIT and all(cause.kind in _LOST_DATA for cause in causes):
+        is_lost = diagnosis.data.remedy is DataRemedy.REPLACE and finding.host in diagnosis.data.lost_hosts
+        can_replace = is_lost and any(map(symptoms.has_linearizable_read, facts))
+        if can_replace or diagnosis.data.remedy is DataRemedy.RESTORE:
+            return _choose_data_step(diagnosis)
     if not causes and finding.state in _WAITING_FOR_PEERS and not _can_recover(diagnosis, facts):
         if diagnosis.cluster is ClusterState.NO_QUORUM:
             causes = _list_quorum_obstacles(diagnosis)

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 
 from stressor.etcd.diagnose import log, symptoms
 from stressor.etcd.diagnose.peer_paths import list_disconnected_peers
-from stressor.etcd.model import Alarm, MemberFacts, MemberState, WedgeEvidence, format_member_id
+from stressor.etcd.model import Alarm, DataKind, MemberFacts, MemberState, WedgeEvidence, format_member_id
 
 PROOF_TIMEOUT_COUNT = 3
 """Linearizable reads that must time out, while peers make progress, to prove that a member is wedged."""
@@ -83,6 +83,25 @@ def _check_other_datastore(context: RuleInput) -> RuleMatch | None:
     if datastore is None:
         return None
     return RuleMatch(MemberState.NO_ETCD, (f"this k3s server has no embedded etcd: it uses {datastore}",))
+
+
+def _check_other_data(context: RuleInput) -> RuleMatch | None:
+    """Detect an etcd that runs without this cluster's data. Its responses were dropped, so no later rule applies."""
+    member = context.member
+    is_foreign = member.data.needs_set_aside and member.data.kind in (DataKind.EMPTY, DataKind.OTHER_CLUSTER)
+    if not is_foreign or symptoms.is_running(member) is False:
+        return None
+    return RuleMatch(MemberState.OTHER_DATA, (describe_other_data(member),))
+
+
+def describe_other_data(member: MemberFacts) -> str:
+    """Describe the data of a member that is empty, or holds another cluster."""
+    data = member.data
+    if data.kind is DataKind.EMPTY:
+        return "it has no keys"
+    if data.cluster_uid is None:
+        return f"it has no namespace kube-system, at revision {data.revision}"
+    return f"its namespace kube-system has another UID, {data.cluster_uid}, at revision {data.revision}"
 
 
 def _check_unreadable(context: RuleInput) -> RuleMatch | None:
@@ -184,7 +203,8 @@ def _check_down(context: RuleInput) -> RuleMatch | None:
             f"no etcd serves {', '.join(member.api_etcd_urls)}, where the API server stores its objects",
             f"another etcd runs on this host, with clients on port {ports}",
         )
-    lines = (*absence, *_as_lines(unit), *_describe_exit(member))
+    revision = f"its db in {member.data_dir} is at revision {member.data.revision}" if member.data.revision else ""
+    lines = (*absence, *_as_lines(unit, revision), *_describe_exit(member))
     return RuleMatch(MemberState.DOWN, lines, excluded=("wedged: there is no process",))
 
 
@@ -456,6 +476,7 @@ def _check_healthy(context: RuleInput) -> RuleMatch | None:
 RULES: tuple[Rule, ...] = (
     _check_data_dir_mismatch,
     _check_other_datastore,
+    _check_other_data,
     _check_unreadable,
     _check_expired_certificate,
     _check_db_lock,

@@ -51,6 +51,11 @@ def is_in_disk_wait(facts: MemberFacts) -> bool | None:
     return _has_stuck_thread(facts, _is_waiting_for_disk)
 
 
+def has_disk_wait(facts: MemberFacts) -> bool:
+    """Return whether a thread waited for a disk in the first scan."""
+    return any(map(_is_waiting_for_disk, facts.threads or ()))
+
+
 def is_disk_writing(facts: MemberFacts) -> bool | None:
     """Return whether the data device completed a write between the scans. None if it has no I/O statistics."""
     return None if facts.disk is None else facts.disk[0].write_count < facts.disk[1].write_count
@@ -78,7 +83,7 @@ def is_disk_hung(facts: MemberFacts) -> bool:
 
 def is_disk_state_unclear(facts: MemberFacts) -> bool:
     """Return whether another scan is needed to distinguish a slow disk from a hung one."""
-    is_waiting = any(map(_is_waiting_for_disk, facts.threads or ())) and is_in_disk_wait(facts) is not False
+    is_waiting = has_disk_wait(facts) and is_in_disk_wait(facts) is not False
     is_conclusive = has_linearizable_read(facts) or is_disk_writing(facts) or is_disk_hung(facts)
     return is_waiting and not is_conclusive and are_counters_frozen(facts.counters) is not False
 

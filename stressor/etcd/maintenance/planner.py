@@ -108,16 +108,23 @@ def choose_snapshot_source(facts: Sequence[MemberFacts], diagnosis: Diagnosis) -
     Prefers the healthiest, then a follower over the busy leader, then the highest applied index.
     """
     view = build_cluster_view(facts, diagnosis, RecoveryOptions("", ""))
-    if diagnosis.cluster in (ClusterState.SPLIT, ClusterState.CORRUPT):
+    is_inconsistent = diagnosis.cluster in (ClusterState.SPLIT, ClusterState.CORRUPT)
+    if is_inconsistent and not diagnosis.is_corruption_replaceable:
         reason = f"{diagnosis.cluster}: decide manually which member has the correct data"
         return RecoveryRefusal((reason,), code="cluster-inconsistent")
     candidates = [
         member
         for member in view.members
-        if member.finding.state in _SNAPSHOT_SOURCE_STATES and member.facts.client_files and member.facts.gateway
+        if member.finding.state in _SNAPSHOT_SOURCE_STATES
+        and member.facts.client_files
+        and member.facts.gateway
+        and not member.facts.data.is_lost
     ]
     if not candidates:
-        lines = (f"{member.host}: {_explain_unusable_source(member)}" for member in view.members)
+        lines = [f"{member.host}: {_explain_unusable_source(member)}" for member in view.members]
+        if diagnosis.data.set_aside_hosts:
+            lines.append("if data was lost, run: stressor diagnose")
+            lines.append("if the cluster was rebuilt on purpose, run: stressor preflight --replace-cluster")
         return RecoveryRefusal(tuple(lines), "stressor diagnose", code="no-snapshot-source")
     return min(candidates, key=_rank_snapshot_source).facts
 
@@ -129,7 +136,7 @@ def _rank_snapshot_source(member: MemberView) -> tuple[int, bool, bool, int, str
 
 
 def _explain_unusable_source(member: MemberView) -> str:
-    if member.finding.state not in _SNAPSHOT_SOURCE_STATES:
+    if member.finding.state not in _SNAPSHOT_SOURCE_STATES or member.facts.data.is_lost:
         return _describe_state(member)
     return "no usable etcd client certificate was found"
 

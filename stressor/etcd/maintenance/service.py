@@ -9,12 +9,12 @@ import shutil
 import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from stressor import wire
 from stressor.cluster.lock import verify_hosts_unlocked
-from stressor.errors import ExitCode, LockHeld, Refused
+from stressor.errors import ExitCode, LockHeld, NoSnapshot, Refused
 from stressor.etcd.diagnose.collector import connect_host, create_diagnoser
 from stressor.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.etcd.diagnose.render import get_diagnosis_exit_code
@@ -34,12 +34,14 @@ from stressor.etcd.maintenance.render import (
 from stressor.etcd.maintenance.snapshot import (
     EtcdSnapshot,
     SnapshotDownloader,
+    SnapshotProgress,
     get_snapshot_dir,
     record_snapshot,
     require_unused_path,
 )
 from stressor.etcd.model import ClusterState, Diagnosis, MemberFacts
 from stressor.etcd.output import print_progress, render_json, render_text, wrap_line
+from stressor.etcd.probes.database import DatabaseError, read_database
 from stressor.etcd.recover.advice import check_next_steps
 from stressor.etcd.recover.checkpoint import acquire_recovery_lock
 from stressor.etcd.recover.executor import DIAGNOSIS_INTERVAL_S, PlanResult, RecoveryExecutor
@@ -122,7 +124,7 @@ def show_maintenance_plans(target: EtcdTarget, operation: MaintenanceOperation, 
     """Print the plans without applying them."""
     print_progress(f"ETCD      {target.cluster}  {len(target.hosts)} hosts over SSH, read-only")
     options = target.create_options()
-    diagnosis, facts = create_diagnoser(False).diagnose(target.hosts)
+    diagnosis, facts = create_diagnoser(False, target.cluster_uid).diagnose(target.hosts)
     decisions = preview_maintenance(operation, facts, diagnosis, options)
     first, code = decisions[0], get_preview_exit_code(decisions[0])
     next_step = _format_next_step(first, options, operation)
@@ -204,7 +206,7 @@ def _execute_with_journal(
     runner = SshStepRunner(target.hosts, connect_host, options.script)
 
     def collect_facts(_thorough: bool) -> tuple[MemberFacts, ...]:
-        return create_diagnoser(False).collect_facts(target.hosts)
+        return create_diagnoser(False, target.cluster_uid).collect_facts(target.hosts)
 
     try:
         executor = RecoveryExecutor(runner, journal, options, collect_facts, MAINTENANCE_BUDGET_S, print_stage_result)
@@ -229,13 +231,10 @@ def _announce_plan(plan: RecoveryPlan) -> None:
     print_progress(f"    {plan.stages[0].name}, {limit_s:.0f} s at most ...")
 
 
-PROGRESS_INTERVAL_S = 5.0
-
-
 def show_status(target: EtcdTarget, as_json: bool) -> ExitCode:
     """Diagnose all members and print the state of their databases."""
     print_progress(f"ETCD      {target.cluster}  {len(target.hosts)} hosts over SSH, read-only")
-    diagnosis, facts = create_diagnoser(False).diagnose(target.hosts)
+    diagnosis, facts = create_diagnoser(False, target.cluster_uid).diagnose(target.hosts)
     diagnosis = check_next_steps(diagnosis, facts, target.cluster)
     render = render_status_json if as_json else render_status_text
     sys.stdout.write(render(diagnosis, facts, _get_cluster_name(target), target.named_inventory))
@@ -247,7 +246,7 @@ def save_snapshot(target: EtcdTarget, out: Path | None, as_json: bool) -> ExitCo
     if out is not None:
         require_unused_path(out)
     print_progress(f"SNAPSHOT  {target.cluster}  {len(target.hosts)} hosts over SSH, API not used")
-    diagnosis, facts = create_diagnoser(False).diagnose(target.hosts)
+    diagnosis, facts = create_diagnoser(False, target.cluster_uid).diagnose(target.hosts)
     source = choose_snapshot_source(facts, diagnosis)
     if isinstance(source, RecoveryRefusal):
         raise Refused("\n".join(("REFUSED: no member to take a snapshot from", *source.reasons)), code=source.code)
@@ -262,6 +261,7 @@ def save_snapshot(target: EtcdTarget, out: Path | None, as_json: bool) -> ExitCo
     except KeyboardInterrupt:
         print_progress("interrupted: no snapshot was saved")
         return ExitCode.INTERRUPTED
+    require_cluster_snapshot(saved, target.cluster_uid)
     try:
         record_snapshot(records_dir, saved)
     except OSError as error:
@@ -270,6 +270,27 @@ def save_snapshot(target: EtcdTarget, out: Path | None, as_json: bool) -> ExitCo
     document = render_json("taken and proven", 0, "", _get_cluster_name(target), **wire.to_dict(saved))
     sys.stdout.write(document if as_json else _render_snapshot(saved))
     return ExitCode.PASS
+
+
+def require_cluster_snapshot(saved: EtcdSnapshot, cluster_uid: str | None) -> None:
+    """Raise NoSnapshot if the file is empty or another cluster's. The member may have changed since its diagnosis."""
+    if cluster_uid is None:
+        return
+    try:
+        with Path(saved.path).open("rb") as file:
+            database = read_database(lambda offset, length: os.pread(file.fileno(), length, offset), saved.size_bytes)
+    except (OSError, DatabaseError) as error:
+        raise NoSnapshot(f"{saved.path} is not recorded as a backup: {error}. Run: stressor diagnose") from error
+    if database.revision == 0:
+        problem = "it has no keys"
+    elif database.cluster_uid not in (None, cluster_uid):
+        problem = f"its kube-system has the UID {database.cluster_uid}, expected {cluster_uid}"
+    else:
+        return
+    raise NoSnapshot(
+        f"{saved.path} is not recorded as a backup: {problem}. If data was lost, run `stressor diagnose`. "
+        "If the cluster was rebuilt on purpose, run `stressor preflight --replace-cluster`"
+    )
 
 
 def _download_snapshot(target: EtcdTarget, source: MemberFacts, path: Path) -> EtcdSnapshot:
@@ -300,15 +321,3 @@ def _render_snapshot(saved: EtcdSnapshot) -> str:
         *wrap_line("        ", "the file contains every Secret of the cluster: store it securely"),
     ]
     return "\n".join(lines) + "\n"
-
-
-@dataclass(slots=True)
-class SnapshotProgress:
-    """Prints download progress at most once per PROGRESS_INTERVAL_S."""
-
-    _last_s: float = field(default_factory=time.monotonic)
-
-    def report_progress(self, done: int, total: int) -> None:
-        if time.monotonic() - self._last_s >= PROGRESS_INTERVAL_S:
-            self._last_s = time.monotonic()
-            print_progress(f"          {done / 2**20:.0f} of {total / 2**20:.0f} MiB")

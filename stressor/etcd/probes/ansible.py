@@ -4,6 +4,7 @@ The scripts are the same as over SSH; etcd is queried with curl on its host. Dat
 clock offset are not collected.
 """
 
+import json
 import re
 import shlex
 from collections.abc import Iterator, Mapping
@@ -136,7 +137,7 @@ def _build_member_commands(responses: HostResponses, metrics_url: str) -> Iterat
     identity = responses.identity
     main, flags = identity.main, identity.flags
     if identity.data_dir is not None:
-        yield build_data_dir_command(identity.data_dir, identity.root)
+        yield build_data_dir_command(identity.data_dir, identity.root, responses.wal_dir)
     yield build_log_command("" if main is None else main.log_path, responses.unit or "")
     yield build_start_config_command(responses.unit)
     yield build_read_files_command(identity.root, _list_certificate_paths(responses))
@@ -145,7 +146,8 @@ def _build_member_commands(responses: HostResponses, metrics_url: str) -> Iterat
     candidates = list_client_certificates(flags) if gateway.startswith("https:") else ()
     timeout_s = build_member_facts("", responses).req_timeout_s + TIMEOUT_MARGIN_S
     paths = [path for files in candidates for path in (files.ca, files.cert, files.key)]
-    yield build_curl_command(metrics_base or metrics_url.removesuffix("/metrics"), gateway, timeout_s, paths)
+    request = json.dumps(api.build_namespace_request(identity.api_datastore.prefix))
+    yield build_curl_command(metrics_base or metrics_url.removesuffix("/metrics"), gateway, timeout_s, request, paths)
 
 
 def _list_certificate_paths(responses: HostResponses) -> list[str]:
@@ -173,6 +175,7 @@ def _add_etcd_responses(responses: HostResponses, output: ScriptFacts) -> HostRe
         counters=tuple(sample for round_number in "12" if (sample := _parse_counter_sample(output, round_number))),
         status=tuple(status for round_number in "12" if (status := _parse_status_sample(output, round_number))),
         members=api.parse_member_list(_get_body(output, "members")),
+        served_data=api.parse_member_data(_get_body(output, "namespace")),
         health=health,
         serializable=() if local is None else (local,),
         linearizable=tuple(result for result in (read, health) if result is not None),

@@ -17,10 +17,12 @@ from stressor.etcd.model import (
     KeyValueHash,
     ListedMember,
     MemberCounters,
+    MemberData,
     MemberStatus,
     PeerLink,
     parse_hex_member_id,
 )
+from stressor.etcd.probes.database import parse_namespace_uid
 from stressor.signals import etcd
 
 STATUS_PATH = "/v3/maintenance/status"
@@ -96,6 +98,40 @@ def parse_hash(body: bytes, requested_revision: int = 0) -> KeyValueHash | None:
     data = {"hash_revision": requested_revision, **parse_json_object(body)}
     numbers = _parse_integers(data, "hash_revision", "hash", "compact_revision")
     return KeyValueHash(*numbers) if "hash" in data and numbers is not None and numbers[0] else None
+
+
+def build_namespace_request(prefix: str) -> dict[str, object]:
+    """Return the range request for the namespace kube-system. It is serializable, and so needs no quorum."""
+    return {"key": _encode_key(f"{prefix}/namespaces/kube-system"), "serializable": True}
+
+
+def build_prefix_request(prefix: str) -> dict[str, object]:
+    """Return the range request for the name of one key below `prefix`. The character after `/` is `0`."""
+    start, end = _encode_key(f"{prefix}/"), _encode_key(f"{prefix}0")
+    return {"key": start, "range_end": end, "limit": 1, "keys_only": True, "serializable": True}
+
+
+def _encode_key(key: str) -> str:
+    return base64.b64encode(key.encode()).decode()
+
+
+def has_keys(body: bytes) -> bool:
+    """Return whether a range response lists a key."""
+    return bool(parse_json_object(body).get("kvs"))
+
+
+def parse_member_data(body: bytes) -> MemberData | None:
+    """Parse the response to `build_namespace_request`. Return None if it is an error, or malformed."""
+    response = parse_json_object(body)
+    try:
+        revision = int(response["header"]["revision"])
+        values = [base64.b64decode(entry.get("value", "")) for entry in response.get("kvs", ())]
+    except (AttributeError, KeyError, OverflowError, TypeError, ValueError):
+        return None
+    if values:
+        return MemberData(revision=revision, cluster_uid=parse_namespace_uid(values[0]))
+    # etcd starts at revision 1, before any key is written.
+    return MemberData(revision=0 if revision == 1 else revision, lacks_namespace=True)
 
 
 def parse_error_message(body: bytes) -> str:

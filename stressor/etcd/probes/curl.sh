@@ -1,9 +1,10 @@
 # shellcheck shell=sh
 # Query etcd with curl on its host. $1: metrics URL, $2: gateway URL (each may be empty), $3: read timeout in
-# seconds. Then (CA, certificate, key) triples, best first. The key never leaves the host.
-metrics_url=$1 gateway=$2 read_timeout=$3 end='
+# seconds, $4: the request for kube-system. Then (CA, certificate, key) triples, best first.
+# The key never leaves the host.
+metrics_url=$1 gateway=$2 read_timeout=$3 namespace_request=$4 end='
 '
-shift 3
+shift 4
 while [ "$#" -gt 3 ] && ! { [ -r "$2" ] && [ -r "$3" ]; }; do shift 3; done
 ca=$1 cert=$2 key=$3
 [ -z "$cert" ] || printf 'ca=%s\ncert=%s\nkey=%s\n' "$ca" "$cert" "$key"
@@ -42,6 +43,8 @@ if [ -n "$gateway" ]; then
     get serializable 3 "$gateway/v3/kv/range" '{"key":"AA==","serializable":true}' &
     read_through &
     wait
+    # Its response is long, so it runs alone. $code is that of the status: a silent member is not asked.
+    [ "$code" -ne 0 ] || get namespace 3 "$gateway/v3/kv/range" "$namespace_request"
 elif [ -n "$metrics_url" ]; then
     get health "$read_timeout" "$metrics_url/health"
 fi

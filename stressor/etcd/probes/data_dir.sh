@@ -1,18 +1,29 @@
 # shellcheck shell=sh
-# Print the free space of the data directory $1, and the device and inode of its db.
-# $2: the root of etcd's process, for a directory that the host itself does not see.
+# Print the free space of the data directory $1, the device, inode and size of its db, and whether it has a WAL.
+# $2: the root of etcd's process, for a directory that the host itself does not see. $3: --wal-dir, if it is set.
 limit=''
 command -v timeout >/dev/null 2>&1 && limit='timeout -s KILL 3'
-folder=$1
+folder=$1 db_unknown=''
 [ -d "$folder/member" ] || [ ! -d "$2$1/member" ] || folder=$2$1
 [ -d "$folder" ] && echo "folder=$folder"
 [ -e "$folder" ] || echo missing=yes
-if db=$($limit stat -L -c '%d:%i' -- "$folder/member/snap/db" 2>&1 </dev/null); then
+if db=$($limit stat -L -c '%d:%i:%s' -- "$folder/member/snap/db" 2>&1 </dev/null); then
     echo "db=$db"
 else
     echo db=
     # A timeout, an I/O error or a denied permission does not show that the db is missing.
-    case $db in *'No such file or directory') ;; *) echo db_unknown=yes ;; esac
+    case $db in *'No such file or directory') ;; *) db_unknown=yes ;; esac
+fi
+wal=${3:-$folder/member/wal}
+if [ -n "$db_unknown" ]; then
+    echo db_unknown=yes
+else
+    [ -d "$wal" ] || [ ! -d "$2$wal" ] || wal=$2$wal
+    if files=$($limit ls -- "$wal/" 2>&1 </dev/null); then
+        case $files in *.wal*) echo wal=yes ;; *) echo wal=no ;; esac
+    else
+        case $files in *'No such file or directory') echo wal=no ;; esac
+    fi
 fi
 # The marker file of a member replacement (replace.sh).
 $limit sed -n '1s/^/replacing=/p' "$folder/stressor-replace" 2>/dev/null </dev/null

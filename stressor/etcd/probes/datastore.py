@@ -11,6 +11,7 @@ from stressor.etcd.probes.flags import EtcdFlags, parse_etcd_args
 from stressor.etcd.probes.host import ProcessScan, ScannedEtcd
 
 _LOOPBACK_HOSTS = ("127.0.0.1", "localhost", "::1")
+_DEFAULT_PREFIX = "/registry"
 
 
 @dataclass(frozen=True, slots=True)
@@ -21,6 +22,8 @@ class ApiDatastore:
     ports: frozenset[int] = frozenset()
     is_loopback: bool = False
     override_ports: frozenset[int] = frozenset()
+    prefix: str = _DEFAULT_PREFIX
+    """`--etcd-prefix`, as the API server normalizes it: with a leading slash, and none at the end."""
 
 
 def parse_api_datastore(scan: ProcessScan | None, manifest_args: Sequence[str]) -> ApiDatastore:
@@ -31,11 +34,13 @@ def parse_api_datastore(scan: ProcessScan | None, manifest_args: Sequence[str]) 
     # Overrides are separated by commas, and each is `group/resource#URL;URL`.
     override_urls = [override.partition("#")[2] for override in flags.get("etcd-servers-overrides").split(",")]
     overrides = EtcdFlags({"urls": ",".join(override_urls).replace(";", ",")})
+    prefix = flags.values.get("etcd-prefix", _DEFAULT_PREFIX).strip("/")
     return ApiDatastore(
         tuple(url.geturl() for url in urls),
         flags.get_ports("etcd-servers"),
         all(url.hostname in _LOOPBACK_HOSTS for url in urls),
         overrides.get_ports("urls"),
+        f"/{prefix}" if prefix else "",
     )
 
 

@@ -8,7 +8,7 @@ data directory in the inventory, the member is the etcd in which the API server 
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from urllib.parse import SplitResult
 
 from stressor.common.framing import ScriptFacts, parse_facts, parse_int, parse_unsigned_int
@@ -52,7 +52,7 @@ class SystemdUnit:
 class EtcdInstallation:
     """How etcd is installed on a host, from installation.sh.
 
-    `flags` come from the manifest or else etcd's environment file, and apply when no process runs.
+    `flags` come from the manifest or else etcd's unit and environment file, and apply when no process runs.
     """
 
     system: str = ""
@@ -67,6 +67,15 @@ class EtcdInstallation:
     """Settings of RKE2 and k3s, by "DISTRIBUTION KEY"."""
     api_server_args: tuple[str, ...] = ()
     """The etcd flags in the API server's manifest."""
+    host_paths: Mapping[str, str] = field(default_factory=dict)
+    """The `hostPath` of each volume in etcd's manifest, by the path at which the pod mounts it."""
+
+    def resolve_host_path(self, pod_path: str) -> str:
+        """Return where the host has a path of etcd's pod. A path outside the pod's volumes is returned unchanged."""
+        for mount_path in sorted(self.host_paths, key=len, reverse=True):
+            if f"{pod_path}/".startswith(f"{mount_path}/"):
+                return self.host_paths[mount_path] + pod_path.removeprefix(mount_path)
+        return pod_path
 
     def get_server_setting(self, distro: Distro | None, key: str) -> str:
         """The effective value in config.yaml and config.yaml.d; empty if it is not set."""
@@ -91,13 +100,32 @@ def parse_installation(text: str) -> EtcdInstallation | None:
         "OPENSHIFT_VERSION" in system,
         frozenset(facts.get_all("there")),
         facts.get_all("manifest")[0] if facts.get_all("manifest") else None,
-        parse_etcd_args(facts.get_all("flag"), facts.get_all("env")),
+        parse_etcd_args(facts.get_all("flag") or facts.get_all("unit-flag"), facts.get_all("env")),
         _parse_units(facts.get_all("unit")),
         facts.get_all("socket"),
         frozenset(path for flags, path in _parse_unix_sockets(facts.get_all("unix")) if flags & _SO_ACCEPTCON),
         dict(line.partition("=")[::2] for line in facts.get_all("setting")),
         facts.get_all("api-flag"),
+        _parse_host_paths(facts.get_all("volume")),
     )
+
+
+def _parse_host_paths(lines: Iterable[str]) -> dict[str, str]:
+    """Join a manifest's `volumeMounts` and `volumes` by name. Emergency commands have no YAML parser."""
+    items: list[dict[str, str]] = [{}]
+    for line in lines:
+        if line.startswith("-"):
+            items.append({})
+        key, _, value = line.lstrip("- ").partition(":")
+        # A second `name` belongs to the enclosing container.
+        items[-1].setdefault(key, value.partition(" #")[0].strip(" \"'"))
+    paths_by_name = {item.get("name"): item["path"] for item in items if "hostPath" in item and "path" in item}
+    host_paths: dict[str, str] = {}
+    for item in items:
+        if "mountPath" in item and item.get("name") in paths_by_name:
+            host_path = os.path.join(paths_by_name[item.get("name")], item.get("subPath", ""))
+            host_paths.setdefault(item["mountPath"].rstrip("/"), host_path.rstrip("/"))
+    return host_paths
 
 
 def _parse_unix_sockets(rows: Iterable[str]) -> Iterable[tuple[int, str]]:
@@ -194,6 +222,8 @@ class DiscoveredMember:
     api_datastore: ApiDatastore = field(default_factory=ApiDatastore)
     other_etcd_ports: tuple[int, ...] = ()
     """The client ports of the host's other etcd clusters, if the API server's flags selected the member."""
+    pod_data_dir: str | None = None
+    """etcd's `--data-dir`, if the pod has the host's `data_dir` at this other path."""
 
     @property
     def main(self) -> ScannedEtcd | None:
@@ -232,7 +262,11 @@ def identify_member(
     the inventory.
     """
     installed_flags = _get_installed_flags(installation, configs)
-    expected_dir = data_dir or installed_flags.get("data-dir") or None
+    installed_dir = installed_flags.get("data-dir")
+    expected_dir = data_dir or installed_dir or None
+    # The inventory may name the volume's path on the host, but a process names the path in its pod.
+    if installation is not None and installed_dir and data_dir == installation.resolve_host_path(installed_dir):
+        expected_dir = installed_dir
     if scan is None:
         return DiscoveredMember(None, installed_flags, expected_dir)
     host_etcds = [process for process in scan.etcds if process.in_host_network is not False]
@@ -263,6 +297,36 @@ def identify_member(
     )
     other = next((folder for folder in folders if folder), None)
     return DiscoveredMember(processes, flags, expected_dir or flags.get("data-dir") or None, owner, other, datastore)
+
+
+def locate_data_dir(
+    scan: ProcessScan | None, installation: EtcdInstallation | None, member: DiscoveredMember
+) -> DiscoveredMember:
+    """Return the member with the path that its data directory has on the host."""
+    if installation is None:
+        return member
+    if member.data_dir is not None:
+        host_dir = installation.resolve_host_path(member.data_dir)
+        return (
+            member if host_dir == member.data_dir else replace(member, data_dir=host_dir, pod_data_dir=member.data_dir)
+        )
+    if member.etcds != () or detect_other_datastore(scan, installation, member) is not None:
+        return member
+    return replace(member, data_dir=_find_server_data_dir(installation))
+
+
+def _find_server_data_dir(installation: EtcdInstallation) -> str | None:
+    """Return where a stopped RKE2 or k3s server has etcd's data."""
+    for distro, default_dir in ((Distro.RKE2, _RKE2), (Distro.K3S, _K3S)):
+        is_disabled = installation.get_server_setting(distro, "disable-etcd").lower() == "true"
+        if DISTRO_UNITS[distro] not in installation.units or is_disabled:
+            continue
+        if configured_dir := installation.get_server_setting(distro, "data-dir"):
+            return configured_dir.rstrip("/") + _K3S_ETCD
+        # Without the server's other files, its unit may name another directory. The default would look wiped.
+        if f"{default_dir}/server" in installation.existing_paths:
+            return default_dir + _K3S_ETCD
+    return None
 
 
 def _describe_api_member(

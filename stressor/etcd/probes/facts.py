@@ -20,6 +20,7 @@ from stressor.etcd.model import (
     KeyValueHash,
     ListedMember,
     MemberCounters,
+    MemberData,
     MemberFacts,
     MemberStatus,
     ProcessInfo,
@@ -40,6 +41,7 @@ from stressor.etcd.probes.discovery import (
     identify_member,
     list_client_certificates,
     list_member_listeners,
+    locate_data_dir,
 )
 from stressor.etcd.probes.flags import EtcdFlags, parse_etcd_args
 from stressor.etcd.probes.host import DataDirInfo, LogTail, ProcessScan, ScannedEtcd, convert_to_ticks
@@ -82,12 +84,23 @@ class HostResponses:
     has_login_error: bool = False
     has_logged_in: bool = False
     start_config: StartConfigSearch | None = None
+    served_data: MemberData | None = None
+    stored_data: MemberData | None = None
+    """Read from the db file, if the member served nothing."""
+    has_prefix_keys: bool = False
 
     @property
     def identity(self) -> DiscoveredMember:
         """The member, as identified from the responses so far."""
         hints = (self.data_dir, self.data_dir_info, self.metrics_port)
-        return identify_member(self.scan, self.installation, self.configs, *hints)
+        member = identify_member(self.scan, self.installation, self.configs, *hints)
+        return locate_data_dir(self.scan, self.installation, member)
+
+    @property
+    def wal_dir(self) -> str:
+        """The host's path of `--wal-dir`; empty if the flag is not set."""
+        pod_path = self.identity.flags.get("wal-dir")
+        return self.installation.resolve_host_path(pod_path) if self.installation and pod_path else pod_path
 
     @property
     def distro(self) -> tuple[Distro | None, tuple[str, ...]]:
@@ -178,7 +191,7 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
         lock_owner_name=responses.scan.lock_holders.get(identity.lock_owner or 0) if responses.scan else None,
         peer_urls=tuple(url.geturl() for url in identity.flags.get_urls("initial-advertise-peer-urls")),
         client_urls=tuple(url.geturl() for url in identity.flags.get_urls("advertise-client-urls")),
-        wal_dir=_get_separate_wal_dir(identity),
+        wal_dir=_get_separate_wal_dir(identity, responses.wal_dir),
         server_files=certificates[-1] if certificates else None,
         reset_flags=_list_reset_flags(responses, identity),
         is_start_config_unread=_is_start_config_unread(responses),
@@ -186,7 +199,20 @@ def build_member_facts(host: str, responses: HostResponses) -> MemberFacts:
         api_etcd_urls=identity.api_datastore.urls,
         other_etcd_ports=identity.other_etcd_ports,
         is_scan_missing=responses.has_logged_in and scan is None,
+        data=_build_member_data(responses, identity),
+        pod_data_dir=identity.pod_data_dir,
     )
+
+
+def _build_member_data(responses: HostResponses, identity: DiscoveredMember) -> MemberData:
+    data = responses.served_data or responses.stored_data or MemberData()
+    datastore, directory = identity.api_datastore, responses.data_dir_info
+    # A missing namespace proves nothing under a guessed prefix, or in an etcd that holds only events.
+    is_namespace_expected = identity.client_port in datastore.ports or (
+        responses.has_prefix_keys and identity.client_port not in datastore.override_ports
+    )
+    has_wal = None if directory is None else directory.has_wal
+    return replace(data, has_wal=has_wal, lacks_namespace=data.lacks_namespace and is_namespace_expected)
 
 
 def _list_reset_flags(responses: HostResponses, identity: DiscoveredMember) -> tuple[ResetFlag, ...]:
@@ -212,8 +238,7 @@ def _is_start_config_unread(responses: HostResponses) -> bool:
     return responses.start_config is None or bool(responses.start_config.unread)
 
 
-def _get_separate_wal_dir(identity: DiscoveredMember) -> str | None:
-    wal_dir = identity.flags.get("wal-dir")
+def _get_separate_wal_dir(identity: DiscoveredMember, wal_dir: str) -> str | None:
     if not wal_dir or os.path.normpath(wal_dir) == os.path.normpath(f"{identity.data_dir}/member/wal"):
         return None
     return wal_dir

@@ -308,6 +308,9 @@ class DataDirInfo:
     db: tuple[int, int] | None = None
     replacing: MemberIdentity | None = None
     has_db: bool | None = None
+    has_wal: bool | None = None
+    db_path: str = ""
+    db_size_bytes: int | None = None
 
 
 def parse_files(text: str, paths: Sequence[str]) -> dict[str, str]:
@@ -355,13 +358,16 @@ def parse_data_dir_info(text: str) -> DataDirInfo | None:
     if facts is None:
         return None
     is_db_unknown = facts.get_last("db_unknown") is not None
+    has_wal = {"yes": True, "no": False}.get(facts.get_last("wal") or "")
     if facts.get_last("missing") is not None and not is_db_unknown:
-        return DataDirInfo(FilesystemSpace(), has_db=False)
+        return DataDirInfo(FilesystemSpace(), has_db=False, has_wal=has_wal)
     if facts.get_last("folder") is None:
         return None
     device, free_kib = parse_df_row(facts.get_all("k"))
     _, free_inodes = parse_df_row(facts.get_all("i"))
-    device_number, inode = map(parse_int, (facts.get_last("db") or "").partition(":")[::2])
+    device_text, _, remainder = (facts.get_last("db") or "").partition(":")
+    inode_text, _, size_text = remainder.partition(":")
+    device_number, inode = parse_int(device_text), parse_int(inode_text)
     if device_number is not None and not 0 <= device_number < 2**63:
         device_number = None  # Not a valid dev_t: major(3) would raise.
     return DataDirInfo(
@@ -369,6 +375,9 @@ def parse_data_dir_info(text: str) -> DataDirInfo | None:
         None if device_number is None or inode is None else (device_number, inode),
         _parse_replacement_marker(facts.get_last("replacing")),
         True if inode is not None else None if is_db_unknown or free_kib is None else False,
+        has_wal,
+        f"{facts.get_last('folder')}/member/snap/db",
+        parse_int(size_text),
     )
 
 

@@ -30,9 +30,9 @@ def build_installation_command(units: Sequence[str] = ()) -> tuple[str, ...]:
     return build_script_argv("installation", PRINT_SERVER_SETTINGS + load_scripts(_PACKAGE, "installation"), *units)
 
 
-def build_data_dir_command(data_dir: str, root: str) -> tuple[str, ...]:
-    """Read the data directory's free space, and the device and inode of the db."""
-    return build_script_argv("data_dir", load_scripts(_PACKAGE, "data_dir"), data_dir, root)
+def build_data_dir_command(data_dir: str, root: str, wal_dir: str = "") -> tuple[str, ...]:
+    """Read the data directory's free space, the device, inode and size of the db, and whether a WAL exists."""
+    return build_script_argv("data_dir", load_scripts(_PACKAGE, "data_dir"), data_dir, root, wal_dir)
 
 
 def build_read_files_command(root: str, paths: Sequence[str]) -> tuple[str, ...]:
@@ -74,10 +74,12 @@ def build_reset_flag_command(frame: str) -> tuple[str, ...]:
     )
 
 
-def build_curl_command(metrics_url: str, gateway: str, read_timeout_s: float, files: Sequence[str]) -> tuple[str, ...]:
+def build_curl_command(
+    metrics_url: str, gateway: str, read_timeout_s: float, namespace_request: str, files: Sequence[str]
+) -> tuple[str, ...]:
     """Query etcd's metrics, health endpoints and gateway with curl. `files` holds (CA, certificate, key) triples."""
     return build_script_argv(
-        "curl", load_scripts(_PACKAGE, "curl"), metrics_url, gateway, f"{read_timeout_s:.0f}", *files
+        "curl", load_scripts(_PACKAGE, "curl"), metrics_url, gateway, f"{read_timeout_s:.0f}", namespace_request, *files
     )
 
 

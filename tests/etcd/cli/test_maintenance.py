@@ -2,19 +2,20 @@
 
 import json
 import sys
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from stressor.errors import ExitCode
+from stressor.errors import ExitCode, NoSnapshot
 from stressor.etcd.maintenance import service
 from stressor.etcd.maintenance.planner import MaintenanceOperation, plan_maintenance, preview_maintenance
 from stressor.etcd.maintenance.render import render_maintenance_plans, render_status_json, render_status_text
 from stressor.etcd.maintenance.service import MaintenanceResult, evaluate_maintenance
 from stressor.etcd.maintenance.snapshot import EtcdSnapshot
-from stressor.etcd.model import FilesystemSpace
+from stressor.etcd.model import DatabaseSummary, FilesystemSpace
 from stressor.etcd.recover.executor import PlanResult
 from stressor.etcd.recover.model import NoActionNeeded, RecoveryDecision, RecoveryPlan
 from stressor.etcd.recover.render import WIDTH
@@ -54,10 +55,26 @@ def test_snapshot_json_keeps_the_released_verdict(
     out = tmp_path / "etcd.db"
     diagnoser = SimpleNamespace(diagnose=lambda _: (etcd_clusters.diagnose_facts(*HEALTHY), HEALTHY))
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
-    monkeypatch.setattr(service, "create_diagnoser", lambda _: diagnoser)
+    monkeypatch.setattr(service, "create_diagnoser", lambda *_: diagnoser)
     monkeypatch.setattr(service, "_download_snapshot", lambda *_: EtcdSnapshot(str(out), "n2", 1.0, 4128, "ab", 7))
     assert service.save_snapshot(EtcdTarget("c", HOSTS, ()), out, as_json=True) is ExitCode.PASS
     assert json.loads(capsys.readouterr().out)["verdict"] == "taken and proven"
+
+
+@pytest.mark.parametrize(
+    ("revision", "uid", "is_recorded"), [(7, "known", True), (7, None, True), (7, "new", False), (0, None, False)]
+)
+def test_snapshot_of_other_data_is_not_recorded(tmp_path, monkeypatch, revision, uid, is_recorded):
+    downloaded = EtcdSnapshot(str(tmp_path / "etcd.db"), "n2", 1.0, 0, "ab", revision)
+    Path(downloaded.path).touch()
+    diagnoser = SimpleNamespace(diagnose=lambda _: (etcd_clusters.diagnose_facts(*HEALTHY), HEALTHY))
+    monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
+    monkeypatch.setattr(service, "create_diagnoser", lambda *_: diagnoser)
+    monkeypatch.setattr(service, "_download_snapshot", lambda *_: downloaded)
+    monkeypatch.setattr(service, "read_database", lambda *_: DatabaseSummary(revision, cluster_uid=uid))
+    with nullcontext() if is_recorded else pytest.raises(NoSnapshot, match="--replace-cluster"):
+        service.save_snapshot(EtcdTarget("c", HOSTS, (), cluster_uid="known"), None, as_json=True)
+    assert any(tmp_path.glob("snapshots/c/*.json")) is is_recorded
 
 
 def test_confirm_with_wrong_cluster_name_exits_2(state: Path) -> None:

@@ -163,7 +163,7 @@ def test_restart_helps_when_the_started_voters_can_form_a_quorum():
         ({"lock_owner": 4471}, CauseKind.DB_LOCKED),
     ],
 )
-def test_recover_is_not_suggested_where_a_restart_cannot_help(changes, kind):
+def test_restart_is_not_suggested_where_it_cannot_help(changes, kind):
     broken = make_down("n3", **changes)
     with_quorum = (make_member("n1"), make_member("n2"), broken)
     without_quorum = (make_leaderless("n1", members=(MEMBER_LIST[0], MEMBER_LIST[2])), broken)
@@ -172,7 +172,11 @@ def test_recover_is_not_suggested_where_a_restart_cannot_help(changes, kind):
         assert list_kinds(diagnosis) == [kind]
         assert not diagnosis.can_restart_help("n3")
         assert "n3" in diagnosis.next_command
-        assert "stressor recover" not in diagnose_render.render_diagnosis_json(diagnosis, facts, None, 1.0)
+        output = diagnose_render.render_diagnosis_json(diagnosis, facts, None, 1.0)
+        if facts is with_quorum and kind in (CauseKind.EMPTY_DATA_DIR, CauseKind.DAMAGED_DATA):
+            assert diagnosis.next_command == "stressor recover --yes --set-aside n3"
+        else:
+            assert "stressor recover" not in output
 
 
 @pytest.mark.parametrize(
@@ -195,7 +199,7 @@ def test_member_that_can_be_restarted_comes_before_one_that_cannot():
 
 
 def test_manual_work_comes_first_when_the_quorum_needs_it():
-    facts = (make_down("n1"), make_down("n2", has_db=False), make_down("n3", has_db=False))
+    facts = (make_down("n1"), make_down("n2", has_db=False), make_down("n3", lock_owner=4471))
     assert evaluate(*facts).next_command.startswith("do not just start n2")
 
 

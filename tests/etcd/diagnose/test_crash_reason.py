@@ -6,6 +6,7 @@ import subprocess
 import pytest
 
 from stressor.etcd.diagnose.log import find_exit_reason
+from stressor.etcd.diagnose.member_data import classify_members
 from stressor.etcd.model import CauseKind
 from stressor.etcd.probes.host import parse_log_tail
 from stressor.etcd.probes.scripts import build_log_command
@@ -51,7 +52,8 @@ def test_reason_is_the_message_above_the_trace(lines, reason):
 )
 def test_only_repeated_crashes_rule_out_a_restart(lines, restarts, kinds):
     crashed = down("n3", log_tail=(*lines, *TRACE), restarts=restarts, unit_state="active")
-    assert [cause.kind for cause in diagnose_facts(healthy("n1"), healthy("n2"), crashed).cause_details] == kinds
+    facts = classify_members((healthy("n1"), healthy("n2"), crashed), None)
+    assert [cause.kind for cause in diagnose_facts(*facts).cause_details] == kinds
 
 
 @pytest.mark.parametrize("crashes", [1, 3])
@@ -60,12 +62,12 @@ def test_members_that_died_in_a_storage_outage_are_restarted(crashes, down_hosts
     facts = []
     for host in ("n1", "n2", "n3"):
         facts.append(down(host, log_tail=BUS_ERROR * crashes, restarts=5) if host in down_hosts else healthy(host))
-    assert decide(*facts)[0].hosts == down_hosts
+    assert decide(*classify_members(facts, None))[0].hosts == down_hosts
 
 
 def test_bus_errors_without_a_quorum_are_no_reason_for_a_restore():
     facts = [down(host, log_tail=BUS_ERROR * 3, restarts=5, unit_state="active") for host in ("n1", "n2", "n3")]
-    assert diagnose_facts(*facts).next_command == "stressor recover"
+    assert diagnose_facts(*classify_members(facts, None)).next_command == "stressor recover"
 
 
 def read_log(pods_dir):

@@ -1,6 +1,7 @@
 """Diagnosis of three real etcd members with TLS, behind a real sshd. No lab cluster is needed."""
 
 import json
+import os
 import signal
 import subprocess
 import sys
@@ -12,9 +13,17 @@ from pathlib import Path
 
 import pytest
 
-from stressor.etcd.diagnose.collector import EtcdDiagnoser
+from stressor.etcd.diagnose.collector import EtcdDiagnoser, connect_host
 from stressor.etcd.diagnose.diagnosis import diagnose_cluster
-from stressor.etcd.model import ClusterState, Diagnosis, MemberFacts, MemberFinding, MemberState, WedgeEvidence
+from stressor.etcd.model import (
+    ClusterState,
+    DataKind,
+    Diagnosis,
+    MemberFacts,
+    MemberFinding,
+    MemberState,
+    WedgeEvidence,
+)
 from stressor.etcd.probes.ansible import PlaybookQuery, build_query_command, parse_playbook_member
 from stressor.etcd.recover.model import RecoveryOptions, RecoveryRefusal
 from stressor.etcd.recover.planner import preview_recovery
@@ -27,6 +36,7 @@ from stressor.state.lifeline import Lifeline
 from tests.support.child_process import run_isolated
 from tests.support.etcd_cluster import EtcdCluster, EtcdMember, find_etcd_binary, issue_certificate, running_etcds
 from tests.support.faulty_disks import frozen_disk, mount_tmpfs, slow_disk
+from tests.support.restore_cluster import CLUSTER_UID, put_key, put_namespace
 from tests.support.sshd import Sshd, running_sshd
 
 pytestmark = [pytest.mark.lab, pytest.mark.no_cluster, pytest.mark.timeout(150)]
@@ -280,3 +290,27 @@ def test_diagnosis_works_with_sudo_and_without_curl_or_python(
     assert etcds.members[0].process is not None
     assert facts.lock_owner == etcds.members[0].process.pid
     assert facts.members is not None
+
+
+def test_data_is_read_from_running_stopped_and_truncated_members(start: Callable[..., EtcdCluster], sshd: Sshd) -> None:
+    etcds = start()
+    hosts = build_hosts(etcds, sshd)
+    diagnoser = EtcdDiagnoser(connect_host, budget_s=BUDGET_S, cluster_uid=CLUSTER_UID)
+    put_key(etcds, b"/registry/masterleases/a", b"1")
+    assert diagnoser.collect_facts(hosts[:1])[0].data.kind is DataKind.OTHER_CLUSTER
+
+    put_namespace(etcds)
+    outputs: dict[str, str] = {}
+    for query in PlaybookQuery:
+        command = build_query_command(query, outputs, hosts[0].etcd_data_dir, "")
+        outputs[query] = subprocess.run(("sh", "-c", command), capture_output=True, text=True, timeout=60).stdout
+    assert parse_playbook_member("n1", outputs, (), hosts[0].etcd_data_dir).data.cluster_uid == CLUSTER_UID
+
+    for member in etcds.members[1:]:
+        member.signal(signal.SIGKILL)
+    os.truncate(etcds.members[2].data / "member/snap/db", 8192)
+    assert [(member.data.kind, member.data.revision) for member in diagnoser.collect_facts(hosts)] == [
+        (DataKind.THIS_CLUSTER, 3),
+        (DataKind.THIS_CLUSTER, 3),
+        (DataKind.DAMAGED, None),
+    ]

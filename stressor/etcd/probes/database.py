@@ -8,14 +8,15 @@ import json
 import struct
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from functools import lru_cache
 from itertools import islice
 
 from stressor.common.varint import parse_varint
-from stressor.etcd.model import Alarm, ListedMember
-from stressor.etcd.restore.model import DatabaseSummary
+from stressor.etcd.model import Alarm, DatabaseSummary, ListedMember
 
 ReadBytes = Callable[[int, int], bytes]
 """Returns the bytes at an offset, up to a length."""
+BLOCK_BYTES = 64 * 1024
 
 _PAGE_HEADER = struct.Struct("<QHHI")
 """Page number, flags, element count, and the count of further pages."""
@@ -38,6 +39,22 @@ Entry = tuple[bytes, bytes]
 
 class DatabaseError(Exception):
     """The file is not a readable etcd database."""
+
+
+class EmptyDatabaseError(DatabaseError):
+    """The file is a valid bbolt database, to which etcd has written nothing."""
+
+
+def create_block_reader(read_block: Callable[[int], bytes]) -> ReadBytes:
+    """Return a cached reader of a remote file. `read_block` returns BLOCK_BYTES by the block's number."""
+    read_cached_block = lru_cache(maxsize=256)(read_block)
+
+    def read(offset: int, length: int) -> bytes:
+        first, start = divmod(offset, BLOCK_BYTES)
+        last = (offset + length - 1) // BLOCK_BYTES
+        return b"".join(map(read_cached_block, range(first, last + 1)))[start : start + length]
+
+    return read
 
 
 def read_database(read: ReadBytes, size_bytes: int, max_leaves: int | None = None) -> DatabaseSummary:
@@ -126,7 +143,7 @@ def _compute_fnv(data: bytes) -> int:
 def _summarize(tree: _Tree, max_leaves: int | None) -> DatabaseSummary:
     buckets = tree.list_entries(tree.read_page(tree.root))
     if b"key" not in buckets:
-        raise DatabaseError("it holds no etcd data")
+        raise EmptyDatabaseError("it holds no etcd data")
 
     def read_small_bucket(name: bytes) -> dict[bytes, bytes]:
         return tree.list_entries(tree.open_bucket(buckets[name])) if name in buckets else {}
@@ -157,7 +174,7 @@ def _add_cluster_uid(
             if not fields.get(1, b"").endswith(_NAMESPACE_KEY_END):
                 continue
             has_namespace = True
-            if uid := _parse_namespace_uid(fields.get(5, b"")):
+            if uid := parse_namespace_uid(fields.get(5, b"")):
                 return replace(summary, cluster_uid=uid)
     is_all_read = next(leaves, None) is None
     return replace(summary, lacks_namespace=is_all_read and not has_namespace)
@@ -169,8 +186,16 @@ def _parse_member(stored: bytes) -> ListedMember:
     return ListedMember(str(member["id"]), member.get("name", ""), peer_urls, client_urls, "isLearner" in member)
 
 
-def _parse_namespace_uid(value: bytes) -> str | None:
-    """Return None for an encrypted value, and for an object of another kind."""
+def parse_namespace_uid(value: bytes) -> str | None:
+    """Return the UID of a stored namespace. None for an encrypted value, and for anything else."""
+    try:
+        return _decode_namespace_uid(value)
+    except (ValueError, KeyError, TypeError, IndexError):
+        # A client may store any value under this key. That is no damage.
+        return None
+
+
+def _decode_namespace_uid(value: bytes) -> str | None:
     if value.startswith(b"{"):
         document = json.loads(value)
         return str(document["metadata"]["uid"]) if document["kind"] == "Namespace" else None
