@@ -4,7 +4,10 @@ An emergency command (I6): it uses the lifeline file or `--host`, and SSH. It ne
 """
 
 import os
+import re
 import sys
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -20,6 +23,7 @@ from stressor.etcd.cli.target import (
     inventory_option,
     parse_accepted_reason,
     resolve_etcd_target,
+    set_aside_option,
 )
 from stressor.etcd.output import exit_with
 from stressor.etcd.recover.target import EtcdTarget
@@ -28,13 +32,23 @@ from stressor.state.lifeline import get_state_dir
 
 if TYPE_CHECKING:
     from stressor.etcd.recover.restore_steps.model import FileLocation
+    from stressor.etcd.restore.model import RestoreChoice
     from stressor.etcd.restore.render import RestoreResult
 
 _ALLOWED_OPTIONS = {
     "--rehearse": {"--snapshot", "--work-dir"},
     "--verify": {"--powered-off"},
     "--abandon": {"--confirm"},
-    "a restore": {"--snapshot", "--from-member", "--powered-off", "--accept", "--confirm", "--show-commands"},
+    "a restore": {
+        "--snapshot",
+        "--from-member",
+        "--powered-off",
+        "--set-aside",
+        "--accept",
+        "--copy-dir",
+        "--confirm",
+        "--show-commands",
+    },
 }
 
 
@@ -47,7 +61,14 @@ _ALLOWED_OPTIONS = {
     metavar="NAME",
     help="Declare an unreachable host or member powered off. Repeatable.",
 )
-@click.option("--accept", metavar="origin=REASON", help="Restore a snapshot whose origin cannot be proven.")
+@set_aside_option
+@click.option(
+    "--accept",
+    multiple=True,
+    metavar="CHECK=REASON",
+    help="Restore a snapshot of unproven `origin`, or a database without a `checksum`. Repeatable.",
+)
+@click.option("--copy-dir", metavar="DIR", help="Directory on each member for the copies. Default: its data directory.")
 @confirm_option
 @click.option("--show-commands", is_flag=True, help="Print the commands of the plan.")
 @click.option("--rehearse", is_flag=True, help="Restore a snapshot into a temporary etcd on this machine.")
@@ -66,7 +87,9 @@ def restore(
     snapshot: str | None,
     from_member: str | None,
     powered_off: tuple[str, ...],
-    accept: str | None,
+    set_aside: tuple[str, ...],
+    accept: tuple[str, ...],
+    copy_dir: str | None,
     confirm: str | None,
     show_commands: bool,
     rehearse: bool,
@@ -86,7 +109,7 @@ def restore(
     Exit codes:
       0    restored, rehearsed or verified, or a plan was shown
       3    refused
-      4    etcd is restored, but an API server or a node is not verified
+      4    etcd is restored, but the control plane or a node is not verified
       5    a recovery or another restore is running on this machine
       7    a step failed
 
@@ -99,9 +122,10 @@ def restore(
     # Imported late to keep --help fast.
     from stressor.etcd.restore import manual_restore, render, service
     from stressor.etcd.restore.model import RestoreChoice
-    from stressor.etcd.restore.survey import RestoreRequest
+    from stressor.etcd.restore.survey import RestoreRequest, collect_member_facts
 
     _check_options(click.get_current_context())
+    reasons = _parse_reasons(accept)
     ssh_options, named_inventory = SshOptions(**login, command="etcd restore"), get_named_inventory(inventory)
     target: EtcdTarget | None
     try:
@@ -113,12 +137,23 @@ def restore(
         target = None
 
     location = None if snapshot is None else _parse_location(snapshot, target)
+    choice = RestoreChoice(
+        location,
+        from_member,
+        powered_off=tuple(dict.fromkeys(powered_off)),
+        origin_reason=reasons["origin"],
+        set_aside=tuple(dict.fromkeys(set_aside)),
+        checksum_reason=reasons["checksum"],
+        copy_dir=copy_dir or "",
+    )
+    if location is not None and not location.host and re.match(r"[A-Za-z][\w+.-]*://", snapshot or ""):
+        raise _build_url_error(target, choice, rehearse, work_dir)
     if rehearse or target is None:
         result = _rehearse(target, location, work_dir)
     else:
-        reason = parse_accepted_reason(accept, "origin")
-        choice = RestoreChoice(location, from_member, tuple(dict.fromkeys(powered_off)), reason)
-        request = RestoreRequest(target, target.create_recovery_options(), choice, get_state_dir(os.environ))
+        collect_facts = partial(collect_member_facts, cluster_uid=target.cluster_uid)
+        options = target.create_recovery_options()
+        request = RestoreRequest(target, options, choice, get_state_dir(os.environ), collect_facts=collect_facts)
         if confirm is not None or verify:
             target.authorize_change(confirm)
         if verify:
@@ -149,6 +184,35 @@ def _check_options(context: click.Context) -> None:
             raise ConfigError((f"{first} and {second} cannot be used together. Remove one of them.",))
     if "--abandon" in given and "--confirm" not in given:
         raise ConfigError(("--abandon needs --confirm CLUSTER",))
+    copy_dir = context.params["copy_dir"]
+    if copy_dir is not None and not copy_dir.startswith("/"):
+        raise ConfigError((f"--copy-dir {copy_dir} is a relative path. Give its absolute path on the members.",))
+
+
+def _parse_reasons(options: tuple[str, ...]) -> dict[str, str]:
+    """Return the reason of `--accept` for each check, or an empty string. Raises ConfigError."""
+    reasons = {"origin": "", "checksum": ""}
+    for option in options:
+        check = option.partition("=")[0]
+        if check not in reasons:
+            raise ConfigError((f"--accept {option} is invalid. Use 'origin=REASON' or 'checksum=REASON'.",))
+        reasons[check] = parse_accepted_reason(option, check)
+    return reasons
+
+
+def _build_url_error(
+    target: EtcdTarget | None, choice: "RestoreChoice", rehearse: bool, work_dir: Path | None
+) -> ConfigError:
+    """Return the error for `--snapshot URL`. It omits the URL, which may hold a credential."""
+    from stressor.etcd.restore.refusals import FETCHED_SNAPSHOT, format_restore_command
+
+    mode_args = ["--rehearse"] if rehearse else []
+    mode_args += ["--work-dir", str(work_dir)] if work_dir else []
+    target_args = () if target is None else target.cli_args
+    command = format_restore_command(target_args, replace(choice, snapshot=FETCHED_SNAPSHOT), *mode_args)
+    return ConfigError(
+        (f"--snapshot takes a file, not a URL. Download it to {FETCHED_SNAPSHOT}, then:", f"  {command}")
+    )
 
 
 def _parse_location(text: str, target: EtcdTarget | None) -> "FileLocation":
@@ -172,4 +236,4 @@ def _rehearse(target: EtcdTarget | None, location: "FileLocation | None", work_d
         return rehearse_restore(SourceFinder(HostConnections((), connect_host), None), location, None, work_dir)
     connections = HostConnections((*target.hosts, *target.other_hosts), connect_host)
     finder = SourceFinder(connections, get_snapshot_dir(get_state_dir(os.environ), target.cluster))
-    return rehearse_restore(finder, location, target.cluster_uid, work_dir)
+    return rehearse_restore(finder, location, target.cluster_uid, work_dir, target.cli_args)

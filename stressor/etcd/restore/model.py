@@ -1,11 +1,11 @@
 """Data model of `stressor etcd restore`: sources, what the hosts report, the plan and its progress."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from stressor import wire
 from stressor.errors import Refused
-from stressor.etcd.model import Alarm, ListedMember
+from stressor.etcd.model import DatabaseSummary
 from stressor.etcd.recover.restore_steps.model import Argv, FileLocation, RestoreAction, RestoreInputs
 
 STEP_LIMIT_S = 300.0
@@ -13,28 +13,16 @@ STEP_LIMIT_S = 300.0
 
 
 class RestoreRefused(Refused):
-    """A restore is not possible or not safe. `reasons` say why, and `next_step` what the operator does."""
+    """A restore is not possible or not safe. `reasons` say why.
 
-    def __init__(self, code: str, *reasons: str, next_step: str = "") -> None:
-        super().__init__("\n".join(reasons), code=code)
-        self.reasons = reasons
-        self.next_step = next_step
-
-
-@dataclass(frozen=True, slots=True)
-class DatabaseSummary:
-    """What an etcd database says about itself.
-
-    `revision` is that of its newest key, and 0 without keys. `version` is etcd's cluster version, or empty.
-    `cluster_uid` is the UID of the namespace kube-system. `lacks_namespace` is True only if every key was read.
+    `next_step` is what the operator does, and ends with `command`. Without one, the service adds the command to retry.
     """
 
-    revision: int
-    version: str = ""
-    members: tuple[ListedMember, ...] = ()
-    cluster_uid: str | None = None
-    lacks_namespace: bool = False
-    alarms: frozenset[Alarm] = frozenset()
+    def __init__(self, code: str, *reasons: str, next_step: str = "", command: str = "") -> None:
+        super().__init__("\n".join(reasons), code=code)
+        self.reasons = reasons
+        self.command = command
+        self.next_step = f"{next_step}: {command}" if next_step and command else next_step or command
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +31,8 @@ class RestoreSource:
 
     `database` is None if the file was not read, and `problem` then says why. `digest` is set once a snapshot's
     checksum is verified. `is_recorded`: `stressor etcd snapshot` took this very file from a host of this cluster.
+    `is_database_only`: etcd cannot run on the member's data, so its database is restored without the WAL.
+    `lacks_cluster_data`: it is empty or another cluster's, so its revision says nothing about lost writes.
     """
 
     location: FileLocation
@@ -53,6 +43,9 @@ class RestoreSource:
     problem: str = ""
     digest: str = ""
     is_recorded: bool = False
+    is_database_only: bool = False
+    is_learner: bool = False
+    lacks_cluster_data: bool = False
 
     @property
     def revision(self) -> int | None:
@@ -83,7 +76,7 @@ class HostInspection:
 
     `claim` is the ID of an unfinished restore. `units` are the installed units of Kubernetes. `image` is etcd's, and
     `is_data_dir_in_manifest` whether its pod mounts the data directory under the same path. `blocking_files` are the
-    parked manifests and drop-ins of any restore.
+    parked manifests and drop-ins of any restore. `copy_free_bytes` is the free space in --copy-dir.
     """
 
     missing_programs: tuple[str, ...] = ()
@@ -106,9 +99,11 @@ class HostInspection:
     duplicate_manifests: tuple[str, ...] = ()
     blocking_files: tuple[str, ...] = ()
     is_data_dir_mount_point: bool = False
+    copy_free_bytes: int | None = None
+    is_copy_dir_on_data_disk: bool = False
 
 
-@wire.names()
+@wire.names(optional=["set_aside", "checksum_reason", "copy_dir"])
 @dataclass(frozen=True, slots=True)
 class RestoreChoice:
     """The operator's options. At most one of `snapshot` and `from_member` is set."""
@@ -117,10 +112,17 @@ class RestoreChoice:
     from_member: str | None = None
     powered_off: tuple[str, ...] = ()
     origin_reason: str = ""
+    set_aside: tuple[str, ...] = ()
+    checksum_reason: str = ""
+    copy_dir: str = ""
 
     @property
     def has_source(self) -> bool:
         return self.snapshot is not None or self.from_member is not None
+
+    def drop_source(self) -> "RestoreChoice":
+        """Return the options without the source, and without the reasons that were given for it."""
+        return replace(self, snapshot=None, from_member=None, origin_reason="", checksum_reason="")
 
 
 @wire.names()

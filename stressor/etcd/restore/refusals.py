@@ -8,16 +8,23 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from stressor.etcd.diagnose import symptoms
-from stressor.etcd.model import Alarm, Diagnosis, MemberFacts
+from stressor.etcd.model import Alarm, DataDecision, DataRemedy, Diagnosis, MemberFacts, format_set_aside_args
 from stressor.etcd.recover.cluster_view import ClusterView, has_quorum
 from stressor.etcd.recover.distros import VENDOR_COMMANDS
 from stressor.etcd.recover.model import RecoveryLevel, RecoveryOptions, RecoveryPlan, RecoveryRefusal
 from stressor.etcd.recover.planner import build_cluster_view, preview_recovery
 from stressor.etcd.recover.refusals import RESTORE_REQUIRED
 from stressor.etcd.recover.render import format_recovery_next_step
-from stressor.etcd.recover.restore_steps.model import RestoreMember
+from stressor.etcd.recover.restore_steps.model import FileLocation, RestoreMember
 from stressor.etcd.recover.restore_steps.services import PARKED_DIR
 from stressor.etcd.restore.model import RestoreChoice, RestoreRefused, RestoreSource
+
+SOURCE_FAULT_CODES = frozenset(
+    {"snapshot-damaged", "snapshot-unreadable", "source-unusable", "source-too-new", "other-cluster"}
+)
+"""The refusals that another source may lift."""
+FETCHED_SNAPSHOT = FileLocation("", "./snapshot.db")
+"""Where the operator is advised to put a snapshot that stressor cannot reach."""
 
 
 def format_restore_command(target_args: Sequence[str], choice: RestoreChoice, *more: str) -> str:
@@ -26,54 +33,100 @@ def format_restore_command(target_args: Sequence[str], choice: RestoreChoice, *m
         argv += ["--snapshot", str(choice.snapshot)]
     if choice.from_member is not None:
         argv += ["--from-member", choice.from_member]
+    argv += format_set_aside_args(choice.set_aside)
     for name in choice.powered_off:
         argv += ["--powered-off", name]
     if choice.origin_reason:
         argv += ["--accept", f"origin={choice.origin_reason}"]
+    if choice.checksum_reason:
+        argv += ["--accept", f"checksum={choice.checksum_reason}"]
+    if choice.copy_dir:
+        argv += ["--copy-dir", choice.copy_dir]
     return shlex.join((*argv, *more))
 
 
-def require_no_quorum(facts: Sequence[MemberFacts], next_step: str) -> None:
+def format_next_step(refusal: RestoreRefused, choice: RestoreChoice, target_args: Sequence[str], *more: str) -> str:
+    """Return the refusal's next step, ending with a command. A retry with the same source gets the options `more`."""
+    if refusal.command:
+        return refusal.next_step
+    if refusal.code in SOURCE_FAULT_CODES:
+        command = format_restore_command(target_args, choice.drop_source())
+        return f"{refusal.next_step}. For a plan without this source: {command}"
+    if refusal.code == "no-source":
+        choice = replace(choice, snapshot=FETCHED_SNAPSHOT)
+    return f"{refusal.next_step}, then: {format_restore_command(target_args, choice, *more)}"
+
+
+def require_no_quorum(facts: Sequence[MemberFacts], command: str, advice: str = "") -> None:
     serving = [member.host for member in facts if has_quorum((member,))]
     if serving:
+        reason = f"etcd has a quorum: it serves on {', '.join(serving)}. A restore would discard its data"
+        raise RestoreRefused("quorum-holds", reason, next_step=advice, command=command)
+
+
+def require_set_aside(data: DataDecision, choice: RestoreChoice, target_args: Sequence[str], *more: str) -> None:
+    """Refuse until the operator has named each member with other data. It may have been rebuilt on purpose (I7)."""
+    if unnamed := [host for host in data.set_aside_hosts if host not in choice.set_aside]:
         raise RestoreRefused(
-            "quorum-holds",
-            f"etcd has a quorum: it serves on {', '.join(serving)}. A restore would discard its data",
-            "a member that started without data may have formed a new, empty cluster. In that case, stop its kubelet "
-            "or unit, kill that etcd, and move `member` aside in its data directory. Leave its manifest in place",
-            next_step=next_step,
+            "set-aside-required",
+            f"etcd on {', '.join(unnamed)} does not hold this cluster's data. --set-aside lets the restore stop it "
+            "and rename its data. Nothing is deleted",
+            "if the cluster was rebuilt on purpose, do not restore. Run `stressor preflight --replace-cluster`",
+            command=format_restore_command(target_args, replace(choice, set_aside=data.lost_hosts), *more),
         )
 
 
-def require_lost_majority(facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: RecoveryOptions) -> ClusterView:
+def require_lost_majority(
+    facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: RecoveryOptions, choice: RestoreChoice
+) -> ClusterView:
     """Return the view in which only a restore is left, even if every unreachable host stays away.
 
     The conditions are those under which `stressor recover --majority-gone` prints the procedure.
     """
-    require_no_quorum(facts, shlex.join(("stressor", "diagnose", *options.target_args)))
+    diagnose_command = shlex.join(("stressor", "diagnose", *options.target_args))
+    # A wiped member can still vote. A quorum that depends on its vote is no intact majority.
+    if diagnosis.data.remedy is not DataRemedy.RESTORE:
+        require_no_quorum(facts, diagnose_command)
+    view = _require_no_recovery(facts, diagnosis, options, diagnose_command)
+    for host in choice.set_aside:
+        if host not in diagnosis.data.lost_hosts:
+            lost_hosts = ", ".join(diagnosis.data.lost_hosts) or "none"
+            reason = f"--set-aside {host}: nothing proves that its data is lost. Hosts with lost data: {lost_hosts}"
+            raise RestoreRefused("set-aside-not-lost", reason, command=diagnose_command)
+    require_set_aside(diagnosis.data, choice, options.target_args)
+    return view
+
+
+def _require_no_recovery(
+    facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: RecoveryOptions, diagnose_command: str
+) -> ClusterView:
     members = build_cluster_view(facts, diagnosis, options).members
     for member in members:
         if member.facts.distro in VENDOR_COMMANDS:
             command = ("stressor", "recover", *options.target_args, "--majority-gone", "--confirm", options.cluster)
             reason = f"{member.facts.distro} has its own restore tools. This command prints their steps"
-            raise RestoreRefused("vendor-managed", reason, next_step=shlex.join(command))
+            raise RestoreRefused("vendor-managed", reason, command=shlex.join(command))
 
     unreachable = frozenset(member.host for member in members if member.is_unreachable)
     assumed = replace(options, without=unreachable, yes=True, majority_gone=True, confirmed_cluster=options.cluster)
     decisions = preview_recovery(facts, diagnosis, assumed)
     last = decisions[-1]
-    if isinstance(last, RecoveryRefusal) and last.code == RESTORE_REQUIRED:
+    is_restore_offered = isinstance(last, RecoveryRefusal) and last.code == RESTORE_REQUIRED
+    # That stressor cannot start a member does not mean that its data is lost.
+    if is_restore_offered and not diagnosis.data.is_majority_intact:
         return build_cluster_view(facts, diagnosis, assumed)
     levels = {decision.level for decision in decisions if isinstance(decision, RecoveryPlan)}
-    if RecoveryLevel.RESTART_ALL in levels or not isinstance(last, RecoveryRefusal):
+    if is_restore_offered or RecoveryLevel.RESTART_ALL in levels or not isinstance(last, RecoveryRefusal):
         raise RestoreRefused(
             "recovery-possible",
-            "enough members still have data: a restart may bring back the quorum, and loses no writes",
-            "a member that cannot start counts as lost once it is stopped and `member` is moved aside in its data "
-            "directory. If its disk has failed, replace or unmount the disk, or power the host off",
-            next_step=shlex.join(("stressor", "recover", *options.target_args)),
+            "enough members may still have data: a restart may bring back the quorum, and loses no writes",
+            "if a member's disk has failed, replace or unmount the disk, or power the host off",
+            command=shlex.join(("stressor", "recover", *options.target_args)),
         )
-    raise RestoreRefused(last.code, *last.reasons, next_step=format_recovery_next_step(last, options))
+    reasons = list(last.reasons)
+    if recovery_step := format_recovery_next_step(last, options):
+        reasons.append(f"to correct this: {recovery_step}")
+    raise RestoreRefused(last.code, *reasons, next_step="correct this, then", command=diagnose_command)
 
 
 def require_known_distributions(view: ClusterView) -> None:
@@ -107,7 +160,8 @@ def require_powered_off(names: Sequence[str], choice: RestoreChoice, target_args
             "not-declared-powered-off",
             f"stressor cannot stop {', '.join(undeclared)}. Old members that return could form a second cluster, and "
             "an old API server or controller would act on old data",
-            next_step=f"power them off and keep them off, then: {format_restore_command(target_args, complete)}",
+            next_step="power them off and keep them off, then",
+            command=format_restore_command(target_args, complete),
         )
 
 
@@ -119,30 +173,49 @@ def require_silence(facts: Sequence[MemberFacts], answering_hosts: Sequence[str]
             answering.add(member.host)
     if wrong := [name for name in choice.powered_off if name in answering]:
         reason = f"{', '.join(wrong)}: declared powered off, but the host answers"
-        raise RestoreRefused(
-            "host-is-on", reason, next_step="power it off. Before a restore starts, it can stay on without that option"
-        )
+        alternative = "before a restore starts, the host can stay on without that option"
+        raise RestoreRefused("host-is-on", reason, alternative, next_step="power it off")
+
+
+def describe_other_cluster(source: RestoreSource, cluster_uid: str | None) -> str:
+    """Return the proof that the source holds another cluster's keys, or an empty string."""
+    database = source.database
+    if database is None or database.revision == 0 or cluster_uid is None:
+        return ""
+    if database.lacks_namespace:
+        return "it is not from this cluster: it has no namespace kube-system"
+    if database.cluster_uid not in (None, cluster_uid):
+        return f"it is from cluster {database.cluster_uid}, and this is {cluster_uid}"
+    return ""
 
 
 def require_usable_source(source: RestoreSource, cluster_uid: str | None) -> None:
     """Refuse a source that is unreadable or empty, or that is known to hold another cluster's data."""
-    database = source.database
-    if database is None or database.revision == 0:
-        reason = f"{source.location} cannot be restored: {source.problem or 'it holds no keys'}"
-        raise RestoreRefused("source-unusable", reason, next_step="choose another source")
-    if Alarm.CORRUPT in database.alarms:
-        reason = (
-            f"{source.location} has etcd's CORRUPT alarm: the members' data differed, and this may be the wrong one"
+    database, code = source.database, "source-unusable"
+    if problem := describe_other_cluster(source, cluster_uid):
+        code = "other-cluster"
+    elif source.problem or database is None or database.revision == 0:
+        problem = source.problem or "it holds no keys"
+    elif Alarm.CORRUPT in database.alarms:
+        problem = "it has etcd's CORRUPT alarm: the members' data differed, and this may be the wrong one"
+    if problem:
+        raise RestoreRefused(
+            code, f"{source.location} cannot be restored: {problem}", next_step="choose another source"
         )
-        raise RestoreRefused("source-unusable", reason, next_step="choose another source")
-    if cluster_uid is None:
+
+
+def require_checksum_reason(source: RestoreSource, choice: RestoreChoice, target_args: Sequence[str]) -> None:
+    """Refuse a database without its WAL, unless it has a written reason. Only a snapshot has a checksum."""
+    if not source.is_database_only or choice.checksum_reason:
         return
-    if database.lacks_namespace:
-        reason = f"{source.location} is not from this cluster: it has no namespace kube-system"
-        raise RestoreRefused("other-cluster", reason, next_step="choose another source")
-    if database.cluster_uid not in (None, cluster_uid):
-        reason = f"{source.location} is from cluster {database.cluster_uid}, and this is {cluster_uid}"
-        raise RestoreRefused("other-cluster", reason, next_step="choose another source")
+    host = source.location.host
+    obstacle = f"{host} is a learner" if source.is_learner else f"etcd may not start on the data of {host}"
+    raise RestoreRefused(
+        "checksum-missing",
+        f"{obstacle}, so only its database can be restored, at revision {source.revision}. That file has no checksum: "
+        "etcdutl checks its structure, but a damaged value would go unnoticed",
+        command=format_restore_command(target_args, replace(choice, checksum_reason=obstacle)),
+    )
 
 
 def is_origin_proven(source: RestoreSource, cluster_uid: str | None) -> bool:
@@ -152,20 +225,25 @@ def is_origin_proven(source: RestoreSource, cluster_uid: str | None) -> bool:
 
 
 def require_known_origin(
-    source: RestoreSource, cluster_uid: str | None, members: Sequence[RestoreMember], choice: RestoreChoice
+    source: RestoreSource,
+    cluster_uid: str | None,
+    members: Sequence[RestoreMember],
+    choice: RestoreChoice,
+    target_args: Sequence[str],
+    *more: str,
 ) -> None:
-    """Refuse a snapshot of unknown origin, unless it shares a member with this cluster and has a written reason."""
-    if is_origin_proven(source, cluster_uid):
+    """Refuse a snapshot of unknown origin, unless it has a written reason."""
+    if is_origin_proven(source, cluster_uid) or choice.origin_reason:
         return
     assert source.database is not None
+    gap = "this machine does not know the cluster's UID" if cluster_uid is None else "its cluster UID is encrypted"
+    reasons = [f"nothing proves that {source.location} is from this cluster: stressor did not take it, and {gap}"]
+    # Other peer URLs are no proof either: an earlier restore or a change of address leaves them too.
     stored_urls = {url for member in source.database.members for url in member.peer_urls}
     if stored_urls and not any(stored_urls.intersection(member.peer_urls) for member in members):
-        reason = f"{source.location} is from another cluster, whose members are at {', '.join(sorted(stored_urls))}"
-        raise RestoreRefused("other-cluster", reason, next_step="choose another source")
-    if not choice.origin_reason:
-        gap = "this machine does not know the cluster's UID" if cluster_uid is None else "its cluster UID is encrypted"
-        raise RestoreRefused(
-            "origin-unknown",
-            f"nothing proves that {source.location} is from this cluster: stressor did not take it, and {gap}",
-            next_step="if you know where it is from, add: --accept 'origin=REASON'",
-        )
+        reasons.append(f"its members have other addresses than this cluster's: {', '.join(sorted(stored_urls))}")
+    accepted = replace(choice, origin_reason="the operator knows this snapshot")
+    command = format_restore_command(target_args, accepted, *more)
+    raise RestoreRefused(
+        "origin-unknown", *reasons, next_step="only if you know that it is from this cluster", command=command
+    )

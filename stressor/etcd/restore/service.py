@@ -13,9 +13,9 @@ from stressor.etcd.model import MemberFacts
 from stressor.etcd.output import print_progress
 from stressor.etcd.recover.checkpoint import acquire_recovery_lock
 from stressor.etcd.recover.restore_steps.etcdutl import build_release_step
-from stressor.etcd.recover.restore_steps.model import FileLocation, RestoreAction, RestoreInputs
+from stressor.etcd.recover.restore_steps.model import FileLocation, RestoreAction
 from stressor.etcd.recover.restore_steps.planner import build_restore_steps
-from stressor.etcd.restore import continuation, planner, results
+from stressor.etcd.restore import continuation, planner, refusals, results
 from stressor.etcd.restore.connections import HostConnections
 from stressor.etcd.restore.executor import RestoreExecutor, Stage, StageChecker, list_problems, run_stage
 from stressor.etcd.restore.host_checks import PERFORMED_DISTROS
@@ -43,6 +43,7 @@ class RestoreSession:
     connections: HostConnections
     stack: ExitStack
     sources: tuple[RestoreSource, ...] = ()
+    lost_hosts: tuple[str, ...] = field(default=(), init=False)
     snapshot_path: Path | None = field(default=None, init=False)
 
     def open_snapshot(self, location: FileLocation) -> RestoreSource:
@@ -54,21 +55,39 @@ class RestoreSession:
         self.sources = planner.sort_sources((*others, snapshot.source))
         return snapshot.source
 
-    def plan_new_restore(self) -> RestorePlan:
-        """Raises RestoreRefused."""
+    def plan_new_restore(self, *, is_source_named: bool) -> RestorePlan:
+        """Plan with the source on the command line, or else with the newest that passes. Raises RestoreRefused."""
         survey = survey_cluster(self.request, self.connections)
-        self.sources = survey.sources
-        choice = planner.add_default_source(self.request.choice, survey.sources)
-        if choice.snapshot is not None:
-            source = self.open_snapshot(choice.snapshot)
-        else:
-            source = planner.find_member_source(survey.sources, str(choice.from_member))
-        return planner.plan_restore(survey, source, choice)
+        self.sources, self.lost_hosts = survey.sources, survey.view.diagnosis.data.lost_hosts
+        databases = [source.location for source in self.sources if source.is_member]
+        self.request = replace(self.request, choice=planner.resolve_member_path(self.request.choice, databases))
+        while True:
+            choice = planner.add_default_source(self.request.choice, self.sources)
+            try:
+                source = self._open_source(choice)
+                return planner.plan_restore(replace(survey, sources=self.sources), source, choice)
+            except RestoreRefused as refusal:
+                if refusal.code not in refusals.SOURCE_FAULT_CODES:
+                    raise
+                self.sources = planner.reject_source(self.sources, choice, refusal)
+                if is_source_named:
+                    raise
+            self.request = replace(self.request, choice=choice.drop_source())
 
-    def refuse(self, refusal: RestoreRefused, verdict: str) -> RestoreResult:
-        return RestoreResult(
-            ExitCode.REFUSED, verdict, refusal.next_step, refusal.code, refusal.reasons, sources=self.sources
-        )
+    def _open_source(self, choice: RestoreChoice) -> RestoreSource:
+        if choice.snapshot is not None:
+            return self.open_snapshot(choice.snapshot)
+        self.snapshot_path = None
+        return planner.find_member_source(self.sources, str(choice.from_member))
+
+    def describe_plan(self, plan: RestorePlan, show_commands: bool) -> RestoreResult:
+        # The command names every lost host: a member in a crash loop may be running when it is typed.
+        plan = replace(plan, choice=replace(plan.choice, set_aside=self.lost_hosts))
+        return results.describe_plan(self.request.target, plan, self.sources, show_commands)
+
+    def refuse(self, refusal: RestoreRefused, verdict: str, *retry_args: str) -> RestoreResult:
+        next_step = refusals.format_next_step(refusal, self.request.choice, self.request.target.cli_args, *retry_args)
+        return RestoreResult(ExitCode.REFUSED, verdict, next_step, refusal.code, refusal.reasons, sources=self.sources)
 
 
 @contextmanager
@@ -106,10 +125,10 @@ def show_restore_plan(request: RestoreRequest, show_commands: bool) -> RestoreRe
         if progress is not None:
             session.request = _take_over(request, progress)
         try:
-            plan = session.plan_new_restore()
+            plan = session.plan_new_restore(is_source_named=request.choice.has_source)
         except RestoreRefused as refusal:
             return session.refuse(refusal, "refused")
-        return results.describe_plan(request.target, plan, session.sources, show_commands)
+        return session.describe_plan(plan, show_commands)
 
 
 def run_restore(request: RestoreRequest) -> RestoreResult:
@@ -126,21 +145,22 @@ def run_restore(request: RestoreRequest) -> RestoreResult:
             try:
                 progress = _prepare_continuation(session, progress, facts)
             except RestoreRefused as refusal:
-                return session.refuse(refusal, "refused; the restore is still unfinished")
+                verdict = "refused; the restore is still unfinished"
+                return session.refuse(refusal, verdict, "--confirm", request.target.cluster)
             return _perform(session, progress)
 
         # While nothing has been stopped, every check is made again.
         if progress is not None:
             session.request = _take_over(request, progress)
         try:
-            plan = session.plan_new_restore()
+            plan = session.plan_new_restore(is_source_named=request.choice.has_source)
         except RestoreRefused as refusal:
             if progress is not None:
-                _release_hosts(session, progress.plan.inputs)
+                _release_hosts(session, progress)
             return session.refuse(refusal, "refused; nothing was stopped")
         # The newest source is only a suggestion. The operator decides which writes are lost.
         if not session.request.choice.has_source or plan.inputs.members[0].distro not in PERFORMED_DISTROS:
-            result = results.describe_plan(request.target, plan, session.sources, show_commands=False)
+            result = session.describe_plan(plan, show_commands=False)
             return replace(result, exit_code=ExitCode.REFUSED, code="not-performed", verdict="nothing was changed")
         return _perform(session, RestoreProgress(plan))
 
@@ -150,7 +170,8 @@ def _take_over(request: RestoreRequest, progress: RestoreProgress) -> RestoreReq
     recovery_id = progress.plan.inputs.restore_id.removeprefix("stressor-")
     choice = request.choice
     if not choice.has_source:
-        choice = continuation.merge_choices(progress.plan, choice)
+        # The stored names may be out of date, and nothing is stopped yet, so only the typed ones count.
+        choice = replace(continuation.merge_choices(progress.plan, choice), set_aside=choice.set_aside)
     return replace(request, options=replace(request.options, recovery_id=recovery_id), choice=choice)
 
 
@@ -160,9 +181,10 @@ def _prepare_continuation(
     """Return the progress from which to continue, if that is still safe. Raises RestoreRefused."""
     plan = progress.plan
     print_progress(f"continuing restore {plan.inputs.restore_id}")
-    choice = continuation.merge_choices(plan, session.request.choice)
-    abandon_command = results.format_confirmed_command(session.request.target, RestoreChoice(), "--abandon")
-    continuation.require_safe_continuation(progress, choice, facts, session.connections.hosts, abandon_command)
+    databases = [FileLocation(member.host, f"{member.data_dir}/member/snap/db") for member in plan.inputs.members]
+    choice = continuation.merge_choices(plan, planner.resolve_member_path(session.request.choice, databases))
+    abandon_command = continuation.format_abandon_command(session.request.options)
+    continuation.require_safe_continuation(progress, choice, facts, session.connections.hosts, session.request.options)
     if RestoreAction.SWAP not in progress.started:
         members = [
             MemberFacts(member.host, distro=member.distro, data_dir=member.data_dir) for member in plan.inputs.members
@@ -173,11 +195,16 @@ def _prepare_continuation(
         continuation.require_unchanged_data(progress, inspections, journal_age_s, abandon_command)
     if not continuation.has_same_source(choice, plan.choice):
         return replace(progress, plan=_switch_source(session, progress, choice), done=[])
+    is_save_unfinished = (
+        RestoreAction.SAVE_SNAPSHOT in progress.started and RestoreAction.SAVE_SNAPSHOT not in progress.done
+    )
+    if is_save_unfinished and choice.from_member and choice.checksum_reason and not plan.inputs.is_database_only:
+        return replace(progress, plan=planner.switch_to_database(plan, choice), done=[])
     if choice.snapshot is not None and RestoreAction.COPY_SNAPSHOT not in progress.done:
         source = session.open_snapshot(choice.snapshot)
         if source.digest != plan.digest:
             reason = f"{choice.snapshot} has changed since the restore was planned"
-            raise RestoreRefused("source-differs", reason, next_step="put the file back, or name another snapshot")
+            raise RestoreRefused("source-differs", reason, next_step="name another snapshot, or put the file back")
     return replace(progress, plan=replace(plan, choice=choice), done=continuation.list_lasting_actions(progress, facts))
 
 
@@ -186,10 +213,11 @@ def _switch_source(session: RestoreSession, progress: RestoreProgress, choice: R
     if RestoreAction.SWAP in progress.started or choice.snapshot is None:
         reason = "the source of an unfinished restore can only change to a snapshot, and only before the swap"
         command = results.format_confirmed_command(session.request.target, progress.plan.choice)
-        next_step = f"give up with --abandon in place of the source, or continue: {command}"
-        raise RestoreRefused("source-differs", reason, next_step=next_step)
+        next_step = "give up with --abandon in place of the source, or continue"
+        raise RestoreRefused("source-differs", reason, next_step=next_step, command=command)
     source = session.open_snapshot(choice.snapshot)
-    return planner.switch_to_snapshot(progress.plan, source, choice, session.request.target.cluster_uid)
+    request = session.request
+    return planner.switch_to_snapshot(progress.plan, source, choice, request.target.cluster_uid, request.options)
 
 
 def _perform(session: RestoreSession, progress: RestoreProgress) -> RestoreResult:
@@ -214,7 +242,7 @@ def _perform(session: RestoreSession, progress: RestoreProgress) -> RestoreResul
         request.journal.close(inputs.restore_id)
         return results.report_restored(request.target, progress, failure)
     if not progress.has_stopped_something:
-        problems = (*failure.problems, *_release_hosts(session, inputs))
+        problems = (*failure.problems, *_release_hosts(session, progress))
         return results.report_early_failure(request.target, progress, replace(failure, problems=problems))
     return results.report_late_failure(request.target, progress, failure)
 
@@ -223,11 +251,16 @@ def _announce_stage(number: int, count: int, stage: Stage) -> None:
     print_progress(f"{number:>2} of {count}  {describe_stage(stage)}")
 
 
-def _release_hosts(session: RestoreSession, inputs: RestoreInputs) -> list[str]:
+def _release_hosts(session: RestoreSession, progress: RestoreProgress) -> list[str]:
     """End a restore that has stopped nothing. If a host keeps its claim, so does the journal, for the next attempt."""
+    inputs = progress.plan.inputs
     hosts = [member.host for member in (*inputs.members, *inputs.dropped) if member.host in session.connections.hosts]
     problems = list_problems(run_stage(session.connections, [build_release_step(inputs.restore_id, hosts)]))
-    if not problems:
+    if RestoreAction.COPY_SNAPSHOT in progress.started and RestoreAction.COPY_SNAPSHOT not in progress.done:
+        # The partial copies are stored under the restore's ID, so it is kept. The choice is not: by the next attempt,
+        # this snapshot may no longer be the newest source.
+        session.request.journal.save(replace(progress, plan=replace(progress.plan, choice=RestoreChoice())))
+    elif not problems:
         session.request.journal.close(inputs.restore_id)
     return problems
 

@@ -10,7 +10,7 @@ from stressor.etcd.diagnose.diagnosis import diagnose_cluster
 from stressor.etcd.maintenance.snapshot import get_snapshot_dir
 from stressor.etcd.model import MemberFacts
 from stressor.etcd.recover.model import RecoveryLevel, RecoveryOptions
-from stressor.etcd.recover.restore_steps.planner import is_lost, list_survivors
+from stressor.etcd.recover.restore_steps.planner import is_lost
 from stressor.etcd.recover.service import RecoveryRequest
 from stressor.etcd.recover.steps import StepBuilder
 from stressor.etcd.recover.target import EtcdTarget
@@ -20,7 +20,7 @@ from stressor.etcd.restore.connections import HostConnections, describe_failure,
 from stressor.etcd.restore.executor import START_LIMIT_S
 from stressor.etcd.restore.inspection import build_inspection_command, parse_inspection
 from stressor.etcd.restore.model import HostInspection, RestoreChoice
-from stressor.etcd.restore.planner import ClusterSurvey, sort_sources
+from stressor.etcd.restore.planner import ClusterSurvey, classify_sources
 from stressor.etcd.restore.sources import SourceFinder
 from stressor.model import Host
 from stressor.ssh.base import Completed, Remote, Unreachable, UnreachableReason
@@ -29,8 +29,8 @@ INSPECTION_LIMIT_S = 60.0
 _REJECTIONS = (UnreachableReason.AUTH, UnreachableReason.SUDO)
 
 
-def _collect_facts(hosts: Sequence[Host], prove: bool) -> tuple[MemberFacts, ...]:
-    return create_diagnoser(prove).collect_facts(hosts)
+def collect_member_facts(hosts: Sequence[Host], prove: bool, cluster_uid: str | None = None) -> tuple[MemberFacts, ...]:
+    return create_diagnoser(prove, cluster_uid).collect_facts(hosts)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class RestoreRequest:
     choice: RestoreChoice
     state: Path
     connect: Callable[[Host, int], Remote] = connect_host
-    collect_facts: Callable[[Sequence[Host], bool], tuple[MemberFacts, ...]] = _collect_facts
+    collect_facts: Callable[[Sequence[Host], bool], tuple[MemberFacts, ...]] = collect_member_facts
     start_limit_s: float = START_LIMIT_S
 
     @property
@@ -66,16 +66,17 @@ def survey_cluster(request: RestoreRequest, connections: HostConnections) -> Clu
     target = request.target
     facts = request.collect_facts(target.hosts, False)
     diagnosis = diagnose_cluster(facts, now_unix_s=time.time())
-    view = refusals.require_lost_majority(facts, diagnosis, request.options)
+    view = refusals.require_lost_majority(facts, diagnosis, request.options, request.choice)
     abort = StepBuilder(request.options, RecoveryLevel.ABORT).abort_load()
     view = replace(view, options=replace(view.options, abort=abort.argv))
 
     usable = [member.facts for member in view.members if not is_lost(view, member)]
     api_only_hosts = [host.name for host in target.other_hosts if host.name in target.control_plane_hosts]
-    inspections, failures = inspect_hosts(connections, usable, api_only_hosts)
+    inspections, failures = inspect_hosts(connections, usable, api_only_hosts, request.choice.copy_dir)
     doubtful_hosts = [*failures, *(member.host for member in facts if member.has_login_error)]
-    survivors = [member.host for member in list_survivors(view)]
-    sources = request.create_source_finder(connections).list_sources(survivors, inspections)
+    # A member that cannot start may still have the newest database, so each one is read.
+    member_hosts = [member.host for member in usable]
+    sources = request.create_source_finder(connections).list_sources(member_hosts, inspections)
     workers = tuple(host.name for host in target.other_hosts if host.name not in api_only_hosts)
     return ClusterSurvey(
         view,
@@ -83,7 +84,7 @@ def survey_cluster(request: RestoreRequest, connections: HostConnections) -> Clu
         inspections,
         failures,
         workers,
-        sort_sources(sources),
+        classify_sources(view, sources, target.cluster_uid),
         tuple(list_answering_hosts(connections, doubtful_hosts)),
         request.journal.find_restored_revision(),
     )
@@ -101,10 +102,10 @@ def list_answering_hosts(connections: HostConnections, hosts: Sequence[str]) -> 
 
 
 def inspect_hosts(
-    connections: HostConnections, members: Sequence[MemberFacts], other_hosts: Sequence[str]
+    connections: HostConnections, members: Sequence[MemberFacts], other_hosts: Sequence[str], copy_dir: str = ""
 ) -> tuple[dict[str, HostInspection], dict[str, str]]:
     """Return the inspections by host, and for each remaining host why it has none."""
-    commands = {member.host: build_inspection_command(member.distro, member) for member in members}
+    commands = {member.host: build_inspection_command(member.distro, member, copy_dir) for member in members}
     for host in other_hosts:
         commands[host] = build_inspection_command(members[0].distro if members else None)
     outcomes = map_in_parallel(lambda host: connections.run(host, commands[host], INSPECTION_LIMIT_S), list(commands))

@@ -19,6 +19,10 @@ from tests.support.child_process import run_isolated
         ("--rehearse --verify", "--verify cannot be used with --rehearse"),
         ("--work-dir .", "--work-dir cannot be used with a restore"),
         ("--abandon", "needs --confirm"),
+        ("--verify --set-aside n1", "--set-aside cannot be used with --verify"),
+        ("--copy-dir copies", "is a relative path"),
+        ("--accept origin=known --accept hash=none", "--accept hash=none is invalid"),
+        ("--accept checksum=", "Give a reason"),
     ],
 )
 def test_contradicting_options_are_rejected(options, text):

@@ -51,7 +51,7 @@ ALL_EMPTY = tuple(map(emptied, HOSTS))
 
 
 def plan(facts=ALL_EMPTY, source=SNAPSHOT, inspection=INSPECTION, cluster_uid="uid", failures=(), known=(), **choice):
-    view = refusals.require_lost_majority(facts, diagnose_facts(*facts), OPTIONS)
+    view = refusals.require_lost_majority(facts, diagnose_facts(*facts), OPTIONS, RestoreChoice(**choice))
     inspections = {member.host: inspection for member in view.members if not is_lost(view, member)}
     survey = planner.ClusterSurvey(view, cluster_uid, inspections, dict(failures), ("w1", "w2"), (source,))
     survey = replace(survey, **dict(known))
@@ -119,7 +119,6 @@ def test_wrong_declaration_is_refused(third, name, code):
         (change_database(cluster_uid="other"), "uid", "other-cluster"),
         (replace(change_database(cluster_uid="other"), is_recorded=True), "uid", "other-cluster"),
         (change_database(cluster_uid=None, lacks_namespace=True), "uid", "other-cluster"),
-        (change_database(members=(ListedMember("9", "n1", ("https://10.9.9.9:2380",)),)), None, "other-cluster"),
         (change_database(alarms=frozenset({Alarm.CORRUPT})), "uid", "source-unusable"),
         (change_database(revision=0), "uid", "source-unusable"),
         (change_database(version="3.7.0"), "uid", "source-too-new"),
@@ -233,9 +232,9 @@ def test_i11_verified_restore_does_not_continue_beside_old_data(facts, code):
     progress = stop_after(RestoreAction.VERIFY, plan((*ALL_EMPTY[:2], unreachable("n3")), powered_off=("n3",)))
     arguments = (progress, progress.plan.choice)
     known_hosts = (*HOSTS, "w1", "w2")
-    continuation.require_safe_continuation(*arguments, (restored("n1"), unreachable("n3")), known_hosts, "abandon")
+    continuation.require_safe_continuation(*arguments, (restored("n1"), unreachable("n3")), known_hosts, OPTIONS)
     with pytest.raises(RestoreRefused) as caught:
-        continuation.require_safe_continuation(*arguments, facts, known_hosts, "abandon")
+        continuation.require_safe_continuation(*arguments, facts, known_hosts, OPTIONS)
     assert caught.value.code == code
 
 
