@@ -204,6 +204,7 @@ def test_missing_source_and_url_say_where_to_put_the_file(cluster, monkeypatch, 
     refusal = run_command(RESTORE)
     error = str(CliRunner().invoke(cli.restore, ["--snapshot", "s3://bucket/a.db?key=secret"]).exception)
     assert (refusal["code"], "secret" in error) == ("no-source", False)
+    assert refusal["next_command"].endswith("--snapshot ./snapshot.db")
     cluster.snapshots = [make_snapshot(str(tmp_path / "snapshot.db"), 500)]
     assert follow_advice(refusal["next_command"]) == follow_advice(error) == []
 
