@@ -27,6 +27,7 @@ from stressor.etcd.recover.advice import check_next_steps
 from stressor.etcd.recover.model import RecoveryLevel, RecoveryPlan, RecoveryRefusal, StepAction
 from stressor.etcd.recover.planner import plan_recovery, preview_recovery
 from stressor.etcd.recover.render import format_recovery_next_step
+from stressor.etcd.restore.model import RestoreChoice
 from stressor.etcd.restore.refusals import require_lost_majority
 from tests.support import etcd_clusters
 from tests.support.etcd_clusters import decide, diagnose_facts, down, healthy, leaderless, stopped, unreachable
@@ -36,6 +37,7 @@ OPTIONS = replace(etcd_clusters.OPTIONS, snapshot=("stressor", "etcd", "snapshot
 FLAG = {"reset_flags": (ResetFlag("force-new-cluster", "/etc/etcd.env"),)}
 UNREAD = {"is_start_config_unread": True}
 RESTORE = "stressor etcd restore"
+SET_ASIDE = re.compile(r"--set-aside (\w+)")
 with_bad_wal = partial(down, log_tail=("fatal: walpb: crc mismatch",))
 
 
@@ -96,7 +98,7 @@ def advise(*facts):
 
 def parse_recover_options(text, options):
     """Return the options of the `stressor recover` in `text`, or None if there is none to run on these facts."""
-    match = re.search(r"stressor recover((?: --(?:without|confirm) \w+| --[a-z-]+)*)", text)
+    match = re.search(r"stressor recover((?: --(?:without|confirm|set-aside) \w+| --[a-z-]+)*)", text)
     if match is None or text.startswith("restore the storage"):
         return None
     argv = shlex.split(match[1])
@@ -106,6 +108,7 @@ def parse_recover_options(text, options):
         yes=options.yes or "--yes" in argv,
         prove=options.prove or "--prove" in argv,
         without=options.without | excluded,
+        set_aside=frozenset(SET_ASIDE.findall(match[1])),
         majority_gone="--majority-gone" in argv,
         confirmed_cluster=argv[argv.index("--confirm") + 1] if "--confirm" in argv else "",
     )
@@ -114,7 +117,7 @@ def parse_recover_options(text, options):
 def assert_not_refused(text, facts, options):
     diagnosis, suggested = diagnose_facts(*facts), parse_recover_options(text, options)
     if RESTORE in text:
-        require_lost_majority(facts, diagnosis, options)
+        require_lost_majority(facts, diagnosis, options, RestoreChoice(set_aside=tuple(SET_ASIDE.findall(text))))
     if suggested is None:
         return
     is_unproven = any(finding.state is MemberState.WEDGED_UNPROVEN for finding in diagnosis.members)
