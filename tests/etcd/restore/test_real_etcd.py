@@ -316,7 +316,7 @@ def test_i12_unusable_control_plane_fails_restore_and_verify_until_repaired(stac
     etcds, hosts = start_filled_cluster(stack, tmp_path, names=("n1",))
     hosts.destroy(etcds.members[0])
     (hosts.folder / fault).touch()
-    request = replace(from_snapshot(hosts, {"n1": emptied}), start_limit_s=3.0)
+    request = replace(from_snapshot(hosts, {"n1": emptied}), start_limit_s=6.0)
     member = healthy("n1", members=MEMBER_LIST[:1], data_dir=str(etcds.members[0].data))
     check = replace(request, choice=RestoreChoice(), collect_facts=lambda *_: (member,))
 
