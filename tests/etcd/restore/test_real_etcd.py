@@ -24,7 +24,7 @@ from stressor.errors import ExitCode
 from stressor.etcd.maintenance.snapshot import EtcdSnapshot, get_snapshot_dir, record_snapshot
 from stressor.etcd.model import Distro
 from stressor.etcd.recover.restore_steps.model import REVISION_BUMP, FileLocation, RestoreAction
-from stressor.etcd.restore import service
+from stressor.etcd.restore import service, verification
 from stressor.etcd.restore.executor import RestoreExecutor
 from stressor.etcd.restore.manual_restore import verify_restore
 from stressor.etcd.restore.model import RestoreChoice
@@ -329,7 +329,7 @@ def test_i12_unusable_control_plane_fails_restore_and_verify_until_repaired(stac
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_client_that_keeps_writing_does_not_block_the_restore(stack, tmp_path, version):
+def test_client_that_keeps_writing_does_not_block_the_restore(stack, tmp_path, monkeypatch, version):
     etcds, hosts = start_filled_cluster(stack, tmp_path, version=version)
     for member in etcds.members:
         hosts.destroy(member)
@@ -345,7 +345,16 @@ def test_client_that_keeps_writing_does_not_block_the_restore(stack, tmp_path, v
         writer.start()
         stack.callback(writer.join)
     stack.callback(finished.set)
+    find_problems = verification.find_member_problems
 
+    def require_one_revision(output, plan, hash_revision):
+        if hash_revision is None:
+            return ["the client has not written between the hashes yet"]
+        # A retry could pass by luck, in a pause between two writes.
+        assert find_problems(output, plan, hash_revision) == []
+        return []
+
+    monkeypatch.setattr(verification, "find_member_problems", require_one_revision)
     restore(from_snapshot(hosts))
 
 
