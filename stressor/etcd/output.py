@@ -14,6 +14,8 @@ SCHEMA_VERSION = 1
 WIDTH = 80
 CLUSTER_COMMAND = re.compile(r"\bstressor (abort|diagnose|recover|etcd restore|etcd snapshot)\b")
 """The commands in a next step that take `--cluster`. `stressor docs` and `stressor preflight` reject it."""
+_FINAL_COMMAND = re.compile(r"(?P<advice>.*: )?(?P<command>stressor (?:'[^']*'|[^'`,;(]|,\S)+)")
+"""A next step that ends in a command. Punctuation outside quotes means that a sentence goes on."""
 
 
 def sanitize_text(line: str) -> str:
@@ -29,6 +31,16 @@ def wrap_line(prefix: str, line: str, max_lines: int | None = None) -> list[str]
     return [(prefix if index == 0 else " " * len(prefix)) + part for index, part in enumerate(parts or [""])]
 
 
+def format_next_step(prefix: str, next_step: str) -> list[str]:
+    """Wrap the advice, and give a final command one whole line: pasting a wrapped command would run a part of it."""
+    match = _FINAL_COMMAND.fullmatch(sanitize_text(next_step))
+    if match is None:
+        return wrap_line(prefix, next_step)
+    if match["advice"] is None:
+        return [prefix + match["command"]]
+    return [*wrap_line(prefix, match["advice"]), " " * len(prefix) + match["command"]]
+
+
 def render_text(
     lines: Iterable[str], verdict: str, next_step: str, label_width: int = 8, coverage: Coverage | None = None
 ) -> str:
@@ -42,7 +54,7 @@ def render_text(
     if coverage.warnings:
         verdict += "; see the warnings above"
     footer += wrap_line("VERDICT".ljust(label_width), verdict)
-    footer += wrap_line("next".ljust(label_width), next_step) if next_step else []
+    footer += format_next_step("next".ljust(label_width), next_step) if next_step else []
     return "\n".join((*lines, *footer)) + "\n"
 
 
