@@ -1,4 +1,4 @@
-"""The results of the `recovery`, `restore` and `restore-copy` experiments, for docs/benchmarks.md."""
+"""The results of the `recovery`, `lost-data`, `restore` and `restore-copy` experiments, for docs/benchmarks.md."""
 
 from collections.abc import Mapping
 from functools import partial
@@ -7,7 +7,7 @@ from typing import Any
 
 from scripts.pages.summary import Case, Evaluation, format_range
 
-QUORUM_S, MAX_RESTORE_RATIO = 60, 1.5
+QUORUM_S, MAX_RESTORE_RATIO, MAX_COMMANDS = 60, 1.5, 4
 _FLAVOUR_LABELS = {"rke2": "RKE2 imitation"}
 
 
@@ -35,6 +35,14 @@ def _describe_times(times_s: list[float | None]) -> str:
     if len(times_s) == 1:
         return f"{times_s[0]:.0f} s"
     return f"{median(times_s):.0f} s (slowest {max(times_s):.0f})"
+
+
+def _evaluate_lost_data(data: Mapping[str, Any]) -> Evaluation:
+    if not data["is_recovered"]:
+        return f"{data['title']}: not recovered", False
+    count = len(data["commands"])
+    total_s = sum(command["took_s"] for command in data["commands"])
+    return f"{data['title']}: {count} in {total_s:.0f} s", count <= MAX_COMMANDS
 
 
 def _evaluate_restore(data: Mapping[str, Any]) -> Evaluation:
@@ -79,6 +87,14 @@ CASES = (
         "etcd-recovery",
         f"{QUORUM_S} s",
         partial(evaluate_recovery, "every etcd dead, units stopped"),
+    ),
+    Case(
+        "lost-data",
+        "Commands from lost data to a working cluster",
+        "etcd-restore",
+        f"{MAX_COMMANDS} commands",
+        _evaluate_lost_data,
+        "lost-data-*",
     ),
     Case("restore", "Snapshot restore", "etcd-restore", f"{MAX_RESTORE_RATIO} times", _evaluate_restore),
     Case("restore-copy", "Snapshot copy over 80 ms", "etcd-restore", f"{MAX_RESTORE_RATIO} times", evaluate_copy_time),

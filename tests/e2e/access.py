@@ -24,8 +24,9 @@ CONTROL_PLANE, WORKERS = ["cp-a", "cp-b", "cp-c"], ["worker-a", "worker-b"]
 FROM_CHECKOUT = (sys.executable, "-m", "stressor")
 
 
-def start_profile(profile, flavour="kubeadm") -> RunningLab:
-    subprocess.run((*FROM_CHECKOUT, "lab", "up", "--profile", profile, "--flavour", flavour), check=True, timeout=1500)
+def start_profile(profile, flavour="kubeadm", *options) -> RunningLab:
+    up = (*FROM_CHECKOUT, "lab", "up", "--profile", profile, "--flavour", flavour, *options)
+    subprocess.run(up, check=True, timeout=1500)
     paths = resolve_lab_paths()
     return RunningLab(LabState.load(paths.state_file), paths)
 

@@ -8,7 +8,8 @@ import signal
 import subprocess
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 
 from stressor.lab import host as hosting
@@ -124,6 +125,29 @@ def kill_all_members(_: LabHarness) -> None:
     for site in nodes:
         hosting.run_in_host(site.state, site.host, ["systemctl", "stop", *list_units(site)])
     for process in (item for site in nodes for item in site.find_processes(Component.ETCD)):
+        signal_process(process, signal.SIGKILL)
+
+
+def delete_data(nodes: Sequence[LabNode]) -> None:
+    """Each etcd serves from its deleted files for up to 30 s, exits, and is started again on the empty disk."""
+    for node in nodes:
+        hosting.run_in_host(node.state, node.host, ["rm", "-rf", f"{node.state.layout.etcd_data}/member"])
+
+
+def delete_data_at_once(nodes: Sequence[LabNode]) -> None:
+    """The members crash together. Otherwise one that still runs could refill another that has restarted."""
+    with crash_members(nodes):
+        delete_data(nodes)
+
+
+@contextmanager
+def crash_members(nodes: Sequence[LabNode]) -> Iterator[None]:
+    """Freeze the members during the block, and kill them after it."""
+    processes = [process for node in nodes for process in node.find_processes(Component.ETCD)]
+    for process in processes:
+        signal_process(process, signal.SIGSTOP)
+    yield
+    for process in processes:
         signal_process(process, signal.SIGKILL)
 
 

@@ -2,7 +2,6 @@
 
 import json
 import shlex
-import signal
 import subprocess
 import threading
 import time
@@ -13,10 +12,9 @@ import pytest
 
 from stressor.lab import host as hosting
 from stressor.lab.components import Component
-from stressor.lab.launch import signal_process
 from stressor.lab.paths import resolve_lab_paths
 from tests.e2e.harness import wait_for
-from tests.e2e.quorum_loss import etcdctl, get_data_hashes, list_nodes, run_lab
+from tests.e2e.quorum_loss import crash_members, delete_data_at_once, etcdctl, get_data_hashes, list_nodes, run_lab
 from tests.support.paths import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.timeout(900)]
@@ -32,10 +30,13 @@ JOB = {
     },
 }
 MAX_TIME_RATIO, ROUNDS = 1.5, 3
+RESTART_S = 330.0
+"""The kubelet's longest back-off is five minutes."""
 PLAIN_RESTORE = """\
 etcdutl snapshot restore /run/backup.db --data-dir=/var/lib/etcd/restored --name="$1" \
     --initial-advertise-peer-urls="$2" --initial-cluster="$3" --initial-cluster-token="$4" \
-    --bump-revision=1000000000 --mark-compacted && mv /var/lib/etcd/restored/member /var/lib/etcd/member
+    --bump-revision=1000000000 --mark-compacted &&
+    rm -rf /var/lib/etcd/member && mv /var/lib/etcd/restored/member /var/lib/etcd/member
 """
 
 
@@ -57,14 +58,21 @@ def run_on(node, *argv):
 
 
 def destroy_data(nodes):
-    """A running kubelet would start the emptied etcd again, and kubeadm's first node as a new cluster."""
+    """Delete the data under running kubelets, which start etcd again on the empty disks.
+
+    Return the options that set those members aside.
+    """
+    delete_data_at_once(nodes)
     for node in nodes:
-        run_on(node, "systemctl", "stop", "kubelet")
-    for node in nodes:
-        for process in node.find_processes(Component.ETCD):
-            signal_process(process, signal.SIGKILL)
-        wait_for(lambda node=node: not node.find_processes(Component.ETCD) or None, 10.0, lambda: "etcd lives")
-        run_on(node, "rm", "-r", f"{DATA_DIR}/member")
+        is_restarted = partial(run_on, node, "find", DATA_DIR, "-path", f"{DATA_DIR}/member/snap/db")
+        wait_for(lambda check=is_restarted: check() or None, RESTART_S, lambda: "the kubelet did not restart etcd")
+    return [f"--set-aside={node.host.name}" for node in nodes]
+
+
+def damage_database(node):
+    """Overwrite the meta pages, so that etcd fails each time that the kubelet starts it."""
+    with crash_members([node]):
+        run_on(node, "dd", "if=/dev/urandom", f"of={DATA_DIR}/member/snap/db", "bs=4096", "count=2", "conv=notrunc")
 
 
 def list_keys(node, *options):
@@ -95,7 +103,7 @@ def assert_cluster_works(bed, old_version):
 
 @pytest.mark.ci
 def test_i3_survivor_keeps_its_writes_and_restored_jobs_are_suspended(cluster):
-    survivor, *others = nodes = list_nodes()
+    survivor, emptied, damaged = nodes = list_nodes()
     cluster.kubectl("apply", "-f", "-", stdin=json.dumps(JOB))
     old_version, acknowledged = read_resource_version(cluster), []
 
@@ -111,11 +119,13 @@ def test_i3_survivor_keeps_its_writes_and_restored_jobs_are_suspended(cluster):
     writer = threading.Thread(target=write_until_failure, daemon=True)
     writer.start()
     wait_for(lambda: len(acknowledged) >= 20 or None, 60.0, lambda: f"{len(acknowledged)} writes")
-    destroy_data(others)
+    # An emptied third member would join again by itself and bring the quorum back.
+    damage_database(damaged)
+    set_aside = destroy_data([emptied])
     writer.join()
     committed = list_keys(survivor, "--consistency=s")
 
-    output = restore(cluster, "--from-member", survivor.host.name)
+    output = restore(cluster, "--from-member", survivor.host.name, *set_aside)
 
     assert [list_keys(node) for node in nodes] == [committed] * 3
     assert committed[: len(acknowledged)] == acknowledged
@@ -142,10 +152,10 @@ def test_snapshot_gives_exactly_its_keys_with_tools_from_the_image(cluster, tmp_
     save_snapshot(cluster, tmp_path / "backup.db")
     etcdctl(nodes[0], "put", f"{PREFIX}late", "value")
     old_version = read_resource_version(cluster)
-    destroy_data(nodes)
+    set_aside = destroy_data(nodes)
     run_on(nodes[2], "mount", "--bind", "/dev/null", "/usr/local/bin/etcdutl")
     try:
-        restore(cluster, "--snapshot", str(tmp_path / "backup.db"))
+        restore(cluster, "--snapshot", str(tmp_path / "backup.db"), *set_aside)
     finally:
         run_on(nodes[2], "umount", "/usr/local/bin/etcdutl")
 
@@ -177,7 +187,7 @@ def restore_with_plain_script(bed, snapshot):
 
     on_each_host(
         "cd /etc/kubernetes; mkdir -p plain; mv manifests/*.yaml plain; "
-        "pkill -KILL -x 'kube-apiserver|kube-controller|kube-scheduler'"
+        "pkill -KILL -x 'kube-apiserver|kube-controller|kube-scheduler|etcd'"
     )
     for host in hosts:
         with snapshot.open("rb") as file:
@@ -224,9 +234,9 @@ def test_evidence_restore(cluster, tmp_path, record):
         for method in times_s:
             snapshot = tmp_path / f"{method}-{number}.db"
             save_snapshot(cluster, snapshot)
-            destroy_data(list_nodes())
+            set_aside = destroy_data(list_nodes())
             if method == "stressor":
-                perform = partial(restore, cluster, "--snapshot", str(snapshot))
+                perform = partial(restore, cluster, "--snapshot", str(snapshot), *set_aside)
             else:
                 perform = partial(restore_with_plain_script, cluster, snapshot)
             times_s[method].append(measure_first_write_s(cluster, perform))
