@@ -680,11 +680,14 @@ class Diagnosis:
     @property
     def is_corruption_replaceable(self) -> bool:
         """Whether only lost members differ from a majority's data. A CORRUPT alarm always needs the operator."""
-        has_alarm = any(cause.kind is CauseKind.CORRUPT_ALARM for cause in self.cause_details)
+        has_alarm = self.find_cause(CauseKind.CORRUPT_ALARM) is not None
         if self.cluster is not ClusterState.CORRUPT or self.data.remedy is not DataRemedy.REPLACE or has_alarm:
             return False
         corrupt_hosts = {finding.host for finding in self.members if finding.state is MemberState.CORRUPT}
         return corrupt_hosts <= set(self.data.lost_hosts)
+
+    def find_cause(self, kind: CauseKind) -> Cause | None:
+        return next((cause for cause in self.cause_details if cause.kind is kind), None)
 
     def get_restart_blockers(self, host: str) -> tuple[Cause, ...]:
         """Return the faults that make a start or restart of the member on `host` useless or harmful."""

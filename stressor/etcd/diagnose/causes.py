@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from stressor.etcd.diagnose import log, symptoms
-from stressor.etcd.diagnose.member_data import describe_damage, has_repeated_bus_errors
+from stressor.etcd.diagnose.member_data import describe_damage, has_repeated_bus_errors, is_serving_deleted_db
 from stressor.etcd.diagnose.membership import (
     HostPair,
     find_list_mismatches,
@@ -200,8 +200,7 @@ def _find_start_failure(member: MemberFacts, state: MemberState, has_quorum: boo
         message = f"{host} is blocked: {describe_lock_owner(member)}"
         step = f"on {host}, see what `ps -fp {member.lock_owner}` is and stop it; etcd then starts"
         return Cause(CauseKind.DB_LOCKED, message, (host,), None, step, member.lock_owner)
-    # etcd keeps serving from the open file, which may be the only copy of the newest data.
-    if member.status and member.has_db is False and (member.data_dir or "").startswith("/"):
+    if is_serving_deleted_db(member):
         message = f"{host} still serves, but its db in {member.data_dir} was deleted. etcd will exit soon"
         return Cause(CauseKind.DATA_DELETED, message, (host,), None, "stressor etcd snapshot, then: stressor diagnose")
     # These two states already name the damage.

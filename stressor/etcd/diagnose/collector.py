@@ -227,10 +227,13 @@ class HostCollector:
             return
         deadline = Deadline.after(min(SCRIPT_S, self.store.deadline.remaining_s()))
         read = create_block_reader(partial(_read_block, remote, path, deadline))
+        # In a shared etcd, the first UID may be another cluster's. Only the deadline then ends the search.
+        wanted_uid = self.store.responses.uid_to_search
+        search_leaves = None if wanted_uid else _UID_SEARCH_LEAVES
         try:
             # The revision first, so that it is known even if the search for the UID runs out of time.
-            for max_leaves in (0, _UID_SEARCH_LEAVES):
-                db = read_database(read, size_bytes, max_leaves)
+            for max_leaves in (0, search_leaves):
+                db = read_database(read, size_bytes, max_leaves, wanted_uid)
                 data = MemberData(revision=db.revision, cluster_uid=db.cluster_uid, lacks_namespace=db.lacks_namespace)
                 self.store.update(stored_data=data)
         except RemoteError as error:
@@ -378,7 +381,9 @@ def _read_block(remote: Remote, path: str, deadline: Deadline, number: int) -> b
     if deadline.remaining_s() >= MIN_REQUEST_S:
         argv = ("dd", f"if={path}", f"bs={BLOCK_BYTES}", f"skip={number}", "count=1")
         outcome = remote.run(argv, deadline_s=deadline.remaining_s())
-        if isinstance(outcome, Completed) and outcome.returncode == 0:
+        if isinstance(outcome, Completed):
+            if outcome.returncode != 0:
+                raise RemoteError(f"could not read {path}: check its permissions, and the host's disk")
             return outcome.stdout
     raise RemoteError(f"could not read {path} within {SCRIPT_S:.0f} s: check the host's load and disk")
 
@@ -460,7 +465,9 @@ class EtcdDiagnoser:
     def _create_collector(self, host: Host, deadline: Deadline) -> HostCollector:
         addresses = tuple(route.address for route in host.routes)
         port = parse_port(host.etcd_metrics_url)
-        responses = HostResponses(host.etcd_data_dir, addresses=addresses, metrics_port=port)
+        responses = HostResponses(
+            host.etcd_data_dir, addresses=addresses, metrics_port=port, cluster_uid=self.cluster_uid
+        )
         store = ResponseStore(responses, deadline)
         attempts = PROVE_READ_ATTEMPTS if self.prove else 1
         clocks = (self.now_s, self.unix_s, self.sleep)

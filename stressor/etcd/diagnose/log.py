@@ -23,6 +23,7 @@ DAMAGED_DATA = re.compile(
     r"|invalid database|found data inconsistency with peers",
     re.IGNORECASE,
 )
+BAD_RAFT_LOG = re.compile(r"tocommit.*out of range", re.IGNORECASE)
 BAD_CONFIGURATION = re.compile(
     r"flag provided but not defined|failed to verify flags|error verifying flags"
     r"|conflicting environment variable",

@@ -19,7 +19,7 @@ from stressor.common.metrics_url import parse_port
 from stressor.etcd.diagnose.symptoms import (
     is_disk_state_unclear,
 )
-from stressor.etcd.model import TIMEOUT_MARGIN_S, Certificate, RequestResult
+from stressor.etcd.model import TIMEOUT_MARGIN_S, Certificate, MemberData, RequestResult
 from stressor.etcd.probes import api
 from stressor.etcd.probes.discovery import choose_url
 from stressor.etcd.probes.facts import HostResponses, build_member_facts
@@ -49,6 +49,10 @@ RESERVE_S = 1.0
 
 MIN_REQUEST_S = 0.5
 """No request is started with less time than this."""
+_MAX_PREFIXES, _MAX_PREFIX_DEPTH = 16, 3
+"""Limits of the search for a cluster in an external etcd."""
+_AFTER_SLASH = "0"
+"""The character after `/`. It ends the range of the keys below a prefix."""
 _RANGE = {"key": api.PROBE_KEY}
 
 
@@ -223,15 +227,48 @@ class MemberClient:
 
     def _query_data(self, endpoint: HostEndpoint) -> None:
         """Record the member's revision, and the UID of its namespace kube-system."""
-        prefix = self.store.responses.identity.api_datastore.prefix
-        response = self._send_request(endpoint, api.RANGE_PATH, api.build_namespace_request(prefix), FAST_REQUEST_S)
-        data = api.parse_member_data(response.body) if isinstance(response, FetchedPage) else None
+        responses = self.store.responses
+        prefix, uid = responses.identity.api_datastore.prefix, responses.uid_to_search
+        data = self._query_namespace(endpoint, prefix)
         if data is None:
             return
+        if uid and data.revision and data.cluster_uid != uid:
+            data = self._search_prefixes(endpoint, uid, data)
         self.store.update(served_data=data)
-        if data.lacks_namespace and data.revision and not self.store.responses.has_prefix_keys:
-            response = self._send_request(endpoint, api.RANGE_PATH, api.build_prefix_request(prefix), FAST_REQUEST_S)
-            self.store.update(has_prefix_keys=isinstance(response, FetchedPage) and api.has_keys(response.body))
+        if data.lacks_namespace and data.revision and not responses.has_prefix_keys:
+            first_key = self._query_first_key(endpoint, f"{prefix}/", prefix + _AFTER_SLASH)
+            self.store.update(has_prefix_keys=bool(first_key))
+
+    def _search_prefixes(self, endpoint: HostEndpoint, uid: str, default: MemberData) -> MemberData:
+        """Return the data of the cluster `uid`, or `default` if no prefix has it."""
+        # An unfinished search, or an encrypted namespace, does not show that the cluster is absent (I11).
+        unknown, start = MemberData(revision=default.revision), "/"
+        for _ in range(_MAX_PREFIXES):
+            key = self._query_first_key(endpoint, start, _AFTER_SLASH)
+            if not key:
+                return unknown if key is None else default
+            names = key.split("/")[1 : _MAX_PREFIX_DEPTH + 1]
+            prefix, start = "", f"/{names[0]}{_AFTER_SLASH}"
+            for name in names:
+                prefix += f"/{name}"
+                data = self._query_namespace(endpoint, prefix)
+                if data is None:
+                    return unknown
+                if data.lacks_namespace:
+                    continue
+                if data.cluster_uid in (uid, None):
+                    return data
+                start = prefix + _AFTER_SLASH
+                break
+        return unknown
+
+    def _query_namespace(self, endpoint: HostEndpoint, prefix: str) -> MemberData | None:
+        response = self._send_request(endpoint, api.RANGE_PATH, api.build_namespace_request(prefix), FAST_REQUEST_S)
+        return api.parse_member_data(response.body) if isinstance(response, FetchedPage) else None
+
+    def _query_first_key(self, endpoint: HostEndpoint, start: str, end: str) -> str | None:
+        response = self._send_request(endpoint, api.RANGE_PATH, api.build_first_key_request(start, end), FAST_REQUEST_S)
+        return api.parse_first_key(response.body) if isinstance(response, FetchedPage) else None
 
     def probe_endpoint(
         self, endpoint: HostEndpoint, path: str, body: object, timeout_s: float, remote: Remote | None = None

@@ -10,8 +10,8 @@ from dataclasses import replace
 from urllib.parse import urlsplit
 
 from stressor.etcd.diagnose import log, symptoms
-from stressor.etcd.diagnose.membership import is_split, is_unlisted, match_members
-from stressor.etcd.model import DataDecision, DataKind, DataRemedy, KeyValueHash, MemberFacts
+from stressor.etcd.diagnose.membership import get_current_member_ids, is_split, is_unlisted, match_members
+from stressor.etcd.model import DataDecision, DataKind, DataRemedy, KeyValueHash, MemberData, MemberFacts
 
 _REPEATED_BUS_ERRORS = 2
 """Counted in the log. The restart count covers the member's whole life, whatever the reasons were."""
@@ -69,10 +69,19 @@ def _classify_data(member: MemberFacts, expected_uid: str | None, is_kubernetes:
     return DataKind.UNKNOWN
 
 
+def _has_responded(member: MemberFacts) -> bool:
+    """A member without a usable gateway has no status. Its metrics still show that it has opened its data."""
+    return bool(member.status or member.counters) or symptoms.has_linearizable_read(member)
+
+
 def _has_file_evidence(member: MemberFacts) -> bool:
     """A member's responses outrank its files. A relative directory was searched for in the wrong location."""
-    has_responded = bool(member.status) or symptoms.has_linearizable_read(member)
-    return not has_responded and (member.data_dir or "").startswith("/")
+    return not _has_responded(member) and (member.data_dir or "").startswith("/")
+
+
+def is_serving_deleted_db(member: MemberFacts) -> bool:
+    """Return whether etcd serves from an open, deleted file, which may be the only copy of the newest data."""
+    return _has_responded(member) and member.has_db is False and (member.data_dir or "").startswith("/")
 
 
 def _has_empty_directory(member: MemberFacts) -> bool:
@@ -88,7 +97,7 @@ def describe_damage(member: MemberFacts) -> str:
     """Return the damage that the member's own log or files prove, or an empty string."""
     if symptoms.has_linearizable_read(member):
         return ""
-    if symptoms.find_log_line(member, "tocommit", "out of range"):
+    if log.find_line(member, log.BAD_RAFT_LOG):
         return "its raft log lacks entries that it had acknowledged"
     # On a full disk, etcd also fails to open intact data.
     if (
@@ -199,12 +208,26 @@ def _count_voters(facts: Sequence[MemberFacts]) -> int:
     return max(listed_count, len(_list_voters(facts)))
 
 
+def _count_lost_voters(facts: Sequence[MemberFacts]) -> int:
+    lost_hosts = {voter.host for voter in _list_voters(facts) if _has_lost_replica(voter, facts)}
+    # A stale lifeline file lists retired hosts. Against a working quorum, only a host in its member list counts.
+    if get_current_member_ids(facts):
+        lost_hosts &= set(match_members(facts))
+    return len(lost_hosts)
+
+
+def _is_intact(data: MemberData) -> bool:
+    """Encrypted namespaces hide the UID. Keys and a WAL without a sign of loss then count against a restore."""
+    has_unidentified_keys = data.kind is DataKind.UNKNOWN and bool(data.revision and data.has_wal)
+    return data.kind is DataKind.THIS_CLUSTER or has_unidentified_keys
+
+
 def decide_data_remedy(facts: Sequence[MemberFacts]) -> DataDecision:
     """Decide between replacing the lost members and a restore. `facts` come from `classify_members`."""
     voters, voter_count = _list_voters(facts), _count_voters(facts)
     quorum = voter_count // 2 + 1
     lost_members = [member for member in facts if member.data.is_lost]
-    lost_voter_count = sum(_has_lost_replica(voter, facts) for voter in voters)
+    lost_voter_count = _count_lost_voters(facts)
     # A voter that is unknown, or was not examined, may be intact. It counts against a restore (I11).
     if lost_voter_count and voter_count - lost_voter_count < quorum:
         remedy = DataRemedy.RESTORE
@@ -215,7 +238,7 @@ def decide_data_remedy(facts: Sequence[MemberFacts]) -> DataDecision:
 
     readable = [member for member in facts if member.data.revision and member.data.kind is not DataKind.OTHER_CLUSTER]
     newest = max(readable, key=lambda member: (member.data.revision or 0, not member.data.is_lost), default=None)
-    intact_count = sum(voter.data.kind is DataKind.THIS_CLUSTER for voter in voters)
+    intact_count = sum(_is_intact(voter.data) for voter in voters)
     return DataDecision(
         remedy,
         lost_hosts=tuple(member.host for member in lost_members),

@@ -151,9 +151,8 @@ def add_next_steps(diagnosis: Diagnosis, facts: Sequence[MemberFacts]) -> Diagno
     if diagnosis.data.remedy is DataRemedy.RESTORE:
         text, code = _choose_data_step(diagnosis)
     # Before any repair: data in a deleted file is gone once its etcd stops.
-    for cause in diagnosis.cause_details:
-        if cause.kind is CauseKind.DATA_DELETED:
-            text, code = cause.next_step, cause.next_code
+    if deleted := diagnosis.find_cause(CauseKind.DATA_DELETED):
+        text, code = deleted.next_step, deleted.next_code
     if diagnosis.cluster in _CLUSTER_STEPS:
         text, code = _CLUSTER_STEPS[diagnosis.cluster], NextStepCode.MANUAL
     if has_conflicting_uids(facts):

@@ -184,7 +184,7 @@ def describe_lock_owner(member: MemberFacts) -> str:
 
 
 def _check_raft_log(context: RuleInput) -> RuleMatch | None:
-    line = symptoms.find_log_line(context.member, "tocommit", "out of range")
+    line = log.find_line(context.member, log.BAD_RAFT_LOG)
     if line is None or symptoms.has_linearizable_read(context.member):
         return None
     return RuleMatch(MemberState.BAD_RAFT_LOG, (line,))

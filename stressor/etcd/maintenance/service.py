@@ -278,7 +278,9 @@ def require_cluster_snapshot(saved: EtcdSnapshot, cluster_uid: str | None) -> No
         return
     try:
         with Path(saved.path).open("rb") as file:
-            database = read_database(lambda offset, length: os.pread(file.fileno(), length, offset), saved.size_bytes)
+            database = read_database(
+                lambda offset, length: os.pread(file.fileno(), length, offset), saved.size_bytes, wanted_uid=cluster_uid
+            )
     except (OSError, DatabaseError) as error:
         raise NoSnapshot(f"{saved.path} is not recorded as a backup: {error}. Run: stressor diagnose") from error
     if database.revision == 0:

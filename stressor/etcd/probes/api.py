@@ -105,19 +105,25 @@ def build_namespace_request(prefix: str) -> dict[str, object]:
     return {"key": _encode_key(f"{prefix}/namespaces/kube-system"), "serializable": True}
 
 
-def build_prefix_request(prefix: str) -> dict[str, object]:
-    """Return the range request for the name of one key below `prefix`. The character after `/` is `0`."""
-    start, end = _encode_key(f"{prefix}/"), _encode_key(f"{prefix}0")
-    return {"key": start, "range_end": end, "limit": 1, "keys_only": True, "serializable": True}
+def build_first_key_request(start: str, end: str) -> dict[str, object]:
+    """Return the range request for the name of the first key from `start`, and before `end`."""
+    bounds = {"key": _encode_key(start), "range_end": _encode_key(end)}
+    return {**bounds, "limit": 1, "keys_only": True, "serializable": True}
 
 
 def _encode_key(key: str) -> str:
     return base64.b64encode(key.encode()).decode()
 
 
-def has_keys(body: bytes) -> bool:
-    """Return whether a range response lists a key."""
-    return bool(parse_json_object(body).get("kvs"))
+def parse_first_key(body: bytes) -> str | None:
+    """Return the first key of a range response, or an empty string. Return None if it is an error, or malformed."""
+    response = parse_json_object(body)
+    if "header" not in response:
+        return None
+    try:
+        return base64.b64decode(response["kvs"][0]["key"]).decode() if response.get("kvs") else ""
+    except (KeyError, TypeError, ValueError):
+        return None
 
 
 def parse_member_data(body: bytes) -> MemberData | None:

@@ -13,11 +13,14 @@ else
     echo db=
     # A timeout, an I/O error or a denied permission does not show that the db is missing.
     case $db in *'No such file or directory') ;; *) db_unknown=yes ;; esac
+    # A login that may not enter the root of etcd's process does not see the files of its container.
+    if [ -L "$2" ] && [ ! -d "$2" ]; then db_unknown=yes; fi
 fi
 wal=${3:-$folder/member/wal}
 if [ -n "$db_unknown" ]; then
     echo db_unknown=yes
-else
+elif [ "${wal#/}" != "$wal" ]; then
+    # A relative path starts at etcd's working directory, so its WAL stays unknown.
     [ -d "$wal" ] || [ ! -d "$2$wal" ] || wal=$2$wal
     if files=$($limit ls -- "$wal/" 2>&1 </dev/null); then
         case $files in *.wal*) echo wal=yes ;; *) echo wal=no ;; esac

@@ -57,10 +57,15 @@ def create_block_reader(read_block: Callable[[int], bytes]) -> ReadBytes:
     return read
 
 
-def read_database(read: ReadBytes, size_bytes: int, max_leaves: int | None = None) -> DatabaseSummary:
-    """Summarize a database. The search for the cluster's UID ends after `max_leaves` pages. Raises DatabaseError."""
+def read_database(
+    read: ReadBytes, size_bytes: int, max_leaves: int | None = None, wanted_uid: str | None = None
+) -> DatabaseSummary:
+    """Summarize a database. Raises DatabaseError.
+
+    The search for the cluster's UID ends after `max_leaves` pages. Among several clusters, it prefers `wanted_uid`.
+    """
     try:
-        return _summarize(_open_tree(read, size_bytes), max_leaves)
+        return _summarize(_open_tree(read, size_bytes), max_leaves, wanted_uid)
     except (struct.error, ValueError, KeyError, TypeError, IndexError) as error:
         raise DatabaseError(f"its content is damaged ({type(error).__name__})") from error
 
@@ -140,7 +145,7 @@ def _compute_fnv(data: bytes) -> int:
     return value
 
 
-def _summarize(tree: _Tree, max_leaves: int | None) -> DatabaseSummary:
+def _summarize(tree: _Tree, max_leaves: int | None, wanted_uid: str | None) -> DatabaseSummary:
     buckets = tree.list_entries(tree.read_page(tree.root))
     if b"key" not in buckets:
         raise EmptyDatabaseError("it holds no etcd data")
@@ -160,11 +165,11 @@ def _summarize(tree: _Tree, max_leaves: int | None) -> DatabaseSummary:
 
     alarms = frozenset(_ALARMS[key[-2:]] for key in read_small_bucket(b"alarm") if key[-2:] in _ALARMS)
     summary = DatabaseSummary(revision, version, members, alarms=alarms)
-    return _add_cluster_uid(summary, tree.walk_leaves(keys), max_leaves)
+    return _add_cluster_uid(summary, tree.walk_leaves(keys), max_leaves, wanted_uid)
 
 
 def _add_cluster_uid(
-    summary: DatabaseSummary, leaves: Iterator[list[Entry]], max_leaves: int | None
+    summary: DatabaseSummary, leaves: Iterator[list[Entry]], max_leaves: int | None, wanted_uid: str | None
 ) -> DatabaseSummary:
     has_namespace = False
     for leaf in islice(leaves, max_leaves):
@@ -175,7 +180,9 @@ def _add_cluster_uid(
                 continue
             has_namespace = True
             if uid := parse_namespace_uid(fields.get(5, b"")):
-                return replace(summary, cluster_uid=uid)
+                summary = replace(summary, cluster_uid=uid)
+                if wanted_uid in (None, uid):
+                    return summary
     is_all_read = next(leaves, None) is None
     return replace(summary, lacks_namespace=is_all_read and not has_namespace)
 

@@ -88,6 +88,8 @@ class HostResponses:
     stored_data: MemberData | None = None
     """Read from the db file, if the member served nothing."""
     has_prefix_keys: bool = False
+    cluster_uid: str | None = None
+    """The known cluster's UID of kube-system."""
 
     @property
     def identity(self) -> DiscoveredMember:
@@ -95,6 +97,12 @@ class HostResponses:
         hints = (self.data_dir, self.data_dir_info, self.metrics_port)
         member = identify_member(self.scan, self.installation, self.configs, *hints)
         return locate_data_dir(self.scan, self.installation, member)
+
+    @property
+    def uid_to_search(self) -> str | None:
+        """The known UID, if its prefix is unknown. An external etcd may hold several clusters, under any prefixes."""
+        is_prefix_known = bool(self.identity.api_datastore.urls) or self.distro[0] in (Distro.K3S, Distro.RKE2)
+        return None if is_prefix_known else self.cluster_uid
 
     @property
     def wal_dir(self) -> str:

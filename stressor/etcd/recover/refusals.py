@@ -167,10 +167,9 @@ def refuse_lost_data(view: ClusterView) -> RecoveryRefusal:
         if member.host == data.newest_host:
             reasons.append(f"{member.host} has the newest readable data, at revision {member.facts.data.revision}")
     refusal = refuse_lost_majority(view, tuple(reasons), "quorum-unattainable")
-    for cause in view.diagnosis.cause_details:
-        if cause.kind is CauseKind.DATA_DELETED:
-            # A restore would stop the process that has the only copy of that member's data.
-            return replace(refusal, next_command=cause.next_step)
+    if deleted := view.diagnosis.find_cause(CauseKind.DATA_DELETED):
+        # A restore would stop the process that has the only copy of that member's data.
+        return replace(refusal, next_command=deleted.next_step)
     return refusal
 
 

@@ -18,6 +18,7 @@ from stressor.etcd.model import (
     DataRemedy,
     Distro,
     KeyValueHash,
+    ListedMember,
     MemberData,
     MemberState,
 )
@@ -151,3 +152,30 @@ def test_members_that_serve_from_deleted_files_need_a_snapshot():
     assert (diagnosis.cluster, diagnosis.data.lost_hosts) == (ClusterState.DEGRADED, ())
     assert format_diagnosis_next_step(diagnosis, "prod").startswith("stressor etcd snapshot --cluster prod")
     assert choose_snapshot_source(facts, diagnosis) in facts
+
+
+@pytest.mark.parametrize("has_healed", [True, False])
+def test_raft_log_panic_counts_only_after_the_last_successful_start(has_healed):
+    lines = ("panic: tocommit(9) is out of range [lastIndex(3)]", "ready to serve client requests")
+    facts, diagnosis = examine(down("n1", data=INTACT, log_tail=lines if has_healed else lines[::-1]))
+    assert facts[0].data.is_lost is not has_healed
+    assert diagnosis.members[0].state is (MemberState.DOWN if has_healed else MemberState.BAD_RAFT_LOG)
+
+
+@pytest.mark.parametrize(("data", "is_intact"), [(replace(INTACT, cluster_uid=None), True), (MemberData(), False)])
+def test_stopped_majority_with_encrypted_namespaces_is_intact(data, is_intact):
+    assert examine(*(down(host, data=data) for host in HOSTS))[1].data.is_majority_intact is is_intact
+
+
+def test_retired_hosts_in_a_stale_lifeline_file_do_not_lead_to_a_restore():
+    successors = [ListedMember(number * 2, f"n{number}", (f"https://10.0.0.{number}:2380",)) for number in "45"]
+    survivor = healthy("n3", data=INTACT, members=(MEMBER_LIST[2], *successors))
+    _, diagnosis = examine(make_wiped("n1"), make_wiped("n2"), survivor)
+    assert diagnosis.data.remedy is not DataRemedy.RESTORE
+
+
+@pytest.mark.parametrize("make_member", [healthy, leaderless])
+def test_member_without_a_gateway_that_runs_on_deleted_files_is_neither_healthy_nor_empty(make_member):
+    facts, diagnosis = examine(make_member("n1", status=(), has_db=False, data=MemberData(has_wal=False)))
+    assert not facts[0].data.is_lost
+    assert CauseKind.DATA_DELETED in [cause.kind for cause in diagnosis.cause_details]

@@ -314,3 +314,18 @@ def test_data_is_read_from_running_stopped_and_truncated_members(start: Callable
         (DataKind.THIS_CLUSTER, 3),
         (DataKind.DAMAGED, None),
     ]
+
+
+def test_cluster_is_found_under_its_own_prefix_in_a_shared_etcd(start: Callable[..., EtcdCluster], sshd: Sshd) -> None:
+    etcds = start()
+    put_namespace(etcds, "first-tenant")
+    for prefix, uid in ((b"/tenants/a", "second-tenant"), (b"/tenants/b", CLUSTER_UID)):
+        namespace = json.dumps({"kind": "Namespace", "metadata": {"uid": uid}})
+        put_key(etcds, prefix + b"/namespaces/kube-system", namespace.encode())
+    hosts = build_hosts(etcds, sshd)[1:]
+    diagnoser = EtcdDiagnoser(connect_host, budget_s=BUDGET_S, cluster_uid="lost-tenant")
+    assert [member.data.kind for member in diagnoser.collect_facts(hosts)] == [DataKind.OTHER_CLUSTER] * 2
+
+    etcds.members[2].signal(signal.SIGKILL)
+    facts = replace(diagnoser, cluster_uid=CLUSTER_UID).collect_facts(hosts)
+    assert [member.data.kind for member in facts] == [DataKind.THIS_CLUSTER] * 2

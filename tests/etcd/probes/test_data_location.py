@@ -122,3 +122,14 @@ def test_namespace_is_missed_only_in_the_etcd_of_the_api_server(tmp_path, port, 
     responses = HostResponses("/var/lib/etcd", make_scan(ETCD), installation=installation, served_data=data)
     assert responses.identity.api_datastore.prefix == "/prod"
     assert build_member_facts("n1", responses).data.lacks_namespace is lacks_namespace
+
+
+@pytest.mark.parametrize(("target", "is_missing"), [("/", True), ("unreadable", False)])
+def test_db_is_missing_only_if_the_root_of_the_process_can_be_read(tmp_path, target, is_missing):
+    (tmp_path / "root").symlink_to(target)
+    info = parse_data_dir_info(run_script(build_data_dir_command(f"{tmp_path}/etcd", f"{tmp_path}/root")))
+    assert (info is not None and info.has_db is False) is is_missing
+
+
+def test_wal_in_a_relative_directory_is_unknown(tmp_path):
+    assert parse_data_dir_info(run_script(build_data_dir_command(str(tmp_path), "", "wal"))).has_wal is None
