@@ -14,7 +14,7 @@ SCHEMA_VERSION = 1
 WIDTH = 80
 CLUSTER_COMMAND = re.compile(r"\bstressor (abort|diagnose|recover|etcd restore|etcd snapshot)\b")
 """The commands in a next step that take `--cluster`. `stressor docs` and `stressor preflight` reject it."""
-_FINAL_COMMAND = re.compile(r"(?P<advice>.*: )?(?P<command>stressor (?:'[^']*'|[^'`,;(]|,\S)+)")
+_FINAL_COMMAND = re.compile(r"""(?P<advice>.*: )?(?P<command>stressor (?:'[^']*'|"'"|[^'"`,;(]|,(?! ))+)""")
 """A next step that ends in a command. Punctuation outside quotes means that a sentence goes on."""
 
 

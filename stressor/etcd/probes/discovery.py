@@ -287,6 +287,9 @@ def identify_member(
     matches += [process for process in scan.etcds if process.info.pid == owner and process not in matches]
     matches.sort(key=lambda process: (process.info.pid != owner, process.info.start_ticks))
     flags = get_process_flags(matches[0], configs, data_dir) if matches else installed_flags
+    if matches and not flags and not matches[0].info.argv:
+        # In a crash loop, etcd may exit before its command line is read.
+        flags = installed_flags
     # If several processes are indistinguishable, or one could not be read, any of them may be the member.
     has_all_argv = all(process.info.argv for process in host_etcds)
     is_absent = scan.sees_all and has_all_argv and (expected_dir is not None or not host_etcds)

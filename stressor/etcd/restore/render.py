@@ -7,7 +7,7 @@ from stressor import wire
 from stressor.common.text import format_name_list
 from stressor.errors import ExitCode
 from stressor.etcd.model import Coverage
-from stressor.etcd.output import render_json, render_text, sanitize_text, wrap_line
+from stressor.etcd.output import render_json, render_text, wrap_line
 from stressor.etcd.recover.render import render_manual_steps
 from stressor.etcd.recover.restore_steps import services
 from stressor.etcd.recover.restore_steps.model import RestoreAction, RestoreInputs, RestoreStep
@@ -90,11 +90,7 @@ def render_result_text(result: RestoreResult) -> str:
         for text in texts:
             lines += wrap_line(label.ljust(_LABEL_WIDTH), text)
     coverage = Coverage(tuple(result.scope), tuple(result.warnings))
-    text = render_text(lines, result.verdict, "", _LABEL_WIDTH, coverage)
-    if not result.next_step:
-        return text
-    # One line, however long, so that its command can be pasted.
-    return f"{text}{'next'.ljust(_LABEL_WIDTH)}{sanitize_text(result.next_step)}\n"
+    return render_text(lines, result.verdict, result.next_step, _LABEL_WIDTH, coverage)
 
 
 def render_result_json(result: RestoreResult, cluster: str | None) -> str:

@@ -232,3 +232,10 @@ def test_installation_has_the_api_servers_etcd_flags_and_no_database_password(tm
     assert installation.api_server_args == API_FLAGS
     assert installation.server_settings == {"k3s datastore-endpoint": "set"}
     assert "secret" not in output
+
+
+def test_etcd_that_exits_during_the_scan_has_its_installed_flags():
+    installed = ("unit-flag=--name=n1", "unit-flag=--data-dir=/data/10", "unit-flag=--cert-file=/etcd.crt")
+    exited = read_member(make_process(10, "/opt/etcd", argv=()), installed=installed)
+    assert (list_pids(exited), exited.member_name, exited.server_files.cert) == ([10], "n1", "/etcd.crt")
+    assert read_member(make_etcd(10, 2379, "--name=running"), installed=installed).member_name == "running"
