@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from stressor.common.options import output_option
-from stressor.errors import ConfigError
+from stressor.errors import ConfigError, ExitCode
 from stressor.etcd.cli.target import (
     cluster_option,
     confirm_option,
@@ -66,7 +66,7 @@ _ALLOWED_OPTIONS = {
     "--accept",
     multiple=True,
     metavar="CHECK=REASON",
-    help="Restore a snapshot of unproven `origin`, or a database without a `checksum`. Repeatable.",
+    help="Accept an unproven `origin`, a missing `checksum`, or an intact `majority` that crashes. Repeatable.",
 )
 @click.option("--copy-dir", metavar="DIR", help="Directory on each member for the copies. Default: its data directory.")
 @confirm_option
@@ -145,10 +145,11 @@ def restore(
         set_aside=tuple(dict.fromkeys(set_aside)),
         checksum_reason=reasons["checksum"],
         copy_dir=copy_dir or "",
+        majority_reason=reasons["majority"],
     )
     if location is not None and not location.host and re.match(r"[A-Za-z][\w+.-]*://", snapshot or ""):
-        raise _build_url_error(target, choice, rehearse, work_dir)
-    if rehearse or target is None:
+        result = _refuse_url(target, choice, rehearse, work_dir)
+    elif rehearse or target is None:
         result = _rehearse(target, location, work_dir)
     else:
         collect_facts = partial(collect_member_facts, cluster_uid=target.cluster_uid)
@@ -191,28 +192,32 @@ def _check_options(context: click.Context) -> None:
 
 def _parse_reasons(options: tuple[str, ...]) -> dict[str, str]:
     """Return the reason of `--accept` for each check, or an empty string. Raises ConfigError."""
-    reasons = {"origin": "", "checksum": ""}
+    reasons = {"origin": "", "checksum": "", "majority": ""}
     for option in options:
         check = option.partition("=")[0]
         if check not in reasons:
-            raise ConfigError((f"--accept {option} is invalid. Use 'origin=REASON' or 'checksum=REASON'.",))
+            raise ConfigError(
+                (f"--accept {option} is invalid. Use 'origin=REASON', 'checksum=REASON' or 'majority=REASON'.",)
+            )
         reasons[check] = parse_accepted_reason(option, check)
     return reasons
 
 
-def _build_url_error(
+def _refuse_url(
     target: EtcdTarget | None, choice: "RestoreChoice", rehearse: bool, work_dir: Path | None
-) -> ConfigError:
-    """Return the error for `--snapshot URL`. It omits the URL, which may hold a credential."""
+) -> "RestoreResult":
+    """Return the refusal of `--snapshot URL`. It omits the URL, which may hold a credential."""
     from stressor.etcd.restore.refusals import FETCHED_SNAPSHOT, format_restore_command
+    from stressor.etcd.restore.render import RestoreResult
 
     mode_args = ["--rehearse"] if rehearse else []
     mode_args += ["--work-dir", str(work_dir)] if work_dir else []
     target_args = () if target is None else target.cli_args
     command = format_restore_command(target_args, replace(choice, snapshot=FETCHED_SNAPSHOT), *mode_args)
-    return ConfigError(
-        (f"--snapshot takes a file, not a URL. Download it to {FETCHED_SNAPSHOT}, then:", f"  {command}")
-    )
+    verdict = "not rehearsed" if rehearse else "refused"
+    next_step = f"download it to {FETCHED_SNAPSHOT}, then: {command}"
+    problems = ("--snapshot takes a file, not a URL",)
+    return RestoreResult(ExitCode.REFUSED, verdict, next_step, "snapshot-unreadable", problems)
 
 
 def _parse_location(text: str, target: EtcdTarget | None) -> "FileLocation":
@@ -235,5 +240,5 @@ def _rehearse(target: EtcdTarget | None, location: "FileLocation | None", work_d
     if target is None:
         return rehearse_restore(SourceFinder(HostConnections((), connect_host), None), location, None, work_dir)
     connections = HostConnections((*target.hosts, *target.other_hosts), connect_host)
-    finder = SourceFinder(connections, get_snapshot_dir(get_state_dir(os.environ), target.cluster))
+    finder = SourceFinder(connections, get_snapshot_dir(get_state_dir(os.environ), target.cluster), target.cluster_uid)
     return rehearse_restore(finder, location, target.cluster_uid, work_dir, target.cli_args)

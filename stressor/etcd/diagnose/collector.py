@@ -36,7 +36,6 @@ from stressor.etcd.diagnose.symptoms import (
 )
 from stressor.etcd.model import ClientFiles, Diagnosis, MemberData, MemberFacts
 from stressor.etcd.probes.database import (
-    BLOCK_BYTES,
     DatabaseError,
     EmptyDatabaseError,
     create_block_reader,
@@ -226,7 +225,7 @@ class HostCollector:
             self.store.update(stored_data=MemberData(revision=0))
             return
         deadline = Deadline.after(min(SCRIPT_S, self.store.deadline.remaining_s()))
-        read = create_block_reader(partial(_read_block, remote, path, deadline))
+        read = create_block_reader(path, partial(_read_block, remote, path, deadline))
         # In a shared etcd, the first UID may be another cluster's. Only the deadline then ends the search.
         wanted_uid = self.store.responses.uid_to_search
         search_leaves = None if wanted_uid else _UID_SEARCH_LEAVES
@@ -376,10 +375,9 @@ class HostCollector:
             return None
 
 
-def _read_block(remote: Remote, path: str, deadline: Deadline, number: int) -> bytes:
+def _read_block(remote: Remote, path: str, deadline: Deadline, argv: Sequence[str]) -> bytes:
     """Return one block of a file. Raises RemoteError."""
     if deadline.remaining_s() >= MIN_REQUEST_S:
-        argv = ("dd", f"if={path}", f"bs={BLOCK_BYTES}", f"skip={number}", "count=1")
         outcome = remote.run(argv, deadline_s=deadline.remaining_s())
         if isinstance(outcome, Completed):
             if outcome.returncode != 0:

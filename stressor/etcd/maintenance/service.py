@@ -41,7 +41,7 @@ from stressor.etcd.maintenance.snapshot import (
 )
 from stressor.etcd.model import ClusterState, Diagnosis, MemberFacts
 from stressor.etcd.output import print_progress, render_json, render_text, wrap_line
-from stressor.etcd.probes.database import DatabaseError, read_database
+from stressor.etcd.probes.database import DatabaseError, read_local_database
 from stressor.etcd.recover.advice import check_next_steps
 from stressor.etcd.recover.checkpoint import acquire_recovery_lock
 from stressor.etcd.recover.executor import DIAGNOSIS_INTERVAL_S, PlanResult, RecoveryExecutor
@@ -277,10 +277,7 @@ def require_cluster_snapshot(saved: EtcdSnapshot, cluster_uid: str | None) -> No
     if cluster_uid is None:
         return
     try:
-        with Path(saved.path).open("rb") as file:
-            database = read_database(
-                lambda offset, length: os.pread(file.fileno(), length, offset), saved.size_bytes, wanted_uid=cluster_uid
-            )
+        database = read_local_database(Path(saved.path), wanted_uid=cluster_uid)
     except (OSError, DatabaseError) as error:
         raise NoSnapshot(f"{saved.path} is not recorded as a backup: {error}. Run: stressor diagnose") from error
     if database.revision == 0:

@@ -5,11 +5,13 @@ A plan must tell them before any tool is installed, and a stopped member answers
 """
 
 import json
+import os
 import struct
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
 from functools import lru_cache
 from itertools import islice
+from pathlib import Path
 
 from stressor.common.varint import parse_varint
 from stressor.etcd.model import Alarm, DatabaseSummary, ListedMember
@@ -45,14 +47,17 @@ class EmptyDatabaseError(DatabaseError):
     """The file is a valid bbolt database, to which etcd has written nothing."""
 
 
-def create_block_reader(read_block: Callable[[int], bytes]) -> ReadBytes:
-    """Return a cached reader of a remote file. `read_block` returns BLOCK_BYTES by the block's number."""
-    read_cached_block = lru_cache(maxsize=256)(read_block)
+def create_block_reader(path: str, read_output: Callable[[tuple[str, ...]], bytes]) -> ReadBytes:
+    """Return a cached reader of a remote file. `read_output` runs a command on its host."""
+
+    @lru_cache(maxsize=256)
+    def read_block(number: int) -> bytes:
+        return read_output(("dd", f"if={path}", f"bs={BLOCK_BYTES}", f"skip={number}", "count=1"))
 
     def read(offset: int, length: int) -> bytes:
         first, start = divmod(offset, BLOCK_BYTES)
         last = (offset + length - 1) // BLOCK_BYTES
-        return b"".join(map(read_cached_block, range(first, last + 1)))[start : start + length]
+        return b"".join(map(read_block, range(first, last + 1)))[start : start + length]
 
     return read
 
@@ -68,6 +73,14 @@ def read_database(
         return _summarize(_open_tree(read, size_bytes), max_leaves, wanted_uid)
     except (struct.error, ValueError, KeyError, TypeError, IndexError) as error:
         raise DatabaseError(f"its content is damaged ({type(error).__name__})") from error
+
+
+def read_local_database(path: Path, max_leaves: int | None = None, wanted_uid: str | None = None) -> DatabaseSummary:
+    """Summarize a file on this machine. Raises DatabaseError and OSError."""
+    with path.open("rb") as file:
+        fd = file.fileno()
+        size_bytes = os.fstat(fd).st_size
+        return read_database(lambda offset, length: os.pread(fd, length, offset), size_bytes, max_leaves, wanted_uid)
 
 
 @dataclass(frozen=True, slots=True)

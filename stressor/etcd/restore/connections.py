@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
 from stressor.errors import RemoteError
-from stressor.etcd.probes.database import BLOCK_BYTES, ReadBytes, create_block_reader
+from stressor.etcd.probes.database import ReadBytes, create_block_reader
 from stressor.etcd.recover.restore_steps.model import FileLocation, HostGroup
 from stressor.etcd.recover.step_runner import LOCAL_HOST
 from stressor.model import Host
@@ -65,12 +65,7 @@ class HostConnections:
 
     def open_reader(self, file: FileLocation) -> ReadBytes:
         """Return a function that reads parts of a file. It raises RemoteError."""
-
-        def read_block(number: int) -> bytes:
-            argv = ("dd", f"if={file.path}", f"bs={BLOCK_BYTES}", f"skip={number}", "count=1")
-            return self.read_output(file.host, argv, READ_LIMIT_S)
-
-        return create_block_reader(read_block)
+        return create_block_reader(file.path, lambda argv: self.read_output(file.host, argv, READ_LIMIT_S))
 
     def close(self) -> None:
         """Close all connections without waiting."""

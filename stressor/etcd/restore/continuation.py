@@ -60,6 +60,7 @@ def merge_choices(plan: RestorePlan, given: RestoreChoice) -> RestoreChoice:
             stored,
             origin_reason=given.origin_reason or stored.origin_reason,
             checksum_reason=given.checksum_reason or stored.checksum_reason,
+            majority_reason=given.majority_reason or stored.majority_reason,
         )
     set_aside = given.set_aside or stored.set_aside
     return replace(merged, powered_off=powered_off, set_aside=set_aside, copy_dir=given.copy_dir or stored.copy_dir)
@@ -165,4 +166,7 @@ def list_lasting_actions(progress: RestoreProgress, facts: Sequence[MemberFacts]
     if RestoreAction.VERIFY not in progress.done or not has_restored_quorum(progress.plan, facts):
         # A power loss may have undone the swap. A host on which it is complete skips it.
         repeated += (RestoreAction.SWAP, RestoreAction.START_ETCD, RestoreAction.VERIFY)
+    if RestoreAction.SUSPEND_JOBS not in progress.done:
+        # An API server that kept crashing is now held by the kubelet's back-off, or by systemd's start limit.
+        repeated.append(RestoreAction.START_API_SERVERS)
     return [action for action in progress.done if action not in repeated]

@@ -169,7 +169,7 @@ class StageChecker:
         problems = self.repeat(attempt, NODE_POLL_INTERVAL_S)
         if watch.unelected:
             names = " and ".join(sorted(watch.unelected))
-            warn(f"without leader election, only the process and any pod of {names} were checked")
+            warn(f"without leader election in kube-system, only the process and any pod of {names} were checked")
         return problems
 
     def check_each_host(self, stage: Stage) -> list[str]:

@@ -103,7 +103,7 @@ class HostInspection:
     is_copy_dir_on_data_disk: bool = False
 
 
-@wire.names(optional=["set_aside", "checksum_reason", "copy_dir"])
+@wire.names(optional=["set_aside", "checksum_reason", "copy_dir", "majority_reason"])
 @dataclass(frozen=True, slots=True)
 class RestoreChoice:
     """The operator's options. At most one of `snapshot` and `from_member` is set."""
@@ -115,6 +115,7 @@ class RestoreChoice:
     set_aside: tuple[str, ...] = ()
     checksum_reason: str = ""
     copy_dir: str = ""
+    majority_reason: str = ""
 
     @property
     def has_source(self) -> bool:

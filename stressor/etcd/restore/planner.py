@@ -48,7 +48,8 @@ def classify_sources(
     """Return the sources in order, each marked with whether and how it can be restored."""
     members = {member.host: member for member in view.members}
     classified = []
-    for source in sources:
+    for listed in sources:
+        source = _add_diagnosed_uid(listed, members[listed.location.host]) if listed.is_member else listed
         if problem := refusals.describe_other_cluster(source, cluster_uid):
             classified.append(replace(source, problem=problem, lacks_cluster_data=True))
         elif source.is_member:
@@ -56,6 +57,14 @@ def classify_sources(
         else:
             classified.append(source)
     return sort_sources(classified)
+
+
+def _add_diagnosed_uid(source: RestoreSource, member: MemberView) -> RestoreSource:
+    """The diagnosis searches further than a listing, whose UID may be that of another cluster in a shared etcd."""
+    uid = member.facts.data.cluster_uid
+    if source.database is None or uid is None:
+        return source
+    return replace(source, database=replace(source.database, cluster_uid=uid))
 
 
 def _classify_member_source(view: ClusterView, member: MemberView, source: RestoreSource) -> RestoreSource:
@@ -353,6 +362,8 @@ def _describe_loss(source: RestoreSource, sources: Sequence[RestoreSource], choi
     if source.is_database_only:
         yield _describe_missing_checksum(choice)
     yield from refusals.describe_quota_alarm(source)
+    if choice.majority_reason:
+        yield f"a majority may still have its data, and the restore is accepted: {choice.majority_reason}"
     if choice.origin_reason:
         yield f"the snapshot's origin is accepted: {choice.origin_reason}"
 

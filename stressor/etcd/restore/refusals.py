@@ -16,7 +16,9 @@ from stressor.etcd.recover.planner import build_cluster_view, preview_recovery
 from stressor.etcd.recover.refusals import RESTORE_REQUIRED
 from stressor.etcd.recover.render import format_recovery_next_step
 from stressor.etcd.recover.restore_steps.model import FileLocation, RestoreMember
+from stressor.etcd.recover.restore_steps.planner import is_lost, list_viable_voters
 from stressor.etcd.recover.restore_steps.services import PARKED_DIR
+from stressor.etcd.restore.host_checks import PERFORMED_DISTROS
 from stressor.etcd.restore.model import RestoreChoice, RestoreRefused, RestoreSource
 
 SOURCE_FAULT_CODES = frozenset(
@@ -36,10 +38,10 @@ def format_restore_command(target_args: Sequence[str], choice: RestoreChoice, *m
     argv += format_set_aside_args(choice.set_aside)
     for name in choice.powered_off:
         argv += ["--powered-off", name]
-    if choice.origin_reason:
-        argv += ["--accept", f"origin={choice.origin_reason}"]
-    if choice.checksum_reason:
-        argv += ["--accept", f"checksum={choice.checksum_reason}"]
+    reasons = {"origin": choice.origin_reason, "checksum": choice.checksum_reason, "majority": choice.majority_reason}
+    for check, reason in reasons.items():
+        if reason:
+            argv += ["--accept", f"{check}={reason}"]
     if choice.copy_dir:
         argv += ["--copy-dir", choice.copy_dir]
     return shlex.join((*argv, *more))
@@ -87,7 +89,7 @@ def require_lost_majority(
     # A wiped member can still vote. A quorum that depends on its vote is no intact majority.
     if diagnosis.data.remedy is not DataRemedy.RESTORE:
         require_no_quorum(facts, diagnose_command)
-    view = _require_no_recovery(facts, diagnosis, options, diagnose_command)
+    view = _require_no_recovery(facts, diagnosis, options, choice, diagnose_command)
     for host in choice.set_aside:
         if host not in diagnosis.data.lost_hosts:
             lost_hosts = ", ".join(diagnosis.data.lost_hosts) or "none"
@@ -98,7 +100,11 @@ def require_lost_majority(
 
 
 def _require_no_recovery(
-    facts: Sequence[MemberFacts], diagnosis: Diagnosis, options: RecoveryOptions, diagnose_command: str
+    facts: Sequence[MemberFacts],
+    diagnosis: Diagnosis,
+    options: RecoveryOptions,
+    choice: RestoreChoice,
+    diagnose_command: str,
 ) -> ClusterView:
     members = build_cluster_view(facts, diagnosis, options).members
     for member in members:
@@ -112,17 +118,27 @@ def _require_no_recovery(
     decisions = preview_recovery(facts, diagnosis, assumed)
     last = decisions[-1]
     is_restore_offered = isinstance(last, RecoveryRefusal) and last.code == RESTORE_REQUIRED
-    # That stressor cannot start a member does not mean that its data is lost.
-    if is_restore_offered and not diagnosis.data.is_majority_intact:
-        return build_cluster_view(facts, diagnosis, assumed)
+    view = build_cluster_view(facts, diagnosis, assumed)
+    remaining = [member.facts for member in view.members if not is_lost(view, member)]
+    # That stressor cannot start a member does not mean that its data is lost, so the operator must name the source.
+    # For RKE2 and k3s that is not enough: their servers may only be stopped.
+    is_requested = choice.has_source and all(member.distro in PERFORMED_DISTROS for member in remaining)
+    if is_restore_offered and (is_requested or not diagnosis.data.is_majority_intact):
+        return view
     levels = {decision.level for decision in decisions if isinstance(decision, RecoveryPlan)}
     if is_restore_offered or RecoveryLevel.RESTART_ALL in levels or not isinstance(last, RecoveryRefusal):
-        raise RestoreRefused(
-            "recovery-possible",
+        reasons = [
             "enough members may still have data: a restart may bring back the quorum, and loses no writes",
             "if a member's disk has failed, replace or unmount the disk, or power the host off",
-            command=shlex.join(("stressor", "recover", *options.target_args)),
-        )
+        ]
+        # Data that reads as intact can still crash etcd. No reason overrides a viable majority or an unsafe start.
+        is_start_safe = all(member.is_restart_safe for member in remaining)
+        if is_start_safe and len(list_viable_voters(view)) < view.quorum_size:
+            if choice.majority_reason:
+                return view
+            reasons.append("if etcd still crashes on this data after a restart, add --accept majority=REASON")
+        recover_command = shlex.join(("stressor", "recover", *options.target_args))
+        raise RestoreRefused("recovery-possible", *reasons, command=recover_command)
     reasons = list(last.reasons)
     if recovery_step := format_recovery_next_step(last, options):
         reasons.append(f"to correct this: {recovery_step}")

@@ -1,6 +1,5 @@
 """Find what etcd can be restored from, and verify a snapshot."""
 
-import os
 import shlex
 import shutil
 import time
@@ -21,7 +20,7 @@ from stressor.etcd.maintenance.snapshot import (
     verify_snapshot,
 )
 from stressor.etcd.probes.api import CHECKSUM_BYTES
-from stressor.etcd.probes.database import DatabaseError, read_database
+from stressor.etcd.probes.database import DatabaseError, read_database, read_local_database
 from stressor.etcd.recover.restore_steps.model import FileLocation
 from stressor.etcd.restore.connections import READ_LIMIT_S, HostConnections, map_in_parallel
 from stressor.etcd.restore.model import DatabaseSummary, HostFile, HostInspection, RestoreRefused, RestoreSource
@@ -60,6 +59,7 @@ class SourceFinder:
 
     connections: HostConnections
     records_dir: Path | None
+    cluster_uid: str | None = None
 
     def list_sources(self, survivors: Iterable[str], inspections: Mapping[str, HostInspection]) -> list[RestoreSource]:
         """Return the survivors' databases, the snapshots on the hosts, and the recorded snapshots."""
@@ -72,7 +72,8 @@ class SourceFinder:
             age_s = max(0.0, time.time() - record.at_unix_s)
             source = RestoreSource(FileLocation("", record.path), False, record.size_bytes, age_s)
             try:
-                sources.append(replace(source, database=_read_local_database(Path(record.path), QUICK_LEAVES)))
+                database = read_local_database(Path(record.path), QUICK_LEAVES, self.cluster_uid)
+                sources.append(replace(source, database=self._drop_other_uid(database)))
             except (OSError, DatabaseError) as error:
                 sources.append(replace(source, problem=str(error)))
         return sources
@@ -102,10 +103,18 @@ class SourceFinder:
             # It is read once it is chosen.
             return source
         try:
-            database = read_database(self.connections.open_reader(source.location), file.size_bytes, QUICK_LEAVES)
+            read = self.connections.open_reader(source.location)
+            database = read_database(read, file.size_bytes, QUICK_LEAVES, self.cluster_uid)
         except (RemoteError, DatabaseError) as error:
             return replace(source, problem=str(error))
-        return replace(source, database=database)
+        # Only a snapshot is searched in full once it is chosen, so a member keeps the UID that counts against it.
+        return replace(source, database=database if is_member else self._drop_other_uid(database))
+
+    def _drop_other_uid(self, database: DatabaseSummary) -> DatabaseSummary:
+        """Another UID in the first pages proves nothing: in a shared etcd, this cluster's may follow."""
+        if self.cluster_uid in (None, database.cluster_uid):
+            return database
+        return replace(database, cluster_uid=None)
 
     @contextmanager
     def open_snapshot(
@@ -147,7 +156,7 @@ class SourceFinder:
         if is_archive:
             path = _unpack_snapshot(path, create_file)
         size_bytes, digest = verify_snapshot(path)
-        database = _read_local_database(path, None)
+        database = read_local_database(path, wanted_uid=self.cluster_uid)
         return VerifiedSnapshot(self._build_source(location, size_bytes, age_s, database, digest), path)
 
     def _require_unpacked(self, location: FileLocation) -> None:
@@ -168,7 +177,7 @@ class SourceFinder:
         """Return None if the first pages do not show which cluster the snapshot is from."""
         require_snapshot_size(size_bytes)
         read = self.connections.open_reader(location)
-        database = read_database(read, size_bytes, HOST_LEAVES)
+        database = self._drop_other_uid(read_database(read, size_bytes, HOST_LEAVES, self.cluster_uid))
         if database.cluster_uid is None and not database.lacks_namespace:
             # A later page may prove that it is another cluster's, so the whole file must be searched.
             return None
@@ -203,9 +212,3 @@ def _unpack_snapshot(archive_path: Path, create_file: Callable[[int], Path]) -> 
         with archive.open(entries[0]) as packed, target.open("wb") as file:
             shutil.copyfileobj(packed, file)
     return target
-
-
-def _read_local_database(path: Path, max_leaves: int | None) -> DatabaseSummary:
-    with path.open("rb") as file:
-        size_bytes = os.fstat(file.fileno()).st_size
-        return read_database(lambda offset, length: os.pread(file.fileno(), length, offset), size_bytes, max_leaves)

@@ -58,7 +58,7 @@ class RestoreRequest:
         return HostConnections((*self.target.hosts, *self.target.other_hosts), self.connect)
 
     def create_source_finder(self, connections: HostConnections) -> SourceFinder:
-        return SourceFinder(connections, get_snapshot_dir(self.state, self.target.cluster))
+        return SourceFinder(connections, get_snapshot_dir(self.state, self.target.cluster), self.target.cluster_uid)
 
 
 def survey_cluster(request: RestoreRequest, connections: HostConnections) -> ClusterSurvey:

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import zip_longest
 from typing import Any
 
 from stressor.etcd.diagnose import symptoms
@@ -15,6 +16,7 @@ REQUIRED_RENEWALS = 2
 """A kubelet renews its lease every 10 s. By the second time, it has also replaced the restored status of its node."""
 MIN_UPTIME_S = 15
 """A controller that cannot start exits sooner: the controller manager waits 10 s for its API server."""
+_FALSE_VALUES = ("false", "f", "0")
 _UNREADABLE = (ValueError, KeyError, TypeError, IndexError)
 
 
@@ -161,12 +163,13 @@ class NodeWatch:
 class ControllerWatch:
     """Follows the controller manager and the scheduler. One working instance of each is enough, on any host.
 
-    `unelected` has the components that run without leader election, with the uptime of their oldest process.
+    `unelected` has the components that hold no lease in kube-system, with the uptime of their oldest process.
     """
 
     renew_times: dict[str, set[str]] = field(default_factory=dict)
     has_ready_pod: dict[str, bool] = field(default_factory=dict)
     unelected: dict[str, int] = field(default_factory=dict)
+    lease_names: dict[str, str] = field(default_factory=dict)
 
     def observe(self, output: str) -> None:
         """Add one listing of the leases, pods and processes, in that order, from each API host."""
@@ -178,17 +181,30 @@ class ControllerWatch:
                 case ["pod", name, ready]:
                     self.has_ready_pod[name] = self.has_ready_pod.get(name, False) or ready == "ready=True"
                 case ["process", name, uptime_s, *argv] if uptime_s.isdecimal():
-                    # A configuration file can turn the election off too. The cluster then has no such lease.
-                    if "--leader-elect=false" in argv or name not in self.renew_times:
-                        self.unelected[name] = max(int(uptime_s), self.unelected.get(name, 0))
+                    self._observe_process(name, int(uptime_s), argv)
                 case _:
                     continue
+
+    def _observe_process(self, name: str, uptime_s: int, argv: Sequence[str]) -> None:
+        flags = {}
+        for word, next_word in zip_longest(argv, argv[1:], fillvalue=""):
+            flag, _, value = word.partition("=")
+            flags[flag] = value or next_word
+        lease_name = flags.get("--leader-elect-resource-name", name)
+        self.lease_names[name] = lease_name
+        is_election_off = flags.get("--leader-elect", "").lower() in _FALSE_VALUES
+        is_lease_elsewhere = flags.get("--leader-elect-resource-namespace", "kube-system") != "kube-system"
+        # A configuration file can do both too. Without one, a missing lease means that no instance was elected.
+        is_configured_off = "--config" in flags and lease_name not in self.renew_times
+        if is_election_off or is_lease_elsewhere or is_configured_off:
+            self.unelected[name] = max(uptime_s, self.unelected.get(name, 0))
 
     def list_problems(self) -> list[str]:
         problems = []
         for name in CONTROLLERS:
             # The restore brings the lease back, so only its renewal shows a live leader.
-            if len(self.renew_times.get(name, ())) > REQUIRED_RENEWALS:
+            leases = (name, self.lease_names.get(name, name))
+            if any(len(self.renew_times.get(lease, ())) > REQUIRED_RENEWALS for lease in leases):
                 continue
             if name not in self.unelected:
                 problems.append(f"{name}: no instance renews its lease in kube-system. Start it, or read its log")

@@ -71,7 +71,7 @@ def test_snapshot_of_other_data_is_not_recorded(tmp_path, monkeypatch, revision,
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     monkeypatch.setattr(service, "create_diagnoser", lambda *_: diagnoser)
     monkeypatch.setattr(service, "_download_snapshot", lambda *_: downloaded)
-    monkeypatch.setattr(service, "read_database", lambda *_, **__: DatabaseSummary(revision, cluster_uid=uid))
+    monkeypatch.setattr(service, "read_local_database", lambda *_, **__: DatabaseSummary(revision, cluster_uid=uid))
     with nullcontext() if is_recorded else pytest.raises(NoSnapshot, match="--replace-cluster"):
         service.save_snapshot(EtcdTarget("c", HOSTS, (), cluster_uid="known"), None, as_json=True)
     assert any(tmp_path.glob("snapshots/c/*.json")) is is_recorded

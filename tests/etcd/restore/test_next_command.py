@@ -193,6 +193,17 @@ def test_unusable_snapshots_are_passed_over_with_a_warning(cluster):
     assert cluster.plan.warnings[2].endswith("unknown: /packed.zip")
 
 
+def test_intact_majority_that_keeps_crashing_is_restored_with_a_reason(cluster):
+    cluster.members = tuple(make_member(down, host, 700, log_tail=("panic: unheard of",)) for host in HOSTS)
+    command = f"{RESTORE} --snapshot /backup.db"
+    refusal = run_command(command)
+    assert refusal["next_command"] == "stressor recover --cluster prod"
+    assert "--accept majority=REASON" in str(refusal["problems"])
+    assert follow_advice(f"{command} --accept 'majority=etcd panics at each start'") == []
+    assert "it has revision 700" in str(cluster.plan.warnings)
+    assert "etcd panics at each start" in str(cluster.plan.warnings)
+
+
 def test_snapshot_with_other_peer_urls_is_of_unknown_origin(cluster):
     cluster.snapshots = [make_snapshot("/old.db", 500, None, (ListedMember("9", "n1", ("http://localhost:2380",)),))]
     assert follow_advice() == ["origin-unknown"]
@@ -202,11 +213,12 @@ def test_missing_source_and_url_say_where_to_put_the_file(cluster, monkeypatch, 
     monkeypatch.chdir(tmp_path)
     cluster.snapshots = []
     refusal = run_command(RESTORE)
-    error = str(CliRunner().invoke(cli.restore, ["--snapshot", "s3://bucket/a.db?key=secret"]).exception)
-    assert (refusal["code"], "secret" in error) == ("no-source", False)
+    url_refusal = run_command(f"{RESTORE} --snapshot s3://bucket/a.db?key=secret")
+    assert (url_refusal["exit_code"], url_refusal["code"]) == (3, "snapshot-unreadable")
+    assert (refusal["code"], "secret" in str(url_refusal)) == ("no-source", False)
     assert refusal["next_command"].endswith("--snapshot ./snapshot.db")
     cluster.snapshots = [make_snapshot(str(tmp_path / "snapshot.db"), 500)]
-    assert follow_advice(refusal["next_command"]) == follow_advice(error) == []
+    assert follow_advice(refusal["next_command"]) == follow_advice(url_refusal["next_command"]) == []
 
 
 def test_refusals_about_hosts_keep_the_other_options(cluster):

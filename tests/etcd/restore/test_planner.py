@@ -93,6 +93,19 @@ def test_i11_restore_is_refused_while_anything_gentler_could_work_or_a_start_is_
     assert get_refusal(facts, powered_off=("n3",)).code == code
 
 
+@pytest.mark.parametrize(
+    "facts",
+    [
+        tuple(map(healthy, HOSTS)),
+        tuple(map(leaderless, HOSTS)),
+        tuple(map(disk_full, HOSTS)),
+        (down("n1"), down("n2"), down("n3", reset_flags=(ResetFlag("force-new-cluster", "etcd.yaml"),))),
+    ],
+)
+def test_reason_does_not_override_a_viable_majority_or_an_unsafe_start(facts):
+    assert get_refusal(facts, majority_reason="it crashes").code == get_refusal(facts).code
+
+
 def test_every_absent_host_and_member_must_be_declared_off_by_name():
     facts, failures = (emptied("n1"), unreachable("n2")), {"cp1": "unreachable"}
     refusal = get_refusal(facts, failures=failures)
@@ -219,6 +232,12 @@ def test_i11_old_journal_gives_no_stale_success():
     finished = stop_after(RestoreAction.RELEASE)
     outcomes = [continuation.is_outdated(finished, facts) for facts in (ALL_EMPTY, [healthy("n1")], [restored("n1")])]
     assert outcomes == [True, True, False]
+
+
+@pytest.mark.parametrize("last", [RestoreAction.START_API_SERVERS, RestoreAction.SUSPEND_JOBS])
+def test_api_servers_are_started_again_until_one_has_answered(last):
+    lasting = continuation.list_lasting_actions(stop_after(last), [restored("n1")])
+    assert (RestoreAction.START_API_SERVERS in lasting) is (last is RestoreAction.SUSPEND_JOBS)
 
 
 @pytest.mark.parametrize(

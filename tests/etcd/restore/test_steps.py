@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from stressor.etcd.model import Distro, MemberFacts
+from stressor.etcd.recover.restore_steps import services
 from stressor.etcd.recover.restore_steps.commands import build_shell_command
 from stressor.etcd.recover.restore_steps.model import (
     FileLocation,
@@ -83,6 +84,19 @@ def test_i4_step_is_not_confirmed_by_an_earlier_success(run_step):
     assert run_step(("false",)).problem == "n1: false exited with 1"
 
 
+def test_repeated_pod_start_clears_the_back_off(tmp_path, monkeypatch):
+    monkeypatch.setattr(services, "MANIFEST_DIR", str(tmp_path))
+    monkeypatch.setattr(services, "PARKED_DIR", str(tmp_path))
+    (tmp_path / "r1").mkdir()
+    (tmp_path / "r1/etcd.yaml").touch()
+    (tmp_path / "systemctl").symlink_to("/bin/echo")
+    for expected in ("start kubelet.service\n", "stop kubelet.service\nstart kubelet.service\n"):
+        output = ""
+        for command in services.build_pod_start("r1", ("etcd",)):
+            output += subprocess.check_output(command, env={"PATH": f"{tmp_path}:/bin"}, text=True)
+        assert output == expected
+
+
 def test_crashed_server_ends_the_step_with_its_error(run_step):
     server = build_shell_command("echo 'panic: removed all voters' >&2; seq 30 >&2; exit 2")
     assert "exited: panic: removed all voters" in run_step(("sleep", "20"), background=server).problem
@@ -98,6 +112,11 @@ def test_crashed_server_ends_the_step_with_its_error(run_step):
         ("pod NAME ready=True", "no instance renews"),
         ("lease NAME old\npod NAME ready=True\nprocess NAME 99 NAME --leader-elect=false", None),
         ("process NAME 99 NAME --config=/scheduler.yaml", None),
+        ("lease NAME old\nprocess NAME 99 NAME --leader-elect=False", None),
+        ("lease NAME old\nprocess NAME 99 NAME --leader-elect-resource-namespace=other", None),
+        ("lease NAME old\nlease own NOW\nprocess NAME 99 NAME --leader-elect-resource-name own", None),
+        ("lease own old\nprocess NAME 99 NAME --leader-elect-resource-name=own", "no instance renews"),
+        ("process NAME 99 NAME --leader-elect=true", "no instance renews"),
         ("process NAME 2 NAME --leader-elect=false", "has run for 2 s"),
         ("pod NAME ready=False\nprocess NAME 99 NAME --leader-elect=false", "not Ready"),
     ],

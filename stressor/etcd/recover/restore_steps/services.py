@@ -44,7 +44,9 @@ def build_pod_start(restore_id: str, components: Sequence[str]) -> list[Argv]:
     """Return the commands that undo `build_pod_stop`. A new kubelet has forgotten the pods' restart back-off."""
     manifests = [f"{component}.yaml" for component in components]
     move = build_shell_command(_MOVE_FILES, f"{PARKED_DIR}/{restore_id}", MANIFEST_DIR, *manifests)
-    return [move, ("systemctl", "start", KUBELET_UNIT)]
+    # If the step is repeated, the kubelet already runs, and may wait 5 minutes before it tries the pod again.
+    stop = build_shell_command('[ ! -e "$1" ] || systemctl stop "$2"', f"{MANIFEST_DIR}/{manifests[0]}", KUBELET_UNIT)
+    return [stop, move, ("systemctl", "start", KUBELET_UNIT)]
 
 
 def build_process_kill(programs: Sequence[str]) -> Argv:
