@@ -19,11 +19,12 @@ from stressor.etcd.maintenance.snapshot import (
     require_snapshot_size,
     verify_snapshot,
 )
+from stressor.etcd.model import DatabaseSummary
 from stressor.etcd.probes.api import CHECKSUM_BYTES
 from stressor.etcd.probes.database import DatabaseError, read_database, read_local_database
 from stressor.etcd.recover.restore_steps.model import FileLocation
 from stressor.etcd.restore.connections import READ_LIMIT_S, HostConnections, map_in_parallel
-from stressor.etcd.restore.model import DatabaseSummary, HostFile, HostInspection, RestoreRefused, RestoreSource
+from stressor.etcd.restore.model import HostFile, HostInspection, RestoreRefused, RestoreSource
 from stressor.etcd.restore.scratch import ScratchSpace
 from stressor.etcd.restore.transfer import copy_file, hash_file
 
