@@ -115,8 +115,8 @@ class _FileCommand:
         self, connections: HostConnections, action: str, file: FileLocation, start: int, end: int, target: str = ""
     ) -> None:
         self._file, self.start, self._end = file, start, end
-        script = load_scripts("stressor.etcd.restore", "transfer")
-        argv = ("sh", "-c", script, "stressor-transfer", action, file.path, str(start), str(end), target)
+        shell = ("sh", "-c", load_scripts("stressor.etcd.restore", "transfer"), "stressor-transfer")
+        argv = (*shell, action, file.path, str(start), str(end), target)
         self._stream = connections.open_stream(file.host or HostGroup.OPERATOR, argv, SILENCE_LIMIT_S)
 
     def read_chunk(self) -> bytes:
