@@ -97,7 +97,9 @@ def test_a_member_whose_data_was_altered_is_corrupt(etcds: EtcdCluster) -> None:
         item.hashes for item in facts
     ]
     assert result.cluster is ClusterState.CORRUPT
-    assert expect_refusal(result, facts).code == "data-inconsistent"
+    assert result.data.set_aside_hosts == (second.name,)
+    # The majority agrees, so the member is to be replaced. That is manual work here, because no unit starts it.
+    assert expect_refusal(result, facts).code == "replacement-unsupported"
 
 
 class InPod(LocalRemote):
