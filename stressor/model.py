@@ -717,7 +717,9 @@ class GuardRules:
     limits: tuple[TripLimit, ...] = TRIP_LIMITS
 
 
-@wire.names(optional=["probe_rate_per_s", "follow_up", "soak_for_s", "unmeasured", "has_probe_budget"])
+@wire.names(
+    optional=["probe_rate_per_s", "follow_up", "soak_for_s", "unmeasured", "has_probe_budget", "tolerate_silence_s"]
+)
 @dataclass(frozen=True, slots=True)
 class Suite:
     """A phase file.
@@ -726,7 +728,7 @@ class Suite:
     etcd recovery after a breach (None: only print the steps). `probe_rate_per_s` is 0 without a latency probe. With
     `follow_up`, deferred phases start automatically. `soak_for_s` is the value of --for, which the soaks already hold.
     The `unmeasured` phases were removed from `phases`. `has_probe_budget`: the file has a capacity search and gives
-    no rate for the probe, so its searches use SEARCH_PROBE_PER_S.
+    no rate for the probe, so its searches use SEARCH_PROBE_PER_S. `tolerate_silence_s` is --tolerate-silence.
     """
 
     name: str
@@ -740,6 +742,7 @@ class Suite:
     soak_for_s: float | None = None
     unmeasured: tuple[UnmeasuredPhase, ...] = ()
     has_probe_budget: bool = False
+    tolerate_silence_s: float | None = None
 
 
 @wire.names(optional=["omission_reason"])
@@ -819,6 +822,7 @@ class AcceptedFailure:
         "accepted_failures",
         "search_probe_rate_per_s",
         "shared_probe_phases",
+        "tolerate_silence_s",
     ],
 )
 @dataclass(frozen=True, slots=True)
@@ -851,6 +855,7 @@ class Plan:
     `soak_for_s`: the loaded time that `--for` asked of each soak phase, over this run and those that it resumes.
     `unmeasured`: the optional phases that were left out.
     `excluded_nodes`: the nodes that placement by role passed over.
+    `tolerate_silence_s`: how long after a guard's last answer a soak continues. None: the default limits apply.
     """
 
     run: str
@@ -892,6 +897,7 @@ class Plan:
     accepted_failures: tuple[AcceptedFailure, ...] = ()
     search_probe_rate_per_s: float = 0.0
     shared_probe_phases: tuple[str, ...] = ()
+    tolerate_silence_s: float | None = None
 
     def add_accepted_failures(self, failures: tuple[AcceptedFailure, ...]) -> "Plan":
         """Return the plan with these failures in both fields that record them."""
@@ -984,6 +990,7 @@ class StopReason(StrEnum):
     GUARD_TRIPPED = "guard_tripped"
     LATE_TICK = "late_tick"
     LATE_JOURNAL = "late_journal"
+    PROBE_LOST = "probe_lost"
     DEADLINE = "deadline"
     START_FAILED = "start_failed"
     LEFTOVERS = "leftovers"

@@ -138,6 +138,16 @@ class SetBaseline:
     from_s: float
 
 
+@wire.names(tag="RecordSilence")
+@dataclass(frozen=True, slots=True)
+class RecordSilence:
+    """Record a tolerated gap: the guard of `host` answered at `from_s`, and not again until `to_s`."""
+
+    host: str
+    from_s: float
+    to_s: float
+
+
 @wire.names(tag="EndStep", optional=["reason"])
 @dataclass(frozen=True, slots=True)
 class EndStep:
@@ -173,7 +183,8 @@ class StopLoad:
     """Kill through all armed guards. `breach` is the cause where a gate fired.
 
     `is_automatic` marks an ABORTED_ELSEWHERE that is not known to come from an operator, such as a host timer's.
-    The guards of `silent_hosts` had missed a heartbeat. If there are any, all guards answered until `last_contact_s`.
+    The guards of `silent_hosts` had missed a heartbeat. `last_contact_s` is set if measurements ended before the stop:
+    it is the start of the earliest current gap, or the last result of a lost probe.
     """
 
     reason: StopReason
@@ -240,6 +251,7 @@ Effect = (
     | RecordDecision
     | ExtendIdle
     | SetBaseline
+    | RecordSilence
     | EndStep
     | ProveClean
     | WarnOperator

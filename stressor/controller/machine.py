@@ -22,17 +22,23 @@ from stressor.controller import (
     rate_limit,
     search,
     search_evidence,
+    silence,
     step_end,
     stop,
 )
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.dependencies import skip_current_phase
-from stressor.controller.probe_grants import add_probe_baselines, add_probe_effects, is_waiting_for_probe
+from stressor.controller.probe_grants import (
+    add_probe_baselines,
+    add_probe_effects,
+    describe_lost_probe,
+    is_waiting_for_probe,
+)
 from stressor.controller.schedule import validate_plan
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision, stop_run
-from stressor.controller.thresholds import GateMonitor, apply_sample_to_all, detect_breach
+from stressor.controller.thresholds import GateMonitor, apply_sample_to_all
 from stressor.controller.traits import TraitsByKind
 from stressor.controller.trip_reasons import describe_tombstone_writer, describe_trip_reason, is_automatic_kill
 from stressor.model import GateAction, Plan, Sample, StopReason
@@ -88,7 +94,7 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
         case ev.GuardArmed() | ev.GuardRefused() | ev.GuardLost() | ev.GuardTripped():
             return _handle_guard_event(state, event)
         case ev.GuardAcknowledged():
-            return _record_ack(state, event.host, event.at_s), ()
+            return silence.record_ack(state, event.host, event.at_s)
         case ev.LoadCreated() | ev.StartDropped() | ev.LoadSeen() | ev.LoadFinished():
             return _handle_load_event(state, event)
         case ev.PodsPending() | ev.PodsChecked() | ev.PodsListed() | ev.PodsFilled():
@@ -105,10 +111,6 @@ def _dispatch_event(state: RunState, event: ev.Event) -> Decision:
             return state, ()
         case _:
             assert_never(event)
-
-
-def _record_ack(state: RunState, host: str, at_s: float) -> RunState:
-    return state.with_changes(last_ack_s=state.last_ack_s.with_value(host, at_s))
 
 
 # --- guards
@@ -140,8 +142,8 @@ def _handle_guard_event(
 
 
 def _handle_guard_armed(state: RunState, event: ev.GuardArmed) -> Decision:
-    state = _record_ack(state, event.host, event.at_s)
-    state = replace(state, armed=state.armed | {event.host})
+    last_ack_s = state.last_ack_s.with_value(event.host, event.at_s)
+    state = replace(state, armed=state.armed | {event.host}, last_ack_s=last_ack_s)
     if state.stage is not Stage.ARMING or not state.armed >= frozenset(state.plan.guarded):
         return state, ()
     state = state.enter_stage(Stage.BASELINE, event.at_s)
@@ -160,7 +162,7 @@ def _handle_sample(state: RunState, sample: Sample, at_s: float) -> Decision:
 
 
 def _evaluate_gates(state: RunState, monitors: Iterable[GateMonitor], at_s: float) -> Decision:
-    breaches = [breach for monitor in monitors if (breach := detect_breach(monitor, at_s)) is not None]
+    breaches = silence.detect_breaches(state, monitors, at_s)
     if not breaches:
         return state, ()
     stops = [b for b in breaches if b.gate.action is GateAction.STOP]
@@ -175,12 +177,16 @@ def _evaluate_gates(state: RunState, monitors: Iterable[GateMonitor], at_s: floa
 
 
 def _handle_tick(state: RunState, event: ev.Tick) -> Decision:
-    if event.lateness_s > LATENESS_LIMIT_S and state.stage is not Stage.ARMING:
-        detail = f"the controller was {event.lateness_s:.1f} s late (limit {LATENESS_LIMIT_S:g} s)"
+    lateness_limit_s = state.plan.tolerate_silence_s or LATENESS_LIMIT_S
+    if event.lateness_s > lateness_limit_s and state.stage is not Stage.ARMING:
+        advice = silence.suggest_option(state.plan, state.traits)
+        detail = f"the controller was {event.lateness_s:.1f} s late (limit {lateness_limit_s:g} s){advice}"
         return stop_run(state, event.at_s, StopReason.LATE_TICK, detail)
-    silent = state.list_silent_hosts(event.at_s - SILENCE_LIMIT_S)
+    silence_limit_s = state.plan.tolerate_silence_s or SILENCE_LIMIT_S
+    silent = state.list_silent_hosts(event.at_s - silence_limit_s)
     if silent and state.stage is not Stage.ARMING:
-        detail = f"no answer from the guard of {', '.join(silent)} for {SILENCE_LIMIT_S:.0f} s"
+        advice = silence.suggest_option(state.plan, state.traits)
+        detail = f"no answer from the guard of {', '.join(silent)} for {silence_limit_s:g} s{advice}"
         return stop_run(state, event.at_s, StopReason.GUARD_LOST, detail)
     state, warnings = _evaluate_gates(state, state.monitors, event.at_s)
     if state.stage in STOPPED_STAGES:
@@ -191,6 +197,8 @@ def _handle_tick(state: RunState, event: ev.Tick) -> Decision:
 
 
 def _advance_stage(state: RunState, at_s: float) -> Decision:
+    if detail := describe_lost_probe(state, at_s):
+        return stop_run(state, at_s, StopReason.PROBE_LOST, detail)
     elapsed_s = at_s - state.stage_since_s
     arming_s = max(ARMING_LIMIT_S, ARMING_PER_HOST_S * len(state.plan.guarded))
     match state.stage:
@@ -229,14 +237,17 @@ def _end_step_early(state: RunState, at_s: float, reason: str) -> Decision:
 
 def _advance_idle_stage(state: RunState, at_s: float) -> Decision:
     state, decisions, may_end = search.advance_idle_period(state, at_s)
-    if not may_end or is_waiting_for_probe(state, at_s) or not _has_all_gate_samples(state):
+    if not may_end or is_waiting_for_probe(state, at_s) or not _has_all_gate_samples(state, at_s):
         return state, decisions
     state, effects = (_begin_step if state.stage is Stage.BASELINE else _advance_to_next_step)(state, at_s)
     return state, (*decisions, *effects)
 
 
-def _has_all_gate_samples(state: RunState) -> bool:
+def _has_all_gate_samples(state: RunState, at_s: float) -> bool:
     """Return whether every stopping gate has a valid sample from each source. Load must not start before that."""
+    if state.plan.tolerate_silence_s is not None and silence.list_current_gaps(state, at_s):
+        # Samples from before a gap do not count: it may hide a breach, so no step starts and no run passes (I1, I4).
+        return False
     stopping = (monitor for monitor in state.monitors if monitor.gate.action is GateAction.STOP)
     return all(monitor.last_good_s is not None for monitor in stopping)
 
@@ -277,7 +288,7 @@ def _await_leader(state: RunState, at_s: float) -> Decision:
             return state, ()
         detail = f"no transfer result within {leader_transfer.TRANSFER_TIMEOUT_S:.0f} s"
         return _handle_transfer_failure(replace(state, leader_state=leader_state.apply_timeout()), at_s, detail)
-    if at_s - leader_state.since_s < leader_transfer.LEADER_SETTLE_S or not _has_all_gate_samples(state):
+    if at_s - leader_state.since_s < leader_transfer.LEADER_SETTLE_S or not _has_all_gate_samples(state, at_s):
         return state, ()
     state = replace(state, leader_state=leader_state.finish_settling())
     return _advance_to_next_step(state, at_s) if leader_state.is_restoring else _start_load(state, at_s)

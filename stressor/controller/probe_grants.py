@@ -9,10 +9,12 @@ from stressor.controller.rate_limit import GRANT_LIFETIME_S
 from stressor.controller.search_state import compute_probe_wait_s
 from stressor.controller.state import STOPPED_STAGES, RunState, Stage
 from stressor.controller.stop import Decision
-from stressor.model import SEARCH_PROBE_PER_S, Plan
+from stressor.model import DEFAULT_OBJECTIVE, SEARCH_PROBE_PER_S, Plan
 
 MAX_BASELINE_DELAY_S = 10.0
 """With the time limit for arming, this fits the allowance that a run's deadline makes before the baseline."""
+PROBE_SILENCE_LIMIT_S = 10.0
+"""A soak cannot pass once this much of its load has no result from the probe."""
 
 
 def add_probe_baselines(plan: Plan) -> Plan:
@@ -39,7 +41,8 @@ def add_probe_effects(event: ev.Event, decision: Decision) -> Decision:
         if state.probe_until_s is None:
             state = _restart_baseline(state, event)
         return state.with_changes(probe_until_s=event.windows[-1].to_s), effects
-    if isinstance(event, ev.Tick) and state.stage is not Stage.ARMING:
+    # An abort may have happened during a tolerated stall. The guards get one tick to report it (I3).
+    if isinstance(event, ev.Tick) and state.stage is not Stage.ARMING and event.lateness_s <= GRANT_LIFETIME_S:
         return state, (_build_grant(state, event.at_s), *effects)
     return decision
 
@@ -48,11 +51,40 @@ def is_waiting_for_probe(state: RunState, at_s: float) -> bool:
     """Return whether the last cool-down must go on, because the probe has not yet reported the end of the load.
 
     Timeouts are reported last, so stopping the probe now would lose exactly the misses. A stop never waits for this.
+    A soak's baseline also goes on until the probe's first result.
     """
+    if state.stage is Stage.BASELINE:
+        return _is_probe_required(state) and state.probe_until_s is None
     if state.stage is not Stage.COOLING or state.probe_until_s is None or state.upcoming_steps:
         return False
     is_reported = state.probe_until_s >= state.stage_since_s
     return not is_reported and at_s - state.stage_since_s < compute_probe_wait_s(state.plan)
+
+
+def describe_lost_probe(state: RunState, at_s: float) -> str:
+    """Return why a soak must stop for lack of probe results, or "". Failed requests are results too."""
+    if not _is_probe_required(state):
+        return ""
+    plan = state.plan
+    if state.stage is Stage.BASELINE and state.probe_until_s is None:
+        silent_s, limit_s = at_s - state.stage_since_s, plan.baseline_s + MAX_BASELINE_DELAY_S
+    elif state.stage is Stage.LOADING:
+        # A longer timeout delays the results of a hanging server, and the probe pauses during a tolerated stall.
+        extra_timeout_s = max(plan.probe_limits_s) - DEFAULT_OBJECTIVE.within_s
+        limit_s = PROBE_SILENCE_LIMIT_S + extra_timeout_s + (plan.tolerate_silence_s or 0.0)
+        silent_s = at_s - (state.probe_until_s or 0.0)
+    else:
+        return ""
+    if silent_s <= limit_s:
+        return ""
+    return (
+        f"no result from the latency probe for {silent_s:.1f} s (limit {limit_s:g} s), so the soak cannot pass;"
+        " check the run's probe messages for the cause"
+    )
+
+
+def _is_probe_required(state: RunState) -> bool:
+    return bool(state.plan.probe_rate_per_s) and state.traits[state.step.kind].is_soak
 
 
 def _restart_baseline(state: RunState, first: ev.ProbeMeasured) -> RunState:

@@ -6,6 +6,7 @@ from enum import StrEnum
 from functools import partial
 
 from stressor.controller.capacity_state import CapacityState
+from stressor.controller.effects import RecordSilence
 from stressor.controller.election_timeout import adjust_gate
 from stressor.controller.events import PodsChecked
 from stressor.controller.leader_transfer import LEADER_SETTLE_S, LeaderState
@@ -67,6 +68,7 @@ class RunState:
 
     `traits`: those of every kind in the plan. `start_run` refuses a plan with any other kind.
     `started`: a StartLoad was issued, so only proof can show that no load exists.
+    `last_gaps`: each guard's latest tolerated silence that has ended.
     `seen`: nodes of this step whose guard saw the load; all of its nodes for API load.
     `finished`: this step's results. `verdicts`: one per step so far, UNKNOWN if skipped.
     `proofs_since_s`: proofs requested earlier do not cover the current load.
@@ -94,6 +96,7 @@ class RunState:
     started: bool = False
     armed: frozenset[str] = frozenset()
     last_ack_s: PersistentMap[str, float] = field(default_factory=PersistentMap)
+    last_gaps: PersistentMap[str, RecordSilence] = field(default_factory=PersistentMap)
     monitors: MonitorSet[GateMonitor] = field(default_factory=MonitorSet)
     warned: frozenset[tuple[str, str]] = frozenset()
     load_since_s: float | None = None

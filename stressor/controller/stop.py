@@ -16,7 +16,7 @@ from stressor.common.verdict import (
 )
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
-from stressor.controller import pod_coverage
+from stressor.controller import pod_coverage, silence
 from stressor.controller.parts import expand_parts
 from stressor.controller.proof_order import has_survivors
 from stressor.controller.slow_disk import describe_idle_breach
@@ -26,8 +26,6 @@ from stressor.model import PROVEN, Breach, HostProof, StopReason, Verdict
 
 Decision = tuple[RunState, tuple[fx.Effect, ...]]
 
-MISSED_HEARTBEAT_S = 1.7
-"""A guard answers every second. When a network cut makes a signal stale, its guard has been silent for 2 s or more."""
 SSH_KILL_AFTER_S = 0.5
 """If a guard has not acknowledged the kill by then, also kill over a new SSH connection. Armed guards answered within
 0.1 s on 200 hosts."""
@@ -76,8 +74,13 @@ def stop_run(
     state = replace(state.enter_stage(Stage.ABORTING, at_s), proofs={}, proofs_since_s=at_s)
     may_still_start = state.arrivals_until_s is not None
     suspend = (fx.CleanUp(suspend_only=True),) if may_still_start else ()
-    silent_hosts = state.list_silent_hosts(at_s - MISSED_HEARTBEAT_S)
-    last_contact_s = min((state.last_ack_s.get(host, 0.0) for host in silent_hosts), default=None)
+    gaps = silence.list_current_gaps(state, at_s)
+    silent_hosts = tuple(dict.fromkeys(gap.host for gap in gaps if silence.is_recent(gap, at_s)))
+    # The report must not count the time after any of these as measured (I4).
+    contact_ends_s = [gap.from_s for gap in gaps]
+    if reason is StopReason.PROBE_LOST:
+        contact_ends_s.append(max(state.probe_until_s or 0.0, state.load_since_s or 0.0))
+    last_contact_s = min(contact_ends_s, default=None)
     return state, (fx.StopLoad(reason, detail, breach, is_automatic, silent_hosts, last_contact_s), *suspend)
 
 
@@ -85,7 +88,10 @@ def stop_on_breach(state: RunState, at_s: float, breach: Breach) -> Decision:
     """Stop because a gate fired or went stale."""
     reason = StopReason.STALE if breach.stale else StopReason.THRESHOLD
     slow_disk = "" if state.started else describe_idle_breach(breach, state.search.idle_values)
-    return stop_run(state, at_s, reason, slow_disk or _describe_breach(breach, at_s), breach)
+    detail = slow_disk or _describe_breach(breach, at_s)
+    if breach.stale:
+        detail += silence.explain_stale_stop(state, breach.source, at_s)
+    return stop_run(state, at_s, reason, detail, breach)
 
 
 def handle_dropped_start(state: RunState, event: ev.StartDropped) -> Decision:

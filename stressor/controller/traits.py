@@ -30,6 +30,8 @@ class KindTraits:
     origin: LoadOrigin
     is_repeatable: bool
     """Whether a step may run again, in a ramp or an extended hold. The kind's analysis must pool such steps."""
+    is_soak: bool = False
+    """Whether the load is held for hours. Such a step stops if the latency probe is lost."""
     schedule_pods: Callable[[Step], PodSchedule] | None = None
     """Set if a step's Jobs are created one after another, as the controller grants them (`pod_grants`)."""
     is_missing_reference: Callable[[Plan, Step, Sequence[LoadResult]], bool] | None = None

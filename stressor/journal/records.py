@@ -45,6 +45,7 @@ class RecordKind(StrEnum):
     MOVE_LEADER = "effect.MoveLeader"
     PROVE_CLEAN = "effect.ProveClean"
     RECORD_DECISION = "effect.RecordDecision"
+    RECORD_SILENCE = "effect.RecordSilence"
     SEND_HEARTBEAT = "effect.Beat"
     SET_BASELINE = "effect.SetBaseline"
     SKIP_PHASE = "effect.SkipPhase"

@@ -78,6 +78,7 @@ _DESCRIBERS: Mapping[str, Callable[[RecordData], str | None]] = MappingProxyType
         RecordKind.SKIP_PHASE: _build_formatter("SKIP {}: {}", "phase", "why"),
         RecordKind.RECORD_DECISION: _build_formatter("{}: {}", "phase", "text"),
         RecordKind.EXTEND_IDLE: _build_formatter("extending the {}: {}", "period", "reason"),
+        RecordKind.RECORD_SILENCE: _build_formatter("guard {} answers again", "host"),
         RecordKind.WARN_OPERATOR: _describe_warning,
         RecordKind.STOP_LOAD: _build_formatter("ABORT {}", "detail"),
         RecordKind.KILL_OVER_SSH: _build_formatter("{}: no proof yet, killing over a new SSH connection", "host"),

@@ -322,6 +322,7 @@ _IGNORED_KINDS = frozenset(
         RecordKind.SKIP_PHASE,
         RecordKind.EXTEND_IDLE,
         RecordKind.SET_BASELINE,
+        RecordKind.RECORD_SILENCE,
         RecordKind.WATCH_LOAD,
         RecordKind.MOVE_LEADER,
         RecordKind.LEADER_MOVED,

@@ -121,6 +121,8 @@ def _log_effect(log: Logger, effect: fx.Effect) -> None:
             log.warning("phase skipped", skipped=effect.phase, why=effect.reason)
         case fx.RecordDecision():
             log.info("next step chosen", decision=effect.text)
+        case fx.RecordSilence():
+            log.warning("silence tolerated", node=effect.host, from_s=effect.from_s, to_s=effect.to_s)
         case fx.WarnOperator():
             log.warning("gate warning", **_get_breach_fields(effect.breach))
         case fx.EndStep() if effect.reason:

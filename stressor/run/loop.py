@@ -19,6 +19,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.events import EventQueue
 from stressor.controller.machine import handle_event, start_run
+from stressor.controller.silence import suggest_option
 from stressor.errors import NotProvenDead, StressorError
 from stressor.journal.records import RecordKind
 from stressor.journal.writer import get_record_kind
@@ -30,7 +31,7 @@ TICK_S = 0.25
 """Half of SSH_KILL_AFTER_S, so that no limit is noticed later than that."""
 HEARTBEAT_INTERVAL_S = 1.0
 JOURNAL_LIMIT_S = 2.0
-"""The run stops if a journal write takes longer."""
+"""The run stops if a journal write takes longer, unless the plan tolerates silence."""
 
 
 class Executor(Protocol):
@@ -115,10 +116,11 @@ class EventLoop:
         now_s = self.clock.now_s()
         lateness_s = max(0.0, now_s - self._due_s)
         self._due_s = (self._due_s if lateness_s < TICK_S else now_s) + TICK_S
-        late = self.journal.get_write_lag_s(now_s) > JOURNAL_LIMIT_S
+        limit_s = self.plan.tolerate_silence_s or JOURNAL_LIMIT_S
+        late = self.journal.get_write_lag_s(now_s) > limit_s
         if late and not self._journal_late:
             self._journal_late = True
-            detail = f"the journal could not be written for {JOURNAL_LIMIT_S:g} s"
+            detail = f"the journal could not be written for {limit_s:g} s{suggest_option(self.plan, TRAITS_BY_KIND)}"
             return ev.StopRequested(now_s, StopReason.LATE_JOURNAL, detail)
         return ev.Tick(now_s, lateness_s)
 

@@ -283,6 +283,8 @@ def _format_effect(effect: fx.Effect) -> str | None:
             return f"search {effect.phase}: {effect.text}"
         case fx.ExtendIdle():
             return f"wait   extending the {effect.period} to at most {effect.limit_s:g} s: {effect.reason}"
+        case fx.RecordSilence():
+            return f"guard  {effect.host} answers again after {effect.to_s - effect.from_s:.1f} s of silence"
         case fx.SkipPhase():
             return f"SKIP   phase {effect.phase}: {effect.reason}"
         case _:

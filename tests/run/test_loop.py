@@ -40,6 +40,7 @@ class LoopHarness:
     journal_age_s: float = 0.0
     hang_after_s: float | None = None
     pass_s: float = 0.0
+    tolerate_silence_s: float | None = None
     clock: ManualClock = field(default_factory=ManualClock)
     seen: list[tuple[float, ev.Event]] = field(default_factory=list)
     done: list[tuple[float, fx.Effect]] = field(default_factory=list)
@@ -52,7 +53,7 @@ class LoopHarness:
 
     def run(self) -> int:
         loop = EventLoop(
-            make_plan(),
+            make_plan(tolerate_silence_s=self.tolerate_silence_s),
             self.clock,
             self.events,
             self,
@@ -175,6 +176,15 @@ def test_a_journal_that_stalls_ends_the_run() -> None:
     assert isinstance(last, ev.StopRequested)
     assert last.reason is StopReason.LATE_JOURNAL
     assert last.at_s == pytest.approx(1.25)
+
+
+@pytest.mark.parametrize(("lag_s", "reason"), [(14.9, StopReason.OPERATOR), (15.1, StopReason.LATE_JOURNAL)])
+def test_tolerated_silence_is_the_limit_for_journal_lag(lag_s: float, reason: StopReason) -> None:
+    bench = LoopHarness(end_s=1.0, journal_age_s=lag_s, tolerate_silence_s=15.0)
+    bench.run()
+    last = bench.seen[-1][1]
+    assert isinstance(last, ev.StopRequested)
+    assert last.reason is reason
 
 
 def test_journal_lag_within_the_limit_does_not_stop_the_run() -> None:

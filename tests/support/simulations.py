@@ -25,9 +25,9 @@ MEMORY_RAMP_EVERY = 16
 CAPACITY_EVERY = 16
 
 
-def run_seed(seed: int) -> SimCluster:
-    """Raises AssertionError with the command that replays the seed."""
-    sim = _create_simulation(seed)
+def run_seed(seed: int, sim: SimCluster | None = None) -> SimCluster:
+    """Run `sim`, or the seed's usual simulation. Raises AssertionError with the command that replays the seed."""
+    sim = sim or _create_simulation(seed)
     sim.run()
     try:
         assert _is_replay_identical(sim), "replaying the events gave different effects (I9)"

@@ -336,7 +336,7 @@ class SimCluster:
         self._hosts = {name: SimHost(name) for name in self.plan.guarded}
         self._hosts |= {host.name: replace(host) for host in self.initial_hosts}
         self._faulty_host = self.rng.choice(self.plan.guarded)
-        self._observer = InvariantChecker(self.plan, TRAITS_BY_KIND)
+        self._observer = self._create_checker()
         for fault, at_s in self.faults.items():
             self._schedule(at_s, partial(self._inject_fault, fault))
         self._state, effects = start_run(self.plan, TRAITS_BY_KIND)
@@ -352,6 +352,9 @@ class SimCluster:
         if self.exit_code is None and self.killed_s is None:
             self._raise_violation(f"still running after {limit_s:g} s, in {self._state.stage}")
         return self.exit_code
+
+    def _create_checker(self) -> InvariantChecker:
+        return InvariantChecker(self.plan, TRAITS_BY_KIND)
 
     # --- the loop
 

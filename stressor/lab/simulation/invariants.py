@@ -74,7 +74,8 @@ class InvariantChecker:
             case ev.GuardLost() | ev.GuardTripped() | ev.GuardRefused() | ev.StopRequested():
                 self._require_stop(type(event).__name__)
             case ev.Tick() if event.lateness_s > LATENESS_S and self.is_armed():
-                self._require_stop("a late tick")
+                if event.lateness_s > (self.plan.tolerate_silence_s or LATENESS_S):
+                    self._require_stop("a late tick")
                 self.verdict_by_s += event.lateness_s
             case ev.Tick():
                 self.waiting = {host: ticks + 1 for host, ticks in self.waiting.items()}
@@ -163,12 +164,16 @@ class InvariantChecker:
             yield f"the run continued after {self.stop_cause} (I3)"
         if not self.is_armed():
             return
-        if at_s - min(self.acknowledged_s.values()) > SILENCE_S + SLACK_S:
+        if at_s - min(self.acknowledged_s.values()) > (self.plan.tolerate_silence_s or SILENCE_S) + SLACK_S:
             yield "the run continued with a silent guard (I1)"
+        for signal, source in self._list_stale_signals(at_s):
+            yield f"the run continued without {signal} of {source} (I4)"
+
+    def _list_stale_signals(self, at_s: float) -> Iterator[tuple[str, str]]:
         for signal, source in self._list_required_signals():
             age_s = at_s - self.sampled_s.get((signal, source), max(self.armed_s.values()))
             if age_s > STALE_PERIODS * self.plan.periods_s[signal] + SLACK_S:
-                yield f"the run continued without {signal} of {source} (I4)"
+                yield signal, source
 
     def _check_reconnect_kill(self, host: str, at_s: float) -> Iterator[str]:
         self.reconnected.add(host)

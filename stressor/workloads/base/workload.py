@@ -60,8 +60,6 @@ class Workload:
     # Planning
     gates: tuple[Gate, ...] = ()
     """Gates in addition to the safety gates."""
-    is_soak: bool = False
-    """A soak starts only if the inventory declares its bystanders. Its memory use is monitored."""
     judges_written_objective: bool = False
     """Whether a phase with an `objective` must meet it, even if it is neither a soak nor a capacity search."""
     needs_node_memory: bool = False
@@ -141,3 +139,8 @@ class Workload:
     def has_etcd_writes(self, params: Params) -> bool:
         """Return whether a step with these parameters writes to the cluster's etcd on purpose."""
         return self.writes_to_etcd or self.get_requirements(params).writes_api
+
+    @property
+    def is_soak(self) -> bool:
+        """A soak starts only if the inventory declares its bystanders. Its memory use is monitored."""
+        return self.traits.is_soak
