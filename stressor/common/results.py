@@ -168,19 +168,23 @@ class PhaseResult:
     startup_limit_s: float | None = None
 
 
-@wire.names(optional=["lost_boot_ids"])
+@wire.names(optional=["harmless_latencies_s", "lost_boot_ids", "is_doubt_clearable"])
 @dataclass(frozen=True, slots=True)
 class SoakPart:
     """What one run measured of a soak. `result` does not count the interruption, so it is no verdict on the soak.
 
     The run was to hold the soak's last `planned_steps` steps. `latencies` has medians for the drift check.
     `lost_boot_ids` has the boot ID of each host that lost contact, until a later run has compared it.
+    `is_doubt_clearable`: the part is inconclusive only for its first finding, that one of those hosts may have crashed.
     """
 
     result: PhaseResult
     planned_steps: int
     latencies: Mapping[str, tuple[LatencyPoint, ...]]
     lost_boot_ids: Mapping[str, str] = field(default_factory=dict)
+    is_doubt_clearable: bool = False
+    harmless_latencies_s: Mapping[str, float] = field(default_factory=dict)
+    """By the keys of `latencies`, the median up to which a drift passes under this run's rules."""
 
     @property
     def summary(self) -> SoakSummary:

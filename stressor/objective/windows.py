@@ -45,16 +45,24 @@ def merge_counts(windows: Iterable[ProbeWindow]) -> dict[int, int]:
 
 
 def count_requests(
-    server: str, windows: Sequence[ProbeWindow], spans: Sequence[Span], judged: RequestType, objective: Objective
+    server: str,
+    windows: Sequence[ProbeWindow],
+    spans: Sequence[Span],
+    judged: RequestType,
+    objective: Objective,
+    gaps: Sequence[Span] = (),
 ) -> ServerRequests:
-    """Count the `judged` requests in the spans. `windows` are those of this server, in time order."""
+    """Count the `judged` requests in the spans. `windows` are those of this server, in time order.
+
+    The probe owes no requests for the `gaps`, in which the server's host was out of reach.
+    """
     selected: list[ProbeWindow] = []
     silent_s = length_s = 0.0
     for span in spans:
         in_span = select_started_in(windows, span)
         selected += (window for window in in_span if get_request_type(window) is judged)
-        silent_s += sum(pause_s for pause_s in list_pauses_s(in_span, span) if pause_s > MAX_PAUSE_S)
-        length_s += span[1] - span[0]
+        silent_s += sum(pause_s for pause_s in list_pauses_s(in_span, span, gaps) if pause_s > MAX_PAUSE_S)
+        length_s += _measure_outside_gaps_s(span, gaps)
     sent = failed = slow = skipped = 0
     for window in selected:
         count = count_misses(window, objective)
@@ -70,14 +78,25 @@ def count_requests(
     return ServerRequests(server, sent, failed, slow, unknown, p50_s, p99_s)
 
 
-def list_pauses_s(windows: Iterable[ProbeWindow], span: Span) -> list[float]:
-    """Return the time before each window, and after the last, that no window covers."""
+def list_pauses_s(windows: Iterable[ProbeWindow], span: Span, gaps: Sequence[Span] = ()) -> list[float]:
+    """Return the time before each window, and after the last, that neither a window nor a gap covers."""
     pauses_s, covered_until_s = [], span[0]
     for window in windows:
-        pauses_s.append(window.from_s - covered_until_s)
+        pauses_s.append(_measure_outside_gaps_s((covered_until_s, window.from_s), gaps))
         covered_until_s = max(covered_until_s, window.to_s)
-    pauses_s.append(span[1] - covered_until_s)
+    pauses_s.append(_measure_outside_gaps_s((covered_until_s, span[1]), gaps))
     return pauses_s
+
+
+def _measure_outside_gaps_s(span: Span, gaps: Sequence[Span]) -> float:
+    length_s = span[1] - span[0]
+    for gap in gaps:
+        length_s -= measure_overlap_s(span, gap)
+    return length_s
+
+
+def measure_overlap_s(first: Span, second: Span) -> float:
+    return max(0.0, min(first[1], second[1]) - max(first[0], second[0]))
 
 
 def _find_percentile_s(counts: Mapping[int, int], sent: int, share: float) -> float | None:
@@ -102,9 +121,9 @@ def pool_requests(servers: Sequence[ServerRequests]) -> ServerRequests:
     )
 
 
-def evaluate_server(requests: ServerRequests, objective: Objective) -> Verdict:
+def evaluate_server(requests: ServerRequests, objective: Objective, allowance_factor: float = 1.0) -> Verdict:
     """PASS or FAIL only if that holds whatever became of the unknown requests (I11)."""
-    allowed = round((1 - objective.share) * (requests.sent + requests.unknown), 6)
+    allowed = round((1 - objective.share) * (requests.sent + requests.unknown) * allowance_factor, 6)
     if requests.missed > allowed:
         return Verdict.FAIL
     if not requests.sent or requests.missed + requests.unknown > allowed:

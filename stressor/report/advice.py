@@ -44,6 +44,7 @@ _LONGER_HOLD_CODES = frozenset(
         "soak-too-short",
     }
 )
+_LOST_CONTACT_CODES = ("soak-host-rebooted", "soak-boot-id-unknown", "soak-part-stopped", "soak-gaps-too-long")
 _SOAK_LENGTHS_S = (3600.0, 8 * 3600.0, 23 * 3600.0)
 """The last leaves time to start and end the load within the 24h deadline."""
 _HOLD_LENGTHS_S = (60.0, 120.0, 300.0)
@@ -99,7 +100,7 @@ def _needs_more_time(phase: PhaseResult, report: RunReport) -> bool:
         return False
     step_verdicts = {step.verdict for step in report.steps if step.phase == phase.phase}
     is_inconclusive = phase.verdict is Verdict.UNKNOWN and step_verdicts == {Verdict.PASS}
-    if any(finding.code in ("soak-host-rebooted", "soak-boot-id-unknown") for finding in phase.findings):
+    if any(finding.code in _LOST_CONTACT_CODES for finding in phase.findings):
         return False
     return is_inconclusive and phase.kind in _KINDS_THAT_GAIN_FROM_TIME
 

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from stressor.common.request_results import RequestSummary, RequestType
 from stressor.common.results import PhaseResult
-from stressor.common.soak_results import TimelineEvent
+from stressor.common.soak_results import EventKind, TimelineEvent
 from stressor.common.text import format_name_list
 from stressor.model import Verdict
 from stressor.objective.render import describe_misses, describe_objective, describe_windows, format_time
@@ -89,8 +89,11 @@ def _describe_soak(phase: PhaseResult) -> list[str]:
     sentences = ["; ".join(clauses)] if clauses else []
     if phase.soak is not None:
         sentences.extend(describe_soak_parts(phase.soak, _MAX_PART_SENTENCES))
-    if phase.events:
-        sentences.append(_summarize_events(phase.events))
+    for finding in phase.findings:
+        if finding.code in ("soak-gaps", "soak-silence-tolerated"):
+            sentences.append(finding.text)
+    if events := [event for event in phase.events if event.kind is not EventKind.SILENCE]:
+        sentences.append(_summarize_events(events))
     return sentences
 
 

@@ -23,9 +23,10 @@ from stressor.report.search_phases import complete_search_results
 from stressor.report.search_text import get_search
 from stressor.report.soak_end import find_early_end
 from stressor.report.soak_parts import evaluate_started_phases
-from stressor.report.verdict import OBJECTIVE_RULES
+from stressor.report.soak_text import describe_tolerated_silence
+from stressor.report.verdict import OBJECTIVE_RULES, UNATTENDED_RULES
 from stressor.workloads.base import analysis
-from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, StepEvidence, TimeWindow
+from stressor.workloads.base.analysis import PhaseEvidence, SignalSeries, Silence, StepEvidence, TimeWindow
 from stressor.workloads.cpu import analysis as cpu_analysis
 from stressor.workloads.memory import spec as memory_spec
 from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
@@ -86,6 +87,9 @@ class _EvidenceBuilder:
     shared_probe_phases: tuple[str, ...] = ()
     is_probe_planned: bool = False
     etcd_members: tuple[str, ...] = ()
+    etcd_sources: tuple[str, ...] = ()
+    silences: list[Silence] = field(default_factory=list)
+    silence_note: str = ""
     rules_version: int = 1
     anchor_unix_s: float = 0.0
 
@@ -100,11 +104,20 @@ class _EvidenceBuilder:
         self.storage_isolation = {host: records.get_text(isolation, host) for host in isolation}
         self.workers_only = record.data.get("workers_only") is True
         self.etcd_members = records.parse_etcd_members(record.data)
+        self.etcd_sources = records.get_texts(records.get_mapping(record.data, "sources"), analysis.FSYNC_MEAN_SIGNAL)
         self.ramps = parse_ramps(record.data)
         self.objectives = records.parse_objectives(record.data)
         self.shared_probe_phases = records.get_texts(record.data, "shared_probe_phases")
         self.is_probe_planned = bool(records.get_number(record.data, "probe_rate_per_s"))
         self.probe_write_phases = records.get_texts(record.data, "probe_write_phases")
+        tolerated_s = records.get_number(record.data, "tolerate_silence_s")
+        if tolerated_s and (timeout_s := records.get_number(record.data, "beat_timeout_s")):
+            self.silence_note = describe_tolerated_silence(tolerated_s, timeout_s)
+
+    def on_silence(self, record: JournalRecord) -> None:
+        from_s, to_s = records.get_number(record.data, "from_s"), records.get_number(record.data, "to_s")
+        if from_s is not None and to_s is not None and from_s < to_s:
+            self.silences.append(Silence(records.get_text(record.data, "host"), from_s, to_s))
 
     def on_decision(self, record: JournalRecord) -> None:
         phase = records.get_text(record.data, "phase")
@@ -273,6 +286,7 @@ _EVIDENCE_HANDLERS: Mapping[str, Callable[[_EvidenceBuilder, JournalRecord], Non
     RecordKind.HOST_PROVEN: _EvidenceBuilder.on_proven,
     RecordKind.START_LOAD: _EvidenceBuilder.on_start,
     RecordKind.RECORD_DECISION: _EvidenceBuilder.on_decision,
+    RecordKind.RECORD_SILENCE: _EvidenceBuilder.on_silence,
     RecordKind.SET_BASELINE: _EvidenceBuilder.on_baseline,
     RecordKind.END_STEP: _EvidenceBuilder.on_step_ended,
     RecordKind.STOP_LOAD: _EvidenceBuilder.on_stop,
@@ -294,6 +308,8 @@ def _build_phase_evidence(
     before = builder.idle_before.get(first)
     if before is not None:
         before = replace(before, from_s=max(before.from_s, builder.baseline_from_s.get(name, 0.0)))
+    from_s = steps[0].ordered_s if before is None else before.from_s
+    to_s = math.inf if after is None else after.to_s
     evidence = PhaseEvidence(name, kind, steps, series, before, after, builder.storage_isolation, builder.workers_only)
     return replace(
         evidence,
@@ -303,12 +319,29 @@ def _build_phase_evidence(
         is_objective_written=name in builder.objectives,
         is_probe_shared=name in builder.shared_probe_phases,
         has_objective_rules=builder.rules_version >= OBJECTIVE_RULES,
+        has_unattended_rules=builder.rules_version >= UNATTENDED_RULES,
+        context_hosts=_find_context_hosts(builder, kind, steps),
         anchor_unix_s=builder.anchor_unix_s,
         is_probe_planned=builder.is_probe_planned,
         trials=tuple(builder.trials.get(name, ())),
         etcd_members=builder.etcd_members,
         has_probe_writes=name in builder.probe_write_phases,
+        silences=tuple(silence for silence in builder.silences if silence.to_s > from_s and silence.from_s < to_s),
+        silence_note=builder.silence_note,
     )
+
+
+def _find_context_hosts(builder: _EvidenceBuilder, kind: str, steps: Sequence[StepEvidence]) -> frozenset[str]:
+    """Return the bystanders that have an etcd. Under disk load they count, because they may share the storage."""
+    workload = WORKLOADS_BY_KIND.get(kind)
+    if builder.rules_version < UNATTENDED_RULES or workload is None or workload.touches_storage:
+        return frozenset()
+    if not builder.etcd_members and not builder.workers_only:
+        return frozenset()  # An old inventory may list the cluster's external etcd as bystanders.
+    hosts = set(builder.etcd_sources) - set(builder.etcd_members)
+    for step in steps:
+        hosts.difference_update(step.nodes, *(part.nodes for part in step.parts))
+    return frozenset(hosts)
 
 
 def _drop_open_window(step: StepEvidence) -> StepEvidence:

@@ -13,6 +13,7 @@ from stressor.journal.reader import Journal
 from stressor.journal.records import JournalRecord, RecordKind
 from stressor.model import StopReason, Verdict
 from stressor.objective.render import format_time
+from stressor.objective.windows import WINDOW_S
 from stressor.report import records
 
 CONTACT_MARGIN_S = 2.0
@@ -21,7 +22,13 @@ _KILL_ANSWER_S = 1.0
 """A guard that acknowledges the kill within this time was in reach at the stop."""
 _CONTROL_PLANE_SIGNALS = ("apiserver_ready", "etcd_has_leader")
 _CONTACT_REASONS = (StopReason.GUARD_LOST, StopReason.LATE_TICK)
-_CONTROLLER_REASONS = (StopReason.TERMINATED, StopReason.LATE_JOURNAL, StopReason.INTERNAL, StopReason.START_FAILED)
+_CONTROLLER_REASONS = (
+    StopReason.TERMINATED,
+    StopReason.LATE_JOURNAL,
+    StopReason.INTERNAL,
+    StopReason.START_FAILED,
+    StopReason.PROBE_LOST,
+)
 """These stops say nothing about how the cluster carried the load."""
 
 
@@ -30,6 +37,7 @@ class EarlyEnd:
     """The end of a run that did not complete. `finding` stays in the soak's verdict; None for a mere interruption.
 
     `answering_hosts` stayed in reach while contact with other hosts was lost. `lost_hosts` may have crashed.
+    `is_crash_suspected`: the finding says no more than that.
     """
 
     text: str
@@ -37,6 +45,7 @@ class EarlyEnd:
     finding: Finding | None = None
     answering_hosts: frozenset[str] = frozenset()
     lost_hosts: frozenset[str] = frozenset()
+    is_crash_suspected: bool = False
 
 
 def find_early_end(journal: Journal) -> EarlyEnd | None:
@@ -58,7 +67,7 @@ def find_early_end(journal: Journal) -> EarlyEnd | None:
         reason = records.get_text(trip.data, "reason")
         if is_limit_trip(reason):
             text = f"the guard of {records.get_text(trip.data, 'host')} killed the load: {describe_trip_reason(reason)}"
-            return replace(early_end, text=text, finding=_report_stop(Verdict.FAIL, text))
+            return replace(early_end, text=text, finding=_report_stop(Verdict.FAIL, text), is_crash_suspected=False)
     return early_end
 
 
@@ -113,7 +122,7 @@ def _classify_lost_contact(journal: Journal, stop: JournalRecord, end: EarlyEnd)
         return replace(end, answering_hosts=answering_hosts)
     names = format_name_list(lost_control_plane)
     text = f"{names} (control plane or etcd) stopped answering while other hosts answered: check for a crash"
-    return replace(end, finding=_report_stop(Verdict.UNKNOWN, text))
+    return replace(end, finding=_report_stop(Verdict.UNKNOWN, text), is_crash_suspected=True)
 
 
 def _find_guarded_hosts(journal: Journal) -> frozenset[str]:
@@ -142,6 +151,17 @@ def add_late_misses(end: EarlyEnd, periods: Sequence[MissPeriod], anchor_unix_s:
         text = f"requests to {format_name_list(servers_in_reach)} failed when contact with another host was lost"
         return replace(end, finding=_report_stop(Verdict.UNKNOWN, text))
     return replace(end, text=f"{end.text}; misses after {format_time(until_unix_s)} do not count")
+
+
+def has_unexplained_misses(end: EarlyEnd, periods: Sequence[MissPeriod], anchor_unix_s: float) -> bool:
+    """Return whether the last five minutes or the stop had misses that a lost connection does not explain."""
+    until_unix_s = anchor_unix_s + end.measured_until_s
+    for period in periods:
+        if period.to_unix_s <= until_unix_s - WINDOW_S:
+            continue
+        if period.from_unix_s < until_unix_s or period.failed or period.server not in end.lost_hosts:
+            return True
+    return False
 
 
 def _find_last_ack_s(journal: Journal) -> float:

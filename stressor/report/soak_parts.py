@@ -9,14 +9,15 @@ from stressor.common.verdict import merge_verdicts
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
 from stressor.model import Verdict
+from stressor.objective.windows import WINDOW_S
 from stressor.report import records
 from stressor.report.model import RecordData
-from stressor.report.soak_end import EarlyEnd, add_late_misses, find_early_end
+from stressor.report.soak_end import EarlyEnd, add_late_misses, find_early_end, has_unexplained_misses
 from stressor.report.soak_reboots import find_lost_boot_ids, read_boot_ids, report_reboots
 from stressor.workloads.base.analysis import PhaseEvidence
 from stressor.workloads.registry import SOAK_KINDS, evaluate_phase
 from stressor.workloads.soak.join import join_parts
-from stressor.workloads.soak.joined_drift import sample_latencies
+from stressor.workloads.soak.joined_drift import map_harmless_latencies_s, sample_latencies
 
 MIN_MEASURED_S = 10.0
 """An interrupted part that is shorter has too few readings to judge. Its time is repeated, and its failures stay."""
@@ -78,7 +79,8 @@ def _list_planned_holds_s(journal: Journal, phase: str) -> list[float]:
 
 def _evaluate_part(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> SoakPart:
     """The part's verdict leaves out the interruption itself, which `join_parts` judges by the loaded time."""
-    result = evaluate_phase(replace(phase, is_resumable=True))
+    full_window_s = _choose_full_window_s(journal, phase, end)
+    result = evaluate_phase(replace(phase, is_resumable=True, full_window_s=full_window_s))
     if end is not None and result.requests is not None:
         end = add_late_misses(end, result.requests.periods, phase.anchor_unix_s)
     summary = replace(_summarize_holds(journal, phase, end), is_resumable=end is not None)
@@ -92,6 +94,7 @@ def _evaluate_part(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None)
         summary = replace(summary, segments=segments)
         requests = result.requests and replace(result.requests, windows=(), latency=())
         result = PhaseResult(phase.phase, phase.kind, Verdict.PASS, "", requests=requests, events=result.events)
+    is_clearable = end is not None and _is_doubt_clearable(phase, result, end)
     if end is not None and end.finding is not None:
         verdict = merge_verdicts((result.verdict, end.finding.severity))
         reasons = (end.finding.text,) if end.finding.severity is Verdict.UNKNOWN else ()
@@ -100,7 +103,26 @@ def _evaluate_part(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None)
     planned_steps = len(_list_planned_holds_s(journal, phase.phase))
     latencies = sample_latencies(phase, result.requests, summary.required_s)
     lost_boot_ids = {} if end is None else find_lost_boot_ids(journal, phase.phase, end)
-    return SoakPart(replace(result, soak=summary), planned_steps, latencies, lost_boot_ids)
+    harmless_s = map_harmless_latencies_s(phase)
+    return SoakPart(replace(result, soak=summary), planned_steps, latencies, lost_boot_ids, is_clearable, harmless_s)
+
+
+def _choose_full_window_s(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> float:
+    earlier_parts = [part for part in _read_earlier_parts(journal) if part.result.phase == phase.phase]
+    is_interrupted = end is not None or bool(earlier_parts)
+    if not is_interrupted or not phase.has_unattended_rules:
+        return 0.0
+    steps = earlier_parts[0].planned_steps if earlier_parts else len(_list_planned_holds_s(journal, phase.phase))
+    # In a soak of under five minutes, a part must not allow more misses than the whole would have.
+    hold_s = (_get_duration_s(journal) or 0.0) / max(1, steps)
+    return min(WINDOW_S, hold_s)
+
+
+def _is_doubt_clearable(phase: PhaseEvidence, result: PhaseResult, end: EarlyEnd) -> bool:
+    if not phase.has_unattended_rules or not end.is_crash_suspected or result.verdict is not Verdict.PASS:
+        return False
+    # An overloaded host falls silent without a reboot too. Only the probe can tell that from a cut (I11).
+    return result.requests is not None and not has_unexplained_misses(end, result.requests.periods, phase.anchor_unix_s)
 
 
 def _summarize_holds(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> SoakSummary:

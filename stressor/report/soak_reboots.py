@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from stressor.common.results import Finding, SoakPart
+from stressor.common.text import format_name_list
 from stressor.common.verdict import merge_verdicts
 from stressor.journal.reader import Journal
 from stressor.journal.records import RecordKind
@@ -40,8 +41,11 @@ def find_lost_boot_ids(journal: Journal, phase: str, end: EarlyEnd) -> dict[str,
 
 
 def report_reboots(part: SoakPart, boot_ids: Mapping[str, str]) -> SoakPart:
-    """Add a finding to an earlier part for each lost host that has another boot ID now."""
-    result = part.result
+    """Add a finding to an earlier part for each lost host that has another boot ID now.
+
+    If every ID is unchanged, a part that was inconclusive only for a possible crash passes.
+    """
+    result, is_clearable = part.result, part.is_doubt_clearable
     unchecked = {}
     for host, earlier_id in part.lost_boot_ids.items():
         if host not in boot_ids:
@@ -54,6 +58,7 @@ def report_reboots(part: SoakPart, boot_ids: Mapping[str, str]) -> SoakPart:
         else:
             continue
         # The load may have crashed the host, so this is no PASS. A person may have rebooted it, so it is no FAIL.
+        is_clearable = False
         advice = f"look for a crash with `journalctl -k -b -1` on {host}, then start a new soak"
         result = replace(
             result,
@@ -61,4 +66,8 @@ def report_reboots(part: SoakPart, boot_ids: Mapping[str, str]) -> SoakPart:
             findings=(Finding(Verdict.UNKNOWN, text, advice, code=code), *result.findings),
             reasons=(text, *result.reasons),
         )
-    return replace(part, result=result, lost_boot_ids=unchecked)
+    if is_clearable and part.lost_boot_ids and not unchecked:
+        text = f"{format_name_list(part.lost_boot_ids)} lost contact, but did not reboot"
+        note = Finding(Verdict.PASS, text, code="soak-host-not-rebooted")
+        result = replace(result, verdict=Verdict.PASS, findings=(note, *result.findings[1:]), reasons=())
+    return replace(part, result=result, lost_boot_ids=unchecked, is_doubt_clearable=is_clearable)

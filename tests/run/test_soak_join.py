@@ -41,15 +41,16 @@ def part(soak):
 @pytest.mark.parametrize(
     ("silent", "disconnected", "answering", "failing", "exit_code"),
     [
-        pytest.param([CONTROL_PLANE], [], [WORKER], range(55, 60), 6, id="control plane froze"),
-        pytest.param([], [CONTROL_PLANE], [WORKER], (), 6, id="control plane rebooted"),
+        pytest.param([CONTROL_PLANE], [], [WORKER], range(52, 60), 6, id="control plane froze after misses"),
+        pytest.param([CONTROL_PLANE], [], [WORKER], range(55, 60), 0, id="control plane cut off"),
+        pytest.param([], [CONTROL_PLANE], [WORKER], (), 0, id="control plane's connection reset"),
         pytest.param([WORKER], [], [CONTROL_PLANE], range(55, 60), 6, id="writes failed with a worker"),
         pytest.param([WORKER], [], [CONTROL_PLANE], (), 0, id="worker cut off"),
         pytest.param([CONTROL_PLANE, WORKER], [], [WORKER], range(55, 60), 0, id="operator cut off briefly"),
         pytest.param([], [CONTROL_PLANE], [], (), 0, id="operator's connections reset"),
     ],
 )
-def test_i11_outage_is_excused_only_if_no_host_answered(soak, silent, disconnected, answering, failing, exit_code):
+def test_i11_outage_is_excused_only_by_lost_contact(soak, silent, disconnected, answering, failing, exit_code):
     stop = fx.StopLoad(StopReason.GUARD_LOST, "no answer")
     if silent:
         stop = replace(stop, silent_hosts=tuple(silent), last_contact_s=STOP_S - 5)

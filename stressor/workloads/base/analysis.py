@@ -19,6 +19,8 @@ from stressor.model import DEFAULT_OBJECTIVE, LoadResult, Objective, ProbeWindow
 READYZ_LATENCY_SIGNAL = "apiserver_readyz_s"
 """API latency as a client sees it, polled once a second."""
 FSYNC_MEAN_SIGNAL = "etcd_wal_fsync_mean_s"
+BEFORE_GAP_S, AFTER_GAP_S = 2.0, 4.0
+"""Requests were still in flight when a guard fell silent, and other connections may recover later than the guard's."""
 T = TypeVar("T")
 
 
@@ -26,6 +28,19 @@ T = TypeVar("T")
 class TimeWindow:
     """A time interval, including both ends."""
 
+    from_s: float
+    to_s: float
+
+    @property
+    def length_s(self) -> float:
+        return self.to_s - self.from_s
+
+
+@dataclass(frozen=True, slots=True)
+class Silence:
+    """A tolerated gap between two answers of a host's guard."""
+
+    host: str
     from_s: float
     to_s: float
 
@@ -151,14 +166,40 @@ class PhaseEvidence:
     """Whether `objective` is the phase's own, and not the default."""
     is_probe_shared: bool = False
     """Whether the API servers shared the probe's rate, although the phase is no search."""
+    has_unattended_rules: bool = True
+    """Whether the run was made under verdict rules 4 or later."""
+    context_hosts: frozenset[str] = frozenset()
+    """The bystanders whose readings and events change no verdict. Their gates still stop the run."""
+    silences: tuple[Silence, ...] = ()
+    """The gaps from the phase's baseline to the end of its cool-down, in time order."""
+    silence_note: str = ""
+    """What the report says about --tolerate-silence, if the run had it."""
+    full_window_s: float = 0.0
+    """For a part of an interrupted soak, the length that a window would have had without the interruption."""
 
     @property
     def is_capacity_search(self) -> bool:
         return self.ramp is not None and self.ramp.rules is not None
 
+    def list_gap_spans(self, host: str) -> list[tuple[float, float]]:
+        """Return the times in which a host may have been out of reach. They do not overlap."""
+        spans: list[tuple[float, float]] = []
+        for silence in self.silences:
+            if silence.host != host:
+                continue
+            from_s = silence.from_s - BEFORE_GAP_S
+            if spans and from_s <= spans[-1][1]:
+                from_s, _ = spans.pop()
+            spans.append((from_s, silence.to_s + AFTER_GAP_S))
+        return spans
+
     def get_series(self, signal: str) -> tuple[SignalSeries, ...]:
         """Return the series of a signal at all sources."""
         return tuple(series for (name, _), series in self.series.items() if name == signal)
+
+    def get_tested_series(self, signal: str) -> tuple[SignalSeries, ...]:
+        """Return the series of a signal at the sources that count in the verdict."""
+        return tuple(series for series in self.get_series(signal) if series.source not in self.context_hosts)
 
 
 def get_number(data: Mapping[str, object], key: str) -> float | None:
@@ -204,12 +245,12 @@ def find_etcd_leaders(phase: PhaseEvidence, window: TimeWindow) -> frozenset[str
 
 def describe_leader_change(phase: PhaseEvidence, window: TimeWindow) -> str:
     """Describe a leader change in the window, or return an empty string."""
-    members = phase.get_series("etcd_is_leader")
+    members = phase.get_tested_series("etcd_is_leader")
     hosts = sorted(series.source for series in members if set(series.get_values(window)) >= {0.0, 1.0})
     if hosts:
         between = f" between {' and '.join(hosts)}" if len(hosts) > 1 else ""
         return f"etcd's leader moved{between}"
-    if any(any(series.get_values(window)) for series in phase.get_series("etcd_leader_changes_count")):
+    if any(any(series.get_values(window)) for series in phase.get_tested_series("etcd_leader_changes_count")):
         return "etcd's leader changed"
     return ""
 

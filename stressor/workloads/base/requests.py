@@ -4,7 +4,14 @@ import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from stressor.common.request_results import LatencyPoint, MissPeriod, ObjectiveWindow, RequestSummary, RequestType
+from stressor.common.request_results import (
+    LatencyPoint,
+    MissPeriod,
+    ObjectiveWindow,
+    RequestSummary,
+    RequestType,
+    ServerRequests,
+)
 from stressor.common.results import Finding, PhaseResult
 from stressor.common.series_names import format_step_reason
 from stressor.common.text import format_name_list
@@ -44,11 +51,13 @@ def summarize_requests(phase: PhaseEvidence, *, is_soak: bool = False) -> Reques
         by_server[window.server].append(window)
     holds = [(step.held.from_s, step.held.to_s) for step in phase.steps if step.held is not None]
     judged = _choose_judged_type(in_phase, holds)
-    totals = [count_requests(name, windows, holds, judged, phase.objective) for name, windows in by_server.items()]
+    totals = []
+    for name, windows in by_server.items():
+        totals.append(count_requests(name, windows, holds, judged, phase.objective, phase.list_gap_spans(name)))
     periods = find_miss_periods(in_phase, phase.objective, phase.anchor_unix_s)
     summary = RequestSummary(phase.objective, judged, tuple(totals), periods, ())
     if is_soak:
-        return _add_soak_windows(summary, by_server, holds, phase.anchor_unix_s)
+        return _add_soak_windows(phase, summary, by_server, holds)
     return replace(summary, has_wide_margin=_has_wide_margin(phase, summary, by_server))
 
 
@@ -79,10 +88,10 @@ def _choose_judged_type(windows: Sequence[ProbeWindow], holds: Sequence[Span]) -
 
 
 def _add_soak_windows(
-    summary: RequestSummary, by_server: dict[str, list[ProbeWindow]], holds: Sequence[Span], anchor_unix_s: float
+    phase: PhaseEvidence, summary: RequestSummary, by_server: dict[str, list[ProbeWindow]], holds: Sequence[Span]
 ) -> RequestSummary:
     def to_unix(span: Span) -> Span:
-        return round(anchor_unix_s + span[0], 3), round(anchor_unix_s + span[1], 3)
+        return round(phase.anchor_unix_s + span[0], 3), round(phase.anchor_unix_s + span[1], 3)
 
     judged, objective = summary.judged, summary.objective
     results, points = [], []
@@ -91,13 +100,20 @@ def _add_soak_windows(
         for span in split_hold(from_s, to_s):
             servers = []
             for name, windows in by_server.items():
-                servers.append(count_requests(name, windows, [span], judged, objective))
+                servers.append(count_requests(name, windows, [span], judged, objective, phase.list_gap_spans(name)))
                 for part in _split_into_points(span, point_s, windows):
                     counted = servers[-1] if part == span else count_requests(name, windows, [part], judged, objective)
                     points.append(LatencyPoint(name, *to_unix(part), counted.p50_s, counted.p99_s))
-            verdict = merge_verdicts(evaluate_server(server, objective) for server in servers)
+            verdict = merge_verdicts(evaluate_soak_window(phase, server, to_unix(span)) for server in servers)
             results.append(ObjectiveWindow(*to_unix(span), verdict, tuple(servers)))
     return replace(summary, windows=tuple(results), latency=tuple(points))
+
+
+def evaluate_soak_window(phase: PhaseEvidence, requests: ServerRequests, span: Span) -> Verdict:
+    """Evaluate one server in one window. A window that a stop has shortened allows as many misses as a full one."""
+    length_s = max(1.0, span[1] - span[0])
+    allowance_factor = max(1.0, phase.full_window_s / length_s)
+    return evaluate_server(requests, phase.objective, allowance_factor)
 
 
 def _split_into_points(span: Span, point_s: float, windows: Sequence[ProbeWindow]) -> Iterator[Span]:
@@ -245,7 +261,8 @@ def _describe_unmeasured_load(phase: PhaseEvidence, summary: RequestSummary | No
             if _has_result(window) and get_request_type(window) is judged:
                 measured.append(window)
         for server in servers:
-            longest_s = max(list_pauses_s((window for window in measured if window.server == server), span))
+            windows = [window for window in measured if window.server == server]
+            longest_s = max(list_pauses_s(windows, span, phase.list_gap_spans(server)))
             if longest_s >= OUTAGE_S:
                 reason = (
                     f"the probe measured no {judged if summary else 'requests'} to {server} for "

@@ -31,8 +31,8 @@ from stressor.workloads.base.probe_latency import list_probed_servers
 from stressor.workloads.base.readiness import (
     ApiReadiness,
     evaluate_readiness,
-    find_flaps,
     find_restarted_servers,
+    find_unexplained_flaps,
     select_flaps_started_in,
 )
 from stressor.workloads.base.requests import add_requests, summarize_requests
@@ -42,6 +42,7 @@ from stressor.workloads.soak import part_results, probe_drift, trends
 from stressor.workloads.soak.events import SoakEvents, evaluate_events, has_polls, is_unloaded_worker
 from stressor.workloads.soak.events_model import EVENT_TTL_S
 from stressor.workloads.soak.events_signals import describe_election_times
+from stressor.workloads.soak.gaps import drop_unanswered_in_gaps, report_gaps
 from stressor.workloads.soak.light_load import evaluate_load_size
 from stressor.workloads.soak.objective import evaluate_objective
 from stressor.workloads.soak.trends import LatencyDrift, get_outer_thirds, measure_drift
@@ -51,9 +52,9 @@ DRIFT_SIGNALS: Mapping[str, str] = {
     FSYNC_MEAN_SIGNAL: "fsyncs of the etcd on {}",
 }
 """The latencies that must not drift, with the source of their measurements."""
-SOAK_LIMIT_TEXT = f"no latency up by {SLO_RATIO:g}x, no flap, no restart, one leader"
+SOAK_LIMIT_TEXT = "no flap, no restart, one leader"
 LONG_SOAK_LIMIT_TEXT = f"{SOAK_LIMIT_TEXT}, no leak, no rising pressure"
-WORKERS_ONLY_LIMIT_TEXT = f"no latency up by {SLO_RATIO:g}x, no flap"
+WORKERS_ONLY_LIMIT_TEXT = "no flap"
 """The provider's etcd leader, restarts and memory cannot be seen, so the verdict does not cover them."""
 STABILITY_BY_VERDICT = {Verdict.PASS: "stable", Verdict.FAIL: "not stable", Verdict.UNKNOWN: "inconclusive"}
 
@@ -86,11 +87,15 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
 
     If leaks and pressure could not be evaluated, a finding says so and the verdict covers the rest.
     """
+    phase, dropped_requests = drop_unanswered_in_gaps(phase)
+    gap_findings = report_gaps(phase, dropped_requests)
     holds = [step.held for step in phase.steps if step.held is not None]
-    probed = tuple(probe_drift.measure_probe_drifts(list_probed_servers(phase), holds))
+    harmless_s = trends.compute_harmless_latency_s(phase)
+    probed = tuple(probe_drift.measure_probe_drifts(list_probed_servers(phase), holds, harmless_s))
     # The probe replaces /readyz.
     signals = (FSYNC_MEAN_SIGNAL,) if probed else tuple(DRIFT_SIGNALS)
-    drifts = tuple(_iter_drifts(phase, signals))
+    all_drifts = tuple(_iter_drifts(phase, signals))
+    drifts = [entry for entry in all_drifts if entry.drift.source not in phase.context_hosts]
     curve, curve_gaps = probe_drift.build_drift_curve(probed, phase.objective)
     ready = evaluate_readiness(phase)
     recoveries = api_latency.evaluate_recoveries(phase)
@@ -103,13 +108,14 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
     doubt_notes, doubt_reasons = _report_latency_doubts(drifts, probed, recoveries, as_notes=objective.is_decided)
     findings = (
         *objective.findings,
+        *gap_findings,
         *probe_drift.report_probe_drifts(probed),
         *_report_instability(phase, drifts),
         *load_note.findings,
         *events.findings,
         *dict.fromkeys(finding for step in phase.steps for finding in part_results.report_parts(step)),
         *ready.findings,
-        *_collect_notes(phase, drifts),
+        *_collect_notes(phase, all_drifts),
         *trend_findings,
         *doubt_notes,
         *probe_drift.report_smallest_visible_drift(probed),
@@ -119,6 +125,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         *(entry.subject for entry in drifts if entry.drift.verdict is Verdict.FAIL),
     )
     reasons = (*_collect_reasons(phase, signals, events), *objective.reasons, *doubt_reasons, *ready.reasons)
+    reasons += tuple(finding.text for finding in gap_findings if finding.severity is Verdict.UNKNOWN)
     has_failure = any(entry.severity is Verdict.FAIL for entry in findings)
     verdict = merge_verdicts(
         (Verdict.FAIL if has_failure else Verdict.PASS, Verdict.UNKNOWN if reasons else Verdict.PASS)
@@ -134,7 +141,7 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
         confidence=_format_confidence(drifts, probed),
         measurements=(
             *probe_drift.list_drift_measurements(probed),
-            *_collect_measurements(phase, drifts, ready),
+            *_collect_measurements(phase, all_drifts, ready),
             *(measurement for entry in usage for measurement in entry.measurements),
             *api_latency.measure_recovery_time(recoveries),
         ),
@@ -173,9 +180,12 @@ def _report_latency_doubts(
 
 
 def _describe_limit(phase: PhaseEvidence, *, is_long: bool) -> str:
+    drift = "no large latency drift" if phase.has_unattended_rules else f"no latency up by {SLO_RATIO:g}x"
     if phase.workers_only:
-        return f"{WORKERS_ONLY_LIMIT_TEXT}, no rising pressure" if is_long else WORKERS_ONLY_LIMIT_TEXT
-    return LONG_SOAK_LIMIT_TEXT if is_long else SOAK_LIMIT_TEXT
+        others = f"{WORKERS_ONLY_LIMIT_TEXT}, no rising pressure" if is_long else WORKERS_ONLY_LIMIT_TEXT
+    else:
+        others = LONG_SOAK_LIMIT_TEXT if is_long else SOAK_LIMIT_TEXT
+    return f"{drift}, {others}"
 
 
 def _iter_drifts(phase: PhaseEvidence, signals: Sequence[str]) -> Iterator[_SignalDrift]:
@@ -185,14 +195,22 @@ def _iter_drifts(phase: PhaseEvidence, signals: Sequence[str]) -> Iterator[_Sign
             continue
         for signal in signals:
             missing_value = math.inf if signal == READYZ_LATENCY_SIGNAL else None
+            harmless_s = trends.compute_harmless_latency_s(phase, signal)
             for series in phase.get_series(signal):
-                yield _SignalDrift(signal, measure_drift(series, step.held, missing_value=missing_value))
+                drift = measure_drift(series, step.held, missing_value=missing_value)
+                yield _SignalDrift(signal, replace(drift, harmless_s=harmless_s))
 
 
 def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -> _ResourceTrends:
-    memory_trends = trends.measure_memory_trends(step, held)
     pressure_rises, context_notes = _split_pressure_rises(phase, step, held)
-    measurements = tuple(trends.measure_memory_growth(memory_trends))
+    all_trends = trends.measure_memory_trends(phase, step, held)
+    measurements = tuple(trends.measure_memory_growth(all_trends))
+    memory_trends = []
+    for trend in all_trends:
+        if trend.host not in phase.context_hosts:
+            memory_trends.append(trend)
+        elif trend.has_grown:
+            context_notes.append(_report_bystander(trends.describe_growth(trend)))
     # The measured window is a few seconds shorter than `hold`, because it ends with the first node.
     if held.length_s < 0.95 * trends.MIN_LEAK_HOLD_S:
         invisible = trends.describe_invisible_leaks(memory_trends, held, is_long=False)
@@ -225,13 +243,19 @@ def _evaluate_resource_trends(phase: PhaseEvidence, step: StepEvidence, held: Ti
     )
 
 
+def _report_bystander(text: str) -> Finding:
+    return Finding(Verdict.PASS, f"{text}; that host is a bystander, so this does not count", code="bystander-context")
+
+
 def _split_pressure_rises(
     phase: PhaseEvidence, step: StepEvidence, held: TimeWindow
 ) -> tuple[list[trends.PressureRise], list[Finding]]:
-    """Return the rises that count, and notes on those of workers that only other steps load."""
+    """Return the rises that count, and notes on those of bystanders and of workers that only other steps load."""
     rises, notes = [], []
     for rise in trends.find_pressure_rises(phase, held):
-        if is_unloaded_worker(phase, step, rise.host):
+        if rise.host in phase.context_hosts:
+            notes.append(_report_bystander(str(rise)))
+        elif is_unloaded_worker(phase, step, rise.host):
             text = f"{rise}; that worker was not loaded, so this does not count"
             notes.append(Finding(Verdict.PASS, text, code="pressure-rise-context"))
         else:
@@ -259,7 +283,7 @@ def _collect_reasons(phase: PhaseEvidence, signals: Sequence[str], events: SoakE
     yield from events.reasons
     for signal in signals:
         is_expected = not (phase.workers_only and signal == FSYNC_MEAN_SIGNAL)
-        if is_expected and not phase.get_series(signal):
+        if is_expected and not phase.get_tested_series(signal):
             yield f"no readings for {DRIFT_SIGNALS[signal].partition(' on ')[0]}"
     has_restart_evidence = events.has_restart_evidence or find_restarted_servers(phase) is not None
     if not phase.workers_only and not has_restart_evidence and _has_readiness_gaps(phase):
@@ -286,14 +310,17 @@ def _explain_unknown_drift(result: LatencyDrift) -> str:
 def _has_readiness_gaps(phase: PhaseEvidence) -> bool:
     """Return whether any /readyz poll failed under load. If none did, no server restarted."""
     loaded = [step.held for step in phase.steps if step.held is not None]
-    gaps = (gap for series in phase.get_series("apiserver_ready") for gap in find_flaps(series))
+    gaps = (
+        gap for series in phase.get_tested_series("apiserver_ready") for gap in find_unexplained_flaps(phase, series)
+    )
     return bool(select_flaps_started_in(gaps, loaded))
 
 
 def _report_instability(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iterator[Finding]:
     for signal_drift in drifts:
         if signal_drift.drift.verdict is Verdict.FAIL:
-            text = f"{_describe_drift(signal_drift)}, under the same load"
+            limit = trends.describe_drift_limit(signal_drift.drift.harmless_s)
+            text = f"{_describe_drift(signal_drift)}, under the same load ({limit})"
             yield Finding(Verdict.FAIL, text, trends.DRIFT_ADVICE, code="latency-drift")
     for step in phase.steps:
         if step.held is not None and (leader_change := describe_leader_change(phase, step.held)):
@@ -328,7 +355,9 @@ def _collect_notes(phase: PhaseEvidence, drifts: Sequence[_SignalDrift]) -> Iter
         text = "the provider's etcd, and restarts and memory leaks of its API servers, were not checked"
         yield Finding(Verdict.PASS, text, "see the provider's monitoring", code="control-plane-not-watched")
     for entry in drifts:
-        if entry.drift.has_increased and entry.drift.verdict is Verdict.PASS:
+        if entry.drift.has_increased and entry.drift.source in phase.context_hosts:
+            yield _report_bystander(_describe_drift(entry))
+        elif entry.drift.has_increased and entry.drift.verdict is Verdict.PASS:
             yield Finding(Verdict.PASS, _describe_drift(entry), trends.LONGER_HOLD_ADVICE, code="latency-drift-minor")
     if any(entry.held and entry.held.length_s > EVENT_TTL_S and not has_polls(phase, entry) for entry in phase.steps):
         text = "evictions are known only for the last hour, because older events expire"

@@ -2,14 +2,18 @@
 
 from dataclasses import dataclass
 
-from stressor.common.request_results import ObjectiveWindow, RequestSummary, RequestType
+from stressor.common.request_results import ObjectiveWindow, RequestSummary, RequestType, ServerRequests
 from stressor.common.results import Finding
 from stressor.common.text import format_name_list
 from stressor.model import Verdict
 from stressor.objective.render import describe_objective, format_time
-from stressor.objective.windows import evaluate_server
 from stressor.workloads.base.analysis import PhaseEvidence
-from stressor.workloads.base.requests import UNPROBED_SCOPE, build_log_advice, list_unprobed_servers
+from stressor.workloads.base.requests import (
+    UNPROBED_SCOPE,
+    build_log_advice,
+    evaluate_soak_window,
+    list_unprobed_servers,
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,8 +39,8 @@ def evaluate_objective(phase: PhaseEvidence, requests: RequestSummary | None) ->
         scopes.append(UNPROBED_SCOPE)
     return ObjectiveResult(
         is_decided=bool(missed) or (bool(requests.windows) and not unknown),
-        findings=(_report_missed_window(requests, missed[0]),) if missed else (),
-        reasons=(_explain_unknown_window(requests, unknown[0]),) if unknown else (),
+        findings=(_report_missed_window(phase, requests, missed[0]),) if missed else (),
+        reasons=(_explain_unknown_window(phase, requests, unknown[0]),) if unknown else (),
         limit=describe_objective(requests),
         scope=", ".join(scopes),
     )
@@ -52,9 +56,15 @@ def _evaluate_without_probe(phase: PhaseEvidence) -> ObjectiveResult:
     return ObjectiveResult(findings=(note,) if phase.is_resumable else (), scope="judged on health checks only")
 
 
-def _report_missed_window(requests: RequestSummary, window: ObjectiveWindow) -> Finding:
+def _select_servers(phase: PhaseEvidence, window: ObjectiveWindow) -> list[ServerRequests]:
+    """Return the servers that gave the window its verdict."""
+    span = (window.from_unix_s, window.to_unix_s)
+    return [server for server in window.servers if evaluate_soak_window(phase, server, span) is window.verdict]
+
+
+def _report_missed_window(phase: PhaseEvidence, requests: RequestSummary, window: ObjectiveWindow) -> Finding:
     objective = requests.objective
-    servers = [server for server in window.servers if evaluate_server(server, objective) is Verdict.FAIL]
+    servers = _select_servers(phase, window)
     names = [server.server for server in servers]
     share = sum(server.missed for server in servers) / sum(server.sent for server in servers)
     text = (
@@ -69,8 +79,8 @@ def _report_missed_window(requests: RequestSummary, window: ObjectiveWindow) -> 
     return Finding(Verdict.FAIL, text, build_log_advice(first_miss_unix_s), code="objective-missed")
 
 
-def _explain_unknown_window(requests: RequestSummary, window: ObjectiveWindow) -> str:
-    server = next(server for server in window.servers if evaluate_server(server, requests.objective) is Verdict.UNKNOWN)
+def _explain_unknown_window(phase: PhaseEvidence, requests: RequestSummary, window: ObjectiveWindow) -> str:
+    server = _select_servers(phase, window)[0]
     if server.sent:
         problem = f"could not measure {server.unknown:,} of {server.sent + server.unknown:,} {requests.judged}"
     else:
