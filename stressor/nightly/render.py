@@ -79,8 +79,6 @@ def _build_metric_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]
             _add_outcome(case, "failure", message, _describe_levels(nightly, name, evaluation), "regression")
         elif evaluation.unknown:
             _add_outcome(case, "error", evaluation.unknown, nightly.unmeasured.get(name, evaluation.unknown))
-        elif name in nightly.context.lost_baselines and not nightly.pass_while_learning:
-            _add_outcome(case, "error", "no baseline since the loaded nodes changed", describe_learning(nightly))
         elif name in acknowledged:
             _add_outcome(case, "skipped", f"acknowledged until {format_ack_terms(acknowledged[name])}")
         elif evaluation.changes:
@@ -88,6 +86,8 @@ def _build_metric_cases(nightly: NightlyResult) -> Iterator[ElementTree.Element]
             summary = " ".join(map(str.strip, reasons))
             output = escape_to_ascii(summary or _describe_levels(nightly, name, evaluation))
             ElementTree.SubElement(case, "system-out").text = output
+        elif name in nightly.context.lost_baselines:
+            _add_outcome(case, "skipped", "no baseline since the loaded nodes changed")
         yield case
     yield from _build_unevaluated_cases(nightly)
 
@@ -101,12 +101,7 @@ def _build_unevaluated_cases(nightly: NightlyResult) -> Iterator[ElementTree.Ele
     too_new = {name: n for name, n in nightly.context.too_new.items() if name not in nightly.unmeasured}
     for name, runs in too_new.items():
         case = ElementTree.Element("testcase", name=escape_to_ascii(name))
-        if name in nightly.context.lost_baselines and not nightly.pass_while_learning:
-            # A viewer shows a report with only passed and skipped cases as a pass, but this night is inconclusive.
-            reason = f"no baseline since the loaded nodes changed: measured by {runs} runs"
-            _add_outcome(case, "error", reason, describe_learning(nightly))
-        else:
-            _add_outcome(case, "skipped", f"too new to evaluate: measured by {runs} runs")
+        _add_outcome(case, "skipped", f"too new to evaluate: measured by {runs} runs")
         yield case
 
 
@@ -229,6 +224,8 @@ def _render_unevaluated(nightly: NightlyResult) -> Iterator[str]:
     lines += [
         f"- {escape_markdown(name)}: too new, measured by {runs} runs" for name, runs in nightly.context.too_new.items()
     ]
+    if nightly.context.lost_baselines:
+        lines.append(f"- {escape_markdown(describe_learning(nightly))}")
     if lines:
         yield from ("", "### Not evaluated", "")
     yield from lines

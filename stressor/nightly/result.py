@@ -118,10 +118,7 @@ class NightlyResult:
         history_code = regression_render.get_history_exit_code(self.evaluations, 0)
         if self.pass_while_learning and self.is_learning:
             history_code = ExitCode.PASS
-        # The other metrics cannot vouch for one that has lost its baseline with its nodes (I12).
-        has_lost_baselines = bool(self.context.lost_baselines) and not self.pass_while_learning
-        baselines_code = ExitCode.INCONCLUSIVE if has_lost_baselines else ExitCode.PASS
-        codes = (self.run_exit_code, history_code, queries_code, baselines_code)
+        codes = (self.run_exit_code, history_code, queries_code)
         return next(code for code in _WORST_FIRST if code in codes)
 
 
@@ -180,7 +177,8 @@ def describe_learning(nightly: NightlyResult) -> str:
         progress = f"{format_name_list(context.lost_baselines)}: fewer than {MIN_DATA_POINTS} runs on the new nodes"
     else:
         return ""
-    hint = "" if nightly.pass_while_learning else "; use --pass-while-learning to exit 0 until then"
+    is_inconclusive = nightly.is_learning and not nightly.pass_while_learning
+    hint = "; use --pass-while-learning to exit 0 until then" if is_inconclusive else ""
     return f"{progress}, so regressions are not detected yet{hint}"
 
 

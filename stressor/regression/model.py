@@ -16,6 +16,10 @@ from stressor.stats.changepoint import (
 )
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
+MIN_CHANGE_RATIO = 0.1
+"""By default, a change below this share of the level is ignored. With dozens of metrics, small drifts would otherwise
+alert every week (docs/benchmarks.md)."""
+
 
 @dataclass(frozen=True, slots=True)
 class HistoryRun:
@@ -37,7 +41,8 @@ class MetricSeries:
     which are empty if they were not recorded. It also sets `ended_at`, for a series that the latest run does not
     continue: the position of the first run that did not. `end_reason` says why, unless the series' host has left. An
     ended series whose name is in use again gets another name, and keeps its former one as its `family`.
-    The answers of a capacity search have each run's range in `ranges`.
+    The answers of a capacity search have each run's range in `ranges`. `has_precision` is false for a file's series
+    whose precision neither a column nor an option gives.
     """
 
     values: tuple[float | None, ...]
@@ -51,6 +56,7 @@ class MetricSeries:
     ended_at: int | None = None
     end_reason: str = ""
     ranges: tuple[AnswerRange | None, ...] = ()
+    has_precision: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,6 +65,24 @@ class RunHistory:
 
     runs: tuple[HistoryRun, ...]
     metrics: Mapping[str, MetricSeries]
+
+
+def compute_min_change(values: Sequence[float | None]) -> float:
+    """Return the default precision of a series: MIN_CHANGE_RATIO of its level."""
+    level = median([abs(value) for value in values if value is not None] or [0.0])
+    return round_to_two_digits(MIN_CHANGE_RATIO * level)
+
+
+def round_to_two_digits(value: float) -> float:
+    """Each run moves the median slightly, and a changed rule invalidates the cache."""
+    return float(f"{value:.2g}")
+
+
+def apply_default_precision(metric: MetricSeries) -> MetricSeries:
+    """Derive the precision from the series' values, unless it has one."""
+    if metric.has_precision:
+        return metric
+    return replace(metric, rules=replace(metric.rules, precision=compute_min_change(metric.values)))
 
 
 def select_metrics(history: RunHistory, names: Sequence[str]) -> RunHistory:

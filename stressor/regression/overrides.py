@@ -9,7 +9,7 @@ from stressor.config.yaml_loader import read_yaml
 from stressor.errors import ConfigError
 from stressor.regression.acks import parse_acks
 from stressor.regression.detect import Ack
-from stressor.regression.model import RunHistory
+from stressor.regression.model import RunHistory, apply_default_precision
 from stressor.stats.changepoint import DetectionRules, WorseDirection
 from stressor.tables.model import normalize_text
 from stressor.tables.records import parse_precision, parse_worse
@@ -24,6 +24,7 @@ class RuleOverrides:
     defaults: DetectionRules
     worse: Mapping[str, WorseDirection]
     precision: Mapping[str, float]
+    has_default_precision: bool = False
 
     @classmethod
     def from_options(cls, directions: Sequence[str], precisions: Sequence[str], max_p: float) -> "RuleOverrides":
@@ -31,17 +32,19 @@ class RuleOverrides:
         worse, default_worse = _parse_rule_option("--worse", directions, parse_worse)
         precision, default_precision = _parse_rule_option("--precision", precisions, parse_precision)
         defaults = DetectionRules(default_precision or 0.0, default_worse or WorseDirection.EITHER, max_p)
-        return cls(defaults, worse, precision)
+        return cls(defaults, worse, precision, has_default_precision=default_precision is not None)
 
     def apply_to(self, history: RunHistory) -> RunHistory:
         """Return the history with the per-metric overrides applied. One for a metric applies to all of its series."""
         metrics = dict(history.metrics)
         for name, metric in history.metrics.items():
             rules = metric.rules
+            has_precision = metric.has_precision or self.has_default_precision
             for key in (metric.family, name):
                 worse, precision = self.worse.get(key, rules.worse), self.precision.get(key, rules.precision)
                 rules = replace(rules, worse=worse, precision=precision)
-            metrics[name] = replace(metric, rules=rules)
+                has_precision |= key in self.precision
+            metrics[name] = apply_default_precision(replace(metric, rules=rules, has_precision=has_precision))
         return replace(history, metrics=metrics)
 
 

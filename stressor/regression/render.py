@@ -15,6 +15,7 @@ from stressor.common.text import (
     escape_to_ascii,
     format_compact,
     format_item,
+    format_name_list,
     format_row,
     format_timestamp,
     render_json_document,
@@ -140,6 +141,8 @@ def render_changepoints_body(
     yield from _render_unknown_metrics(evaluations)
     if context.too_new:
         reason = f"fewer than {MIN_DATA_POINTS} runs have measured them"
+        if context.input:
+            reason += f", so they are not evaluated: {format_name_list(context.too_new, MAX_NAMED_METRICS)}"
         yield from format_row("TOO NEW", f"{len(context.too_new)} metrics: {reason}")
     for text in describe_new_series(context):
         yield from format_row("NEW SERIES", text)

@@ -24,7 +24,7 @@ from stressor.regression.model import (
 from stressor.regression.node_changes import flag_node_changes, has_series_ended
 from stressor.regression.overrides import RuleOverrides
 from stressor.regression.render import RegressionContext, get_history_verdict
-from stressor.regression.results import ambiguity
+from stressor.regression.results import ambiguity, churn
 from stressor.regression.results.collector import collect_results
 from stressor.regression.results.history import build_history, reread_results
 from stressor.regression.results.model import LoadedHistory, ResultSet
@@ -90,10 +90,12 @@ def evaluate_result_files(query: ChangeQuery, path: str, options: ReadOptions) -
     _require_metrics(_list_metric_names(loaded.history), (*options.counters, *options.gauges))
     _print_warnings(results.name, loaded, query)
     result = _evaluate_query(query, loaded.history, RegressionContext(input=loaded.summary))
+    result = _set_aside_short_series(result, query.metrics)
+    result = result._replace(evaluations=churn.explain_missing_values(loaded, result.evaluations, options))
     reasons = [
         *list_recent_problems(result.history, loaded.summary.problems),
         *ambiguity.list_unread_columns(loaded, options),
-        *ambiguity.list_placeholder_values(result.history, options),
+        *ambiguity.list_placeholder_values(result.history, loaded.files, options),
         *ambiguity.list_merged_runs(loaded, result.evaluations, options),
     ]
     other_results = _compare_other_readings(query, results, loaded, options, result)
@@ -111,6 +113,14 @@ def evaluate_result_files(query: ChangeQuery, path: str, options: ReadOptions) -
         for name, evaluation in result.evaluations.items()
     }
     return result._replace(evaluations=evaluations)
+
+
+def _set_aside_short_series(result: EvaluatedHistory, requested: Sequence[str]) -> EvaluatedHistory:
+    """Turn the series without a baseline into a note, as they are in a stored history."""
+    too_new = churn.find_short_series(result.history, requested)
+    learning = {name: result.history.metrics[name] for name in too_new}
+    evaluations = {name: evaluation for name, evaluation in result.evaluations.items() if name not in too_new}
+    return result._replace(evaluations=evaluations, context=replace(result.context, too_new=too_new, learning=learning))
 
 
 def _compare_other_readings(

@@ -27,9 +27,11 @@ from stressor.regression.model import (
     HistoryRun,
     MetricSeries,
     RunHistory,
+    compute_min_change,
     evaluate_series,
     infer_worse_direction,
     is_spread_measurement,
+    round_to_two_digits,
 )
 from stressor.regression.node_changes import describe_node_change, has_nodes_without_baseline, is_undecided
 from stressor.stats import changepoint, edivisive, inference
@@ -43,9 +45,6 @@ from stressor.stats.changepoint import (
 )
 from stressor.workloads.registry import WORKLOADS_BY_KIND
 
-MIN_CHANGE_RATIO = 0.1
-"""By default, a change below this share of the level is ignored. With dozens of metrics, small drifts would otherwise
-alert every week (docs/benchmarks.md)."""
 MIN_CAPACITY_LEVELS = 1.5
 """A capacity near a level falls on either side of it by chance, so it must move by more than one level."""
 
@@ -400,10 +399,9 @@ def _derive_rules(name: str, kind: str, series: StoredSeries, defaults: Detectio
     uncertainties = [] if is_spread_measurement(name, kind) else [v for v in series.uncertainty if v is not None]
     if name.startswith(CAPACITY_PREFIX):
         uncertainties = [MIN_CAPACITY_LEVELS * gap for gap in uncertainties]
-    level = median([abs(value) for value in series.values if value is not None] or [0.0])
-    minimum = _round_to_two_digits(MIN_CHANGE_RATIO * level)
+    minimum = compute_min_change(series.values)
     precision = (
-        max(minimum, _round_to_two_digits(median(uncertainties))) if uncertainties else defaults.precision or minimum
+        max(minimum, round_to_two_digits(median(uncertainties))) if uncertainties else defaults.precision or minimum
     )
     return replace(defaults, worse=infer_worse_direction(name, kind) or defaults.worse, precision=precision)
 
@@ -411,12 +409,7 @@ def _derive_rules(name: str, kind: str, series: StoredSeries, defaults: Detectio
 def _derive_search_rules(series: StoredSeries, defaults: DetectionRules) -> DetectionRules:
     """The distance to the first bad level says how fine a search is, not how well it repeats."""
     level = median([value for value in series.values if value is not None] or [0.0])
-    return replace(defaults, worse=WorseDirection.LOWER, precision=_round_to_two_digits(REPEAT_SPREAD * level))
-
-
-def _round_to_two_digits(value: float) -> float:
-    """Each run moves the median slightly, and a changed rule invalidates the cache."""
-    return float(f"{value:.2g}")
+    return replace(defaults, worse=WorseDirection.LOWER, precision=round_to_two_digits(REPEAT_SPREAD * level))
 
 
 # The cache that one nightly run leaves for the next. It saves time and never changes the result.

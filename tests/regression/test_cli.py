@@ -18,9 +18,7 @@ CPU = (25.1, 24.6, 25.4, 24.9, 25.3, 24.7, 25.0, 25.2, 24.8, 25.1, 32.3, 31.9, 3
 def file(tmp_path: Path) -> Path:
     """`cpu` rises on day 11. `room` falls then, and its `worse` column says that lower is worse."""
     rows = [
-        f"2025-06-{day:02},{row}"
-        for day, cpu in enumerate(CPU, 1)
-        for row in (f"cpu,{cpu},", f"room,{100 - cpu},lower")
+        f"2025-06-{day:02},{row}" for day, cpu in enumerate(CPU, 1) for row in (f"cpu,{cpu},", f"room,{60 - cpu},lower")
     ]
     path = tmp_path / "nights.csv"
     path.write_text("\ufefftime,metric,value,worse\n" + "\n".join(rows), encoding="utf-8")

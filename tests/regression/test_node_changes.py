@@ -7,7 +7,7 @@ import pytest
 from stressor.history.model import RunConditions
 from stressor.history.store import open_store
 from stressor.nightly.notifications import build_notifications
-from stressor.nightly.render import render_nightly_junit
+from stressor.nightly.render import render_nightly_junit, render_nightly_markdown
 from stressor.nightly.result import NightlyResult, render_nightly_text
 from stressor.notify.messages import NotificationEvent
 from stressor.regression.detect import Ack, evaluate_regressions
@@ -183,18 +183,20 @@ def test_i11_unrecorded_nodes_excuse_no_regression(tmp_path):
     assert evaluate_nights(tmp_path, [(UNRECORDED, 1.0)] * 12 + [(ONE, 2.0)] * 2).exit_code == 8
 
 
-def test_i12_other_metrics_do_not_pass_a_night_on_hosts_without_a_baseline(tmp_path):
+def test_i12_pass_on_hosts_without_a_baseline_names_them(tmp_path):
     nightly = evaluate_nights(tmp_path, BASELINE + [(OTHERS, 2.0)] * 2, per_host=True)
-    assert (nightly.exit_code, replace(nightly, pass_while_learning=True).exit_code) == (6, 0)
+    assert nightly.exit_code == 0
+    assert "--pass-while-learning" not in render_nightly_text(nightly)
+    assert "runs on the new nodes" in render_nightly_markdown(nightly)
     assert "the loaded nodes changed from w1, w2 to w3, w4" in " ".join(render_nightly_text(nightly).split())
 
 
-def test_i12_hosts_that_stood_in_before_the_baseline_do_not_pass_when_they_return(tmp_path):
+def test_i12_hosts_that_stood_in_before_the_baseline_have_none_when_they_return(tmp_path):
     nightly = evaluate_nights(tmp_path, [(OTHERS, 1.0), *BASELINE, (OTHERS, 2.0)], per_host=True)
-    assert (nightly.exit_code, len(nightly.context.lost_baselines)) == (6, len(OTHERS))
+    assert (nightly.exit_code, len(nightly.context.lost_baselines)) == (0, len(OTHERS))
 
 
-def test_i12_junit_reports_a_lost_baseline_as_an_error(tmp_path):
+def test_i12_junit_reports_a_lost_baseline_as_skipped(tmp_path):
     nightly = evaluate_nights(tmp_path, BASELINE + [(OTHERS, 2.0)] * 2, per_host=True)
-    assert render_nightly_junit(nightly).count("<error ") == len(OTHERS)
-    assert "<error " not in render_nightly_junit(replace(nightly, pass_while_learning=True))
+    assert render_nightly_junit(nightly).count("<skipped ") == len(OTHERS)
+    assert "<error " not in render_nightly_junit(nightly)

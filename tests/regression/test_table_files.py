@@ -102,7 +102,7 @@ def test_error_list_is_capped() -> None:
 
 def test_missing_header_is_the_only_error() -> None:
     (message,) = get_errors("# Notes\n\nwhen,what\n1,2\n")
-    assert message.startswith("f: no header found: no line names any of the columns `time`")
+    assert message.startswith("f: has no time column: no line names `time`")
 
 
 @pytest.mark.parametrize(

@@ -302,7 +302,7 @@ def test_unit_column_that_changes_is_applied(header: str) -> None:
         ("memory", ["760 MiB"] * STEP_NIGHT + ["1.2 GiB"] * 6, "--value memory"),
         ("latency", SLOWER[:STEP_NIGHT] + ["timeout"] * 6, "timeout"),
         ("latency", ["timeout"] * NIGHTS, "timeout"),
-        ("latency", SLOWER[:5] + ["skipped"] * 15, "measured by 5 runs"),
+        ("latency", SLOWER[:10] + ["skipped"] * 10, "not measured in the latest run"),
         ("latency", SLOWER[:5] + ["too slow"] * 15, "--label latency"),
         ("latency", [*map(round, make_values(900)[:STEP_NIGHT]), *["1.604"] * 6], "--decimal comma"),
     ],

@@ -188,13 +188,21 @@ def test_json_calls_an_undecided_regression_undecided_with_and_without_an_ack(tm
 
 
 @pytest.mark.parametrize(
-    ("earlier_nodes", "nodes", "night_count", "exit_code"),
-    [(BOTH, OTHERS, 1, 6), (BOTH, BOTH + OTHERS, 9, 6), (BOTH, OTHERS, 10, 0), (BOTH, ONE, 1, 0), ((), BOTH, 1, 0)],
+    ("earlier_nodes", "nodes", "night_count", "has_note"),
+    [
+        (BOTH, OTHERS, 1, True),
+        (BOTH, BOTH + OTHERS, 9, True),
+        (BOTH, OTHERS, 10, False),
+        (BOTH, ONE, 1, False),
+        ((), BOTH, 1, False),
+    ],
 )
-def test_i12_new_nodes_pass_only_with_a_baseline_of_their_own(tmp_path, earlier_nodes, nodes, night_count, exit_code):
+def test_i12_new_nodes_pass_with_a_note_until_they_have_a_baseline(
+    tmp_path, earlier_nodes, nodes, night_count, has_note
+):
     nights = [measure(GOOD, earlier_nodes)] * 12 + [measure(GOOD, nodes)] * night_count
     nightly = evaluate_nights(tmp_path, nights, pass_while_learning=False)
-    assert (nightly.exit_code, replace(nightly, pass_while_learning=True).exit_code) == (exit_code, 0)
-    is_inconclusive = exit_code == 6
-    assert ("<error " in render_nightly_junit(nightly)) is is_inconclusive
-    assert ("No open regression" in render_page(nightly)) is not is_inconclusive
+    assert nightly.exit_code == 0
+    assert ("lost_baselines" in json.loads(render_nightly_json(nightly))) is has_note
+    assert ("<skipped " in render_nightly_junit(nightly)) is has_note
+    assert ("No open regression" in render_page(nightly)) is not has_note

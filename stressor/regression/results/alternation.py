@@ -8,7 +8,7 @@ from dataclasses import replace
 from itertools import pairwise
 from statistics import median, mode
 
-from stressor.regression.model import RunHistory
+from stressor.regression.model import RunHistory, apply_default_precision
 from stressor.stats.changepoint import MIN_DATA_POINTS
 from stressor.tables.series import MIN_ALTERNATIONS, MIN_LEVEL_RATIO
 
@@ -32,7 +32,7 @@ def split_samples_by_rank(history: RunHistory, name: str) -> Iterator[RunHistory
     for rank in range(1, usual_count - 1):
         # In a run with another number of samples, the same rank may be another series.
         values = tuple(samples[rank] if len(samples) == usual_count else None for samples in metric.mixed_samples)
-        yield replace(history, metrics={name: replace(metric, values=values)})
+        yield replace(history, metrics={name: apply_default_precision(replace(metric, values=values))})
 
 
 def split_alternating_runs(history: RunHistory, name: str) -> Iterator[RunHistory]:
@@ -46,7 +46,8 @@ def split_alternating_runs(history: RunHistory, name: str) -> Iterator[RunHistor
             for index, value_level in zip(measured, levels, strict=True):
                 if value_level == level:
                     level_values[index] = measured[index]
-            level_metric = replace(metric, values=tuple(level_values))
+            # The precision of all levels together could hide a regression of the lowest.
+            level_metric = apply_default_precision(replace(metric, values=tuple(level_values)))
             yield replace(history, metrics={name: level_metric})
 
 

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
 from shlex import quote
+from statistics import median
 
 from stressor.errors import ConfigError
 from stressor.regression.model import (
@@ -15,8 +16,9 @@ from stressor.regression.model import (
     select_metrics,
 )
 from stressor.regression.results.alternation import split_alternating_runs, split_samples_by_rank
-from stressor.regression.results.model import LoadedHistory
-from stressor.stats.changepoint import ChangePoint, ChangeStatus, MetricEvaluation, is_open_regression
+from stressor.regression.results.churn import find_replaced_labels, format_option
+from stressor.regression.results.model import LoadedHistory, ResultFile
+from stressor.stats.changepoint import MIN_DATA_POINTS, ChangePoint, ChangeStatus, MetricEvaluation, is_open_regression
 from stressor.tables.columns import (
     OUTCOME_WORDS,
     has_embedded_numbers,
@@ -28,7 +30,7 @@ from stressor.tables.columns import (
 from stressor.tables.dates import DateOrder, parse_date
 from stressor.tables.model import Aggregate, Cell, DecimalMark, ReadOptions, TableError, normalize_name, quote_value
 from stressor.tables.numbers import is_failure
-from stressor.tables.series import MIN_ALTERNATIONS, is_small_count
+from stressor.tables.series import MIN_ALTERNATIONS, MIN_LEVEL_RATIO, is_small_count
 from stressor.tables.stems import STEM_SUFFIX
 from stressor.tables.times import parse_times
 from stressor.tables.units import find_common_unit
@@ -68,6 +70,12 @@ def list_other_readings(loaded: LoadedHistory, options: ReadOptions) -> Iterator
         question = f"column {quote_value(label)} may not tell series apart"
         other = replace(options, labels=(*options.labels, label))
         yield OtherReading(question, f"--label {quote(label)}", f"--series {quote(label)}", other)
+    # A regression that comes with new pods lies between two series, so neither shows it.
+    for metric, labels in sorted(find_replaced_labels(loaded, options).items(), key=lambda entry: entry[1]):
+        question = f"new series of {quote_value(metric)} may replace earlier ones"
+        other = replace(options, labels=(*options.labels, *labels))
+        join, split = format_option("--label", labels), format_option("--series", labels)
+        yield OtherReading(question, join, split, other, (metric,))
     if loaded.has_mixed_samples and options.aggregate is None:
         for aggregate in (Aggregate.MAX, Aggregate.MIN):
             question = "the samples of a run were averaged, but may be different series"
@@ -107,22 +115,31 @@ def list_unread_columns(loaded: LoadedHistory, options: ReadOptions) -> Iterator
             yield f"{column} seems to have measurements, but they cannot be read. {advice}"
 
 
-def list_placeholder_values(history: RunHistory, options: ReadOptions) -> Iterator[str]:
+def list_placeholder_values(history: RunHistory, files: Sequence[ResultFile], options: ReadOptions) -> Iterator[str]:
     """Yield a reason for each series whose newest value seems to stand for a failure, and would count as improved.
 
     Scripts write -1, or 0 beside a status such as `failed`. A 0 alone may be real, such as the errors after a fix.
+    kube-burner and ClusterLoader2 write 0 for a latency that they did not measure.
     """
+    latencies = {metric for file in files for metric in file.latencies}
     for name, metric in history.metrics.items():
         newest = list_own_runs(history, metric)[-1]
         value = metric.values[newest]
         if value not in (0, -1):
             continue
         measured = [other for other in metric.values if other is not None]
+        is_gauge = name in options.gauges or metric.family in options.gauges
+        if value == 0 and metric.family in latencies and not is_gauge and _has_unmeasured_zeros(measured):
+            yield (
+                f"the newest value of {name} is 0, which its tool also writes if it measured nothing. Check that "
+                f"run, or pass --gauge {quote(name)} if 0 was measured"
+            )
+            continue
         is_otherwise_positive = all(other > 0 for other in measured if other != value)
         if not is_otherwise_positive or is_small_count(measured):
             continue
         advice = "Write `failed` for a failed measurement"
-        if value == -1 and {name, metric.family}.isdisjoint(options.gauges):
+        if value == -1 and not is_gauge:
             yield (
                 f"the newest value of {name} is -1, and its other values are positive. {advice}, or pass "
                 f"--gauge {quote(name)} if -1 was measured"
@@ -139,6 +156,20 @@ def list_placeholder_values(history: RunHistory, options: ReadOptions) -> Iterat
                     f"the newest value of {name} is 0, and column {quote_value(label)} is {quote_value(text)}. "
                     f"{advice}, or pass --label {quote(label)} if 0 was measured"
                 )
+
+
+def _has_unmeasured_zeros(values: Sequence[float]) -> bool:
+    """Return whether the zeros that end a latency's values are unlike the values before them."""
+    earlier = list(values)
+    while earlier and earlier[-1] == 0:
+        earlier.pop()
+    if len(values) < MIN_DATA_POINTS or not earlier or median(earlier) <= 0:
+        return False
+    if min(earlier) > 0:
+        return True
+    # An earlier failed run must not excuse this one. In whole seconds, 0 is only one step below the other values.
+    gaps = [higher - lower for lower, higher in pairwise(sorted(set(earlier)))]
+    return gaps[0] > MIN_LEVEL_RATIO * median(gaps)
 
 
 def list_merged_runs(

@@ -38,6 +38,7 @@ def read_summary(name: str, items: Sequence[Cell]) -> ResultFile:
     summary_labels = select_labels(require_object(summary.get("labels"), "labels", line))
     records: list[Record] = []
     directions: dict[str, WorseDirection] = {}
+    latencies: set[str] = set()
     ignored: set[str] = set()
     for entry in require_array(summary["dataItems"], "dataItems", line):
         item = require_object(entry, "dataItems", line)
@@ -50,6 +51,8 @@ def read_summary(name: str, items: Sequence[Cell]) -> ResultFile:
             values[metric] = require_number(value, bucket, line)
             if direction := _find_direction(metric, unit):
                 directions[metric] = direction
+        if SECONDS in list_scales(unit):
+            latencies.update(values)
         labels = {**summary_labels, _UNIT_LABEL: unit}
         # Each summary is a whole run, however soon the next one follows.
         run_id = format_timestamp(time.at_s)
@@ -62,6 +65,7 @@ def read_summary(name: str, items: Sequence[Cell]) -> ResultFile:
         time_field="the file's name",
         unit_labels={metric: _UNIT_LABEL for record in records for metric in record.values},
         directions=directions,
+        latencies=frozenset(latencies),
         ignored=sorted(ignored),
     )
 

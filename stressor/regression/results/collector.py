@@ -2,7 +2,7 @@
 
 import os
 import stat
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -68,12 +68,22 @@ def _collect_directory(path: str, options: ReadOptions) -> ResultSet:
         if record_count > MAX_RECORDS:
             raise ConfigError((f"{path}: has more rows than the limit of {MAX_RECORDS:,}. Move old runs elsewhere",))
     if not record_count:
-        errors = [unread.error for unread in listing.unread if unread.error]
+        errors = list(_describe_unread_paths(listing.unread))
         errors += (problem.message for file in files for problem in file.problems)
         advice = "See `stressor docs result-files` for the formats"
         raise ConfigError((f"{path}: has no readable results. {advice}", *errors[:MAX_ERRORS]))
     damaged, ignored = classify_unread_paths(files, listing.unread, listing.folders)
     return ResultSet(path, files, is_directory=True, damaged=damaged, ignored_files=ignored)
+
+
+def _describe_unread_paths(paths: Sequence[UnreadPath]) -> Iterator[str]:
+    """Yield each error once, because the files of all runs usually have the same one."""
+    errors: dict[str, list[str]] = {}
+    for path in paths:
+        if path.error:
+            errors.setdefault(path.error.removeprefix(path.name), []).append(path.error)
+    for first, *others in errors.values():
+        yield f"{first} (also in {len(others)} more)" if others else first
 
 
 def _read_file(root: Path, name: str, options: ReadOptions) -> ResultFile | UnreadPath:

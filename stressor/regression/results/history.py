@@ -97,7 +97,8 @@ def build_history(results: ResultSet, defaults: DetectionRules, options: ReadOpt
         series_labels=tuple(series_labels),
         labels=tuple(label for label in labels if label not in series_labels),
         units={**_merge_units(files), **converted_units, **dict.fromkeys(counter_choice.counters, RATE_UNIT)},
-        ignored=(*_list_unique(text for file in files for text in file.ignored), *results.ignored_files),
+        ignored=_list_unique(text for file in files for text in file.ignored),
+        ignored_files=tuple(results.ignored_files),
         problems=(*results.damaged, *(problem for file in files for problem in file.problems)),
     )
     possible_series = [label for choice in choices.values() for label in choice.possible]
@@ -317,6 +318,7 @@ class _HistoryBuilder:
                 family=metric,
                 own_runs=own_runs[self.groups[name]],
                 mixed_samples=tuple(cell.mixed_samples for cell in cells) if self.has_mixed_samples else (),
+                has_precision=metric in precisions,
             )
         return series
 

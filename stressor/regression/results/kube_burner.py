@@ -74,6 +74,7 @@ def read_documents(name: str, items: Sequence[Cell], options: ReadOptions) -> Re
         columns=("labels", "metadata", "query", "uuid", "timestamp"),
         declared_labels=frozenset(declared),
         directions=directions,
+        latencies=frozenset(metric for metric, worse in directions.items() if worse is WorseDirection.HIGHER),
         ignored=sorted(ignored),
         problems=problems,
     )

@@ -52,7 +52,8 @@ class ResultFile:
     `time_field` and `run_field` say where times and run names come from. `columns` are the names that options may
     refer to, besides the records' labels. `declared_labels` identify series according to the format, and
     `unclassified_labels` are columns of a table that may be measurements after all. `units`, `unit_labels`,
-    `precisions` and `directions` are by metric. `reread` reads a table again with other options.
+    `precisions` and `directions` are by metric. `latencies` are the metrics for which the tool writes 0 if it
+    measured nothing. `reread` reads a table again with other options.
     """
 
     name: str
@@ -69,6 +70,7 @@ class ResultFile:
     unit_labels: Mapping[str, str] = field(default_factory=dict)
     precisions: Mapping[str, float] = field(default_factory=dict)
     directions: Mapping[str, WorseDirection] = field(default_factory=dict)
+    latencies: frozenset[str] = frozenset()
     ignored: Sequence[str] = ()
     warnings: Sequence[str] = ()
     is_decimal_mark_unclear: bool = False
@@ -104,6 +106,7 @@ class InputSummary:
     labels: tuple[str, ...]
     units: Mapping[str, str]
     ignored: tuple[str, ...]
+    ignored_files: tuple[str, ...]
     problems: tuple[FileProblem, ...]
 
 

@@ -11,7 +11,7 @@ from stressor.regression.results.table import read_table
 from stressor.tables.delimited import parse_delimited
 from stressor.tables.json_rows import JsonItems, build_json_table
 from stressor.tables.layout import list_header_names
-from stressor.tables.model import MissingColumnError, ReadOptions, Table, TableError
+from stressor.tables.model import MissingColumnError, ReadOptions, Table, TableError, quote_value
 from stressor.tables.parse import parse_document
 
 TableReader = Callable[[str, Table, ReadOptions], ResultFile]
@@ -26,7 +26,9 @@ def parse_result_file(name: str, text: str, options: ReadOptions) -> ResultFile:
         reader = grafana.read_export if grafana.is_export(name, document) else read_table
         return _read_table(reader, name, parse_delimited(document, list_header_names(options)), options)
     except MissingColumnError as error:
-        raise UnknownFormatError(format_problems(name, [error.problem])) from error
+        problem = f"{name}: has no time column: no line names {quote_value(options.time or 'time')}"
+        advice = "Add one, or name it with --time. Separate the columns with commas, semicolons or tabs"
+        raise UnknownFormatError((f"{problem}. {advice}",)) from error
     except TableError as error:
         raise ConfigError(format_problems(name, [error.problem])) from error
 

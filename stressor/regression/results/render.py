@@ -1,13 +1,15 @@
 """Render how the input was read, with the option that overrides each guess."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from stressor.common.text import format_name_list, format_timestamp
 from stressor.regression.model import RunHistory
 from stressor.regression.results.model import InputSummary
+from stressor.regression.results.paths import get_name_pattern
 
 MAX_SHOWN_NAMES = 12
+MAX_SHOWN_FILE_KINDS = 50
 MAX_SHOWN_PROBLEMS = 10
 """In text. JSON lists all."""
 
@@ -33,10 +35,21 @@ def describe_input(history: RunHistory, summary: InputSummary) -> Iterator[tuple
         yield "LABELS", f"not read as metrics: {labels} (--series splits by one)"
     if summary.ignored:
         yield "IGNORED", format_name_list(summary.ignored)
+    if summary.ignored_files:
+        yield "IGNORED", format_name_list(_describe_file_kinds(summary.ignored_files), MAX_SHOWN_FILE_KINDS)
     for problem in summary.problems[:MAX_SHOWN_PROBLEMS]:
         yield "PROBLEM", problem.message
     if len(summary.problems) > MAX_SHOWN_PROBLEMS:
         yield "PROBLEM", f"and {len(summary.problems) - MAX_SHOWN_PROBLEMS} more; `-o json` lists all"
+
+
+def _describe_file_kinds(paths: Sequence[str]) -> Iterator[str]:
+    """Yield one path for each kind of file. JSON comes first, because it may have measurements that were not read."""
+    kinds: dict[str, list[str]] = {}
+    for path in sorted(paths, key=lambda path: not path.endswith(".json")):
+        kinds.setdefault(get_name_pattern(path), []).append(path)
+    for first, *others in kinds.values():
+        yield f"{first} (and {len(others)} like it)" if others else first
 
 
 def input_to_dict(summary: InputSummary) -> dict[str, Any]:
@@ -53,6 +66,6 @@ def input_to_dict(summary: InputSummary) -> dict[str, Any]:
         "series_labels": list(summary.series_labels),
         "labels": list(summary.labels),
         "units": dict(summary.units),
-        "ignored": list(summary.ignored),
+        "ignored": [*summary.ignored, *summary.ignored_files],
         "problems": [problem.message for problem in summary.problems],
     }
