@@ -37,6 +37,11 @@ pull_secret_option = click.option(
 soak_for_option = click.option(
     "--for", "soak_for", metavar="DURATION", help="Hold the load of each soak for this long, like 8h."
 )
+tolerate_silence_option = click.option(
+    "--tolerate-silence",
+    metavar="DURATION",
+    help="Continue a soak while a host is silent for up to this long, 3s to 20s. Not with disk or etcd load.",
+)
 exclude_node_option = click.option(
     "--exclude-node",
     "exclude_nodes",

@@ -91,7 +91,7 @@ def build_plan(
         namespace=f"stressor-{run}",
         image=image,
         storage_notes=storage_notes,
-        beat_timeout_s=suite.guard.beat_timeout_s,
+        beat_timeout_s=_compute_heartbeat_timeout_s(suite),
         limits=resolve_trip_limits(suite.guard.limits, slow_fsync_s),
         recover_s=suite.recover_s,
         needs={phase.name: phase.needs for phase in suite.phases if phase.needs},
@@ -102,7 +102,16 @@ def build_plan(
         extensions=extensions,
         objectives={phase.name: phase.objective for phase in suite.phases if phase.objective},
         soak_for_s=suite.soak_for_s,
+        tolerate_silence_s=suite.tolerate_silence_s,
     )
+
+
+def _compute_heartbeat_timeout_s(suite: Suite) -> float:
+    if suite.tolerate_silence_s is None:
+        return suite.guard.beat_timeout_s
+    # As with the defaults, a guard waits 2 s longer than the controller, so it never trips in a tolerated silence.
+    # Guards take whole seconds.
+    return max(suite.guard.beat_timeout_s, math.ceil(suite.tolerate_silence_s) + 2.0)
 
 
 def _list_omitted_signals(

@@ -108,6 +108,8 @@ def list_plan_args(run_args: Sequence[str]) -> tuple[str, ...]:
     options = [(f"--{name}", params[name]) for name in ("inventory", "image", "phases") if params.get(name)]
     if params.get("soak_for"):
         options.append(("--for", params["soak_for"]))
+    if params.get("tolerate_silence"):
+        options.append(("--tolerate-silence", params["tolerate_silence"]))
     options += [("--set", text) for text in params.get("overrides") or ()]
     options += [("--exclude-node", name) for name in params.get("exclude_nodes") or ()]
     return (*([format_phase_file_argument(path)] if isinstance(path, Path) else ()), *chain.from_iterable(options))

@@ -7,7 +7,13 @@ from pathlib import Path
 
 import click
 
-from stressor.common.options import exclude_node_option, output_option, overrides_option, soak_for_option
+from stressor.common.options import (
+    exclude_node_option,
+    output_option,
+    overrides_option,
+    soak_for_option,
+    tolerate_silence_option,
+)
 from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
 from stressor.config.settings import ELECTION_TIMEOUT_S
@@ -26,6 +32,7 @@ from stressor.plan.suites import PHASE_FILE
     help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
 @soak_for_option
+@tolerate_silence_option
 @overrides_option
 @exclude_node_option
 @click.option("--phases", metavar="NAME,NAME", help="Plan only these phases, in file order.")
@@ -42,6 +49,7 @@ def plan(
     image: str | None,
     election_timeout: float | None,
     soak_for: str | None,
+    tolerate_silence: str | None,
     overrides: tuple[str, ...],
     exclude_nodes: tuple[str, ...],
     phases: str | None,
@@ -71,7 +79,7 @@ def plan(
     options = PlanOptions(
         inventory, image, election_timeout, phases, max_duration, levels_from, soak_for=soak_for, overrides=overrides
     )
-    options = replace(options, exclude_nodes=exclude_nodes)
+    options = replace(options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence)
     source = load_plan_source(phasefile, options, os.environ)
     if dry_run is None:
         preview = preview_plan(source, options, fit_to_cluster=None, out=out, force=force)

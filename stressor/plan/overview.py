@@ -15,6 +15,7 @@ from stressor.controller.state import sum_planned_s
 from stressor.model import Inventory, Plan, Role, Step, UnmeasuredPhase
 from stressor.plan.objective_rows import render_objectives
 from stressor.plan.search_ranges import has_search
+from stressor.plan.silence import render_tolerated_silence
 from stressor.probe.planning import describe_probe
 from stressor.report.builder import describe_leader_moves
 from stressor.workloads.base.scaling import count_typical_steps
@@ -97,6 +98,7 @@ def render_risks(plan: Plan, inventory: Inventory) -> Iterator[str]:
         risks.extend(get_workload(step.kind).describe_risks(step))
     for risk in dict.fromkeys(risks):
         yield from format_row("CAUTION", risk)
+    yield from render_tolerated_silence(plan)
     if plan.probe_rate_per_s or plan.probe_note:
         yield from format_row("PROBE", describe_probe(plan))
     yield from render_objectives(plan, inventory)

@@ -40,6 +40,7 @@ from stressor.plan.levels import has_planned_levels, validate_level_params
 from stressor.plan.placement import LOAD_ROLES, validate_toleration
 from stressor.plan.ramps import validate_phase_search
 from stressor.plan.search_ranges import is_capacity_search
+from stressor.plan.silence import SILENCE_MAX_S, SILENCE_MIN_S, SILENCE_RANGE
 from stressor.plan.turns import validate_phase_turns
 from stressor.plan.workers_only import NO_RECOVERY, describe_unsupported_phase
 from stressor.signals.registry import SIGNALS
@@ -50,8 +51,8 @@ SCHEMAS = (1, 2, 3, 4, 5, 6, 7, 8)
 `ceph_secondary_pools`; version 4 adds workers-only mode and a host's etcd certificates and election timeout;
 version 5 adds the latency probe, ramps, extensions and relative levels; version 6 adds objectives, --for and --set;
 version 7 adds capacity searches, optional phases, excluded nodes, nodes that the cluster decides, labels and
-annotations; version 8 adds the probe's budget in searches, and the limits kept from an earlier saved plan.
-A plan is written with the lowest version that can hold it."""
+annotations; version 8 adds the probe's budget in searches, the limits kept from an earlier saved plan, and
+--tolerate-silence. A plan is written with the lowest version that can hold it."""
 MARKER = "stressor_plan"
 _DIGEST = "sha256"
 _PLAN_PREFIX = re.compile(rb'\s*\{\s*"stressor_plan"\s*:')
@@ -141,7 +142,8 @@ def _has_taints_or_pod_addresses(inputs: PlanInputs) -> bool:
 
 def _choose_schema(plan: PlanFile) -> int:
     inventory = plan.inputs.inventory
-    if plan.inputs.suite.has_probe_budget or _has_taints_or_pod_addresses(plan.inputs):
+    has_tolerated_silence = plan.inputs.suite.tolerate_silence_s is not None
+    if has_tolerated_silence or plan.inputs.suite.has_probe_budget or _has_taints_or_pod_addresses(plan.inputs):
         return 8
     if any(phase.max_steps is not None or phase.max_warm_up_s is not None for phase in plan.inputs.suite.phases):
         return 8
@@ -195,6 +197,9 @@ def _validate_inputs(inputs: PlanInputs) -> Iterator[str]:
         yield f"the heartbeat timeout is not between {HEARTBEAT_MIN_S:g}s and {HEARTBEAT_MAX_S:g}s"
     if inputs.suite.probe_rate_per_s and not PROBE_MIN_PER_S <= inputs.suite.probe_rate_per_s <= PROBE_MAX_PER_S:
         yield f"the `probe` rate is not between {PROBE_MIN_PER_S:g} and {PROBE_MAX_PER_S:g} requests/s"
+    silence_s = inputs.suite.tolerate_silence_s
+    if silence_s is not None and not SILENCE_MIN_S <= silence_s <= SILENCE_MAX_S:
+        yield f"the tolerated silence of {silence_s:g}s is not {SILENCE_RANGE}"
     yield from _validate_recover(inputs.suite.recover_s, inputs.inventory)
     hosts = {host.name: host for host in inputs.inventory.hosts}
     for phase in inputs.suite.phases:

@@ -37,6 +37,7 @@ from stressor.plan.objective_rows import render_objectives
 from stressor.plan.overview import describe_total, render_phase_table, render_risks, render_unmeasured
 from stressor.plan.part_rows import render_parts
 from stressor.plan.search_ranges import has_search
+from stressor.plan.silence import render_tolerated_silence
 from stressor.plan.verdict_warnings import list_verdict_warnings
 from stressor.plan.workers_only import ACCEPT_OPTION, describe_workers_only_plan, list_phases_needing_reason
 from stressor.report.builder import LEADERSHIP_RESTORE_NOTE, describe_leader_moves
@@ -253,6 +254,7 @@ def _render_lines(preview: PlanPreview) -> Iterator[str]:
         yield from format_row("LEADER", describe_leader_moves(plan))
         yield ""
     yield from _render_guards(preview)
+    yield from render_tolerated_silence(plan)
     yield ""
     yield from format_row("OBJECTS", "in the cluster; RUN is the ID assigned when the run starts")
     for description in _list_objects(preview):

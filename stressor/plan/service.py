@@ -55,6 +55,7 @@ from stressor.plan.placement import LOAD_ROLES
 from stressor.plan.plan_file import PlanFile, is_plan_file, read_plan
 from stressor.plan.saved_limits import add_saved_limits, apply_saved_limits, drop_unused_spare_steps
 from stressor.plan.search_ranges import is_capacity_search
+from stressor.plan.silence import format_tolerated_silence, parse_tolerated_silence, refuse_unsafe_silence
 from stressor.plan.suites import format_phase_file_argument
 from stressor.probe.planning import add_probe, share_probe_budget
 from stressor.report.builder import build_report
@@ -84,7 +85,7 @@ def make_plan(
     """Plan `suite` up to the first phase that needs an earlier phase's result.
 
     Relative levels stay unresolved on nodes that `usable` lacks. Raises ConfigError if client-server load does not have
-    exactly two nodes.
+    exactly two nodes, and Refused if the load does not allow --tolerate-silence.
     """
     immediate, deferred = split_deferred_phases(suite.phases, SOAK_KINDS)
     resolved = replace(suite, phases=tuple(apply_saved_limits(resolve_levels(phase, usable)) for phase in immediate))
@@ -100,6 +101,7 @@ def make_plan(
         slow_fsync_s=compute_slow_fsync_s(election_timeout_s),
     )
     plan = replace(plan, steps=tuple(_complete_step(step, inventory) for step in plan.steps))
+    refuse_unsafe_silence(suite, plan)
     if errors := dict(_validate_node_pairs(plan)):
         raise PlacementError(tuple(f"{suite.source_path}: {text}" for text in errors), tuple(errors.values()))
     plan = add_probe(plan, suite.probe_rate_per_s, inventory, list_storage_kinds())
@@ -316,10 +318,11 @@ class PlanOptions:
     overrides: tuple[str, ...] = ()
     exclude_nodes: tuple[str, ...] = ()
     unavailable_nodes: tuple[ExcludedNode, ...] = ()
+    tolerate_silence: str | None = None
 
     @property
     def has_overrides(self) -> bool:
-        return self.soak_for is not None or bool(self.overrides)
+        return self.soak_for is not None or self.tolerate_silence is not None or bool(self.overrides)
 
     def to_args(self) -> tuple[str, ...]:
         """Return the options that affect the plan as command-line arguments."""
@@ -329,6 +332,7 @@ class PlanOptions:
             "--phases": self.phases,
             "--max-duration": self.max_duration,
             "--for": self.soak_for,
+            "--tolerate-silence": self.tolerate_silence,
         }
         runs = (("--levels-from", run) for run in self.levels_from)
         overrides = (("--set", text) for text in self.overrides)
@@ -441,6 +445,7 @@ def _load_phase_file(path: Path, options: PlanOptions, config: Settings, invento
     phase_names = parse_phase_names(options.phases)
     overrides = parse_overrides(options.soak_for, options.overrides)
     suite = select_phases(load_suite(path, inventory=inventory, selected=phase_names, overrides=overrides), phase_names)
+    suite = replace(suite, tolerate_silence_s=parse_tolerated_silence(options.tolerate_silence))
     suite = apply_levels_from_runs(options.levels_from, suite, inventory.cluster)
     limit, timeout_s = parse_max_duration(options.max_duration), config.election_timeout_s
     try:
@@ -643,6 +648,7 @@ def _reject_fixed_options(path: Path, options: PlanOptions) -> None:
         "--phases": options.phases,
         "--levels-from": options.levels_from or None,
         "--for": options.soak_for,
+        "--tolerate-silence": options.tolerate_silence,
         "--set": options.overrides or None,
         "--exclude-node": options.exclude_nodes or None,
     }
@@ -676,6 +682,7 @@ def _describe_phase_file_changes(plan: PlanFile, inventory: Inventory) -> Iterab
         suite = replace(suite, has_probe_budget=False)
     saved = plan.written_suite or plan.inputs.suite
     # No phase file can set these limits.
+    saved = replace(saved, tolerate_silence_s=None)
     saved = replace(saved, phases=tuple(replace(phase, max_steps=None, max_warm_up_s=None) for phase in saved.phases))
     # Planning pins parameters too, and earlier releases pinned fewer. A changed value still shows.
     pinned = {phase.name: phase.pinned_params for phase in saved.phases}
@@ -717,5 +724,6 @@ def build_plan_args(source: PlanSource) -> tuple[str, ...]:
         soak_for=None if source.soak_for_s is None else format_duration_literal(source.soak_for_s),
         overrides=source.overrides,
         exclude_nodes=list_operator_exclusions(source.inventory.excluded_nodes),
+        tolerate_silence=format_tolerated_silence(source.suite.tolerate_silence_s),
     )
     return ("--inventory", source.inventory_path, *options.to_args())

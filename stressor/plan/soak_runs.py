@@ -14,6 +14,7 @@ from stressor.model import ExcludedNode, Phase
 from stressor.plan.excluded_nodes import list_operator_exclusions
 from stressor.plan.levels import resolve_levels
 from stressor.plan.service import PlanOptions, PlanSource
+from stressor.plan.silence import format_tolerated_silence
 from stressor.state.lifeline import get_runs_dir, get_state_dir
 from stressor.state.lookup import find_journal
 from stressor.workloads.base.analysis import decode_record
@@ -32,13 +33,13 @@ class SoakPhase:
     resolved: Phase
 
 
-@wire.names(optional=["excluded_nodes"])
+@wire.names(optional=["excluded_nodes", "tolerate_silence_s"])
 @dataclass(frozen=True, slots=True)
 class SoakInputs:
     """What all runs of a soak share. `first_run` identifies the soak, and `number` orders its runs without a clock.
 
     `overrides`, `levels_from` and `selected` are the values of --set, --levels-from and --phases. `excluded_nodes`
-    were passed over when the soak was placed.
+    were passed over when the soak was placed. A resumed run may change `tolerate_silence_s`, which is not load.
     """
 
     first_run: str
@@ -50,6 +51,7 @@ class SoakInputs:
     selected: str | None
     phases: dict[str, SoakPhase]
     excluded_nodes: tuple[ExcludedNode, ...] = ()
+    tolerate_silence_s: float | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +115,7 @@ def inherit_options(options: PlanOptions, inputs: SoakInputs) -> PlanOptions:
         levels_from=options.levels_from or inputs.levels_from,
         phases=options.phases or inputs.selected,
         unavailable_nodes=excluded,
+        tolerate_silence=options.tolerate_silence or format_tolerated_silence(inputs.tolerate_silence_s),
     )
 
 
@@ -124,4 +127,6 @@ def collect_soak_inputs(source: PlanSource, run: str, cluster_uid: str, selected
         if phase.kind in SOAK_KINDS:
             phases[phase.name] = SoakPhase(phase, resolve_levels(phase, source.inputs.usable))
     inputs = SoakInputs(run, 1, cluster_uid, source.soak_for_s, source.overrides, source.levels_from, selected, phases)
-    return replace(inputs, excluded_nodes=source.inventory.excluded_nodes)
+    return replace(
+        inputs, excluded_nodes=source.inventory.excluded_nodes, tolerate_silence_s=source.suite.tolerate_silence_s
+    )

@@ -19,6 +19,7 @@ from stressor.common.options import (
     overrides_option,
     pull_secret_option,
     soak_for_option,
+    tolerate_silence_option,
 )
 from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
@@ -59,6 +60,7 @@ _print_note = partial(click.echo, err=True)
 @click.option("--image", help="Load image. Default: stressor_load_image in the inventory.")
 @pull_secret_option
 @soak_for_option
+@tolerate_silence_option
 @overrides_option
 @exclude_node_option
 @click.option("--phases", metavar="NAME,NAME", help="Check only these phases of PHASEFILE.")
@@ -81,6 +83,7 @@ def preflight(
     image: str | None,
     pull_secret: str | None,
     soak_for: str | None,
+    tolerate_silence: str | None,
     overrides: tuple[str, ...],
     exclude_nodes: tuple[str, ...],
     phases: str | None,
@@ -130,7 +133,7 @@ def preflight(
     options = PlanOptions(
         inventory, image, election_timeout, phases, resolve=resolve, soak_for=soak_for, overrides=overrides
     )
-    options = replace(options, exclude_nodes=exclude_nodes)
+    options = replace(options, exclude_nodes=exclude_nodes, tolerate_silence=tolerate_silence)
     argument = None if phasefile is None else format_phase_file_argument(phasefile)
     secret_args = ("--pull-secret", pull_secret) if pull_secret else ()
     invocation = Invocation(

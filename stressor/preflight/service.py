@@ -221,7 +221,7 @@ def load_request(
     elif options.phases is not None:
         raise ConfigError(("--phases needs a phase file: add PHASEFILE to the command",))
     elif options.has_overrides:
-        raise ConfigError(("--for and --set need a phase file: add PHASEFILE, such as soak, to the command",))
+        raise ConfigError(("--for, --set and --tolerate-silence need a phase file: add PHASEFILE, such as soak",))
     else:
         flags = {"election_timeout": options.election_timeout_s, "image": options.image}
         source, settings = None, load_settings(os.environ, inventory_flag=options.inventory, flags=flags)

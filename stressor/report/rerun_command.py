@@ -32,10 +32,12 @@ def add_inherited_options(run_args: Sequence[str], soak: RecordData) -> tuple[st
     """Add the options of a `note.Soak` record, which a resumed soak uses even if its command line omits them."""
     args, operands = _split_operands(run_args)
     for_s = records.get_number(soak, "for_s")
+    silence_s = records.get_number(soak, "tolerate_silence_s")
     selected = records.get_text(soak, "selected")
     excluded = [node.name for node in records.parse_excluded_nodes(soak) if node.reason is ExclusionReason.OPERATOR]
     inherited = {
         "--for": (format_duration_literal(for_s),) if for_s else (),
+        "--tolerate-silence": (format_duration_literal(silence_s),) if silence_s else (),
         "--phases": (selected,) if selected else (),
         "--levels-from": records.get_texts(soak, "levels_from"),
         "--set": records.get_texts(soak, "overrides"),

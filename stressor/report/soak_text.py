@@ -17,6 +17,13 @@ def describe_soak_parts(summary: SoakSummary, limit: int) -> list[str]:
     return [_describe_totals(summary), *parts][:limit]
 
 
+def describe_tolerated_silence(tolerate_silence_s: float, beat_timeout_s: float) -> str:
+    return (
+        f"silence is tolerated for {tolerate_silence_s:g} s; "
+        f"load may outlive a lost connection by about {beat_timeout_s:g} s"
+    )
+
+
 def _describe_totals(summary: SoakSummary) -> str:
     text = f"loaded for {format_loaded_time(summary.loaded_s)} of {format_loaded_time(summary.required_s)}"
     gaps_s = summary.gaps_s

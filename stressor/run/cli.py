@@ -11,6 +11,7 @@ from stressor.common.options import (
     overrides_option,
     pull_secret_option,
     soak_for_option,
+    tolerate_silence_option,
 )
 from stressor.common.parameters import Duration
 from stressor.common.startup import announce_startup
@@ -41,6 +42,7 @@ from stressor.plan.suites import PHASE_FILE
     help=f"etcd election timeout, in seconds or like 500ms. Default: {ELECTION_TIMEOUT_S:g}s.",
 )
 @soak_for_option
+@tolerate_silence_option
 @overrides_option
 @exclude_node_option
 @click.option("--phases", metavar="NAME,NAME", help="Run only these phases, in file order.")

@@ -25,6 +25,7 @@ from stressor.journal.summarizing import SoakHold
 from stressor.kube.model import Kube
 from stressor.kube.pull_secret import PullSecret
 from stressor.model import Inventory, Plan, StopReason, Taint
+from stressor.plan.silence import compute_keepalive_count
 from stressor.plan.soak_runs import SoakInputs
 from stressor.report.request_lines import MISSES_TOPIC
 from stressor.run.cleanup_process import build_cleanup_command
@@ -185,7 +186,7 @@ def _build_guard_pool(request: RunRequest, clock: BootClock, killer: SshKiller) 
         request.plan.run,
         clock,
         request.events,
-        connect,
+        partial(connect, keepalive_count=compute_keepalive_count(request.plan)),
         killer.verify_abort_route,
         build_guard_command(),
         get_lock_holder_id(),

@@ -35,6 +35,7 @@ class RunOptions:
     debug_hang_after: float | None
     pull_secret: str | None = None
     soak_for: str | None = None
+    tolerate_silence: str | None = None
     overrides: tuple[str, ...] = ()
     exclude_nodes: tuple[str, ...] = ()
     notify: str | None = None
@@ -56,6 +57,7 @@ def build_plan_options(options: RunOptions, soak: StoppedSoak | None) -> PlanOpt
         soak_for=options.soak_for,
         overrides=options.overrides,
         exclude_nodes=options.exclude_nodes,
+        tolerate_silence=options.tolerate_silence,
     )
     if soak is not None and not is_plan_file(options.phasefile):
         plan_options = inherit_options(plan_options, soak.latest.inputs)
@@ -71,6 +73,7 @@ def build_invocation(options: RunOptions) -> Invocation:
         soak_for=options.soak_for,
         overrides=options.overrides,
         exclude_nodes=options.exclude_nodes,
+        tolerate_silence=options.tolerate_silence,
     )
     given = {
         "--reason": options.reason,

@@ -20,6 +20,7 @@ from stressor.plan.resume import build_resume_command
 from stressor.plan.service import (
     PlanSource,
 )
+from stressor.plan.silence import compute_keepalive_count
 from stressor.report.headline import build_headline
 from stressor.report.json import render_json_report
 from stressor.report.model import Headline, RecoveryFact, RunReport
@@ -123,7 +124,7 @@ def _execute_with_display(
         # Not earlier: if the log file is a named pipe, its reader exits when the last writer closes.
         preparation_log.close()
         guarded = (host for host in request.inventory.hosts if host.name in request.plan.guarded)
-        stack.enter_context(keep_standby_connections(guarded, log.warning))
+        stack.enter_context(keep_standby_connections(guarded, log.warning, compute_keepalive_count(request.plan)))
         return execute_run(replace(request, screen=screen, log=log.bind(run=request.plan.run)))
 
 

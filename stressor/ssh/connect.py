@@ -143,18 +143,19 @@ _ABORT_MODULES = (
 )
 
 
-def connect(host: Host, *, route: int = 0) -> Remote:
+def connect(host: Host, *, route: int = 0, keepalive_count: int | None = None) -> Remote:
     """Return the backend for the host's route with index `route`. It connects on first use. Raises IndexError.
 
-    A route that paramiko cannot serve gets the OpenSSH backend.
+    A route that paramiko cannot serve gets the OpenSSH backend. Only that sends keep-alives, and gives up after
+    `keepalive_count` of them. The count is not part of the host, because `abort` must keep the default.
     """
-    remote = _create_backend(host, route)
+    remote = _create_backend(host, route, keepalive_count)
     if isinstance(remote, HandshakeLimited) and (host.routes[route].jumps or host.routes[route].proxy_command):
         remote.handshake_slot = _JUMP_HANDSHAKES.hold_slot
     return remote
 
 
-def _create_backend(host: Host, route: int) -> Remote:
+def _create_backend(host: Host, route: int, keepalive_count: int | None) -> Remote:
     transport = _get_transport(host, route)
     match transport:
         case Transport.LOCAL:
@@ -164,7 +165,7 @@ def _create_backend(host: Host, route: int) -> Remote:
         case Transport.OPENSSH:
             from stressor.ssh.openssh import OpenSshRemote
 
-            return OpenSshRemote(host, host.routes[route])
+            return OpenSshRemote(host, host.routes[route], keepalive_count)
         case Transport.PARAMIKO:
             from stressor.ssh.paramiko_backend import ParamikoRemote
 

@@ -69,10 +69,11 @@ STANDBY_RESERVE_S = 3.0
 
 
 class OpenSshRemote(FileTransferMixin, HandshakeLimited):
-    """A Remote that runs `ssh`. Thread-safe."""
+    """A Remote that runs `ssh`. Thread-safe. `keepalive_count` replaces the default ServerAliveCountMax."""
 
-    def __init__(self, host: Host, route: Route) -> None:
+    def __init__(self, host: Host, route: Route, keepalive_count: int | None = None) -> None:
         self.host, self._route = host, route
+        self._keepalive_count = keepalive_count
         self.handshake_slot = grant_slot_immediately
         self._lock = threading.Lock()
         self._sessions = threading.BoundedSemaphore(MAX_SESSIONS)
@@ -265,7 +266,7 @@ class OpenSshRemote(FileTransferMixin, HandshakeLimited):
 
     def _ensure_work_dir(self) -> SshWorkDir:
         if self._work_dir is None:
-            self._work_dir = SshWorkDir(self._route)
+            self._work_dir = SshWorkDir(self._route, self._keepalive_count)
         return self._work_dir
 
 

@@ -56,10 +56,10 @@ def find_tmpfs_dir() -> str | None:
 class SshWorkDir:
     """The temporary directory of one route: config, known_hosts, control socket and logs."""
 
-    def __init__(self, route: Route) -> None:
+    def __init__(self, route: Route, keepalive_count: int | None = None) -> None:
         self.path = Path(tempfile.mkdtemp(prefix="stressor-ssh-", dir=find_tmpfs_dir()))
         try:
-            write_route_files(route, self.path)
+            write_route_files(route, self.path, keepalive_count)
         except SshError:
             self.remove()
             raise
@@ -74,12 +74,15 @@ class SshWorkDir:
         shutil.rmtree(self.path, ignore_errors=True)
 
 
-def write_route_files(route: Route, folder: Path) -> Path:
+def write_route_files(route: Route, folder: Path, keepalive_count: int | None = None) -> Path:
     """Write the route's ssh_config and host keys into an empty `folder`. Return the config's path. Raises SshError."""
     chain = list_hops(route)
     require_usable_addresses(chain)
     trusts = tuple(require_trusted_keys(hop) for hop in chain)
     overrides = format_authority_config(chain, trusts) + format_fingerprint_config(trusts, folder)
+    if keepalive_count is not None:
+        # ssh uses the first value that it reads. Unlike `-o`, the file also applies to jump hosts.
+        overrides += f"Host *\n  ServerAliveCountMax {keepalive_count}\n"
     texts = {
         "config": overrides + format_ssh_config(chain, folder),
         "known_hosts": format_known_hosts(chain, trusts),

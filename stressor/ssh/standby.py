@@ -22,10 +22,12 @@ LOGIN_DEADLINE_S = 8.0
 
 
 @contextlib.contextmanager
-def keep_standby_connections(hosts: Iterable[Host], warn: Callable[[str], object]) -> Iterator[None]:
+def keep_standby_connections(
+    hosts: Iterable[Host], warn: Callable[[str], object], keepalive_count: int | None = None
+) -> Iterator[None]:
     """Hold a standby connection to each host whose first route has expiring access. `warn` gets failed logins."""
     remotes = [
-        (host.routes[0], OpenSshRemote(host, host.routes[0]))
+        (host.routes[0], OpenSshRemote(host, host.routes[0], keepalive_count))
         for host in hosts
         if host.transport is not Transport.LOCAL and host.routes and has_expiring_access(host.routes[0])
     ]
