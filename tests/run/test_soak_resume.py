@@ -81,7 +81,7 @@ def test_i8_cut_and_resumed_soak_passes_from_the_last_journal_alone(soak):
         ({"end": CUT, "extra": build_trip("psi_memory_full:70", at_s=75)}, 7),
         ({"end": CUT, "failing": range(20, 23)}, 7),
         ({"end": KILLED, "failing": range(20, 23)}, 7),
-        ({"end": CUT, "latency_s": 0.005}, 7),
+        ({"end": CUT, "latency_s": 0.005}, 0),
         ({"end": CUT, "latency_s": 0.08}, 0),
     ],
 )
@@ -234,12 +234,12 @@ def test_run_command_plans_the_remainder_and_cleans_up_before_its_preflight(soak
         preparation.prepare_request(options, None, NullLogger())
 
 
-@pytest.mark.parametrize(("after_s", "latency_s", "exit_code"), [(1199, 0.02, 0), (1200, 0.005, 7)])
+@pytest.mark.parametrize(("after_s", "latency_s", "exit_code"), [(1199, 0.02, 0), (1200, 0.2, 7)])
 def test_forty_minutes_are_joined_from_window_summaries(soak, monkeypatch, after_s, latency_s, exit_code):
     # As for the large journal of a real cluster.
     monkeypatch.setattr("stressor.plan.resume.read_journal", lambda path: read_journal(path, 0))
-    soak.run(soak_for="40m", end=CUT, after_s=after_s, latency_s=latency_s)
-    soak.run("r1")
+    soak.run(soak_for="40m", end=CUT, after_s=after_s)
+    soak.run("r1", latency_s=latency_s)
     report = build_report(read_journal(find_journal("r2"), 0))
     (phase,) = report.phases
     assert (report.exit_code, phase.reasons, phase.soak.loaded_s, len(phase.soak.gaps_s)) == (exit_code, (), 2400, 1)
