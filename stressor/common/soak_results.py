@@ -17,6 +17,7 @@ class EventKind(StrEnum):
     LEADER_CHANGE = "leader_change"
     RESTART = "restart"
     API_UNREADY = "api_unready"
+    SILENCE = "silence"
 
 
 @wire.names()

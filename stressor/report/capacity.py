@@ -13,7 +13,7 @@ from stressor.report.model import CapacityLine, Fix
 from stressor.workloads.base.capacity import describe_latency_bounds
 from stressor.workloads.base.search_result import SLOW_LONE_POD
 from stressor.workloads.base.slowdown import SLOWDOWN_CODES, append_latency_change
-from stressor.workloads.registry import WORKLOADS_BY_KIND
+from stressor.workloads.registry import SOAK_KINDS, WORKLOADS_BY_KIND
 
 MAX_FIXES = 3
 STOP_FINDING = "load-stopped"
@@ -28,6 +28,9 @@ _CLUSTER_NOTES = frozenset(
     }
 )
 """The notes whose advice improves the cluster. The advice of other notes only improves the test."""
+_SOAK_CAVEATS = frozenset(
+    {"control-plane-not-watched", "latency-drift-undecided", "memory-growth-minor", "soak-light-load", "soak-too-short"}
+)
 
 
 def format_amount(value: float, unit: str) -> str:
@@ -155,14 +158,16 @@ def _rank_fix(phase: PhaseResult, finding: Finding) -> int | None:
         return None  # The resource's own line has this advice.
     if finding.severity is Verdict.FAIL:
         return None if finding.code == STOP_FINDING else 0
+    # With these notes a soak proves less by passing, which its reader must know (I12). A failed one needs no more load.
+    if finding.code in _SOAK_CAVEATS and phase.verdict is Verdict.PASS:
+        return 3
     if not finding.advice:
         return None
     if finding.code in _CLUSTER_NOTES:
         return 1
-    # A short or light soak proves less by passing, which its reader must know (I12). A failed one needs no more load.
-    if finding.code in ("soak-too-short", "soak-light-load") and phase.verdict is Verdict.PASS:
-        return 3
-    return 2 if finding.severity is phase.verdict is Verdict.UNKNOWN else None
+    # A soak can have a verdict although one of its checks could not be made.
+    shows_unknowns = phase.verdict is Verdict.UNKNOWN or phase.kind in SOAK_KINDS
+    return 2 if finding.severity is Verdict.UNKNOWN and shows_unknowns else None
 
 
 def _describe_bottleneck(phase: PhaseResult) -> str:

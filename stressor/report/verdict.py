@@ -17,12 +17,14 @@ from stressor.model import Verdict
 from stressor.report import records
 from stressor.report.phase_progress import is_phase_pending, list_inherited_phases
 
-RULES_VERSION = 3
+RULES_VERSION = 4
 """A journal is evaluated by the rules that it names. Without this record, it follows version 1."""
 PHASE_FAILURE_RULES = 2
 """From this version on, a failed phase raises the controller's exit code 6 to 7."""
 OBJECTIVE_RULES = 3
 """From this version on, failed and slow requests count against the objective."""
+UNATTENDED_RULES = 4
+"""From this version on, a leak may start late, a small drift is a note, and bystanders are context."""
 
 
 @wire.names()

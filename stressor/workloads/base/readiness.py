@@ -61,6 +61,15 @@ def find_flaps(ready: SignalSeries) -> tuple[ReadinessFlap, ...]:
     return tuple(flaps)
 
 
+def find_unexplained_flaps(phase: PhaseEvidence, ready: SignalSeries) -> Iterator[ReadinessFlap]:
+    """Leave out timeouts that lie within a tolerated gap. A server that answered "not ready" always counts."""
+    spans = phase.list_gap_spans(ready.source)
+    for flap in find_flaps(ready):
+        is_in_gap = any(from_s <= flap.from_s and (flap.until_s or math.inf) <= to_s for from_s, to_s in spans)
+        if flap.is_reported or not is_in_gap:
+            yield flap
+
+
 def select_flaps_started_in(
     candidates: Iterable[ReadinessFlap], windows: Iterable[TimeWindow]
 ) -> tuple[ReadinessFlap, ...]:
@@ -99,8 +108,9 @@ class ApiReadiness:
 def evaluate_readiness(phase: PhaseEvidence) -> ApiReadiness:
     """Evaluate the whole phase. Invalid steps are included, because an outage during one still counts."""
     loaded = tuple(TimeWindow(entry.ordered_s, entry.held.to_s) for entry in phase.steps if entry.held)
-    ready_series = phase.get_series("apiserver_ready")
-    load_flaps = select_flaps_started_in((flap for entry in ready_series for flap in find_flaps(entry)), loaded)
+    ready_series = phase.get_tested_series("apiserver_ready")
+    flaps = (flap for entry in ready_series for flap in find_unexplained_flaps(phase, entry))
+    load_flaps = select_flaps_started_in(flaps, loaded)
     reasons = tuple(
         reason for entry in ready_series for span in loaded if (reason := describe_missing_readings(entry, span))
     )
@@ -131,7 +141,7 @@ def find_restarted_servers(phase: PhaseEvidence) -> frozenset[str] | None:
         (host, process == after[host])
         for step in phase.steps
         for host, process in step.get_first_fact(STARTS_BEFORE_TOPIC).items()
-        if host in (after := step.get_first_fact(STARTS_AFTER_TOPIC))
+        if host in (after := step.get_first_fact(STARTS_AFTER_TOPIC)) and host not in phase.context_hosts
     ]
     return frozenset(host for host, same in comparisons if not same) if comparisons else None
 

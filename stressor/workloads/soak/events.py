@@ -1,6 +1,6 @@
 """Evaluate the events of a soak, and list them for its timeline.
 
-Events on loaded nodes and on control-plane and etcd hosts count. Those on other workers are context.
+Events on loaded nodes and on control-plane and etcd hosts count. Those on other workers and on bystanders are context.
 """
 
 from collections import defaultdict
@@ -50,7 +50,7 @@ _UNLOCATED = Finding(
     "find the node with kubectl get pods -A -o wide",
     code="soak-events-unknown",
 )
-_UNLOADED = Finding(Verdict.PASS, "events on unloaded workers do not count", code="soak-events-context")
+_UNLOADED = Finding(Verdict.PASS, "events on unloaded workers and bystanders do not count", code="soak-events-context")
 _UNRELATED = Finding(Verdict.PASS, "events that show no new fault of a node do not count", code="soak-events-context")
 _RULES = {
     Cause.MEMORY_EVICTION: (EventKind.EVICTION, _OUT_OF_MEMORY),
@@ -97,14 +97,22 @@ def is_unloaded_worker(phase: PhaseEvidence, step: StepEvidence, host: str) -> b
 def evaluate_events(phase: PhaseEvidence) -> SoakEvents:
     """Leader changes and readiness flaps are only listed here. Other checks report them."""
     timeline = list(list_readiness_flaps(phase))
+    for gap in phase.silences:
+        text = f"its guard was silent for {gap.length_s:.1f} s"
+        timeline.append(
+            TimelineEvent(phase.anchor_unix_s + gap.from_s, EventKind.SILENCE, gap.host, text, is_context=True)
+        )
     findings: list[Finding] = []
     polls: list[Poll] = []
     for step in phase.steps:
         timeline += list_leader_changes(phase, step)
+        timeline += list_leader_changes(phase, step, is_context=True)
         if has_polls(phase, step):
             gaps: list[tuple[CoverageGap, Verdict]] = []
             for topic, subject in _SUBJECTS.items():
                 topic_polls = list(_decode_polls(step, topic))
+                if topic == model.HOST_POLL_TOPIC:
+                    topic_polls = [_excuse_bystanders(poll, phase.context_hosts) for poll in topic_polls]
                 gaps += _find_gaps(step, topic_polls, subject)
                 polls += topic_polls
             findings += _report_gaps(gaps, phase.anchor_unix_s)
@@ -131,6 +139,14 @@ def _decode_polls(step: StepEvidence, topic: str) -> Iterator[Poll]:
             gap = CoverageGap(_SUBJECTS[topic], "", previous_s, fact.at_s, "a journal record is unreadable")
             yield Poll(fact.at_s, lost=(gap,))
         previous_s = fact.at_s
+
+
+def _excuse_bystanders(poll: Poll, hosts: frozenset[str]) -> Poll:
+    """Make the events of these hosts context. A gap in their polls then hides nothing that counts."""
+    events = [replace(event, scope=HostScope.UNLOADED) if event.host in hosts else event for event in poll.events]
+    lost = tuple(gap for gap in poll.lost if gap.host not in hosts)
+    pending = tuple(gap for gap in poll.pending if gap.host not in hosts)
+    return replace(poll, events=tuple(events), lost=lost, pending=pending)
 
 
 def _group_events(polls: Sequence[Poll], anchor_unix_s: float) -> dict[Finding, list[TimelineEvent]]:

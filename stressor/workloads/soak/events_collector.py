@@ -14,6 +14,7 @@ from stressor import wire
 from stressor.common.clock import Clock
 from stressor.controller import effects as fx
 from stressor.controller import events as ev
+from stressor.controller.silence import list_current_gaps
 from stressor.controller.state import LOAD_STAGES, RunState, Stage
 from stressor.kube.model import Kube, NodeFacts
 from stressor.model import Host, Step, StopReason
@@ -26,7 +27,7 @@ from stressor.workloads.soak.events_hosts import HostPoller, is_control_plane_or
 from stressor.workloads.soak.light_load import sum_node_sizes
 
 MAX_EVENTS_PER_CAUSE = 50
-"""Per step, cause and scope, so that a flood of harmless events never displaces one that counts."""
+"""Per step, cause, scope and tested host, so that a flood of harmless events never displaces one that counts."""
 FINAL_ATTEMPTS, RETRY_DELAY_S = 3, 2.0
 """No later poll covers the last one, so it is retried."""
 
@@ -38,7 +39,7 @@ class _PollRunner:
     poll: Callable[[Callable[[], bool]], model.Poll]
     record: Callable[[Mapping[str, object]], None]
     lock: threading.Lock = field(default_factory=threading.Lock, init=False)
-    _counts: Counter[tuple[model.Cause, model.HostScope]] = field(default_factory=Counter, init=False)
+    _counts: Counter[tuple[model.Cause, model.HostScope, str]] = field(default_factory=Counter, init=False)
 
     def start_poll(self, is_cancelled: Callable[[], bool], attempts: int = 1) -> None:
         start_collector(partial(self._run_poll, is_cancelled, attempts), "soak-events")
@@ -58,8 +59,10 @@ class _PollRunner:
     def _limit_events(self, poll: model.Poll) -> model.Poll:
         events = []
         for event in sorted(poll.events, key=lambda event: event.at_s):
-            self._counts[event.cause, event.scope] += 1
-            if self._counts[event.cause, event.scope] <= MAX_EVENTS_PER_CAUSE:
+            # Bystanders are polled as tested hosts, and must not use up the limit of the others.
+            host = event.host if event.scope is model.HostScope.TESTED else ""
+            self._counts[event.cause, event.scope, host] += 1
+            if self._counts[event.cause, event.scope, host] <= MAX_EVENTS_PER_CAUSE:
                 events.append(event)
         return replace(poll, events=tuple(events), omitted=len(poll.events) - len(events))
 
@@ -93,7 +96,7 @@ class SoakEventCollector:
         elif state.stage in LOAD_STAGES and state.step.kind in self.soak_kinds:
             self._polls = self._polls or self._prepare_polls(state.step, state.plan.guarded, event.at_s)
             self._poll_if_due(self._polls, event.at_s)
-        elif self._polls is not None:
+        elif self._polls is not None and not _is_waiting_for_host(state, event.at_s):
             for runner in (self._polls.api, self._polls.hosts):
                 runner.start_poll(self._stopped.is_set, FINAL_ATTEMPTS)
             self._polls = None
@@ -143,3 +146,10 @@ class SoakEventCollector:
             if is_control_plane_or_etcd(host):
                 names.add(host.name)
         return frozenset(names)
+
+
+def _is_waiting_for_host(state: RunState, at_s: float) -> bool:
+    """A tolerated gap can outlast all attempts of the last poll, so that poll waits, at most until the cleanup."""
+    if state.plan.tolerate_silence_s is None or state.stage is Stage.CLEANING:
+        return False
+    return bool(list_current_gaps(state, at_s))

@@ -1,7 +1,7 @@
 """Latency drift across the parts of a soak: the last third of the loaded time against the first."""
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from statistics import median
 
 from stressor.common.request_results import LatencyPoint, RequestSummary, RequestType
@@ -14,7 +14,13 @@ from stressor.stats.inference import compare_pairs, count_pairs_needed, split_in
 from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.base.analysis import FSYNC_MEAN_SIGNAL, PhaseEvidence, TimeWindow
 from stressor.workloads.soak.analysis import DRIFT_SIGNALS
-from stressor.workloads.soak.trends import DRIFT_ADVICE, MAX_PAIRS, LatencyDrift
+from stressor.workloads.soak.trends import (
+    DRIFT_ADVICE,
+    MAX_PAIRS,
+    LatencyDrift,
+    compute_harmless_latency_s,
+    describe_drift_limit,
+)
 
 POINTS_PER_SOAK = 72
 MIN_POINT_S = 3.0
@@ -37,7 +43,7 @@ def sample_latencies(
     latencies = {}
     for signal in (FSYNC_MEAN_SIGNAL,) if phase.probe else DRIFT_SIGNALS:
         points = []
-        for series in phase.get_series(signal):
+        for series in phase.get_tested_series(signal):
             for from_s in starts_s:
                 if values := series.get_values(TimeWindow(from_s, from_s + point_s)):
                     from_unix_s = phase.anchor_unix_s + from_s
@@ -46,6 +52,11 @@ def sample_latencies(
     if requests is not None:
         latencies[requests.judged.value] = tuple(_sample_probe(phase, requests, starts_s, point_s))
     return latencies
+
+
+def map_harmless_latencies_s(phase: PhaseEvidence) -> dict[str, float]:
+    """Return the median up to which a drift passes, by signal or request type."""
+    return {signal: compute_harmless_latency_s(phase, signal) for signal in _SUBJECTS}
 
 
 def _sample_probe(
@@ -62,7 +73,7 @@ def _sample_probe(
 
 
 def report_drift_across_parts(parts: Sequence[SoakPart]) -> Iterator[Finding]:
-    """Report a proven drift as a failure, and those that are undecided as one note."""
+    """Report a proven drift as a failure unless it is harmless, and those that are undecided as one note."""
     loaded = [part for part in parts if part.summary.loaded_s]
     if len(loaded) < 2:
         return
@@ -71,53 +82,57 @@ def report_drift_across_parts(parts: Sequence[SoakPart]) -> Iterator[Finding]:
         yield Finding(Verdict.PASS, text, code="latency-drift-undecided")
         return
     undecided = []
-    for drift in _measure_drifts(loaded):
+    for drift in _measure_drifts(loaded, parts[-1].harmless_latencies_s):
         if drift.verdict is Verdict.UNKNOWN:
             undecided.append(drift.source)
-        elif drift.verdict is Verdict.FAIL and drift.ratio and drift.first and drift.last:
+        elif drift.has_increased and drift.ratio and drift.ratio.ratio >= SLO_RATIO and drift.first and drift.last:
             text = (
                 f"across the parts, {drift.source} took {format_number(drift.ratio.ratio, 2)} times as long in the "
                 f"last third as in the first ({format_duration(drift.first)}, then {format_duration(drift.last)}; "
-                f"limit {SLO_RATIO:g} times)"
+                f"{describe_drift_limit(drift.harmless_s)})"
             )
-            yield Finding(Verdict.FAIL, text, DRIFT_ADVICE, code="latency-drift")
+            if drift.verdict is Verdict.FAIL:
+                yield Finding(Verdict.FAIL, text, DRIFT_ADVICE, code="latency-drift")
+            else:
+                yield Finding(Verdict.PASS, text, code="latency-drift-minor")
     if undecided:
         text = f"drift across the parts is undecided for {format_name_list(undecided)}"
         yield Finding(Verdict.PASS, text, code="latency-drift-undecided")
 
 
-def _measure_drifts(parts: Sequence[SoakPart]) -> Iterator[LatencyDrift]:
+def _measure_drifts(parts: Sequence[SoakPart], harmless_s: Mapping[str, float]) -> Iterator[LatencyDrift]:
     third_s = sum(part.summary.loaded_s for part in parts) / 3
-    first, last = defaultdict[str, list[float]](list), defaultdict[str, list[float]](list)
+    first, last = defaultdict[tuple[str, str], list[float]](list), defaultdict[tuple[str, str], list[float]](list)
     earlier_s = 0.0
     for part in parts:
         start_unix_s = part.summary.segments[0].from_unix_s
-        for subject, point in _iter_points(part):
+        for signal, point in _iter_points(part):
             if not point.p50_s:
                 continue  # The objective judges requests without an answer.
             loaded_s = earlier_s + (point.from_unix_s + point.to_unix_s) / 2 - start_unix_s
             if loaded_s < third_s:
-                first[subject].append(point.p50_s)
+                first[signal, point.server].append(point.p50_s)
             elif loaded_s > 2 * third_s:
-                last[subject].append(point.p50_s)
+                last[signal, point.server].append(point.p50_s)
         earlier_s += part.summary.loaded_s
-    for subject in sorted({*first, *last}):
-        yield _compare_thirds(subject, first[subject], last[subject])
+    for signal, server in sorted({*first, *last}):
+        subject = _SUBJECTS[signal].format(server)
+        yield _compare_thirds(subject, first[signal, server], last[signal, server], harmless_s.get(signal, 0.0))
 
 
 def _iter_points(part: SoakPart) -> Iterator[tuple[str, LatencyPoint]]:
-    for signal, subject in _SUBJECTS.items():
+    for signal in _SUBJECTS:
         for point in part.latencies.get(signal, ()):
-            yield subject.format(point.server), point
+            yield signal, point
 
 
-def _compare_thirds(subject: str, first: Sequence[float], last: Sequence[float]) -> LatencyDrift:
+def _compare_thirds(subject: str, first: Sequence[float], last: Sequence[float], harmless_s: float) -> LatencyDrift:
     count = min(len(first), len(last), MAX_PAIRS)
     if count < count_pairs_needed():
         return LatencyDrift(subject, reason="too few readings")
     batches = zip(split_into_batches(last, count), split_into_batches(first, count), strict=True)
     ratio = compare_pairs([(median(later), median(earlier)) for later, earlier in batches])
     # The parts ran at different times, so only an interval that lies wholly above the limit is proof.
-    if ratio is not None and ratio.low < SLO_RATIO <= ratio.high:
+    if ratio is not None and ratio.low < SLO_RATIO <= ratio.high and median(last) > harmless_s:
         return LatencyDrift(subject, reason="the interval contains the limit")
-    return LatencyDrift(subject, median(first), median(last), count, ratio)
+    return LatencyDrift(subject, median(first), median(last), count, ratio, harmless_s=harmless_s)

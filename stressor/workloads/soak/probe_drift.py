@@ -15,7 +15,7 @@ from stressor.stats.knee import SLO_RATIO
 from stressor.stats.sequential import LatencyComparison, LatencyDecision, MedianLatency, estimate_median
 from stressor.workloads.base.analysis import TimeWindow
 from stressor.workloads.base.probe_latency import PROBE_SOURCE, ProbedServer, drop_unbounded
-from stressor.workloads.soak.trends import DRIFT_ADVICE, LONGER_HOLD_ADVICE, get_outer_thirds
+from stressor.workloads.soak.trends import DRIFT_ADVICE, LONGER_HOLD_ADVICE, describe_drift_limit, get_outer_thirds
 
 CURVE_POINTS = 12
 MIN_CURVE_SPAN_S = 10.0
@@ -31,34 +31,41 @@ class ProbeDrift:
     comparison: LatencyComparison
     first: MedianLatency | None
     last: MedianLatency | None
+    harmless_s: float
 
     @property
     def subject(self) -> str:
         return f"{self.server.requests} through {self.server.name}"
 
     @property
+    def is_harmless(self) -> bool:
+        return self.comparison.ratio is not None and self.last is not None and self.last.value_s <= self.harmless_s
+
+    @property
     def is_decided(self) -> bool:
-        return self.comparison.decision is not LatencyDecision.UNDECIDED
+        return self.is_harmless or self.comparison.decision is not LatencyDecision.UNDECIDED
 
     @property
     def is_above_limit(self) -> bool:
-        return self.comparison.decision is LatencyDecision.ABOVE
+        return self.comparison.decision is LatencyDecision.ABOVE and not self.is_harmless
 
 
-def measure_probe_drifts(servers: Sequence[ProbedServer], holds: Sequence[TimeWindow]) -> Iterator[ProbeDrift]:
+def measure_probe_drifts(
+    servers: Sequence[ProbedServer], holds: Sequence[TimeWindow], harmless_s: float
+) -> Iterator[ProbeDrift]:
     """Yield the drift of each server in each hold."""
     for held in holds:
         for server in servers:
             first, last = (server.get_covering_windows(third) for third in get_outer_thirds(held))
             comparison = compare_fixed_periods(first, last)
-            yield ProbeDrift(server, held, comparison, estimate_median(first), estimate_median(last))
+            yield ProbeDrift(server, held, comparison, estimate_median(first), estimate_median(last), harmless_s)
 
 
 def report_probe_drifts(drifts: Sequence[ProbeDrift]) -> Iterator[Finding]:
     """Report a drift above the limit as a failure, and a smaller one that is significant as a note."""
     for drift in drifts:
         if drift.is_above_limit:
-            text = f"{_describe_drift(drift)}, under the same load (limit {SLO_RATIO:g} times)"
+            text = f"{_describe_drift(drift)}, under the same load ({describe_drift_limit(drift.harmless_s)})"
             yield Finding(Verdict.FAIL, text, DRIFT_ADVICE, code="latency-drift")
         elif drift.is_decided and drift.comparison.low > 1:
             yield Finding(Verdict.PASS, _describe_drift(drift), LONGER_HOLD_ADVICE, code="latency-drift-minor")

@@ -12,7 +12,7 @@ from itertools import pairwise
 from statistics import median
 
 from stressor.common.results import Finding, Measurement
-from stressor.common.units import format_number
+from stressor.common.units import format_duration, format_number
 from stressor.model import API_ENDPOINT_SOURCE, Verdict
 from stressor.stats.inference import (
     ALPHA,
@@ -24,6 +24,7 @@ from stressor.stats.inference import (
 )
 from stressor.stats.knee import SLO_RATIO
 from stressor.workloads.base.analysis import (
+    FSYNC_MEAN_SIGNAL,
     PhaseEvidence,
     SignalSeries,
     StepEvidence,
@@ -31,6 +32,7 @@ from stressor.workloads.base.analysis import (
     describe_missing_readings,
     get_number,
 )
+from stressor.workloads.base.spec import FSYNC_P99_LIMIT_S
 
 LONGER_HOLD_ADVICE = "soak for longer to see if it continues"
 DRIFT_ADVICE = "reduce the load, or find what is being exhausted: disk burst credit, a cache, a database"
@@ -38,12 +40,14 @@ MAX_PAIRS = 12
 """The most that the sign-flip test handles."""
 MIN_GROUP_SIZE = 3
 """A median of three tolerates one outlier."""
+HARMLESS_LATENCY_SHARE = 0.1
+"""Our own choice, of the objective or the fsync gate. A night has enough samples to prove a harmless drift."""
 
 
 @dataclass(frozen=True, slots=True)
 class LatencyDrift:
     """The medians of one signal in the first and last third, of at least `n` readings each. If `ratio` is None,
-    `reason` says why."""
+    `reason` says why. A drift that ends at or below `harmless_s` passes."""
 
     source: str
     first: float | None = None
@@ -51,6 +55,7 @@ class LatencyDrift:
     n: int = 0
     ratio: PairedRatio | None = None
     reason: str = ""
+    harmless_s: float = 0.0
 
     @property
     def verdict(self) -> Verdict:
@@ -58,6 +63,8 @@ class LatencyDrift:
         UNKNOWN."""
         if self.ratio is None:
             return Verdict.UNKNOWN
+        if self.last is not None and self.last <= self.harmless_s:
+            return Verdict.PASS
         if self.ratio.ratio >= SLO_RATIO and self.has_increased:
             return Verdict.FAIL
         return Verdict.PASS if self.ratio.high < SLO_RATIO else Verdict.UNKNOWN
@@ -66,6 +73,19 @@ class LatencyDrift:
     def has_increased(self) -> bool:
         """Whether it is significantly higher at the end, by any amount."""
         return self.ratio is not None and self.ratio.ratio > 1 and self.ratio.p <= ALPHA
+
+
+def compute_harmless_latency_s(phase: PhaseEvidence, signal: str = "") -> float:
+    """Return the median up to which a drift is only a note: that of a signal, or else of the probe's requests."""
+    if not phase.has_unattended_rules:
+        return 0.0
+    limit_s = FSYNC_P99_LIMIT_S if signal == FSYNC_MEAN_SIGNAL else phase.objective.within_s
+    return HARMLESS_LATENCY_SHARE * limit_s
+
+
+def describe_drift_limit(harmless_s: float) -> str:
+    limit = f"limit {SLO_RATIO:g} times"
+    return f"{limit}, once above {format_duration(harmless_s)}" if harmless_s else limit
 
 
 def get_outer_thirds(held: TimeWindow) -> tuple[TimeWindow, TimeWindow]:
@@ -187,16 +207,19 @@ def _detect_rise(series: SignalSeries, held: TimeWindow) -> PressureRise | None:
 
 
 # Leaks in etcd and the API servers. Go's memory use rises and falls with garbage collection, so the floor is
-# evaluated: the minimum in each sixth of the time.
+# evaluated: the minimum in each interval of the time.
 
 RESIDENT_BYTES_TOPIC = "resident_bytes"
 ETCD_PROGRAM, APISERVER_PROGRAM = "etcd", "apiserver"
 _PROGRAM_SOURCES = {ETCD_PROGRAM: "the etcd on {}", APISERVER_PROGRAM: "the API server on {}"}
-LEAK_INTERVALS = 6
-"""Six floors are in rising order by chance once in 720."""
-MIN_LEAK_HOLD_S = LEAK_INTERVALS * 300.0
+LEAK_INTERVALS, MAX_LEAK_INTERVALS = 6, 24
+"""A long soak has more intervals, because a leak that starts late raises only the last of six floors."""
+MIN_LEAK_INTERVAL_S = 300.0
 """Memory grows until the API server compacts etcd, every five minutes (--etcd-compaction-interval). Each interval needs
 one compaction."""
+MIN_LEAK_HOLD_S = LEAK_INTERVALS * MIN_LEAK_INTERVAL_S
+MAX_SPAN_SHARE, MIN_RISE_SHARE = 0.2, 0.1
+"""A tenth of the growth in a fifth of the time is half the mean rate. A warming cache ends far below that."""
 MIN_LEAK_BYTES = 128 * 2**20
 """Our own choice: warming caches take tens of MiB, and less endangers no node."""
 FAST_LEAK_RATIO, FAST_LEAK_BYTES = 2.0, 2 * MIN_LEAK_BYTES
@@ -205,17 +228,22 @@ collects (GOGC=100), so new load explains less. etcd has no such bound: it keeps
 MIN_FAST_LEAK_HOLD_S = LEAK_INTERVALS * 15.0
 """An API server's memory is read about every 10 s, and each interval needs a reading."""
 REPORTED_GROWTH_RATIO = 1.1
-"""Our own choice: steady growth by this factor is reported, although it passes."""
+"""Our own choice: growth by this factor is reported, although it passes."""
 
 
 @dataclass(frozen=True, slots=True)
 class MemoryTrend:
-    """One program's memory on one host: the floors in bytes, from `n` records. Empty if an interval has no record."""
+    """One program's memory on one host: the floors in bytes, from `n` records. Empty if an interval has no record.
+
+    Measurements use the floors of the `sixths`, so that they compare with those of earlier runs.
+    """
 
     program: str
     host: str
     floors: tuple[float, ...]
+    sixths: tuple[float, ...]
     n: int
+    has_unattended_rules: bool
 
     @property
     def subject(self) -> str:
@@ -223,28 +251,51 @@ class MemoryTrend:
 
     @property
     def ratio(self) -> float | None:
-        """The last floor divided by the first."""
-        return self.floors[-1] / self.floors[0] if self.floors else None
+        """The last sixth's floor divided by the first's."""
+        return self.sixths[-1] / self.sixths[0] if self.sixths else None
 
     @property
-    def is_steady(self) -> bool:
-        """Whether every floor rose, the last by at least half the mean rise. A warming cache levels off."""
-        rises = [later - earlier for earlier, later in pairwise(self.floors)]
-        return bool(rises) and min(rises) > 0 and rises[-1] >= sum(rises) / len(rises) / 2
+    def growth_bytes(self) -> float:
+        """The last floor minus the lowest."""
+        return self.floors[-1] - min(self.floors)
+
+    @property
+    def is_rising(self) -> bool:
+        """Whether it rose in each of the last two spans of some length. A cache levels off, and a jump rises once."""
+        if not self.floors or not self.growth_bytes:
+            return False
+        if not self.has_unattended_rules:
+            rises = [later - earlier for earlier, later in pairwise(self.floors)]
+            return min(rises) > 0 and rises[-1] >= sum(rises) / len(rises) / 2
+        for span in range(1, round(MAX_SPAN_SHARE * len(self.floors)) + 1):
+            first, middle, last = self.floors[-1 - 2 * span :: span]
+            # Memory that only returns to an earlier level is in a cycle.
+            earlier_peak = max(self.floors[: -2 * span])
+            if min(middle - first, last - middle, last - earlier_peak) >= MIN_RISE_SHARE * self.growth_bytes:
+                return True
+        return False
 
     @property
     def is_leak(self) -> bool:
-        """Whether it grew steadily, by the knee's factor and by MIN_LEAK_BYTES."""
-        if not self.is_steady:
+        """Whether it is still rising, and grew by the knee's factor and by MIN_LEAK_BYTES."""
+        return self.is_rising and self.growth_bytes >= _compute_leak_bytes(min(self.floors))
+
+    @property
+    def has_grown(self) -> bool:
+        """Whether the growth is worth a note."""
+        if not self.floors or self.floors[-1] < REPORTED_GROWTH_RATIO * min(self.floors):
             return False
-        first, last = self.floors[0], self.floors[-1]
-        return last >= SLO_RATIO * first and last - first >= MIN_LEAK_BYTES
+        return self.is_rising or (self.has_unattended_rules and self.growth_bytes >= MIN_LEAK_BYTES)
 
     @property
     def is_fast_leak(self) -> bool:
-        """Whether an API server grew steadily, by more than a short soak can cause."""
-        is_eligible = self.program == APISERVER_PROGRAM and self.is_steady
-        return is_eligible and self.floors[-1] - self.floors[0] >= _compute_fast_leak_bytes(self.floors[0])
+        """Whether an API server is still rising, and grew by more than a short soak can cause."""
+        is_eligible = self.program == APISERVER_PROGRAM and self.is_rising
+        return is_eligible and self.growth_bytes >= _compute_fast_leak_bytes(min(self.floors))
+
+
+def _compute_leak_bytes(first_floor: float) -> float:
+    return max(MIN_LEAK_BYTES, (SLO_RATIO - 1) * first_floor)
 
 
 def _compute_fast_leak_bytes(first_floor: float) -> float:
@@ -259,26 +310,34 @@ def build_resident_bytes_fact(minimums: Mapping[tuple[str, str], float]) -> Mapp
     }
 
 
-def measure_memory_trends(step: StepEvidence, held: TimeWindow) -> tuple[MemoryTrend, ...]:
+def measure_memory_trends(phase: PhaseEvidence, step: StepEvidence, held: TimeWindow) -> tuple[MemoryTrend, ...]:
     """Return the trend of each program that has records in the window."""
-    by_process = defaultdict[tuple[str, str], list[tuple[int, float]]](list)
+    by_process = defaultdict[tuple[str, str], list[tuple[float, float]]](list)
     for fact in step.facts:
         if fact.topic == RESIDENT_BYTES_TOPIC and held.from_s <= fact.at_s < held.to_s:
-            part = int((fact.at_s - held.from_s) / held.length_s * LEAK_INTERVALS)
+            elapsed_share = (fact.at_s - held.from_s) / held.length_s
             for key, size in _parse_resident_sizes(fact.data):
-                by_process[key].append((part, size))
-    return tuple(
-        MemoryTrend(*key, _compute_floors(records), len(records)) for key, records in sorted(by_process.items())
-    )
+                by_process[key].append((elapsed_share, size))
+    count = LEAK_INTERVALS
+    if phase.has_unattended_rules and held.length_s > MIN_LEAK_HOLD_S:
+        count = min(MAX_LEAK_INTERVALS, int(held.length_s / MIN_LEAK_INTERVAL_S))
+    trends = []
+    for key, records in sorted(by_process.items()):
+        sixths = _compute_floors(records, LEAK_INTERVALS)
+        floors = _compute_floors(records, count) or sixths
+        trends.append(MemoryTrend(*key, floors, sixths, len(records), phase.has_unattended_rules))
+    return tuple(trends)
 
 
 def report_memory_trends(trends: Sequence[MemoryTrend], *, needs_all_programs: bool = True) -> Iterator[Finding]:
     """Report leaks in a step that lasted at least MIN_LEAK_HOLD_S, and the programs that could not be checked."""
-    for trend in trends:
+    grown = [trend for trend in trends if trend.has_grown]
+    # The short report shows only the first of the findings that share their advice.
+    for trend in sorted(grown, key=lambda trend: -trend.growth_bytes):
         if trend.is_leak:
             yield report_leak(trend)
-        elif trend.is_steady and (trend.ratio or 0.0) >= REPORTED_GROWTH_RATIO:
-            yield Finding(Verdict.PASS, _describe_growth(trend), LONGER_HOLD_ADVICE, code="memory-growth-minor")
+        else:
+            yield Finding(Verdict.PASS, describe_growth(trend), LONGER_HOLD_ADVICE, code="memory-growth-minor")
     unknown = [trend.subject for trend in trends if not trend.floors]
     unread = {trend.program for trend in trends}.symmetric_difference(_PROGRAM_SOURCES)
     if needs_all_programs:
@@ -292,7 +351,7 @@ def report_memory_trends(trends: Sequence[MemoryTrend], *, needs_all_programs: b
 
 def report_leak(trend: MemoryTrend) -> Finding:
     advice = "find what accumulates (objects, watches, etcd's database), or take a heap profile"
-    return Finding(Verdict.FAIL, _describe_growth(trend), advice, code="memory-leak")
+    return Finding(Verdict.FAIL, describe_growth(trend), advice, code="memory-leak")
 
 
 def describe_invisible_leaks(trends: Sequence[MemoryTrend], held: TimeWindow, *, is_long: bool) -> str:
@@ -301,9 +360,10 @@ def describe_invisible_leaks(trends: Sequence[MemoryTrend], held: TimeWindow, *,
     if not eligible or not all(trend.floors for trend in eligible) or held.length_s < MIN_FAST_LEAK_HOLD_S:
         return "a leak"
     floor = max(trend.floors[0] for trend in eligible)
-    growth = max(MIN_LEAK_BYTES, (SLO_RATIO - 1) * floor) if is_long else _compute_fast_leak_bytes(floor)
+    growth = _compute_leak_bytes(floor) if is_long else _compute_fast_leak_bytes(floor)
     # The first and the last floor are one interval less than the hold apart.
-    minutes = held.length_s / 60 * (LEAK_INTERVALS - 1) / LEAK_INTERVALS
+    count = min(len(trend.floors) for trend in eligible)
+    minutes = held.length_s / 60 * (count - 1) / count
     rate = f"less than {format_number(growth / 2**20 / minutes, 3)} MiB a minute"
     return f"a leak of {rate}" if is_long else f"an API server leak of {rate}, any leak in etcd,"
 
@@ -311,7 +371,7 @@ def describe_invisible_leaks(trends: Sequence[MemoryTrend], held: TimeWindow, *,
 def measure_memory_growth(trends: Sequence[MemoryTrend]) -> Iterator[Measurement]:
     """Yield each program's last floor and its ratio to the first."""
     for trend in trends:
-        last = trend.floors[-1] if trend.floors else None
+        last = trend.sixths[-1] if trend.sixths else None
         yield Measurement(f"{trend.program}_resident_bytes", last, trend.subject, trend.n)
         yield Measurement(f"{trend.program}_resident_growth_ratio", trend.ratio, trend.subject, trend.n)
 
@@ -325,11 +385,12 @@ def _parse_resident_sizes(data: Mapping[str, object]) -> Iterator[tuple[tuple[st
             yield from (((program, host), size) for host, size in sizes if size > 0)
 
 
-def _compute_floors(records: Sequence[tuple[int, float]]) -> tuple[float, ...]:
-    parts = [[size for index, size in records if index == part] for part in range(LEAK_INTERVALS)]
+def _compute_floors(records: Sequence[tuple[float, float]], count: int) -> tuple[float, ...]:
+    parts = [[size for share, size in records if int(share * count) == part] for part in range(count)]
     return tuple(min(sizes) for sizes in parts) if all(parts) else ()
 
 
-def _describe_growth(trend: MemoryTrend) -> str:
-    first, last = (f"{size / 2**20:.0f} MiB" for size in (trend.floors[0], trend.floors[-1]))
-    return f"the memory of {trend.subject} grew steadily from {first} to {last} under the same load"
+def describe_growth(trend: MemoryTrend) -> str:
+    first, last = (f"{size / 2**20:.0f} MiB" for size in (min(trend.floors), trend.floors[-1]))
+    verb = "grew steadily" if trend.is_rising else "grew"
+    return f"the memory of {trend.subject} {verb} from {first} to {last} under the same load"

@@ -102,7 +102,7 @@ def build_workers_only_soak(*changed: SignalSeries) -> PhaseEvidence:
 def test_workers_only_soak_passes_without_etcd_and_claims_nothing_about_it() -> None:
     evidence = build_workers_only_soak(build_ready_series(ENDPOINT, 100.0, value=None))
     result = evaluate_phase(evidence)
-    assert (result.verdict, result.limit) == (Verdict.PASS, "no latency up by 1.5x, no flap")
+    assert (result.verdict, result.limit) == (Verdict.PASS, "no large latency drift, no flap")
     assert "control-plane-not-watched" in [finding.code for finding in result.findings]
     assert "no readings for fsyncs of the etcd" in evaluate_phase(replace(evidence, workers_only=False)).reasons
 
@@ -110,9 +110,9 @@ def test_workers_only_soak_passes_without_etcd_and_claims_nothing_about_it() -> 
 @pytest.mark.parametrize(
     "series",
     [
-        build_noisy_series("apiserver_readyz_s", ENDPOINT, build_drift(4.0)),
+        build_noisy_series("apiserver_readyz_s", ENDPOINT, build_drift(4.0, 0.05)),
         build_ready_series(ENDPOINT, 100.0, 101.0, 102.0),
-        build_noisy_series("etcd_wal_fsync_mean_s", "bystander", build_drift(4.0, 0.002)),
+        build_noisy_series("etcd_wal_fsync_mean_s", "bystander", build_drift(4.0, 0.005)),
     ],
     ids=["endpoint-drift", "endpoint-outage", "bystander-drift"],
 )
@@ -136,8 +136,8 @@ def test_unchanged_cluster_is_stable() -> None:
 @pytest.mark.parametrize(
     ("signal", "base_s", "subject"),
     [
-        ("apiserver_readyz_s", 0.02, "answers of the API on n2"),
-        ("etcd_wal_fsync_mean_s", 0.002, "fsyncs of the etcd on n2"),
+        ("apiserver_readyz_s", 0.05, "answers of the API on n2"),
+        ("etcd_wal_fsync_mean_s", 0.005, "fsyncs of the etcd on n2"),
     ],
 )
 def test_latency_that_quadruples_fails(signal: str, base_s: float, subject: str) -> None:
@@ -217,7 +217,7 @@ def test_stopped_soak_is_unknown_unless_it_drifted() -> None:
     assert result.verdict is Verdict.UNKNOWN
     assert result.reasons[0] == "step 0: the run was stopped during this step"
     assert result.confidence == "4 of 4 latencies compared"
-    drifted = build_soak(build_noisy_series("etcd_wal_fsync_mean_s", "n1", build_drift(4.0, 0.002)))
+    drifted = build_soak(build_noisy_series("etcd_wal_fsync_mean_s", "n1", build_drift(4.0, 0.005)))
     result = evaluate_phase(replace_step(drifted, stopped=True, results=(), facts=()))
     assert result.verdict is Verdict.FAIL
 

@@ -11,6 +11,7 @@ import pytest
 
 from stressor.common.soak_results import EventKind
 from stressor.controller import events as ev
+from stressor.controller.state import Stage
 from stressor.journal.writer import encode_value
 from stressor.lab.simulation.scenarios import ControllerScenario, make_plan, make_step
 from stressor.model import Host, Role, StepPart, StopReason, Verdict
@@ -144,6 +145,32 @@ def test_i10_a_day_costs_one_login_and_two_records_every_five_minutes(soak):
     assert (soak.logins.count("cp"), soak.logins.count("idle"), len(soak.facts)) == (289, 0, 2 * 289 + 2)
 
 
+@pytest.mark.parametrize(("last_host", "verdict"), [("etcd", Verdict.PASS), ("n1", Verdict.FAIL)])
+def test_flood_of_kills_on_a_bystander_hides_none_that_counts(soak, last_host, verdict):
+    soak.run_until(100)
+    soak.kill("etcd", ALL_PODS_LIMIT, *["java"] * events_collector.MAX_EVENTS_PER_CAUSE)
+    soak.run_until(110)
+    soak.kill(last_host, ALL_PODS_LIMIT, "java")
+    assert evaluate_phase(replace(soak.finish(), context_hosts=frozenset({"etcd"}))).verdict is verdict
+
+
+@pytest.mark.parametrize("has_answered", [True, False])
+def test_last_poll_waits_until_a_tolerated_gap_ends_or_cleanup_starts(soak, has_answered):
+    soak.run_until(210)
+    state = soak.story.report_finished("n1").report_finished("n2").state
+    state = state.with_changes(plan=replace(state.plan, tolerate_silence_s=15.0))
+    soak.logins.clear()
+    soak.observe(state)
+    assert soak.logins == []
+    if has_answered:
+        for host in state.plan.guarded:
+            state = state.with_changes(last_ack_s=state.last_ack_s.with_value(host, soak.at_s))
+    else:
+        state = state.with_changes(stage=Stage.CLEANING)
+    soak.observe(state)
+    assert "cp" in soak.logins
+
+
 def test_eviction_fails_the_soak_after_its_event_expired(soak):
     soak.run_until(100)
     soak.add_event("node-n1")
@@ -216,7 +243,8 @@ def test_not_ready_node_is_reported_once_and_not_as_memory_exhaustion(soak, node
         ("n1", ALL_PODS_LIMIT, ["java"], Verdict.FAIL),
         ("n1", POD_LIMIT, ["java", "sh", "tini"], Verdict.PASS),
         ("etcd", "/system.slice/etcd.service", ["etcd"], Verdict.FAIL),
-        ("cp", POD_LIMIT, ["kube-controller"], Verdict.FAIL),
+        ("cp", POD_LIMIT, ["kube-scheduler"], Verdict.FAIL),
+        pytest.param("cp", POD_LIMIT, ["kube-controller"], Verdict.PASS, id="Calico on the control plane"),
         pytest.param("n1", POD_LIMIT, ["etcd", "kube-controller"], Verdict.PASS, id="applications on a worker"),
     ],
 )

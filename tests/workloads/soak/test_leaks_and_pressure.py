@@ -55,9 +55,9 @@ def test_rising_memory_floor_is_a_leak() -> None:
 @pytest.mark.parametrize(
     ("mib", "notes"),
     [
-        pytest.param(lambda part: 1500 - 1000 * 0.01**part, 0, id="a cache fills up"),
-        pytest.param(lambda part: 500 if part < 0.8 else 1500, 0, id="one jump"),
-        pytest.param(lambda part: 500 + 2000 * (part % 0.5), 0, id="released in between"),
+        pytest.param(lambda part: 1500 - 1000 * 0.01**part, 1, id="a cache fills up"),
+        pytest.param(lambda part: 500 if part < 0.8 else 1500, 1, id="one jump"),
+        pytest.param(lambda part: 500 + 2000 * (part % 0.5), 1, id="released in between"),
         pytest.param(lambda part: 1000 + 400 * part, 1, id="a small share"),
         pytest.param(lambda part: 30 + 60 * part, 1, id="few bytes"),
     ],

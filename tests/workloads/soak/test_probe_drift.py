@@ -5,14 +5,14 @@ from random import Random
 
 import pytest
 
-from stressor.model import ProbeVerb, Verdict
+from stressor.model import Objective, ProbeVerb, Verdict
 from stressor.workloads.registry import evaluate_phase
 from tests.support.probe_windows import IDLE_S, draw_windows
 from tests.workloads.soak.test_analysis import END_S, HELD, NODES, build_drift, build_noisy_series, build_soak
 
 
 def build_probed_soak(growth, verb=ProbeVerb.WRITE, *changed):
-    """The latency through n2 grows by this factor during the hold."""
+    """The latency through n2 grows by this factor during the hold. The objective is tight, so that this matters."""
     rng, ratios = Random(1), {"n1": build_drift(1.0, 1.0), "n2": build_drift(growth, 1.0)}
     windows = [
         window
@@ -20,7 +20,7 @@ def build_probed_soak(growth, verb=ProbeVerb.WRITE, *changed):
         for node in NODES
         for window in draw_windows(rng, 1, ratios[node](at_s), from_s=at_s, server=node, verb=verb)
     ]
-    return replace(build_soak(*changed), probe=windows)
+    return replace(build_soak(*changed), probe=windows, objective=Objective(within_s=0.15, share=0.9))
 
 
 @pytest.mark.parametrize(
@@ -49,7 +49,7 @@ def test_reads_are_used_where_the_probe_does_not_write():
 
 
 def test_probe_replaces_readyz_and_notes_what_it_could_not_see():
-    noisy = build_noisy_series("apiserver_readyz_s", "n1", build_drift(4.0))
+    noisy = build_noisy_series("apiserver_readyz_s", "n1", build_drift(4.0, 0.05))
     result = evaluate_phase(build_probed_soak(1.0, ProbeVerb.WRITE, noisy))
     assert result.verdict is Verdict.PASS
     assert "soak-drift-resolution" in [finding.code for finding in result.findings]

@@ -1,0 +1,138 @@
+"""Seeded, invented journals of eight-hour soaks: three control-plane hosts, a loaded worker and a busy bystander.
+
+To be quick, a journal has one reading a minute, as in a long soak's summaries.
+"""
+
+import math
+from dataclasses import replace
+from pathlib import Path
+from random import Random
+from tempfile import TemporaryDirectory
+
+from stressor.controller import effects as fx
+from stressor.controller import events as ev
+from stressor.journal.reader import PACKED_SCHEMA, read_journal
+from stressor.journal.records import RecordKind
+from stressor.model import ProbeVerb, ProbeWindow, Sample
+from stressor.report.phases import evaluate_phases
+from stressor.report.verdict import RULES_VERSION
+from stressor.run.monitors import MAX_MEMORY_RECORDS
+from stressor.stats.latency import count_by_bucket
+from stressor.workloads.soak import events_model as polls
+from stressor.workloads.soak import trends
+from tests.support.journals import HEADER, build_effect_item, build_event_item
+from tests.support.soak_parts import ImitatedSoak, _end_run, _write_journal
+
+# Each process or host draws its values from these ranges. "Recorded" is from the lab's three-minute soak in
+# tests/compat/633d3315 (r6aba5d), which shows nothing of what happens over hours.
+HEALTHY = {
+    "apiserver_mib": (289, 360),  # recorded
+    "etcd_mib": (68, 85),  # recorded
+    "write_s": (0.026, 0.030),  # recorded
+    "fsync_s": (0.0033, 0.0040),  # recorded
+    "gc_swing": (0.02, 0.5),  # recorded: 0.02 to 0.16; the rest is invented
+    "gc_period_s": (120, 1200),  # invented
+    "memory_scale": (1, 8),  # invented: larger clusters
+    "memory_noise": (0.0, 0.03),  # invented: a standard deviation that lasts about 20 minutes
+    "cache_growth": (0.0, 1.0),  # invented
+    "cache_full_after_h": (0.25, 5),  # invented: 95% full
+    "latency_scale": (0.15, 1),  # invented: faster machines
+    "morning_write_rise_s": (0.0, 0.008),  # invented
+    "morning_fsync_rise_s": (0.0, 0.003),  # invented
+}
+MEMBERS, WORKER, BYSTANDER = ("cp1", "cp2", "cp3"), "n1", "other"
+START_S, PERIOD_S, NIGHT_S, LATEST_LEAK_S = 60, 60, 8 * 3600, 6 * 3600
+END_S = START_S + NIGHT_S
+
+
+def plan_night(folder):
+    plan = ImitatedSoak(folder).plan(soak_for="8h")[0].plan
+    sources = {signal: (*MEMBERS, BYSTANDER) if signal.startswith("etcd") else MEMBERS for signal in plan.sources}
+    sources["etcd_db_size_bytes"] = MEMBERS
+    periods_s = dict.fromkeys(plan.periods_s, PERIOD_S)
+    return replace(plan, sources=sources, periods_s=periods_s, guarded=(*MEMBERS, WORKER, BYSTANDER))
+
+
+def evaluate_night(plan, seed, *, has_leak=False, rules=RULES_VERSION):
+    rng = Random(seed)
+    items = [(0, RecordKind.PLAN, plan), (0, RecordKind.VERDICT_RULES, {"version": rules})]
+    items += [build_event_item(ev.GuardArmed(0.0, host, ())) for host in plan.guarded]
+    items.append(build_effect_item(START_S, fx.StartLoad(plan.steps[0], START_S)))
+    items.append(build_event_item(ev.LoadSeen(START_S, WORKER, 3, ("stress-ng",))))
+    for host in MEMBERS:
+        items += _draw_member(rng, host)
+    for signal in trends.PRESSURE_RESOURCES:
+        items += _sample_signal(signal, WORKER, lambda _: rng.uniform(0.0, 0.05))
+    items += [*_draw_bystander(rng), *_draw_memory_facts(rng, has_leak), *_end_run(plan, None, END_S)]
+    with TemporaryDirectory() as folder:
+        path = Path(folder, "journal.jsonl")
+        _write_journal(path, replace(HEADER, schema=PACKED_SCHEMA), plan, items)
+        return evaluate_phases(read_journal(path))[0]
+
+
+def _draw(rng, name):
+    return rng.uniform(*HEALTHY[name])
+
+
+def _build_fact(at_s, topic, data):
+    return at_s, RecordKind.FACT, {"step": 0, "topic": topic, "data": data}
+
+
+def _sample_signal(signal, host, get_value):
+    for at_s in range(0, END_S, PERIOD_S):
+        yield build_event_item(ev.SampleTaken(at_s, Sample(at_s, signal, host, get_value(at_s))))
+
+
+def _draw_latency_curve(rng, name):
+    evening_s = _draw(rng, f"{name}_s") * _draw(rng, "latency_scale")
+    rise_s = _draw(rng, f"morning_{name}_rise_s")
+    return lambda at_s: (evening_s + rise_s * (at_s / END_S) ** 2) * rng.lognormvariate(0, 0.1)
+
+
+def _draw_member(rng, host):
+    yield from _sample_signal("apiserver_ready", host, lambda _: 1.0)
+    yield from _sample_signal("etcd_wal_fsync_mean_s", host, _draw_latency_curve(rng, "fsync"))
+    get_write_s = _draw_latency_curve(rng, "write")
+    for at_s in range(0, END_S, PERIOD_S):
+        one_second = count_by_bucket(get_write_s(at_s) for _ in range(6))
+        counts = tuple((bucket, count * PERIOD_S) for bucket, count in one_second)
+        window = ProbeWindow(host, ProbeVerb.WRITE, at_s, at_s + PERIOD_S, counts)
+        yield build_event_item(ev.ProbeMeasured(window.to_s, (window,)))
+
+
+def _draw_bystander(rng):
+    """All invented: slower fsyncs, rising pressure, an election, an OOM kill and a failed poll."""
+    event_s = rng.randrange(START_S, END_S, PERIOD_S)
+    yield from _sample_signal("etcd_wal_fsync_mean_s", BYSTANDER, lambda at_s: 0.004 + 0.04 * at_s / END_S)
+    yield from _sample_signal("psi_cpu_some_ratio", BYSTANDER, lambda at_s: 0.6 * at_s / END_S)
+    yield from _sample_signal("etcd_is_leader", BYSTANDER, lambda at_s: float(at_s > event_s))
+    kill = polls.PolledEvent(event_s, polls.Cause.NODE_OOM_KILL, polls.HostScope.TESTED, BYSTANDER, "java was killed")
+    gap = polls.CoverageGap("OOM kills", BYSTANDER, END_S - 300, END_S, "the host did not respond")
+    yield _build_fact(START_S, polls.HOSTS_TOPIC, {"unloaded": []})
+    yield _build_fact(END_S, polls.API_POLL_TOPIC, polls.Poll(END_S))
+    yield _build_fact(END_S, polls.HOST_POLL_TOPIC, polls.Poll(END_S, (kill,), pending=(gap,)))
+
+
+def _draw_memory_facts(rng, has_leak):
+    processes = [(program, host) for program in ("etcd", "apiserver") for host in MEMBERS]
+    leaking = rng.choice(processes)
+    curves = {key: list(_draw_memory(rng, key[0], has_leak and key == leaking)) for key in processes}
+    curves["etcd", BYSTANDER] = list(_draw_memory(rng, "etcd", True))
+    for index in range(MAX_MEMORY_RECORDS):
+        fact = trends.build_resident_bytes_fact({key: curve[index] for key, curve in curves.items()})
+        yield _build_fact(START_S + (index + 1) * NIGHT_S / MAX_MEMORY_RECORDS, trends.RESIDENT_BYTES_TOPIC, fact)
+
+
+def _draw_memory(rng, program, has_leak):
+    """Yield the minimum of each record's time. A leak just doubles the warm size by the end, at a constant rate."""
+    cold_bytes = _draw(rng, f"{program}_mib") * _draw(rng, "memory_scale") * 2**20
+    cache_bytes, full_s = cold_bytes * _draw(rng, "cache_growth"), 3600 * _draw(rng, "cache_full_after_h")
+    swing, period_s, deviation = _draw(rng, "gc_swing"), _draw(rng, "gc_period_s"), _draw(rng, "memory_noise")
+    leak_from_s, record_s, noise = rng.uniform(0, LATEST_LEAK_S), NIGHT_S // MAX_MEMORY_RECORDS, 0.0
+    for from_s in range(0, NIGHT_S, record_s):
+        live_bytes = cold_bytes + cache_bytes * (1 - math.exp(-3 * from_s / full_s))
+        if has_leak and from_s > leak_from_s:
+            live_bytes += (cold_bytes + cache_bytes) * (from_s - leak_from_s) / (NIGHT_S - leak_from_s)
+        garbage = swing * min(at_s / period_s % 1 for at_s in range(from_s, from_s + record_s, 15))
+        noise = 0.8 * noise + 0.6 * rng.gauss(0, deviation)
+        yield live_bytes * (1 + garbage + noise)
