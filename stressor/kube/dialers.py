@@ -2,6 +2,7 @@
 
 import base64
 import contextlib
+import errno
 import importlib
 import socket
 from collections.abc import Callable
@@ -27,7 +28,11 @@ _DENIAL_REASONS = (
 
 
 class TunnelDeniedError(RemoteError):
-    """The SSH login or the forwarding was not allowed. Any other failure of a tunnel may be the API server's."""
+    """The SSH login or the forwarding was not allowed."""
+
+
+class TunnelLostError(RemoteError):
+    """The SSH connection was closed. A tunnel that is refused or silent, in contrast, may be the API server's fault."""
 
 
 class TcpStream(SocketStream):
@@ -108,6 +113,10 @@ def dial_through_ssh(remote: Remote, address: str, _host: str, port: int, timeou
         message = f"SSH tunnel: {stream.reason}: {stream.detail}"
         if stream.reason in _DENIAL_REASONS:
             raise TunnelDeniedError(message)
+        if stream.reason is UnreachableReason.LOST:
+            raise TunnelLostError(message)
+        if stream.reason is UnreachableReason.NO_ROUTE:
+            raise OSError(errno.EHOSTUNREACH, message)
         raise RemoteError(message)
     return stream
 

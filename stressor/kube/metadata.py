@@ -6,9 +6,17 @@ from typing import Any
 
 from stressor.model import MetadataEntry
 
+DEFAULT_ENTRIES = (
+    MetadataEntry("Pod", "annotations", "cluster-autoscaler.kubernetes.io/safe-to-evict", "false"),
+    MetadataEntry("Pod", "annotations", "karpenter.sh/do-not-disrupt", "true"),
+)
+"""Load pods request little, so an autoscaler may remove their node. Its load could then not be proven dead (I5)."""
+
 
 def add_metadata(manifest: Mapping[str, Any], entries: Sequence[MetadataEntry]) -> dict[str, Any]:
     """Return a copy of `manifest` with the entries for its kind. A Job's templates get those for their kinds."""
+    # The operator's entries come last, so their values win.
+    entries = (*DEFAULT_ENTRIES, *entries)
     changed = copy.deepcopy(dict(manifest))
     _merge_entries(changed["metadata"], changed["kind"], entries)
     if changed["kind"] != "Job":

@@ -175,6 +175,11 @@ class KubeThrottled(KubeRefused):
         self.retry_after_s = retry_after_s
 
 
+def is_transient_error(error: KubeError) -> bool:
+    """Return whether the request got no response or a 5xx, so that a repeat may succeed."""
+    return not isinstance(error, KubeRefused) or error.status >= HTTPStatus.INTERNAL_SERVER_ERROR
+
+
 class QuotaConflict(KubeThrottled):
     """Admission lost the race to update the namespace's ResourceQuota (409), and refused to create an object.
 

@@ -13,7 +13,26 @@ from stressor.notify.options import notify_option
 from stressor.regression.options import ack_option, html_option, rule_options
 
 
-@click.command("nightly", context_settings={"ignore_unknown_options": True})
+class _NotifyingCommand(click.Command):
+    """Also sends the usage errors that Click finds before the command runs."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        try:
+            return super().parse_args(ctx, list(args))
+        except click.UsageError:
+            parser = notify_option(click.Command(self.name))
+            context = parser.make_context(self.name, list(args), ignore_unknown_options=True, resilient_parsing=True)
+            path = context.params["notify"]
+            # Without a parent, another command only validates these arguments, as `manifests` does.
+            if ctx.parent is None or not isinstance(path, str):
+                raise
+            from stressor.nightly.notifier import Notifier
+
+            with Notifier.from_file(path).report_early_exit(args):
+                raise
+
+
+@click.command("nightly", cls=_NotifyingCommand, context_settings={"ignore_unknown_options": True})
 @click.argument(
     "run_args",
     nargs=-1,
@@ -86,20 +105,22 @@ def nightly_command(
         from stressor.nightly.service import NightlyRequest, run_nightly
         from stressor.regression.overrides import RuleOverrides, load_acks
 
-    request = NightlyRequest(
-        run_args=run_args,
-        notifier=Notifier.from_file(notify),
-        overrides=RuleOverrides.from_options(directions, precisions, max_p),
-        acks=load_acks(ack),
-        rerun=None if confirm_within is None else rerun.parse_rerun_options(run_args, confirm_within),
-        queries=metrics.parse_metrics_options(options),
-        profiles=profiles.parse_profile_options(options, run_args),
-        location=resolve_store_location(store),
-        textfile=textfile and validate_textfile_path(textfile),
-        html=html,
-        junit=junit,
-        markdown=markdown,
-        as_json=output == "json",
-        pass_while_learning=pass_while_learning,
-    )
-    run_nightly(request)
+    notifier = Notifier.from_file(notify)
+    with notifier.report_early_exit(run_args):
+        request = NightlyRequest(
+            run_args=run_args,
+            notifier=notifier,
+            overrides=RuleOverrides.from_options(directions, precisions, max_p),
+            acks=load_acks(ack),
+            rerun=None if confirm_within is None else rerun.parse_rerun_options(run_args, confirm_within),
+            queries=metrics.parse_metrics_options(options),
+            profiles=profiles.parse_profile_options(options, run_args),
+            location=resolve_store_location(store),
+            textfile=textfile and validate_textfile_path(textfile),
+            html=html,
+            junit=junit,
+            markdown=markdown,
+            as_json=output == "json",
+            pass_while_learning=pass_while_learning,
+        )
+        run_nightly(request)

@@ -1,12 +1,16 @@
 """Choose and word the notifications of a nightly run."""
 
 from collections.abc import Iterator
+from dataclasses import replace
 
 from stressor.common.text import format_timestamp
-from stressor.errors import ExitCode
+from stressor.controller.effects import Finish
+from stressor.errors import COMPLETED_CODES, ExitCode
 from stressor.nightly.result import (
     NightlyResult,
+    describe_learning,
     describe_missed_requests,
+    describe_missing_values,
     describe_run_details,
     describe_run_problem,
     format_run_headline,
@@ -18,8 +22,15 @@ from stressor.notify.messages import Notification, NotificationEvent, Notificati
 from stressor.regression.detect import RegressionUpdate
 from stressor.regression.model import HistoryRun
 from stressor.regression.node_changes import describe_undecided_change
-from stressor.regression.render import describe_causes, format_change_delta, format_change_levels, format_p_value
+from stressor.regression.render import (
+    describe_causes,
+    format_change_delta,
+    format_change_levels,
+    format_p_value,
+    group_metrics_by_reason,
+)
 from stressor.report.request_lines import has_failed_with_misses
+from stressor.run.notifications import build_end_notification, describe_phase_causes, mask_url_credentials
 from stressor.stats.changepoint import ChangeStatus
 
 MAX_METRIC_NOTIFICATIONS = 10
@@ -44,12 +55,34 @@ def build_notifications(nightly: NightlyResult, command_line: str, build_url: st
     `command_line` is the only thing that identifies a refused run. `build_url` is this run's CI job.
     """
     notifications = []
-    if describe_run_problem(nightly) or has_failed_with_misses(parse_phases(nightly.report)):
+    # An open regression keeps the exit code at 8 for many nights. It must not hide a run that did not pass.
+    has_run_problem = nightly.run_exit_code != ExitCode.PASS or describe_run_problem(nightly)
+    if has_run_problem or nightly.exit_code == ExitCode.INCONCLUSIVE:
         notifications.append(_build_run_notification(nightly, command_line, build_url))
     if nightly.rerun is not None and nightly.combined_run_code != nightly.run_exit_code:
         notifications.append(_build_run_notification(nightly.rerun, command_line, build_url))
+    return notifications + _build_metric_notifications(nightly, build_url)
+
+
+def build_exit_notifications(
+    nightly: NightlyResult, finish: Finish, command_line: str, build_url: str
+) -> list[Notification]:
+    """Return the notifications for an error or a signal in `nightly` itself, which had come as far as this result."""
+    if nightly.combined_run_code not in COMPLETED_CODES:
+        return build_notifications(nightly, command_line, build_url)
+    unrecorded_rerun = NightlyResult(finish.exit_code, 0.0)
+    if is_load_possibly_alive(unrecorded_rerun):
+        # The advised abort must not be limited to the first run, which has ended.
+        first = _build_run_notification(unrecorded_rerun, command_line, build_url)
+    else:
+        details = [f"arguments: {command_line}"]
+        first = build_end_notification(nightly.run_id, finish, parse_phases(nightly.report), details)
+    return [replace(first, link=build_url), *_build_metric_notifications(nightly, build_url)]
+
+
+def _build_metric_notifications(nightly: NightlyResult, build_url: str) -> list[Notification]:
     shown, omitted = nightly.updates[:MAX_METRIC_NOTIFICATIONS], nightly.updates[MAX_METRIC_NOTIFICATIONS:]
-    notifications += (_build_metric_notification(nightly, update) for update in shown)
+    notifications = [_build_metric_notification(nightly, update) for update in shown]
     if omitted:
         summary = f"{len(omitted)} more: run stressor changepoints"
         notifications.append(Notification(NotificationEvent.MORE, (summary,), build_url))
@@ -59,15 +92,29 @@ def build_notifications(nightly: NightlyResult, command_line: str, build_url: st
 def _build_run_notification(nightly: NightlyResult, command_line: str, build_url: str) -> Notification:
     """The next command comes before the details, because a chat message is cut at its end."""
     event = NotificationEvent.LOAD_MAY_BE_ALIVE if is_load_possibly_alive(nightly) else NotificationEvent.UNMEASURED
-    if not describe_run_problem(nightly):
-        event = NotificationEvent.REQUESTS_MISSED
+    phases = parse_phases(nightly.report)
+    if nightly.run_exit_code == ExitCode.FAILED:
+        event = NotificationEvent.REQUESTS_MISSED if has_failed_with_misses(phases) else NotificationEvent.RUN_FAILED
     command = suggest_next_command(nightly)
     head = (format_run_headline(nightly), f"next: {command}" if command else "")
-    lines = (*head, *describe_run_details(nightly), *describe_missed_requests(nightly), f"arguments: {command_line}")
+    causes = describe_phase_causes(phases)
+    lines = [*head, *describe_run_details(nightly), *causes[:1], *describe_missed_requests(nightly), *causes[1:]]
     title = "Nightly run was stopped" if nightly.run_exit_code == ExitCode.BREACH else ""
+    if nightly.exit_code == ExitCode.INCONCLUSIVE:
+        title = "Nightly run was inconclusive"
+        lines += _describe_unevaluated_metrics(nightly)
+    lines.append(f"arguments: {command_line}")
     if get_operator_stop(nightly.report) is not None and not is_load_possibly_alive(nightly):
         title = "Nightly run was stopped by the operator"
-    return Notification(event, tuple(filter(None, lines)), build_url, custom_title=title)
+    return Notification(event, mask_url_credentials(filter(None, lines)), build_url, custom_title=title)
+
+
+def _describe_unevaluated_metrics(nightly: NightlyResult) -> Iterator[str]:
+    yield from describe_missing_values(nightly)
+    reasons = {name: evaluation.unknown for name, evaluation in nightly.evaluations.items() if evaluation.unknown}
+    for reason, subjects in group_metrics_by_reason(reasons).items():
+        yield f"{', '.join(subjects)}: {reason}"
+    yield describe_learning(nightly)
 
 
 def _build_metric_notification(nightly: NightlyResult, update: RegressionUpdate) -> Notification:

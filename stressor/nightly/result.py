@@ -155,7 +155,7 @@ def describe_run_problem(nightly: NightlyResult) -> str:
 
 def describe_run_details(nightly: NightlyResult) -> Iterator[str]:
     """Yield why the run was refused, or how it was stopped and what became of etcd."""
-    if nightly.run_exit_code in NOT_STARTED_CODES:
+    if nightly.run_exit_code in NOT_STARTED_CODES or "message" in nightly.report:
         return run_details.describe_refusal(nightly.report)
     return run_details.describe_stop(nightly.report)
 

@@ -83,6 +83,7 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
         preserve_exit_code(outcome.exit_code),
         silence,
     ):
+        notifier.latest_result = build_run_result(outcome)
         ended_unix_s = time.time()
         stop_recording(outcome)
         unmeasured = query_metrics(outcome)
@@ -94,16 +95,12 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
         if outcome.exit_code == ExitCode.INCONCLUSIVE:
             command = run_details.build_advised_command(outcome.report, sys.argv, request.run_args)
             first = replace(first, advised_command=command)
+        notifier.latest_result = first
         first = add_profile_diffs(first, request.profiles, outcome, env)
         rerun = None if outcome.was_signalled else request.rerun
         with rerun_suspects(first, rerun, location, env, notifier.silence_alerts, query_metrics) as nightly:
-            if request.junit:
-                write_report(request.junit, "w", render.render_nightly_junit(nightly))
-            if request.markdown:
-                write_report(request.markdown, "a", render.render_nightly_markdown(nightly))
-            if request.html and nightly.history.runs:
-                page = render_trends_page(nightly.history, nightly.evaluations, 0, nightly.context)
-                write_report(request.html, "w", page)
+            notifier.latest_result = nightly
+            _write_report_files(request, nightly)
             if request.textfile is not None:
                 export_nightly_metrics(request.textfile, outcome, nightly, ended_unix_s)
             report_text = render_nightly_json(nightly) if request.as_json else render_nightly_text(nightly)
@@ -114,6 +111,16 @@ def run_nightly(request: NightlyRequest) -> NoReturn:
             if request.rerun is not None:
                 release_unused_reservation(nightly)
             raise SystemExit(nightly.exit_code)
+
+
+def _write_report_files(request: NightlyRequest, nightly: NightlyResult) -> None:
+    if request.junit:
+        write_report(request.junit, "w", render.render_nightly_junit(nightly))
+    if request.markdown:
+        write_report(request.markdown, "a", render.render_nightly_markdown(nightly))
+    if request.html and nightly.history.runs:
+        page = render_trends_page(nightly.history, nightly.evaluations, 0, nightly.context)
+        write_report(request.html, "w", page)
 
 
 def write_report(path: str, mode: str, text: str) -> None:

@@ -54,7 +54,7 @@ class ProbeConnection:
         has_old_certificate = self._handshake_credential.client_pem != current.client_pem
         needs_new_certificate = has_old_certificate and has_expired(self._handshake_credential)
         if needs_new_certificate or is_closed_by_peer(stream):
-            # Closing an SSH tunnel may block, so that is left to `connect`.
+            # Closing an SSH tunnel may block, so that is left to the connection's thread.
             self._used_s = -math.inf
 
     def is_expired_certificate_error(self, error: Exception) -> bool:

@@ -4,6 +4,7 @@ The schedule never waits for a response. Each connection has a thread, which get
 and sleeps until then, so a latency includes only one wake-up. Nothing is sent without a current grant (I2).
 """
 
+import errno
 import math
 import random
 import secrets
@@ -17,7 +18,7 @@ from itertools import cycle, islice
 from typing import NamedTuple
 
 from stressor.kube.connection import ApiTarget
-from stressor.kube.dialers import TunnelDeniedError
+from stressor.kube.dialers import TunnelDeniedError, TunnelLostError
 from stressor.model import DEFAULT_OBJECTIVE, ProbeVerb, ProbeWindow
 from stressor.probe import spec
 from stressor.probe.connection import REQUEST_ERRORS, ProbeConnection
@@ -219,7 +220,7 @@ class _ServerClient:
     def _run_request(self, request: TimedRequest, name: str, connection: ProbeConnection) -> None:
         try:
             self._send_request(request, name, connection)
-        except TunnelDeniedError as error:
+        except (TunnelDeniedError, TunnelLostError) as error:
             request.result = RequestResult(read_boot_time_s(), error=shorten_error(str(error)), lacks_access=True)
         except REQUEST_ERRORS as error:
             ended_s = read_boot_time_s()
@@ -230,7 +231,9 @@ class _ServerClient:
             elif connection.is_expired_certificate_error(error):
                 request.result = connection.build_expired_result(ended_s)
             else:
-                request.result = RequestResult(ended_s, error=shorten_error(str(error)) or type(error).__name__)
+                text = shorten_error(str(error)) or type(error).__name__
+                has_no_route = isinstance(error, OSError) and error.errno in (errno.EHOSTUNREACH, errno.ENETUNREACH)
+                request.result = RequestResult(ended_s, error=text, has_no_route=has_no_route)
             connection.close()
         finally:
             self._release_object(request, name)

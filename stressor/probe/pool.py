@@ -13,6 +13,8 @@ from stressor.ssh.dialer import try_start_thread
 WARM_CONNECTIONS = 4
 """This many idle connections are kept open, so that no request waits for a handshake when the server slows down."""
 MAX_IDLE_CONNECTIONS = 10
+SHRINK_PERIOD_S = 10.0
+"""One connection is closed whenever more than the warm ones have been idle for this long."""
 CONNECT_LIMIT_S = 5.0
 RECONNECT_PERIOD_S = 1.0
 IDLE_CHECK_PERIOD_S = 0.1
@@ -32,6 +34,7 @@ class ConnectionPool:
         self._connecting = set[ProbeConnection]()
         self._next_connect_s = -math.inf
         self._next_idle_check_s = -math.inf
+        self._surplus_since_s = now_s()
         self._is_closed = False
 
     def submit_task(self, task: Task) -> bool:
@@ -50,6 +53,7 @@ class ConnectionPool:
             if self._now_s() < self._next_connect_s:
                 return
             self._discard_unusable_connections()
+            self._close_surplus_connection()
             missing = WARM_CONNECTIONS - len(self._list_ready()) - len(self._connecting)
             for _ in range(missing):
                 connection = self._find_or_add_unopened()
@@ -78,9 +82,19 @@ class ConnectionPool:
         for connection in self._list_ready():
             connection.discard_if_unusable()
             if not connection.is_open():
+                self._assign_task(connection, ProbeConnection.close)
                 # A server that closes every new connection must not get a flood of handshakes (I10).
                 pause_s = RECONNECT_PERIOD_S
         self._next_idle_check_s = self._now_s() + pause_s
+
+    def _close_surplus_connection(self) -> None:
+        """Give back what a slow moment has added. The connection's thread closes it, because that may block."""
+        ready = self._list_ready()
+        if len(ready) <= WARM_CONNECTIONS:
+            self._surplus_since_s = self._now_s()
+        elif self._now_s() - self._surplus_since_s >= SHRINK_PERIOD_S:
+            self._surplus_since_s = self._now_s()
+            self._assign_task(ready[-1], ProbeConnection.close)
 
     def _list_ready(self) -> list[ProbeConnection]:
         return [connection for connection in self._idle if connection.is_open()]

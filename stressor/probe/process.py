@@ -117,7 +117,9 @@ class ProbeProcess:
                     pass
         if not self._stopped.is_set():
             self._end_child()
-            self._on_problem(f"the process ended early ({self._describe_exit()}); the run continues without its data")
+            self._on_problem(
+                f"the process ended early ({self._describe_exit()}); a soak stops, other phases lack its data"
+            )
         self._ready.set()
 
     def _describe_exit(self) -> str:

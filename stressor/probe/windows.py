@@ -23,13 +23,15 @@ _MAX_STALLS = 256
 class RequestResult(NamedTuple):
     """`sent_s` is set for a success, and `error` for a failure. With neither, the probe stopped waiting.
 
-    `lacks_access`: the error is the operator's own, an expired credential or a denied SSH tunnel.
+    `lacks_access`: the error is the operator's own, an expired credential or a denied or lost SSH tunnel.
+    `has_no_route`: the error is the network's. As in a timeout, no server answered.
     """
 
     ended_s: float
     sent_s: float | None = None
     error: str = ""
     lacks_access: bool = False
+    has_no_route: bool = False
 
 
 @dataclass(slots=True)
@@ -100,6 +102,9 @@ class WindowRecorder:
             if result.lacks_access:
                 # The request says nothing about the cluster, so it is unknown: neither a miss nor a success (I11).
                 skipped += 1
+                first_error = first_error or result.error
+            elif result.has_no_route:
+                timeouts += 1
                 first_error = first_error or result.error
             elif result.error:
                 errors += 1

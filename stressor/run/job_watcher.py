@@ -19,7 +19,7 @@ from stressor.controller.pod_start import describe_blocked_pods
 from stressor.errors import KubeError
 from stressor.kube.job import build_job_name
 from stressor.kube.job_inspector import JobInspector
-from stressor.kube.model import Kube, KubeThrottled, PodFacts
+from stressor.kube.model import Kube, KubeThrottled, PodFacts, is_transient_error
 from stressor.kube.throttling import get_poll_delay_s
 from stressor.model import LoadResult, Plan, Step, Verdict
 from stressor.run.pod_list_trigger import PodListTrigger
@@ -33,6 +33,9 @@ from stressor.workloads.registry import get_workload
 POLL_S = 1.0
 POLL_DEADLINE_S = 2.0
 LOG_LIMIT_BYTES = 4 * 1024 * 1024
+LOG_RETRY_LIMIT_S = 25.0
+LOG_RETRY_MARGIN_S = 10.0
+"""Retries end this long before the step's deadline, which would stop the whole run."""
 _NORMAL_WAITING_REASONS = frozenset({"", "ContainerCreating", "PodInitializing"})
 _NORMAL_EXIT_REASONS = frozenset({"", "Completed", "Error"})
 """Reasons of a container whose program exited, successfully or not."""
@@ -97,6 +100,8 @@ class JobWatcher:
     """The Jobs whose result has been sent, and that have not been deleted."""
     _settled_steps: set[int] = field(default_factory=set, init=False)
     """Earlier steps whose pods are no longer listed."""
+    _failed_log_reads: dict[str, tuple[float, LoadResult]] = field(default_factory=dict, init=False)
+    """By pod UID: when reading its log first failed, and its result if no retry succeeds."""
 
     def __post_init__(self) -> None:
         inspector = JobInspector(self.kube, self.plan.run, self.plan.namespace, self.clock)
@@ -162,11 +167,13 @@ class JobWatcher:
             self._collect_results(progress, pods_by_job[job])
         for job in [job for job, progress in expected.items() if progress.is_complete]:
             self._report_finished(job, expected.pop(job))
-        for job in self._find_terminated_jobs(_list_idle_jobs(expected, pods_by_job)):
+        awaiting_log = {pod.job for pod in pods if pod.uid in self._failed_log_reads}
+        idle = [job for job in _list_idle_jobs(expected, pods_by_job) if job not in awaiting_log]
+        for job in self._find_terminated_jobs(idle):
             self._report_finished(job, expected.pop(job))
         self._delete_held_jobs(pods)
         self._settle_steps(expected, pods)
-        self._has_pending_work = bool(_list_idle_jobs(expected, pods_by_job))
+        self._has_pending_work = bool(awaiting_log or _list_idle_jobs(expected, pods_by_job))
 
     def _settle_steps(self, expected: Mapping[str, JobProgress], pods: Iterable[PodFacts]) -> None:
         """Stop listing the earlier steps whose pods have all finished and whose results have all been sent.
@@ -237,7 +244,10 @@ class JobWatcher:
                 progress.wait_reported = True
                 self.note("waiting", ": ".join(filter(None, (progress.node, pod.reason, pod.message))))
             if pod.has_load_ended and pod.uid not in progress.ended:
-                progress.ended[pod.uid] = self._build_result(pod, progress.step, progress.node)
+                result = self._parse_pod_log(pod, progress.step, progress.node)
+                if result is not None:
+                    self._failed_log_reads.pop(pod.uid, None)
+                    progress.ended[pod.uid] = apply_termination_causes(result, pod)
 
     def _find_terminated_jobs(self, idle: Sequence[str]) -> tuple[str, ...]:
         """Return the Jobs that ended, and deleted their remaining pods, before all pods finished."""
@@ -247,10 +257,17 @@ class JobWatcher:
         ended = {job.name for job in jobs if job.condition in ("Complete", "Failed")}
         return tuple(job for job in idle if job in ended)
 
-    def _build_result(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
-        return apply_termination_causes(self._parse_pod_log(pod, step, node), pod)
+    def _has_time_to_retry(self, failed_s: float) -> bool:
+        deadline_s = self.monitor.get_load_deadline_s()
+        if deadline_s is None:
+            return False
+        return self.clock.now_s() < min(failed_s + LOG_RETRY_LIMIT_S, deadline_s - LOG_RETRY_MARGIN_S)
 
-    def _parse_pod_log(self, pod: PodFacts, step: Step, node: str) -> LoadResult:
+    def _parse_pod_log(self, pod: PodFacts, step: Step, node: str) -> LoadResult | None:
+        """Return None if a later poll must read the log again."""
+        failed_s, unread = self._failed_log_reads.get(pod.uid, (self.clock.now_s(), None))
+        if unread is not None and not self._has_time_to_retry(failed_s):
+            return unread
         workload = get_workload(step.kind)
         if workload.has_silent_pods and pod.exit_code == 0:
             # An idle pod prints nothing, and reading hundreds of logs would hold up the polls.
@@ -263,7 +280,12 @@ class JobWatcher:
             # The output still exists, so a later poll reads it.
             raise
         except KubeError as error:
-            return LoadResult(node, Verdict.UNKNOWN, {}, (f"its output could not be read: {error}",))
+            unread = LoadResult(node, Verdict.UNKNOWN, {}, (f"its output could not be read: {error}",))
+            # A failed pod is reported at once: its result may end the load on the other nodes.
+            if pod.exit_code != 0 or not is_transient_error(error) or not self._has_time_to_retry(failed_s):
+                return unread
+            self._failed_log_reads[pod.uid] = (failed_s, unread)
+            return None
         requested_s = step.warm_up_s + step.hold_s
         return workload.parse_result(text, pod.exit_code, requested_s, node)
 

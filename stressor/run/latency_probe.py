@@ -1,6 +1,6 @@
 """Run the latency probe for a run: create its objects once the run is armed, and turn its histograms into events.
 
-A probe that fails leaves a note and a gap in its data. It never stops the run.
+A probe that fails leaves a note and a gap in its data. Only a soak stops for that gap.
 """
 
 import threading
@@ -14,6 +14,7 @@ from stressor.controller import effects as fx
 from stressor.controller import events as ev
 from stressor.controller.state import RunState
 from stressor.errors import KubeError
+from stressor.kube.model import is_transient_error
 from stressor.kube.throttling import repeat_while_throttled
 from stressor.model import Inventory, Plan, ProbeWindow
 from stressor.probe import spec
@@ -26,10 +27,12 @@ from stressor.ssh.dialer import NO_THREAD, try_start_thread
 SETUP_LIMIT_S = START_AGE_LIMIT_S + API_DEADLINE_S + CREATE_LIMIT_S
 """After the run has stopped. The stop ends a wait for a throttled request at once."""
 DELETE_DEADLINE_S = 20.0
+SETUP_ATTEMPTS = 3
+SETUP_RETRY_PAUSE_S = 0.5
 
 
 class _SetupCancelledError(Exception):
-    """The run stopped, or may have, while the probe waited to repeat a throttled request."""
+    """The run stopped, or may have, while the probe waited to repeat a request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,16 +135,31 @@ class LatencyProbe:
             elif not launcher.halted.is_set():
                 self._may_have_namespace = True
                 # The baseline does not wait for this: the run's deadline has no time for it (I2).
-                created = repeat_while_throttled(self._apply_objects, THROTTLED_LIMIT_S, self._wait_for_repeat)
+                created = repeat_while_throttled(
+                    self._apply_with_retries, THROTTLED_LIMIT_S, self._wait_while_throttled
+                )
                 self._object_count = created.per_server
                 if created.error:
                     self._report_problem(_describe_missing_objects(created))
         except _SetupCancelledError:
-            pass  # The run reports its own stop, and the probe has already noted the throttling.
+            pass  # The run reports its own stop.
         except (KubeError, RuntimeError) as error:
             self._report_problem(_describe_missing_objects(CreatedObjects(0, str(error))))
         finally:
             self._setup_ended.set()
+
+    def _apply_with_retries(self) -> CreatedObjects:
+        """A repeat is safe even if the failed request took effect: the objects have fixed names and start no load."""
+        for _ in range(SETUP_ATTEMPTS - 1):
+            try:
+                created = self._apply_objects()
+                if created.per_server:
+                    return created
+            except KubeError as error:
+                if not is_transient_error(error):
+                    raise
+            self._wait_for_repeat(SETUP_RETRY_PAUSE_S)
+        return self._apply_objects()
 
     def _apply_objects(self) -> CreatedObjects:
         """Create the namespace and the ConfigMaps, or adopt those of an earlier attempt. Raises KubeError."""
@@ -150,16 +168,19 @@ class LatencyProbe:
         launcher.ensure_namespace()
         return create_objects(launcher.kube, self._plan, self._server_count, launcher.halted)
 
+    def _wait_while_throttled(self, wait_s: float) -> None:
+        self._report_problem(
+            f"starts late: the API server throttled the creation of its objects, which is repeated in {wait_s:g} s"
+            f" (limit {THROTTLED_LIMIT_S:g} s in all); if the first phase is inconclusive, run it again"
+        )
+        self._wait_for_repeat(wait_s)
+
     def _wait_for_repeat(self, wait_s: float) -> None:
         """Wait, and then check that the run goes on. Objects that are created after its cleanup would stay (I3).
 
         The launcher's wait does not fit: it sends heartbeats, which would hide a hung controller from the guards.
         """
         assert self._run is not None
-        self._report_problem(
-            f"starts late: the API server throttled the creation of its objects, which is repeated in {wait_s:g} s"
-            f" (limit {THROTTLED_LIMIT_S:g} s in all); if the first phase is inconclusive, run it again"
-        )
         if self._stopped.wait(wait_s):
             raise _SetupCancelledError
         # A process that was suspended meanwhile may not have noticed an abort yet. Its last grant is then old.

@@ -1,7 +1,7 @@
 """Choose and word the notifications of `stressor run`."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from stressor.common.results import PhaseResult
 from stressor.controller.effects import Finish
@@ -27,14 +27,25 @@ def build_end_notification(
     elif run:
         lines.append(f"next: stressor report {run}")
     lines += finish.summary.splitlines()[:MAX_SUMMARY_LINES]
-    lines += describe_phase_misses(phases)
-    for phase in phases:
+    causes = describe_phase_causes(phases)
+    lines += [*causes[:1], *describe_phase_misses(phases), *causes[1:]]
+    return Notification(event, mask_url_credentials((*lines, *details)), custom_title=title)
+
+
+def mask_url_credentials(lines: Iterable[str]) -> tuple[str, ...]:
+    """The run's arguments, and an error that quotes one, may have a URL with a password. A chat has more readers."""
+    return tuple(_URL_CREDENTIALS.sub("***@", line) for line in lines)
+
+
+def describe_phase_causes(phases: Sequence[PhaseResult]) -> list[str]:
+    """Give the first cause of each phase that did not pass, failed phases first."""
+    lines = []
+    for phase in sorted(phases, key=lambda phase: phase.verdict is not Verdict.FAIL):
         if phase.verdict is not Verdict.PASS:
-            reason = phase.reasons[0] if phase.reasons else phase.measured
-            lines.append(f"{phase.phase}: {phase.verdict}: {reason}")
-    # The run's arguments, and an error that quotes one, may have a URL with a password. A chat has more readers.
-    masked_lines = tuple(_URL_CREDENTIALS.sub("***@", line) for line in (*lines, *details))
-    return Notification(event, masked_lines, custom_title=title)
+            failures = [finding.text for finding in phase.findings if finding.severity is Verdict.FAIL]
+            causes = (*failures, *phase.reasons, phase.measured)
+            lines.append(f"{phase.phase}: {phase.verdict}: {causes[0]}")
+    return lines
 
 
 def _classify_end(finish: Finish, phases: Sequence[PhaseResult]) -> tuple[NotificationEvent, str]:

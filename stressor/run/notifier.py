@@ -4,6 +4,7 @@ Every request is sent from a thread, and no message before the kill and its proo
 threads only after it has printed its verdict. Failures are warnings, and nothing is written to the journal.
 """
 
+import json
 import os
 import shlex
 import signal
@@ -14,6 +15,8 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+
+import click
 
 from stressor.common.ci import detect_ci_job
 from stressor.common.concurrency import Deadline
@@ -32,6 +35,7 @@ from stressor.notify.alertmanager import AlertmanagerClient, SilencedRun, silenc
 from stressor.notify.config import NotifyConfig, load_notify_config
 from stressor.notify.messages import Notification, NotificationSource
 from stressor.notify.resend import RESEND_BUDGET_S, start_resender
+from stressor.preflight.checks.cold_abort import NIGHTLY_VARIABLE
 from stressor.report.live_requests import LiveRequests
 from stressor.report.model import RecoveryFact
 from stressor.run.notifications import build_end_notification, build_recovery_notification
@@ -173,6 +177,9 @@ def open_notifier(path: str | None, screen: NonBlockingStream) -> Iterator[RunNo
         yield notifier
     except StressorError as error:
         notifier.send_end(fx.Finish(error.exit_code, str(error)))
+        if NIGHTLY_VARIABLE in os.environ and error.exit_code in (ExitCode.INTERNAL, ExitCode.USAGE):
+            # `nightly` sends the message. It reads only stdout, where these errors leave no document.
+            click.echo(json.dumps({"message": str(error)}))
         raise
     except Exception as error:
         # Only the type is sent: the text of an unexpected error could contain a secret.

@@ -201,6 +201,13 @@ class PodMonitor:
         state = self._state
         return state.step if state is not None and state.started else None
 
+    def get_load_deadline_s(self) -> float | None:
+        """Return when the controller stops waiting for the step's results, or None if no step holds load."""
+        state = self._state
+        if state is None or state.stage is not Stage.LOADING or state.load_since_s is None:
+            return None
+        return state.load_since_s + state.step.deadline_s
+
     def needs_regular_lists(self) -> bool:
         """Return whether the pods must be listed every second, even if a watch reports no change.
 

@@ -113,6 +113,29 @@ def test_i10_pool_replaces_closed_connections_without_a_request_once_a_second(ap
     assert (len(api.connections), api.requests) == (3 * WARM_CONNECTIONS, [])
 
 
+@pytest.mark.slow
+def test_pool_closes_the_connections_that_a_slow_moment_added(api):
+    now_s, connections, slow_moment = 0.0, [], threading.Barrier(7)
+
+    def hold_connection(connection):
+        connection.connect(WAIT_S)
+        connections.append(connection)
+        slow_moment.wait(WAIT_S)
+
+    open_counts = []
+    with closing(ConnectionPool(build_target(api), 24, lambda: now_s)) as pool:
+        for _ in range(6):
+            pool.submit_task(hold_connection)
+        slow_moment.wait(WAIT_S)
+        wait_until(lambda: len(pool._idle) == 6)
+        for _ in range(6):
+            pool.open_warm_connections()
+            wait_until(lambda: len(pool._idle) == 6)
+            open_counts.append(sum(connection.is_open() for connection in connections))
+            now_s += 5.0
+    assert open_counts == [6, 6, 5, 5, WARM_CONNECTIONS, WARM_CONNECTIONS]
+
+
 def open_caching_plugin(lifetime_s: float, exit_s: float = 0.0) -> RefreshingSource:
     """Like kubelogin, it renews its token only after the expiry. A call that reads the cache takes `exit_s`."""
     expiries = list[float]()

@@ -21,6 +21,7 @@ from tests.run.test_launcher import STEP, LauncherHarness
 from tests.support.fake_kube import FakeKube, MemoryApi
 
 OWNER = MetadataEntry("", "labels", "owner", "sre")
+SAFE_TO_EVICT, DO_NOT_DISRUPT = "cluster-autoscaler.kubernetes.io/safe-to-evict", "karpenter.sh/do-not-disrupt"
 
 
 def load_variables(tmp_path, *lines):
@@ -75,6 +76,17 @@ def test_client_of_an_inventory_adds_its_labels(tmp_path, monkeypatch):
     assert [body["metadata"]["labels"]["owner"] for body in list_posted_objects(api)] == ["sre", "sre"]
 
 
+@pytest.mark.parametrize("variable", ["", "stressor_annotations", "stressor_pod_annotations"])
+def test_load_pod_blocks_scale_down_unless_the_operator_allows_it(tmp_path, variable):
+    inventory = load_variables(tmp_path, f"{variable}: {{{SAFE_TO_EVICT}: 'true'}}" if variable else "")
+    harness = LauncherHarness(kube=FakeKube(object_metadata=inventory.object_metadata))
+    harness.start()
+    posted = {body["kind"]: body for body in list_posted_objects(harness.kube.api)}
+    for pod in (posted["Job"]["spec"]["template"], posted["Pod"]):
+        assert pod["metadata"]["annotations"][SAFE_TO_EVICT] == ("true" if variable else "false")
+        assert pod["metadata"]["annotations"][DO_NOT_DISRUPT] == "true"
+
+
 def test_i5_no_setting_can_replace_a_mark():
     harness = LauncherHarness(kube=FakeKube(object_metadata=(MetadataEntry("", "labels", RUN_LABEL, "other"),)))
     harness.start()
@@ -82,6 +94,8 @@ def test_i5_no_setting_can_replace_a_mark():
         metadata = body["metadata"]
         assert metadata["labels"][RUN_LABEL] == "r1"
         for key in (*metadata["labels"], *metadata.get("annotations", ())):
+            if key in (SAFE_TO_EVICT, DO_NOT_DISRUPT):
+                continue
             with pytest.raises(ValueError, match="is set by"):
                 validate_key(key)
 

@@ -85,15 +85,19 @@ class BrokenRemote:
     [
         pytest.param(UnreachableReason.AUTH, UnreachableReason.SILENT, "skipped", id="key rejected"),
         pytest.param(UnreachableReason.REFUSED, UnreachableReason.REFUSED, "errors", id="API server down"),
+        pytest.param(UnreachableReason.LOST, UnreachableReason.LOST, "skipped", id="SSH connection lost"),
+        pytest.param(UnreachableReason.LOST, UnreachableReason.REFUSED, "errors", id="API server down after that"),
+        pytest.param(UnreachableReason.NO_ROUTE, UnreachableReason.NO_ROUTE, "timeouts", id="link down"),
     ],
 )
-def test_request_is_unknown_if_sshd_denies_its_tunnel(first, later, outcome):
+def test_request_is_unknown_if_sshd_denies_or_drops_its_tunnel(first, later, outcome):
     route = ProbeRoute("cp", ENDPOINT, None, HOSTS[0], "127.0.0.1")
     dial = child._select_dialer(route, BrokenRemote(first, later))
     target = ApiTarget(ENDPOINT, load_credentials(login(GOOD, server=ENDPOINT)), dial)
     windows = measure_latency([ProbeServer("cp", target, "ns", ["object"])], ProbeSettings(10.0), 0.6)
     assert any(window.errors for window in windows) is (outcome == "errors")
-    assert not any(window.counts or window.timeouts for window in windows)
+    assert any(window.timeouts for window in windows) is (outcome == "timeouts")
+    assert not any(window.counts for window in windows)
     assert any(getattr(window, outcome) and "no tunnel" in window.first_error for window in windows)
 
 
@@ -139,9 +143,11 @@ def test_probe_logs_in_again_after_its_tunnel_broke(tmp_path, transport):
             probe.wait_until_ready()
             probe.grant(read_boot_time_s() + 60.0, may_write=True)
             wait_until(lambda: api.requests)
-            for session in sshd.list_sessions():
+            sessions = sshd.list_sessions()
+            assert sessions
+            for session in sessions:
                 with suppress(ProcessLookupError):
                     os.kill(session.pid, signal.SIGKILL)
             broken_s = read_boot_time_s()
             wait_until(lambda: any(window.counts and window.from_s > broken_s + 1.0 for window in windows))
-    assert any(window.first_error for window in windows)
+            assert {session.pid for session in sshd.list_sessions()} - {session.pid for session in sessions}

@@ -1,4 +1,4 @@
-"""The probe's setup while the API server answers 429 with a Retry-After beyond the request's deadline."""
+"""The probe's setup while the API server fails, or answers 429 with a Retry-After beyond the request's deadline."""
 
 import queue
 import threading
@@ -12,7 +12,7 @@ from stressor.probe import spec
 from stressor.run import latency_probe
 from stressor.run.launcher import LoadLauncher
 from tests.kube.test_throttling import RecordedWaits, throttle
-from tests.support.fake_kube import FakeKube, MemoryApi
+from tests.support.fake_kube import ApiFault, FakeKube, MemoryApi
 
 PLAN = make_plan(make_step(phase="cpu", kind="cpu"), probe_rate_per_s=10.0, probe_write_phases=("cpu",))
 WAIT_S = 10.0
@@ -104,3 +104,29 @@ def test_i3_resumed_process_creates_nothing(monkeypatch):
     harness.grant()
     harness.finish_setup()
     assert (len(harness.kube.api.requests), harness.object_counts) == (1, [])
+
+
+@pytest.mark.parametrize(
+    ("fault", "retries", "has_probe"),
+    [
+        pytest.param(ApiFault("POST", "/namespaces", is_applied=True), 1, True, id="response-lost"),
+        pytest.param(ApiFault("POST", "/namespaces", 503, times=2), 2, True, id="unavailable"),
+        pytest.param(ApiFault("POST", "/configmaps", 500, times=5), 1, True, id="webhook", marks=pytest.mark.slow),
+        pytest.param(ApiFault("POST", "/namespaces", 503, times=3), 2, False, id="attempt-limit"),
+        pytest.param(ApiFault("POST", "/namespaces", 403), 0, False, id="forbidden"),
+    ],
+)
+def test_setup_is_retried_after_a_timeout_or_5xx(monkeypatch, fault, retries, has_probe):
+    harness = ProbeHarness(monkeypatch, RecordedWaits())
+    harness.kube.api.inject_fault(fault)
+    harness.grant()
+    assert bool(harness.finish_setup()) is not has_probe
+    assert (len(harness.stopped.waits_s), bool(harness.object_counts)) == (retries, has_probe)
+
+
+def test_i3_failed_setup_is_not_retried_after_the_stop(monkeypatch):
+    harness = ProbeHarness(monkeypatch, threading.Event())
+    harness.kube.api.inject_fault(ApiFault("POST", "/namespaces", 503))
+    harness.stopped.set()
+    harness.grant()
+    assert (harness.finish_setup(), len(harness.kube.api.requests)) == ([], 1)

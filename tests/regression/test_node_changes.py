@@ -52,8 +52,12 @@ def evaluate_changepoints(tmp_path):
     return evaluate_stored_history(query, str(tmp_path / "history.db"), None, None).evaluations
 
 
+def list_metric_notifications(nightly):
+    return [notification for notification in build_notifications(nightly, "nightly", "") if notification.change]
+
+
 def list_events(nightly):
-    return [notification.event for notification in build_notifications(nightly, "nightly", "")]
+    return [notification.event for notification in list_metric_notifications(nightly)]
 
 
 @pytest.mark.parametrize(
@@ -93,7 +97,7 @@ def test_undecided_change_names_the_nodes(tmp_path):
 
 def test_change_on_other_nodes_is_notified_once_as_undecided(tmp_path):
     first_night = evaluate_nights(tmp_path, [*BASELINE, (OTHERS, 2.0)])
-    (notification,) = build_notifications(first_night, "nightly", "")
+    (notification,) = list_metric_notifications(first_night)
     assert (notification.event, notification.change["metric"]) == ("regression_undecided", SHARED_METRIC)
     assert notification.title == "Regression undecided: the runs are not comparable"
     assert notification.lines[2].endswith("from w1, w2 to w3, w4: run on the earlier nodes, or acknowledge the change")
@@ -114,7 +118,7 @@ def test_regression_is_notified_once_as_undecided_when_its_slow_node_leaves(tmp_
     notifications = []
     for night_count in (1, 2, 3):
         nightly = evaluate_nights(tmp_path, REGRESSED + [(ONE, 1.0)] * night_count, **options)
-        notifications += build_notifications(nightly, "nightly", "")
+        notifications += list_metric_notifications(nightly)
     (notification,) = notifications
     assert notification.event is NotificationEvent.UNDECIDED
     assert (notification.change["metric"], notification.change["resolved_by_run"]) == (metric, None)

@@ -148,7 +148,9 @@ def test_nightly_summary_has_the_misses_of_the_run_before_a_follow_up(render):
 @pytest.mark.parametrize(("verdict", "count"), [(Verdict.FAIL, 1), (Verdict.PASS, 0)])
 def test_nightly_notifies_about_misses_only_in_a_failed_phase(verdict, count):
     nightly = replace(
-        build_nightly_result(SLOWER + 1), updates=(), report={"phases": [encode_value(build_soak(verdict))]}
+        build_nightly_result(SLOWER + 1, code=7 if verdict is Verdict.FAIL else 0),
+        updates=(),
+        report={"phases": [encode_value(build_soak(verdict))]},
     )
     sent = [(item.event, OUTAGE_TEXT in " ".join(item.lines)) for item in build_notifications(nightly, "", "")]
     assert sent == [("requests_missed", True)] * count

@@ -290,3 +290,34 @@ def test_waiting_reason_is_reported_once_per_node(reason: str, *, reported: bool
         }
     assert bench.poll_once() == bench.poll_once() == []
     assert bench.notes == [("waiting", f"{node}: {reason}: no such image")] * reported
+
+
+@pytest.mark.parametrize(
+    ("status", "failures", "exit_code", "deadline_s", "polls", "is_read"),
+    [
+        pytest.param(0, 3, 0, 90.0, 4, True, id="timeouts"),
+        pytest.param(502, 1, 0, 90.0, 2, True, id="bad-gateway"),
+        pytest.param(502, 99, 0, 90.0, 26, False, id="retry-limit"),
+        pytest.param(502, 99, 0, 15.0, 5, False, id="step-deadline"),
+        pytest.param(403, 1, 0, 90.0, 1, False, id="forbidden"),
+        pytest.param(502, 1, 137, 90.0, 1, False, id="killed-pod"),
+    ],
+)
+def test_log_read_is_retried_for_a_bounded_time(status, failures, exit_code, deadline_s, polls, is_read) -> None:
+    bench = WatcherHarness(make_plan(replace(STEP, kind="cpu", params={}, nodes=("n1",), deadline_s=deadline_s)))
+    state = RunState(bench.plan, Stage.LOADING, 0.0, TRAITS_BY_KIND, started=True, load_since_s=bench.clock.now_s())
+    bench.watcher.monitor.observe_event(state, ev.Tick(0.0, 0.0), ())
+    ended = [{"name": "load", "state": {"terminated": {"exitCode": exit_code}}}]
+    for stored in bench.kube.api.objects.values():
+        if stored.get("kind") == "Pod":
+            stored["status"] = {"phase": "Succeeded", "containerStatuses": ended}
+        elif stored.get("kind") == "Job":
+            stored["status"] = {"conditions": [{"type": "Complete", "status": "True"}]}
+    bench.kube.api.inject_fault(ApiFault("GET", "/log", status, times=failures))
+    for _ in range(polls):
+        assert bench.loads
+        bench.clock.advance(1.0)
+        bench.watcher.poll_pods(bench.loads, bench.startups)
+    events = (bench.events.get() for _ in range(bench.events.qsize()))
+    (result,) = (event.result for event in events if isinstance(event, ev.LoadFinished))
+    assert any("could not be read" in problem for problem in result.problems) is not is_read

@@ -140,7 +140,12 @@ class MemoryCollector:
             self._events[step.index] = {event.uid: event.count for event in events}
         elif step.index in self._events:
             before = self._events[step.index]
-            new = [_encode_event(event) for event in events if event.count > before.get(event.uid, 0)]
+            # An event that names no known node may be from a loaded one, so it counts (I11).
+            other_nodes = {node for node, host in hosts_by_node.items() if host not in step.nodes}
+            new = []
+            for event in events:
+                if event.count > before.get(event.uid, 0) and event.node not in other_nodes:
+                    new.append(_encode_event(event))
             self.record_fact(step.index, EVENTS_TOPIC, {"when": when, "found": new[:MAX_EVENTS]})
 
     def collect_from_host(self, step: Step, when: CollectionPoint, host: Host) -> None:

@@ -34,12 +34,13 @@ def test_unchanged_status_sends_no_notification() -> None:
     assert list_events(build_nightly_result(SLOWER + 2)) == [], (
         "a regression is notified only when it is first confirmed"
     )
-    assert list_events(build_nightly_result(FIXED + 2)) == []
+    assert list_events(build_nightly_result(FIXED + 2)) == [NotificationEvent.UNMEASURED], "gone_s keeps it at exit 6"
 
 
 def test_each_change_is_a_notification_with_its_first_build() -> None:
-    assert list_events(build_nightly_result(SLOWER)) == [NotificationEvent.SUSPECTED] * 2
-    resolved = build_notifications(build_nightly_result(FIXED + 1), COMMAND_LINE, BUILD)
+    assert list_events(build_nightly_result(SLOWER))[1:] == [NotificationEvent.SUSPECTED] * 2
+    unmeasured, *resolved = build_notifications(build_nightly_result(FIXED + 1), COMMAND_LINE, BUILD)
+    assert unmeasured.lines[2].startswith("density/gone_s: ")
     assert [item.event for item in resolved] == [NotificationEvent.RESOLVED] * 2
     assert {item.link for item in resolved} == {f"https://ci.example.org/{FIXED}"}
     notifications = build_notifications(build_nightly_result(SLOWER + 1), COMMAND_LINE, BUILD)

@@ -153,6 +153,7 @@ def test_rejected_run_is_notified_and_keeps_its_exit_code(folder: Path) -> None:
     assert retry == got
     text = json.loads(got.body)["text"]
     assert "arguments: phases/nightly.yaml --inventory none" in text
+    assert "none:1: cannot be read" in text, "the child's error names the missing inventory"
     assert "NOTIFY  webhook chat: 1 message(s) may not have arrived: HTTP 500" in result.stderr
     assert "s3cret" not in result.output
 

@@ -18,7 +18,7 @@ from stressor.ssh.base import Completed, Remote
 from stressor.workloads.base.analysis import StepFact
 from stressor.workloads.base.collector_threads import wait_for_collectors
 from stressor.workloads.memory import ramp_poller
-from stressor.workloads.memory.collector import MemoryCollector
+from stressor.workloads.memory.collector import MAX_EVENTS, MemoryCollector
 from stressor.workloads.memory.parse import CollectionPoint
 from stressor.workloads.registry import evaluate_phase, get_workload
 from tests.guard.trees import eventually
@@ -66,10 +66,10 @@ class Harness:
         assert step == STEP.index
         self.facts[topic].append(json.loads(json.dumps(encode_value(data))))
 
-    def add_event(self, reason: str, kind: str, name: str, message: str, count: int = 1) -> None:
+    def add_event(self, reason: str, kind: str, name: str, message: str, count: int = 1, node: str = "") -> None:
         about = {"kind": kind, "name": name}
         fields = {"metadata": {"name": f"{name}.{reason}"}, "reason": reason, "message": message}
-        resource = {**fields, "kind": "Event", "involvedObject": about, "count": count}
+        resource = {**fields, "kind": "Event", "involvedObject": about, "count": count, "source": {"host": node}}
         self.kube.api.add_object("/api/v1/namespaces/default/events", resource)
 
 
@@ -131,6 +131,19 @@ def test_unresponsive_host_is_recorded_as_problem(harness: Harness, fault: FakeF
     harness.machine.fault = fault
     harness.build_collector().collect_from_host(STEP, CollectionPoint.BEFORE, harness.machine.host)
     assert harness.facts["node"] == [{"when": "before", "node": "n1", "problem": "the host did not respond"}]
+
+
+def test_evictions_on_other_nodes_neither_count_nor_displace_those_that_do(harness: Harness) -> None:
+    collector = harness.build_collector()
+    collector.collect_from_api(STEP, CollectionPoint.BEFORE)
+    nodes_by_pod = {f"batch-{number}": "n2" for number in range(MAX_EVENTS)}
+    nodes_by_pod |= {"loaded": "n1", "removed": "n3", "unnamed": ""}
+    for pod, node in nodes_by_pod.items():
+        harness.add_event("Evicted", "Pod", pod, "The node was low on resource: memory.", node=node)
+    collector.collect_from_api(STEP, CollectionPoint.AFTER)
+    (events,) = harness.facts["events"]
+    assert isinstance(events["found"], list)
+    assert {event["name"] for event in events["found"]} == {"loaded", "removed", "unnamed"}
 
 
 def test_api_query_records_all_nodes_and_new_events(harness: Harness) -> None:
