@@ -13,6 +13,8 @@ from stressor.model import DEFAULT_OBJECTIVE, SEARCH_PROBE_PER_S, Plan
 
 MAX_BASELINE_DELAY_S = 10.0
 """With the time limit for arming, this fits the allowance that a run's deadline makes before the baseline."""
+ARMING_AND_DELAY_S = 55.0
+"""That allowance. A soak gives its probe what arming has left of it, because a throttled set-up can take 40 s."""
 PROBE_SILENCE_LIMIT_S = 10.0
 """A soak cannot pass once this much of its load has no result from the probe."""
 
@@ -38,6 +40,10 @@ def add_probe_effects(event: ev.Event, decision: Decision) -> Decision:
         kills = tuple(effect for effect in effects if isinstance(effect, fx.StopLoad))
         return state, (*kills, fx.StopProbe(), *(effect for effect in effects if effect not in kills))
     if isinstance(event, ev.ProbeMeasured) and event.windows:
+        has_result = any(window.counts or window.timeouts or window.errors for window in event.windows)
+        if not has_result and _is_probe_required(state):
+            # A probe without a valid credential or tunnel skips every request. The soak has then lost it.
+            return decision
         if state.probe_until_s is None:
             state = _restart_baseline(state, event)
         return state.with_changes(probe_until_s=event.windows[-1].to_s), effects
@@ -67,7 +73,8 @@ def describe_lost_probe(state: RunState, at_s: float) -> str:
         return ""
     plan = state.plan
     if state.stage is Stage.BASELINE and state.probe_until_s is None:
-        silent_s, limit_s = at_s - state.stage_since_s, plan.baseline_s + MAX_BASELINE_DELAY_S
+        delay_s = max(MAX_BASELINE_DELAY_S, round(ARMING_AND_DELAY_S - state.stage_since_s))
+        silent_s, limit_s = at_s - state.stage_since_s, plan.baseline_s + delay_s
     elif state.stage is Stage.LOADING:
         # A longer timeout delays the results of a hanging server, and the probe pauses during a tolerated stall.
         extra_timeout_s = max(plan.probe_limits_s) - DEFAULT_OBJECTIVE.within_s
@@ -79,7 +86,7 @@ def describe_lost_probe(state: RunState, at_s: float) -> str:
         return ""
     return (
         f"no result from the latency probe for {silent_s:.1f} s (limit {limit_s:g} s), so the soak cannot pass;"
-        " check the run's probe messages for the cause"
+        " check the run's probe messages, the API credential and any SSH tunnel"
     )
 
 

@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from stressor.common.request_results import MissPeriod
+from stressor.common.request_results import MissPeriod, RequestSummary
 from stressor.common.results import Finding
 from stressor.common.text import format_name_list
 from stressor.common.verdict import is_operator_request
@@ -153,13 +153,16 @@ def add_late_misses(end: EarlyEnd, periods: Sequence[MissPeriod], anchor_unix_s:
     return replace(end, text=f"{end.text}; misses after {format_time(until_unix_s)} do not count")
 
 
-def has_unexplained_misses(end: EarlyEnd, periods: Sequence[MissPeriod], anchor_unix_s: float) -> bool:
+def has_unexplained_misses(end: EarlyEnd, requests: RequestSummary, anchor_unix_s: float) -> bool:
     """Return whether the last five minutes or the stop had misses that a lost connection does not explain."""
     until_unix_s = anchor_unix_s + end.measured_until_s
-    for period in periods:
+    # Only a server in reach can show that the cluster kept serving. Without one, the control plane may have hung (I11).
+    has_server_in_reach = any(server.server not in end.lost_hosts for server in requests.servers)
+    excused_servers = end.lost_hosts if has_server_in_reach else frozenset()
+    for period in requests.periods:
         if period.to_unix_s <= until_unix_s - WINDOW_S:
             continue
-        if period.from_unix_s < until_unix_s or period.failed or period.server not in end.lost_hosts:
+        if period.from_unix_s < until_unix_s or period.failed or period.server not in excused_servers:
             return True
     return False
 

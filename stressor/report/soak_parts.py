@@ -122,7 +122,7 @@ def _is_doubt_clearable(phase: PhaseEvidence, result: PhaseResult, end: EarlyEnd
     if not phase.has_unattended_rules or not end.is_crash_suspected or result.verdict is not Verdict.PASS:
         return False
     # An overloaded host falls silent without a reboot too. Only the probe can tell that from a cut (I11).
-    return result.requests is not None and not has_unexplained_misses(end, result.requests.periods, phase.anchor_unix_s)
+    return result.requests is not None and not has_unexplained_misses(end, result.requests, phase.anchor_unix_s)
 
 
 def _summarize_holds(journal: Journal, phase: PhaseEvidence, end: EarlyEnd | None) -> SoakSummary:

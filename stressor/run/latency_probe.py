@@ -134,7 +134,7 @@ class LatencyProbe:
                 self._report_problem("cannot start: the journal could not be synced to disk")
             elif not launcher.halted.is_set():
                 self._may_have_namespace = True
-                # The baseline does not wait for this: the run's deadline has no time for it (I2).
+                # Only a soak's baseline waits for this, as long as the run's deadline has time for it (I2).
                 created = repeat_while_throttled(
                     self._apply_with_retries, THROTTLED_LIMIT_S, self._wait_while_throttled
                 )

@@ -11,6 +11,8 @@ from stressor.controller.state import Stage
 from stressor.errors import ExitCode
 from stressor.lab.simulation.scenarios import FSYNC_GATE, ControllerScenario, make_plan
 from stressor.model import DEFAULT_OBJECTIVE, ProbeVerb, ProbeWindow, Sample, SignalSubject, StopReason
+from stressor.probe.objects import CREATE_LIMIT_S
+from stressor.run.launcher import THROTTLED_LIMIT_S
 from stressor.signals.etcd import ETCD_SIGNALS
 from tests.support.silent_soak import BYSTANDER, ETCD_HOSTS, MEMBERS, make_soak_plan
 
@@ -158,9 +160,27 @@ def test_soak_continues_with_failed_requests_and_stops_without_results(option_s,
     assert (stop.reason, stop.silent_hosts, stop.last_contact_s) == (StopReason.PROBE_LOST, (), last_result_s)
 
 
-def test_soak_whose_probe_never_starts_is_refused() -> None:
+@pytest.mark.parametrize(("counts", "stage"), [((), Stage.ABORTING), (((10, 1),), Stage.LOADING)])
+def test_soak_stops_if_its_probe_skips_every_request(counts, stage) -> None:
+    scenario = start_soak(None, probe_rate_per_s=10.0)
+    for _ in range(11):
+        at_s = scenario.run_healthy(1.0).at_s
+        window = ProbeWindow("cp", ProbeVerb.WRITE, at_s - 1.0, at_s, counts, skipped=6)
+        scenario.send_events(ev.ProbeMeasured(at_s, (window,)))
+    assert scenario.is_at(stage)
+
+
+def test_soak_waits_for_a_throttled_probe() -> None:
     scenario = ControllerScenario(make_soak_plan(None, probe_rate_per_s=10.0)).arm_guards()
-    assert scenario.run_healthy(12.0).is_at(Stage.BASELINE)
+    report_failed_writes(scenario.run_healthy(THROTTLED_LIMIT_S + CREATE_LIMIT_S))
+    assert scenario.run_healthy(0.25).is_at(Stage.STARTING)
+
+
+@pytest.mark.parametrize(("armed_s", "limit_s"), [(0.0, 57.0), (45.0, 12.0)])
+def test_soak_whose_probe_never_starts_is_refused(armed_s, limit_s) -> None:
+    scenario = ControllerScenario(make_soak_plan(None, probe_rate_per_s=10.0))
+    scenario.at_s = armed_s
+    assert scenario.arm_guards().run_healthy(limit_s).is_at(Stage.BASELINE)
     assert scenario.run_healthy(0.25).exit_code == ExitCode.REFUSED
     assert scenario.count_effects(fx.StartLoad) == 0
 

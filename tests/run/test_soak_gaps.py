@@ -10,6 +10,7 @@ from stressor.model import ProbeVerb, ProbeWindow, StopReason
 from stressor.objective.windows import list_pauses_s
 from stressor.report.headline import build_headline
 from stressor.report.headline_text import render_headline
+from stressor.stats.latency import count_by_bucket
 from stressor.workloads.base.analysis import PhaseEvidence, Silence
 from tests.support.journals import build_effect_item, build_event_item
 from tests.support.soak_parts import START_S, ImitatedSoak
@@ -31,6 +32,12 @@ def build_gap(host, from_s, to_s):
 def build_misses(at_s, server=CONTROL_PLANE, **misses):
     window = ProbeWindow(server, ProbeVerb.WRITE, START_S + at_s, START_S + at_s + 1, (), **misses)
     return build_event_item(ev.ProbeMeasured(window.to_s, (window,)))
+
+
+def lose_control_plane(soak, failing, extra=()):
+    stop = fx.StopLoad(StopReason.GUARD_LOST, "no answer", silent_hosts=(CONTROL_PLANE,), last_contact_s=START_S + 397)
+    answer = build_event_item(ev.GuardAcknowledged(START_S + 400.1, WORKER, "kill", 0.1))
+    soak.run(soak_for="10m", end=stop, after_s=400, failing=failing, extra=[answer, *extra])
 
 
 def render_text(report):
@@ -76,6 +83,15 @@ def test_gaps_of_one_host_above_the_limit_are_inconclusive(soak, soak_for, hosts
     report = soak.run(soak_for=soak_for, extra=gaps)
     assert report.exit_code == exit_code
     assert ("n2 was silent for 40.0 s of the load (limit 30.0 s)" in render_text(report)) == bool(exit_code)
+
+
+@pytest.mark.parametrize(("hang_s", "exit_code"), [(2, 0), (6, 6)])
+def test_timeouts_around_short_gaps_count_towards_the_limit(soak, hang_s, exit_code):
+    gaps, failing = [], []
+    for from_s in range(20, 220, 20):
+        gaps.append(build_gap(CONTROL_PLANE, from_s, from_s + 2))
+        failing += range(from_s, from_s + hang_s)
+    assert soak.run(soak_for="5m", failing=failing, extra=gaps).exit_code == exit_code
 
 
 def test_default_report_lists_the_gaps_of_every_part(soak):
@@ -132,11 +148,19 @@ def test_soak_that_lost_its_probe_passes_when_resumed(soak):
 )
 def test_unchanged_boot_id_clears_only_the_suspected_crash(soak, monkeypatch, boot_id, rules, extra, exit_code):
     monkeypatch.setattr("tests.support.soak_parts.RULES_VERSION", rules)
-    stop = fx.StopLoad(StopReason.GUARD_LOST, "no answer", silent_hosts=(CONTROL_PLANE,), last_contact_s=START_S + 397)
-    answer = build_event_item(ev.GuardAcknowledged(START_S + 400.1, WORKER, "kill", 0.1))
-    soak.run(soak_for="10m", end=stop, after_s=400, failing=range(397, 400), extra=[answer, *extra])
+    second_server = []
+    for at_s in range(START_S + 400):
+        window = ProbeWindow(WORKER, ProbeVerb.WRITE, at_s, at_s + 1, count_by_bucket([0.02] * 6))
+        second_server.append(build_event_item(ev.ProbeMeasured(window.to_s, (window,))))
+    lose_control_plane(soak, range(397, 400), [*second_server, *extra])
     soak.boot_ids[CONTROL_PLANE] = boot_id
     soak.run("r1", end=OPERATOR, after_s=30)
     report = soak.run("r2")
     assert report.exit_code == exit_code
     assert "--for 1h" not in render_text(report) or exit_code == 0
+
+
+@pytest.mark.parametrize(("failing", "exit_code"), [((), 0), (range(397, 400), 6)])
+def test_unchanged_boot_id_does_not_clear_a_hang_of_every_api_server(soak, failing, exit_code):
+    lose_control_plane(soak, failing)
+    assert soak.run("r1").exit_code == exit_code

@@ -87,8 +87,8 @@ def evaluate_soak_phase(phase: PhaseEvidence) -> PhaseResult:
 
     If leaks and pressure could not be evaluated, a finding says so and the verdict covers the rest.
     """
-    phase, dropped_requests = drop_unanswered_in_gaps(phase)
-    gap_findings = report_gaps(phase, dropped_requests)
+    phase, excused_windows = drop_unanswered_in_gaps(phase)
+    gap_findings = report_gaps(phase, excused_windows)
     holds = [step.held for step in phase.steps if step.held is not None]
     harmless_s = trends.compute_harmless_latency_s(phase)
     probed = tuple(probe_drift.measure_probe_drifts(list_probed_servers(phase), holds, harmless_s))

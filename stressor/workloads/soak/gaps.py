@@ -4,7 +4,7 @@ from collections import defaultdict
 from dataclasses import replace
 
 from stressor.common.results import Finding
-from stressor.model import Verdict
+from stressor.model import ProbeWindow, Verdict
 from stressor.objective.misses import count_misses
 from stressor.objective.render import format_length, format_time
 from stressor.objective.windows import measure_overlap_s
@@ -15,12 +15,12 @@ ALLOWED_GAPS_S, ALLOWED_GAP_SHARE = 30.0, 0.01
 MAX_LISTED_GAPS = 4
 
 
-def drop_unanswered_in_gaps(phase: PhaseEvidence) -> tuple[PhaseEvidence, int]:
-    """Return the evidence without the requests that timed out or were skipped in their server's gaps, and how many."""
+def drop_unanswered_in_gaps(phase: PhaseEvidence) -> tuple[PhaseEvidence, list[ProbeWindow]]:
+    """Return the evidence without the timeouts and skips in their server's gaps, and the windows that had them."""
     if not phase.silences:
-        return phase, 0
+        return phase, []
     gaps_by_host = {silence.host: phase.list_gap_spans(silence.host) for silence in phase.silences}
-    windows, dropped = [], 0
+    windows, excused = [], []
     for window in phase.probe:
         unanswered = window.timeouts + window.skipped
         gaps = gaps_by_host.get(window.server, ())
@@ -28,17 +28,18 @@ def drop_unanswered_in_gaps(phase: PhaseEvidence) -> tuple[PhaseEvidence, int]:
         if not unanswered or not any(from_s <= window.from_s and window.to_s <= to_s for from_s, to_s in gaps):
             windows.append(window)
             continue
-        dropped += unanswered
+        excused.append(window)
         # An error was measured, so it counts. It gets only its share of the time, or one error would be an outage.
         if answered := count_misses(window, phase.objective).sent - window.timeouts:
             length_s = (window.to_s - window.from_s) * answered / (answered + unanswered)
             windows.append(replace(window, to_s=window.from_s + length_s, timeouts=0, skipped=0))
-    return replace(phase, probe=windows), dropped
+    return replace(phase, probe=windows), excused
 
 
-def report_gaps(phase: PhaseEvidence, dropped_requests: int) -> list[Finding]:
-    findings = _report_long_gaps(phase)
+def report_gaps(phase: PhaseEvidence, excused: list[ProbeWindow]) -> list[Finding]:
+    findings = _report_long_gaps(phase, excused)
     if phase.silences:
+        dropped_requests = sum(window.timeouts + window.skipped for window in excused)
         findings.append(Finding(Verdict.PASS, _describe_gaps(phase, dropped_requests), code="soak-gaps"))
     if phase.silence_note:
         findings.append(Finding(Verdict.PASS, phase.silence_note, code="soak-silence-tolerated"))
@@ -60,15 +61,21 @@ def _describe_gaps(phase: PhaseEvidence, dropped_requests: int) -> str:
     return f"{text}: {', '.join(entries)}"
 
 
-def _report_long_gaps(phase: PhaseEvidence) -> list[Finding]:
+def _report_long_gaps(phase: PhaseEvidence, excused: list[ProbeWindow]) -> list[Finding]:
     holds = [step.held for step in phase.steps if step.held is not None]
     limit_s = max(ALLOWED_GAPS_S, ALLOWED_GAP_SHARE * sum(held.length_s for held in holds))
     totals_s = defaultdict[str, float](float)
     for silence in phase.silences:
         for held in holds:
             totals_s[silence.host] += measure_overlap_s((silence.from_s, silence.to_s), (held.from_s, held.to_s))
+    # With its margins, a gap of 2 s excuses a hang of 8 s, so the API server's silence has the same limit.
+    unanswered_seconds = defaultdict[str, set[int]](set)
+    for window in excused:
+        if any(held.from_s <= window.from_s < held.to_s for held in holds):
+            unanswered_seconds[window.server].update(range(int(window.from_s), int(window.to_s)))
     findings = []
-    for host, total_s in totals_s.items():
+    for host, guard_s in totals_s.items():
+        total_s = max(guard_s, len(unanswered_seconds[host]))
         # An overloaded host falls silent too, so many gaps could hide a fault (I11).
         if total_s > limit_s and host not in phase.context_hosts:
             text = f"{host} was silent for {total_s:.1f} s of the load (limit {limit_s:.1f} s)"
