@@ -193,6 +193,9 @@ class PhaseEvidence:
             spans.append((from_s, silence.to_s + AFTER_GAP_S))
         return spans
 
+    def is_in_gap(self, host: str, at_s: float) -> bool:
+        return any(from_s <= at_s <= to_s for from_s, to_s in self.list_gap_spans(host))
+
     def get_series(self, signal: str) -> tuple[SignalSeries, ...]:
         """Return the series of a signal at all sources."""
         return tuple(series for (name, _), series in self.series.items() if name == signal)
@@ -250,9 +253,32 @@ def describe_leader_change(phase: PhaseEvidence, window: TimeWindow) -> str:
     if hosts:
         between = f" between {' and '.join(hosts)}" if len(hosts) > 1 else ""
         return f"etcd's leader moved{between}"
-    if any(any(series.get_values(window)) for series in phase.get_tested_series("etcd_leader_changes_count")):
+    if list_seen_elections(phase, phase.get_tested_series("etcd_leader_changes_count"), window):
         return "etcd's leader changed"
     return ""
+
+
+def list_seen_elections(
+    phase: PhaseEvidence, counters: Sequence[SignalSeries], window: TimeWindow
+) -> list[tuple[float, str]]:
+    """Return the time and host of each leader change that a member counted.
+
+    A follower that was cut off also counts finding the same leader again. Every member counts a real election, so
+    a count in a tolerated gap is left out if another member was watched then.
+    """
+    elections = []
+    for series in counters:
+        if not any(series.get_samples(window)):
+            continue
+        for at_s, count in series.get_readings(window):
+            if not count:
+                continue
+            afterwards = TimeWindow(at_s, at_s + AFTER_GAP_S)
+            peers = [peer for peer in counters if not phase.is_in_gap(peer.source, at_s)]
+            has_witness = any(peer.get_values(afterwards) for peer in peers)
+            if not (phase.is_in_gap(series.source, at_s) and has_witness):
+                elections.append((at_s, series.source))
+    return elections
 
 
 def describe_missing_readings(series: SignalSeries, window: TimeWindow) -> str:

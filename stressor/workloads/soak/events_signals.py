@@ -5,7 +5,7 @@ from dataclasses import replace
 
 from stressor.common.soak_results import EventKind, TimelineEvent
 from stressor.objective.render import format_time
-from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow
+from stressor.workloads.base.analysis import PhaseEvidence, StepEvidence, TimeWindow, list_seen_elections
 from stressor.workloads.base.readiness import OUTAGE_POLL_COUNT, find_unexplained_flaps, select_flaps_started_in
 
 SAME_ELECTION_S = 5.0
@@ -27,10 +27,8 @@ def list_leader_changes(phase: PhaseEvidence, step: StepEvidence, *, is_context:
             changes.append((at_s, host, "its etcd became the leader"))
         else:
             hints.append((at_s, host, "its etcd lost the leadership"))
-    for series in phase.get_series("etcd_leader_changes_count"):
-        if any(series.get_samples(step.held)):
-            readings = series.get_readings(step.held)
-            hints += [(at_s, series.source, "its etcd saw a leader change") for at_s, count in readings if count]
+    for at_s, host in list_seen_elections(phase, phase.get_series("etcd_leader_changes_count"), step.held):
+        hints.append((at_s, host, "its etcd saw a leader change"))
     for at_s, host, text in sorted(hints):
         if all(abs(at_s - listed_s) > SAME_ELECTION_S for listed_s, _, _ in changes):
             changes.append((at_s, host, text))

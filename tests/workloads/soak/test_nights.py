@@ -156,3 +156,16 @@ def test_gap_is_in_the_timeline_and_explains_only_its_own_timeouts(host, value, 
     result = evaluate_phase(replace(phase, silences=(Silence("n1", 99.0, 105.0),)))
     assert collect_codes(result, Verdict.UNKNOWN) | collect_codes(result, Verdict.FAIL) == codes
     assert (result.events[0].kind, result.events[0].is_context) == (EventKind.SILENCE, True)
+
+
+@pytest.mark.parametrize(
+    ("silent_hosts", "peer_count", "is_election"),
+    [(["n1"], 0.0, False), (["n1"], 1.0, True), (["n1"], None, True), (["n1", "n2"], 0.0, True), ([], 0.0, True)],
+)
+def test_follower_that_finds_its_leader_again_is_no_election(silent_hosts, peer_count, is_election):
+    follower = build_series("etcd_leader_changes_count", "n1", {100.0: 1.0})
+    peer = build_series("etcd_leader_changes_count", "n2", {101.0: peer_count})
+    silences = tuple(Silence(host, 92.0, 100.0) for host in silent_hosts)
+    result = evaluate_phase(replace(build_soak(follower, peer), silences=silences))
+    assert ("etcd-leader-changed" in collect_codes(result, Verdict.FAIL)) is is_election
+    assert any(event.kind == "leader_change" for event in result.events) is is_election
