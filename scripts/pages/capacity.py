@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from statistics import median
 from typing import Any
 
+from scripts.pages.long_soak import evaluate_long_soak
 from scripts.pages.summary import Case, Evaluation, format_range
 from stressor.errors import ExitCode
 
@@ -157,6 +158,7 @@ CASES = (
     Case(
         "suite", "staging-full", "whole-runs", f"no FAIL; only {', '.join(UNDECIDABLE_PHASES)} UNKNOWN", _evaluate_suite
     ),
+    Case("long-soak", "A soak of two hours", "whole-runs", "PASS, memory +10%, descriptors +0", evaluate_long_soak),
     Case("soak-faults", "Faults during a soak", "whole-runs", "all found", _evaluate_soak_faults),
     Case("in-use", "A cluster in use", "whole-runs", "four runs exit 0", _evaluate_in_use),
     Case("pod-startup", "Slower pod starts", "change-detection", "confirmed on night 2", _evaluate_pod_startup),

@@ -25,9 +25,9 @@ def stock():
 
 
 @contextmanager
-def run_soak(lab, folder, hold_s):
+def run_soak(lab, folder, hold_s, *more):
     """Yield the built-in soak once its hold has begun."""
-    options = ("--for", f"{hold_s}s", "--set", "soak.cool_down=3s")
+    options = ("--for", f"{hold_s}s", "--set", "soak.cool_down=3s", *more)
     run = lab.start("soak", *options, log=folder / "soak.log", nodes=WORKERS)
     try:
         run.wait_loading(90.0)
