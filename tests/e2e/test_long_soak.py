@@ -65,7 +65,7 @@ def run_soak(operator, attempt, capacity_run):
         started_s = time.monotonic()
         # After an inconclusive search, the soak would fall back to its own light load.
         plan_text = " ".join(LOG.read_text().split())
-        assert all(f"{phase} of run {capacity_run}" in plan_text for phase in ("cpu", "memory")), plan_text
+        assert all(f"from {phase} of run {capacity_run}" in plan_text for phase in ("cpu", "memory")), plan_text
         for period in range(PERIOD_COUNT):
             if period and period % (PERIOD_COUNT // (CUT_COUNT + 1)) == 0:
                 with cut_link(operator.lab, CUT_S):

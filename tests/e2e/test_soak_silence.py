@@ -22,7 +22,7 @@ TOLERATE = ("--tolerate-silence", "15s")
 WORKER = "worker-a"
 MAX_KILL_S = 19.0
 """The 17 s that the plan states, a cycle of the guard, and the scan."""
-SAMPLE_PERIOD_S, TICK_S = 2.0, 0.25
+SAMPLE_PERIOD_S, TICK_S, FLUSH_S = 2.0, 0.25, 0.7
 
 
 @pytest.fixture(scope="module")
@@ -92,7 +92,7 @@ def measure_stop_s(stock, running, folder, fault, options):
     """Return the time from the fault to the run's decision to stop."""
     with run_soak(stock, folder, 120, *options) as run:
         if fault is LabFault.SPINDLE:
-            faults.inject_fault(running, fault, None, 700.0)
+            faults.inject_fault(running, fault, None, 1000 * FLUSH_S)
         else:
             faults.inject_fault(running, fault, find_etcd_follower(running), None, frozen=True)
         fault_unix_s = time.time()
@@ -110,5 +110,6 @@ def measure_stop_s(stock, running, folder, fault, options):
 def test_fault_stops_the_soak_as_fast_as_without_the_option(stock, running, tmp_path, fault):
     default_s = measure_stop_s(stock, running, tmp_path, fault, ())
     tolerant_s = measure_stop_s(stock, running, tmp_path, fault, TOLERATE)
-    # Each fault begins anywhere between two samples.
-    assert 0 < tolerant_s <= default_s + SAMPLE_PERIOD_S + 2 * TICK_S
+    # Each fault begins anywhere between two samples. The first slow fsync may also queue behind two others.
+    queue_s = 2 * FLUSH_S if fault is LabFault.SPINDLE else 0.0
+    assert 0 < tolerant_s <= default_s + SAMPLE_PERIOD_S + 2 * TICK_S + queue_s
