@@ -42,7 +42,7 @@ def part(soak):
     ("silent", "disconnected", "answering", "failing", "exit_code"),
     [
         pytest.param([CONTROL_PLANE], [], [WORKER], range(52, 60), 6, id="control plane froze after misses"),
-        pytest.param([CONTROL_PLANE], [], [WORKER], range(55, 60), 0, id="control plane cut off"),
+        pytest.param([CONTROL_PLANE], [], [WORKER], range(55, 60), 6, id="the only API server froze"),
         pytest.param([], [CONTROL_PLANE], [WORKER], (), 0, id="control plane's connection reset"),
         pytest.param([WORKER], [], [CONTROL_PLANE], range(55, 60), 6, id="writes failed with a worker"),
         pytest.param([WORKER], [], [CONTROL_PLANE], (), 0, id="worker cut off"),
