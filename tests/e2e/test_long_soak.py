@@ -43,14 +43,14 @@ def read_usage(pid):
 
 
 def measure_usage(process, until_s):
-    """Return medians, because each poll and token renewal briefly holds more."""
+    """Return the median memory and the fewest descriptors. Polls and spare connections come and go; a leak stays."""
     samples = []
     while time.monotonic() < until_s:
         assert process.poll() is None, f"the soak ended early: see {LOG}"
         samples.append(read_usage(process.pid))
         time.sleep(SAMPLE_INTERVAL_S)
     memory_bytes, descriptors = zip(*samples, strict=True)
-    return {"memory_bytes": median(memory_bytes), "descriptors": median(descriptors)}
+    return {"memory_bytes": median(memory_bytes), "descriptors": min(descriptors)}
 
 
 def run_soak(operator, attempt, capacity_run):
