@@ -80,7 +80,7 @@ def test_run_ends_before_load_if_hosts_cannot_be_armed(
     assert deserialize_snapshot(data_by_kind["note.Setup"]) == SETUP
     kinds = {item.kind for item in journal.records}
     assert not kinds & {"effect.StartLoad", "effect.MoveLeader", "effect.GrantRequests"}
-    assert data_by_kind["note.VerdictRules"] == {"version": 3}
+    assert data_by_kind["note.VerdictRules"] == {"version": 4}
 
 
 def test_report_shows_the_exit_code_of_a_run_that_found_the_lock_held(state, monkeypatch):

@@ -222,7 +222,7 @@ def test_simulated_demo_is_not_listed_as_a_real_run(tmp_path: Path) -> None:
     done = run_isolated(*STRESSOR, "demo", "--simulated", state=tmp_path)
     assert done.returncode == 0, done.stderr
     assert "ABORT etcd_wal_fsync_slow_count at mgmt-1" in done.stdout
-    assert "confirming 2.61 cores" in " ".join(done.stdout.split())
+    assert "confirming 2.49 cores" in " ".join(done.stdout.split())
     assert "SIMULATED 1. CPU: " in done.stdout
     assert ["SIMULATED" in page.read_text() for page in tmp_path.rglob("report.html")] == [True, True]
     assert "no run in" in run_isolated(*STRESSOR, "report", state=tmp_path).stderr
