@@ -171,9 +171,10 @@ def _has_minority_hash(member: MemberFacts, facts: Sequence[MemberFacts]) -> boo
     counts = Counter[KeyValueHash]()
     for voter in _list_voters(facts):
         counts.update(set(voter.hashes))
+    quorum = _count_voters(facts) // 2 + 1
     for value, count in counts.items():
         is_comparable = (value.revision, value.compact_revision) == (divergent.revision, divergent.compact_revision)
-        if is_comparable and value != divergent and count > _count_voters(facts) // 2:
+        if is_comparable and value != divergent and count >= quorum:
             return True
     return False
 

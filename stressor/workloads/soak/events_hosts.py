@@ -30,7 +30,7 @@ _CAUSES_BY_LIMIT = {
     None: Cause.UNIDENTIFIED_OOM_KILL,
 }
 _CONTROL_PLANE_PROGRAMS = frozenset({"etcd", "kube-apiserver", "kube-scheduler", "k3s-server"})
-"""The kernel cuts a name to 15 characters, so kube-controller-manager cannot be told from Calico's kube-controllers."""
+"""The kernel cuts a name to 15 characters, so kube-controller-manager looks the same as Calico's kube-controllers."""
 _TICKS_PER_S = 100
 """USER_HZ, the unit of a process's start time."""
 
