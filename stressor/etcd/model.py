@@ -271,6 +271,16 @@ class DatabaseSummary:
     lacks_namespace: bool = False
     alarms: frozenset[Alarm] = frozenset()
 
+    def describe_other_cluster(self, cluster_uid: str | None) -> str:
+        """Return the proof that its keys are not those of the cluster `cluster_uid`, or an empty string."""
+        if self.revision == 0 or cluster_uid is None:
+            return ""
+        if self.lacks_namespace:
+            return "it is not from this cluster: it has no namespace kube-system"
+        if self.cluster_uid not in (None, cluster_uid):
+            return f"it is from cluster {self.cluster_uid}, and this is {cluster_uid}"
+        return ""
+
 
 class DataKind(StrEnum):
     """What a member holds. UNKNOWN may be the newest data, so it never counts as lost (I11)."""

@@ -280,11 +280,8 @@ def require_cluster_snapshot(saved: EtcdSnapshot, cluster_uid: str | None) -> No
         database = read_local_database(Path(saved.path), wanted_uid=cluster_uid)
     except (OSError, DatabaseError) as error:
         raise NoSnapshot(f"{saved.path} is not recorded as a backup: {error}. Run: stressor diagnose") from error
-    if database.revision == 0:
-        problem = "it has no keys"
-    elif database.cluster_uid not in (None, cluster_uid):
-        problem = f"its kube-system has the UID {database.cluster_uid}, expected {cluster_uid}"
-    else:
+    problem = "it has no keys" if database.revision == 0 else database.describe_other_cluster(cluster_uid)
+    if not problem:
         return
     raise NoSnapshot(
         f"{saved.path} is not recorded as a backup: {problem}. If data was lost, run `stressor diagnose`. "

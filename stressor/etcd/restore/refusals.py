@@ -195,14 +195,7 @@ def require_silence(facts: Sequence[MemberFacts], answering_hosts: Sequence[str]
 
 def describe_other_cluster(source: RestoreSource, cluster_uid: str | None) -> str:
     """Return the proof that the source holds another cluster's keys, or an empty string."""
-    database = source.database
-    if database is None or database.revision == 0 or cluster_uid is None:
-        return ""
-    if database.lacks_namespace:
-        return "it is not from this cluster: it has no namespace kube-system"
-    if database.cluster_uid not in (None, cluster_uid):
-        return f"it is from cluster {database.cluster_uid}, and this is {cluster_uid}"
-    return ""
+    return "" if source.database is None else source.database.describe_other_cluster(cluster_uid)
 
 
 def require_usable_source(source: RestoreSource, cluster_uid: str | None) -> None:

@@ -62,16 +62,23 @@ def test_snapshot_json_keeps_the_released_verdict(
 
 
 @pytest.mark.parametrize(
-    ("revision", "uid", "is_recorded"), [(7, "known", True), (7, None, True), (7, "new", False), (0, None, False)]
+    ("database", "is_recorded"),
+    [
+        (DatabaseSummary(7, cluster_uid="known"), True),
+        (DatabaseSummary(7), True),
+        (DatabaseSummary(7, cluster_uid="new"), False),
+        (DatabaseSummary(7, lacks_namespace=True), False),
+        (DatabaseSummary(0), False),
+    ],
 )
-def test_snapshot_of_other_data_is_not_recorded(tmp_path, monkeypatch, revision, uid, is_recorded):
-    downloaded = EtcdSnapshot(str(tmp_path / "etcd.db"), "n2", 1.0, 0, "ab", revision)
+def test_snapshot_of_other_data_is_not_recorded(tmp_path, monkeypatch, database, is_recorded):
+    downloaded = EtcdSnapshot(str(tmp_path / "etcd.db"), "n2", 1.0, 0, "ab", database.revision)
     Path(downloaded.path).touch()
     diagnoser = SimpleNamespace(diagnose=lambda _: (etcd_clusters.diagnose_facts(*HEALTHY), HEALTHY))
     monkeypatch.setenv("STRESSOR_STATE", str(tmp_path))
     monkeypatch.setattr(service, "create_diagnoser", lambda *_: diagnoser)
     monkeypatch.setattr(service, "_download_snapshot", lambda *_: downloaded)
-    monkeypatch.setattr(service, "read_local_database", lambda *_, **__: DatabaseSummary(revision, cluster_uid=uid))
+    monkeypatch.setattr(service, "read_local_database", lambda *_, **__: database)
     with nullcontext() if is_recorded else pytest.raises(NoSnapshot, match="--replace-cluster"):
         service.save_snapshot(EtcdTarget("c", HOSTS, (), cluster_uid="known"), None, as_json=True)
     assert any(tmp_path.glob("snapshots/c/*.json")) is is_recorded
