@@ -220,6 +220,8 @@ one compaction."""
 MIN_LEAK_HOLD_S = LEAK_INTERVALS * MIN_LEAK_INTERVAL_S
 MAX_SPAN_SHARE, MIN_RISE_SHARE = 0.2, 0.1
 """A tenth of the growth in a fifth of the time is half the mean rate. A warming cache ends far below that."""
+MAX_BRIEF_PEAK_SHARE = 1 / 8
+"""Our own choice: an hour of a night. A peak that lasts longer may be part of a cycle."""
 MIN_LEAK_BYTES = 128 * 2**20
 """Our own choice: warming caches take tens of MiB, and less endangers no node."""
 FAST_LEAK_RATIO, FAST_LEAK_BYTES = 2.0, 2 * MIN_LEAK_BYTES
@@ -270,10 +272,20 @@ class MemoryTrend:
         for span in range(1, round(MAX_SPAN_SHARE * len(self.floors)) + 1):
             first, middle, last = self.floors[-1 - 2 * span :: span]
             # Memory that only returns to an earlier level is in a cycle.
-            earlier_peak = max(self.floors[: -2 * span])
+            earlier_peak = max(self._remove_brief_peaks()[: -2 * span])
             if min(middle - first, last - middle, last - earlier_peak) >= MIN_RISE_SHARE * self.growth_bytes:
                 return True
         return False
+
+    def _remove_brief_peaks(self) -> Sequence[float]:
+        """Flatten the peaks before the final rise, if they were brief. A backup or an earlier run must hide no leak."""
+        halfway = min(self.floors) + self.growth_bytes / 2
+        last_low = max(index for index, floor in enumerate(self.floors) if floor < halfway)
+        earlier = self.floors[:last_low]
+        if sum(floor > halfway for floor in earlier) > MAX_BRIEF_PEAK_SHARE * len(self.floors):
+            return self.floors
+        flattened = [min(floor, halfway) for floor in earlier]
+        return (*flattened, *self.floors[last_low:])
 
     @property
     def is_leak(self) -> bool:
