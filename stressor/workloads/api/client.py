@@ -163,7 +163,7 @@ class ClientStats:
                 self._record_write(verb, reply)
 
     def record_missing_credential(self) -> None:
-        """Count a request that had no credential. Like a 401, it leaves the step unmeasured and blames no server."""
+        """Count a request that had no credential. Like a 401, it blames no server."""
         with self._lock:
             self.outcomes[RequestOutcome.DENIED] += 1
             self.missing_credentials += 1

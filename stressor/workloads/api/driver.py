@@ -44,6 +44,8 @@ from stressor.workloads.base.driver import STOP_POLL_PERIOD_S, FactRecorder, Req
 
 BUSY_RATIO = 0.8
 """Clients that spent this share of their time waiting for responses were not limited by this machine."""
+MAX_SOAK_DENIED_RATIO = 0.01
+"""A night outlasts many tokens, and one late renewal must not waste it. A measurement of a rate allows none."""
 
 
 @dataclass(slots=True)
@@ -194,13 +196,15 @@ def build_api_result(step: Step, node: str, stats: ClientStats) -> LoadResult:
         "requests_asked_count": float(planned),
         "requests_refused_count": float(outcomes[RequestOutcome.REFUSED]),
         "requests_failed_count": float(outcomes[RequestOutcome.FAILED]),
+        "requests_denied_count": float(outcomes[RequestOutcome.DENIED]),
         FAILED_RATIO_METRIC: max(0, planned - outcomes[RequestOutcome.SERVED]) / planned,
         WAITING_RATIO_METRIC: _compute_waiting_ratio(step, stats),
         "objects_left_count": float(stats.leftover_objects),
         **dict(_summarize_latencies(stats)),
         **_compute_search_metrics(step, stats),
     }
-    is_measured = stats.request_count > 0 and not outcomes[RequestOutcome.DENIED]
+    max_denied = MAX_SOAK_DENIED_RATIO * stats.request_count if step.part else 0
+    is_measured = stats.request_count > 0 and outcomes[RequestOutcome.DENIED] <= max_denied
     return LoadResult(node, Verdict.PASS if is_measured else Verdict.UNKNOWN, metrics, (*_find_problems(step, stats),))
 
 

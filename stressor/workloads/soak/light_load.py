@@ -91,7 +91,7 @@ def _report_light_load(shares: _LoadShares) -> Finding:
         f"light load: {cpu}% of the nodes' CPU and {memory}% of their memory (both below {LIGHT_SHARE:.0%}), "
         f"on {shares.loaded_count} of {shares.node_count} nodes"
     )
-    advice = "take the levels from an earlier run with `--levels-from RUN`, or raise them"
+    advice = "raise the levels, or take them from a run that reached more (`--levels-from RUN`)"
     if shares.loaded_count / shares.node_count / 2 < LIGHT_SHARE:
         # Even half of each loaded node would be light.
         advice = f"add workers to the inventory and the placement, then {advice}"

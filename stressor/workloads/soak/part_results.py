@@ -75,6 +75,9 @@ def _report_failed_requests(server: str, result: LoadResult) -> Iterator[Finding
         )
         advice = "read that API server's log, or send fewer requests"
         yield Finding(Verdict.FAIL, text, advice, code="soak-requests-failed")
+    if denied := result.metrics.get("requests_denied_count"):
+        text = f"{denied:.0f} of {sent:.0f} requests to {server} were denied (401 or 403) or had no credential"
+        yield Finding(Verdict.PASS, text, "check that the credential renews in time", code="soak-requests-denied")
 
 
 def _report_low_throughput(part: StepPart, result: LoadResult) -> Iterator[Finding]:

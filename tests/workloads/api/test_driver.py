@@ -16,8 +16,8 @@ from stressor.kube.transport import KubeRequest
 from stressor.lab.simulation.scenarios import make_plan, make_step
 from stressor.model import LoadResult, MetadataEntry, Ramp, SearchRules, Verdict
 from stressor.ssh.dialer import NO_THREAD
-from stressor.workloads.api.client import ApiReply
-from stressor.workloads.api.driver import ApiLoadDriver
+from stressor.workloads.api.client import ApiReply, ClientStats, RequestOutcome
+from stressor.workloads.api.driver import ApiLoadDriver, build_api_result
 from stressor.workloads.api.parse import ApiMetricsScrape
 from tests.support.fake_clock import ManualClock
 from tests.support.thread_limits import exhaust_threads
@@ -123,6 +123,7 @@ def test_clients_send_exactly_the_granted_requests() -> None:
         "requests_made_count": 20.0,
         "requests_asked_count": 20.0,
         "requests_refused_count": 0.0,
+        "requests_denied_count": 0.0,
         "requests_failed_count": 0.0,
         "requests_failed_ratio": 0.0,
         "requests_offered_per_s": 20.0,
@@ -193,7 +194,11 @@ def test_each_client_has_one_object_whatever_the_answers_are() -> None:
     [
         (429, "requests_refused_count", ""),
         (503, "requests_failed_count", ""),
-        (403, "", "20 of 20 requests were denied (401 or 403): check the credentials' permissions"),
+        (
+            403,
+            "requests_denied_count",
+            "20 of 20 requests were denied (401 or 403): check the credentials' permissions",
+        ),
     ],
 )
 def test_responses_are_classified_by_status(status: int, metric: str, problem: str) -> None:
@@ -206,7 +211,7 @@ def test_responses_are_classified_by_status(status: int, metric: str, problem: s
         "requests_offered_per_s",
         "requests_made_count",
         "requests_asked_count",
-        *([metric] if metric else []),
+        metric,
     }
     assert result.metrics["requests_failed_ratio"] == 1.0
     assert not any(name.startswith("client") for name in result.metrics)
@@ -222,6 +227,15 @@ def test_missing_credential_leaves_the_step_unmeasured_and_is_no_server_failure(
     result = harness.wait_for_result()
     assert (result.verdict, result.metrics["requests_failed_count"]) == (Verdict.UNKNOWN, 0.0)
     assert result.problems == ("20 of 20 requests were not sent, because the credential expired: log in again",)
+
+
+@pytest.mark.parametrize(
+    ("part", "denied", "verdict"), [("api", 10, Verdict.PASS), ("api", 11, Verdict.UNKNOWN), ("", 1, Verdict.UNKNOWN)]
+)
+def test_only_a_soak_tolerates_a_late_token(part, denied, verdict):
+    stats = ClientStats()
+    stats.outcomes.update({RequestOutcome.SERVED: 1000 - denied, RequestOutcome.DENIED: denied})
+    assert build_api_result(replace(STEP, hold_s=50.0, part=part), "cp", stats).verdict is verdict
 
 
 def test_i4_unreadable_metrics_are_recorded_as_unknown() -> None:

@@ -187,6 +187,14 @@ def test_i4_part_that_did_not_run_makes_the_soak_inconclusive(source, result, re
     assert (phase.verdict, phase.reasons) == (Verdict.UNKNOWN, (f"step 0: {reason}",))
 
 
+def test_i12_tolerated_denials_are_a_note():
+    result = LoadResult("cp/api", Verdict.PASS, {"requests_made_count": 1000, "requests_denied_count": 4})
+    phase = evaluate(plan_step(), {"cp/api": result})
+    (note,) = [finding for finding in phase.findings if finding.code == "soak-requests-denied"]
+    assert phase.verdict is Verdict.PASS
+    assert note.text.startswith("4 of 1000 requests to cp were denied")
+
+
 @pytest.mark.parametrize(
     ("source", "metrics", "codes"),
     [
