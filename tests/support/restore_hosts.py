@@ -29,7 +29,10 @@ _ONLY_ETCD = 'case $* in *"etcd .*--initial-advertise-peer-urls="*) exec /usr/bi
 IMITATIONS = {
     "systemctl": """verb=$1; shift
     for unit; do case $verb:$unit in
-        show:*.service) [ ! -e "$ROOT/units/$unit" ] || echo LoadState=loaded ;;
+        show:*.service) case $* in
+            *"-p ActiveState --"*) [ ! -e "$ROOT/active/$unit" ] || echo ActiveState=active ;;
+            *) [ ! -e "$ROOT/units/$unit" ] || echo LoadState=loaded ;;
+        esac ;;
         stop:*.service) rm -f "$ROOT/active/$unit" ;;
         start:*.service | restart:*.service)
             ! grep -qs Assert "$ROOT/etc/systemd/system/$unit.d/"*.conf && touch "$ROOT/active/$unit" || exit 1 ;;

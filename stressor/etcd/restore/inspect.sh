@@ -91,10 +91,24 @@ print_duplicate_manifests() {
     done
 }
 
+# A restore stops the controllers in the same way as the API server: as static pods or as units.
+print_unmanaged_controllers() {
+    for name in kube-controller-manager kube-scheduler; do
+        if [ -e "$manifests/kube-apiserver.yaml" ]; then
+            case $(show_unit ActiveState "$name.service") in
+                ActiveState=active | ActiveState=activating) echo "unmanaged=$name.service" ;;
+            esac
+        elif [ -e "$manifests/$name.yaml" ]; then
+            echo "unmanaged=$manifests/$name.yaml"
+        fi
+    done
+}
+
 for file in /etc/kubernetes/parked/*/*.yaml /etc/systemd/system/*.d/stressor-restore.conf; do
     [ ! -e "$file" ] || echo "blocking=$file"
 done
 print_duplicate_manifests
+print_unmanaged_controllers
 [ -z "$data" ] || print_data
 case $distro in
     rke2 | k3s) print_server ;;

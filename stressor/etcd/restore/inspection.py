@@ -53,6 +53,7 @@ def parse_inspection(text: str) -> HostInspection | None:
         blocking_files=facts.get_all("blocking"),
         is_data_dir_mount_point=bool(facts.get_last("is_data_dir_mount_point")),
         duplicate_manifests=facts.get_all("duplicate"),
+        unmanaged_controllers=facts.get_all("unmanaged"),
         is_rancher_managed=bool(facts.get_last("is_rancher_managed")),
         copy_free_bytes=None if copy_free_kib is None else copy_free_kib * 1024,
         is_copy_dir_on_data_disk=len(set(facts.get_all("device"))) == 1,

@@ -77,6 +77,7 @@ class HostInspection:
     `claim` is the ID of an unfinished restore. `units` are the installed units of Kubernetes. `image` is etcd's, and
     `is_data_dir_in_manifest` whether its pod mounts the data directory under the same path. `blocking_files` are the
     parked manifests and drop-ins of any restore. `copy_free_bytes` is the free space in --copy-dir.
+    `unmanaged_controllers` are units beside an API server's static pod, or manifests without one.
     """
 
     missing_programs: tuple[str, ...] = ()
@@ -97,6 +98,7 @@ class HostInspection:
     has_server_token: bool = False
     is_rancher_managed: bool = False
     duplicate_manifests: tuple[str, ...] = ()
+    unmanaged_controllers: tuple[str, ...] = ()
     blocking_files: tuple[str, ...] = ()
     is_data_dir_mount_point: bool = False
     copy_free_bytes: int | None = None

@@ -329,6 +329,14 @@ def _list_control_plane_problems(survey: ClusterSurvey, inputs: RestoreInputs) -
     for host in dict.fromkeys((*survey.view.options.control_plane_hosts, *running)):
         if host in survey.inspections and host not in api_names:
             yield f"{host} has neither a manifest nor a unit for kube-apiserver. Put it back if it was moved"
+    # A controller manager that kept running could create pods for a restored Job (I3).
+    for host, inspection in survey.inspections.items():
+        if host in api_names and inspection.unmanaged_controllers:
+            controllers = ", ".join(inspection.unmanaged_controllers)
+            yield (
+                f"{host} mixes static pods and units, so the restore cannot stop {controllers}. "
+                "Stop them yourself. Start them after the restore, then run it with --verify"
+            )
     if not api_names:
         yield f"no API server was found. Use an inventory that lists {HostGroup.CONTROL_PLANE}"
     for api_host in inputs.api_hosts:

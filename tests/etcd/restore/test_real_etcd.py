@@ -260,6 +260,25 @@ def test_faults_of_the_snapshot_or_a_host_are_refused_before_anything_is_stopped
     assert read_keys(etcds) == [b"early"]
 
 
+@pytest.mark.parametrize(
+    ("distro", "path"),
+    [
+        (Distro.KUBEADM, "active/kube-controller-manager.service"),
+        (Distro.SYSTEMD, "etc/kubernetes/manifests/kube-controller-manager.yaml"),
+    ],
+)
+def test_i3_controller_that_would_keep_running_refuses_the_restore(stack, tmp_path, distro, path):
+    etcds, hosts = start_filled_cluster(stack, tmp_path, distro=distro, names=("n1",))
+    controller = hosts.folder / "n1" / path
+    controller.touch()
+    refusal = restore(from_snapshot(hosts, {"n1": damaged}), ExitCode.REFUSED)
+    assert refusal.code == "host-not-ready"
+    assert controller.name in refusal.problems[0]
+    controller.unlink()
+    restore(from_snapshot(hosts, {"n1": damaged}))
+    assert read_keys(etcds) == [b"early"]
+
+
 def test_survivor_that_cannot_be_copied_is_replaced_by_a_snapshot(stack, tmp_path):
     etcds, hosts = start_filled_cluster(stack, tmp_path)
     for member in etcds.members[1:]:
